@@ -1,4 +1,4 @@
-//! Puts the vertices of a job on timely dataflow.
+//! Translates a job's [`Graph`] into a timely dataflow.
 
 use std::cell::{OnceCell, RefCell};
 use std::collections::HashSet;
@@ -18,13 +18,13 @@ use timely::progress::frontier::MutableAntichain;
 use timely::worker::Worker;
 
 use super::Settings;
-use super::credit::Credit;
+use super::backpressure::Credit;
+use super::batch_message::{self, BatchMessage};
+use super::exchange::HashExchange;
 use super::graph::{Body, Edge, Graph, Route, Vertex};
-use super::parcel::{self, Parcel};
-use super::relations::Relations;
-use super::route::ByKey;
 use super::sink::{self, SinkOperator};
 use super::source::SourceVertex;
+use super::source_dependencies::SourceDependencies;
 use super::stage::{Send, Stage};
 use super::standings::{Note, Standings};
 use super::time::Time;
@@ -35,19 +35,19 @@ use crate::operator::Operator;
 
 /// Wakes a source.
 pub(super) type Activate = Box<dyn Fn()>;
-/// How soon an operator is asked again that waits for the world outside.
-const HELD: Duration = Duration::from_millis(5);
+/// The polling interval for an operator that is blocked on external I/O.
+const BLOCKED_POLL_INTERVAL: Duration = Duration::from_millis(5);
 
-type Rows<'scope> = Stream<'scope, Time, Parcel>;
+type Rows<'scope> = Stream<'scope, Time, BatchMessage>;
 
-/// How receivers say that they took what was sent to them.
+/// The channel on which receivers return credit to senders.
 pub(super) struct Acknowledgements {
     pub(super) credit: Rc<Credit>,
-    /// Says to a worker that so many of its bytes were taken.
-    pub(super) tell: Rc<dyn Fn(u32, u64)>,
+    /// Acknowledges a number of bytes to a worker.
+    pub(super) acknowledge: Rc<dyn Fn(u32, u64)>,
 }
 
-/// Builds the dataflow by which receivers say what they took. It has no time: its stamps are all the same.
+/// Builds the side dataflow for acknowledgements. All its messages have the same timestamp.
 pub(super) fn acknowledgements(worker: &mut Worker, credit_bytes: u64) -> Acknowledgements {
     let credit = Rc::new(Credit::new(credit_bytes));
     let peers = worker.peers();
@@ -57,16 +57,16 @@ pub(super) fn acknowledgements(worker: &mut Worker, credit_bytes: u64) -> Acknow
         let to_sender = Exchange::new(|(origin, _): &(u32, u64)| u64::from(*origin));
         stream.sink(to_sender, "credit", move |(input, _)| {
             input.for_each(|_, acknowledged: &mut Vec<(u32, u64)>| {
-                taken.taken(acknowledged.drain(..).map(|(_, bytes)| bytes).sum());
+                taken.acknowledged(acknowledged.drain(..).map(|(_, bytes)| bytes).sum());
             });
         });
         input
     });
-    // Few messages, but none so late that a sender would wait for good.
+    // Batch acknowledgements, but never withhold so much credit that a sender blocks forever.
     let least = credit_bytes / (4 * peers as u64);
     let owed = RefCell::new(vec![0; peers]);
     let handle = RefCell::new(handle);
-    let tell = move |origin: u32, bytes: u64| {
+    let acknowledge = move |origin: u32, bytes: u64| {
         let owed = &mut owed.borrow_mut()[origin as usize];
         *owed += bytes;
         if *owed >= least {
@@ -80,12 +80,12 @@ pub(super) fn acknowledgements(worker: &mut Worker, credit_bytes: u64) -> Acknow
     };
     Acknowledgements {
         credit,
-        tell: Rc::new(tell),
+        acknowledge: Rc::new(acknowledge),
     }
 }
 
-/// Builds the dataflow by which workers say how far their sources are.
-pub(super) fn standings(worker: &mut Worker, relations: Vec<Relations>) -> Rc<Standings> {
+/// Builds the side dataflow on which workers exchange source progress.
+pub(super) fn standings(worker: &mut Worker, relations: Vec<SourceDependencies>) -> Rc<Standings> {
     let (index, peers) = (worker.index(), worker.peers());
     let heard: Rc<OnceCell<Rc<Standings>>> = Rc::default();
     let hears = Rc::clone(&heard);
@@ -107,7 +107,7 @@ pub(super) fn standings(worker: &mut Worker, relations: Vec<Relations>) -> Rc<St
     Rc::clone(heard.get_or_init(|| standings))
 }
 
-/// Builds the job's dataflow on this worker. Returns what wakes its sources.
+/// Builds the job's dataflow on this worker. Returns the activators of its sources.
 pub(super) fn build(
     worker: &mut Worker,
     graph: Graph,
@@ -115,16 +115,16 @@ pub(super) fn build(
     shared: &Shared,
 ) -> Result<Vec<Activate>, String> {
     for vertex in &graph.vertices {
-        vertex.outputs.iter().for_each(parcel::register);
+        vertex.outputs.iter().for_each(batch_message::register);
     }
     worker.dataflow_named::<Time, _, _>(&settings.job, |scope| {
         let mut activators = Vec::new();
         let mut streams: Vec<Vec<Rows<'_>>> = Vec::new();
         let edges = graph.vertices.iter().flat_map(|vertex| &vertex.inputs);
-        let shown: HashSet<usize> = edges.filter(|edge| edge.port > 0).map(|edge| edge.from).collect();
+        let has_side_consumer: HashSet<usize> = edges.filter(|edge| edge.port > 0).map(|edge| edge.from).collect();
         for (number, vertex) in graph.vertices.into_iter().enumerate() {
             let name = vertex.name.clone();
-            let added = if shown.contains(&number) {
+            let added = if has_side_consumer.contains(&number) {
                 add(scope, vertex, &streams, settings, shared, &mut activators)
             } else {
                 add_combined(scope, vertex, &streams, settings, shared, &mut activators)
@@ -135,8 +135,8 @@ pub(super) fn build(
     })
 }
 
-/// Adds a vertex whose main output alone is looked at. Where its rows come from several workers, they are put together there
-/// first, if its operator knows how.
+/// Adds a vertex whose side outputs are unused. If its rows come from several workers and its operator has a combiner,
+/// that is inserted before the exchange.
 fn add_combined<'scope>(
     scope: Scope<'scope, Time>,
     mut vertex: Vertex,
@@ -152,7 +152,7 @@ fn add_combined<'scope>(
     let Some(combiner) = combiner else {
         return add(scope, vertex, streams, settings, shared, activators);
     };
-    parcel::register(&combiner.schema);
+    batch_message::register(&combiner.schema);
     let edge = vertex.inputs.remove(0);
     let here = Edge {
         route: Route::Here,
@@ -223,7 +223,7 @@ fn add<'scope>(
         }
         Body::Operator { operators } => {
             let mut operators = operators.into_iter();
-            let first = operators.next().ok_or("it has no operator")?;
+            let first = operators.next().ok_or("the vertex has no operator")?;
             add_stage(
                 scope,
                 name,
@@ -250,7 +250,7 @@ fn add<'scope>(
                 name: name.clone(),
                 sink,
                 handles: Vec::new(),
-                troubled: false,
+                is_failing: false,
             }));
             shared.sinks.borrow_mut().push(Rc::clone(&pending));
             let operator = Box::new(SinkOperator::new(pending, shared.clone()));
@@ -259,18 +259,18 @@ fn add<'scope>(
     }
 }
 
-/// Gives up an operator that cannot be built. Timely wants one all the same where it was begun.
+/// Fails the construction of an operator. Timely requires every builder to be completed, so this builds an empty one.
 fn abandon<T>(builder: OperatorBuilder<'_, Time>, fault: String) -> Result<T, String> {
     builder.build(|_| |_: &[MutableAntichain<Time>]| {});
     Err(fault)
 }
 
-/// Wakes the operator that is being built, from any thread.
+/// Creates a waker that activates the operator from any thread.
 fn waker(scope: Scope<'_, Time>, builder: &OperatorBuilder<'_, Time>) -> Waker {
     let activator = scope
         .worker()
         .sync_activator_for(builder.operator_info().address.to_vec());
-    // The activator may be used by one thread at a time only.
+    // The activator is not `Sync`.
     let activator = Mutex::new(activator);
     Waker::new(move || {
         if let Ok(activator) = activator.lock() {
@@ -284,26 +284,26 @@ fn add_source<'scope>(
     mut builder: OperatorBuilder<'scope, Time>,
     source: Rc<RefCell<SourceVertex>>,
 ) -> (Vec<Rows<'scope>>, Activate) {
-    let (mut rows, rows_stream) = builder.new_output::<Parcel>();
-    let (mut rejected, rejected_stream) = builder.new_output::<Parcel>();
+    let (mut rows, rows_stream) = builder.new_output::<BatchMessage>();
+    let (mut rejected, rejected_stream) = builder.new_output::<BatchMessage>();
     let address = builder.operator_info().address;
     let activator = scope.activator_for(Rc::clone(&address));
     builder.build(move |capabilities| {
         let mut capability: Option<[Capability<Time>; 2]> = capabilities.try_into().ok();
         move |_| {
-            let turn = {
+            let result = {
                 let mut rows = rows.activate();
                 let mut rejected = rejected.activate();
                 let mut give = |capabilities: &[Capability<Time>; 2], port: usize, batch: RecordBatch| {
-                    let mut parcel = Parcel::new(batch);
+                    let mut parcel = BatchMessage::new(batch);
                     match port {
                         0 => rows.give(&capabilities[0], &mut parcel),
                         _ => rejected.give(&capabilities[1], &mut parcel),
                     }
                 };
-                source.borrow_mut().turn(&mut capability, &mut give)
+                source.borrow_mut().poll(&mut capability, &mut give)
             };
-            match turn.next {
+            match result.next {
                 Some(Duration::ZERO) => activator.activate(),
                 Some(later) => activator.activate_after(later),
                 None => {}
@@ -317,7 +317,7 @@ fn add_source<'scope>(
     )
 }
 
-type Pull = Box<dyn FnMut(&mut dyn FnMut(Time, Parcel))>;
+type Pull = Box<dyn FnMut(&mut dyn FnMut(Time, BatchMessage))>;
 
 fn add_input<'scope>(
     builder: &mut OperatorBuilder<'scope, Time>,
@@ -326,7 +326,7 @@ fn add_input<'scope>(
     shared: &Shared,
 ) -> Pull {
     let stream = streams[edge.from][edge.port].clone();
-    // A parcel has the one stamp of the capability that it was given under.
+    // Each message has exactly one timestamp, that of its capability.
     match &edge.route {
         Route::Here => {
             let mut input = builder.new_input(stream, Pipeline);
@@ -338,7 +338,7 @@ fn add_input<'scope>(
         }
         Route::ByKey(columns) => {
             let (columns, index, credit) = (columns.clone(), shared.index, Rc::clone(&shared.credit));
-            let pact = DistributorPact(move |peers| ByKey::new(columns, index, peers, credit));
+            let pact = DistributorPact(move |peers| HashExchange::new(columns, index, peers, credit));
             let mut input = builder.new_input(stream, pact);
             Box::new(move |take| {
                 input.for_each(|capability, parcel| {
@@ -349,7 +349,7 @@ fn add_input<'scope>(
     }
 }
 
-#[expect(clippy::too_many_arguments, reason = "they are what a vertex is")]
+#[expect(clippy::too_many_arguments, reason = "these are the fields of a vertex")]
 fn add_stage<'scope>(
     scope: Scope<'scope, Time>,
     name: String,
@@ -365,14 +365,14 @@ fn add_stage<'scope>(
         .iter()
         .map(|edge| add_input(&mut builder, edge, streams, shared))
         .collect();
-    let (mut ends, streams): (Vec<_>, Vec<_>) = (0..outputs).map(|_| builder.new_output::<Parcel>()).unzip();
+    let (mut ends, streams): (Vec<_>, Vec<_>) = (0..outputs).map(|_| builder.new_output::<BatchMessage>()).unzip();
     let activator = scope.activator_for(builder.operator_info().address);
     let in_order = matches!(inputs, [edge] if shared.peers == 1 || edge.route == Route::Here);
     let mut stage = match Stage::new(name, first, rest, in_order, shared.clone()) {
         Ok(stage) => stage,
         Err(fault) => return abandon(builder, fault),
     };
-    // It must not be taken for complete while it waits for the world outside, though nothing comes in any more.
+    // Rescheduling keeps the operator alive while it is blocked on external I/O, even if its inputs have ended.
     builder.build_reschedule(move |mut capabilities| {
         let mut open = true;
         move |frontiers| {
@@ -380,13 +380,13 @@ fn add_stage<'scope>(
                 return false;
             }
             if stage.must_wait() {
-                activator.activate_after(HELD);
+                activator.activate_after(BLOCKED_POLL_INTERVAL);
                 return true;
             }
             let mut sessions: Vec<_> = ends.iter_mut().map(|end| end.activate()).collect();
             let mut send = Send {
                 capabilities: &mut capabilities,
-                give: &mut |capability, port, batch| sessions[port].give(capability, &mut Parcel::new(batch)),
+                give: &mut |capability, port, batch| sessions[port].give(capability, &mut BatchMessage::new(batch)),
             };
             stage.clock(&mut send);
             for (port, pull) in pulls.iter_mut().enumerate() {
@@ -396,7 +396,7 @@ fn add_stage<'scope>(
             if !open {
                 capabilities.clear();
             } else if stage.is_holding() {
-                activator.activate_after(HELD);
+                activator.activate_after(BLOCKED_POLL_INTERVAL);
             } else if stage.is_ending() || stage.has_backlog() {
                 activator.activate();
             } else if let Some(later) = stage.clock_in() {

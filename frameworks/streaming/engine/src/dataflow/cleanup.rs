@@ -1,4 +1,4 @@
-//! Cleanup after a job that was cancelled or has failed: the work that a next attempt would do on its sinks before it reads.
+//! Cleanup after a cancelled or failed job: the sink recovery that a next attempt would run before reading.
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -13,9 +13,9 @@ use crate::state::manifest::Manifest;
 use crate::state::store::Store;
 use crate::{job_id, key};
 
-/// Commits what the job's newest committed snapshot names and discards the rest, in each sink that
-/// [needs it](crate::connect::Sink::needs_cleanup). `attempt` must be greater than that of the job's last workers, and these must be
-/// unable to commit another snapshot. The job can continue from the snapshot afterwards.
+/// Commits the pending transactions of the job's newest committed snapshot and aborts all others, in each sink that
+/// [needs it](crate::connect::Sink::needs_cleanup). `attempt` must be greater than that of the job's last workers,
+/// which must be unable to commit another snapshot. The job can resume from the snapshot afterwards.
 ///
 /// # Errors
 /// The first error, after all sinks were tried. [`ConnectError::Again`] if a retry may get further.
@@ -57,7 +57,7 @@ fn clean_up_sink(
             let mut manifest = manifest.clone();
             manifest.parts.retain(|part| part.participant == context.sink);
             let restore = store.restore(&manifest, 0, 1);
-            restore.map_err(|error| ConnectError::again("cannot read the snapshot", with_causes(&error)))?
+            restore.map_err(|error| ConnectError::again("failed to read the snapshot", with_causes(&error)))?
         }
     };
     let mut committed = Ok(());
@@ -75,7 +75,7 @@ fn is_retriable(error: &ConnectError) -> bool {
     matches!(error, ConnectError::Again { .. } | ConnectError::Busy)
 }
 
-/// The sinks of a run in this process that need cleanup. No other sink is opened for it.
+/// Records which sinks of an in-process run need cleanup, so that no other sink is opened for it.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct OpenedSinks(Arc<Mutex<BTreeSet<String>>>);
 
@@ -98,7 +98,7 @@ impl OpenedSinks {
         graph
     }
 
-    /// Returns the registered sinks, each as a graph of its own with its name.
+    /// Returns the name of each registered sink, with a graph that contains only that sink.
     pub(crate) fn graphs(&self, graph: impl FnOnce() -> Graph) -> Vec<(String, Graph)> {
         let names = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let vertices = if names.is_empty() { Vec::new() } else { graph().vertices };

@@ -1,4 +1,4 @@
-//! The operators of a job and the edges between them, the same on every worker.
+//! The job graph: vertices and edges, identical on every worker.
 
 use std::collections::{HashMap, HashSet};
 use std::fmt;
@@ -9,28 +9,28 @@ use crate::batch::{RecordBatch, SchemaRef};
 use crate::connect::{ConnectError, Sink, SinkContext, Source, SourceContext};
 use crate::operator::{Fault, Operator, Output};
 
-/// Where the rows of an edge go.
+/// The partitioning of an edge.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Route {
-    /// They stay on their worker.
+    /// Forward: rows stay on their worker.
     Here,
-    /// To the owner of their key, which these columns make. Without columns all rows have the same owner.
+    /// Hash exchange: rows go to the owner of the key in these columns. Without columns, all go to one worker.
     ByKey(Vec<usize>),
 }
 
 /// An edge into a vertex.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Edge {
-    /// The vertex whose rows these are.
+    /// The index of the upstream vertex.
     pub from: usize,
-    /// Which of its outputs.
+    /// The output port of the upstream vertex.
     pub port: usize,
-    /// Where the rows go.
+    /// The partitioning.
     pub route: Route,
 }
 
 impl Edge {
-    /// The rows of a vertex's main output, on their worker.
+    /// A forward edge from the main output of a vertex.
     pub fn here(from: usize) -> Edge {
         Edge {
             from,
@@ -39,7 +39,7 @@ impl Edge {
         }
     }
 
-    /// The rows of a vertex's main output, at the owners of their keys.
+    /// A hash exchange from the main output of a vertex.
     pub fn by_key(from: usize, columns: impl Into<Vec<usize>>) -> Edge {
         Edge {
             from,
@@ -49,14 +49,14 @@ impl Edge {
     }
 }
 
-/// Where event time is in the rows of a source, and how far they may be out of order.
+/// The watermark strategy of a source.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct EventTimes {
-    /// The column, of the type [`crate::batch::EVENT_TIME`].
+    /// The event-time column, of type [`crate::batch::EVENT_TIME`].
     pub column: usize,
-    /// How much earlier than the latest row of its split a row may be without being late, in milliseconds.
+    /// The allowed out-of-orderness within a split, in milliseconds.
     pub delay_ms: i64,
-    /// After how long without rows a split holds back nothing any more; never, where there is none.
+    /// The idle timeout, after which a split without rows no longer holds back the watermark.
     pub idle: Option<Duration>,
 }
 
@@ -65,26 +65,25 @@ pub type OpenSource = Box<dyn FnOnce(&SourceContext) -> Result<Box<dyn Source>, 
 /// Opens a sink on a worker.
 pub type OpenSink = Box<dyn FnOnce(&SinkContext) -> Result<Box<dyn Sink>, ConnectError>>;
 
-/// What a vertex does.
+/// The kind of a vertex.
 pub enum Body {
-    /// Reads rows. Its output 1 has what could not be read, as rows of [`super::rejected_schema`].
+    /// A source. Its output 1 carries dead letters, as rows of [`super::rejected_schema`].
     Source {
         /// Opens the source.
         open: OpenSource,
-        /// What is done to its rows before their event time is looked at: operators without state. What they give out at
-        /// output 1 is rejected, too.
+        /// Stateless operators that run before event time is extracted. Their output 1 carries dead letters too.
         head: Vec<Box<dyn Operator>>,
-        /// Where event time is, in the rows behind `head`.
+        /// The watermark strategy, over the output of `head`.
         event_times: Option<EventTimes>,
-        /// What is done to its rows then: operators without state.
+        /// Stateless operators that run after event time is extracted.
         tail: Vec<Box<dyn Operator>>,
     },
-    /// Computes.
+    /// A chain of operators.
     Operator {
-        /// The operator, or, where another one comes first, those behind it have no state and see its main output.
+        /// All but the first are stateless, and read the main output of their predecessor.
         operators: Vec<Box<dyn Operator>>,
     },
-    /// Writes rows.
+    /// A sink.
     Sink {
         /// Opens the sink.
         open: OpenSink,
@@ -101,71 +100,74 @@ impl fmt::Debug for Body {
     }
 }
 
-/// An operator, a source or a sink, with what flows into it and out of it.
+/// An operator chain, source or sink, with its inputs and outputs.
 #[derive(Debug)]
 pub struct Vertex {
-    /// Its name, by which its state is found again: unique within the job.
+    /// The name, unique within the job. It identifies the vertex's state in snapshots.
     pub name: String,
-    /// Where its rows come from; each edge is a port.
+    /// The input edges, by port.
     pub inputs: Vec<Edge>,
     /// The schemas of its outputs.
     pub outputs: Vec<SchemaRef>,
-    /// What it does.
+    /// The source, operators or sink.
     pub body: Body,
 }
 
-/// A whole job.
+/// The dataflow graph of a job.
 #[derive(Debug, Default)]
 pub struct Graph {
     pub(crate) vertices: Vec<Vertex>,
     pub(crate) timeless: HashSet<String>,
     pub(crate) look_ups: HashSet<String>,
-    /// What waits for the watermark of each source. One without an entry has [`Trigger::ANY`].
+    /// The triggers downstream of each source's watermark. A source without an entry has [`Trigger::ANY`].
     pub(crate) triggers: HashMap<String, Vec<Trigger>>,
 }
 
 impl Graph {
-    /// A graph with nothing in it.
+    /// Creates an empty graph.
     pub fn new() -> Graph {
         Graph::default()
     }
 
-    /// Adds a vertex, whose inputs are there already, and returns its number.
+    /// Adds a vertex after its inputs, and returns its index.
     ///
     /// # Panics
-    /// If there is a vertex of that name, or an edge comes from nowhere: both are mistakes of whoever plans.
+    /// If the name is taken, or an edge refers to a missing output. Both are bugs of the planner.
     pub fn add(&mut self, vertex: Vertex) -> usize {
         assert!(
             self.vertices.iter().all(|other| other.name != vertex.name),
-            "there is a vertex {} already",
+            "duplicate vertex name {}",
             vertex.name
         );
         for edge in &vertex.inputs {
             let outputs = self.vertices.get(edge.from).map_or(0, |from| from.outputs.len());
-            assert!(edge.port < outputs, "{}: an edge comes from nowhere", vertex.name);
+            assert!(
+                edge.port < outputs,
+                "{}: an edge refers to a missing output",
+                vertex.name
+            );
         }
         self.vertices.push(vertex);
         self.vertices.len() - 1
     }
 
-    /// Makes the rows of a source hold up no watermark, though they have no event time: those of a table, which the stream that
-    /// it is joined with does not wait for.
+    /// Marks a source without event time as never holding back the watermark. Used for the table of a lookup join.
     pub fn hold_up_nothing(&mut self, source: &str) {
         self.timeless.insert(source.to_owned());
     }
 
-    /// Makes the second input of a vertex a table: the sources of the first one begin when all was read that the table had when
-    /// the job began. A source that flows into both inputs does not wait.
+    /// Marks the second input of a vertex as a lookup table. The sources of the first input wait until the table is
+    /// read as far as it reached at the start of the job. A source that feeds both inputs does not wait.
     pub fn look_up(&mut self, vertex: &str) {
         self.look_ups.insert(vertex.to_owned());
     }
 
-    /// The number of a vertex.
+    /// The index of the vertex with this name.
     pub fn find(&self, name: &str) -> Option<usize> {
         self.vertices.iter().position(|vertex| vertex.name == name)
     }
 
-    /// The names of the vertices whose rows each vertex reads, in the order of the vertices.
+    /// The names of the inputs of each vertex, in vertex order.
     pub fn inputs(&self) -> Vec<Vec<String>> {
         let from = |edge: &Edge| self.vertices[edge.from].name.clone();
         let of = |vertex: &Vertex| vertex.inputs.iter().map(from).collect();
@@ -178,7 +180,7 @@ impl Graph {
     }
 }
 
-/// Passes batches through operators without state.
+/// Passes a batch through a chain of stateless operators.
 pub(super) fn pass(operators: &mut [Box<dyn Operator>], batch: RecordBatch, output: &mut Output) -> Result<(), Fault> {
     let Some((first, rest)) = operators.split_first_mut() else {
         output.give(batch);

@@ -1,4 +1,4 @@
-//! Runs the operators of a job on timely dataflow: one worker of it.
+//! The runtime of one worker: runs a job's operators on timely dataflow.
 //!
 //! ```text
 //! sources ── batches, stamped (epoch, watermark) ──▶ stages ── exchanged by key group ──▶ stages ──▶ sinks
@@ -8,33 +8,31 @@
 //!                                                    Event::Snapshot ──▶ whoever knows all workers ──▶ Order::Committed
 //! ```
 //!
-//! An epoch ends when its time is over:
-//! 1. Sources say how far they have read.
-//! 2. Each operator writes its state when nothing of the epoch can come any more. Timely's progress tracking tells
-//!    this.
-//! 3. Sinks stage what they were given.
-//! 4. The worker gives out its part of the snapshot.
-//! 5. The snapshot counts when somebody outside has the parts of all workers, and says so. Then sinks show what they
-//!    have staged.
+//! Snapshots use a two-phase commit. Epoch boundaries act as checkpoint barriers. When an epoch ends:
+//! 1. Sources write their positions.
+//! 2. Each operator writes its state once timely's progress tracking shows that no more rows of the epoch can arrive.
+//! 3. Sinks stage (pre-commit) their output.
+//! 4. The worker reports its parts of the snapshot.
+//! 5. The coordinator commits the snapshot when it has the parts of all workers. Sinks then commit their staged output.
 //!
-//! Workers begin their epochs by their own clocks. None is further than [`Settings::epochs_in_flight_max`] + 1 epochs
-//! ahead of the last one that counts, unless an order made it go there. An order to end the epoch on all workers names
-//! one that none of them can have passed.
+//! Each worker starts epochs by its own clock. It runs at most [`Settings::epochs_in_flight_max`] + 1 epochs ahead of
+//! the last committed one, unless a command moves it further. So a command to end an epoch on all workers can name one
+//! that none has passed.
 
+mod allocator_tuning;
+mod backpressure;
+mod batch_message;
 mod build;
 mod cleanup;
-mod credit;
+mod dropped_rows;
+mod exchange;
 mod graph;
-mod losses;
-mod memory;
-mod meter;
-mod parcel;
-mod relations;
+mod metrics;
 mod reopen;
-mod route;
 mod sink;
-mod snapshots;
+mod snapshot_tracker;
 mod source;
+mod source_dependencies;
 mod split;
 mod stage;
 mod standings;
@@ -51,11 +49,11 @@ use timely::worker::Worker;
 
 pub(crate) use self::cleanup::OpenedSinks;
 pub use self::cleanup::clean_up;
+pub use self::dropped_rows::{Loss, Losses};
 pub use self::graph::{Body, Edge, EventTimes, Graph, OpenSink, OpenSource, Route, Vertex};
-pub use self::losses::{Loss, Losses};
-pub use self::meter::Measures;
+pub use self::metrics::Measures;
 pub use self::reopen::retry_opening;
-use self::snapshots::Tracker;
+use self::snapshot_tracker::SnapshotTracker;
 use self::source::SourceVertex;
 pub use self::time::Time;
 pub use self::watermark::STALL_PREFIX;
@@ -66,23 +64,23 @@ use crate::connect::ConnectError;
 use crate::key;
 pub use crate::state::{LAST, Restore, WrittenEpoch, WrittenPart};
 
-/// How a worker runs.
+/// The settings of a worker.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Settings {
     /// The job's id.
     pub job: String,
-    /// The attempt.
+    /// The number of the attempt.
     pub attempt: u64,
-    /// How long an epoch is.
+    /// The length of an epoch, which is the snapshot interval.
     pub epoch: Duration,
-    /// How many epochs may have begun that do not count yet, before the present one goes on for longer.
+    /// The maximum number of uncommitted epochs. At the limit, the current epoch is extended.
     pub epochs_in_flight_max: u64,
-    /// How many bytes a worker may have under way to others before its sources wait.
+    /// The maximum bytes in flight to other workers before this worker's sources pause.
     pub credit_bytes: u64,
 }
 
 impl Settings {
-    /// The usual settings: an epoch of 1 s, 4 of them in flight, 8 MiB of credit.
+    /// The defaults: epochs of 1 s, 4 of them in flight, and 8 MiB of credit.
     pub fn new(job: impl Into<String>, attempt: u64) -> Settings {
         Settings {
             job: job.into(),
@@ -94,63 +92,63 @@ impl Settings {
     }
 }
 
-/// What a worker is told.
+/// A command from the coordinator to a worker.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Order {
-    /// The snapshot of this epoch counts.
+    /// The snapshot of this epoch is committed.
     Committed(u64),
-    /// End all epochs through this one now. Where the present one is later, nothing is to be done.
+    /// End all epochs up to this one now. No effect if the current epoch is later.
     EndThrough(u64),
-    /// The same, and nothing that belongs to a later one is read. The worker ends when this epoch counts.
+    /// Like `EndThrough`, but stop reading, and exit once this epoch is committed.
     StopBehind(u64),
-    /// Read every source to where it ends now, and finish.
+    /// Read every source up to its current end, then finish.
     Drain,
-    /// End at once, in the middle of things.
+    /// Stop immediately, without a snapshot.
     Stop,
 }
 
-/// What a worker tells.
+/// An event from a worker to the coordinator.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Event {
-    /// An epoch is complete here. After that of [`LAST`] nothing more follows but commits.
+    /// This worker's snapshot of an epoch is complete. After that of [`LAST`], only commits remain.
     Snapshot(WrittenEpoch),
-    /// Something is wrong at a vertex; or no longer is.
+    /// A vertex has a problem, or has recovered from it.
     Trouble {
         /// The vertex.
         vertex: String,
-        /// What is wrong.
+        /// The error message, or `None` on recovery.
         trouble: Option<String>,
-        /// Whether somebody must mend it. The worker tries again all the same.
+        /// True if the problem needs manual intervention. The worker retries anyway.
         lasting: bool,
     },
-    /// Rows did not go on: all of this worker so far, whenever there are more.
+    /// The cumulative counters of dropped rows, sent whenever they change.
     Losses(Vec<Loss>),
-    /// What the vertices have done so far; about twice a second.
+    /// The metrics of all vertices, sent about twice a second.
     Measures {
-        /// The present epoch.
+        /// The current epoch.
         epoch: u64,
-        /// By vertex, in the order of the graph.
+        /// The metrics by vertex, in graph order.
         measures: Vec<(String, Measures)>,
     },
 }
 
-/// How a worker ended.
+/// The outcome of a worker's run.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum End {
-    /// All sources have ended, and all of it is committed.
+    /// All sources have ended, and all output is committed.
     Finished,
-    /// It was told to stop, at once or behind an epoch.
+    /// The worker was stopped by a command.
     Stopped,
-    /// It cannot go on: what is wrong, and where.
+    /// The worker failed, with the vertex and the error.
     Fault(String),
 }
 
-const PARK: Duration = Duration::from_millis(10);
-const MEASURES_EVERY: Duration = Duration::from_millis(500);
-const COMMIT_AGAIN_AFTER: Duration = Duration::from_millis(100);
+const PARK_TIMEOUT: Duration = Duration::from_millis(10);
+const METRICS_INTERVAL: Duration = Duration::from_millis(500);
+const COMMIT_RETRY_INTERVAL: Duration = Duration::from_millis(100);
 
-/// Runs this worker's share of a job until it ends; `tell` hears what happens. Wake the thread after an order was sent
-/// (`Thread::unpark`), or it is noticed within 10 ms.
+/// Runs this worker's share of a job to its end, and passes events to `tell`. Unpark the thread after sending a command
+/// (`Thread::unpark`); otherwise it is noticed within 10 ms.
 pub fn run(
     worker: &mut Worker,
     graph: Graph,
@@ -159,7 +157,7 @@ pub fn run(
     orders: &mpsc::Receiver<Order>,
     tell: impl Fn(Event) + 'static,
 ) -> End {
-    memory::keep_freed();
+    allocator_tuning::keep_freed();
     let acknowledge = build::acknowledgements(worker, settings.credit_bytes);
     let restored = restore.epoch();
     let owned = key::owned(worker.index(), worker.peers());
@@ -167,24 +165,24 @@ pub fn run(
         index: worker.index(),
         peers: worker.peers(),
         credit: Rc::clone(&acknowledge.credit),
-        tracker: Rc::new(RefCell::new(Tracker::new(restored, owned))),
+        tracker: Rc::new(RefCell::new(SnapshotTracker::new(restored, owned))),
         held: Rc::default(),
         epoch: Rc::new(Cell::new(restored + 1)),
         reach: Rc::new(Cell::new(Reach::All)),
         restore: Rc::new(restore),
         timeless: Rc::new(graph.timeless.clone()),
-        standings: build::standings(worker, relations::relations(&graph)),
-        hurry: Rc::default(),
+        standings: build::standings(worker, source_dependencies::relations(&graph)),
+        end_epoch_early: Rc::default(),
         meters: Rc::default(),
         losses: Rc::default(),
         sinks: Rc::default(),
         sources: Rc::default(),
-        acknowledge: Rc::clone(&acknowledge.tell),
+        acknowledge: Rc::clone(&acknowledge.acknowledge),
         fault: Rc::default(),
         tell: Rc::new(tell),
     };
     let built = build::build(worker, graph, settings, &shared);
-    // They share this themselves.
+    // Sources hold a clone of `shared`, so take them out to avoid a reference cycle.
     let sources = shared.sources.take();
     let activators = match built {
         Ok(activators) => activators,
@@ -193,7 +191,7 @@ pub fn run(
             return End::Fault(fault);
         }
     };
-    let mut running = Running {
+    let mut running = ControlLoop {
         settings,
         shared,
         sources,
@@ -203,16 +201,16 @@ pub fn run(
         epoch_ends: Instant::now() + settings.epoch,
         last: None,
         measured: Instant::now(),
-        told_last: false,
+        reported_last: false,
     };
-    let mut known = running.moment();
+    let mut known = running.wake_state();
     let end = loop {
-        worker.step_or_park(Some(PARK));
-        if let Some(end) = running.look(orders) {
+        worker.step_or_park(Some(PARK_TIMEOUT));
+        if let Some(end) = running.poll(orders) {
             break end;
         }
-        let moment = running.moment();
-        if std::mem::replace(&mut known, moment) != moment {
+        let wake_state = running.wake_state();
+        if std::mem::replace(&mut known, wake_state) != wake_state {
             activators.iter().for_each(|activate| activate());
         }
     };
@@ -228,25 +226,25 @@ fn drop_dataflows(worker: &mut Worker) {
     }
 }
 
-/// What goes on beside the dataflow.
-struct Running<'a> {
+/// The control loop beside the dataflow: commands, epochs, commits and metrics.
+struct ControlLoop<'a> {
     settings: &'a Settings,
     shared: Shared,
     sources: Vec<Rc<RefCell<SourceVertex>>>,
     committed: u64,
-    /// Up to which epoch sinks are to show what they have staged.
+    /// The epoch up to which sinks must commit their staged output.
     to_commit: Option<u64>,
     commit_at: Instant,
     epoch_ends: Instant,
-    /// The epoch behind which the worker is to end.
+    /// The epoch after which the worker stops.
     last: Option<u64>,
     measured: Instant,
-    told_last: bool,
+    reported_last: bool,
 }
 
-impl Running<'_> {
-    /// What sources want to know of at once when it changes.
-    fn moment(&self) -> (u64, Reach, u64) {
+impl ControlLoop<'_> {
+    /// The values whose change must wake the sources at once.
+    fn wake_state(&self) -> (u64, Reach, u64) {
         let Shared {
             epoch,
             reach,
@@ -256,7 +254,7 @@ impl Running<'_> {
         (epoch.get(), reach.get(), standings.changes())
     }
 
-    fn look(&mut self, orders: &mpsc::Receiver<Order>) -> Option<End> {
+    fn poll(&mut self, orders: &mpsc::Receiver<Order>) -> Option<End> {
         if let Some(fault) = self.shared.fault.borrow_mut().take() {
             return Some(End::Fault(fault));
         }
@@ -276,23 +274,23 @@ impl Running<'_> {
                 }
                 Ok(Order::Drain) if self.last.is_none() => self.shared.reach.set(Reach::Present),
                 Ok(Order::Drain) => {}
-                // Whoever gives orders is gone: nothing this worker did from now on would count.
+                // Without a coordinator, no further work could be committed.
                 Ok(Order::Stop) | Err(mpsc::TryRecvError::Disconnected) => return Some(End::Stopped),
                 Err(mpsc::TryRecvError::Empty) => break,
             }
         }
         let next = || self.shared.tracker.borrow_mut().complete();
         while let Some(written) = next() {
-            self.told_last |= written.epoch == LAST;
+            self.reported_last |= written.epoch == LAST;
             (self.shared.tell)(Event::Snapshot(written));
         }
         self.commit();
-        if self.measured.elapsed() >= MEASURES_EVERY {
+        if self.measured.elapsed() >= METRICS_INTERVAL {
             self.measure();
             self.check_expiry();
         }
         if self.to_commit.is_none() {
-            if self.told_last && self.committed == LAST {
+            if self.reported_last && self.committed == LAST {
                 return Some(End::Finished);
             }
             if self.last.is_some_and(|last| self.committed >= last) {
@@ -306,7 +304,7 @@ impl Running<'_> {
     fn tick(&mut self) {
         let epoch = self.shared.epoch.get();
         let may = epoch.saturating_sub(self.committed) <= self.settings.epochs_in_flight_max;
-        let is_over = Instant::now() >= self.epoch_ends || self.shared.hurry.get();
+        let is_over = Instant::now() >= self.epoch_ends || self.shared.end_epoch_early.get();
         if may && self.last.is_none() && is_over {
             self.end_through(epoch);
         }
@@ -315,7 +313,7 @@ impl Running<'_> {
     fn end_through(&mut self, epoch: u64) {
         if self.shared.epoch.get() <= epoch {
             self.shared.epoch.set(epoch.saturating_add(1));
-            self.shared.hurry.set(false);
+            self.shared.end_epoch_early.set(false);
             self.epoch_ends = Instant::now() + self.settings.epoch;
         }
     }
@@ -329,16 +327,16 @@ impl Running<'_> {
         for sink in self.shared.sinks.borrow().iter() {
             let sink = &mut *sink.borrow_mut();
             match sink.commit(epoch) {
-                Ok(()) if sink.troubled => {
-                    sink.troubled = false;
+                Ok(()) if sink.is_failing => {
+                    sink.is_failing = false;
                     self.shared.trouble(&sink.name, None);
                 }
                 Ok(()) => {}
                 Err(ConnectError::Busy) => again = again.or(Some(Duration::ZERO)),
                 Err(error) => {
-                    again = Some(COMMIT_AGAIN_AFTER);
-                    sink.troubled = true;
-                    self.shared.error(&sink.name, "cannot commit: ", &error);
+                    again = Some(COMMIT_RETRY_INTERVAL);
+                    sink.is_failing = true;
+                    self.shared.error(&sink.name, "failed to commit: ", &error);
                 }
             }
         }

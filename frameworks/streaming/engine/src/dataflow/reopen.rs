@@ -14,13 +14,14 @@ const BACKOFF_MAX: Duration = Duration::from_secs(2);
 
 type Open<C, T> = Box<dyn FnOnce(&C) -> Result<T, ConnectError>>;
 
-/// Returns a graph whose sources and sinks are opened again, without limit, while they fail with [`ConnectError::Again`].
+/// Returns a graph that retries opening its sources and sinks, without limit, while they fail with
+/// [`ConnectError::Again`].
 ///
-/// `build` must return the same graph each time. `report` gets the vertex with each error, and with `None` when it is open.
-/// [`run`](super::run) takes no orders while it waits, so this is for workers that can be killed.
+/// `build` must return the same graph each time. `report` is called with the vertex and each error, and with `None` on
+/// recovery. [`run`](super::run) handles no commands while it waits, so use this only in workers that can be killed.
 ///
 /// # Errors
-/// That of `build`.
+/// If `build` fails.
 pub fn retry_opening(
     build: impl Fn() -> Result<Graph, String> + 'static,
     report: impl Fn(&str, Option<String>) + 'static,
@@ -54,7 +55,7 @@ struct Retries {
 }
 
 impl Retries {
-    /// An opener can be called once, so each retry takes a new one from a new graph with `opener`.
+    /// An opener can be called only once, so each retry extracts a new one from a new graph with `opener`.
     fn wrap<C: 'static, T: 'static>(
         self: &Rc<Self>,
         name: &str,

@@ -1,4 +1,5 @@
-//! A sink in the dataflow: writes what comes, and stages it at the end of each epoch until the snapshot of that epoch counts.
+//! The sink operator and its two-phase commit: output is staged at the end of each epoch, and committed with that
+//! epoch's snapshot.
 
 use std::cell::RefCell;
 use std::collections::VecDeque;
@@ -16,19 +17,19 @@ use crate::operator::{Fault, Operator, Output};
 use crate::state::codec::{Reader, put_bytes};
 use crate::state::{Part, Restore, Writer};
 
-/// How long a sink may take to show what an earlier attempt had staged, and when that is tried again.
-const RESTORE_WITHIN: Duration = Duration::from_secs(30);
-const AGAIN_AFTER: Duration = Duration::from_millis(50);
+/// The timeout and the retry interval for committing the staged output of an earlier attempt.
+const RESTORE_TIMEOUT: Duration = Duration::from_secs(30);
+const RETRY_BACKOFF: Duration = Duration::from_millis(50);
 
-/// The operator of a sink.
+/// Adapts a sink to the [`Operator`] trait.
 pub(super) struct SinkOperator {
     pending: Rc<RefCell<PendingCommits>>,
     shared: Shared,
-    /// Batches that the sink could not take yet, in order.
+    /// Batches that the sink has not accepted yet, in order.
     waiting: VecDeque<RecordBatch>,
-    /// What was staged in the present epoch, once it has ended.
+    /// The result of `prepare` for the epoch that has just ended.
     prepared: Option<Option<Vec<u8>>>,
-    troubled: bool,
+    is_failing: bool,
 }
 
 impl fmt::Debug for SinkOperator {
@@ -44,11 +45,11 @@ impl SinkOperator {
             shared,
             waiting: VecDeque::new(),
             prepared: None,
-            troubled: false,
+            is_failing: false,
         }
     }
 
-    /// What was done, if it was. What may work later is told, and is none.
+    /// Classifies the result of a sink call. A retriable error is reported, and yields `None`.
     fn done<T>(&mut self, done: Result<T, ConnectError>) -> Result<Option<T>, Fault> {
         let (done, trouble) = match done {
             Ok(done) => (Some(done), None),
@@ -58,8 +59,8 @@ impl SinkOperator {
                 return Err(Fault(with_causes(&error)));
             }
         };
-        if self.troubled != trouble.is_some() {
-            self.troubled = trouble.is_some();
+        if self.is_failing != trouble.is_some() {
+            self.is_failing = trouble.is_some();
             self.shared.trouble(&self.pending.borrow().name, trouble);
         }
         Ok(done)
@@ -105,7 +106,7 @@ impl Operator for SinkOperator {
         true
     }
 
-    /// Every handle that is not known to be committed: one of an earlier epoch may still be under way.
+    /// Writes all uncommitted handles, including those of earlier epochs.
     fn snapshot(&mut self, writer: &mut Writer) -> Result<(), Fault> {
         let handle = self.prepared.take().flatten();
         let pending = &mut *self.pending.borrow_mut();
@@ -121,18 +122,18 @@ impl Operator for SinkOperator {
     }
 }
 
-/// Commits what a snapshot that counts has staged, and removes what none names. On the worker that is restored first.
+/// Recovers a sink, on worker 0 only: commits the output staged in the restored snapshot, and aborts the rest.
 pub(super) fn restore(name: &str, sink: &mut dyn crate::connect::Sink, shared: &Shared) -> Result<(), String> {
     if shared.index > 0 {
         return Ok(());
     }
     for handle in restored_handles(name, &shared.restore)? {
-        insist(name, shared, || sink.commit(&handle))?;
+        retry(name, shared, || sink.commit(&handle))?;
     }
-    insist(name, shared, || sink.sweep())
+    retry(name, shared, || sink.sweep())
 }
 
-/// Returns the handles that a snapshot names for a sink, those of each worker in order.
+/// Returns the commit handles of a sink in a snapshot, in order for each worker.
 pub(super) fn restored_handles(name: &str, restore: &Restore) -> Result<Vec<Vec<u8>>, String> {
     let mut handles = Vec::new();
     for part in restore.parts(name) {
@@ -140,38 +141,43 @@ pub(super) fn restored_handles(name: &str, restore: &Restore) -> Result<Vec<Vec<
         for block in &part.common {
             let mut reader = Reader(block);
             while !reader.is_empty() {
-                handles.push(reader.bytes().ok_or("its handles are cut off")?.to_vec());
+                handles.push(
+                    reader
+                        .bytes()
+                        .ok_or("failed to restore the sink: its commit handles are truncated")?
+                        .to_vec(),
+                );
             }
         }
     }
     Ok(handles)
 }
 
-/// Tries until it is done: a full disk or a broker that is away is no reason to begin anew again and again.
-fn insist(name: &str, shared: &Shared, mut attempt: impl FnMut() -> Result<(), ConnectError>) -> Result<(), String> {
+/// Retries for up to [`RESTORE_TIMEOUT`], so that a full disk or a broker outage does not cause a restart loop.
+fn retry(name: &str, shared: &Shared, mut attempt: impl FnMut() -> Result<(), ConnectError>) -> Result<(), String> {
     let begun = Instant::now();
-    let mut troubled = false;
+    let mut is_failing = false;
     loop {
         match attempt() {
             Ok(()) => {
-                if troubled {
+                if is_failing {
                     shared.trouble(name, None);
                 }
                 return Ok(());
             }
-            Err(ConnectError::Busy) if begun.elapsed() < RESTORE_WITHIN => {}
-            Err(error @ ConnectError::Again { .. }) if begun.elapsed() < RESTORE_WITHIN => {
-                troubled = true;
+            Err(ConnectError::Busy) if begun.elapsed() < RESTORE_TIMEOUT => {}
+            Err(error @ ConnectError::Again { .. }) if begun.elapsed() < RESTORE_TIMEOUT => {
+                is_failing = true;
                 shared.trouble(name, Some(with_causes(&error)));
             }
             Err(error) => return Err(with_causes(&error)),
         }
-        thread::sleep(AGAIN_AFTER);
+        thread::sleep(RETRY_BACKOFF);
     }
 }
 
 impl PendingCommits {
-    /// The snapshot of `epoch` counts: shows what was staged through it.
+    /// Commits the output that was staged up to `epoch`.
     pub(super) fn commit(&mut self, epoch: u64) -> Result<(), ConnectError> {
         while let Some((staged, handle)) = self.handles.first() {
             if *staged > epoch {

@@ -1,5 +1,5 @@
-//! A source in the dataflow: reads its splits in turn, stamps what they give with epoch and watermark, and remembers how far
-//! it has come at each epoch.
+//! The source operator: reads splits round-robin, stamps batches with epoch and watermark, and snapshots the positions
+//! at each epoch.
 
 use std::collections::{BTreeMap, HashSet};
 use std::rc::Rc;
@@ -10,11 +10,11 @@ use arrow_array::{Array, RecordBatch, StringArray, TimestampMillisecondArray};
 use proffer_errors::with_causes;
 use timely::dataflow::operators::Capability;
 
+use super::dropped_rows::Loss;
 use super::graph::{EventTimes, pass};
-use super::losses::Loss;
-use super::meter::{Meter, micros};
-use super::relations::Relations;
-use super::split::{AGAIN_AFTER, Extent, Place, Reading};
+use super::metrics::{Meter, micros};
+use super::source_dependencies::SourceDependencies;
+use super::split::{RETRY_BACKOFF, ReadExtent, SplitCheckpoint, SplitReader};
 use super::standings::{Activity, Coverage, Standing};
 use super::time::Time;
 use super::watermark::{STALL_PREFIX, Watermark};
@@ -26,13 +26,13 @@ use crate::operator::{Operator, Output};
 use crate::state::codec::Reader;
 use crate::state::{LAST, Writer};
 
-const LOOK_EVERY: Duration = Duration::from_millis(100);
-/// How long a source may read before the others have their turn, and how soon it looks again when there was nothing.
-const TURN: Duration = Duration::from_millis(1);
+const DISCOVERY_INTERVAL: Duration = Duration::from_millis(100);
+/// The time slice of a source, followed by the bounds of its polling backoff when it is idle.
+const TIME_SLICE: Duration = Duration::from_millis(1);
 const IDLE: Duration = Duration::from_millis(1);
 const IDLE_MAX: Duration = Duration::from_millis(20);
-/// How long a source waits for tables before it says so.
-const WAIT_TOLD: Duration = Duration::from_millis(500);
+/// How long a source waits for lookup tables before it reports that.
+const WAIT_REPORT_DELAY: Duration = Duration::from_millis(500);
 
 fn rejected_batch(source: &str, rejected: &[Rejected], now_ms: i64) -> RecordBatch {
     let text = |of: &dyn Fn(&Rejected) -> String| Arc::new(StringArray::from_iter_values(rejected.iter().map(of)));
@@ -46,10 +46,10 @@ fn rejected_batch(source: &str, rejected: &[Rejected], now_ms: i64) -> RecordBat
             Arc::new(TimestampMillisecondArray::from(vec![now_ms; rejected.len()])),
         ],
     )
-    .expect("the columns are those of the schema")
+    .expect("the columns match the schema")
 }
 
-/// The source of one vertex on this worker.
+/// One worker's instance of a source.
 pub(super) struct SourceVertex {
     pub(super) name: String,
     pub(super) source: Box<dyn Source>,
@@ -59,30 +59,30 @@ pub(super) struct SourceVertex {
     pub(super) participant: usize,
     pub(super) shared: Shared,
     pub(super) meter: Meter,
-    /// What earlier attempts have read.
-    restored: BTreeMap<String, Place>,
-    splits: Vec<Reading>,
+    /// Restored checkpoints of splits that have not been discovered yet.
+    restored: BTreeMap<String, SplitCheckpoint>,
+    splits: Vec<SplitReader>,
     next: usize,
-    /// The names of all splits that were told, of other workers' too.
+    /// The names of all discovered splits, including those of other workers.
     known: HashSet<String>,
     complete: bool,
-    /// The splits were found at least once.
+    /// True after the first successful discovery.
     found: bool,
-    look_at: Instant,
+    discover_at: Instant,
     epoch: u64,
     number: usize,
-    relations: Relations,
-    /// Since when it waits for tables; none when it has begun.
+    relations: SourceDependencies,
+    /// Since when it has waited for lookup tables; `None` once it has started.
     waits_since: Option<Instant>,
-    /// The epoch in which it had read all that was there when the job began.
+    /// The epoch in which it caught up with the data that existed at the start of the job.
     present: Option<u64>,
-    /// When it last had rows or was in trouble.
-    stirred: Instant,
+    /// The time of its last rows or its last error.
+    last_active: Instant,
     watermark: EventTime,
     held_back_since: Option<Instant>,
     idle: Duration,
-    troubled: bool,
-    /// What the source waits for, as it was told last.
+    is_failing: bool,
+    /// The last reported message about missing input.
     missing: Option<String>,
     /// The stall that was reported last.
     stall: Option<String>,
@@ -90,17 +90,17 @@ pub(super) struct SourceVertex {
     draining: bool,
 }
 
-/// Sends a batch at one of the outputs.
-type Give<'a> = dyn FnMut(&[Capability<Time>; 2], usize, RecordBatch) + 'a;
+/// Sends a batch to an output port.
+type Emit<'a> = dyn FnMut(&[Capability<Time>; 2], usize, RecordBatch) + 'a;
 
-/// What a turn gave.
-pub(super) struct Turn {
-    /// When the source wants its next turn; none when it has ended.
+/// The result of one time slice.
+pub(super) struct PollResult {
+    /// The delay until the next time slice, or `None` if the source has ended.
     pub(super) next: Option<Duration>,
 }
 
 impl SourceVertex {
-    #[expect(clippy::too_many_arguments, reason = "they are the fields of the vertex")]
+    #[expect(clippy::too_many_arguments, reason = "these are the fields of the vertex")]
     pub(super) fn new(
         name: String,
         mut source: Box<dyn Source>,
@@ -111,20 +111,21 @@ impl SourceVertex {
         shared: Shared,
         meter: Meter,
     ) -> Result<SourceVertex, String> {
-        let mut restored: BTreeMap<String, Place> = BTreeMap::new();
+        let mut restored: BTreeMap<String, SplitCheckpoint> = BTreeMap::new();
         for part in shared.restore.parts(&name) {
             for block in &part?.common {
                 let mut reader = Reader(block);
                 while !reader.is_empty() {
-                    let (name, place) = Place::get(&mut reader).ok_or("its positions are cut off")?;
+                    let (name, place) = SplitCheckpoint::get(&mut reader)
+                        .ok_or("failed to restore the source: its positions are truncated")?;
                     restored.insert(name, place);
                 }
             }
         }
-        let was_present = !restored.is_empty() && restored.values().all(|place| place.extent != Extent::Some);
+        let was_present = !restored.is_empty() && restored.values().all(|place| place.extent != ReadExtent::Some);
         let all = restored.clone();
         restored.retain(|name, _| owner(name, shared.peers) == shared.index);
-        let begun = restored.iter().filter(|(_, place)| place.extent != Extent::Ended);
+        let begun = restored.iter().filter(|(_, place)| place.extent != ReadExtent::Ended);
         source.begun(&begun.map(|(name, _)| name.as_str()).collect::<Vec<_>>());
         let read = all
             .iter()
@@ -135,7 +136,10 @@ impl SourceVertex {
         } else {
             BEGINNING
         };
-        let (number, relations) = shared.standings.find(&name).ok_or("it is not in the graph")?;
+        let (number, relations) = shared
+            .standings
+            .find(&name)
+            .ok_or("the source is not in the job graph")?;
         let mut event_time = event_times.map(|times| Watermark::new(times, relations.triggers.clone()));
         if let Some(watermark) = &mut event_time {
             restored.values().for_each(|place| watermark.restore(place.latest));
@@ -156,17 +160,17 @@ impl SourceVertex {
             known: HashSet::new(),
             complete: finished,
             found: finished,
-            look_at: Instant::now(),
+            discover_at: Instant::now(),
             epoch: shared.epoch.get(),
             number,
             relations,
             waits_since: waits.then(Instant::now),
             present: was_present.then(|| shared.restore.epoch()),
-            stirred: Instant::now(),
+            last_active: Instant::now(),
             watermark,
             held_back_since: None,
             idle: IDLE,
-            troubled: false,
+            is_failing: false,
             missing: None,
             stall: None,
             stall_check_at: Instant::now(),
@@ -175,10 +179,10 @@ impl SourceVertex {
         })
     }
 
-    /// Reads for a while. `give` is called with what was read, while `capability` says with which stamp.
-    pub(super) fn turn(&mut self, capability: &mut Option<[Capability<Time>; 2]>, give: &mut Give<'_>) -> Turn {
+    /// Reads for one time slice. Passes batches to `emit`, with `capability` as their timestamp.
+    pub(super) fn poll(&mut self, capability: &mut Option<[Capability<Time>; 2]>, emit: &mut Emit<'_>) -> PollResult {
         let Some(capabilities) = capability else {
-            return Turn { next: None };
+            return PollResult { next: None };
         };
         let begun = Instant::now();
         self.advance_epoch();
@@ -186,48 +190,48 @@ impl SourceVertex {
         match self.shared.reach.get() {
             Reach::All => {}
             Reach::Present => self.drain(),
-            Reach::Nothing => return Turn { next: Some(IDLE_MAX) },
+            Reach::Nothing => return PollResult { next: Some(IDLE_MAX) },
         }
-        self.look(begun);
+        self.discover_splits(begun);
         if self.waits_since.is_some_and(|since| !self.may_begin(since)) {
             self.open(begun);
-            return Turn { next: Some(IDLE_MAX) };
+            return PollResult { next: Some(IDLE_MAX) };
         }
-        let (mut some, mut barren) = (false, 0);
+        let (mut some, mut empty_reads) = (false, 0);
         let mut output = Output::default();
         let more = loop {
-            let place = match barren < self.splits.len() && self.may_read(begun) {
+            let place = match empty_reads < self.splits.len() && self.may_read(begun) {
                 true => self.pick(begun),
                 false => None,
             };
             let Some(place) = place else { break false };
             let read = self.read(place, &mut output);
-            some |= read != Read::Nothing;
-            barren = if read == Read::More { 0 } else { barren + 1 };
+            some |= read != ReadOutcome::Nothing;
+            empty_reads = if read == ReadOutcome::More { 0 } else { empty_reads + 1 };
             for (port, batch) in output.drain() {
                 self.meter.change(|measures| {
                     measures.rows_out += if port == 0 { batch.num_rows() as u64 } else { 0 };
                 });
-                give(capabilities, port, batch);
+                emit(capabilities, port, batch);
             }
             self.advance_watermark();
             self.downgrade(capabilities);
-            if begun.elapsed() >= TURN {
-                break barren < self.splits.len();
+            if begun.elapsed() >= TIME_SLICE {
+                break empty_reads < self.splits.len();
             }
         };
         let activity = self.advance_watermark();
         self.downgrade(capabilities);
-        self.tell(activity);
+        self.publish_progress(activity);
         self.report_stall(begun);
         self.meter.worked(begun);
-        if self.complete && self.splits.iter().all(Reading::is_over) {
+        if self.complete && self.splits.iter().all(SplitReader::is_finished) {
             self.finish();
             *capability = None;
-            return Turn { next: None };
+            return PollResult { next: None };
         }
         self.idle = if some { IDLE } else { (self.idle * 2).min(IDLE_MAX) };
-        Turn {
+        PollResult {
             next: Some(if more && self.shared.may_read() {
                 Duration::ZERO
             } else {
@@ -236,58 +240,58 @@ impl SourceVertex {
         }
     }
 
-    /// Whether the tables were read that its rows are looked up in, and rows that are read now come behind theirs.
+    /// Returns true once the lookup tables are loaded, and new rows would be processed after theirs.
     fn may_begin(&mut self, since: Instant) -> bool {
         let standings = &self.shared.standings;
         let tables = self.relations.tables.iter();
         let missing = tables.clone().find(|table| standings.present(**table).is_none());
         if let Some(&table) = missing {
-            if since.elapsed() >= WAIT_TOLD && !std::mem::replace(&mut self.troubled, true) {
+            if since.elapsed() >= WAIT_REPORT_DELAY && !std::mem::replace(&mut self.is_failing, true) {
                 let table = standings.name(table);
-                let trouble = format!("waits until the table {table} was read to where it ended when the job began");
+                let trouble = format!("waiting for lookup table {table} to finish its initial load");
                 self.shared.trouble(&self.name, Some(trouble));
             }
             return false;
         }
-        // Operators take the rows of one epoch after those of the other.
+        // Operators process epochs in order, so the stream must start in a later epoch than the tables.
         if tables.filter_map(|table| standings.present(*table)).max() >= Some(self.epoch) {
-            self.shared.hurry.set(true);
+            self.shared.end_epoch_early.set(true);
             return false;
         }
         self.waits_since = None;
-        self.stirred = Instant::now();
-        self.mend();
+        self.last_active = Instant::now();
+        self.report_recovery();
         true
     }
 
-    /// Begins with the splits that there are, though nothing is read yet: what comes meanwhile belongs to the job.
+    /// Opens the known splits without reading, so that records that arrive meanwhile are not skipped.
     fn open(&mut self, now: Instant) {
         for place in 0..self.splits.len() {
             let split = &mut self.splits[place];
             if split.split.is_none()
-                && split.may_have(now)
+                && split.is_readable(now)
                 && let Some(error) = split.open(&mut *self.source, self.draining).err()
             {
-                split.later(&Intake::default());
+                split.schedule_retry(&Intake::default());
                 self.trouble(&error);
             }
         }
     }
 
-    /// Something went well: says so, if nothing else is wrong.
-    fn mend(&mut self) {
-        let is_well = || self.splits.iter().all(|split| split.again_at.is_none());
-        if self.troubled && self.waits_since.is_none() && self.missing.is_none() && is_well() {
-            self.troubled = false;
+    /// Reports recovery after a success, unless another problem remains.
+    fn report_recovery(&mut self) {
+        let is_well = || self.splits.iter().all(|split| split.retry_at.is_none());
+        if self.is_failing && self.waits_since.is_none() && self.missing.is_none() && is_well() {
+            self.is_failing = false;
             self.shared.trouble(&self.name, None);
         }
     }
 
-    /// Says to the other workers and sources how far this one is.
-    fn tell(&mut self, activity: Activity) {
+    /// Publishes this source's progress to other workers and sources.
+    fn publish_progress(&mut self, activity: Activity) {
         if self.relations.is_awaited && self.present.is_none() {
             let is_there = self.found && (self.complete || !self.known.is_empty());
-            if is_there && self.splits.iter().all(|split| split.caught_up || split.is_over()) {
+            if is_there && self.splits.iter().all(|split| split.caught_up || split.is_finished()) {
                 self.present = Some(self.epoch);
             }
         }
@@ -321,28 +325,29 @@ impl SourceVertex {
     fn advance_epoch(&mut self) {
         let epoch = self.shared.epoch.get();
         if epoch > self.epoch {
-            // Where epochs were skipped, what was read belongs to the first of them: a snapshot of it must have this.
-            self.write_down(self.epoch, epoch - 1);
+            // If epochs were skipped, the rows read so far belong to the first of them, whose snapshot must include
+            // them.
+            self.snapshot(self.epoch, epoch - 1);
             self.epoch = epoch;
         }
     }
 
     fn drain(&mut self) {
         if !std::mem::replace(&mut self.draining, true) {
-            self.look_at = Instant::now();
+            self.discover_at = Instant::now();
             let open = self.splits.iter_mut().filter_map(|split| split.split.as_mut());
             open.for_each(|split| split.drain());
         }
     }
 
     fn finish(&mut self) {
-        self.tell(Activity::Rests);
+        self.publish_progress(Activity::Rests);
         self.set_stall(None);
-        self.write_down(self.epoch, LAST);
+        self.snapshot(self.epoch, LAST);
         self.meter.change(|measures| measures.watermark_ms = None);
     }
 
-    fn write_down(&mut self, epoch: u64, through: u64) {
+    fn snapshot(&mut self, epoch: u64, through: u64) {
         let tracker = Rc::clone(&self.shared.tracker);
         let mut writer = tracker.borrow().writer(self.participant, epoch);
         self.write(&mut writer);
@@ -351,7 +356,7 @@ impl SourceVertex {
 
     fn write(&mut self, writer: &mut Writer) {
         let base = writer.is_base();
-        // A position also moves where there are no rows: to where a split begins, for example.
+        // A position can move without rows, for example to the start offset of a split.
         for split in &mut self.splits {
             split.moved |= split.place().position != split.put;
         }
@@ -369,14 +374,14 @@ impl SourceVertex {
                     split.written.push_back((epoch, place.position));
                 }
             }
-            // What was read before and is not there now may come back.
+            // Keep the checkpoints of missing splits, which may reappear.
             if base {
                 self.restored.iter().for_each(|(name, place)| place.put(name, bytes));
             }
         });
     }
 
-    /// The snapshot of `epoch` counts: tells the splits that what they gave until then is not read again.
+    /// Notifies the splits of the positions that the snapshot of `epoch` has committed.
     pub(super) fn committed(&mut self, epoch: u64) {
         for split in &mut self.splits {
             let count = split.written.partition_point(|(written, _)| *written <= epoch);
@@ -386,20 +391,20 @@ impl SourceVertex {
         }
     }
 
-    fn look(&mut self, now: Instant) {
-        if self.complete || now < self.look_at {
+    fn discover_splits(&mut self, now: Instant) {
+        if self.complete || now < self.discover_at {
             return;
         }
         if self.draining && !self.source.prepare_last_look() {
-            self.look_at = now + IDLE_MAX;
+            self.discover_at = now + IDLE_MAX;
             return;
         }
-        self.look_at = now + LOOK_EVERY;
+        self.discover_at = now + DISCOVERY_INTERVAL;
         let horizon = self.shared.standings.horizon(self.number);
         let discovered = match self.source.discover() {
             Ok(discovered) => discovered,
             Err(error) => {
-                self.look_at = now + AGAIN_AFTER * 5;
+                self.discover_at = now + RETRY_BACKOFF * 5;
                 return self.trouble(&error);
             }
         };
@@ -409,8 +414,8 @@ impl SourceVertex {
             self.shared.trouble(&self.name, missing.clone());
             self.missing = missing;
         }
-        self.mend();
-        // What appears while the job drains is not there yet.
+        self.report_recovery();
+        // Splits that appear during a drain are ignored.
         self.complete = discovered.complete || self.draining;
         for name in discovered.splits {
             if self.known.contains(&name) {
@@ -419,58 +424,58 @@ impl SourceVertex {
             self.known.insert(name.clone());
             if owner(&name, self.shared.peers) == self.shared.index {
                 let restored = self.restored.remove(&name);
-                self.splits.push(Reading::new(name, restored));
+                self.splits.push(SplitReader::new(name, restored));
                 self.shared.standings.discover(self.number);
             }
         }
         if let Some(watermark) = &mut self.event_time {
-            // Where files land without a pause, no listing is later than all discoveries.
+            // If files arrive continuously, no listing is newer than all discoveries, so accept one made just now.
             if self.source.listed_at().is_some_and(|listed_at| listed_at >= now) {
                 watermark.horizon = horizon;
             }
-            for split in self.splits.iter_mut().filter(|split| !split.is_over()) {
+            for split in self.splits.iter_mut().filter(|split| !split.is_finished()) {
                 split.outlook = self.source.outlook(&split.name);
             }
         }
     }
 
-    /// The next split that may have something.
+    /// Picks the next readable split, round-robin.
     fn pick(&mut self, now: Instant) -> Option<usize> {
         let count = self.splits.len();
         let place = (0..count)
             .map(|offset| (self.next + offset) % count)
-            .find(|&place| self.splits[place].may_have(now))?;
+            .find(|&place| self.splits[place].is_readable(now))?;
         self.next = place + 1;
         Some(place)
     }
 
-    fn read(&mut self, place: usize, output: &mut Output) -> Read {
+    fn read(&mut self, place: usize, output: &mut Output) -> ReadOutcome {
         let mut intake = Intake::default();
         let mut is_waiting = false;
         match self.splits[place].read(&mut *self.source, self.draining, &mut intake) {
             Ok(progress) => {
                 let split = &mut self.splits[place];
-                split.learn(progress, &intake);
+                split.record_progress(progress, &intake);
                 is_waiting = progress == Progress::Waiting;
                 split.drained = self.draining && is_waiting;
-                self.mend();
+                self.report_recovery();
             }
             Err(error) => {
-                self.splits[place].later(&intake);
+                self.splits[place].schedule_retry(&intake);
                 self.trouble(&error);
             }
         }
         match self.take(place, intake, output) {
-            false => Read::Nothing,
-            true if is_waiting => Read::All,
-            true => Read::More,
+            false => ReadOutcome::Nothing,
+            true if is_waiting => ReadOutcome::All,
+            true => ReadOutcome::More,
         }
     }
 
     fn take(&mut self, place: usize, intake: Intake, output: &mut Output) -> bool {
         let some = !intake.batches.is_empty() || !intake.rejected.is_empty();
         if some {
-            self.stirred = Instant::now();
+            self.last_active = Instant::now();
         }
         let rows: usize = intake.batches.iter().map(RecordBatch::num_rows).sum();
         self.meter.change(|measures| {
@@ -523,8 +528,8 @@ impl SourceVertex {
         if matches!(error, ConnectError::Hopeless { .. }) {
             return self.shared.fail(&self.name, with_causes(error));
         }
-        self.troubled = true;
-        self.stirred = Instant::now();
+        self.is_failing = true;
+        self.last_active = Instant::now();
         self.shared.error(&self.name, "", error);
     }
 
@@ -537,17 +542,17 @@ impl SourceVertex {
         if self.found && (self.complete || self.source.listed_at().is_none_or(is_listed)) {
             watermark.horizon = standings.horizon(self.number);
         }
-        let activity = watermark.advance(&self.splits, self.stirred);
+        let activity = watermark.advance(&self.splits, self.last_active);
         self.watermark = self.watermark.max(watermark.current);
         activity
     }
 
-    /// Reports that the watermark has stalled, or moves again.
+    /// Reports that the watermark has stalled or recovered.
     fn report_stall(&mut self, now: Instant) {
         let Some(watermark) = self.event_time.as_mut().filter(|_| now >= self.stall_check_at) else {
             return;
         };
-        self.stall_check_at = now + LOOK_EVERY;
+        self.stall_check_at = now + DISCOVERY_INTERVAL;
         let lag = self.shared.standings.lag(self.number);
         let stall = watermark.stall(&self.splits, lag, &*self.source, now);
         self.set_stall(stall);
@@ -576,17 +581,18 @@ impl SourceVertex {
     }
 }
 
-/// What came of a look at a split.
+/// The outcome of reading a split.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Read {
+enum ReadOutcome {
     Nothing,
-    /// All rows that there were. Who asks again at once gets the next ones one by one.
+    /// All available rows. Polling again at once would yield tiny batches.
     All,
-    /// Rows, and there may be more.
+    /// Rows, and more may be available.
     More,
 }
 
-/// The worker that reads a split: by the number in its name, so that partitions are shared evenly, and by the rest of it.
+/// Assigns a split to a worker: by the number in its name, which spreads partitions evenly, plus the hash of its
+/// prefix.
 pub(super) fn owner(split: &str, peers: usize) -> usize {
     let end = split.rfind(|c: char| c.is_ascii_digit()).map_or(0, |last| last + 1);
     let begin = split[..end].rfind(|c: char| !c.is_ascii_digit()).map_or(0, |before| {

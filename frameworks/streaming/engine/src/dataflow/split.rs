@@ -7,51 +7,51 @@ use crate::batch::{BEGINNING, EventTime, ROWS_MAX};
 use crate::connect::{ConnectError, Intake, Outlook, Progress, Source, Split};
 use crate::state::codec::{Reader, put_bytes};
 
-pub(super) const AGAIN_AFTER: Duration = Duration::from_millis(100);
-const AGAIN_AFTER_MAX: Duration = Duration::from_secs(5);
+pub(super) const RETRY_BACKOFF: Duration = Duration::from_millis(100);
+const RETRY_BACKOFF_MAX: Duration = Duration::from_secs(5);
 
-/// How far a split has come.
+/// The stored state of a split.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Place {
+pub(super) struct SplitCheckpoint {
     pub(super) position: Vec<u8>,
     pub(super) latest: EventTime,
-    pub(super) extent: Extent,
+    pub(super) extent: ReadExtent,
 }
 
-/// How much of a split was read.
+/// How much of a split has been read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Extent {
+pub(super) enum ReadExtent {
     Some,
-    /// All that it will ever have.
+    /// All of it, and it has ended.
     Ended,
-    /// All that it had when the job began.
+    /// Everything that it contained at the start of the job.
     Present,
 }
 
-impl Place {
+impl SplitCheckpoint {
     pub(super) fn put(&self, name: &str, bytes: &mut Vec<u8>) {
         put_bytes(bytes, name.as_bytes());
         put_bytes(bytes, &self.position);
         bytes.extend_from_slice(&self.latest.to_le_bytes());
         bytes.push(match self.extent {
-            Extent::Some => 0,
-            Extent::Ended => 1,
-            Extent::Present => 2,
+            ReadExtent::Some => 0,
+            ReadExtent::Ended => 1,
+            ReadExtent::Present => 2,
         });
     }
 
-    pub(super) fn get(reader: &mut Reader<'_>) -> Option<(String, Place)> {
+    pub(super) fn get(reader: &mut Reader<'_>) -> Option<(String, SplitCheckpoint)> {
         let name = std::str::from_utf8(reader.bytes()?).ok()?.to_owned();
         let position = reader.bytes()?.to_vec();
         let latest = reader.i64()?;
         let extent = match reader.u8()? {
-            1 => Extent::Ended,
-            2 => Extent::Present,
-            _ => Extent::Some,
+            1 => ReadExtent::Ended,
+            2 => ReadExtent::Present,
+            _ => ReadExtent::Some,
         };
         Some((
             name,
-            Place {
+            SplitCheckpoint {
                 position,
                 latest,
                 extent,
@@ -60,52 +60,52 @@ impl Place {
     }
 }
 
-/// A split that this worker owns.
+/// The reader state of a split that this worker owns.
 #[derive(Debug)]
-pub(super) struct Reading {
+pub(super) struct SplitReader {
     pub(super) name: String,
     pub(super) split: Option<Box<dyn Split>>,
     pub(super) latest: EventTime,
-    /// The earliest event time of its first batch, if this attempt read that.
+    /// The earliest event time in its first batch, if this attempt read that batch.
     pub(super) start: Option<EventTime>,
-    /// It was read to its end once, with rows.
+    /// True once it was read to its end with at least one row.
     pub(super) has_landed: bool,
     pub(super) outlook: Outlook,
     pub(super) ended: bool,
-    /// The job drains, and this had been read to where it ended then.
+    /// True if the job is draining, and the split has reached its end for the drain.
     pub(super) drained: bool,
-    /// Everything was given that was there when it was opened.
+    /// True once everything that it contained when it was opened has been read.
     pub(super) caught_up: bool,
-    /// Since when there was nothing to read; none while it is in trouble.
+    /// Since when it has been idle; `None` while it is failing.
     pub(super) idle_since: Option<Instant>,
-    pub(super) again_at: Option<Instant>,
-    again_after: Duration,
-    /// It has moved since it was last written down.
+    pub(super) retry_at: Option<Instant>,
+    retry_backoff: Duration,
+    /// True if it has changed since the last snapshot.
     pub(super) moved: bool,
-    /// Where it is to be opened, until it is.
+    /// The position at which to open it.
     pub(super) position: Option<Vec<u8>>,
-    /// The position that was written down last.
+    /// The position in the last snapshot.
     pub(super) put: Vec<u8>,
-    /// The positions that were written down and do not count yet, with their epochs.
+    /// The positions in uncommitted snapshots, with their epochs.
     pub(super) written: VecDeque<(u64, Vec<u8>)>,
 }
 
-impl Reading {
-    pub(super) fn new(name: String, restored: Option<Place>) -> Reading {
+impl SplitReader {
+    pub(super) fn new(name: String, restored: Option<SplitCheckpoint>) -> SplitReader {
         let place = restored.as_ref();
-        Reading {
+        SplitReader {
             name,
             split: None,
             latest: place.map_or(BEGINNING, |place| place.latest),
-            ended: place.is_some_and(|place| place.extent == Extent::Ended),
+            ended: place.is_some_and(|place| place.extent == ReadExtent::Ended),
             start: None,
             has_landed: false,
             outlook: Outlook::Open,
             drained: false,
-            caught_up: place.is_some_and(|place| place.extent != Extent::Some),
+            caught_up: place.is_some_and(|place| place.extent != ReadExtent::Some),
             idle_since: None,
-            again_at: None,
-            again_after: AGAIN_AFTER,
+            retry_at: None,
+            retry_backoff: RETRY_BACKOFF,
             moved: false,
             put: Vec::new(),
             position: restored.map(|place| place.position),
@@ -113,26 +113,26 @@ impl Reading {
         }
     }
 
-    pub(super) fn place(&self) -> Place {
+    pub(super) fn place(&self) -> SplitCheckpoint {
         let opened = self.split.as_ref().map(|split| split.position());
-        Place {
+        SplitCheckpoint {
             position: opened.or_else(|| self.position.clone()).unwrap_or_default(),
             latest: self.latest,
             extent: match (self.ended, self.caught_up) {
-                (true, _) => Extent::Ended,
-                (false, true) => Extent::Present,
-                (false, false) => Extent::Some,
+                (true, _) => ReadExtent::Ended,
+                (false, true) => ReadExtent::Present,
+                (false, false) => ReadExtent::Some,
             },
         }
     }
 
-    /// Whether nothing of it is left to read.
-    pub(super) fn is_over(&self) -> bool {
+    /// Returns true if nothing is left to read.
+    pub(super) fn is_finished(&self) -> bool {
         self.ended || self.drained
     }
 
-    pub(super) fn may_have(&self, now: Instant) -> bool {
-        !self.is_over() && self.again_at.is_none_or(|at| now >= at)
+    pub(super) fn is_readable(&self, now: Instant) -> bool {
+        !self.is_finished() && self.retry_at.is_none_or(|at| now >= at)
     }
 
     pub(super) fn open(&mut self, source: &mut dyn Source, draining: bool) -> Result<&mut dyn Split, ConnectError> {
@@ -144,7 +144,7 @@ impl Reading {
             }
             self.split = Some(split);
         }
-        Ok(&mut **self.split.as_mut().expect("it is open"))
+        Ok(&mut **self.split.as_mut().expect("the split was just opened"))
     }
 
     pub(super) fn read(
@@ -156,11 +156,11 @@ impl Reading {
         self.open(source, draining)?.read(ROWS_MAX, intake)
     }
 
-    pub(super) fn learn(&mut self, progress: Progress, intake: &Intake) {
+    pub(super) fn record_progress(&mut self, progress: Progress, intake: &Intake) {
         let some = !intake.batches.is_empty() || !intake.rejected.is_empty();
-        self.again_after = AGAIN_AFTER;
+        self.retry_backoff = RETRY_BACKOFF;
         self.moved |= some;
-        self.again_at = None;
+        self.retry_at = None;
         let split = self.split.as_deref();
         let is_at_end = progress == Progress::Waiting && split.is_some_and(Split::is_at_end);
         if !self.caught_up && (is_at_end || split.is_some_and(Split::has_caught_up)) {
@@ -180,12 +180,12 @@ impl Reading {
         }
     }
 
-    /// It failed, maybe behind rows that it gave.
-    pub(super) fn later(&mut self, intake: &Intake) {
+    /// Schedules a retry after a failed read, which may have returned rows too.
+    pub(super) fn schedule_retry(&mut self, intake: &Intake) {
         self.moved |= !intake.batches.is_empty() || !intake.rejected.is_empty();
-        self.again_at = Some(Instant::now() + self.again_after);
-        self.again_after = (self.again_after * 2).min(AGAIN_AFTER_MAX);
-        // Nobody knows what it has.
+        self.retry_at = Some(Instant::now() + self.retry_backoff);
+        self.retry_backoff = (self.retry_backoff * 2).min(RETRY_BACKOFF_MAX);
+        // A failing split is not idle: it may have unread records.
         self.idle_since = None;
     }
 }
@@ -197,14 +197,14 @@ mod tests {
     #[test]
     fn places_of_snapshots_without_extents_are_read() {
         let old = |ended: u8| [&b"\x01\0\0\0a\x02\0\0\0xy"[..], &7_i64.to_le_bytes(), &[ended]].concat();
-        for (ended, extent) in [(0, Extent::Some), (1, Extent::Ended)] {
-            let place = Place {
+        for (ended, extent) in [(0, ReadExtent::Some), (1, ReadExtent::Ended)] {
+            let place = SplitCheckpoint {
                 position: b"xy".to_vec(),
                 latest: 7,
                 extent,
             };
             let old = old(ended);
-            let (name, read) = Place::get(&mut Reader(&old)).unwrap();
+            let (name, read) = SplitCheckpoint::get(&mut Reader(&old)).unwrap();
             assert_eq!((&*name, &read), ("a", &place));
             let mut bytes = Vec::new();
             place.put("a", &mut bytes);
@@ -214,14 +214,14 @@ mod tests {
 
     #[test]
     fn a_place_is_read_as_it_was_written() {
-        let place = Place {
+        let place = SplitCheckpoint {
             position: vec![1, 2],
             latest: -5,
-            extent: Extent::Present,
+            extent: ReadExtent::Present,
         };
         let mut bytes = Vec::new();
         place.put("a", &mut bytes);
-        assert_eq!(Place::get(&mut Reader(&bytes)), Some(("a".to_owned(), place)));
-        assert_eq!(Place::get(&mut Reader(&bytes[..bytes.len() - 1])), None);
+        assert_eq!(SplitCheckpoint::get(&mut Reader(&bytes)), Some(("a".to_owned(), place)));
+        assert_eq!(SplitCheckpoint::get(&mut Reader(&bytes[..bytes.len() - 1])), None);
     }
 }

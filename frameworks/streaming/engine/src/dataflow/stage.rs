@@ -16,10 +16,10 @@ use arrow_cast::display::array_value_to_string;
 use timely::dataflow::operators::Capability;
 use timely::progress::frontier::MutableAntichain;
 
+use super::batch_message::BatchMessage;
+use super::dropped_rows::Loss;
 use super::graph::pass;
-use super::losses::Loss;
-use super::meter::Meter;
-use super::parcel::Parcel;
+use super::metrics::Meter;
 use super::source::now_ms;
 use super::time::{Time, least};
 use super::worker::Shared;
@@ -35,7 +35,7 @@ const PAIRS_PER_TURN: usize = 16 * ROWS_MAX;
 struct Waiting {
     port: usize,
     watermark: EventTime,
-    parcel: Parcel,
+    parcel: BatchMessage,
 }
 
 /// One vertex that computes, on this worker.
@@ -134,7 +134,7 @@ impl Stage {
     }
 
     /// Takes a batch that has arrived.
-    pub(super) fn arrive(&mut self, port: usize, time: Time, mut parcel: Parcel, send: &mut Send<'_>) {
+    pub(super) fn arrive(&mut self, port: usize, time: Time, mut parcel: BatchMessage, send: &mut Send<'_>) {
         if time.epoch > self.epoch || self.pairs_left == 0 || self.has_backlog() {
             return self.postpone(port, time, parcel);
         }
@@ -146,7 +146,7 @@ impl Stage {
         let rows = self.pairs_left.checked_div(fan_out).unwrap_or(usize::MAX).max(1);
         if rows < batch.num_rows() {
             let rest = batch.slice(rows, batch.num_rows() - rows);
-            self.postpone(port, time, Parcel::new(rest));
+            self.postpone(port, time, BatchMessage::new(rest));
             batch = batch.slice(0, rows);
         }
         self.pairs_left = self.pairs_left.saturating_sub(batch.num_rows() * fan_out);
@@ -195,7 +195,7 @@ impl Stage {
     }
 
     /// Keeps a batch for its epoch, or for the next turn.
-    fn postpone(&mut self, port: usize, time: Time, mut parcel: Parcel) {
+    fn postpone(&mut self, port: usize, time: Time, mut parcel: BatchMessage) {
         // It stays under way while it waits, wherever it came from: else sources would read on, and the stash would grow.
         if parcel.weight == 0 {
             parcel.weigh(self.shared.index as u32);

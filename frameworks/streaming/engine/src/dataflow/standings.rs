@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use serde::{Deserialize, Serialize};
 
-use super::relations::Relations;
+use super::source_dependencies::SourceDependencies;
 use crate::batch::{BEGINNING, END, EventTime};
 
 /// How often a worker says how far it is to those who only follow it.
@@ -121,7 +121,7 @@ pub(super) struct Standings {
 }
 
 struct Known {
-    relations: Relations,
+    relations: SourceDependencies,
     /// By worker.
     standings: Vec<Standing>,
     /// What each worker was told last of this one.
@@ -155,7 +155,7 @@ impl Known {
 }
 
 impl Standings {
-    pub(super) fn new(index: usize, peers: usize, relations: Vec<Relations>, post: Post) -> Standings {
+    pub(super) fn new(index: usize, peers: usize, relations: Vec<SourceDependencies>, post: Post) -> Standings {
         let known = |relations| Known {
             relations,
             standings: vec![Standing::UNKNOWN; peers],
@@ -174,7 +174,7 @@ impl Standings {
     }
 
     /// The number of a source, and its relations.
-    pub(super) fn find(&self, name: &str) -> Option<(usize, Relations)> {
+    pub(super) fn find(&self, name: &str) -> Option<(usize, SourceDependencies)> {
         let sources = self.sources.borrow();
         let number = sources.iter().position(|known| known.relations.name == name)?;
         Some((number, sources[number].relations.clone()))
@@ -209,7 +209,7 @@ impl Standings {
     pub(super) fn lag(&self, source: usize) -> Option<Lag> {
         let sources = self.sources.borrow();
         let known = &sources[source];
-        let met = known.relations.meets.iter().map(|other| &sources[*other]);
+        let met = known.relations.co_inputs.iter().map(|other| &sources[*other]);
         let standings = met.chain([known]).flat_map(|known| &known.standings);
         let lag = Lag {
             earliest: standings.clone().map(|standing| standing.coverage.earliest).min()?,
@@ -228,7 +228,7 @@ impl Standings {
     pub(super) fn tell(&self, source: usize, standing: Standing) {
         let sources = &mut *self.sources.borrow_mut();
         if sources[source].standings[self.index] != standing {
-            self.learn(sources, source, self.index, standing);
+            self.record_progress(sources, source, self.index, standing);
         }
         if self.peers == 1 {
             return;
@@ -259,11 +259,11 @@ impl Standings {
     pub(super) fn hear(&self, note: Note) {
         let sources = &mut *self.sources.borrow_mut();
         if note.source < sources.len() && note.from < self.peers {
-            self.learn(sources, note.source, note.from, note.standing);
+            self.record_progress(sources, note.source, note.from, note.standing);
         }
     }
 
-    fn learn(&self, sources: &mut [Known], source: usize, worker: usize, standing: Standing) {
+    fn record_progress(&self, sources: &mut [Known], source: usize, worker: usize, standing: Standing) {
         let known = &mut sources[source].standings[worker];
         let before = std::mem::replace(known, standing);
         if before.present != standing.present {
@@ -303,13 +303,13 @@ impl Standings {
 /// Whether a worker goes by what others say of a source.
 fn follows(sources: &[Known], source: usize, worker: usize) -> bool {
     let pauses = |source: usize| sources[source].standings[worker].activity != Activity::Reads;
-    pauses(source) || sources[source].relations.meets.iter().any(|other| pauses(*other))
+    pauses(source) || sources[source].relations.co_inputs.iter().any(|other| pauses(*other))
 }
 
 /// How far a worker may go that reads nothing: to the watermark of the source, or, if that is idle, of the active ones that it meets.
 fn limit(sources: &[Known], source: usize) -> EventTime {
     let known = &sources[source];
-    let met = known.relations.meets.iter().map(|other| &sources[*other]);
+    let met = known.relations.co_inputs.iter().map(|other| &sources[*other]);
     let active = met.filter(|other| known.rests() && !other.rests());
     known
         .watermark()
@@ -326,12 +326,12 @@ mod tests {
     struct Workers(Vec<Standings>, Rc<RefCell<Vec<Note>>>);
 
     impl Workers {
-        fn new(peers: usize, meets: &[&[usize]]) -> Workers {
+        fn new(peers: usize, co_inputs: &[&[usize]]) -> Workers {
             let notes = Rc::new(RefCell::new(Vec::new()));
-            let relations = meets.iter().map(|meets| Relations {
-                meets: meets.iter().copied().collect(),
+            let relations = co_inputs.iter().map(|co_inputs| SourceDependencies {
+                co_inputs: co_inputs.iter().copied().collect(),
                 is_awaited: true,
-                ..Relations::default()
+                ..SourceDependencies::default()
             });
             let relations: Vec<_> = relations.collect();
             let worker = |index| {

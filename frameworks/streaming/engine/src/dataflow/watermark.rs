@@ -12,7 +12,7 @@ use arrow_array::types::TimestampMillisecondType;
 use arrow_array::{Array, RecordBatch};
 
 use super::graph::EventTimes;
-use super::split::Reading;
+use super::split::SplitReader;
 use super::standings::{Activity, Coverage, Horizon, Lag};
 use crate::batch::{BEGINNING, EventTime};
 use crate::connect::{Outlook, Source};
@@ -87,7 +87,7 @@ impl Watermark {
     }
 
     /// Records the event times of a batch that a split gave.
-    pub(super) fn observe(&mut self, split: &mut Reading, batch: &RecordBatch) {
+    pub(super) fn observe(&mut self, split: &mut SplitReader, batch: &RecordBatch) {
         let times = batch
             .column(self.times.column)
             .as_primitive::<TimestampMillisecondType>();
@@ -106,7 +106,7 @@ impl Watermark {
     }
 
     /// Records the initial content of a split, when it is first read to its end.
-    pub(super) fn observe_end(&mut self, split: &mut Reading) {
+    pub(super) fn observe_end(&mut self, split: &mut SplitReader) {
         if let Some(start) = split.start
             && (split.ended || split.idle_since.is_some())
             && !std::mem::replace(&mut split.has_landed, true)
@@ -117,7 +117,7 @@ impl Watermark {
     }
 
     /// Advances the watermark. `active_at` is when the source last had rows or an error.
-    pub(super) fn advance(&mut self, splits: &[Reading], active_at: Instant) -> Activity {
+    pub(super) fn advance(&mut self, splits: &[SplitReader], active_at: Instant) -> Activity {
         let (activity, limit) = match self.slowest(splits) {
             Some((limit, _)) => (Activity::Reads, limit),
             None if self.is_idle(active_at) => (Activity::Rests, self.horizon.followed),
@@ -130,7 +130,7 @@ impl Watermark {
     /// Describes the stall, if results have waited for this worker's watermark for [`STALL_AFTER`].
     pub(super) fn stall(
         &mut self,
-        splits: &[Reading],
+        splits: &[SplitReader],
         lag: Option<Lag>,
         source: &dyn Source,
         now: Instant,
@@ -151,7 +151,7 @@ impl Watermark {
         (now.duration_since(since) >= STALL_AFTER).then(|| self.describe(slowest, source))
     }
 
-    fn describe(&self, slowest: Option<&Reading>, source: &dyn Source) -> String {
+    fn describe(&self, slowest: Option<&SplitReader>, source: &dyn Source) -> String {
         let holder = slowest.map_or_else(|| "the source".to_owned(), |split| source.describe(&split.name));
         let (at, rows) = match jiff::Timestamp::from_millisecond(self.current) {
             Ok(watermark) => (format!(" at {watermark}"), "newer rows"),
@@ -173,14 +173,14 @@ impl Watermark {
     }
 
     /// The split that holds the watermark back most, with its limit.
-    fn slowest<'a>(&self, splits: &'a [Reading]) -> Option<(EventTime, &'a Reading)> {
+    fn slowest<'a>(&self, splits: &'a [SplitReader]) -> Option<(EventTime, &'a SplitReader)> {
         let limits = splits.iter().filter_map(|split| Some((self.limit(split)?, split)));
         limits.min_by_key(|(limit, _)| *limit)
     }
 
     /// How far a split lets the watermark go; none if it does not hold it back.
-    fn limit(&self, split: &Reading) -> Option<EventTime> {
-        if split.is_over() || split.idle_since.is_some_and(|since| self.is_idle(since)) {
+    fn limit(&self, split: &SplitReader) -> Option<EventTime> {
+        if split.is_finished() || split.idle_since.is_some_and(|since| self.is_idle(since)) {
             return None;
         }
         let own = self.of(split.latest);
@@ -230,8 +230,8 @@ mod tests {
         Watermark::new(times, vec![minutes])
     }
 
-    fn quiet(start: EventTime, latest: EventTime, outlook: Outlook) -> Reading {
-        let mut split = Reading::new("a".to_owned(), None);
+    fn quiet(start: EventTime, latest: EventTime, outlook: Outlook) -> SplitReader {
+        let mut split = SplitReader::new("a".to_owned(), None);
         (split.start, split.latest) = ((latest > BEGINNING).then_some(start), latest);
         (split.idle_since, split.outlook) = (Some(Instant::now()), outlook);
         split

@@ -6,10 +6,10 @@ use std::rc::Rc;
 
 use proffer_errors::with_causes;
 
-use super::credit::Credit;
-use super::losses::Losses;
-use super::meter::Meter;
-use super::snapshots::Tracker;
+use super::backpressure::Credit;
+use super::dropped_rows::Losses;
+use super::metrics::Meter;
+use super::snapshot_tracker::SnapshotTracker;
 use super::source::SourceVertex;
 use super::standings::Standings;
 use super::{Event, Restore};
@@ -21,7 +21,7 @@ pub(super) struct Shared {
     pub(super) index: usize,
     pub(super) peers: usize,
     pub(super) credit: Rc<Credit>,
-    pub(super) tracker: Rc<RefCell<Tracker>>,
+    pub(super) tracker: Rc<RefCell<SnapshotTracker>>,
     /// How many operators wait for the world outside. Meanwhile the others do, too: what they gave out would pile up.
     pub(super) held: Rc<Cell<usize>>,
     /// The epoch that sources are to stamp rows with.
@@ -32,7 +32,7 @@ pub(super) struct Shared {
     pub(super) timeless: Rc<HashSet<String>>,
     pub(super) standings: Rc<Standings>,
     /// Somebody waits for the end of the present epoch.
-    pub(super) hurry: Rc<Cell<bool>>,
+    pub(super) end_epoch_early: Rc<Cell<bool>>,
     pub(super) meters: Rc<RefCell<Vec<(String, Meter)>>>,
     pub(super) losses: Rc<RefCell<Losses>>,
     pub(super) sinks: Rc<RefCell<Vec<Rc<RefCell<PendingCommits>>>>>,
@@ -53,7 +53,7 @@ impl Shared {
 
     /// Whether sources may go on.
     pub(super) fn may_read(&self) -> bool {
-        self.credit.is_left() && self.held.get() == 0
+        self.credit.is_available() && self.held.get() == 0
     }
 
     pub(super) fn fail(&self, name: &str, fault: impl std::fmt::Display) {
@@ -100,5 +100,5 @@ pub(super) struct PendingCommits {
     /// By epoch, in order.
     pub(super) handles: Vec<(u64, Vec<u8>)>,
     /// Somebody was told that it cannot commit.
-    pub(super) troubled: bool,
+    pub(super) is_failing: bool,
 }

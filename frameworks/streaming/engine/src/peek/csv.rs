@@ -176,7 +176,7 @@ fn is_header(record: &Record, rows: &[&Record], is_first: bool) -> bool {
     let is_text = |values: &[&str]| style.infer_column("", values).data_type == "VARCHAR";
     let is_word = |name: &str| name.contains(char::is_alphabetic) && !is_missing(name) && is_text(&[name]);
     let named = || names.iter().zip(&columns);
-    let infer_column: Vec<bool> = named()
+    let typed: Vec<bool> = named()
         .filter(|(_, values)| !is_text(values))
         .map(|(name, _)| is_word(name))
         .collect();
@@ -189,8 +189,8 @@ fn is_header(record: &Record, rows: &[&Record], is_first: bool) -> bool {
             && seen.insert(name.to_string())
             && values.iter().all(|value| value.trim() != *name)
     };
-    let is_above_values = infer_column.iter().filter(|is_word| **is_word).count() * 2 > infer_column.len();
+    let is_above_values = typed.iter().filter(|is_word| **is_word).count() * 2 > typed.len();
     // Years, for example, may be the names of columns.
-    let begins_with_word = infer_column.first() == Some(&true) && is_first;
+    let begins_with_word = typed.first() == Some(&true) && is_first;
     is_above_values || begins_with_word || is_first && named().all(is_name)
 }

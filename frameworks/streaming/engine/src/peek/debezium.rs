@@ -67,22 +67,22 @@ pub(super) fn infer(records: &[&Node<'_>]) -> Option<Declaration> {
     match changes.iter().rev().find_map(|change| change.schema) {
         Some(schema) => {
             let columns = fields(schema).map(|(name, field)| InferredColumn::new(name, data_type(field)));
-            (infer.columns, infer.options) = (columns.collect(), Vec::new());
+            (declaration.columns, declaration.options) = (columns.collect(), Vec::new());
         }
         None => {
             let comment = "The records have no schema: dates, times and decimals may appear as numbers or base64.";
-            infer.comments.push(comment.to_owned());
+            declaration.comments.push(comment.to_owned());
         }
     }
-    for column in &mut infer.columns {
+    for column in &mut declaration.columns {
         if column.pattern.is_some() {
             *column = InferredColumn::new(&column.name, "VARCHAR");
         }
         column.disorder_ms = None;
     }
-    infer.options.insert(0, ("format", "debezium".to_owned()));
-    infer.key = key(&infer.columns, &changes);
-    Some(infer)
+    declaration.options.insert(0, ("format", "debezium".to_owned()));
+    declaration.key = key(&declaration.columns, &changes);
+    Some(declaration)
 }
 
 /// Guesses the primary key, which records do not name: `id`, and as many leading columns as make inserted rows unique.

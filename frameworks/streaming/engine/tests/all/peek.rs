@@ -65,7 +65,7 @@ fn what_may_mean_two_things_is_said() {
     let text = "id,day,price\n1,3/1/2026,\"$1,234.50\"\n2,4/2/2026,$7.00\n";
     let found = peeked("a.csv", text.as_bytes());
     assert!(
-        found.contains("day VARCHAR,  -- 3/1/2026 may begin with the day or with the month"),
+        found.contains("day VARCHAR,  -- 3/1/2026 is ambiguous between day first and month first"),
         "{found}"
     );
     assert!(found.contains("price_number AS CAST("), "{found}");
@@ -173,7 +173,7 @@ fn a_total_and_an_empty_row_are_pointed_out() {
     let statement = peeked("t.csv", b"id,n\n1,5\n2,7\n,\nTotal,12\n");
     for part in [
         "-- Line 4 has delimiters only",
-        "-- most values are of the type BIGINT, but not \"Total\"",
+        "-- most values are BIGINT, but \"Total\" is not",
     ] {
         assert!(statement.contains(part), "{statement}");
     }
@@ -199,8 +199,8 @@ fn rows_behind_the_sample_correct_the_declaration() {
 fn what_cannot_be_declared_is_refused_with_the_cause() {
     let directory = tempfile::tempdir().unwrap();
     for (name, content, cause) in [
-        ("empty.csv", &b""[..], "nothing in it"),
-        ("blank.json", b"\xef\xbb\xbf\n\n", "nothing in it"),
+        ("empty.csv", &b""[..], "the file is empty"),
+        ("blank.json", b"\xef\xbb\xbf\n\n", "the file is empty"),
         ("book.xlsx", b"PK\x03\x04\0\0", "export a spreadsheet as CSV"),
         ("half.json", b"[{\"a\":1},{\"a\":2}", "the array does not end"),
     ] {

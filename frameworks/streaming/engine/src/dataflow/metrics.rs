@@ -1,4 +1,4 @@
-//! What an operator has done, for those who look at a running job.
+//! Operator metrics.
 
 use std::cell::Cell;
 use std::rc::Rc;
@@ -6,31 +6,31 @@ use std::time::{Duration, Instant};
 
 use serde::{Deserialize, Serialize};
 
-/// What one operator has done on one worker since the attempt began.
+/// The metrics of one operator on one worker, since the start of the attempt.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Measures {
-    /// Rows that came in; at a source, rows that were read.
+    /// Rows received or, for a source, read.
     pub rows_in: u64,
-    /// Rows that were given out.
+    /// Rows emitted.
     pub rows_out: u64,
-    /// Bytes that were read from outside.
+    /// Bytes read from the external system.
     pub bytes_in: u64,
-    /// Records that could not be made rows.
+    /// Records that failed to decode.
     pub rejected: u64,
-    /// Rows that came too late for what they belong to.
+    /// Late rows.
     pub late: u64,
-    /// For how long it was at work, in microseconds.
+    /// Busy time in microseconds.
     pub busy_us: u64,
-    /// For how long it had to wait for credit, in microseconds.
+    /// Time under backpressure, waiting for credit, in microseconds.
     pub held_back_us: u64,
-    /// How many bytes of memory its state takes, about.
+    /// The approximate memory size of the state.
     pub state_bytes: u64,
-    /// Its watermark in milliseconds since the Unix epoch; none before it knows one and after the last row.
+    /// The watermark in milliseconds since the Unix epoch. `None` before the first watermark and after the last row.
     pub watermark_ms: Option<i64>,
 }
 
 impl Measures {
-    /// Adds what the same operator has done on another worker. The watermark is that of the one that is behind.
+    /// Adds the metrics of the same operator on another worker. The watermark becomes the minimum.
     pub fn add(&mut self, other: &Measures) {
         self.rows_in += other.rows_in;
         self.rows_out += other.rows_out;
@@ -44,7 +44,7 @@ impl Measures {
     }
 }
 
-/// Counts for one operator.
+/// A shared handle to the metrics of one operator.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Meter(Rc<Cell<Measures>>);
 
@@ -55,7 +55,7 @@ impl Meter {
         self.0.set(measures);
     }
 
-    /// Counts the time since `begun` as spent at work.
+    /// Adds the time since `begun` to the busy time.
     pub(super) fn worked(&self, begun: Instant) {
         self.change(|measures| measures.busy_us += micros(begun.elapsed()));
     }

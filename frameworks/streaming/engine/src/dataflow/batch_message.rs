@@ -1,7 +1,7 @@
-//! What travels on the edges of a dataflow: one batch each, and, between workers, who sent it.
+//! The message type of dataflow edges: one batch and, between workers, its sender.
 //!
-//! Within a process a parcel is handed over as it is. Between processes it is an Arrow IPC message without its schema, which
-//! both sides have from the plan and find by its fingerprint.
+//! Within a process, a message is passed as it is. Between processes, it is an Arrow IPC message without its schema.
+//! Both sides have the schema from the plan, and look it up by fingerprint.
 //!
 //! ```text
 //! 0                  an empty parcel: 0 u64
@@ -24,10 +24,10 @@ use timely::dataflow::channels::ContainerBytes;
 use crate::batch::{RecordBatch, SchemaRef};
 use crate::key;
 
-/// The schemas that batches of this process have, by fingerprint.
+/// The schemas of this process's batches, by fingerprint.
 static SCHEMAS: RwLock<Option<HashMap<u64, SchemaRef>>> = RwLock::new(None);
 
-/// Makes a schema known to this process.
+/// Registers a schema for decoding.
 pub(super) fn register(schema: &SchemaRef) {
     let mut schemas = SCHEMAS.write().unwrap_or_else(PoisonError::into_inner);
     schemas
@@ -40,7 +40,7 @@ fn known(fingerprint: u64) -> Option<SchemaRef> {
     schemas.as_ref()?.get(&fingerprint).cloned()
 }
 
-/// Names a schema: equal ones have the same fingerprint in every process. Never zero.
+/// A non-zero hash of a schema that is the same in every process.
 fn fingerprint(schema: &SchemaRef) -> u64 {
     let text: Vec<String> = schema
         .fields()
@@ -50,13 +50,13 @@ fn fingerprint(schema: &SchemaRef) -> u64 {
     key::hash_bytes(text.join(",").as_bytes()) | 1
 }
 
-/// A batch on its way.
+/// A batch in transit.
 #[derive(Debug, Default)]
-pub(super) struct Parcel {
+pub(super) struct BatchMessage {
     batch: Option<RecordBatch>,
-    /// The worker that sent it to another one.
+    /// The sending worker, if the message crosses workers.
     pub(super) origin: u32,
-    /// How many bytes it counts for, at its sender and at its receiver.
+    /// The bytes of credit that it uses.
     pub(super) weight: u64,
     encoded: OnceCell<Encoded>,
 }
@@ -72,9 +72,9 @@ impl fmt::Debug for Encoded {
     }
 }
 
-impl Clone for Parcel {
-    fn clone(&self) -> Parcel {
-        Parcel {
+impl Clone for BatchMessage {
+    fn clone(&self) -> BatchMessage {
+        BatchMessage {
             batch: self.batch.clone(),
             origin: self.origin,
             weight: self.weight,
@@ -83,29 +83,28 @@ impl Clone for Parcel {
     }
 }
 
-impl Parcel {
-    /// A parcel for a worker of this process.
-    pub(super) fn new(batch: RecordBatch) -> Parcel {
-        Parcel {
+impl BatchMessage {
+    /// A message that stays on its worker, and uses no credit.
+    pub(super) fn new(batch: RecordBatch) -> BatchMessage {
+        BatchMessage {
             batch: Some(batch),
-            ..Parcel::default()
+            ..BatchMessage::default()
         }
     }
 
-    /// A parcel for another worker, and its weight.
-    pub(super) fn sent(batch: RecordBatch, origin: u32) -> Parcel {
-        let mut parcel = Parcel::new(batch);
+    /// A message for another worker.
+    pub(super) fn sent(batch: RecordBatch, origin: u32) -> BatchMessage {
+        let mut parcel = BatchMessage::new(batch);
         parcel.weigh(origin);
         parcel
     }
 
-    /// Gives it the weight of its batch, for the worker from which it comes.
+    /// Sets the sender, and computes the weight.
     pub(super) fn weigh(&mut self, origin: u32) {
         self.weight = self.batch.as_ref().map_or(0, weight);
         self.origin = origin;
     }
 
-    /// Takes the batch out.
     pub(super) fn take(&mut self) -> Option<RecordBatch> {
         self.encoded = OnceCell::new();
         self.batch.take()
@@ -120,7 +119,7 @@ impl Parcel {
 }
 
 fn weight(batch: &RecordBatch) -> u64 {
-    // Slices share buffers, whose whole size would be counted again and again.
+    // Count only the sliced range, or shared buffers would be counted many times.
     let columns = batch.columns().iter();
     let bytes: usize = columns
         .map(|column| column.to_data().get_slice_memory_size().unwrap_or(0))
@@ -137,7 +136,7 @@ fn encode(batch: &RecordBatch) -> EncodedData {
             &IpcWriteOptions::default(),
             &mut IpcWriteContext::default(),
         )
-        .expect("a batch of the plan's types can be encoded");
+        .expect("Arrow IPC supports all planned types");
     data
 }
 
@@ -145,16 +144,16 @@ fn padding(length: usize) -> usize {
     length.next_multiple_of(8) - length
 }
 
-impl Accountable for Parcel {
+impl Accountable for BatchMessage {
     fn record_count(&self) -> i64 {
         self.batch.as_ref().map_or(0, |batch| batch.num_rows() as i64)
     }
 }
 
-impl ContainerBytes for Parcel {
-    fn from_bytes(bytes: Bytes) -> Parcel {
+impl ContainerBytes for BatchMessage {
+    fn from_bytes(bytes: Bytes) -> BatchMessage {
         // The bytes come from a worker of this attempt, which runs the same program and the same plan.
-        decode(&bytes).expect("a worker of this attempt sends what this one can read")
+        decode(&bytes).expect("workers of one attempt use the same encoding")
     }
 
     fn length_in_bytes(&self) -> usize {
@@ -180,15 +179,15 @@ impl ContainerBytes for Parcel {
             }
             Ok(())
         })();
-        written.expect("memory takes what is written to it");
+        written.expect("writing to memory cannot fail");
     }
 }
 
-fn decode(bytes: &[u8]) -> Option<Parcel> {
+fn decode(bytes: &[u8]) -> Option<BatchMessage> {
     let (fingerprint, rest) = bytes.split_first_chunk()?;
     let fingerprint = u64::from_le_bytes(*fingerprint);
     if fingerprint == 0 {
-        return Some(Parcel::default());
+        return Some(BatchMessage::default());
     }
     let (weight, rest) = rest.split_first_chunk()?;
     let (origin, rest) = rest.split_first_chunk()?;
@@ -204,7 +203,7 @@ fn decode(bytes: &[u8]) -> Option<Parcel> {
         None,
         &message.version(),
     );
-    Some(Parcel {
+    Some(BatchMessage {
         batch: Some(batch.ok()?),
         origin: u32::from_le_bytes(*origin),
         weight: u64::from_le_bytes(*weight),
@@ -225,7 +224,7 @@ mod tests {
         let batch = RecordBatch::try_from_iter_with_nullable([("n", numbers, true), ("w", words, true)]).unwrap();
         register(&batch.schema());
         for batch in [batch.clone(), batch.slice(1, 2)] {
-            let parcel = Parcel::sent(batch.clone(), 3);
+            let parcel = BatchMessage::sent(batch.clone(), 3);
             let mut bytes = Vec::new();
             let length = parcel.length_in_bytes();
             parcel.into_bytes(&mut bytes);
@@ -239,8 +238,8 @@ mod tests {
     #[test]
     fn an_empty_parcel_arrives_empty() {
         let mut bytes = Vec::new();
-        Parcel::default().into_bytes(&mut bytes);
-        assert_eq!(bytes.len(), Parcel::default().length_in_bytes());
+        BatchMessage::default().into_bytes(&mut bytes);
+        assert_eq!(bytes.len(), BatchMessage::default().length_in_bytes());
         assert_eq!(decode(&bytes).unwrap().record_count(), 0);
     }
 }

@@ -1,4 +1,4 @@
-//! Where the rows of an edge go: on within the worker, or to the owner of their key.
+//! The hash exchange: partitions batches among workers by key group.
 
 use std::rc::Rc;
 
@@ -9,12 +9,12 @@ use timely::dataflow::channels::Message;
 use timely::dataflow::channels::pushers::exchange::Distributor;
 use timely::progress::Stamp;
 
-use super::credit::Credit;
-use super::parcel::Parcel;
+use super::backpressure::Credit;
+use super::batch_message::BatchMessage;
 use crate::key;
 
 /// Sends each row of a batch to the worker that owns its key group.
-pub(super) struct ByKey {
+pub(super) struct HashExchange {
     columns: Vec<usize>,
     index: usize,
     credit: Rc<Credit>,
@@ -22,9 +22,9 @@ pub(super) struct ByKey {
     rows: Vec<Vec<u32>>,
 }
 
-impl ByKey {
-    pub(super) fn new(columns: Vec<usize>, index: usize, peers: usize, credit: Rc<Credit>) -> ByKey {
-        ByKey {
+impl HashExchange {
+    pub(super) fn new(columns: Vec<usize>, index: usize, peers: usize, credit: Rc<Credit>) -> HashExchange {
+        HashExchange {
             columns,
             index,
             credit,
@@ -33,7 +33,7 @@ impl ByKey {
         }
     }
 
-    /// The rows of each worker, in `self.rows`.
+    /// Fills `self.rows` with the row indices for each worker.
     fn sort(&mut self, batch: &RecordBatch) {
         key::hashes(batch, &self.columns, &mut self.hashes);
         self.rows.iter_mut().for_each(Vec::clear);
@@ -43,20 +43,20 @@ impl ByKey {
         }
     }
 
-    fn parcel(&self, target: usize, batch: RecordBatch) -> Parcel {
+    fn parcel(&self, target: usize, batch: RecordBatch) -> BatchMessage {
         if target == self.index {
-            return Parcel::new(batch);
+            return BatchMessage::new(batch);
         }
-        let parcel = Parcel::sent(batch, self.index as u32);
+        let parcel = BatchMessage::sent(batch, self.index as u32);
         self.credit.sent(parcel.weight);
         parcel
     }
 }
 
-impl Distributor<Parcel> for ByKey {
-    fn partition<T: Clone, P: Push<Message<T, Parcel>>>(
+impl Distributor<BatchMessage> for HashExchange {
+    fn partition<T: Clone, P: Push<Message<T, BatchMessage>>>(
         &mut self,
-        parcel: &mut Parcel,
+        parcel: &mut BatchMessage,
         stamp: &Stamp<T>,
         pushers: &mut [P],
     ) {
@@ -72,11 +72,11 @@ impl Distributor<Parcel> for ByKey {
                 0 => continue,
                 all if all == batch.num_rows() => batch.clone(),
                 _ => take_record_batch(&batch, &UInt32Array::from_iter_values(rows.iter().copied()))
-                    .expect("the rows are of this batch"),
+                    .expect("the indices are within the batch"),
             };
             Message::push_at(&mut self.parcel(target, part), stamp.clone(), pusher);
         }
     }
 
-    fn flush<T: Clone, P: Push<Message<T, Parcel>>>(&mut self, _: &Stamp<T>, _: &mut [P]) {}
+    fn flush<T: Clone, P: Push<Message<T, BatchMessage>>>(&mut self, _: &Stamp<T>, _: &mut [P]) {}
 }

@@ -1,27 +1,27 @@
-//! Which sources of a job have to know of one another: a stream begins when the tables were read that its rows are looked up in,
-//! and a stream that pauses follows the event time of those that it meets.
+//! Dependencies between the sources of a job. A stream starts after its lookup tables are loaded. An idle stream
+//! follows the event time of the streams that share a stateful operator with it.
 
 use std::collections::BTreeSet;
 
 use super::graph::{Body, Graph};
 use super::watermark::Trigger;
 
-/// What a source has to know of the others. Sources are numbered in the order of the graph, which is the same on every worker.
+/// The dependencies of one source. Sources are numbered in graph order, which is the same on every worker.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(super) struct Relations {
+pub(super) struct SourceDependencies {
     pub(super) name: String,
-    /// The tables that are to be read before this source begins.
+    /// The tables that must be loaded before this source starts.
     pub(super) tables: BTreeSet<usize>,
-    /// Whether another source waits for this one.
+    /// True if another source waits for this one.
     pub(super) is_awaited: bool,
-    /// The sources that have event times and share an operator with this one that waits for them.
-    pub(super) meets: BTreeSet<usize>,
-    /// What makes the operators behind it emit results.
+    /// The sources with event time that share a stateful operator with this one.
+    pub(super) co_inputs: BTreeSet<usize>,
+    /// The watermarks at which downstream operators emit results.
     pub(super) triggers: Vec<Trigger>,
 }
 
-/// The relations of each source.
-pub(super) fn relations(graph: &Graph) -> Vec<Relations> {
+/// Computes the dependencies of each source.
+pub(super) fn relations(graph: &Graph) -> Vec<SourceDependencies> {
     let numbers: Vec<usize> = (0..graph.vertices.len())
         .filter(|&vertex| matches!(graph.vertices[vertex].body, Body::Source { .. }))
         .collect();
@@ -33,13 +33,13 @@ pub(super) fn relations(graph: &Graph) -> Vec<Relations> {
     };
     let name = |&vertex: &usize| {
         let name = graph.vertices[vertex].name.clone();
-        Relations {
+        SourceDependencies {
             triggers: graph.triggers.get(&name).map_or(vec![Trigger::ANY], Clone::clone),
             name,
-            ..Relations::default()
+            ..SourceDependencies::default()
         }
     };
-    let mut relations: Vec<Relations> = numbers.iter().map(name).collect();
+    let mut relations: Vec<SourceDependencies> = numbers.iter().map(name).collect();
     let has_times = |source: &usize| match &graph.vertices[numbers[*source]].body {
         Body::Source { event_times, .. } => event_times.is_some(),
         _ => false,
@@ -57,15 +57,15 @@ pub(super) fn relations(graph: &Graph) -> Vec<Relations> {
             let timed: BTreeSet<usize> = sources_of(number).into_iter().filter(has_times).collect();
             for &source in &timed {
                 let others = timed.iter().filter(|other| **other != source);
-                relations[source].meets.extend(others);
+                relations[source].co_inputs.extend(others);
             }
         }
     }
     relations
 }
 
-/// Makes a stream wait for a table, unless one of them would then wait for itself.
-fn wait(relations: &mut [Relations], stream: usize, table: usize) {
+/// Makes a stream wait for a table, unless that would create a cycle.
+fn wait(relations: &mut [SourceDependencies], stream: usize, table: usize) {
     let mut waits_for = BTreeSet::from([table]);
     let mut next = vec![table];
     while let Some(source) = next.pop() {
@@ -78,7 +78,7 @@ fn wait(relations: &mut [Relations], stream: usize, table: usize) {
     }
 }
 
-/// The sources whose rows flow into a vertex, without those that are only looked up in.
+/// The sources upstream of a vertex, without lookup tables.
 fn streams(graph: &Graph, vertex: usize) -> BTreeSet<usize> {
     let (mut seen, mut next) = (BTreeSet::from([vertex]), vec![vertex]);
     while let Some(vertex) = next.pop() {
@@ -147,7 +147,7 @@ mod tests {
         let shops = source(&mut graph, "shops", false);
         look_up(&mut graph, "with shops", first, shops);
         assert_eq!(tables(&graph), [vec![1, 2], vec![], vec![]]);
-        assert!(relations(&graph).iter().all(|relations| relations.meets.is_empty()));
+        assert!(relations(&graph).iter().all(|relations| relations.co_inputs.is_empty()));
     }
 
     #[test]

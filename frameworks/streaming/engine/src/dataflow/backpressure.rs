@@ -1,11 +1,11 @@
-//! Bounds what is under way between workers: timely itself would queue without end.
+//! Credit-based backpressure between workers. Timely's own queues are unbounded.
 //!
-//! Whatever a worker sends to another one counts as in flight until that one has said that it took it. Sources read only while
-//! there is credit, so nothing upstream of the slowest operator grows but by what that operator's own rows become.
+//! Bytes sent to another worker are in flight until it acknowledges them. Sources read only while their worker has
+//! credit. This bounds the queues in front of the slowest operator, except for rows that operators multiply.
 
 use std::cell::Cell;
 
-/// The bytes that one worker has under way to others.
+/// The bytes that one worker has in flight to others.
 #[derive(Debug)]
 pub(super) struct Credit {
     bytes_max: u64,
@@ -24,12 +24,12 @@ impl Credit {
         self.in_flight.set(self.in_flight.get() + bytes);
     }
 
-    pub(super) fn taken(&self, bytes: u64) {
+    pub(super) fn acknowledged(&self, bytes: u64) {
         self.in_flight.set(self.in_flight.get().saturating_sub(bytes));
     }
 
-    /// Whether sources may go on.
-    pub(super) fn is_left(&self) -> bool {
+    /// Returns true if sources may read.
+    pub(super) fn is_available(&self) -> bool {
         self.in_flight.get() < self.bytes_max
     }
 }

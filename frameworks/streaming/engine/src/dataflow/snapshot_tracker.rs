@@ -1,19 +1,19 @@
-//! Gathers the parts of this worker's snapshots: an epoch is complete here when every participant has said so.
+//! Collects the parts of this worker's snapshots. An epoch is complete when every participant has delivered it.
 //!
-//! Participants are the stateful operators, the sources and the sinks. Each delivers in the order of epochs, at its own pace.
+//! Participants are stateful operators, sources and sinks. Each delivers in epoch order, at its own pace.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
 
 use crate::state::{LAST, Writer, WrittenEpoch, WrittenPart};
 
-/// After so many changes a base is written, whatever their size.
-const CHANGES_MAX: u32 = 100;
+/// The maximum number of deltas between two bases.
+const DELTAS_MAX: u32 = 100;
 
 #[derive(Debug)]
 struct Participant {
     name: String,
-    /// Everything up to this epoch was delivered.
+    /// The last epoch that it has delivered.
     through: u64,
     base_bytes: usize,
     changed_bytes: usize,
@@ -21,30 +21,30 @@ struct Participant {
     begun: bool,
 }
 
-/// All participants of this worker.
+/// Tracks the snapshot progress of all participants on this worker.
 #[derive(Debug)]
-pub(super) struct Tracker {
+pub(super) struct SnapshotTracker {
     participants: Vec<Participant>,
-    /// Parts of epochs that are not complete.
+    /// The parts of incomplete epochs.
     parts: BTreeMap<u64, Vec<WrittenPart>>,
     restored: u64,
     owned: Range<usize>,
-    told: u64,
+    reported: u64,
 }
 
-impl Tracker {
-    /// A tracker of a worker that owns some key groups, whose epochs begin behind `restored`.
-    pub(super) fn new(restored: u64, owned: Range<usize>) -> Tracker {
-        Tracker {
+impl SnapshotTracker {
+    /// Creates a tracker for a worker that owns `owned`, and resumes after the epoch `restored`.
+    pub(super) fn new(restored: u64, owned: Range<usize>) -> SnapshotTracker {
+        SnapshotTracker {
             participants: Vec::new(),
             parts: BTreeMap::new(),
             restored,
             owned,
-            told: restored,
+            reported: restored,
         }
     }
 
-    /// One more participant. All are known before the first delivers.
+    /// Registers a participant. All must be registered before the first delivery.
     pub(super) fn add(&mut self, name: &str) -> usize {
         self.participants.push(Participant {
             name: name.to_owned(),
@@ -57,16 +57,16 @@ impl Tracker {
         self.participants.len() - 1
     }
 
-    /// What a participant is to write next: a base, or what changed.
+    /// Starts a participant's next part, and decides whether it is a base or a delta.
     pub(super) fn writer(&self, participant: usize, epoch: u64) -> Writer {
         let participant = &self.participants[participant];
         let base = !participant.begun
-            || participant.changes >= CHANGES_MAX
+            || participant.changes >= DELTAS_MAX
             || participant.changed_bytes * 2 > participant.base_bytes;
         Writer::new(base, epoch, self.owned.clone())
     }
 
-    /// A participant has written what it had to say behind the writer's epoch, and nothing changes through the epoch `through`.
+    /// Accepts a participant's part for the writer's epoch. Its state then stays unchanged up to the epoch `through`.
     pub(super) fn deliver(&mut self, participant: usize, through: u64, writer: Writer) {
         let participant = &mut self.participants[participant];
         participant.through = through;
@@ -92,10 +92,10 @@ impl Tracker {
         self.parts.entry(epoch).or_default().push(part);
     }
 
-    /// The next epoch that is complete here and was not taken before, with what is new in it. Those in which nothing changed are
-    /// passed over, but for the newest.
+    /// Returns the next complete epoch with its new parts. Skips epochs without changes, except for the newest.
     ///
-    /// Where several are complete at once, other workers may not be as far: the snapshot that counts next may be of any of them.
+    /// Epochs with changes are returned one by one: other workers may lag, so any of them can be the next to be
+    /// committed.
     pub(super) fn complete(&mut self) -> Option<WrittenEpoch> {
         let newest = self
             .participants
@@ -103,11 +103,11 @@ impl Tracker {
             .map(|participant| participant.through)
             .min()
             .unwrap_or(LAST);
-        if newest <= self.told {
+        if newest <= self.reported {
             return None;
         }
         let epoch = self.parts.keys().next().map_or(newest, |epoch| newest.min(*epoch));
-        self.told = epoch;
+        self.reported = epoch;
         Some(WrittenEpoch {
             epoch,
             parts: self.parts.remove(&epoch).unwrap_or_default(),
@@ -119,7 +119,7 @@ impl Tracker {
 mod tests {
     use super::*;
 
-    fn deliver(tracker: &mut Tracker, participant: usize, epoch: u64, byte: u8) {
+    fn deliver(tracker: &mut SnapshotTracker, participant: usize, epoch: u64, byte: u8) {
         let mut writer = tracker.writer(participant, if epoch == LAST { 7 } else { epoch });
         writer.common(|bytes| bytes.extend(vec![byte; if writer_is_base(byte) { 1_000 } else { 1 }]));
         tracker.deliver(participant, epoch, writer);
@@ -131,7 +131,7 @@ mod tests {
 
     #[test]
     fn an_epoch_is_complete_when_the_slowest_participant_has_delivered() {
-        let mut tracker = Tracker::new(4, 0..1);
+        let mut tracker = SnapshotTracker::new(4, 0..1);
         let (one, two) = (tracker.add("one"), tracker.add("two"));
         assert_eq!(tracker.complete(), None);
         deliver(&mut tracker, one, 5, 0);
@@ -165,20 +165,22 @@ mod tests {
 
     #[test]
     fn epochs_that_are_complete_at_once_are_told_one_by_one() {
-        let mut tracker = Tracker::new(0, 0..1);
+        let mut tracker = SnapshotTracker::new(0, 0..1);
         let one = tracker.add("one");
         for epoch in [1, 2, 5] {
             deliver(&mut tracker, one, epoch, 0);
         }
         tracker.deliver(one, 6, Writer::new(false, 6, 0..1));
-        let told = std::iter::from_fn(|| tracker.complete());
-        let told: Vec<_> = told.map(|told| (told.epoch, told.parts.len())).collect();
-        assert_eq!(told, [(1, 1), (2, 1), (5, 1), (6, 0)]);
+        let reported = std::iter::from_fn(|| tracker.complete());
+        let reported: Vec<_> = reported
+            .map(|reported| (reported.epoch, reported.parts.len()))
+            .collect();
+        assert_eq!(reported, [(1, 1), (2, 1), (5, 1), (6, 0)]);
     }
 
     #[test]
     fn changes_are_written_until_they_are_half_as_large_as_the_base() {
-        let mut tracker = Tracker::new(0, 0..1);
+        let mut tracker = SnapshotTracker::new(0, 0..1);
         let one = tracker.add("one");
         deliver(&mut tracker, one, 1, 0);
         assert!(!tracker.writer(one, 2).is_base());
@@ -190,7 +192,7 @@ mod tests {
 
     #[test]
     fn nothing_changed_is_nothing_written() {
-        let mut tracker = Tracker::new(0, 0..1);
+        let mut tracker = SnapshotTracker::new(0, 0..1);
         let one = tracker.add("one");
         deliver(&mut tracker, one, 1, 0);
         tracker.complete();

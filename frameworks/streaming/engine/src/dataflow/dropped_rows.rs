@@ -1,32 +1,32 @@
-//! Which rows did not go on, and why: how many for each reason, and the first of them.
+//! Counters of dropped rows, by vertex and reason, each with a first example.
 
-/// The reasons of one worker that are told one by one. What comes on top is counted together.
+/// The maximum number of distinct reasons on one worker. Further ones are counted together.
 const REASONS_MAX: usize = 64;
 const OTHERS: &str = "other reasons";
 
-/// Rows that did not go on at a vertex, for one reason.
+/// The rows that a vertex dropped or altered for one reason.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Loss {
     /// The vertex.
     pub vertex: String,
-    /// Why, in words that are the same for the same kind of fault.
+    /// The reason. All errors of one kind have the same text.
     pub reason: String,
-    /// How many rows or records.
+    /// The number of rows or records.
     pub rows: u64,
-    /// The first of them: where it was, or what it was.
+    /// The position or content of the first one.
     pub first: String,
 }
 
 impl Loss {
-    /// The reason of rows that came too late for what they belong to.
+    /// The reason for late rows.
     pub const LATE: &str = "late";
-    /// The reason of rows that lie in no window, because they have no event time.
+    /// The reason for rows that belong to no window, because their event time is NULL.
     pub const TIMELESS: &str = "no event time";
-    /// The reason of rows of a table that went on with NULL in place of a value.
+    /// The reason for table rows in which NULL replaced a value that the source omitted.
     pub const UNKNOWN_VALUE: &str = crate::operator::UNKNOWN_VALUE;
 }
 
-/// Adds up what was lost.
+/// Accumulates [`Loss`] counters.
 #[derive(Debug, Default)]
 pub struct Losses {
     losses: Vec<Loss>,
@@ -34,7 +34,7 @@ pub struct Losses {
 }
 
 impl Losses {
-    /// Counts more rows. `first` is asked for where there was none before.
+    /// Counts rows. `first` is called only for a new reason.
     pub fn add(&mut self, vertex: &str, reason: &str, rows: u64, first: impl FnOnce() -> String) {
         self.changed = true;
         let reason = if self.losses.len() < REASONS_MAX || self.find(vertex, reason).is_some() {
@@ -58,7 +58,7 @@ impl Losses {
         self.losses.iter().position(is_it)
     }
 
-    /// All of them, if there were more since this was asked before.
+    /// Returns all counters if any changed since the last call.
     pub fn take_changed(&mut self) -> Option<Vec<Loss>> {
         std::mem::take(&mut self.changed).then(|| self.losses.clone())
     }
