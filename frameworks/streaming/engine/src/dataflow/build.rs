@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use proffer_errors::with_causes;
 use timely::container::CapacityContainerBuilder;
+use timely::context::Worker;
 use timely::dataflow::channels::pact::{DistributorPact, Exchange, Pipeline};
 use timely::dataflow::operators::Capability;
 use timely::dataflow::operators::core::unordered_input::UnorderedInput;
@@ -15,20 +16,19 @@ use timely::dataflow::operators::generic::builder_rc::OperatorBuilder;
 use timely::dataflow::operators::generic::operator::Operator as _;
 use timely::dataflow::{Scope, Stream};
 use timely::progress::frontier::MutableAntichain;
-use timely::worker::Worker;
 
 use super::Settings;
 use super::backpressure::Credit;
 use super::batch_message::{self, BatchMessage};
+use super::context::{PendingCommits, WorkerContext};
 use super::exchange::HashExchange;
 use super::graph::{Body, Edge, Graph, Route, Vertex};
 use super::sink::{self, SinkOperator};
 use super::source::SourceVertex;
 use super::source_dependencies::SourceDependencies;
-use super::stage::{Send, Stage};
-use super::standings::{Note, Standings};
-use super::time::Time;
-use super::worker::{PendingCommits, Shared};
+use super::source_progress::{ProgressBoard, ProgressUpdate};
+use super::stage::{Emitter, Stage};
+use super::timestamp::Time;
 use crate::batch::RecordBatch;
 use crate::connect::{SinkContext, SourceContext, Waker};
 use crate::operator::Operator;
@@ -85,17 +85,20 @@ pub(super) fn acknowledgements(worker: &mut Worker, credit_bytes: u64) -> Acknow
 }
 
 /// Builds the side dataflow on which workers exchange source progress.
-pub(super) fn standings(worker: &mut Worker, relations: Vec<SourceDependencies>) -> Rc<Standings> {
+pub(super) fn source_progress(worker: &mut Worker, relations: Vec<SourceDependencies>) -> Rc<ProgressBoard> {
     let (index, peers) = (worker.index(), worker.peers());
-    let heard: Rc<OnceCell<Rc<Standings>>> = Rc::default();
+    let heard: Rc<OnceCell<Rc<ProgressBoard>>> = Rc::default();
     let hears = Rc::clone(&heard);
     let (handle, capability) = worker.dataflow::<u64, _, _>(|scope| {
-        let (input, stream) = scope.new_unordered_input::<CapacityContainerBuilder<Vec<Note>>>();
-        let to_worker = Exchange::new(|note: &Note| note.to as u64);
+        let (input, stream) = scope.new_unordered_input::<CapacityContainerBuilder<Vec<ProgressUpdate>>>();
+        let to_worker = Exchange::new(|note: &ProgressUpdate| note.to as u64);
         stream.sink(to_worker, "standings", move |(input, _)| {
-            input.for_each(|_, notes: &mut Vec<Note>| {
+            input.for_each(|_, notes: &mut Vec<ProgressUpdate>| {
                 for note in notes.drain(..) {
-                    hears.get().iter().for_each(|standings| standings.hear(note));
+                    hears
+                        .get()
+                        .iter()
+                        .for_each(|source_progress| source_progress.receive(note));
                 }
             });
         });
@@ -103,8 +106,8 @@ pub(super) fn standings(worker: &mut Worker, relations: Vec<SourceDependencies>)
     });
     let handle = RefCell::new(handle);
     let post = move |note| handle.borrow_mut().activate().session(&capability).give(note);
-    let standings = Rc::new(Standings::new(index, peers, relations, Box::new(post)));
-    Rc::clone(heard.get_or_init(|| standings))
+    let source_progress = Rc::new(ProgressBoard::new(index, peers, relations, Box::new(post)));
+    Rc::clone(heard.get_or_init(|| source_progress))
 }
 
 /// Builds the job's dataflow on this worker. Returns the activators of its sources.
@@ -112,7 +115,7 @@ pub(super) fn build(
     worker: &mut Worker,
     graph: Graph,
     settings: &Settings,
-    shared: &Shared,
+    shared: &WorkerContext,
 ) -> Result<Vec<Activate>, String> {
     for vertex in &graph.vertices {
         vertex.outputs.iter().for_each(batch_message::register);
@@ -142,7 +145,7 @@ fn add_combined<'scope>(
     mut vertex: Vertex,
     streams: &[Vec<Rows<'scope>>],
     settings: &Settings,
-    shared: &Shared,
+    shared: &WorkerContext,
     activators: &mut Vec<Activate>,
 ) -> Result<Vec<Rows<'scope>>, String> {
     let combiner = match (&vertex.body, &vertex.inputs[..]) {
@@ -173,7 +176,7 @@ fn add<'scope>(
     vertex: Vertex,
     streams: &[Vec<Rows<'scope>>],
     settings: &Settings,
-    shared: &Shared,
+    shared: &WorkerContext,
     activators: &mut Vec<Activate>,
 ) -> Result<Vec<Rows<'scope>>, String> {
     let Vertex {
@@ -323,7 +326,7 @@ fn add_input<'scope>(
     builder: &mut OperatorBuilder<'scope, Time>,
     edge: &Edge,
     streams: &[Vec<Rows<'scope>>],
-    shared: &Shared,
+    shared: &WorkerContext,
 ) -> Pull {
     let stream = streams[edge.from][edge.port].clone();
     // Each message has exactly one timestamp, that of its capability.
@@ -358,7 +361,7 @@ fn add_stage<'scope>(
     streams: &[Vec<Rows<'scope>>],
     first: Box<dyn Operator>,
     rest: Vec<Box<dyn Operator>>,
-    shared: &Shared,
+    shared: &WorkerContext,
 ) -> Result<Vec<Rows<'scope>>, String> {
     let mut builder = OperatorBuilder::new(name.clone(), scope);
     let mut pulls: Vec<Pull> = inputs
@@ -384,7 +387,7 @@ fn add_stage<'scope>(
                 return true;
             }
             let mut sessions: Vec<_> = ends.iter_mut().map(|end| end.activate()).collect();
-            let mut send = Send {
+            let mut send = Emitter {
                 capabilities: &mut capabilities,
                 give: &mut |capability, port, batch| sessions[port].give(capability, &mut BatchMessage::new(batch)),
             };
@@ -395,7 +398,7 @@ fn add_stage<'scope>(
             open = stage.advance(frontiers, &mut send);
             if !open {
                 capabilities.clear();
-            } else if stage.is_holding() {
+            } else if stage.is_blocked() {
                 activator.activate_after(BLOCKED_POLL_INTERVAL);
             } else if stage.is_ending() || stage.has_backlog() {
                 activator.activate();

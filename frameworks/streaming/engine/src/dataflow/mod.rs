@@ -24,6 +24,7 @@ mod backpressure;
 mod batch_message;
 mod build;
 mod cleanup;
+mod context;
 mod dropped_rows;
 mod exchange;
 mod graph;
@@ -33,32 +34,31 @@ mod sink;
 mod snapshot_tracker;
 mod source;
 mod source_dependencies;
+mod source_progress;
 mod split;
 mod stage;
-mod standings;
-mod time;
+mod timestamp;
 mod watermark;
-mod worker;
 
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 use std::sync::mpsc;
 use std::time::{Duration, Instant};
 
-use timely::worker::Worker;
+use timely::context::Worker;
 
 pub(crate) use self::cleanup::OpenedSinks;
 pub use self::cleanup::clean_up;
+use self::context::{ReadLimit, WorkerContext};
 pub use self::dropped_rows::{Loss, Losses};
 pub use self::graph::{Body, Edge, EventTimes, Graph, OpenSink, OpenSource, Route, Vertex};
 pub use self::metrics::Measures;
 pub use self::reopen::retry_opening;
 use self::snapshot_tracker::SnapshotTracker;
 use self::source::SourceVertex;
-pub use self::time::Time;
+pub use self::timestamp::Time;
 pub use self::watermark::STALL_PREFIX;
 pub(crate) use self::watermark::Trigger;
-use self::worker::{Reach, Shared};
 pub use crate::batch::rejected_schema;
 use crate::connect::ConnectError;
 use crate::key;
@@ -161,17 +161,17 @@ pub fn run(
     let acknowledge = build::acknowledgements(worker, settings.credit_bytes);
     let restored = restore.epoch();
     let owned = key::owned(worker.index(), worker.peers());
-    let shared = Shared {
+    let shared = WorkerContext {
         index: worker.index(),
         peers: worker.peers(),
         credit: Rc::clone(&acknowledge.credit),
         tracker: Rc::new(RefCell::new(SnapshotTracker::new(restored, owned))),
-        held: Rc::default(),
+        blocked: Rc::default(),
         epoch: Rc::new(Cell::new(restored + 1)),
-        reach: Rc::new(Cell::new(Reach::All)),
+        read_limit: Rc::new(Cell::new(ReadLimit::All)),
         restore: Rc::new(restore),
         timeless: Rc::new(graph.timeless.clone()),
-        standings: build::standings(worker, source_dependencies::relations(&graph)),
+        source_progress: build::source_progress(worker, source_dependencies::relations(&graph)),
         end_epoch_early: Rc::default(),
         meters: Rc::default(),
         losses: Rc::default(),
@@ -179,7 +179,7 @@ pub fn run(
         sources: Rc::default(),
         acknowledge: Rc::clone(&acknowledge.acknowledge),
         fault: Rc::default(),
-        tell: Rc::new(tell),
+        report_event: Rc::new(tell),
     };
     let built = build::build(worker, graph, settings, &shared);
     // Sources hold a clone of `shared`, so take them out to avoid a reference cycle.
@@ -229,7 +229,7 @@ fn drop_dataflows(worker: &mut Worker) {
 /// The control loop beside the dataflow: commands, epochs, commits and metrics.
 struct ControlLoop<'a> {
     settings: &'a Settings,
-    shared: Shared,
+    shared: WorkerContext,
     sources: Vec<Rc<RefCell<SourceVertex>>>,
     committed: u64,
     /// The epoch up to which sinks must commit their staged output.
@@ -244,14 +244,14 @@ struct ControlLoop<'a> {
 
 impl ControlLoop<'_> {
     /// The values whose change must wake the sources at once.
-    fn wake_state(&self) -> (u64, Reach, u64) {
-        let Shared {
+    fn wake_state(&self) -> (u64, ReadLimit, u64) {
+        let WorkerContext {
             epoch,
-            reach,
-            standings,
+            read_limit,
+            source_progress,
             ..
         } = &self.shared;
-        (epoch.get(), reach.get(), standings.changes())
+        (epoch.get(), read_limit.get(), source_progress.changes())
     }
 
     fn poll(&mut self, orders: &mpsc::Receiver<Order>) -> Option<End> {
@@ -269,10 +269,10 @@ impl ControlLoop<'_> {
                 Ok(Order::EndThrough(epoch)) => self.end_through(epoch),
                 Ok(Order::StopBehind(epoch)) => {
                     self.last = Some(epoch);
-                    self.shared.reach.set(Reach::Nothing);
+                    self.shared.read_limit.set(ReadLimit::Nothing);
                     self.end_through(epoch);
                 }
-                Ok(Order::Drain) if self.last.is_none() => self.shared.reach.set(Reach::Present),
+                Ok(Order::Drain) if self.last.is_none() => self.shared.read_limit.set(ReadLimit::Present),
                 Ok(Order::Drain) => {}
                 // Without a coordinator, no further work could be committed.
                 Ok(Order::Stop) | Err(mpsc::TryRecvError::Disconnected) => return Some(End::Stopped),
@@ -282,7 +282,7 @@ impl ControlLoop<'_> {
         let next = || self.shared.tracker.borrow_mut().complete();
         while let Some(written) = next() {
             self.reported_last |= written.epoch == LAST;
-            (self.shared.tell)(Event::Snapshot(written));
+            (self.shared.report_event)(Event::Snapshot(written));
         }
         self.commit();
         if self.measured.elapsed() >= METRICS_INTERVAL {
@@ -358,12 +358,12 @@ impl ControlLoop<'_> {
     fn measure(&mut self) {
         self.measured = Instant::now();
         if let Some(losses) = self.shared.losses.borrow_mut().take_changed() {
-            (self.shared.tell)(Event::Losses(losses));
+            (self.shared.report_event)(Event::Losses(losses));
         }
         let meters = self.shared.meters.borrow();
         let measures = meters.iter().map(|(name, meter)| (name.clone(), meter.measures()));
         let measures = measures.collect();
-        (self.shared.tell)(Event::Measures {
+        (self.shared.report_event)(Event::Measures {
             epoch: self.shared.epoch.get(),
             measures,
         });

@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 
 use proffer_errors::with_causes;
 
-use super::worker::{PendingCommits, Shared};
+use super::context::{PendingCommits, WorkerContext};
 use crate::batch::{END, EventTime, RecordBatch};
 use crate::connect::ConnectError;
 use crate::operator::{Fault, Operator, Output};
@@ -24,7 +24,7 @@ const RETRY_BACKOFF: Duration = Duration::from_millis(50);
 /// Adapts a sink to the [`Operator`] trait.
 pub(super) struct SinkOperator {
     pending: Rc<RefCell<PendingCommits>>,
-    shared: Shared,
+    shared: WorkerContext,
     /// Batches that the sink has not accepted yet, in order.
     waiting: VecDeque<RecordBatch>,
     /// The result of `prepare` for the epoch that has just ended.
@@ -39,7 +39,7 @@ impl fmt::Debug for SinkOperator {
 }
 
 impl SinkOperator {
-    pub(super) fn new(pending: Rc<RefCell<PendingCommits>>, shared: Shared) -> SinkOperator {
+    pub(super) fn new(pending: Rc<RefCell<PendingCommits>>, shared: WorkerContext) -> SinkOperator {
         SinkOperator {
             pending,
             shared,
@@ -123,7 +123,7 @@ impl Operator for SinkOperator {
 }
 
 /// Recovers a sink, on worker 0 only: commits the output staged in the restored snapshot, and aborts the rest.
-pub(super) fn restore(name: &str, sink: &mut dyn crate::connect::Sink, shared: &Shared) -> Result<(), String> {
+pub(super) fn restore(name: &str, sink: &mut dyn crate::connect::Sink, shared: &WorkerContext) -> Result<(), String> {
     if shared.index > 0 {
         return Ok(());
     }
@@ -154,7 +154,11 @@ pub(super) fn restored_handles(name: &str, restore: &Restore) -> Result<Vec<Vec<
 }
 
 /// Retries for up to [`RESTORE_TIMEOUT`], so that a full disk or a broker outage does not cause a restart loop.
-fn retry(name: &str, shared: &Shared, mut attempt: impl FnMut() -> Result<(), ConnectError>) -> Result<(), String> {
+fn retry(
+    name: &str,
+    shared: &WorkerContext,
+    mut attempt: impl FnMut() -> Result<(), ConnectError>,
+) -> Result<(), String> {
     let begun = Instant::now();
     let mut is_failing = false;
     loop {

@@ -10,15 +10,15 @@ use arrow_array::{Array, RecordBatch, StringArray, TimestampMillisecondArray};
 use proffer_errors::with_causes;
 use timely::dataflow::operators::Capability;
 
+use super::context::{ReadLimit, WorkerContext};
 use super::dropped_rows::Loss;
 use super::graph::{EventTimes, pass};
 use super::metrics::{Meter, micros};
 use super::source_dependencies::SourceDependencies;
+use super::source_progress::{Activity, Coverage, SourceProgress};
 use super::split::{RETRY_BACKOFF, ReadExtent, SplitCheckpoint, SplitReader};
-use super::standings::{Activity, Coverage, Standing};
-use super::time::Time;
+use super::timestamp::Time;
 use super::watermark::{STALL_PREFIX, Watermark};
-use super::worker::{Reach, Shared};
 use crate::batch::{BEGINNING, END, EventTime, rejected_schema, row_text};
 use crate::connect::{ConnectError, Intake, Progress, Rejected, Source};
 use crate::key;
@@ -57,7 +57,7 @@ pub(super) struct SourceVertex {
     event_time: Option<Watermark>,
     pub(super) tail: Vec<Box<dyn Operator>>,
     pub(super) participant: usize,
-    pub(super) shared: Shared,
+    pub(super) shared: WorkerContext,
     pub(super) meter: Meter,
     /// Restored checkpoints of splits that have not been discovered yet.
     restored: BTreeMap<String, SplitCheckpoint>,
@@ -108,7 +108,7 @@ impl SourceVertex {
         event_times: Option<EventTimes>,
         tail: Vec<Box<dyn Operator>>,
         participant: usize,
-        shared: Shared,
+        shared: WorkerContext,
         meter: Meter,
     ) -> Result<SourceVertex, String> {
         let mut restored: BTreeMap<String, SplitCheckpoint> = BTreeMap::new();
@@ -137,7 +137,7 @@ impl SourceVertex {
             BEGINNING
         };
         let (number, relations) = shared
-            .standings
+            .source_progress
             .find(&name)
             .ok_or("the source is not in the job graph")?;
         let mut event_time = event_times.map(|times| Watermark::new(times, relations.triggers.clone()));
@@ -187,10 +187,10 @@ impl SourceVertex {
         let begun = Instant::now();
         self.advance_epoch();
         self.downgrade(capabilities);
-        match self.shared.reach.get() {
-            Reach::All => {}
-            Reach::Present => self.drain(),
-            Reach::Nothing => return PollResult { next: Some(IDLE_MAX) },
+        match self.shared.read_limit.get() {
+            ReadLimit::All => {}
+            ReadLimit::Present => self.drain(),
+            ReadLimit::Nothing => return PollResult { next: Some(IDLE_MAX) },
         }
         self.discover_splits(begun);
         if self.waits_since.is_some_and(|since| !self.may_begin(since)) {
@@ -242,19 +242,19 @@ impl SourceVertex {
 
     /// Returns true once the lookup tables are loaded, and new rows would be processed after theirs.
     fn may_begin(&mut self, since: Instant) -> bool {
-        let standings = &self.shared.standings;
+        let source_progress = &self.shared.source_progress;
         let tables = self.relations.tables.iter();
-        let missing = tables.clone().find(|table| standings.present(**table).is_none());
+        let missing = tables.clone().find(|table| source_progress.present(**table).is_none());
         if let Some(&table) = missing {
             if since.elapsed() >= WAIT_REPORT_DELAY && !std::mem::replace(&mut self.is_failing, true) {
-                let table = standings.name(table);
+                let table = source_progress.name(table);
                 let trouble = format!("waiting for lookup table {table} to finish its initial load");
                 self.shared.trouble(&self.name, Some(trouble));
             }
             return false;
         }
         // Operators process epochs in order, so the stream must start in a later epoch than the tables.
-        if tables.filter_map(|table| standings.present(*table)).max() >= Some(self.epoch) {
+        if tables.filter_map(|table| source_progress.present(*table)).max() >= Some(self.epoch) {
             self.shared.end_epoch_early.set(true);
             return false;
         }
@@ -295,7 +295,7 @@ impl SourceVertex {
                 self.present = Some(self.epoch);
             }
         }
-        let standing = Standing {
+        let standing = SourceProgress {
             activity,
             watermark: self.watermark,
             present: self.present,
@@ -305,7 +305,7 @@ impl SourceVertex {
                 .as_ref()
                 .map_or(Coverage::NONE, |watermark| watermark.coverage),
         };
-        self.shared.standings.tell(self.number, standing);
+        self.shared.source_progress.publish(self.number, standing);
     }
 
     fn may_read(&mut self, now: Instant) -> bool {
@@ -400,7 +400,7 @@ impl SourceVertex {
             return;
         }
         self.discover_at = now + DISCOVERY_INTERVAL;
-        let horizon = self.shared.standings.horizon(self.number);
+        let horizon = self.shared.source_progress.horizon(self.number);
         let discovered = match self.source.discover() {
             Ok(discovered) => discovered,
             Err(error) => {
@@ -425,7 +425,7 @@ impl SourceVertex {
             if owner(&name, self.shared.peers) == self.shared.index {
                 let restored = self.restored.remove(&name);
                 self.splits.push(SplitReader::new(name, restored));
-                self.shared.standings.discover(self.number);
+                self.shared.source_progress.discover(self.number);
             }
         }
         if let Some(watermark) = &mut self.event_time {
@@ -537,10 +537,10 @@ impl SourceVertex {
         let Some(watermark) = &mut self.event_time else {
             return Activity::Reads;
         };
-        let standings = &self.shared.standings;
-        let is_listed = |listed_at| listed_at > standings.discovered_at(self.number);
+        let source_progress = &self.shared.source_progress;
+        let is_listed = |listed_at| listed_at > source_progress.discovered_at(self.number);
         if self.found && (self.complete || self.source.listed_at().is_none_or(is_listed)) {
-            watermark.horizon = standings.horizon(self.number);
+            watermark.horizon = source_progress.horizon(self.number);
         }
         let activity = watermark.advance(&self.splits, self.last_active);
         self.watermark = self.watermark.max(watermark.current);
@@ -553,7 +553,7 @@ impl SourceVertex {
             return;
         };
         self.stall_check_at = now + DISCOVERY_INTERVAL;
-        let lag = self.shared.standings.lag(self.number);
+        let lag = self.shared.source_progress.lag(self.number);
         let stall = watermark.stall(&self.splits, lag, &*self.source, now);
         self.set_stall(stall);
     }

@@ -1,12 +1,12 @@
-//! An operator in the dataflow: gives it the batches of one epoch after the other, the watermark, and the moments at which its
-//! state is a snapshot's.
+//! The driver of an operator chain: delivers batches in epoch order, advances the watermark, and takes snapshots at
+//! epoch boundaries.
 //!
-//! A batch of a later epoch waits in the stash until the present one is complete. The operator's watermark is the least of its
-//! inputs' frontiers and of the stamps of what waits: a frontier alone would run ahead of rows that have arrived and were not
-//! yet looked at, and windows would be given out twice.
+//! Batches of a later epoch wait in the stash until the current epoch is complete, which corresponds to barrier
+//! alignment. The operator's watermark is the minimum of its input frontiers and the timestamps of stashed batches. The
+//! frontier alone would overtake stashed rows, and windows would fire twice.
 //!
-//! Where all batches come from one operator on the same worker, each is taken with just the watermark of its stamp. Which rows are
-//! late is then decided by the rows, and not by how far the frontier has come meanwhile.
+//! If all batches come from one operator on the same worker, each is processed at the watermark of its own timestamp.
+//! Lateness then depends only on the data, not on the timing of the frontier.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -17,47 +17,47 @@ use timely::dataflow::operators::Capability;
 use timely::progress::frontier::MutableAntichain;
 
 use super::batch_message::BatchMessage;
+use super::context::WorkerContext;
 use super::dropped_rows::Loss;
 use super::graph::pass;
 use super::metrics::Meter;
 use super::source::now_ms;
-use super::time::{Time, least};
-use super::worker::Shared;
+use super::timestamp::{Time, least};
 use crate::batch::{BEGINNING, END, EventTime, ROWS_MAX, RecordBatch, row_text};
 use crate::key;
 use crate::operator::{Fault, Operator, Output, Warning};
 use crate::state::LAST;
 
-/// How many pairs a join may make before the operators behind it get their turn.
-const PAIRS_PER_TURN: usize = 16 * ROWS_MAX;
+/// The number of pairs that a join may produce before it yields to downstream operators.
+const PAIRS_PER_ACTIVATION: usize = 16 * ROWS_MAX;
 
-/// A batch of an epoch that has not begun here, or one that waits for the next turn.
-struct Waiting {
+/// A batch that waits for its epoch, or for the next activation.
+struct StashedBatch {
     port: usize,
     watermark: EventTime,
     parcel: BatchMessage,
 }
 
-/// One vertex that computes, on this worker.
+/// One worker's instance of an operator chain or a sink.
 pub(super) struct Stage {
     name: String,
     operator: Box<dyn Operator>,
     rest: Vec<Box<dyn Operator>>,
     participant: Option<usize>,
-    shared: Shared,
+    shared: WorkerContext,
     meter: Meter,
     epoch: u64,
     watermark: EventTime,
     delay_ms: i64,
-    /// All batches come from one operator, in order.
+    /// True if all batches come from one operator, in order.
     in_order: bool,
-    stash: BTreeMap<u64, Vec<Waiting>>,
-    /// What is left of [`PAIRS_PER_TURN`].
+    stash: BTreeMap<u64, Vec<StashedBatch>>,
+    /// The remaining budget of [`PAIRS_PER_ACTIVATION`].
     pairs_left: usize,
     /// The operator's bounded inputs that have not ended.
     bounded: Vec<usize>,
-    /// It waits for the world outside.
-    holding: bool,
+    /// True while the operator is blocked on external I/O.
+    is_blocked: bool,
     clock_at: Option<i64>,
     clock_asked: Option<i64>,
     output: Output,
@@ -69,7 +69,7 @@ impl Stage {
         mut operator: Box<dyn Operator>,
         rest: Vec<Box<dyn Operator>>,
         in_order: bool,
-        shared: Shared,
+        shared: WorkerContext,
     ) -> Result<Stage, String> {
         operator.owns(match shared.restore.is_finished() {
             true => 0..0,
@@ -84,7 +84,7 @@ impl Stage {
             epoch: shared.epoch.get(),
             name,
             delay_ms: operator.watermark_delay_ms(),
-            pairs_left: PAIRS_PER_TURN,
+            pairs_left: PAIRS_PER_ACTIVATION,
             bounded: operator.bounded_inputs(),
             operator,
             rest,
@@ -93,48 +93,48 @@ impl Stage {
             watermark: BEGINNING,
             in_order,
             stash: BTreeMap::new(),
-            holding: false,
+            is_blocked: false,
             clock_at: Some(0),
             clock_asked: None,
             output: Output::default(),
         })
     }
 
-    /// Whether it has to be asked again before it takes anything: it waits itself, or another one on this worker does.
+    /// Returns true if this or any other operator on the worker is blocked, so that it must be polled again later.
     pub(super) fn must_wait(&mut self) -> bool {
         let ready = self.operator.is_ready();
-        self.hold(ready);
-        self.shared.held.get() > 0
+        self.record_readiness(ready);
+        self.shared.blocked.get() > 0
     }
 
-    /// Whether it has more to give out of an epoch that has ended.
+    /// Returns true if the operator has more output for an epoch that has ended.
     pub(super) fn is_ending(&self) -> bool {
         self.operator.is_ending()
     }
 
-    /// Whether batches of the present epoch wait for the next turn.
+    /// Returns true if batches of the current epoch wait for the next activation.
     pub(super) fn has_backlog(&self) -> bool {
         self.stash.contains_key(&self.epoch)
     }
 
-    /// Whether it waits itself.
-    pub(super) fn is_holding(&self) -> bool {
-        self.holding
+    /// Returns true if this operator is blocked.
+    pub(super) fn is_blocked(&self) -> bool {
+        self.is_blocked
     }
 
-    fn hold(&mut self, ready: Result<bool, Fault>) -> bool {
+    fn record_readiness(&mut self, ready: Result<bool, Fault>) -> bool {
         let ready = ready.unwrap_or_else(|fault| {
             self.shared.fail(&self.name, fault);
             false
         });
-        let held = self.shared.held.get() - usize::from(self.holding);
-        self.holding = !ready;
-        self.shared.held.set(held + usize::from(self.holding));
+        let blocked = self.shared.blocked.get() - usize::from(self.is_blocked);
+        self.is_blocked = !ready;
+        self.shared.blocked.set(blocked + usize::from(self.is_blocked));
         ready
     }
 
-    /// Takes a batch that has arrived.
-    pub(super) fn arrive(&mut self, port: usize, time: Time, mut parcel: BatchMessage, send: &mut Send<'_>) {
+    /// Processes or stashes an incoming batch.
+    pub(super) fn arrive(&mut self, port: usize, time: Time, mut parcel: BatchMessage, send: &mut Emitter<'_>) {
         if time.epoch > self.epoch || self.pairs_left == 0 || self.has_backlog() {
             return self.postpone(port, time, parcel);
         }
@@ -151,8 +151,8 @@ impl Stage {
         }
         self.pairs_left = self.pairs_left.saturating_sub(batch.num_rows() * fan_out);
         if self.in_order && time.watermark > self.watermark {
-            self.reach(time.watermark, send);
-            send.downgrade(self.promise());
+            self.set_watermark(time.watermark, send);
+            send.downgrade(self.output_frontier());
         }
         self.work(send, |stage, output| {
             stage
@@ -162,15 +162,15 @@ impl Stage {
         });
     }
 
-    /// Follows the frontiers as far as they allow. Returns whether there is more to come.
-    pub(super) fn advance(&mut self, frontiers: &[MutableAntichain<Time>], send: &mut Send<'_>) -> bool {
+    /// Advances the watermark and the epoch as far as the frontiers allow. Returns false once all input has ended.
+    pub(super) fn advance(&mut self, frontiers: &[MutableAntichain<Time>], send: &mut Emitter<'_>) -> bool {
         let frontier = least(frontiers);
-        self.pairs_left = PAIRS_PER_TURN;
+        self.pairs_left = PAIRS_PER_ACTIVATION;
         self.resume(send);
         loop {
             self.end_inputs(frontiers, send);
             self.follow(frontier.watermark, send);
-            send.downgrade(self.promise());
+            send.downgrade(self.output_frontier());
             if frontier.epoch <= self.epoch || self.has_backlog() {
                 return true;
             }
@@ -181,7 +181,7 @@ impl Stage {
                 return true;
             }
             let settled = self.operator.settle(through);
-            if !self.hold(settled) {
+            if !self.record_readiness(settled) {
                 return true;
             }
             self.snapshot(through);
@@ -189,19 +189,20 @@ impl Stage {
                 return false;
             }
             self.epoch = next;
-            send.downgrade(self.promise());
+            send.downgrade(self.output_frontier());
             self.resume(send);
         }
     }
 
-    /// Keeps a batch for its epoch, or for the next turn.
+    /// Stashes a batch for its epoch, or for the next activation.
     fn postpone(&mut self, port: usize, time: Time, mut parcel: BatchMessage) {
-        // It stays under way while it waits, wherever it came from: else sources would read on, and the stash would grow.
+        // A stashed batch uses credit, even a local one. Otherwise sources would keep reading, and the stash would
+        // grow.
         if parcel.weight == 0 {
             parcel.weigh(self.shared.index as u32);
             self.shared.credit.sent(parcel.weight);
         }
-        let waiting = Waiting {
+        let waiting = StashedBatch {
             port,
             watermark: time.watermark,
             parcel,
@@ -209,8 +210,8 @@ impl Stage {
         self.stash.entry(time.epoch.max(self.epoch)).or_default().push(waiting);
     }
 
-    /// Takes the batches that wait for the present epoch.
-    fn resume(&mut self, send: &mut Send<'_>) {
+    /// Processes the stashed batches of the current epoch.
+    fn resume(&mut self, send: &mut Emitter<'_>) {
         for waiting in self.stash.remove(&self.epoch).unwrap_or_default() {
             let time = Time {
                 epoch: self.epoch,
@@ -220,8 +221,8 @@ impl Stage {
         }
     }
 
-    /// Tells the operator of each bounded input whose rows it has all seen, once.
-    fn end_inputs(&mut self, frontiers: &[MutableAntichain<Time>], send: &mut Send<'_>) {
+    /// Notifies the operator, once, of each bounded input that is fully processed.
+    fn end_inputs(&mut self, frontiers: &[MutableAntichain<Time>], send: &mut Emitter<'_>) {
         for port in std::mem::take(&mut self.bounded) {
             match frontiers[port].is_empty() && self.stash.values().flatten().all(|waiting| waiting.port != port) {
                 true => self.work(send, |stage, output| stage.operator.end_input(port, output)),
@@ -230,8 +231,8 @@ impl Stage {
         }
     }
 
-    /// What is promised of everything that will be given out.
-    fn promise(&self) -> Time {
+    /// The lower bound of the timestamps of all future output.
+    fn output_frontier(&self) -> Time {
         Time {
             epoch: self.epoch,
             watermark: match self.delay_ms {
@@ -241,23 +242,23 @@ impl Stage {
         }
     }
 
-    fn follow(&mut self, frontier: EventTime, send: &mut Send<'_>) {
+    fn follow(&mut self, frontier: EventTime, send: &mut Emitter<'_>) {
         let stashed = self.stash.values().flatten().map(|waiting| waiting.watermark).min();
         let watermark = frontier.min(stashed.unwrap_or(END));
         if watermark > self.watermark && self.bounded.is_empty() {
-            self.reach(watermark, send);
+            self.set_watermark(watermark, send);
         }
     }
 
-    fn reach(&mut self, watermark: EventTime, send: &mut Send<'_>) {
+    fn set_watermark(&mut self, watermark: EventTime, send: &mut Emitter<'_>) {
         self.watermark = watermark;
         self.work(send, |stage, output| stage.operator.watermark(watermark, output));
         let told = (watermark > BEGINNING && watermark < END - 1).then_some(watermark);
         self.meter.change(|measures| measures.watermark_ms = told);
     }
 
-    /// Tells the operator the time if it wants to know.
-    pub(super) fn clock(&mut self, send: &mut Send<'_>) {
+    /// Calls the operator's `clock` if it is due.
+    pub(super) fn clock(&mut self, send: &mut Emitter<'_>) {
         let now = now_ms();
         if self.clock_at.is_some_and(|at| now >= at) || self.operator.clock_timer().is_some() {
             let mut next = None;
@@ -269,7 +270,7 @@ impl Stage {
         }
     }
 
-    /// How soon the operator wants to know the time again, if that was not said before.
+    /// The delay until the operator's next timer, unless an activation is already scheduled for it.
     pub(super) fn clock_in(&mut self) -> Option<Duration> {
         let timer = self.operator.clock_timer().filter(|at| *at < i64::MAX);
         let at = self.clock_at.into_iter().chain(timer).min()?;
@@ -294,17 +295,17 @@ impl Stage {
         self.meter.worked(begun);
     }
 
-    /// What is said of the first row that was late.
-    fn late(&self, batch: &RecordBatch) -> String {
+    /// Describes the first late row of a batch.
+    fn describe_late(&self, batch: &RecordBatch) -> String {
         let row = row_text(batch, 0..batch.num_columns(), 0);
         let watermark = TimestampMillisecondArray::from(vec![self.watermark]);
         match array_value_to_string(&watermark, 0) {
-            Ok(watermark) => format!("{row}, when event time had come to {watermark}"),
+            Ok(watermark) => format!("{row}, at watermark {watermark}"),
             Err(_) => row,
         }
     }
 
-    fn work(&mut self, send: &mut Send<'_>, work: impl FnOnce(&mut Stage, &mut Output) -> Result<(), Fault>) {
+    fn work(&mut self, send: &mut Emitter<'_>, work: impl FnOnce(&mut Stage, &mut Output) -> Result<(), Fault>) {
         let begun = Instant::now();
         let mut output = std::mem::take(&mut self.output);
         let mut done = work(self, &mut output);
@@ -318,7 +319,7 @@ impl Stage {
         }
         for Warning { reason, rows, first } in output.warnings.drain(..) {
             self.shared.losses.borrow_mut().add(&self.name, reason, rows, || {
-                tracing::warn!(step = self.name, reason, first, "rows are incomplete");
+                tracing::warn!(step = self.name, reason, first, "rows have missing values");
                 first
             });
         }
@@ -328,11 +329,11 @@ impl Stage {
             let rows = batch.num_rows() as u64;
             self.meter.change(|measures| match is_late {
                 false => measures.rows_out += rows,
-                true => measures.late += rows,
+                true => measures.describe_late += rows,
             });
             if is_late {
                 let mut losses = self.shared.losses.borrow_mut();
-                losses.add(&self.name, Loss::LATE, rows, || self.late(&batch));
+                losses.add(&self.name, Loss::LATE, rows, || self.describe_late(&batch));
             }
             send.give(port, batch);
         }
@@ -343,13 +344,13 @@ impl Stage {
     }
 }
 
-/// Sends what an operator gives out, under the capabilities that its vertex holds.
-pub(super) struct Send<'a> {
+/// Emits an operator's output under the capabilities of its vertex.
+pub(super) struct Emitter<'a> {
     pub(super) capabilities: &'a mut Vec<Capability<Time>>,
     pub(super) give: &'a mut dyn FnMut(&Capability<Time>, usize, RecordBatch),
 }
 
-impl Send<'_> {
+impl Emitter<'_> {
     fn give(&mut self, port: usize, batch: RecordBatch) {
         if let Some(capability) = self.capabilities.get(port) {
             (self.give)(capability, port, batch);

@@ -1,8 +1,9 @@
-//! The watermark of a source on one worker, and the diagnosis of a stalled one.
+//! Watermark generation for a source on one worker, and the diagnosis of stalled watermarks.
 //!
-//! The watermark is the minimum over the splits that can still give rows. A worker without such splits follows the others: see
-//! [`super::standings`]. It adopts their progress only after it has listed the splits later than anybody found a new one:
-//! 1. Files 1 and 2 land together. Worker B lists them, and reads file 2 to its end.
+//! The watermark is the minimum over the splits that can still produce rows. A worker without such splits follows the
+//! other workers; see [`super::source_progress`]. It adopts their progress only if it has listed the splits since the last
+//! discovery on any worker. That prevents this race:
+//! 1. Files 1 and 2 arrive together. Worker B lists them, and reads file 2 to its end.
 //! 2. Worker A has not listed them yet. If it followed B now, all rows of file 1 would be late.
 
 use std::time::{Duration, Instant};
@@ -12,16 +13,16 @@ use arrow_array::types::TimestampMillisecondType;
 use arrow_array::{Array, RecordBatch};
 
 use super::graph::EventTimes;
+use super::source_progress::{Activity, Coverage, Horizon, Lag};
 use super::split::SplitReader;
-use super::standings::{Activity, Coverage, Horizon, Lag};
 use crate::batch::{BEGINNING, EventTime};
 use crate::connect::{Outlook, Source};
 
 /// The prefix of the vertex name under which a stalled watermark is reported. The name of the source follows.
 pub const STALL_PREFIX: &str = "event time of ";
-/// How long results must have waited for a watermark that does not move before that is reported.
+/// How long results must wait for a stuck watermark before it is reported.
 const STALL_AFTER: Duration = Duration::from_secs(10);
-/// A source with an idle timeout up to this reports no stall: the timeout ends it soon.
+/// A source whose idle timeout is at most this reports no stall, because the timeout will end it soon.
 const IDLE_UNREPORTED_MAX: Duration = Duration::from_secs(60);
 
 /// The advance of the watermark that makes an operator emit results.
@@ -34,7 +35,7 @@ pub(crate) enum Trigger {
 }
 
 impl Trigger {
-    /// The trigger of operators that emit at any time. Splits that are closer together than this are not worth a report.
+    /// The trigger of operators that can emit at any watermark. A smaller skew between splits is not worth a report.
     pub(crate) const ANY: Trigger = Trigger::Advance(10_000);
 
     fn fires(self, from: EventTime, to: EventTime) -> bool {
@@ -48,16 +49,16 @@ impl Trigger {
     }
 }
 
-/// The event time of one source on this worker.
+/// The watermark generator of one source on this worker.
 #[derive(Debug)]
 pub(super) struct Watermark {
     times: EventTimes,
     triggers: Vec<Trigger>,
     pub(super) current: EventTime,
     pub(super) coverage: Coverage,
-    /// The progress of all workers, as far as this one may adopt it.
+    /// The progress of all workers that this one may adopt.
     pub(super) horizon: Horizon,
-    /// The watermark that results wait for, and since when.
+    /// The stuck watermark, and since when results have waited for it.
     stalled: Option<(EventTime, Instant)>,
 }
 
@@ -73,7 +74,7 @@ impl Watermark {
         }
     }
 
-    /// The column with the event time.
+    /// The event-time column.
     pub(super) fn column(&self) -> usize {
         self.times.column
     }
@@ -86,7 +87,7 @@ impl Watermark {
         }
     }
 
-    /// Records the event times of a batch that a split gave.
+    /// Records the event times of a batch from a split.
     pub(super) fn observe(&mut self, split: &mut SplitReader, batch: &RecordBatch) {
         let times = batch
             .column(self.times.column)
@@ -172,13 +173,13 @@ impl Watermark {
         self.times.idle.is_some_and(|idle| since.elapsed() >= idle)
     }
 
-    /// The split that holds the watermark back most, with its limit.
+    /// The split with the lowest watermark, and that watermark.
     fn slowest<'a>(&self, splits: &'a [SplitReader]) -> Option<(EventTime, &'a SplitReader)> {
         let limits = splits.iter().filter_map(|split| Some((self.limit(split)?, split)));
         limits.min_by_key(|(limit, _)| *limit)
     }
 
-    /// How far a split lets the watermark go; none if it does not hold it back.
+    /// The watermark of a split, or `None` if it does not hold back the source.
     fn limit(&self, split: &SplitReader) -> Option<EventTime> {
         if split.is_finished() || split.idle_since.is_some_and(|since| self.is_idle(since)) {
             return None;
@@ -188,7 +189,8 @@ impl Watermark {
         match split.outlook {
             _ if split.idle_since.is_none() => Some(own),
             Outlook::Rotated => None,
-            // Only the initial content of other files counts. One that grows is a log, and this may be a slower one beside it.
+            // Only the initial content of other files counts. A file that grows is a log, and this split may be a
+            // slower log beside it.
             Outlook::Landed if next >= own && next > split.start.unwrap_or(BEGINNING) => {
                 Some(own.max(self.horizon.landed))
             }

@@ -1,4 +1,4 @@
-//! How snapshots are kept in a [`Place`].
+//! The snapshot store: reads, writes and garbage-collects snapshots in a directory or a bucket.
 //!
 //! ```text
 //! <store>/<job id>/attempt-<n>/<epoch>-<worker>   the parts of one worker and epoch
@@ -23,48 +23,48 @@ use super::{Download, Restore, WrittenEpoch, manifest_file, permissions};
 use crate::expr::accepted::PlannerVersion;
 use crate::modes::PRIVATE;
 
-/// Why snapshots could not be written or read.
+/// A failure to read or write snapshots.
 #[derive(Debug, thiserror::Error)]
 pub enum StoreError {
-    /// The place is none that is known.
-    #[error("{place:?} is no place for snapshots; accepted: {accepted}", accepted = Place::ACCEPTED)]
+    /// The location has an invalid syntax.
+    #[error("invalid snapshot store {place:?}: expected {accepted}", accepted = Place::ACCEPTED)]
     Place {
-        /// What was given.
+        /// The location as given.
         place: String,
     },
     /// The directory cannot be used.
-    #[error("cannot use the directory {path}")]
+    #[error("failed to access snapshot directory {path}")]
     Directory {
         /// The directory.
         path: PathBuf,
-        /// Why.
+        /// The cause.
         source: std::io::Error,
     },
-    /// Nothing can wait for the store.
-    #[error("cannot start what waits for the store")]
+    /// The async runtime failed to start.
+    #[error("failed to start the I/O runtime of the snapshot store")]
     Runtime(#[source] std::io::Error),
-    /// The store refused.
-    #[error("cannot {what} {path}")]
+    /// An operation on an object failed.
+    #[error("failed to {what} {path}")]
     Object {
-        /// What was tried.
+        /// The operation.
         what: &'static str,
         /// The object.
         path: String,
-        /// Why it failed.
+        /// The cause.
         source: object_store::Error,
     },
-    /// The object is not what was written.
-    #[error("{path} is not what was written: {why}")]
+    /// An object is corrupt, or has an unsupported format.
+    #[error("snapshot object {path} is invalid: {why}")]
     Broken {
         /// The object.
         path: String,
-        /// What is wrong with it.
+        /// The reason.
         why: String,
     },
 }
 
 impl StoreError {
-    /// Whether the store answered, and does not have the object.
+    /// Returns true if the store responded that the object does not exist.
     pub fn is_not_found(&self) -> bool {
         matches!(
             self,
@@ -76,17 +76,17 @@ impl StoreError {
     }
 }
 
-/// The snapshots of jobs. Its methods block.
+/// A snapshot store for any number of jobs. Its methods block.
 pub struct Store {
     runtime: Runtime,
     objects: Arc<dyn ObjectStore>,
-    /// `None` for a bucket, to which large objects are sent in parts.
+    /// `None` for a bucket, where large objects use multipart uploads.
     directory: Option<PathBuf>,
 }
 
-/// The least size of the parts of a multipart upload, how many are in flight, and how many S3 accepts.
+/// Multipart uploads: the minimum part size, the parts in flight, and S3's limit on parts.
 const PART_BYTES: usize = 16 << 20;
-const PARTS_AT_ONCE: usize = 4;
+const PARTS_IN_FLIGHT: usize = 4;
 const PARTS_MAX: usize = 10_000;
 
 const COMMIT_RECORD: &str = "committed";
@@ -101,7 +101,7 @@ impl Store {
     /// Opens the store at a [`Place`].
     ///
     /// # Errors
-    /// It is no place for snapshots, or cannot be used.
+    /// If the location is invalid or inaccessible.
     pub fn open(place: &str) -> Result<Store, StoreError> {
         let place: Place = place.parse()?;
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
@@ -118,17 +118,17 @@ impl Store {
     /// Makes the existing snapshots of a job private to their Unix user. New ones always are.
     ///
     /// # Errors
-    /// Their directory belongs to another user, or cannot be read.
+    /// If their directory belongs to another user, or cannot be read.
     pub fn protect(&self, job: &str) -> Result<(), StoreError> {
         let Some(store) = &self.directory else { return Ok(()) };
         let path = local_path(store, job);
         permissions::protect(&path).map_err(|source| StoreError::Directory { path, source })
     }
 
-    /// Writes what is new of an epoch on a worker. May be repeated.
+    /// Writes a worker's new parts for an epoch. Idempotent.
     ///
     /// # Errors
-    /// It could not be written; nothing refers to what was.
+    /// If the write fails. No manifest refers to partially written data.
     pub fn write(&self, job: &str, attempt: u64, worker: usize, written: &WrittenEpoch) -> Result<Report, StoreError> {
         let path = format!("{job}/attempt-{attempt}/{}-{worker}", written.epoch);
         let (mut offset, mut parts) = (0, Vec::new());
@@ -156,10 +156,10 @@ impl Store {
         })
     }
 
-    /// As [`Store::write_snapshot`], for planner version 1.
+    /// Like [`Store::write_snapshot`], for planner version 1.
     ///
     /// # Errors
-    /// It could not be written.
+    /// If the write fails.
     pub fn write_manifest(&self, manifest: &Manifest) -> Result<String, StoreError> {
         self.write_snapshot(manifest, PlannerVersion::V1)
     }
@@ -167,7 +167,7 @@ impl Store {
     /// Writes a manifest with the planner version of its state. Returns its path.
     ///
     /// # Errors
-    /// It could not be written.
+    /// If the write fails.
     pub fn write_snapshot(&self, manifest: &Manifest, version: PlannerVersion) -> Result<String, StoreError> {
         let path = manifest.path();
         self.put(&path, manifest_file::encode(manifest, version).into())?;
@@ -177,7 +177,7 @@ impl Store {
     /// Reads a manifest.
     ///
     /// # Errors
-    /// It could not be read, or is invalid.
+    /// If the manifest is unreadable or invalid.
     pub fn read_manifest(&self, path: &str) -> Result<Manifest, StoreError> {
         self.read_snapshot(path).map(|(manifest, _)| manifest)
     }
@@ -185,7 +185,7 @@ impl Store {
     /// Reads a manifest with the planner version of its state.
     ///
     /// # Errors
-    /// It could not be read, or is invalid.
+    /// If the manifest is unreadable or invalid.
     pub fn read_snapshot(&self, path: &str) -> Result<(Manifest, PlannerVersion), StoreError> {
         manifest_file::decode(&self.get(&Path::from(path))?).map_err(|why| StoreError::Broken {
             path: path.to_owned(),
@@ -193,10 +193,10 @@ impl Store {
         })
     }
 
-    /// Reads what a worker needs of a snapshot.
+    /// Downloads a worker's share of a snapshot.
     ///
     /// # Errors
-    /// An object of it could not be read.
+    /// If an object cannot be read.
     pub fn restore(&self, manifest: &Manifest, index: usize, peers: usize) -> Result<Restore, StoreError> {
         self.download(&mut Download::new(manifest, index, peers), |_| {})
     }
@@ -204,7 +204,7 @@ impl Store {
     /// Continues a download to its end. `progressed` is called whenever bytes have arrived.
     ///
     /// # Errors
-    /// An object could not be read. The next call resumes the download.
+    /// If an object cannot be read. The next call resumes the download.
     pub fn download(
         &self,
         download: &mut Download,
@@ -216,7 +216,7 @@ impl Store {
                 let options = GetOptions::new().with_range(Some(range));
                 let object = self.objects.get_opts(&Path::from(&*path), options).await?;
                 let mut chunks = match self.directory {
-                    // The stream of a file has small chunks, each read by another task.
+                    // Read a file in one piece: its stream has small chunks, each read by a separate task.
                     Some(_) => stream::once(object.bytes()).boxed(),
                     None => object.into_stream(),
                 };
@@ -240,7 +240,7 @@ impl Store {
     /// Replaces the commit record of an attempt.
     ///
     /// # Errors
-    /// It could not be written.
+    /// If the write fails.
     pub fn write_commit_record(&self, job: &str, attempt: u64, record: Vec<u8>) -> Result<(), StoreError> {
         self.put(&format!("{job}/attempt-{attempt}/{COMMIT_RECORD}"), record.into())
     }
@@ -248,7 +248,7 @@ impl Store {
     /// Returns the highest attempt that has written anything, or 0, and the commit record of the highest attempt that has one.
     ///
     /// # Errors
-    /// The objects could not be listed, or the record could not be read or is invalid.
+    /// If listing fails, or the record is unreadable or invalid.
     pub fn read_commit_record<T: DeserializeOwned>(&self, job: &str) -> Result<(u64, Option<T>), StoreError> {
         let objects = self.list(job)?;
         let attempt = |path: &&Path| attempt_of(path.as_ref());
@@ -264,18 +264,18 @@ impl Store {
         Ok((highest, Some(record)))
     }
 
-    /// Removes all objects of a job but those of a manifest, of the newer epochs of its attempt, of later attempts, and of the
-    /// manifests that are kept. Returns how many there were.
+    /// Garbage-collects a job's objects that are older than `manifest`, unless it or one of `kept` refers to them.
+    /// Returns the number of removed objects.
     ///
     /// # Errors
-    /// They could not be listed or removed.
+    /// If listing or removal fails.
     pub fn sweep(&self, manifest: &Manifest, kept: &[Manifest]) -> Result<usize, StoreError> {
         let paths: Vec<String> = kept.iter().map(Manifest::path).collect();
         let mut needed = manifest.objects();
         needed.extend(kept.iter().flat_map(Manifest::objects));
         needed.extend(paths.iter().map(String::as_str));
-        // Who sweeps may have been stopped for long, and the job gone on without it.
-        let may_go = |path: &str| {
+        // Never remove newer objects: this process may have been paused while the job went on.
+        let is_older = |path: &str| {
             let rest = path.strip_prefix(&*manifest.job)?.strip_prefix("/attempt-")?;
             let (attempt, name) = rest.split_once('/')?;
             let epoch = match name {
@@ -285,14 +285,14 @@ impl Store {
             Some((attempt.parse::<u64>().ok()?, epoch) < (manifest.attempt, manifest.epoch))
         };
         self.remove(&manifest.job, |path| {
-            may_go(path) == Some(true) && !needed.contains(path)
+            is_older(path) == Some(true) && !needed.contains(path)
         })
     }
 
-    /// Removes everything of a job, savepoints included. Returns how many objects there were.
+    /// Removes all objects of a job, including savepoints. Returns their number.
     ///
     /// # Errors
-    /// They could not be listed or removed.
+    /// If listing or removal fails.
     pub fn clear(&self, job: &str) -> Result<usize, StoreError> {
         self.remove(job, |_| true)
     }
@@ -330,7 +330,7 @@ impl Store {
         let troubles: Vec<_> = self.runtime.block_on(trouble.collect());
         match troubles.into_iter().next() {
             None => Ok(count),
-            Some(source) => Err(failed("remove objects of", job, source)),
+            Some(source) => Err(failed("remove the objects of", job, source)),
         }
     }
 
@@ -344,7 +344,7 @@ impl Store {
             path: parent.to_owned(),
             source,
         };
-        // The directory is private before a file with the mode of the umask appears in it.
+        // Make the directory private first, because the file is created with the umask's mode.
         permissions::create_private(parent).map_err(unusable)?;
         self.put_object(path, bytes)?;
         PRIVATE.apply(&file).map_err(unusable)
@@ -361,8 +361,8 @@ impl Store {
             let mut upload = WriteMultipart::new_with_chunk_size(upload, part_bytes);
             for bytes in bytes {
                 for piece in (0..bytes.len()).step_by(PART_BYTES) {
-                    if let Err(error) = upload.wait_for_capacity(PARTS_AT_ONCE).await {
-                        // What was sent would be paid for until somebody finds it.
+                    if let Err(error) = upload.wait_for_capacity(PARTS_IN_FLIGHT).await {
+                        // Parts of an abandoned upload would be billed until they are deleted.
                         let _ = upload.abort().await;
                         return Err(error);
                     }
@@ -376,7 +376,7 @@ impl Store {
     }
 }
 
-/// The file of an object. Its name has the same escapes as the object's.
+/// The path of an object in a directory store, with the same percent-encoding.
 fn local_path(store: &std::path::Path, object: &str) -> PathBuf {
     store.join(Path::from(object).to_string())
 }
@@ -453,7 +453,7 @@ mod tests {
         }
         store.protect("job").unwrap();
         assert_eq!(paths.map(mode), [0o700, 0o700, 0o600]);
-        // A name with characters that objects escape.
+        // A name with characters that object paths escape.
         store.write("zählen #1", 1, 0, &written(1, true, 1)).unwrap();
         assert_eq!(dir.path().join("store").read_dir().unwrap().count(), 2);
     }

@@ -1,30 +1,30 @@
-//! What a worker has written of its state, before it is in a store.
+//! Snapshot parts that a worker has encoded, but not yet uploaded.
 
 use bytes::Bytes;
 
 use crate::key::KeyGroup;
 
-/// The epoch behind all others: what is delivered through it changes no more.
+/// The final epoch, after which no state changes.
 pub const LAST: u64 = u64::MAX;
 
-/// A part that a participant has written.
+/// An encoded part of one participant.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct WrittenPart {
     /// The participant's name, the same on all workers.
     pub participant: String,
-    /// Whether it replaces all parts before it.
+    /// True if it replaces all earlier parts.
     pub base: bool,
-    /// The first and last key group in it.
+    /// Its first and last key group.
     pub groups: Option<(KeyGroup, KeyGroup)>,
-    /// Its bytes.
+    /// The encoded part.
     pub bytes: Bytes,
 }
 
-/// What is new on this worker since the epoch that was told before. Nothing has changed in those in between.
+/// A worker's new parts since the last reported epoch. Nothing changed in the epochs between.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct WrittenEpoch {
     /// The epoch, or [`LAST`].
     pub epoch: u64,
-    /// The parts that were written behind its rows.
+    /// The parts that were written at the end of the epoch.
     pub parts: Vec<WrittenPart>,
 }

@@ -1,8 +1,8 @@
-//! How far each source is on each worker, as the workers tell one another.
+//! Source progress: each worker's state and watermark for each source, shared among all workers.
 //!
-//! A worker that reads nothing of a source must not hold back the event time of the others, so it follows their watermarks. If no
-//! worker reads, event time goes to the furthest watermark that any split has reached. Only a source that has been idle for
-//! `idle_ms` follows the sources that it meets.
+//! A worker that reads nothing from a source must not hold back event time, so it follows the other workers'
+//! watermarks. If no worker reads, event time advances to the highest watermark of any split. A source follows other
+//! sources (its co-inputs) only after it has been idle for `idle_ms`.
 
 use std::cell::{Cell, RefCell};
 use std::time::{Duration, Instant};
@@ -12,44 +12,44 @@ use serde::{Deserialize, Serialize};
 use super::source_dependencies::SourceDependencies;
 use crate::batch::{BEGINNING, END, EventTime};
 
-/// How often a worker says how far it is to those who only follow it.
-const TELL_EVERY: Duration = Duration::from_millis(5);
-/// How often it tells all others, who need that only to diagnose a stall.
-const TELL_ALL_EVERY: Duration = Duration::from_millis(500);
+/// The update interval for workers that follow this one's watermark.
+const FOLLOWER_UPDATE_INTERVAL: Duration = Duration::from_millis(5);
+/// The update interval for all other workers, which need it only to diagnose a stall.
+const BROADCAST_INTERVAL: Duration = Duration::from_millis(500);
 
-/// What a worker does with a source.
+/// The state of a source on one worker.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) enum Activity {
-    /// It reads, or waits for what it does not know.
+    /// It is reading, or may have unread input.
     Reads,
     /// It has nothing to read.
     Pauses,
-    /// It has had nothing to read for so long that other sources need not wait for this one.
+    /// It has exceeded its idle timeout, so other sources need not wait for it.
     Rests,
 }
 
-/// How far a source is on a worker.
+/// The progress of a source on one worker.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Standing {
+pub(super) struct SourceProgress {
     pub(super) activity: Activity,
     pub(super) watermark: EventTime,
-    /// The epoch in which it had read all that was there when the job began.
+    /// The epoch in which it caught up with the data that existed at the start of the job.
     pub(super) present: Option<u64>,
-    /// How many splits it has found that it owns.
+    /// The number of discovered splits that it owns.
     pub(super) splits: usize,
     pub(super) coverage: Coverage,
 }
 
-/// The event times that the splits of a source have given on one worker.
+/// The event-time range that a source's splits have produced on one worker.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Coverage {
-    /// The earliest time at which a split began.
+    /// The earliest start time of any split.
     pub(super) earliest: EventTime,
-    /// The furthest watermark of any split.
+    /// The highest watermark of any split.
     pub(super) reached: EventTime,
-    /// The latest time at which a split began that was read to its end.
+    /// The latest start time of a split that was read to its end.
     pub(super) landed_start: EventTime,
-    /// The furthest watermark that a split had when it was first read to its end.
+    /// The highest watermark that a split had when it was first read to its end.
     pub(super) landed: EventTime,
 }
 
@@ -62,10 +62,10 @@ impl Coverage {
     };
 }
 
-/// The progress of a source on all workers.
+/// The combined progress of a source on all workers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Horizon {
-    /// How far a worker may go that reads nothing.
+    /// The watermark that a worker without input may adopt.
     pub(super) followed: EventTime,
     /// The maximum of [`Coverage::landed_start`].
     pub(super) landed_start: EventTime,
@@ -81,16 +81,16 @@ impl Horizon {
     };
 }
 
-/// The range of event time that a source and those that it meets have read.
+/// The event-time range that a source and its co-inputs have read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Lag {
     pub(super) earliest: EventTime,
     pub(super) ahead: EventTime,
 }
 
-impl Standing {
-    /// What is known of a worker that has said nothing.
-    const UNKNOWN: Standing = Standing {
+impl SourceProgress {
+    /// The assumed progress of a worker that has not reported yet.
+    const UNKNOWN: SourceProgress = SourceProgress {
         activity: Activity::Reads,
         watermark: BEGINNING,
         present: None,
@@ -99,72 +99,77 @@ impl Standing {
     };
 }
 
-/// What one worker tells another.
+/// A progress update from one worker to another.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Note {
+pub(super) struct ProgressUpdate {
     pub(super) to: usize,
     from: usize,
     source: usize,
-    standing: Standing,
+    standing: SourceProgress,
 }
 
-/// Sends a note.
-pub(super) type Post = Box<dyn Fn(Note)>;
+/// Sends a progress update.
+pub(super) type SendUpdate = Box<dyn Fn(ProgressUpdate)>;
 
-/// What one worker knows of all.
-pub(super) struct Standings {
+/// One worker's view of the progress of all sources on all workers.
+pub(super) struct ProgressBoard {
     index: usize,
     peers: usize,
-    sources: RefCell<Vec<Known>>,
-    post: Post,
+    sources: RefCell<Vec<SourceState>>,
+    post: SendUpdate,
     changes: Cell<u64>,
 }
 
-struct Known {
+struct SourceState {
     relations: SourceDependencies,
-    /// By worker.
-    standings: Vec<Standing>,
-    /// What each worker was told last of this one.
-    told: Vec<Standing>,
-    told_at: Vec<Instant>,
+    /// Indexed by worker.
+    source_progress: Vec<SourceProgress>,
+    /// The last update sent to each worker.
+    sent: Vec<SourceProgress>,
+    sent_at: Vec<Instant>,
     horizon: Horizon,
     /// When this worker last learned that some worker has a new split.
     discovered_at: Instant,
 }
 
-impl Known {
-    /// The least watermark of the workers that read, with the first such worker.
+impl SourceState {
+    /// The lowest watermark among the reading workers, and the first worker that has it.
     fn slowest(&self) -> Option<(EventTime, usize)> {
-        let workers = self.standings.iter().enumerate();
+        let workers = self.source_progress.iter().enumerate();
         let reading = workers.filter(|(_, standing)| standing.activity == Activity::Reads);
         reading.map(|(worker, standing)| (standing.watermark, worker)).min()
     }
 
-    /// The event time of the whole source.
+    /// The watermark of the whole source.
     fn watermark(&self) -> EventTime {
-        let reached = self.standings.iter().map(|standing| standing.coverage.reached);
+        let reached = self.source_progress.iter().map(|standing| standing.coverage.reached);
         let slowest = self.slowest().map(|(watermark, _)| watermark);
         slowest.or_else(|| reached.max()).unwrap_or(BEGINNING)
     }
 
-    fn rests(&self) -> bool {
-        self.standings
+    fn is_idle(&self) -> bool {
+        self.source_progress
             .iter()
             .all(|standing| standing.activity == Activity::Rests)
     }
 }
 
-impl Standings {
-    pub(super) fn new(index: usize, peers: usize, relations: Vec<SourceDependencies>, post: Post) -> Standings {
-        let known = |relations| Known {
+impl ProgressBoard {
+    pub(super) fn new(
+        index: usize,
+        peers: usize,
+        relations: Vec<SourceDependencies>,
+        post: SendUpdate,
+    ) -> ProgressBoard {
+        let known = |relations| SourceState {
             relations,
-            standings: vec![Standing::UNKNOWN; peers],
-            told: vec![Standing::UNKNOWN; peers],
-            told_at: vec![Instant::now(); peers],
+            source_progress: vec![SourceProgress::UNKNOWN; peers],
+            sent: vec![SourceProgress::UNKNOWN; peers],
+            sent_at: vec![Instant::now(); peers],
             horizon: Horizon::NONE,
             discovered_at: Instant::now(),
         };
-        Standings {
+        ProgressBoard {
             index,
             peers,
             sources: RefCell::new(relations.into_iter().map(known).collect()),
@@ -173,19 +178,18 @@ impl Standings {
         }
     }
 
-    /// The number of a source, and its relations.
+    /// The index and dependencies of a source.
     pub(super) fn find(&self, name: &str) -> Option<(usize, SourceDependencies)> {
         let sources = self.sources.borrow();
         let number = sources.iter().position(|known| known.relations.name == name)?;
         Some((number, sources[number].relations.clone()))
     }
 
-    /// What a source is called.
     pub(super) fn name(&self, source: usize) -> String {
         self.sources.borrow()[source].relations.name.clone()
     }
 
-    /// Grows whenever a source may want to know something that it could not know before.
+    /// A counter that increases whenever sources should be woken.
     pub(super) fn changes(&self) -> u64 {
         self.changes.get()
     }
@@ -205,47 +209,51 @@ impl Standings {
         self.sources.borrow()[source].discovered_at
     }
 
-    /// How far the input has come, if this worker is the one that holds back a source. Worker 0 stands for a source that nobody reads.
+    /// The event-time range of the input, if this worker is the one that holds back the source. If no worker reads,
+    /// that is worker 0.
     pub(super) fn lag(&self, source: usize) -> Option<Lag> {
         let sources = self.sources.borrow();
         let known = &sources[source];
         let met = known.relations.co_inputs.iter().map(|other| &sources[*other]);
-        let standings = met.chain([known]).flat_map(|known| &known.standings);
+        let source_progress = met.chain([known]).flat_map(|known| &known.source_progress);
         let lag = Lag {
-            earliest: standings.clone().map(|standing| standing.coverage.earliest).min()?,
-            ahead: standings.map(|standing| standing.coverage.reached).max()?,
+            earliest: source_progress
+                .clone()
+                .map(|standing| standing.coverage.earliest)
+                .min()?,
+            ahead: source_progress.map(|standing| standing.coverage.reached).max()?,
         };
         (known.slowest().map_or(0, |(_, worker)| worker) == self.index).then_some(lag)
     }
 
-    /// The last epoch in which any worker read what a source had when the job began; none while one of them still does.
+    /// The epoch in which the last worker finished the initial load of a source; `None` while one is still loading.
     pub(super) fn present(&self, source: usize) -> Option<u64> {
-        let mut standings = self.sources.borrow()[source].standings.clone().into_iter();
-        standings.try_fold(0, |latest, standing| Some(latest.max(standing.present?)))
+        let mut source_progress = self.sources.borrow()[source].source_progress.clone().into_iter();
+        source_progress.try_fold(0, |latest, standing| Some(latest.max(standing.present?)))
     }
 
-    /// This worker says how far a source is: to those who must know, or wait for it.
-    pub(super) fn tell(&self, source: usize, standing: Standing) {
+    /// Records this worker's progress, and sends it to the workers for which an update is due.
+    pub(super) fn publish(&self, source: usize, standing: SourceProgress) {
         let sources = &mut *self.sources.borrow_mut();
-        if sources[source].standings[self.index] != standing {
-            self.record_progress(sources, source, self.index, standing);
+        if sources[source].source_progress[self.index] != standing {
+            self.update(sources, source, self.index, standing);
         }
         if self.peers == 1 {
             return;
         }
         let now = Instant::now();
         for worker in (0..self.peers).filter(|worker| *worker != self.index) {
-            let told = sources[source].told[worker];
-            let urgent = |of: Standing| (of.activity, of.present, of.splits, of.coverage.landed_start);
+            let sent = sources[source].sent[worker];
+            let urgent = |of: SourceProgress| (of.activity, of.present, of.splits, of.coverage.landed_start);
             let every = match follows(sources, source, worker) {
-                true => TELL_EVERY,
-                false => TELL_ALL_EVERY,
+                true => FOLLOWER_UPDATE_INTERVAL,
+                false => BROADCAST_INTERVAL,
             };
-            let is_time = now >= sources[source].told_at[worker] + every;
-            if urgent(told) != urgent(standing) || (is_time && told != standing) {
+            let is_time = now >= sources[source].sent_at[worker] + every;
+            if urgent(sent) != urgent(standing) || (is_time && sent != standing) {
                 let known = &mut sources[source];
-                (known.told[worker], known.told_at[worker]) = (standing, now);
-                (self.post)(Note {
+                (known.sent[worker], known.sent_at[worker]) = (standing, now);
+                (self.post)(ProgressUpdate {
                     to: worker,
                     from: self.index,
                     source,
@@ -255,21 +263,21 @@ impl Standings {
         }
     }
 
-    /// Takes what another worker says.
-    pub(super) fn hear(&self, note: Note) {
+    /// Applies an update from another worker.
+    pub(super) fn receive(&self, note: ProgressUpdate) {
         let sources = &mut *self.sources.borrow_mut();
         if note.source < sources.len() && note.from < self.peers {
-            self.record_progress(sources, note.source, note.from, note.standing);
+            self.update(sources, note.source, note.from, note.standing);
         }
     }
 
-    fn record_progress(&self, sources: &mut [Known], source: usize, worker: usize, standing: Standing) {
-        let known = &mut sources[source].standings[worker];
+    fn update(&self, sources: &mut [SourceState], source: usize, worker: usize, standing: SourceProgress) {
+        let known = &mut sources[source].source_progress[worker];
         let before = std::mem::replace(known, standing);
         if before.present != standing.present {
             self.changes.set(self.changes.get() + 1);
         }
-        let Known {
+        let SourceState {
             horizon, discovered_at, ..
         } = &mut sources[source];
         horizon.landed_start = horizon.landed_start.max(standing.coverage.landed_start);
@@ -278,17 +286,17 @@ impl Standings {
             *discovered_at = Instant::now();
         }
         if before.activity == Activity::Reads && standing.activity != Activity::Reads {
-            // It had come so far while it still read.
-            sources[source].standings[worker].activity = Activity::Reads;
+            // First apply the watermark that it reached while it was still reading.
+            sources[source].source_progress[worker].activity = Activity::Reads;
             self.follow(sources);
-            sources[source].standings[worker].activity = standing.activity;
+            sources[source].source_progress[worker].activity = standing.activity;
         }
         self.follow(sources);
     }
 
-    fn follow(&self, sources: &mut [Known]) {
+    fn follow(&self, sources: &mut [SourceState]) {
         for source in 0..sources.len() {
-            if sources[source].standings[self.index].activity == Activity::Reads {
+            if sources[source].source_progress[self.index].activity == Activity::Reads {
                 continue;
             }
             let limit = limit(sources, source);
@@ -300,20 +308,21 @@ impl Standings {
     }
 }
 
-/// Whether a worker goes by what others say of a source.
-fn follows(sources: &[Known], source: usize, worker: usize) -> bool {
-    let pauses = |source: usize| sources[source].standings[worker].activity != Activity::Reads;
+/// Returns true if `worker` follows other workers' watermarks for a source.
+fn follows(sources: &[SourceState], source: usize, worker: usize) -> bool {
+    let pauses = |source: usize| sources[source].source_progress[worker].activity != Activity::Reads;
     pauses(source) || sources[source].relations.co_inputs.iter().any(|other| pauses(*other))
 }
 
-/// How far a worker may go that reads nothing: to the watermark of the source, or, if that is idle, of the active ones that it meets.
-fn limit(sources: &[Known], source: usize) -> EventTime {
+/// The watermark that a worker without input may adopt: that of the source or, if the source is idle, of its active
+/// co-inputs.
+fn limit(sources: &[SourceState], source: usize) -> EventTime {
     let known = &sources[source];
     let met = known.relations.co_inputs.iter().map(|other| &sources[*other]);
-    let active = met.filter(|other| known.rests() && !other.rests());
+    let active = met.filter(|other| known.is_idle() && !other.is_idle());
     known
         .watermark()
-        .max(active.map(Known::watermark).min().unwrap_or(BEGINNING))
+        .max(active.map(SourceState::watermark).min().unwrap_or(BEGINNING))
 }
 
 #[cfg(test)]
@@ -322,8 +331,8 @@ mod tests {
 
     use super::*;
 
-    /// Workers that hear at once what is said.
-    struct Workers(Vec<Standings>, Rc<RefCell<Vec<Note>>>);
+    /// Workers whose updates are delivered immediately.
+    struct Workers(Vec<ProgressBoard>, Rc<RefCell<Vec<ProgressUpdate>>>);
 
     impl Workers {
         fn new(peers: usize, co_inputs: &[&[usize]]) -> Workers {
@@ -337,23 +346,23 @@ mod tests {
             let worker = |index| {
                 let notes = Rc::clone(&notes);
                 let post = Box::new(move |note| notes.borrow_mut().push(note));
-                Standings::new(index, peers, relations.clone(), post)
+                ProgressBoard::new(index, peers, relations.clone(), post)
             };
             Workers((0..peers).map(worker).collect(), notes)
         }
 
-        fn tell(&self, worker: usize, source: usize, activity: Activity, watermark: EventTime) {
+        fn publish(&self, worker: usize, source: usize, activity: Activity, watermark: EventTime) {
             let mut sources = self.0[worker].sources.borrow_mut();
-            sources[source].told_at.fill(Instant::now() - TELL_EVERY);
+            sources[source].sent_at.fill(Instant::now() - FOLLOWER_UPDATE_INTERVAL);
             drop(sources);
-            let standing = Standing {
+            let standing = SourceProgress {
                 activity,
                 watermark,
-                ..Standing::UNKNOWN
+                ..SourceProgress::UNKNOWN
             };
-            self.0[worker].tell(source, standing);
+            self.0[worker].publish(source, standing);
             for note in self.1.take() {
-                self.0[note.to].hear(note);
+                self.0[note.to].receive(note);
             }
         }
     }
@@ -362,20 +371,20 @@ mod tests {
     fn who_reads_nothing_follows_the_least_of_the_others_and_stays_where_nobody_reads() {
         let workers = Workers::new(3, &[&[]]);
         let followed = || workers.0[2].horizon(0).followed;
-        workers.tell(2, 0, Activity::Pauses, BEGINNING);
-        workers.tell(0, 0, Activity::Reads, 100);
+        workers.publish(2, 0, Activity::Pauses, BEGINNING);
+        workers.publish(0, 0, Activity::Reads, 100);
         assert_eq!(followed(), BEGINNING, "worker 1 has said nothing");
-        workers.tell(1, 0, Activity::Reads, 50);
+        workers.publish(1, 0, Activity::Reads, 50);
         assert_eq!(followed(), 50);
-        workers.tell(1, 0, Activity::Pauses, 60);
+        workers.publish(1, 0, Activity::Pauses, 60);
         assert_eq!(followed(), 100);
-        workers.tell(0, 0, Activity::Pauses, 120);
+        workers.publish(0, 0, Activity::Pauses, 120);
         assert_eq!(followed(), 120);
-        workers.tell(1, 0, Activity::Reads, 110);
-        workers.tell(1, 0, Activity::Reads, 130);
+        workers.publish(1, 0, Activity::Reads, 110);
+        workers.publish(1, 0, Activity::Reads, 130);
         assert_eq!(followed(), 130);
-        workers.tell(2, 0, Activity::Reads, 130);
-        workers.tell(1, 0, Activity::Reads, 170);
+        workers.publish(2, 0, Activity::Reads, 130);
+        workers.publish(1, 0, Activity::Reads, 170);
         assert_eq!(followed(), 130, "it reads by itself");
     }
 
@@ -384,15 +393,15 @@ mod tests {
         let workers = Workers::new(2, &[&[1], &[0], &[]]);
         let followed = || workers.0[0].horizon(0).followed;
         for worker in 0..2 {
-            workers.tell(worker, 1, Activity::Reads, 70);
-            workers.tell(worker, 2, Activity::Reads, 90);
+            workers.publish(worker, 1, Activity::Reads, 70);
+            workers.publish(worker, 2, Activity::Reads, 90);
         }
-        workers.tell(0, 0, Activity::Rests, 10);
-        workers.tell(1, 0, Activity::Pauses, 10);
-        workers.tell(0, 1, Activity::Reads, 71);
-        workers.tell(1, 1, Activity::Reads, 72);
+        workers.publish(0, 0, Activity::Rests, 10);
+        workers.publish(1, 0, Activity::Pauses, 10);
+        workers.publish(0, 1, Activity::Reads, 71);
+        workers.publish(1, 1, Activity::Reads, 72);
         assert_eq!(followed(), 10);
-        workers.tell(1, 0, Activity::Rests, 10);
+        workers.publish(1, 0, Activity::Rests, 10);
         assert_eq!(followed(), 71);
     }
 
@@ -401,16 +410,16 @@ mod tests {
         let workers = Workers::new(2, &[&[]]);
         for (worker, epoch) in [(0, 7), (1, 5)] {
             assert_eq!(workers.0[0].present(0), None);
-            let standing = Standing {
+            let standing = SourceProgress {
                 present: Some(epoch),
-                ..Standing::UNKNOWN
+                ..SourceProgress::UNKNOWN
             };
-            workers.0[worker].tell(0, standing);
+            workers.0[worker].publish(0, standing);
             workers
                 .1
                 .take()
                 .into_iter()
-                .for_each(|note| workers.0[note.to].hear(note));
+                .for_each(|note| workers.0[note.to].receive(note));
         }
         assert_eq!(
             workers.0.iter().map(|worker| worker.present(0)).collect::<Vec<_>>(),

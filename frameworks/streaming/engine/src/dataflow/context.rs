@@ -1,4 +1,4 @@
-//! What the vertices of one worker share.
+//! The context that all vertices of a worker share.
 
 use std::cell::{Cell, RefCell};
 use std::collections::HashSet;
@@ -11,49 +11,50 @@ use super::dropped_rows::Losses;
 use super::metrics::Meter;
 use super::snapshot_tracker::SnapshotTracker;
 use super::source::SourceVertex;
-use super::standings::Standings;
+use super::source_progress::ProgressBoard;
 use super::{Event, Restore};
 use crate::connect::{ConnectError, Sink};
 
-/// What the vertices of one worker share. Cheap to clone.
+/// The shared context of a worker. Cheap to clone.
 #[derive(Clone)]
-pub(super) struct Shared {
+pub(super) struct WorkerContext {
     pub(super) index: usize,
     pub(super) peers: usize,
     pub(super) credit: Rc<Credit>,
     pub(super) tracker: Rc<RefCell<SnapshotTracker>>,
-    /// How many operators wait for the world outside. Meanwhile the others do, too: what they gave out would pile up.
-    pub(super) held: Rc<Cell<usize>>,
-    /// The epoch that sources are to stamp rows with.
+    /// The number of operators that are blocked on external I/O. While there is one, all others pause too, or their
+    /// output would pile up.
+    pub(super) blocked: Rc<Cell<usize>>,
+    /// The epoch with which sources stamp new rows.
     pub(super) epoch: Rc<Cell<u64>>,
-    pub(super) reach: Rc<Cell<Reach>>,
+    pub(super) read_limit: Rc<Cell<ReadLimit>>,
     pub(super) restore: Rc<Restore>,
-    /// The sources whose rows hold up no watermark.
+    /// The sources that never hold back the watermark.
     pub(super) timeless: Rc<HashSet<String>>,
-    pub(super) standings: Rc<Standings>,
-    /// Somebody waits for the end of the present epoch.
+    pub(super) source_progress: Rc<ProgressBoard>,
+    /// Set by a source that waits for the end of the current epoch.
     pub(super) end_epoch_early: Rc<Cell<bool>>,
     pub(super) meters: Rc<RefCell<Vec<(String, Meter)>>>,
     pub(super) losses: Rc<RefCell<Losses>>,
     pub(super) sinks: Rc<RefCell<Vec<Rc<RefCell<PendingCommits>>>>>,
-    /// Until the job runs.
+    /// Used only while the dataflow is built.
     pub(super) sources: Rc<RefCell<Vec<Rc<RefCell<SourceVertex>>>>>,
     pub(super) acknowledge: Rc<dyn Fn(u32, u64)>,
-    /// What nobody can go on with; the first of them ends the worker.
+    /// The first fatal error, which stops the worker.
     pub(super) fault: Rc<RefCell<Option<String>>>,
-    pub(super) tell: Rc<dyn Fn(Event)>,
+    pub(super) report_event: Rc<dyn Fn(Event)>,
 }
 
-impl Shared {
+impl WorkerContext {
     pub(super) fn meter(&self, name: &str) -> Meter {
         let meter = Meter::default();
         self.meters.borrow_mut().push((name.to_owned(), meter.clone()));
         meter
     }
 
-    /// Whether sources may go on.
+    /// Returns true if sources may read.
     pub(super) fn may_read(&self) -> bool {
-        self.credit.is_available() && self.held.get() == 0
+        self.credit.is_available() && self.blocked.get() == 0
     }
 
     pub(super) fn fail(&self, name: &str, fault: impl std::fmt::Display) {
@@ -62,18 +63,18 @@ impl Shared {
             .get_or_insert_with(|| format!("{name}: {fault}"));
     }
 
-    /// Something is wrong that may mend itself, or no longer is.
+    /// Reports a transient problem, or with `None` its recovery.
     pub(super) fn trouble(&self, name: &str, trouble: Option<String>) {
-        (self.tell)(Event::Trouble {
+        (self.report_event)(Event::Trouble {
             vertex: name.to_owned(),
             trouble,
             lasting: false,
         });
     }
 
-    /// Something went wrong at a source or a sink.
+    /// Reports an error of a source or sink.
     pub(super) fn error(&self, name: &str, what: &str, error: &ConnectError) {
-        (self.tell)(Event::Trouble {
+        (self.report_event)(Event::Trouble {
             vertex: name.to_owned(),
             trouble: Some(format!("{what}{}", with_causes(error))),
             lasting: matches!(error, ConnectError::Lost { .. }),
@@ -81,24 +82,24 @@ impl Shared {
     }
 }
 
-/// How far sources are to read.
+/// How far sources read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Reach {
-    /// Everything, for as long as there is something.
+pub(super) enum ReadLimit {
+    /// Without limit.
     All,
-    /// What is there now.
+    /// Up to the current end of the input (drain).
     Present,
-    /// Nothing more.
+    /// Nothing more (stop).
     Nothing,
 }
 
-/// A sink with what it has staged and may not show yet.
+/// A sink with its staged, uncommitted output.
 #[derive(Debug)]
 pub(super) struct PendingCommits {
     pub(super) name: String,
     pub(super) sink: Box<dyn Sink>,
-    /// By epoch, in order.
+    /// The commit handles, in epoch order.
     pub(super) handles: Vec<(u64, Vec<u8>)>,
-    /// Somebody was told that it cannot commit.
+    /// True if a commit failure has been reported.
     pub(super) is_failing: bool,
 }

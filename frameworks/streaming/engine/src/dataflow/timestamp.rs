@@ -1,8 +1,7 @@
 //! The timestamps of the dataflow: an epoch and a watermark, under the product order.
 //!
-//! The least epoch of a frontier says which epochs are complete, its least watermark says how far event time has come: the
-//! one serves snapshots, the other windows, and neither waits for the other. A lexicographic order would not do: of the
-//! frontier {(5, 100), (6, 50)} it would claim the watermark 100.
+//! The lowest epoch of a frontier drives snapshots, and its lowest watermark drives windows. Neither waits for the
+//! other. A lexicographic order would be wrong: for the frontier {(5, 100), (6, 50)} it would report the watermark 100.
 
 use serde::{Deserialize, Serialize};
 use timely::order::PartialOrder;
@@ -12,12 +11,12 @@ use timely::progress::timestamp::{PathSummary, Refines};
 
 use crate::batch::{BEGINNING, END, EventTime};
 
-/// When something happens in a dataflow.
+/// A dataflow timestamp.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Time {
-    /// Which snapshot it belongs to.
+    /// The epoch, which identifies the snapshot.
     pub epoch: u64,
-    /// Nothing that comes with this timestamp or a later one is earlier in event time, unless it is late.
+    /// All rows with this or a later timestamp are newer in event time, or late.
     pub watermark: EventTime,
 }
 
@@ -27,7 +26,7 @@ impl PartialOrder for Time {
     }
 }
 
-/// Nothing happens to a timestamp on its way: these dataflows have no loops.
+/// The identity path summary: these dataflows have no loops that would change a timestamp.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Unchanged;
 
@@ -58,7 +57,7 @@ impl Timestamp for Time {
     }
 }
 
-/// A dataflow is in the scope of its worker, where nothing has a time.
+/// A dataflow is nested directly in its worker's scope, whose timestamp is `()`.
 impl Refines<()> for Time {
     fn to_inner((): ()) -> Time {
         Time::minimum()
@@ -69,8 +68,8 @@ impl Refines<()> for Time {
     fn summarize(_: Unchanged) {}
 }
 
-/// What the frontiers of all inputs of an operator say together: the least epoch and the least watermark that may still come.
-/// Where nothing more comes, the epoch is `u64::MAX` and the watermark [`END`].
+/// The lowest epoch and the lowest watermark in the input frontiers. If all are empty, these are `u64::MAX` and
+/// [`END`].
 pub(super) fn least(frontiers: &[MutableAntichain<Time>]) -> Time {
     let times = frontiers
         .iter()
