@@ -5,8 +5,8 @@ use std::net::IpAddr;
 
 use serde::{Deserialize, Serialize};
 
+use crate::plan::agent_outage::Outage;
 use crate::plan::min_ready::MinReady;
-use crate::plan::silence::Outage;
 use crate::plan::volume_sets::VolumeSet;
 use crate::plan::{
     InstanceId, Launch, Millis, ObservedState, Phase, Plan, PortAssignment, RolloutState, Service, Slot,

@@ -7,17 +7,17 @@ mod agent_selector;
 mod attribute_counts;
 mod failed_ports;
 mod networks;
+mod offer_constraints;
 mod round;
 pub mod volume_affinity;
-mod wishes;
 
 pub use crate::agent_metadata::AgentMetadata;
 pub use agent_selector::AgentSelector;
 pub use failed_ports::FailedPorts;
 pub(crate) use networks::missing_network;
+pub(crate) use offer_constraints::demand_by_role;
+pub use offer_constraints::{constraints, demand};
 pub use round::{InstancePlacement, PlacementRound};
-pub(crate) use wishes::demand_by_role;
-pub use wishes::{constraints, demand};
 
 #[cfg(test)]
 mod tests;

@@ -12,7 +12,7 @@
 //!     +----------------------------------- unreachable <-> running
 //! ```
 //!
-//! [`silence`] handles unresponsive agents. An abandoned task that returns is killed, unless its slot is still empty:
+//! [`agent_outage`] handles unresponsive agents. An abandoned task that returns is killed, unless its slot is still empty:
 //! then it is adopted, with its last check results. [`rollout`] handles rolling updates, and [`restart_backoff`] the restart
 //! backoff.
 
@@ -22,15 +22,15 @@ use std::net::IpAddr;
 use crate::agent_metadata::AgentsById;
 use crate::spec::{ScaleDown, ServiceSpec};
 
+pub mod agent_outage;
 mod blue_green;
+mod counters;
 mod instance;
 pub mod min_ready;
 pub mod restart_backoff;
 pub mod rollout;
 mod service;
-pub mod silence;
 mod slot;
-mod tally;
 mod task_group;
 pub mod volume_sets;
 
@@ -43,8 +43,8 @@ pub use task_group::TaskGroup;
 
 pub use crate::agent_metadata::PortAssignment;
 
+use agent_outage::{AgentLiveness, Outage, OutageDetector};
 use proffer_sdk::restart_backoff::Jitter;
-use silence::{Heard, Listener, Outage};
 use slot::AbandonedTask;
 use volume_sets::{VolumeSet, VolumeSets};
 
@@ -52,7 +52,7 @@ use volume_sets::{VolumeSet, VolumeSets};
 #[derive(Clone, Debug)]
 pub enum Input {
     /// A service was created or updated.
-    Put(Box<Put>),
+    DesiredService(Box<DesiredService>),
     /// A service was removed.
     Remove(String),
     /// A non-terminal task from a previous scheduler.
@@ -84,7 +84,7 @@ pub enum Input {
     /// A task status update.
     Task(TaskUpdate),
     /// The liveness of the agents that have instances.
-    Heard(Heard),
+    AgentLiveness(AgentLiveness),
     /// The scheduler was disconnected or stalled for this long. The time does not count towards any timeout.
     Stalled(Millis),
     /// Time has passed.
@@ -93,7 +93,7 @@ pub enum Input {
 
 /// The desired state of a service.
 #[derive(Clone, Debug)]
-pub struct Put {
+pub struct DesiredService {
     /// The specification.
     pub spec: ServiceSpec,
     /// Its version, which grows with every change.
@@ -224,8 +224,8 @@ pub struct Plan {
     strays: BTreeSet<String>,
     volume_sets: VolumeSets,
     /// Agents that are being drained.
-    leaving: BTreeSet<String>,
-    listener: Listener,
+    draining: BTreeSet<String>,
+    outage_detector: OutageDetector,
     suppressed: bool,
     jitter: Jitter,
 }
@@ -238,8 +238,8 @@ impl Plan {
             abandoned: BTreeMap::new(),
             strays: BTreeSet::new(),
             volume_sets: VolumeSets::default(),
-            leaving: BTreeSet::new(),
-            listener: Listener::default(),
+            draining: BTreeSet::new(),
+            outage_detector: OutageDetector::default(),
             suppressed: false,
             jitter: Jitter::new(seed),
         }
@@ -251,18 +251,18 @@ impl Plan {
     }
 
     /// The agents that are being drained.
-    pub fn leaving(&self) -> &BTreeSet<String> {
-        &self.leaving
+    pub fn draining(&self) -> &BTreeSet<String> {
+        &self.draining
     }
 
     /// The current outage, if most agents with instances are unresponsive.
     pub fn outage(&self) -> Option<&Outage> {
-        self.listener.outage()
+        self.outage_detector.outage()
     }
 
     /// Returns true if an agent is or recently was unresponsive. New instances prefer other agents.
     pub fn is_suspect(&self, now: Millis, agent_id: &str) -> bool {
-        self.listener.is_suspect(now, agent_id)
+        self.outage_detector.is_suspect(now, agent_id)
     }
 
     /// Returns true if the agent has an instance that is not being killed.
@@ -297,7 +297,7 @@ impl Plan {
     /// The time of the next timer.
     pub fn wake_at(&self, now: Millis) -> Option<Millis> {
         let services = self.services.values().filter_map(|service| service.wake_at(now));
-        let settles = self.listener.wake_at().filter(|time| *time > now);
+        let settles = self.outage_detector.wake_at().filter(|time| *time > now);
         services
             .chain(self.volume_sets.wake_at(now, &self.services))
             .chain(settles)
@@ -307,7 +307,7 @@ impl Plan {
     /// Applies one input, and appends the resulting effects in execution order.
     pub fn step(&mut self, now: Millis, input: Input, effects: &mut Vec<Effect>) {
         match input {
-            Input::Put(put) => self.put(now, *put, effects),
+            Input::DesiredService(put) => self.put(now, *put, effects),
             Input::Remove(id) => {
                 if let Some(service) = self.services.get_mut(&id) {
                     service.removed = true;
@@ -317,13 +317,13 @@ impl Plan {
             Input::Recovered(launch) => self.launched(now, launch, false, effects),
             Input::VolumeSet(volume_set) => self.volume_sets.insert(now, *volume_set, effects),
             Input::Drain(agent_id) => {
-                if self.leaving.insert(agent_id) {
-                    self.leave(now, effects);
+                if self.draining.insert(agent_id) {
+                    self.apply_draining(now, effects);
                 }
             }
             Input::Undrain(agent_id) => {
-                if self.leaving.remove(&agent_id) {
-                    self.leave(now, effects);
+                if self.draining.remove(&agent_id) {
+                    self.apply_draining(now, effects);
                 }
             }
             Input::Switched { service: id, base } => {
@@ -347,29 +347,29 @@ impl Plan {
                 let agent_id = update.agent_id.as_deref().unwrap_or_default();
                 let changes = match update.state {
                     _ if agent_id.is_empty() => false,
-                    ObservedState::Unreachable => self.listener.lose(now, agent_id),
-                    ObservedState::Starting | ObservedState::Running => self.listener.returns(now, agent_id),
+                    ObservedState::Unreachable => self.outage_detector.mark_unreachable(now, agent_id),
+                    ObservedState::Starting | ObservedState::Running => self.outage_detector.returns(now, agent_id),
                     ObservedState::Ended | ObservedState::Vanished => false,
                 };
                 if changes {
-                    self.listen(now, effects);
+                    self.apply_liveness(now, effects);
                 }
                 self.task(now, update, effects);
             }
-            Input::Heard(heard) => {
-                self.listener.hear(now, heard);
-                self.listen(now, effects);
+            Input::AgentLiveness(apply_update) => {
+                self.outage_detector.hear(now, apply_update);
+                self.apply_liveness(now, effects);
             }
             Input::Stalled(gap) => {
                 for service in self.services.values_mut() {
                     service.postpone(now, gap);
                 }
-                self.listener.postpone(gap);
-                self.listen(now, effects);
+                self.outage_detector.postpone(gap);
+                self.apply_liveness(now, effects);
             }
             Input::Tick => {
-                if self.listener.wake_at().is_some_and(|time| time <= now) {
-                    self.listen(now, effects);
+                if self.outage_detector.wake_at().is_some_and(|time| time <= now) {
+                    self.apply_liveness(now, effects);
                 }
                 for id in self.services.keys().cloned().collect::<Vec<_>>() {
                     self.converge_due(now, &id, effects);
@@ -377,7 +377,7 @@ impl Plan {
             }
         }
         self.volume_sets.sweep(now, &self.services, effects);
-        self.ask(now, effects);
+        self.request_offers(now, effects);
     }
 
     /// Updates the host names and attributes of agents, which may change when an agent restarts. Emits effects only for
@@ -394,14 +394,14 @@ impl Plan {
     }
 
     /// Applies changes in agent liveness to all services.
-    fn listen(&mut self, now: Millis, effects: &mut Vec<Effect>) {
+    fn apply_liveness(&mut self, now: Millis, effects: &mut Vec<Effect>) {
         let slots = self.services.values().flat_map(|service| service.slots.values());
         let with_instances = slots.filter_map(Slot::agent_id).collect();
-        if !self.listener.conclude(now, &with_instances) {
+        if !self.outage_detector.evaluate(now, &with_instances) {
             return;
         }
         for service in self.services.values_mut() {
-            service.listen(self.listener.known());
+            service.apply_liveness(self.outage_detector.known());
         }
         for id in self.services.keys().cloned().collect::<Vec<_>>() {
             self.converge_all(now, &id, effects);
@@ -409,24 +409,24 @@ impl Plan {
     }
 
     /// Applies the set of draining agents to all services.
-    fn leave(&mut self, now: Millis, effects: &mut Vec<Effect>) {
+    fn apply_draining(&mut self, now: Millis, effects: &mut Vec<Effect>) {
         for service in self.services.values_mut() {
-            service.leave(&self.leaving);
+            service.apply_draining(&self.draining);
         }
         for id in self.services.keys().cloned().collect::<Vec<_>>() {
             self.converge_all(now, &id, effects);
         }
     }
 
-    fn put(&mut self, now: Millis, put: Put, effects: &mut Vec<Effect>) {
+    fn put(&mut self, now: Millis, put: DesiredService, effects: &mut Vec<Effect>) {
         let id = put.spec.id.clone();
         match self.services.get_mut(&id) {
             Some(service) => service.put(now, put),
             None => drop(self.services.insert(id.clone(), Service::new(now, &put))),
         }
         if let Some(service) = self.services.get_mut(&id) {
-            service.leave(&self.leaving);
-            service.listen(self.listener.known());
+            service.apply_draining(&self.draining);
+            service.apply_liveness(self.outage_detector.known());
         }
         self.converge_all(now, &id, effects);
     }
@@ -461,7 +461,7 @@ impl Plan {
             .and_then(|slot| slot.task.as_ref())
             .filter(|task| task.task_id == main);
         if task.is_some_and(|task| task_id == main || task.sidecar(&task_id).is_some()) {
-            return self.heard(now, &instance, update, effects);
+            return self.apply_update(now, &instance, update, effects);
         }
         match update.state {
             ObservedState::Ended | ObservedState::Vanished => self.ended(main, &task_id, effects),
@@ -471,7 +471,7 @@ impl Plan {
     }
 
     /// Handles an update of a task that has a slot.
-    fn heard(&mut self, now: Millis, instance: &InstanceId, update: TaskUpdate, effects: &mut Vec<Effect>) {
+    fn apply_update(&mut self, now: Millis, instance: &InstanceId, update: TaskUpdate, effects: &mut Vec<Effect>) {
         let Some(service) = self.services.get_mut(&instance.service) else {
             return;
         };
@@ -533,7 +533,7 @@ impl Plan {
         match service.launched(now, launch, true) {
             None => {
                 service.resumed(instance.index, checks);
-                self.heard(now, instance, update, effects);
+                self.apply_update(now, instance, update, effects);
             }
             Some(launch) => self.stray_all(&launch, effects),
         }
@@ -645,14 +645,14 @@ impl Plan {
     }
 
     /// Revives offers when an instance becomes missing, and suppresses them when none is.
-    fn ask(&mut self, now: Millis, effects: &mut Vec<Effect>) {
+    fn request_offers(&mut self, now: Millis, effects: &mut Vec<Effect>) {
         let mut asks = false;
         let mut missing = false;
         for service in self.services.values_mut() {
-            asks |= service.ask(now);
+            asks |= service.request_offers(now);
             missing |= service.missing(now).next().is_some();
         }
-        missing |= self.volume_sets.ask(now);
+        missing |= self.volume_sets.request_offers(now);
         if asks && missing {
             self.suppressed = false;
             effects.push(Effect::Revive);

@@ -1,4 +1,4 @@
-//! What a change of a service would do: what is different, what is replaced, where new instances would go. Pure.
+//! The dry run of a service change: the diff, the replaced instances and the placement of new ones. No I/O.
 
 use proffer_proto::resources::Resources;
 use proffer_proto::roles;
@@ -17,63 +17,63 @@ use crate::scheduler::shape;
 use crate::spec::{ServiceSpec, Strategy};
 use crate::versions::{Change, Versions};
 
-mod obstacles;
-mod touches;
+mod impact;
+mod pending_reasons;
 
-pub use obstacles::{needs_masters, waits};
-pub use touches::{QuotaUse, Recall};
+pub use impact::{Preemption, QuotaUse};
+pub use pending_reasons::{needs_masters, pending_reasons};
 
-/// What a change would do.
+/// The result of a dry run.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 pub struct Preview {
     /// The role that the service would have.
     pub role: String,
-    /// The version that the service has; nothing where there is no such service.
+    /// The current version; `None` for a new service.
     pub version: Option<u64>,
-    /// What is different in the specification.
+    /// The changed fields.
     pub differences: Vec<Difference>,
     /// How many running instances would be replaced.
     pub replaces: u32,
-    /// Meanwhile so many are ready at any time.
+    /// The minimum number of ready instances during the update.
     pub least_ready: u32,
-    /// The instances that would be started at once, and where as things are now.
-    pub starts: Vec<Start>,
-    /// How many of those that are to be started find no place now.
+    /// The instances that would start immediately, and their placement in the current cluster.
+    pub starts: Vec<PlannedStart>,
+    /// The number of new instances that cannot be placed now.
     pub without_place: u32,
-    /// Why they find none.
+    /// Why they cannot be placed.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub obstacles: Option<String>,
-    /// The indices whose instances would end for good.
+    /// The indices that would be removed.
     pub ends: Vec<u32>,
-    /// What would be used of quotas.
+    /// The effect on quotas.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub quota: Vec<QuotaUse>,
-    /// Where lent resources would be taken back, so that revocable tasks end.
+    /// The agents on which revocable tasks would be preempted.
     #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub recalls: Vec<Recall>,
+    pub recalls: Vec<Preemption>,
 }
 
-/// What the masters say of a cluster.
+/// A snapshot of the cluster from the masters.
 #[derive(Clone, Debug, Default)]
 pub struct Cluster {
     /// Its agents.
     pub agents: Vec<Agent>,
     /// The quotas of roles.
     pub quota: QuotaStatus,
-    /// What is lent as revocable.
+    /// The revocable resources in use.
     pub loans: Vec<get_loans::Agent>,
 }
 
-/// The role of a service, and how much of the roles above it the caller may see.
+/// A service's role, and how many of its ancestor roles the caller may see.
 #[derive(Clone, Copy, Debug)]
 pub struct Scope<'a> {
     role: &'a str,
-    /// The highest role, of this one and those above it, that the caller may list.
+    /// The highest ancestor, or the role itself, that the caller may list.
     top: &'a str,
 }
 
 impl<'a> Scope<'a> {
-    /// For a caller who may list the roles for which `lists` holds.
+    /// `lists` returns true for the roles that the caller may list.
     pub fn new(role: &'a str, lists: impl Fn(&str) -> bool) -> Self {
         let mut above = role.match_indices('/').map(|(end, _)| &role[..end]);
         let top = above.find(|above| lists(above)).unwrap_or(role);
@@ -92,29 +92,29 @@ impl<'a> From<&'a str> for Scope<'a> {
     }
 }
 
-/// One field that is different.
+/// One changed field.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Difference {
     /// Its path.
     pub field: String,
-    /// What it is; null where it is not there.
+    /// The old value; null if unset.
     pub from: Value,
-    /// What it would be.
+    /// The new value.
     pub to: Value,
 }
 
 /// One instance that would be started.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-pub struct Start {
+pub struct PlannedStart {
     /// Its index.
     pub index: u32,
     /// The agent.
     pub agent_id: String,
-    /// Its host.
+    /// The agent's host name.
     pub host: String,
 }
 
-/// Says what a specification would do to what there is.
+/// Computes the effect of applying `spec`.
 pub fn preview<'a>(
     current: Option<&Versions>,
     spec: &ServiceSpec,
@@ -139,7 +139,7 @@ pub fn preview<'a>(
         let aside = if base == 0 { SIDE } else { 0 };
         (aside..aside + spec.instances).collect()
     } else {
-        // Those that wait already go on waiting, or find a place by the change.
+        // Pending instances are included, because the change may let them be placed.
         let own = catalogue.services.get(&spec.id).into_iter();
         let waiting = own.flat_map(|service| &service.instances);
         let waiting = waiting
@@ -152,16 +152,17 @@ pub fn preview<'a>(
             .collect()
     };
     let wanted = indices.len();
-    let starts = places(spec, indices, catalogue, agents, role);
+    let starts = plan_starts(spec, indices, catalogue, agents, role);
     let shape = shape(spec);
     let without_place = u32::try_from(wanted - starts.len()).unwrap_or(u32::MAX);
-    let mut quota = touches::quota(&cluster.quota, role, &shape, wanted);
+    let mut quota = impact::quota(&cluster.quota, role, &shape, wanted);
     quota.retain(|quota| !scope.hides(&quota.role));
     Preview {
         role: role.to_owned(),
-        obstacles: (without_place > 0).then(|| obstacles::places(spec, catalogue, cluster, scope, false)),
+        obstacles: (without_place > 0)
+            .then(|| pending_reasons::explain_placement(spec, catalogue, cluster, scope, false)),
         quota,
-        recalls: touches::recalls(&cluster.loans, agents, role, &shape, &starts),
+        recalls: impact::recalls(&cluster.loans, agents, role, &shape, &starts),
         version: current.map(|versions| versions.current.version),
         differences: differences(current.map(|versions| &versions.current.spec), spec),
         replaces: if renews { before.min(spec.instances) } else { 0 },
@@ -172,7 +173,13 @@ pub fn preview<'a>(
     }
 }
 
-fn places(spec: &ServiceSpec, indices: Vec<u32>, catalogue: &Catalogue, agents: &[Agent], role: &str) -> Vec<Start> {
+fn plan_starts(
+    spec: &ServiceSpec,
+    indices: Vec<u32>,
+    catalogue: &Catalogue,
+    agents: &[Agent],
+    role: &str,
+) -> Vec<PlannedStart> {
     let offers: Vec<Offer> = agents.iter().filter_map(|agent| free(agent, role)).collect();
     let machines: Vec<AgentMetadata> = agents.iter().map(machine).collect();
     let holds = |service: &str, machine: &AgentMetadata| {
@@ -187,7 +194,7 @@ fn places(spec: &ServiceSpec, indices: Vec<u32>, catalogue: &Catalogue, agents: 
         known.find(|machine| Some(machine.agent_id.as_str()) == instance.agent_id.as_deref())
     });
     let decisions = PlacementRound::new(&offers).decide(spec, &shape(spec), indices, here, holds);
-    let starts = decisions.into_iter().map(|decision| Start {
+    let starts = decisions.into_iter().map(|decision| PlannedStart {
         index: decision.index,
         agent_id: decision.machine.agent_id,
         host: decision.machine.hostname,
@@ -199,13 +206,13 @@ fn machine(agent: &Agent) -> AgentMetadata {
     AgentMetadata::from_agent_info(&agent.agent_info)
 }
 
-/// What of an agent may be offered to the role, as if it were offered now.
+/// Builds a hypothetical offer of an agent's free resources for the role.
 fn free(agent: &Agent, role: &str) -> Option<Offer> {
     if !agent.active || agent.deactivated == Some(true) {
         return None;
     }
     let ours = |resource: &&Resource| {
-        // What is lent is free for whom it is kept.
+        // Revocable allocations can be preempted, so they count as free.
         if resource.revocable.is_some() {
             return false;
         }
@@ -229,7 +236,7 @@ fn free(agent: &Agent, role: &str) -> Option<Offer> {
     })
 }
 
-/// What is different between two specifications, field by field.
+/// Compares two specifications field by field.
 fn differences(from: Option<&ServiceSpec>, to: &ServiceSpec) -> Vec<Difference> {
     let value = |spec: &ServiceSpec| serde_json::to_value(spec).unwrap_or_default();
     let mut differences = Vec::new();
@@ -302,12 +309,12 @@ mod tests {
             ..Cluster::default()
         };
         let shown = preview(None, &spec("x", 4), &Catalogue::default(), &cluster, "*");
-        let places: Vec<_> = shown
+        let plan_starts: Vec<_> = shown
             .starts
             .iter()
             .map(|start| (start.index, start.agent_id.as_str()))
             .collect();
-        assert_eq!(places, [(0, "a2"), (1, "a1"), (2, "a2")]);
+        assert_eq!(plan_starts, [(0, "a2"), (1, "a1"), (2, "a2")]);
         assert_eq!(shown.starts[0].host, "a2.test");
         assert_eq!((shown.version, shown.replaces, shown.without_place), (None, 0, 1));
         assert_eq!(

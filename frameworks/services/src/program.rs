@@ -1,4 +1,4 @@
-//! The program around the scheduler.
+//! The command-line arguments and entry point of the services scheduler.
 
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -9,7 +9,7 @@ use proffer_sdk::program;
 use crate::startup::{Seat, listen_with};
 use crate::{Config, DnsConfig, Error, ServiceSpec, StateLocation};
 
-/// Runs the scheduler of services
+/// Run the services scheduler
 #[derive(Clone, Debug, clap::Parser)]
 #[command(
     name = "proffer-services",
@@ -17,13 +17,13 @@ use crate::{Config, DnsConfig, Error, ServiceSpec, StateLocation};
     mut_args(program::workload_help("services", "instances"))
 )]
 pub struct Args {
-    /// What all schedulers take.
+    /// The flags that all schedulers share.
     #[command(flatten)]
     pub program: program::Args,
-    /// Directory of what must survive a restart; by default the masters keep it
+    /// Local directory for the scheduler's state; by default the masters store it
     #[arg(long, env = "PROFFER_SERVICES_STATE_DIR", value_name = "DIR")]
     pub state_dir: Option<PathBuf>,
-    /// Address of the DNS server for the names of services, on UDP and TCP; no server by default
+    /// UDP and TCP address of the DNS server for service discovery; disabled by default
     #[arg(
         long,
         env = "PROFFER_SERVICES_DNS",
@@ -31,7 +31,7 @@ pub struct Args {
         value_parser = proffer_settings::listening_address
     )]
     pub dns: Option<SocketAddr>,
-    /// Zone of the names of services
+    /// DNS zone for service names
     #[arg(
         long,
         env = "PROFFER_SERVICES_DNS_DOMAIN",
@@ -39,7 +39,7 @@ pub struct Args {
         default_value = "proffer"
     )]
     pub dns_domain: String,
-    /// Time for which DNS answers may be cached
+    /// TTL of DNS records
     #[arg(
         long,
         env = "PROFFER_SERVICES_DNS_TTL",
@@ -48,16 +48,16 @@ pub struct Args {
         value_parser = proffer_settings::whole_seconds
     )]
     pub dns_ttl: u32,
-    /// Let programs on other hosts find instances at the control port without a credential, also in a closed cluster
+    /// Allow unauthenticated discovery requests from other hosts, even if the cluster requires authentication
     #[arg(long, env = "PROFFER_SERVICES_OPEN_DISCOVERY", value_name = "BOOL", action = clap::ArgAction::Set,
         num_args = 0..=1, require_equals = true, default_missing_value = "true", default_value = "false")]
     pub open_discovery: bool,
-    /// Files of services to keep running, in YAML or JSON. Repeat the flag, or separate the files by commas
+    /// Service specifications to apply at start-up, in YAML or JSON. Repeat the flag, or separate the files by commas
     #[arg(long = "service", env = "PROFFER_SERVICES_SERVICE", value_name = "FILE,...")]
     pub services: Vec<PathBuf>,
 }
 
-/// Runs the scheduler until SIGTERM or SIGINT, on a runtime of its own. Instances go on when it ends.
+/// Runs the scheduler on a new runtime until SIGTERM or SIGINT. Instances keep running after it exits.
 ///
 /// Logs to stderr, unless the process has set up logging before.
 pub fn main_with(args: Args) -> anyhow::Result<()> {
@@ -70,7 +70,7 @@ async fn seat(config: Config, specs: Vec<ServiceSpec>) -> Result<Seat, Error> {
     let program::Config {
         masters, name, role, ..
     } = &config.program;
-    tracing::info!(%masters, name, role, "the scheduler of services starts");
+    tracing::info!(%masters, name, role, "starting the services scheduler");
     listen_with(config, specs).await
 }
 
@@ -79,7 +79,7 @@ fn specs(args: &Args) -> anyhow::Result<Vec<ServiceSpec>> {
     paths.map(|path| read(&path)).collect()
 }
 
-/// The files that an argument names. Commas separate them, unless there is a file whose name has these commas.
+/// Splits an argument at commas, unless a file with that exact name exists.
 fn files(argument: &Path) -> Vec<PathBuf> {
     match argument.to_str() {
         Some(names) if names.contains(',') && !argument.exists() => names.split(',').map(PathBuf::from).collect(),
@@ -103,7 +103,7 @@ fn config(args: &Args) -> Config {
 }
 
 fn read(path: &Path) -> anyhow::Result<ServiceSpec> {
-    let text = std::fs::read_to_string(path).with_context(|| format!("read {}", path.display()))?;
+    let text = std::fs::read_to_string(path).with_context(|| format!("failed to read {}", path.display()))?;
     ServiceSpec::from_yaml(&text).with_context(|| format!("{}", path.display()))
 }
 

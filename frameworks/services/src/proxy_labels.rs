@@ -1,9 +1,9 @@
 //! The host names and listeners that a service's labels claim at a proxy.
 //!
-//! | label | |
+//! | label | value |
 //! |---|---|
-//! | `proxy.NAME.listen` | a port, or an address with one, for port NAME of the service alone |
-//! | `proxy.NAME.host` | host names at the listener that all services share |
+//! | `proxy.NAME.listen` | a dedicated listener for the service's port NAME: `PORT` or `ADDRESS:PORT` |
+//! | `proxy.NAME.host` | host names at the shared listener |
 //! | `proxy.NAME.mode` | `tcp`, or HTTP |
 //!
 //! The earlier claim wins. The scheduler numbers claims that a service adds after its creation, so that an old service cannot take a
@@ -16,22 +16,21 @@ use crate::spec::ServiceSpec;
 /// The sequence numbers of a service's later claims, by [`Claim::key`]. They share a counter with the creation of services.
 pub type Claimed = BTreeMap<String, u64>;
 
-/// What a claim is for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Kind {
+pub(crate) enum ClaimKind {
     Host,
     Listen,
 }
 
-/// One host name or listener, as the label has it.
+/// One host name or listener from a label.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Claim<'a> {
-    pub(crate) kind: Kind,
+    pub(crate) kind: ClaimKind,
     pub(crate) port: &'a str,
     pub(crate) value: &'a str,
 }
 
-impl Kind {
+impl ClaimKind {
     /// The last part of the label.
     pub(crate) fn name(self) -> &'static str {
         match self {
@@ -48,24 +47,24 @@ impl Claim<'_> {
     }
 }
 
-/// Whether a port is proxied by connections instead of HTTP requests.
+/// Returns true if the port is proxied as TCP instead of HTTP.
 pub(crate) fn is_tcp<'a>(port: &str, label: impl Fn(&str) -> Option<&'a str>) -> bool {
     label(&format!("proxy.{port}.mode")) == Some("tcp")
 }
 
 /// The claims of one port, given a lookup of the service's labels.
 pub(crate) fn claims<'a>(port: &'a str, label: impl Fn(&str) -> Option<&'a str>) -> Vec<Claim<'a>> {
-    let values = |kind: Kind| label(&format!("proxy.{port}.{}", kind.name())).filter(|value| !value.is_empty());
-    let hosts = values(Kind::Host).filter(|_| !is_tcp(port, &label));
+    let values = |kind: ClaimKind| label(&format!("proxy.{port}.{}", kind.name())).filter(|value| !value.is_empty());
+    let hosts = values(ClaimKind::Host).filter(|_| !is_tcp(port, &label));
     let hosts = hosts
         .into_iter()
         .flat_map(str::split_whitespace)
-        .map(|value| (Kind::Host, value));
-    let all = hosts.chain(values(Kind::Listen).map(|value| (Kind::Listen, value)));
+        .map(|value| (ClaimKind::Host, value));
+    let all = hosts.chain(values(ClaimKind::Listen).map(|value| (ClaimKind::Listen, value)));
     all.map(|(kind, value)| Claim { kind, port, value }).collect()
 }
 
-/// The numbers after a change. A claim keeps its number while the service keeps the claim; new ones get `next`.
+/// Computes the sequence numbers after a change. Existing claims keep theirs, and new ones get `next`.
 pub(crate) fn renumber(claimed: &Claimed, before: &ServiceSpec, after: &ServiceSpec, next: u64) -> Claimed {
     let keys = |spec: &ServiceSpec| -> BTreeSet<String> {
         let label = |name: &str| spec.labels.get(name).map(String::as_str);

@@ -1,4 +1,4 @@
-//! How the control port refuses what cannot be done.
+//! The HTTP response to an invalid request.
 
 use axum::Json;
 use axum::http::StatusCode;
@@ -6,7 +6,7 @@ use axum::response::{IntoResponse, Response};
 use proffer_proto::Rejection;
 use serde_json::json;
 
-/// The answer to a request that asks for something invalid.
+/// Responds with 400, the error and the offending field.
 pub(crate) fn rejected(rejection: &Rejection) -> Response {
     let body = json!({ "error": rejection.to_string(), "field": rejection.field });
     (StatusCode::BAD_REQUEST, Json(body)).into_response()

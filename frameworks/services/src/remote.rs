@@ -1,4 +1,4 @@
-//! Requests to a running scheduler, on behalf of a caller.
+//! The in-process client of a running scheduler, with the permissions of a caller.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,23 +19,23 @@ use crate::spec::ServiceSpec;
 use crate::store::StoreError;
 use crate::versions::{Change, Versions};
 
-/// Why a request was not carried out.
+/// A failed request.
 #[derive(Debug, thiserror::Error)]
 pub enum RequestError {
-    /// It asks for something invalid.
+    /// The request is invalid.
     #[error(transparent)]
     Rejected(#[from] Rejection),
-    /// The change was not made.
+    /// The change was refused.
     #[error(transparent)]
     Change(ChangeError),
-    /// What it asks for could not be kept.
-    #[error("cannot save the request")]
+    /// The change could not be stored.
+    #[error("failed to store the change")]
     Store(#[from] StoreError),
-    /// The masters were asked and did not answer.
-    #[error("cannot ask the masters")]
+    /// A request to the masters failed.
+    #[error("failed to query the masters")]
     Masters(#[from] CallError),
-    /// The scheduler has ended.
-    #[error("the scheduler has ended")]
+    /// The scheduler has stopped.
+    #[error("the scheduler has stopped")]
     Ended,
 }
 
@@ -48,7 +48,7 @@ impl From<ChangeError> for RequestError {
     }
 }
 
-/// Makes requests of a running scheduler. Cheap to clone.
+/// A handle for requests to a running scheduler. Cheap to clone.
 #[derive(Clone, Debug)]
 pub struct Remote {
     sender: Sender<Message>,
@@ -56,24 +56,24 @@ pub struct Remote {
     directory: watch::Receiver<discovery::LatestDirectory>,
     masters: Masters,
     role: String,
-    asked: Arc<Asked>,
+    cluster_cache: Arc<ClusterCache>,
     /// The caller whose permissions limit every request.
     asker: Asker,
 }
 
-/// What the masters said of the cluster last, for those who ask what instances wait for again and again.
+/// The last cluster snapshot and its expiry, for clients that poll a pending service.
 #[derive(Debug, Default)]
-struct Asked(tokio::sync::Mutex<Option<(Instant, Arc<preview::Cluster>)>>);
+struct ClusterCache(tokio::sync::Mutex<Option<(Instant, Arc<preview::Cluster>)>>);
 
-/// How long the masters may take to say what instances wait for.
-const ANSWER: Duration = Duration::from_secs(3);
+/// The timeout for fetching a cluster snapshot.
+const CLUSTER_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// How long a change waits for a subscription, and the time between its attempts.
+/// How long a change waits for the scheduler to subscribe, and the retry interval.
 const SUBSCRIPTION_TIMEOUT: Duration = Duration::from_secs(10);
 const RETRY: Duration = Duration::from_millis(100);
 
 impl Remote {
-    /// Makes requests without a limit on permissions. `role` is the scheduler's.
+    /// Creates a handle with all permissions. `role` is the scheduler's default role.
     pub(crate) fn new(
         sender: Sender<Message>,
         catalogue: watch::Receiver<Catalogue>,
@@ -87,7 +87,7 @@ impl Remote {
             directory,
             masters,
             role,
-            asked: Arc::default(),
+            cluster_cache: Arc::default(),
             asker: Asker::unrestricted(),
         }
     }
@@ -97,14 +97,14 @@ impl Remote {
         Self { asker, ..self.clone() }
     }
 
-    /// Sends a message, and waits for its answer.
+    /// Sends a message and waits for the reply.
     async fn call<T>(&self, message: impl FnOnce(oneshot::Sender<T>) -> Message) -> Result<T, RequestError> {
         let (answer, answered) = oneshot::channel();
         self.sender.send(message(answer)).map_err(|_| RequestError::Ended)?;
         answered.await.map_err(|_| RequestError::Ended)
     }
 
-    /// The same for a message that needs authorization. A scheduler that has just started or lost its master cannot authorize yet.
+    /// Like [`Self::call`], but retries while the scheduler has no master and so cannot authorize the request.
     async fn call_authorized<T>(
         &self,
         message: impl Fn(oneshot::Sender<Result<T, ChangeError>>) -> Message,
@@ -123,19 +123,18 @@ impl Remote {
         Scope::new(role, |role| self.asker.lists_in(role))
     }
 
-    /// Makes or changes a service.
+    /// Creates or updates a service.
     pub async fn put(&self, spec: ServiceSpec) -> Result<Accepted, RequestError> {
         let id = spec.id.clone();
         self.change(&id, Change::Spec(Box::new(spec)), None).await
     }
 
-    /// Changes a service; where a version is expected, only if it has that one. 0 is the version of a service that is not
-    /// there.
+    /// Changes a service. With `expected`, it does so only at that version; 0 means that the service must not exist.
     pub async fn change(&self, id: &str, change: Change, expected: Option<u64>) -> Result<Accepted, RequestError> {
         self.change_by(None, id, change, expected).await
     }
 
-    /// The same for somebody, whom the versions of the service name.
+    /// Like [`Self::change`], and records an author in the version history.
     pub async fn change_by(
         &self,
         author: Option<String>,
@@ -156,7 +155,7 @@ impl Remote {
         self.call_authorized(|answer| Message::Change(request(), answer)).await
     }
 
-    /// Says what a specification would do, and where new instances would go as things are now.
+    /// Performs a dry run of a specification.
     pub async fn preview(&self, spec: &ServiceSpec) -> Result<Preview, RequestError> {
         spec.validate()?;
         let admit = |answer| Message::Admit(self.asker.clone(), Box::new(spec.clone()), answer);
@@ -165,9 +164,9 @@ impl Remote {
         };
         let mut operator = OperatorClient::new(self.masters.clone());
         let cluster = preview::Cluster {
-            // Masters of older versions do not know of loans.
+            // Older masters do not support this call.
             loans: operator.get_loans().await.map(|loans| loans.agents).unwrap_or_default(),
-            ..ask(&mut operator).await?
+            ..fetch_cluster(&mut operator).await?
         };
         let scope = self.scope(spec.role_or(&self.role));
         let mut preview = preview::preview(versions.as_ref(), &spec, &self.catalogue(), &cluster, scope);
@@ -177,7 +176,7 @@ impl Remote {
         Ok(preview)
     }
 
-    /// One service, with what its instances wait for that are not ready.
+    /// Returns a service's status, with the reason for each instance that is not ready.
     pub async fn explained(&self, id: &str) -> Option<ServiceStatus> {
         let catalogue = self.catalogue();
         let mut status = catalogue.services.get(id)?.clone();
@@ -189,13 +188,13 @@ impl Remote {
         };
         if let Some(outage) = &status.outage {
             let waits = format!(
-                "{} of {} agents with instances are silent: replacements wait for them",
+                "{} of {} agents with instances are unresponsive; replacements are postponed until they return",
                 outage.silent, outage.agents
             );
             let missing = status.instances.iter_mut().filter(|one| !one.ready || one.silent);
             missing.for_each(|instance| instance.waits_for = Some(waits.clone()));
         } else if let Some(cluster) = cluster {
-            let mut waits = preview::waits(&status, &catalogue, &cluster, self.scope(&status.role), now);
+            let mut waits = preview::pending_reasons(&status, &catalogue, &cluster, self.scope(&status.role), now);
             for instance in &mut status.instances {
                 instance.waits_for = waits.remove(&instance.index);
             }
@@ -203,36 +202,36 @@ impl Remote {
         Some(status)
     }
 
-    /// What the masters say of the cluster, or said a moment ago.
+    /// Returns a recent snapshot of the cluster.
     async fn cluster(&self) -> Option<Arc<preview::Cluster>> {
-        let mut asked = self.asked.0.lock().await;
-        if let Some((until, cluster)) = &*asked
+        let mut cluster_cache = self.cluster_cache.0.lock().await;
+        if let Some((until, cluster)) = &*cluster_cache
             && Instant::now() < *until
         {
             return Some(cluster.clone());
         }
-        let mut operator = OperatorClient::new(self.masters.clone()).timeout(ANSWER);
-        match ask(&mut operator).await {
+        let mut operator = OperatorClient::new(self.masters.clone()).timeout(CLUSTER_TIMEOUT);
+        match fetch_cluster(&mut operator).await {
             Ok(cluster) => {
                 let cluster = Arc::new(cluster);
                 let until = Instant::now() + scheduler::poll_interval(cluster.agents.len());
-                *asked = Some((until, cluster.clone()));
+                *cluster_cache = Some((until, cluster.clone()));
                 Some(cluster)
             }
             Err(error) => {
-                tracing::debug!(%error, "it is not known what instances wait for");
+                tracing::debug!(%error, "failed to fetch the cluster state that explains pending instances");
                 None
             }
         }
     }
 
-    /// What is remembered of a service.
+    /// Returns the version history of a service.
     pub async fn versions(&self, id: &str) -> Result<Option<Versions>, RequestError> {
         let versions = self.call(|answer| Message::Versions(id.to_owned(), answer)).await?;
         Ok(versions.and_then(|versions| versions.seen_by(&self.asker, &self.role)))
     }
 
-    /// Ends a service. Tells whether it was there; its instances take their time to end.
+    /// Removes a service, and returns false if it did not exist. Its instances stop asynchronously.
     pub async fn remove(&self, id: &str) -> Result<bool, RequestError> {
         let remove = |answer| Message::Remove(self.asker.clone(), id.to_owned(), answer);
         match self.call(remove).await? {
@@ -243,27 +242,27 @@ impl Remote {
         }
     }
 
-    /// The catalogue as it is now.
+    /// The current catalogue, filtered for the caller.
     pub fn catalogue(&self) -> Catalogue {
         self.catalogue.borrow().seen_by(&self.asker)
     }
 
-    /// Whether the scheduler is subscribed.
+    /// Returns true if the scheduler is subscribed to a master.
     pub(crate) fn is_connected(&self) -> bool {
         self.catalogue.borrow().connected
     }
 
-    /// The catalogue as it changes.
+    /// Subscribes to the catalogue.
     pub fn watch(&self) -> watch::Receiver<Catalogue> {
         self.catalogue.clone()
     }
 
-    /// What finders of instances are told, as it changes; nothing before it is known.
+    /// Subscribes to the discovery directory, which is `None` until it is first published.
     pub fn directory(&self) -> watch::Receiver<Option<Arc<Directory>>> {
         self.directory.clone()
     }
 
-    /// Waits until the catalogue is as wanted; fails when the scheduler ends before.
+    /// Waits until the catalogue satisfies `wanted`. Fails if the scheduler stops first.
     pub async fn wait_for(&self, wanted: impl FnMut(&Catalogue) -> bool) -> Result<Catalogue, RequestError> {
         let mut catalogue = self.catalogue.clone();
         let found = catalogue.wait_for(wanted).await.map_err(|_| RequestError::Ended)?;
@@ -271,7 +270,7 @@ impl Remote {
     }
 }
 
-async fn ask(operator: &mut OperatorClient) -> Result<preview::Cluster, CallError> {
+async fn fetch_cluster(operator: &mut OperatorClient) -> Result<preview::Cluster, CallError> {
     Ok(preview::Cluster {
         agents: operator.get_agents().await?.agents,
         quota: operator.get_quota().await?,

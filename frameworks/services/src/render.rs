@@ -1,8 +1,9 @@
-//! Files that follow the directory: the configuration of a proxy, or whatever else a template makes.
+//! Generation of proxy configurations and other files from the discovery directory.
 //!
-//! [`Template`] makes a text of what `GET /v1/discovery` says; [`Output`] puts it in its place, checks it before it
-//! counts, and tells who reads it. A text that is the same changes nothing and runs nothing. By its [`Workers`] a proxy shows whether it
-//! has taken a new configuration. [`Renderer`] joins them, and keeps one service's labels from stopping the updates of the others.
+//! [`Template`] renders the response of `GET /v1/discovery`. [`Output`] validates the result, installs it and reloads
+//! its reader; an unchanged result does nothing. [`Workers`] detects whether the proxy has loaded the new
+//! configuration. [`Renderer`] combines them, and keeps one service's bad labels from blocking the updates of the
+//! others.
 
 mod claims;
 mod listener;

@@ -442,7 +442,7 @@ impl Scheduler for Services {
             }
             Message::Drained { task_id, grace_ms } => self.drained(context, &task_id, grace_ms),
             Message::Unswitched { service, base } => self.step(context, Input::Switched { service, base }),
-            Message::Heard(heard) => self.step(context, Input::Heard(heard)),
+            Message::AgentLiveness(heard) => self.step(context, Input::AgentLiveness(heard)),
             Message::Agents(agents) => self.refresh(context, &agents),
             Message::Heartbeat => {
                 self.heartbeat(context);

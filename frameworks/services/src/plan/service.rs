@@ -1,4 +1,4 @@
-//! One service: its slots, and what is counted of them.
+//! Reconciliation of one service: scaling, and the choice of instances to replace in an update.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -7,57 +7,56 @@ use crate::agent_metadata::AgentsById;
 use crate::spec::{Partition, ServiceSpec, Strategy};
 
 use super::blue_green::{BlueGreen, IndexRanges, SIDE};
+use super::counters::{SlotCounters, SlotSummary};
 use super::min_ready::MinReady;
 use super::rollout::{Canary, InstanceCounts, Rollout, RolloutState, UpdateBounds};
-use super::silence::Silence;
 use super::slot::AbandonedTask;
-use super::tally::{Standing, Tally};
-use super::{CheckResults, Effect, Launch, Millis, ObservedState, Phase, Put, Slot, TaskUpdate, millis};
+use super::unresponsive::UnresponsiveAgents;
+use super::{CheckResults, DesiredService, Effect, Launch, Millis, ObservedState, Phase, Slot, TaskUpdate, millis};
 use proffer_sdk::restart_backoff::Jitter;
 
-/// One service: what is wanted, and what there is.
+/// The desired and actual state of one service.
 #[derive(Clone, Debug)]
 pub struct Service {
-    /// What is wanted.
+    /// The current specification.
     pub spec: ServiceSpec,
     /// The version of the specification; grows with every change.
     pub version: u64,
-    /// The version that instances are to have: that in which what an instance is changed last.
+    /// The version that instances should run: the last one that changed the instances themselves.
     pub instance_version: u64,
-    /// Whether it is to end.
+    /// True if the service is being removed.
     pub removed: bool,
     /// The instances by index.
     pub slots: BTreeMap<u32, Slot>,
-    /// Instances that ended and were replaced, apart from those that were ended on purpose. Goes on from one scheduler to the next.
+    /// The number of instances that were replaced after an unrequested termination. Persists across schedulers.
     pub restarts: u64,
-    /// How the version comes about.
+    /// The progress of the update to this version.
     pub rollout: Rollout,
-    /// Agents that are going to be taken away: their instances are replaced first, like those of an older version.
-    leaving: BTreeSet<String>,
-    /// Agents of which nothing is heard.
-    silence: Arc<Silence>,
-    /// Which indices its instances have.
+    /// Draining agents. Their instances are replaced like outdated ones.
+    draining: BTreeSet<String>,
+    /// Unresponsive agents.
+    unresponsive: Arc<UnresponsiveAgents>,
     sides: BlueGreen,
-    /// For which indices the slots were brought in line.
+    /// The index ranges at the last full reconciliation.
     ranges: IndexRanges,
-    tally: Tally,
+    counters: SlotCounters,
 }
 
-/// What became of an instance when something was told of one of its tasks.
+/// The effect of a task update on its instance.
 #[derive(Debug, Default)]
-pub(super) struct Observation {
-    /// Whether nothing is left of it.
+pub(super) struct UpdateOutcome {
+    /// All its tasks have terminated.
     pub(super) over: bool,
-    /// Whether all of it runs.
+    /// All its required tasks are running.
     pub(super) runs: bool,
-    /// The tasks that have to end now.
+    /// The tasks to kill.
     pub(super) ends: Vec<String>,
-    /// Whether it ended without being told to.
+    /// It terminated without being killed.
     pub(super) restarts: bool,
 }
 
 impl Service {
-    pub(super) fn new(now: Millis, put: &Put) -> Self {
+    pub(super) fn new(now: Millis, put: &DesiredService) -> Self {
         let mut rollout = Rollout::begin(now, progress_timeout(&put.spec), put.reverts.clone());
         rollout.min_ready = min_ready(put);
         Self {
@@ -68,20 +67,20 @@ impl Service {
             slots: BTreeMap::new(),
             restarts: 0,
             rollout,
-            leaving: BTreeSet::new(),
-            silence: Arc::default(),
+            draining: BTreeSet::new(),
+            unresponsive: Arc::default(),
             sides: BlueGreen::new(put.base),
             ranges: IndexRanges::default(),
-            tally: Tally::default(),
+            counters: SlotCounters::default(),
         }
     }
 
-    /// How many instances are wanted.
+    /// The desired number of instances.
     pub fn wanted(&self) -> u32 {
         if self.removed { 0 } else { self.spec.instances }
     }
 
-    /// Which indices there may be now: while an update rolls, some more than wanted.
+    /// The indices that may be launched now, including the surge of an update.
     pub(super) fn indices(&self) -> IndexRanges {
         let extra = self.extra();
         let watched = self.rollout.watched();
@@ -89,61 +88,62 @@ impl Service {
         self.sides.ranges(self.wanted(), begun)
     }
 
-    /// Which indices may go on: those beyond the first of a new version may stand in from the update before.
-    fn lasting(&self) -> IndexRanges {
+    /// The indices that may keep running. Unlike [`Self::indices`], a canary does not limit them: they may be left from
+    /// the previous update.
+    fn allowed_indices(&self) -> IndexRanges {
         self.sides.ranges(self.wanted(), self.extra())
     }
 
-    /// Whether an index is one of those that are wanted, now or when the side of the new version has taken over.
+    /// Returns true if the index is desired, now or after the blue-green switch.
     pub(super) fn is_wanted(&self, index: u32) -> bool {
         self.sides.ranges(self.wanted(), 0).contains(index)
     }
 
-    /// Whether requests are to reach an instance: one on a silent agent only where there is no better one, or where most are
-    /// silent.
+    /// Returns true if an instance should get traffic. One on an unresponsive agent does only during an outage, or if
+    /// there is no better one.
     pub fn serves(&self, index: u32, slot: &Slot) -> bool {
         let served = slot.was_ready() && self.sides.serves(index);
         served && (!self.is_silent(slot) || self.keeps_silent())
     }
 
-    /// Whether nothing is heard of the agent of an instance, and nothing answers there.
+    /// Returns true if the instance's agent is unresponsive and does not answer probes.
     pub fn is_silent(&self, slot: &Slot) -> bool {
         let unreachable = matches!(slot.phase, Phase::Unreachable { .. });
         match slot.agent_id() {
-            Some(agent) if unreachable => !self.silence.answering.contains(agent),
-            Some(agent) => self.silence.silent.contains_key(agent),
+            Some(agent) if unreachable => !self.unresponsive.answering.contains(agent),
+            Some(agent) => self.unresponsive.silent.contains_key(agent),
             None => unreachable,
         }
     }
 
-    /// Whether requests are to reach instances on silent agents.
+    /// Returns true if instances on unresponsive agents should still get traffic.
     fn keeps_silent(&self) -> bool {
-        self.silence.outage || self.tally.serving == 0
+        self.unresponsive.outage || self.counters.serving == 0
     }
 
-    /// Other agents are silent than before, or other conclusions are drawn from it.
-    pub(super) fn listen(&mut self, silence: &Arc<Silence>) {
-        if self.silence != *silence {
-            self.silence = silence.clone();
+    /// Applies a change in agent liveness.
+    pub(super) fn apply_liveness(&mut self, unresponsive: &Arc<UnresponsiveAgents>) {
+        if self.unresponsive != *unresponsive {
+            self.unresponsive = unresponsive.clone();
             self.recount();
         }
     }
 
-    /// The number of an instance among those of its side.
+    /// The offset of an instance within its blue-green side.
     pub fn number(index: u32) -> u32 {
         BlueGreen::number(index)
     }
 
-    /// Whether two instances are of versions that serve together.
+    /// Returns true if two indices are on the same blue-green side.
     pub fn same_side(one: u32, other: u32) -> bool {
         one / SIDE == other / SIDE
     }
 
-    /// How many more than wanted there may be on the side that serves.
+    /// The allowed surge on the serving side.
     fn extra(&self) -> u32 {
-        // One that made no progress keeps what it has: the instances beyond those wanted may be the ones that are ready.
+        // A paused update keeps its surge, because those instances may be the only ready ones.
         let side_by_side = self.spec.update.strategy == Strategy::BlueGreen;
-        let aside = self.sides.is_awaiting() || side_by_side && self.leaving.is_empty();
+        let aside = self.sides.is_awaiting() || side_by_side && self.draining.is_empty();
         let over = self.removed || self.rollout.state == RolloutState::Done || aside;
         if over || self.outdated() == 0 && !self.extra_is_needed() {
             return 0;
@@ -151,10 +151,10 @@ impl Service {
         UpdateBounds::of(&self.spec).extra
     }
 
-    /// Until every wanted index has a ready instance those above them stand in.
+    /// Surge instances are needed until every desired index has a ready instance.
     fn extra_is_needed(&self) -> bool {
         let wanted = self.sides.ranges(self.wanted(), 0);
-        self.tally.renewed < self.wanted()
+        self.counters.renewed < self.wanted()
             && self
                 .slots
                 .keys()
@@ -162,40 +162,40 @@ impl Service {
                 .is_some_and(|last| !wanted.contains(*last))
     }
 
-    /// How many instances take requests. Those on silent agents do not count, even if they stay in discovery.
+    /// The number of instances that get traffic, excluding those on unresponsive agents even if they stay in discovery.
     pub fn serving(&self) -> u32 {
-        self.tally.serving
+        self.counters.serving
     }
 
-    /// How many instances of older versions were not told to end.
+    /// The number of outdated instances that are not being killed.
     pub fn outdated(&self) -> u32 {
-        let outdated = self.tally.outdated_ready.len() + self.tally.outdated_unready.len();
-        u32::try_from(outdated).unwrap_or(u32::MAX) + self.tally.outdated_unknown
+        let outdated = self.counters.outdated_ready.len() + self.counters.outdated_unready.len();
+        u32::try_from(outdated).unwrap_or(u32::MAX) + self.counters.outdated_unknown
     }
 
     /// The instances that may be launched now.
     pub fn missing(&self, now: Millis) -> impl Iterator<Item = u32> + '_ {
-        let due = self.tally.missing.range(..=(now, u32::MAX));
+        let due = self.counters.missing.range(..=(now, u32::MAX));
         due.map(|(_, index)| *index)
     }
 
-    /// When time alone changes something next.
+    /// The time of the next timer.
     pub(super) fn wake_at(&self, now: Millis) -> Option<Millis> {
-        let due = self.tally.unasked.range((now + 1, 0)..).next().map(|(due, _)| *due);
-        let timer = self.tally.timers.first().map(|(at, _)| *at);
+        let due = self.counters.unasked.range((now + 1, 0)..).next().map(|(due, _)| *due);
+        let timer = self.counters.timers.first().map(|(at, _)| *at);
         let times = [due, timer, self.rollout.deadline(now), self.sides.retires_at()];
         times.into_iter().flatten().filter(|time| *time > now).min()
     }
 
-    /// Marks what is missing now as asked for; tells whether something was not.
-    pub(super) fn ask(&mut self, now: Millis) -> bool {
-        let later = self.tally.unasked.split_off(&(now + 1, 0));
-        let asked = std::mem::replace(&mut self.tally.unasked, later);
+    /// Marks the missing instances as having requested offers. Returns true if any had not.
+    pub(super) fn request_offers(&mut self, now: Millis) -> bool {
+        let later = self.counters.unasked.split_off(&(now + 1, 0));
+        let asked = std::mem::replace(&mut self.counters.unasked, later);
         !asked.is_empty()
     }
 
-    /// Takes another specification on.
-    pub(super) fn put(&mut self, now: Millis, put: Put) {
+    /// Applies a new specification.
+    pub(super) fn put(&mut self, now: Millis, put: DesiredService) {
         let renewed = self.instance_version != put.instance_version;
         let progress_timeout = progress_timeout(&put.spec);
         let min_ready = min_ready(&put);
@@ -203,7 +203,7 @@ impl Service {
         if renewed || is_untried || self.removed || self.rollout.is_rolling() || put.reverts.is_some() {
             self.rollout = Rollout::begin(now, progress_timeout, put.reverts);
         } else if let RolloutState::Stuck { .. } = self.rollout.state {
-            // Somebody changed something: it may work now.
+            // The change may have fixed the cause, so retry.
             self.rollout = Rollout::begin(now, progress_timeout, self.rollout.reverts.take());
         }
         self.rollout.min_ready = min_ready;
@@ -219,11 +219,11 @@ impl Service {
             }
         }
         self.recount();
-        self.look_for_older();
+        self.start_strategy();
     }
 
-    /// Older instances decide how an update goes: whether some are watched first, and whether versions run side by side.
-    fn look_for_older(&mut self) {
+    /// Starts a canary or a blue-green deployment if the policy has one and older instances exist.
+    fn start_strategy(&mut self) {
         let goes_on = !self.removed && self.rollout.state != RolloutState::Done && self.rollout.reverts.is_none();
         let is_older = |(index, slot): (&u32, &Slot)| {
             let outdated = slot.task.is_some() && slot.version() != Some(self.instance_version);
@@ -241,12 +241,12 @@ impl Service {
         }
     }
 
-    /// An agent is going to be taken away, or is not any more. Volumes cannot go elsewhere, so that their instances stay.
-    pub(super) fn leave(&mut self, agents: &BTreeSet<String>) {
+    /// Sets the draining agents. Instances with persistent volumes cannot move, and ignore them.
+    pub(super) fn apply_draining(&mut self, agents: &BTreeSet<String>) {
         let empty = BTreeSet::new();
         let agents = if self.spec.is_stateful() { &empty } else { agents };
-        if self.leaving != *agents {
-            self.leaving.clone_from(agents);
+        if self.draining != *agents {
+            self.draining.clone_from(agents);
             self.recount();
         }
     }
@@ -268,7 +268,7 @@ impl Service {
         postponed.into_iter().for_each(|index| self.count(index));
     }
 
-    /// Takes the present names and attributes of agents. The launches that changed are appended to `moved`.
+    /// Updates the host names and attributes of agents, and appends the changed launches to `moved`.
     pub(super) fn refresh(&mut self, agents: &AgentsById, moved: &mut Vec<Launch>) {
         for launch in self.slots.values_mut().filter_map(|slot| slot.task.as_mut()) {
             if launch.machine.refresh(agents) {
@@ -277,18 +277,18 @@ impl Service {
         }
     }
 
-    /// How many instances run, or are on their way, and were not told to end.
+    /// The number of running or starting instances that are not being killed.
     pub fn alive(&self) -> u32 {
-        self.tally.alive
+        self.counters.alive
     }
 
-    /// Whether an instance is on an agent that is going to be taken away.
-    fn is_leaving(&self, slot: &Slot) -> bool {
+    /// Returns true if the instance's agent is being drained.
+    fn is_draining(&self, slot: &Slot) -> bool {
         let agent = slot.agent_id();
-        agent.is_some_and(|agent| self.leaving.contains(agent))
+        agent.is_some_and(|agent| self.draining.contains(agent))
     }
 
-    /// The side of the new version takes over; the other one goes on for a while, without requests.
+    /// Completes a blue-green switch. The old side keeps running without traffic for `retire_after_seconds`.
     pub(super) fn switched(&mut self, now: Millis, base: u32) {
         let retires = millis(self.spec.update.retire_after_seconds.unwrap_or_default());
         let until = now.saturating_add(retires);
@@ -297,8 +297,8 @@ impl Service {
         self.recount();
     }
 
-    /// A task is launched in a slot, or given back where that has one already. An index beyond the wanted number gets a slot
-    /// too, in which it is then killed.
+    /// Assigns a launch to its slot, or returns it if the slot is occupied. A surplus index also gets a slot, and is
+    /// then killed.
     pub(super) fn launched(&mut self, now: Millis, launch: Launch, known: bool) -> Option<Launch> {
         let index = launch.instance.index;
         let slot = self.slots.entry(index).or_insert_with(|| Slot::missing(now));
@@ -307,33 +307,39 @@ impl Service {
         }
         slot.launched(launch, known);
         self.count(index);
-        self.look_for_older();
+        self.start_strategy();
         None
     }
 
-    /// A task that was given up is back in its slot: its checks are as they were.
+    /// Restores the check results of an abandoned task that has returned.
     pub(super) fn resumed(&mut self, index: u32, checks: CheckResults) {
         if let Some(slot) = self.slots.get_mut(&index) {
             slot.checks = checks;
         }
     }
 
-    /// Something was told of a task of a slot.
-    pub(super) fn observed(&mut self, now: Millis, index: u32, news: TaskUpdate, jitter: &mut Jitter) -> Observation {
-        let mut observation = Observation::default();
+    /// Applies a task update to a slot.
+    pub(super) fn observed(
+        &mut self,
+        now: Millis,
+        index: u32,
+        update: TaskUpdate,
+        jitter: &mut Jitter,
+    ) -> UpdateOutcome {
+        let mut observation = UpdateOutcome::default();
         if let Some(slot) = self.slots.get_mut(&index) {
             let was_ready = slot.is_ready();
-            let heard = slot.hear(news);
+            let heard = slot.hear(update);
             observation.ends = heard.ends;
-            let Some(news) = heard.news else { return observation };
-            (observation.over, observation.runs) = (news.is_over(), news.state == ObservedState::Running);
-            observation.restarts = news.is_over() && !slot.killing;
+            let Some(update) = heard.update else { return observation };
+            (observation.over, observation.runs) = (update.is_over(), update.state == ObservedState::Running);
+            observation.restarts = update.is_over() && !slot.killing;
             self.restarts += u64::from(observation.restarts);
-            let ended = news.state == ObservedState::Ended && !slot.killing;
-            // That its agent is away is no fault of its version.
-            let away = news.state == ObservedState::Unreachable;
+            let ended = update.state == ObservedState::Ended && !slot.killing;
+            // An unreachable agent does not count against the version.
+            let away = update.state == ObservedState::Unreachable;
             let (ending, version) = (slot.is_ending(), slot.version());
-            slot.observed(now, news, &self.spec.backoff, jitter);
+            slot.observed(now, update, &self.spec.backoff, jitter);
             let unready = was_ready && !observation.over && !away && !ending && !slot.is_ready();
             match version == Some(self.instance_version) {
                 _ if !ended && !unready => {}
@@ -348,7 +354,7 @@ impl Service {
         observation
     }
 
-    /// What is to be kept of the number of restarts.
+    /// The effect that stores the restart count.
     pub(super) fn restarted(&self) -> Effect {
         Effect::Restarted {
             service: self.spec.id.clone(),
@@ -356,7 +362,7 @@ impl Service {
         }
     }
 
-    /// Brings all slots in line with what is wanted. What is given up is returned.
+    /// Reconciles all slots, and returns the abandoned tasks.
     pub(super) fn converge_all(&mut self, now: Millis, effects: &mut Vec<Effect>) -> Vec<AbandonedTask> {
         let ranges = self.indices();
         self.ranges = ranges.clone();
@@ -373,13 +379,13 @@ impl Service {
             .collect()
     }
 
-    /// Brings the slots whose time has come in line with what is wanted.
+    /// Reconciles the slots whose timers have expired.
     pub(super) fn converge_due(&mut self, now: Millis, effects: &mut Vec<Effect>) -> Vec<AbandonedTask> {
         if self.sides.retired(now) {
             return self.converge_all(now, effects);
         }
         let due: Vec<u32> = self
-            .tally
+            .counters
             .timers
             .range(..=(now, u32::MAX))
             .map(|(_, index)| *index)
@@ -389,15 +395,15 @@ impl Service {
             .collect()
     }
 
-    /// Brings one slot in line with what is wanted. A task that is waited for no longer is returned.
+    /// Reconciles one slot, and returns its task if that is abandoned.
     pub(super) fn converge(&mut self, now: Millis, index: u32, effects: &mut Vec<Effect>) -> Option<AbandonedTask> {
-        let (wanted, surplus) = (self.is_wanted(index), !self.lasting().contains(index));
+        let (wanted, surplus) = (self.is_wanted(index), !self.allowed_indices().contains(index));
         let unneeded = !self.indices().contains(index);
-        let given_up_at = self.slots.get(&index).and_then(|slot| self.given_up_at(slot));
+        let abandon_at = self.slots.get(&index).and_then(|slot| self.abandon_at(slot));
         let slot = self.slots.get_mut(&index)?;
         slot.expire_failures(now, &self.spec.backoff);
         let is_away = matches!(slot.phase, Phase::Unreachable { .. });
-        let waited = is_away && surplus || given_up_at.is_some_and(|time| time <= now);
+        let waited = is_away && surplus || abandon_at.is_some_and(|time| time <= now);
         let abandoned = if waited { slot.abandon(now) } else { None };
         if surplus && !self.sides.retires(index) {
             slot.kill(&self.spec, effects);
@@ -414,24 +420,24 @@ impl Service {
         abandoned
     }
 
-    /// Goes on with an update: ends what may be ended. Tells whether the number of instances that there may be changed.
+    /// Advances the update, killing outdated instances as allowed. Returns true if the index ranges changed.
     pub(super) fn roll(&mut self, now: Millis, effects: &mut Vec<Effect>) -> bool {
         if self.removed {
             return false;
         }
-        let ready_since = self.tally.ready_since.first().zip(self.tally.ready_since.last());
+        let ready_since = self.counters.ready_since.first().zip(self.counters.ready_since.last());
         let count = InstanceCounts {
             wanted: self.wanted(),
-            renewed: self.tally.renewed,
-            ready: self.tally.current,
+            renewed: self.counters.renewed,
+            ready: self.counters.current,
             outdated: self.outdated(),
-            outdated_ready: u32::try_from(self.tally.outdated_ready.len()).unwrap_or(u32::MAX),
+            outdated_ready: u32::try_from(self.counters.outdated_ready.len()).unwrap_or(u32::MAX),
             version: self.instance_version,
             ready_since: ready_since.map(|(first, last)| (first.0, last.0)),
         };
-        self.look_for_older();
-        if self.silence.outage {
-            // Nothing can become ready of which nothing is heard.
+        self.start_strategy();
+        if self.unresponsive.outage {
+            // No instance can report readiness during an outage.
             self.rollout.extend(now.saturating_add(progress_timeout(&self.spec)));
         }
         if self.rollout.evaluate(now, progress_timeout(&self.spec), count) {
@@ -452,7 +458,7 @@ impl Service {
         }
         if self.rollout.is_rolling() {
             if self.sides.is_awaiting() {
-                self.replace_aside(effects);
+                self.advance_blue_green(effects);
             } else if self.sides.retires_at().is_none() {
                 self.replace(effects);
             }
@@ -460,38 +466,38 @@ impl Service {
         self.indices() != self.ranges
     }
 
-    /// How the instance ended that failed most often.
+    /// Describes the last failure of the instance that failed most often.
     fn last_failure(&self) -> Option<String> {
         let slots = self.slots.iter();
         let failed = slots.filter(|(_, slot)| slot.failures > 0 || !slot.recent_restarts.is_empty());
         let (index, slot) = failed.max_by_key(|(_, slot)| (slot.failures, slot.last_end_at))?;
         let end = slot.last_end.as_deref().filter(|end| !end.is_empty())?;
         Some(match slot.failures {
-            ..=1 => format!("; instance {index} failed by {end}"),
-            failures => format!("; instance {index} failed {failures} times in a row, the last time by {end}"),
+            ..=1 => format!("; instance {index} failed with {end}"),
+            failures => format!("; instance {index} failed {failures} times in a row, most recently with {end}"),
         })
     }
 
-    /// Ends instances of older versions, as many as may be missed; those that are not ready first. Of what an earlier process
-    /// launched, only what was heard of.
+    /// Kills as many outdated instances as the minimum allows, unready ones first. Tasks from a previous scheduler are
+    /// spared until they are reconciled.
     fn replace(&mut self, effects: &mut Vec<Effect>) {
         let least = UpdateBounds::of(&self.spec).least;
         let observed = if self.rollout.is_observing() {
-            self.tally.current
+            self.counters.current
         } else {
             0
         };
-        while self.may_have_more()
+        while self.canary_allows_more()
             && let Some(index) = self
-                .tally
+                .counters
                 .outdated_unready
                 .first()
-                .filter(|_| self.tally.alive > least)
+                .filter(|_| self.counters.alive > least)
                 .or_else(|| {
-                    self.tally
+                    self.counters
                         .outdated_ready
                         .first()
-                        .filter(|_| self.tally.ready > least + observed)
+                        .filter(|_| self.counters.ready > least + observed)
                 })
                 .copied()
         {
@@ -502,18 +508,22 @@ impl Service {
         }
     }
 
-    /// Whether one more instance may get the new version: with a canary only so many, until they have done well.
-    fn may_have_more(&self) -> bool {
+    /// Returns true if another instance may get the new version. A canary limits this until it has passed.
+    fn canary_allows_more(&self) -> bool {
         let renewed = self.slots.len() - self.outdated() as usize;
         self.rollout
             .watched()
             .is_none_or(|canary| renewed < canary.instances as usize)
     }
 
-    /// While versions run side by side, ends what is older than both, and lets the new side take over when all of it is ready.
-    fn replace_aside(&mut self, effects: &mut Vec<Effect>) {
+    /// Advances a blue-green update: kills leftovers on the new side, and switches when all new instances are ready.
+    fn advance_blue_green(&mut self, effects: &mut Vec<Effect>) {
         let aside = |index: &&u32| !self.sides.serves(**index);
-        let older = self.tally.outdated_unready.iter().chain(&self.tally.outdated_ready);
+        let older = self
+            .counters
+            .outdated_unready
+            .iter()
+            .chain(&self.counters.outdated_ready);
         let older: Vec<u32> = older.filter(aside).copied().collect();
         for index in older {
             if let Some(slot) = self.slots.get_mut(&index) {
@@ -522,10 +532,10 @@ impl Service {
             self.count(index);
         }
         let is_current = |index: u32| {
-            self.tally
-                .standings
+            self.counters
+                .summaries
                 .get(&index)
-                .is_some_and(|standing| standing.current)
+                .is_some_and(|summary| summary.current)
         };
         let all = self.sides.aside(self.wanted()).all(is_current);
         if all && !self.rollout.is_observing() && !self.sides.is_switching() {
@@ -538,44 +548,44 @@ impl Service {
     }
 
     fn recount(&mut self) {
-        self.tally = Tally::default();
+        self.counters = SlotCounters::default();
         let indices: Vec<u32> = self.slots.keys().copied().collect();
         for index in indices {
             self.count(index);
         }
     }
 
-    /// Counts a slot as it is now.
+    /// Updates the counters for one slot.
     fn count(&mut self, index: u32) {
-        let standing = self
+        let summary = self
             .slots
             .get(&index)
-            .map(|slot| self.standing(index, slot))
+            .map(|slot| self.summary(index, slot))
             .unwrap_or_default();
-        self.tally.count(index, standing);
+        self.counters.count(index, summary);
     }
 
-    /// When an instance on a silent agent is waited for no longer. One that was only just launched there counts as soon as the agent
-    /// is known to be silent; what runs there, when the masters have given the agent up.
-    fn given_up_at(&self, slot: &Slot) -> Option<Millis> {
+    /// When an instance on an unresponsive agent is abandoned. For a starting task, the timeout begins when the agent
+    /// becomes unresponsive. For a running task, it begins when the masters mark the agent unreachable.
+    fn abandon_at(&self, slot: &Slot) -> Option<Millis> {
         let since = match slot.phase {
             Phase::Unreachable { since, .. } => since,
-            Phase::Starting if slot.known => *self.silence.silent.get(slot.agent_id()?)?,
+            Phase::Starting if slot.known => *self.unresponsive.silent.get(slot.agent_id()?)?,
             _ => return None,
         };
-        self.silence
+        self.unresponsive
             .not_before(since.saturating_add(replace_after(&self.spec)?))
     }
 
-    fn standing(&self, index: u32, slot: &Slot) -> Standing {
-        let current = slot.version() == Some(self.instance_version) && !self.is_leaving(slot);
+    fn summary(&self, index: u32, slot: &Slot) -> SlotSummary {
+        let current = slot.version() == Some(self.instance_version) && !self.is_draining(slot);
         let is_silent = self.is_silent(slot);
         let ready = slot.is_ready() && !is_silent;
-        let timers = [self.given_up_at(slot), slot.failures_expire_at(&self.spec.backoff)];
+        let timers = [self.abandon_at(slot), slot.failures_expire_at(&self.spec.backoff)];
         let reached = slot.was_ready() && self.sides.serves(index);
-        Standing {
+        SlotSummary {
             missing: match slot.phase {
-                // There is no telling how to launch one of the old version, and one of the new does not belong there.
+                // The old version's specification is gone, and the new version does not belong on the serving side.
                 Phase::Missing { due } if !(self.sides.is_awaiting() && self.sides.serves(index)) => Some(due),
                 _ => None,
             },
@@ -592,7 +602,7 @@ impl Service {
     }
 }
 
-/// How long an unreachable instance is waited for, where that ends.
+/// How long to wait for an unreachable instance; `None` to wait forever.
 fn replace_after(spec: &ServiceSpec) -> Option<Millis> {
     match spec.partition {
         Partition::Keep => None,
@@ -600,12 +610,11 @@ fn replace_after(spec: &ServiceSpec) -> Option<Millis> {
     }
 }
 
-/// The observation of a version, unless it is the last one that worked.
-fn min_ready(put: &Put) -> Option<MinReady> {
+/// The observation period of a version, unless it is the last stable one.
+fn min_ready(put: &DesiredService) -> Option<MinReady> {
     MinReady::of(&put.spec).filter(|_| !put.is_stable)
 }
 
-/// How long an update may make no progress.
 fn progress_timeout(spec: &ServiceSpec) -> Millis {
     millis(spec.update.progress_deadline_seconds)
 }

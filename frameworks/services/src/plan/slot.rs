@@ -1,4 +1,4 @@
-//! The place of one instance: its task, or how long it waits for one.
+//! An instance slot: its task and check results, or its restart backoff.
 
 use std::collections::VecDeque;
 use std::net::IpAddr;
@@ -8,75 +8,74 @@ use crate::spec::{Backoff, ServiceSpec};
 use proffer_sdk::restart_backoff::Jitter;
 
 use super::restart_backoff::{self, CRASH_LOOP, RECENT_RESTARTS_MAX, RESTART_WINDOW};
-use super::task_group::{Heard, TaskGroup};
+use super::task_group::{GroupUpdate, TaskGroup};
 use super::{CheckResults, Effect, Launch, Millis, ObservedState, TaskUpdate, millis};
 
-/// What an instance is doing.
+/// The life cycle phase of an instance.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Phase {
-    /// It has no task, and may get one from `due` on.
+    /// It has no task, and may be launched from `due` on.
     Missing {
-        /// When its back-off ends.
+        /// The end of its backoff.
         due: Millis,
     },
-    /// Its task is on its way.
+    /// Its task was launched and is not running yet.
     Starting,
-    /// Its task runs.
+    /// Its task is running.
     Running {
-        /// Since when, as far as this process knows.
+        /// When this scheduler first saw it running.
         since: Millis,
     },
-    /// The agent of its task is away.
+    /// Its agent is unreachable.
     Unreachable {
-        /// Since when, as far as this process knows.
+        /// When this scheduler learned of it.
         since: Millis,
-        /// Since when it ran before.
+        /// When it started running, if it had.
         running_since: Option<Millis>,
     },
 }
 
-/// A task that is waited for no longer.
+/// A task that is no longer waited for.
 #[derive(Debug)]
 pub(super) struct AbandonedTask {
     pub(super) launch: Launch,
     pub(super) members: TaskGroup,
-    /// What its checks said last. They are told again only when they change, so that this holds when it comes back.
+    /// Its last check results. They are reported only on change, so they are needed if it returns.
     pub(super) checks: CheckResults,
 }
 
-/// The place of one instance.
+/// The state of one instance index.
 #[derive(Clone, Debug)]
 pub struct Slot {
-    /// What it is doing.
+    /// The life cycle phase.
     pub phase: Phase,
     /// Its task; present in every phase but [`Phase::Missing`].
     pub task: Option<Launch>,
-    /// Whether the end of its task was asked for.
+    /// True once a kill was requested.
     pub killing: bool,
-    /// Whether this process launched its task, or heard of it: of one that an earlier process launched nothing is known at
-    /// first.
+    /// False for a task from a previous scheduler until it is reconciled.
     pub known: bool,
-    /// What the checks of its task said last.
+    /// The latest check results.
     pub checks: CheckResults,
-    /// What is known of its task and of those beside it, where there are some.
+    /// The states of the main task and its sidecars.
     pub members: TaskGroup,
-    /// Failures in a row, which the back-off grows with.
+    /// Consecutive failures, which determine the backoff.
     pub failures: u32,
-    /// When it recently ended by itself after a stable run, oldest first. The back-off does not count these failures.
+    /// The times of recent exits after a stable run, oldest first. They do not count towards the backoff.
     pub recent_restarts: VecDeque<Millis>,
-    /// Since when its task has been ready without a break.
+    /// Since when its task has been continuously ready.
     pub(super) ready_since: Option<Millis>,
-    /// Whether its task has been ready at any time.
+    /// True if its task has ever been ready.
     pub(super) has_been_ready: bool,
-    /// What was said about the end of its last task.
+    /// Why its last task terminated.
     pub last_end: Option<String>,
-    /// When that was.
+    /// When its last task terminated.
     pub last_end_at: Option<Millis>,
-    /// What is said of the start of its task, such as how much of its image has come.
+    /// Start-up progress, such as that of the image pull.
     pub progress: Option<String>,
-    /// The digest of the image that its last task ran from, and the version of the specification that this had.
+    /// The specification version and image digest of its last task.
     pub image: Option<(u64, String)>,
-    /// The addresses of its task in networks to which no host port leads.
+    /// The container's addresses in networks without host port mappings.
     pub addresses: Vec<IpAddr>,
 }
 
@@ -117,32 +116,32 @@ impl Slot {
         self.addresses.clear();
     }
 
-    /// The digest of the image of its last task, if this had a version of the specification.
+    /// The image digest of its last task, if that had the given version.
     pub fn image_of(&self, version: u64) -> Option<&str> {
         let (known, digest) = self.image.as_ref()?;
         (*known == version).then_some(digest)
     }
 
-    /// Whether its task is to end, because somebody asked for it or because one beside it has ended.
+    /// Returns true if its task is being killed, on request or because a required sidecar terminated.
     pub fn is_ending(&self) -> bool {
         self.killing || self.members.is_broken()
     }
 
-    /// What something that was told of one of its tasks means to it.
-    pub(super) fn hear(&mut self, update: TaskUpdate) -> Heard {
+    /// Converts an update of one of its tasks into an update of the instance.
+    pub(super) fn hear(&mut self, update: TaskUpdate) -> GroupUpdate {
         match &self.task {
             Some(task) => self.members.hear(task, update),
-            None => Heard::default(),
+            None => GroupUpdate::default(),
         }
     }
 
-    /// Whether its task takes requests.
+    /// Returns true if its task is running and passes its checks.
     pub fn is_ready(&self) -> bool {
         let runs = matches!(self.phase, Phase::Running { .. }) && !self.is_ending();
         runs && self.task.as_ref().is_some_and(|task| task.gates.open(self.checks))
     }
 
-    /// Whether its task took requests when something was heard of it last.
+    /// Returns true if its task was ready at its last report.
     pub(super) fn was_ready(&self) -> bool {
         let ran = match self.phase {
             Phase::Running { .. } => true,
@@ -152,12 +151,11 @@ impl Slot {
         ran && !self.is_ending() && self.task.as_ref().is_some_and(|task| task.gates.open(self.checks))
     }
 
-    /// The agent of its task.
     pub(super) fn agent_id(&self) -> Option<&str> {
         self.task.as_ref().and_then(Launch::agent_id)
     }
 
-    /// Whether it failed so often in a row that it will hardly do by itself.
+    /// Returns true after [`CRASH_LOOP`] consecutive failures.
     pub fn is_crash_looping(&self) -> bool {
         self.failures >= CRASH_LOOP
     }
@@ -184,7 +182,7 @@ impl Slot {
         }
     }
 
-    /// Ends a back-off.
+    /// Cancels the backoff.
     pub(super) fn retry(&mut self, now: Millis) {
         self.failures = 0;
         if let Phase::Missing { due } = &mut self.phase {
@@ -196,11 +194,11 @@ impl Slot {
         if let Some(task) = &self.task
             && !self.killing
         {
-            // Others may have found it while it was ready, or before this process was there.
+            // Clients may have discovered it while it was ready, or under a previous scheduler.
             let found = self.is_ready() || !self.known;
             self.killing = true;
             if self.members.is_broken() {
-                // It was asked for already.
+                // Its tasks are already being killed.
                 return;
             }
             effects.push(Effect::Kill {
@@ -211,7 +209,7 @@ impl Slot {
         }
     }
 
-    /// Waits no longer for an unreachable task.
+    /// Stops waiting for an unreachable task.
     pub(super) fn abandon(&mut self, now: Millis) -> Option<AbandonedTask> {
         self.phase = Phase::Missing { due: now };
         self.killing = false;
@@ -219,7 +217,7 @@ impl Slot {
         let checks = std::mem::take(&mut self.checks);
         let mut launch = self.task.take()?;
         if !members.is_broken() {
-            // What it could be without is not waited for when it comes back.
+            // If it returns, do not wait for optional sidecars that have terminated.
             let main = &launch.task_id;
             launch.sidecars.retain(|beside| !members.is_over(&beside.task_id(main)));
         }
@@ -282,7 +280,7 @@ impl Slot {
         self.has_been_ready |= self.is_ready();
     }
 
-    /// How long to wait after the end of the task.
+    /// Records the termination of the task, and returns the restart delay.
     fn ended(&mut self, now: Millis, state: ObservedState, backoff: &Backoff, jitter: &mut Jitter) -> Millis {
         let ran_since = match self.phase {
             Phase::Running { since } => Some(since),

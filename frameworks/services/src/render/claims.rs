@@ -1,7 +1,7 @@
 //! Assignment of host names and listeners to services, from their [labels](crate::proxy_labels).
 //!
-//! The earlier claim wins, so that no service takes another's requests by a label. A claim that cannot be granted is left out with a
-//! warning, because a proxy refuses a configuration as a whole.
+//! The earlier claim wins, so that no service can hijack another's traffic with a label. A claim that cannot be granted
+//! is skipped with a warning, because a proxy rejects an invalid configuration as a whole.
 
 use std::collections::HashMap;
 use std::net::SocketAddr;
@@ -10,15 +10,15 @@ use std::ops::RangeInclusive;
 use serde_json::{Map, Value, json};
 
 use super::listener;
-use crate::proxy_labels::{self, Claim, Kind};
+use crate::proxy_labels::{self, Claim, ClaimKind};
 
-/// The most host names of one service.
+/// The maximum number of host names for each service.
 const HOSTS_MAX: usize = 1_000;
 
-/// What a proxy can grant.
-pub(super) struct Rules<'a> {
+/// The limits of a proxy.
+pub(super) struct ProxyLimits<'a> {
     pub(super) host_bytes_max: usize,
-    /// The addresses of the listener that all services share.
+    /// The addresses of the shared listener.
     pub(super) shared: Vec<SocketAddr>,
     /// Whether one service may listen at exactly a shared address. In nginx it then gets only requests for unknown hosts.
     pub(super) has_catch_all: bool,
@@ -28,8 +28,9 @@ pub(super) struct Rules<'a> {
     pub(super) probe: &'a mut dyn FnMut(SocketAddr) -> Result<(), String>,
 }
 
-/// Adds `proxy` to each service: by port what it gets, `{"listen": …, "hosts": […], "mode": …}`. Returns what was left out, and why.
-pub(super) fn settle(services: &mut [Value], rules: Rules<'_>) -> Vec<String> {
+/// Adds `proxy` to each service, with `{"listen": …, "hosts": […], "mode": …}` for each port. Returns a warning for
+/// each skipped claim.
+pub(super) fn assign_claims(services: &mut [Value], rules: ProxyLimits<'_>) -> Vec<String> {
     let mut proxies: Vec<Map<String, Value>> = vec![Map::new(); services.len()];
     let mut claims = Vec::new();
     for (index, service) in services.iter().enumerate() {
@@ -48,7 +49,7 @@ pub(super) fn settle(services: &mut [Value], rules: Rules<'_>) -> Vec<String> {
             };
             proxies[index].insert(port.to_owned(), json!({"listen": null, "hosts": [], "mode": mode}));
             for claim in proxy_labels::claims(port, label) {
-                // Services from before their creation was numbered are the oldest.
+                // Services without a sequence number are the oldest.
                 let sequence = service["claimed"][claim.key()].as_u64().or(service["created"].as_u64());
                 claims.push((sequence.unwrap_or_default(), id, index, claim));
             }
@@ -65,17 +66,17 @@ pub(super) fn settle(services: &mut [Value], rules: Rules<'_>) -> Vec<String> {
     for (_, id, index, Claim { kind, port, value }) in claims {
         let (owner, proxy) = (format!("{id}.{port}"), &mut proxies[index][port]);
         let result = match kind {
-            Kind::Host => granted.host(id, owner, value),
-            Kind::Listen => granted.listener(owner, value),
+            ClaimKind::Host => granted.host(id, owner, value),
+            ClaimKind::Listen => granted.listener(owner, value),
         };
         match (result, kind) {
-            (Ok(()), Kind::Listen) => proxy["listen"] = value.into(),
-            (Ok(()), Kind::Host) => proxy["hosts"]
+            (Ok(()), ClaimKind::Listen) => proxy["listen"] = value.into(),
+            (Ok(()), ClaimKind::Host) => proxy["hosts"]
                 .as_array_mut()
                 .into_iter()
                 .for_each(|hosts| hosts.push(value.into())),
             (Err(why), _) => warnings.push(format!(
-                "{id}: the label `proxy.{port}.{}` asks for {value:?}, which is left out: {why}",
+                "{id}: ignoring {value:?} in the label `proxy.{port}.{}`: {why}",
                 kind.name()
             )),
         }
@@ -86,7 +87,7 @@ pub(super) fn settle(services: &mut [Value], rules: Rules<'_>) -> Vec<String> {
     warnings
 }
 
-/// Whether a text is a host name. No part begins with `-`, which HAProxy would read as a flag.
+/// Returns true for a valid host name. No label may begin with `-`, which HAProxy would read as a flag.
 pub(super) fn is_hostname(text: &str) -> bool {
     let plain = |c: char| c.is_ascii_alphanumeric() || c == '-' || c == '_';
     let is_label = |label: &str| (1..=63).contains(&label.len()) && !label.starts_with('-') && label.chars().all(plain);
@@ -95,7 +96,7 @@ pub(super) fn is_hostname(text: &str) -> bool {
 
 /// The granted claims, each with its service and port.
 struct Granted<'a> {
-    rules: Rules<'a>,
+    rules: ProxyLimits<'a>,
     listeners: Vec<(SocketAddr, String)>,
     hosts: HashMap<String, String>,
     /// By service.
@@ -104,11 +105,11 @@ struct Granted<'a> {
 
 impl Granted<'_> {
     fn listener(&mut self, owner: String, wanted: &str) -> Result<(), String> {
-        let address = listener::parse(wanted).ok_or("it is neither a port nor an address with one")?;
+        let address = listener::parse(wanted).ok_or("expected PORT or ADDRESS:PORT")?;
         let rules = &mut self.rules;
         let is_catch_all = rules.has_catch_all && rules.shared.contains(&address);
         if !is_catch_all && rules.shared.iter().any(|shared| listener::overlap(*shared, address)) {
-            return Err("all services share it".to_owned());
+            return Err("it overlaps the shared listener".to_owned());
         }
         if !rules.ports.contains(&address.port()) {
             return Err(format!(
@@ -122,9 +123,9 @@ impl Granted<'_> {
             .iter()
             .find(|(other, _)| listener::overlap(*other, address))
         {
-            return Err(format!("{other} has it"));
+            return Err(format!("it is already claimed by {other}"));
         }
-        // A claim that cannot be bound now still holds its place, or a later one could take the port for good.
+        // A claim that cannot be bound now is still recorded, or a later claim could take the port permanently.
         self.listeners.push((address, owner));
         if is_catch_all { Ok(()) } else { (rules.probe)(address) }
     }
@@ -133,16 +134,16 @@ impl Granted<'_> {
         let name = host.to_ascii_lowercase();
         let count = self.host_counts.entry(service.to_owned()).or_default();
         if !is_hostname(host) {
-            return Err("it is no name of a host".to_owned());
+            return Err("it is not a valid host name".to_owned());
         }
         if host.len() > self.rules.host_bytes_max {
-            return Err(format!("the proxy takes up to {} bytes", self.rules.host_bytes_max));
+            return Err(format!("the proxy accepts at most {} bytes", self.rules.host_bytes_max));
         }
         if let Some(other) = self.hosts.get(&name) {
-            return Err(format!("{other} has it"));
+            return Err(format!("it is already claimed by {other}"));
         }
         if *count == HOSTS_MAX {
-            return Err(format!("a service has up to {HOSTS_MAX} host names"));
+            return Err(format!("a service may have at most {HOSTS_MAX} host names"));
         }
         *count += 1;
         self.hosts.insert(name, owner);
@@ -154,15 +155,15 @@ impl Granted<'_> {
 mod tests {
     use super::*;
 
-    fn settle(services: &mut [Value], host_bytes_max: usize, shared: Option<&str>) -> Vec<String> {
-        let rules = Rules {
+    fn assign_claims(services: &mut [Value], host_bytes_max: usize, shared: Option<&str>) -> Vec<String> {
+        let rules = ProxyLimits {
             host_bytes_max,
             shared: listener::shared(shared.unwrap_or_default()),
             has_catch_all: false,
             ports: 1..=u16::MAX,
             probe: &mut |_| Ok(()),
         };
-        super::settle(services, rules)
+        super::assign_claims(services, rules)
     }
 
     fn service(id: &str, created: u64, labels: &[(&str, &str)]) -> Value {
@@ -195,7 +196,7 @@ mod tests {
                 &[("proxy.http.listen", "10.0.0.1:80"), ("proxy.http.host", "a{b")],
             ),
         ];
-        let warnings = settle(&mut services, 46, Some("*:80"));
+        let warnings = assign_claims(&mut services, 46, Some("*:80"));
         let proxy = |index: usize| &services[index]["proxy"]["http"];
         assert_eq!(
             *proxy(1),
@@ -221,7 +222,7 @@ mod tests {
             service("shop", 2, &[("proxy.http.host", "shop.org")]),
         ];
         services[0]["claimed"] = json!({"host shop.org": 3});
-        settle(&mut services, 46, None);
+        assign_claims(&mut services, 46, None);
         let hosts = services.map(|service| service["proxy"]["http"]["hosts"].clone());
         assert_eq!(hosts, [json!(["old.org"]), json!(["shop.org"])]);
     }
@@ -241,7 +242,7 @@ mod tests {
                 &[("proxy.http.listen", "[fd00::1]:80"), ("proxy.http.host", &long[1..])],
             ),
         ];
-        let warnings = settle(&mut services, 46, None);
+        let warnings = assign_claims(&mut services, 46, None);
         assert!(
             warnings.len() == 1 && warnings[0].ends_with("the proxy takes up to 46 bytes"),
             "{warnings:?}"

@@ -12,7 +12,7 @@ pub(super) fn parse(text: &str) -> Option<SocketAddr> {
         None if address == "*" => Ipv4Addr::UNSPECIFIED.into(),
         None => IpAddr::V4(address.parse().ok()?),
     };
-    // `[::ffff:127.0.0.1]` would be a second name of 127.0.0.1.
+    // `[::ffff:127.0.0.1]` would be an alias of 127.0.0.1.
     let is_plain = address.to_canonical() == address && !address.is_multicast() && address != Ipv4Addr::BROADCAST;
     is_plain.then(|| SocketAddr::new(address, port))
 }
@@ -37,13 +37,13 @@ pub(super) fn shared(value: &str) -> Vec<SocketAddr> {
     addresses.filter_map(read).collect()
 }
 
-/// Whether two listeners could get the same connection. A wildcard of one family counts for both, as HAProxy binds it.
+/// Returns true if two listeners could get the same connection. A wildcard covers both address families, as in HAProxy.
 pub(super) fn overlap(one: SocketAddr, other: SocketAddr) -> bool {
     let is_wildcard = one.ip().is_unspecified() || other.ip().is_unspecified();
     one.port() == other.port() && (is_wildcard || one.ip() == other.ip())
 }
 
-/// Whether a configuration of nginx or HAProxy has this listener.
+/// Returns true if an nginx or HAProxy configuration has this listener.
 pub(super) fn is_in(configuration: &str, address: SocketAddr) -> bool {
     configuration.lines().any(|line| {
         let mut words = line.split([' ', '\t', ';']).filter(|word| !word.is_empty());
@@ -52,7 +52,7 @@ pub(super) fn is_in(configuration: &str, address: SocketAddr) -> bool {
     })
 }
 
-/// Binds the address for a moment. A port below 1024 passes without the privilege, because the proxy may have it.
+/// Tests whether the address can be bound. A permission error is ignored, because the proxy may be privileged.
 pub(super) fn probe(address: SocketAddr) -> io::Result<()> {
     match TcpListener::bind(address) {
         Err(error) if error.kind() != io::ErrorKind::PermissionDenied => Err(error),

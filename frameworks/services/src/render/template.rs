@@ -23,7 +23,7 @@ use minijinja::syntax::SyntaxConfig;
 use minijinja::value::Serde;
 use minijinja::{AutoEscape, Environment, Error, ErrorKind, UndefinedBehavior, Value, context};
 
-use super::claims::{self, Rules, is_hostname};
+use super::claims::{self, ProxyLimits, is_hostname};
 use super::listener;
 
 /// The templates that come with Proffer, by name.
@@ -142,14 +142,14 @@ impl Template {
             _ => (usize::MAX, "off"),
         };
         let ports = param("listen_ports").unwrap_or("1-65535");
-        let rules = Rules {
+        let rules = ProxyLimits {
             host_bytes_max,
             shared: listener::shared(param("http").unwrap_or(shared)),
             has_catch_all: self.name != "haproxy",
             ports: port_range(ports).ok_or_else(|| TemplateError::Ports(ports.to_owned()))?,
             probe,
         };
-        let mut left_out = claims::settle(&mut services, rules);
+        let mut left_out = claims::assign_claims(&mut services, rules);
         left_out.extend(services.iter().flat_map(without_address));
         // Other templates have rules of their own.
         if !self.is_built_in() {

@@ -18,7 +18,7 @@ use tokio::time::Instant;
 use super::Message;
 use crate::agent_metadata::{AgentMetadata, AgentsById};
 use crate::catalogue::Catalogue;
-use crate::plan::silence::Heard;
+use crate::plan::agent_outage::AgentLiveness;
 
 /// The shortest time between two questions.
 const INTERVAL: Duration = Duration::from_secs(1);
@@ -74,7 +74,7 @@ pub(crate) async fn listen(masters: Masters, catalogue: watch::Receiver<Catalogu
                     }
                     let heard = hear(&agents, &endpoints, &mut missed).await;
                     if last.as_ref() != Some(&heard) {
-                        if sender.send(Message::Heard(heard.clone())).is_err() {
+                        if sender.send(Message::AgentLiveness(heard.clone())).is_err() {
                             return;
                         }
                         last = Some(heard);
@@ -120,7 +120,7 @@ fn machines(agents: &GetAgents, is_used: impl Fn(&str) -> bool) -> AgentsById {
     machines.map(|machine| (machine.agent_id.clone(), machine)).collect()
 }
 
-async fn hear(agents: &GetAgents, endpoints: &Endpoints, missed: &mut HashMap<String, Instant>) -> Heard {
+async fn hear(agents: &GetAgents, endpoints: &Endpoints, missed: &mut HashMap<String, Instant>) -> AgentLiveness {
     let now = Instant::now();
     let id = |info: &proffer_proto::v1::AgentInfo| info.id.clone().unwrap_or_default().value;
     let abandoned: BTreeSet<String> = agents
@@ -166,7 +166,7 @@ async fn hear(agents: &GetAgents, endpoints: &Endpoints, missed: &mut HashMap<St
     });
     let answering: BTreeSet<String> = join_all(looks).await.into_iter().flatten().collect();
     let silent = suspects.iter().map(|(agent, _)| (*agent).clone());
-    Heard {
+    AgentLiveness {
         silent: silent.filter(|agent| !answering.contains(agent)).collect(),
         answering,
         away,

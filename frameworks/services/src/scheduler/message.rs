@@ -5,7 +5,7 @@ use proffer_sdk::{Asker, Forbidden};
 use tokio::sync::oneshot;
 
 use crate::agent_metadata::AgentsById;
-use crate::plan::silence::Heard;
+use crate::plan::agent_outage::AgentLiveness;
 use crate::spec::ServiceSpec;
 use crate::store::StoreError;
 use crate::versions::{Change, Versions};
@@ -36,7 +36,7 @@ pub enum Message {
         base: u32,
     },
     /// Something else than before is heard of the agents that have instances.
-    Heard(Heard),
+    AgentLiveness(AgentLiveness),
     /// The present names and attributes of the agents that have instances or volumes.
     Agents(AgentsById),
     /// Shows that the event loop runs.

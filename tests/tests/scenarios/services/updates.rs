@@ -24,7 +24,7 @@ async fn a_canary_that_fails_is_taken_back_and_a_new_side_takes_over_at_once() -
         let service = services.ask("GET", "/v1/services/web", "", 200).await?;
         Ok(service["update"]["reverts"]
             .as_str()
-            .is_some_and(|why| why.contains("ended by themselves")))
+            .is_some_and(|why| why.contains("exited or lost readiness")))
     })
     .await?;
     ensure!(services.running(3).await? == first, "nobody else noticed");

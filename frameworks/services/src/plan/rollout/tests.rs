@@ -6,7 +6,7 @@ use proptest::prelude::*;
 
 use super::*;
 use crate::plan::{
-    CheckResults, Effect, Input, InstanceId, Launch, ObservedState, Plan, Put, ReadinessGates, TaskUpdate,
+    CheckResults, DesiredService, Effect, Input, InstanceId, Launch, ObservedState, Plan, ReadinessGates, TaskUpdate,
 };
 use crate::plan::{SIDE, Service};
 use crate::spec::{Backoff, CanaryPolicy, CanarySize, Operator, Strategy as Order, UpdatePolicy};
@@ -164,7 +164,7 @@ impl World {
     }
 
     fn put(&mut self) {
-        let put = Put {
+        let put = DesiredService {
             spec: self.spec.clone(),
             version: self.version,
             instance_version: self.version,
@@ -172,7 +172,7 @@ impl World {
             base: self.base,
             is_stable: self.stable == Some(self.version),
         };
-        self.step(Input::Put(Box::new(put)));
+        self.step(Input::DesiredService(Box::new(put)));
     }
 
     fn step(&mut self, input: Input) {

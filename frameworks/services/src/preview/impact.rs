@@ -1,4 +1,4 @@
-//! What a change would touch of others: how much of the role's quota, and whose revocable tasks.
+//! The impact of a change on others: quota usage and preemption of revocable tasks.
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
@@ -10,41 +10,41 @@ use proffer_proto::v1::quota::QuotaStatus;
 use proffer_sdk::offers::TaskShape;
 use serde::Serialize;
 
-use super::{Start, free};
+use super::{PlannedStart, free};
 
-/// One amount of a quota of which more would be used.
+/// The effect of a change on the quota of one resource.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 pub struct QuotaUse {
-    /// The service's role, or one above it.
+    /// The service's role, or an ancestor.
     pub role: String,
     /// The resource.
     pub resource: String,
-    /// What the role has for sure.
+    /// The quota's guarantee.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub guarantee: Option<f64>,
-    /// What it has at most.
+    /// The quota's limit.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub limit: Option<f64>,
-    /// What tasks of it use now.
+    /// The current usage.
     pub used: f64,
-    /// What the instances that are to be started at once would use more.
+    /// The additional usage of the instances that would start immediately.
     pub more: f64,
-    /// Whether that is beyond the limit: then some of them are not started.
+    /// True if that exceeds the limit, so that some instances would not start.
     pub beyond_limit: bool,
 }
 
-/// An agent on which lent resources would be taken back.
+/// An agent on which revocable tasks would be preempted.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-pub struct Recall {
+pub struct Preemption {
     /// The agent.
     pub agent_id: String,
-    /// Its host.
+    /// The agent's host name.
     pub host: String,
-    /// The revocable tasks there, of which some would have to end. Empty for a caller who may not list every role.
+    /// Its revocable tasks, some of which would be killed. Empty for a caller who may not list every role.
     pub tasks: Vec<String>,
 }
 
-/// What so many more instances would use of the quotas that hold for a role.
+/// The effect of additional instances on the quotas of a role and its ancestors.
 pub(super) fn quota(status: &QuotaStatus, role: &str, shape: &TaskShape, instances: usize) -> Vec<QuotaUse> {
     let above = |name: &str| role == name || role.strip_prefix(name).is_some_and(|rest| rest.starts_with('/'));
     let mut uses = Vec::new();
@@ -74,14 +74,14 @@ pub(super) fn quota(status: &QuotaStatus, role: &str, shape: &TaskShape, instanc
     uses
 }
 
-/// On which agents there is room only because others give back what they have been lent.
+/// The agents on which the new instances fit only by preemption.
 pub(super) fn recalls(
     loans: &[get_loans::Agent],
     agents: &[Agent],
     role: &str,
     shape: &TaskShape,
-    starts: &[Start],
-) -> Vec<Recall> {
+    starts: &[PlannedStart],
+) -> Vec<Preemption> {
     let mut recalls = Vec::new();
     for lent in loans {
         let agent_id = lent.agent_id.value.as_str();
@@ -102,7 +102,7 @@ pub(super) fn recalls(
                 .loans
                 .iter()
                 .filter_map(|loan| Some(loan.task_id.as_ref()?.value.clone()));
-            recalls.push(Recall {
+            recalls.push(Preemption {
                 agent_id: agent_id.to_owned(),
                 host: lent.hostname.clone(),
                 tasks: tasks.collect(),
@@ -120,7 +120,6 @@ fn amounts(shape: &TaskShape) -> Vec<(String, f64)> {
         .collect()
 }
 
-/// The ranges of ports among some resources.
 pub(super) fn ports(resources: &[Resource]) -> impl Iterator<Item = RangeInclusive<u16>> {
     let ranges = resources.iter().filter(|resource| resource.name == "ports");
     let ranges = ranges
@@ -219,13 +218,13 @@ mod tests {
             }],
             ..Default::default()
         }];
-        let start = |index| Start {
+        let start = |index| PlannedStart {
             index,
             agent_id: "a1".to_owned(),
             host: "h1".to_owned(),
         };
         let shape = TaskShape::default().cpus(1.0).mem(64.0);
-        let of = |starts: &[Start]| recalls(&loans, std::slice::from_ref(&agent), "*", &shape, starts);
+        let of = |starts: &[PlannedStart]| recalls(&loans, std::slice::from_ref(&agent), "*", &shape, starts);
         assert!(of(&[start(0), start(1)]).is_empty());
         let recalled = of(&[start(0), start(1), start(2)]);
         assert_eq!(

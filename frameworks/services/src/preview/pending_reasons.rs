@@ -1,4 +1,4 @@
-//! What stands in the way of instances that wait: each agent is counted once, by the first thing that keeps an instance from it.
+//! Explanations of why instances are pending or not ready.
 
 use std::collections::BTreeMap;
 
@@ -7,7 +7,7 @@ use proffer_proto::v1::master::response::get_agents::Agent;
 use proffer_sdk::offers::{Matcher, TaskShape, WantedPort};
 use proffer_sdk::unschedulable::{Obstacle, Summary};
 
-use super::{Cluster, Scope, free, machine, touches};
+use super::{Cluster, Scope, free, impact, machine};
 use crate::catalogue::{Catalogue, Instance, ServiceStatus, State};
 use crate::placement::{AgentMetadata, missing_network, volume_affinity};
 use crate::plan::Millis;
@@ -15,8 +15,8 @@ use crate::scheduler::shape;
 use crate::spec::constraints::regex;
 use crate::spec::{Constraint, Operator, ServiceSpec};
 
-/// What each instance of a service waits for that is not ready, in words. Pure: `cluster` is asked of the masters before.
-pub fn waits<'a>(
+/// Returns the reason for each instance that is not ready, by index.
+pub fn pending_reasons<'a>(
     status: &ServiceStatus,
     catalogue: &Catalogue,
     cluster: &Cluster,
@@ -25,7 +25,7 @@ pub fn waits<'a>(
 ) -> BTreeMap<u32, String> {
     let scope = scope.into();
     let mut anywhere = None;
-    let mut said = BTreeMap::new();
+    let mut reasons = BTreeMap::new();
     for instance in status.instances.iter().filter(|one| !one.ready || one.silent) {
         let text = match instance.state {
             State::Ending => continue,
@@ -43,28 +43,28 @@ pub fn waits<'a>(
                         agents: agents.collect(),
                         ..cluster.clone()
                     };
-                    let why = places(&status.spec, catalogue, &cluster, scope, true);
+                    let why = explain_placement(&status.spec, catalogue, &cluster, scope, true);
                     format!("its volumes are on {}: {why}", volumes.host)
                 }
                 None => anywhere
-                    .get_or_insert_with(|| places(&status.spec, catalogue, cluster, scope, false))
+                    .get_or_insert_with(|| explain_placement(&status.spec, catalogue, cluster, scope, false))
                     .clone(),
             },
             State::Starting => {
                 let progress = instance.progress.as_ref();
-                let progress = progress.map_or_else(String::new, |said| format!(" ({said})"));
+                let progress = progress.map_or_else(String::new, |reasons| format!(" ({reasons})"));
                 let failed = failed(instance);
-                format!("its task is being started on {}{progress}{failed}", instance.host)
+                format!("it is starting on {}{progress}{failed}", instance.host)
             }
-            State::Running => format!("it runs, and its checks have not succeeded{}", failed(instance)),
-            State::Unreachable => format!("nothing is heard of {}", instance.host),
+            State::Running => format!("it is running, but its checks have not passed{}", failed(instance)),
+            State::Unreachable => format!("its agent {} is unreachable", instance.host),
         };
-        said.insert(instance.index, text);
+        reasons.insert(instance.index, text);
     }
-    said
+    reasons
 }
 
-/// Whether the masters have to be asked to say what instances wait for.
+/// Returns true if an explanation needs the masters' view of the cluster.
 pub fn needs_masters(status: &ServiceStatus, now: Millis) -> bool {
     let mut missing = status
         .instances
@@ -78,30 +78,30 @@ fn silent(instance: &Instance) -> String {
         true => "; it stays in discovery because no other instance is ready",
         false => "",
     };
-    format!("its agent {} does not answer{kept}", instance.host)
+    format!("its agent {} is unresponsive{kept}", instance.host)
 }
 
 fn back_off(instance: &Instance, now: Millis) -> String {
     let left = instance.due_ms.unwrap_or(now).saturating_sub(now).div_ceil(1_000);
-    format!("it is started again in {left} s{}", failed(instance))
+    format!("it restarts in {left} s{}", failed(instance))
 }
 
-/// How often it failed in a row, and how.
+/// Describes its consecutive failures.
 fn failed(instance: &Instance) -> String {
     let by = instance
         .last_end
         .as_deref()
-        .map(|end| format!(" by {end}"))
+        .map(|end| format!(" with {end}"))
         .unwrap_or_default();
     match instance.failures {
         0 => String::new(),
         1 => format!("; it failed{by}"),
-        failures => format!("; it failed {failures} times in a row, the last time{by}"),
+        failures => format!("; it failed {failures} times in a row, most recently{by}"),
     }
 }
 
-/// Why an instance finds no place, or that there is one.
-pub(super) fn places<'a>(
+/// Explains why an instance cannot be placed, or that it can.
+pub(super) fn explain_placement<'a>(
     spec: &ServiceSpec,
     catalogue: &Catalogue,
     cluster: &Cluster,
@@ -110,17 +110,17 @@ pub(super) fn places<'a>(
 ) -> String {
     let scope = scope.into();
     let role = scope.role;
-    let quotas = touches::quota(&cluster.quota, role, &shape(spec), 1);
+    let quotas = impact::quota(&cluster.quota, role, &shape(spec), 1);
     if let Some(quota) = quotas.iter().find(|quota| quota.beyond_limit) {
         if scope.hides(&quota.role) {
             return format!(
-                "the quota of the role {} has too little {} left",
+                "the quota of role {} has too little {} left",
                 quota.role, quota.resource
             );
         }
         let (resource, limit) = (&quota.resource, quota.limit.unwrap_or_default());
         return format!(
-            "the quota of the role {} has {limit} {resource}, of which {} are in use, and it needs {}",
+            "the quota of role {} has {limit} {resource}; {} are in use, and the instance needs {}",
             quota.role, quota.used, quota.more
         );
     }
@@ -136,7 +136,7 @@ pub(super) fn places<'a>(
     let shape = volume_affinity::shape_with(&shape(spec), volumes_mib);
     let mut summary = Summary::default();
     for (agent, machine) in cluster.agents.iter().zip(&machines) {
-        if let Some((singular, plural)) = spec.constraints.iter().find_map(|rule| broken(rule, machine, &here)) {
+        if let Some((singular, plural)) = spec.constraints.iter().find_map(|rule| violation(rule, machine, &here)) {
             summary.add(Obstacle::Rule { singular, plural });
         } else if let Some(network) = missing_network(spec, &agent.agent_info.attributes) {
             summary.add(Obstacle::MissingNetwork(network.to_owned()));
@@ -155,7 +155,7 @@ pub(super) fn places<'a>(
 
 /// Counts an agent under the first resource that `offer`, its free capacity, lacks.
 fn check_resources(summary: &mut Summary, shape: &TaskShape, agent: &Agent, offer: &Offer, catalogue: &Catalogue) {
-    let left = |name: &str| touches::sums(&offer.resources).get(name).copied().unwrap_or_default();
+    let left = |name: &str| impact::sums(&offer.resources).get(name).copied().unwrap_or_default();
     for (name, wanted) in &shape.scalars {
         let left = left(name);
         if left + 1e-9 < *wanted {
@@ -167,16 +167,16 @@ fn check_resources(summary: &mut Summary, shape: &TaskShape, agent: &Agent, offe
         WantedPort::Any => None,
     });
     for port in fixed {
-        if !touches::ports(&agent.total_resources).any(|range| range.contains(&port)) {
+        if !impact::ports(&agent.total_resources).any(|range| range.contains(&port)) {
             let offered = port_ranges(agent);
             return summary.add(Obstacle::PortNotOffered { port, offered });
         }
-        if !touches::ports(&offer.resources).any(|range| range.contains(&port)) {
+        if !impact::ports(&offer.resources).any(|range| range.contains(&port)) {
             let user = user(catalogue, id(agent), port);
             return summary.add(Obstacle::PortInUse { port, user });
         }
     }
-    let ports: usize = touches::ports(&offer.resources).map(|range| range.count()).sum();
+    let ports: usize = impact::ports(&offer.resources).map(|range| range.count()).sum();
     if ports < shape.ports.len() {
         return summary.add_shortage("ports", shape.ports.len() as f64, ports as f64);
     }
@@ -189,7 +189,7 @@ fn check_resources(summary: &mut Summary, shape: &TaskShape, agent: &Agent, offe
 
 /// All ports of an agent, as in `31000-31999`.
 fn port_ranges(agent: &Agent) -> String {
-    let ranges = touches::ports(&agent.total_resources).map(|range| format!("{}-{}", range.start(), range.end()));
+    let ranges = impact::ports(&agent.total_resources).map(|range| format!("{}-{}", range.start(), range.end()));
     let ranges: Vec<String> = ranges.collect();
     if ranges.is_empty() {
         "none".to_owned()
@@ -198,7 +198,7 @@ fn port_ranges(agent: &Agent) -> String {
     }
 }
 
-/// The instance that has a port of an agent.
+/// The instance that uses a port on an agent.
 fn user(catalogue: &Catalogue, agent_id: &str, port: u16) -> Option<String> {
     let instances = catalogue
         .services
@@ -209,8 +209,8 @@ fn user(catalogue: &Catalogue, agent_id: &str, port: u16) -> Option<String> {
     user.map(|(id, instance)| format!("{id}.{}", instance.index))
 }
 
-/// What is said of one agent, and of several, where a rule keeps instances from them.
-fn broken(rule: &Constraint, machine: &AgentMetadata, here: &[&AgentMetadata]) -> Option<(String, String)> {
+/// If the agent violates the constraint, describes that in singular and plural.
+fn violation(rule: &Constraint, machine: &AgentMetadata, here: &[&AgentMetadata]) -> Option<(String, String)> {
     let attribute = rule.attribute.as_str();
     let value = machine.value(attribute);
     let both = |one: &str, several: &str, rest: String| Some((format!("{one} {rest}"), format!("{several} {rest}")));
@@ -352,10 +352,13 @@ mod tests {
                 "5 agents: 1 is disconnected, 4 have enough capacity and will be offered",
             ),
         ] {
-            assert_eq!(places(&spec, &Catalogue::default(), &cluster(), "*", false), expected);
+            assert_eq!(
+                explain_placement(&spec, &Catalogue::default(), &cluster(), "*", false),
+                expected
+            );
         }
         assert_eq!(
-            places(&spec(), &Catalogue::default(), &Cluster::default(), "*", false),
+            explain_placement(&spec(), &Catalogue::default(), &Cluster::default(), "*", false),
             "there is no agent"
         );
     }
@@ -371,7 +374,7 @@ mod tests {
         for (listed, quotas, expected) in [("eng", 1, "has 7 mem"), ("eng/web", 0, "has too little mem left")] {
             let (spec, catalogue) = (ServiceSpec::command("web", "x"), Catalogue::default());
             let scope = Scope::new("eng/web", |role| role == listed);
-            assert!(places(&spec, &catalogue, &cluster, scope, false).contains(expected));
+            assert!(explain_placement(&spec, &catalogue, &cluster, scope, false).contains(expected));
             let preview = crate::preview::preview(None, &spec, &catalogue, &cluster, scope);
             assert_eq!(preview.quota.len(), quotas);
         }
@@ -418,12 +421,16 @@ mod tests {
         cluster.agents.truncate(1);
         let mut taken = testing::offer("o", "a0", 0.5, 64.0, 31_000..=31_000).resources;
         std::mem::swap(&mut cluster.agents[0].allocated_resources, &mut taken);
-        let waits = |catalogue: &Catalogue| waits(&catalogue.services["web"], catalogue, &cluster, "*", 5_000);
-        assert_eq!(waits(&catalogue)[&1], "the only agent has port 31000 in use by web.0");
+        let pending_reasons =
+            |catalogue: &Catalogue| pending_reasons(&catalogue.services["web"], catalogue, &cluster, "*", 5_000);
+        assert_eq!(
+            pending_reasons(&catalogue)[&1],
+            "the only agent has port 31000 in use by web.0"
+        );
         let instance = &mut catalogue.services.get_mut("web").unwrap().instances[1];
         (instance.due_ms, instance.failures, instance.last_end) = (Some(7_500), 3, Some("TASK_FAILED".to_owned()));
         assert_eq!(
-            waits(&catalogue)[&1],
+            pending_reasons(&catalogue)[&1],
             "it is started again in 3 s; it failed 3 times in a row, the last time by TASK_FAILED"
         );
     }

@@ -1,7 +1,7 @@
 //! What becomes of persistent volumes when instances and agents come and go.
 
 use super::*;
-use crate::plan::{CheckResults, Input, Launch, ObservedState, Plan, Put, ReadinessGates, TaskUpdate};
+use crate::plan::{CheckResults, DesiredService, Input, Launch, ObservedState, Plan, ReadinessGates, TaskUpdate};
 use crate::spec::{Partition, Persistence};
 
 /// A plan of one service, and the homes that its effects would have had kept.
@@ -26,7 +26,7 @@ impl Bench {
 
     fn put(&mut self, now: Millis, instances: u32, persistence: Persistence) {
         self.version += 1;
-        let put = Put {
+        let put = DesiredService {
             spec: ServiceSpec {
                 instances,
                 persistence,
@@ -39,7 +39,7 @@ impl Bench {
             base: 0,
             is_stable: true,
         };
-        self.step(now, Input::Put(Box::new(put)));
+        self.step(now, Input::DesiredService(Box::new(put)));
     }
 
     fn step(&mut self, now: Millis, input: Input) {

@@ -108,7 +108,7 @@ impl VolumeSets {
     }
 
     /// Returns true if offers are needed to destroy volumes.
-    pub(super) fn ask(&self, now: Millis) -> bool {
+    pub(super) fn request_offers(&self, now: Millis) -> bool {
         now < self.needs_offers_until && self.doomed.values().any(|volume_set| volume_set.made)
     }
 

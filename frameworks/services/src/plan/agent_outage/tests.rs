@@ -1,7 +1,9 @@
 //! What becomes of instances whose agents fall silent, one or most of them.
 
 use super::*;
-use crate::plan::{CheckResults, Input, InstanceId, Launch, ObservedState, Plan, Put, ReadinessGates, TaskUpdate};
+use crate::plan::{
+    CheckResults, DesiredService, Input, InstanceId, Launch, ObservedState, Plan, ReadinessGates, TaskUpdate,
+};
 use crate::spec::{HealthCheck, Partition, PortSpec, Probe, ServiceSpec};
 
 const READY: CheckResults = CheckResults {
@@ -31,7 +33,7 @@ impl Bench {
             plan: Plan::new(1),
             now: 0,
         };
-        bench.step(Input::Put(Box::new(Put {
+        bench.step(Input::DesiredService(Box::new(DesiredService {
             spec,
             version: 1,
             instance_version: 1,
@@ -80,7 +82,7 @@ impl Bench {
     /// What the masters say of agents, and which of these do not answer either.
     fn hear(&mut self, away: &[u32], silent: &[u32], any: bool) {
         let name = |agent: &u32| format!("a{agent}");
-        self.step(Input::Heard(Heard {
+        self.step(Input::AgentLiveness(AgentLiveness {
             away: away.iter().map(name).collect(),
             silent: silent.iter().map(name).collect(),
             answering: away.iter().filter(|agent| !silent.contains(agent)).map(name).collect(),

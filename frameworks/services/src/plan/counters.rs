@@ -1,4 +1,4 @@
-//! Counts and indexes over the slots of a service.
+//! Incremental counters and indexes over the slots of a service.
 //!
 //! They are updated slot by slot, so that the cost of a step does not depend on the number of instances.
 
@@ -6,35 +6,34 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::Millis;
 
-/// What is counted of the slots.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Tally {
-    pub(super) standings: BTreeMap<u32, Standing>,
-    /// Missing ones, by when they are due.
+pub(super) struct SlotCounters {
+    pub(super) summaries: BTreeMap<u32, SlotSummary>,
+    /// Missing instances, by due time.
     pub(super) missing: BTreeSet<(Millis, u32)>,
-    /// Of those, the ones for which no offers were asked.
+    /// The subset of `missing` for which offers have not been requested.
     pub(super) unasked: BTreeSet<(Millis, u32)>,
-    /// When time next changes a slot: its task on a silent agent is given up, or its failures expire.
+    /// The next timer of each slot: abandonment on an unresponsive agent, or expiry of failures.
     pub(super) timers: BTreeSet<(Millis, u32)>,
     pub(super) alive: u32,
     pub(super) ready: u32,
-    /// Of those that are ready, the ones that requests are to reach.
+    /// Ready instances that get traffic.
     pub(super) serving: u32,
-    /// Those that are ready and have the version.
+    /// Ready instances with the current version.
     pub(super) current: u32,
-    /// The same, by when they became ready.
+    /// The `current` instances, by the time at which they became ready.
     pub(super) ready_since: BTreeSet<(Millis, u32)>,
-    /// Of those, the ones at wanted indices.
+    /// The `current` instances that have a desired index.
     pub(super) renewed: u32,
-    /// Those of older versions of which nothing was heard yet.
+    /// Outdated instances that are not reconciled yet.
     pub(super) outdated_unknown: u32,
     pub(super) outdated_ready: BTreeSet<u32>,
     pub(super) outdated_unready: BTreeSet<u32>,
 }
 
-/// How one slot is counted.
+/// One slot's contribution to the counters.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) struct Standing {
+pub(super) struct SlotSummary {
     pub(super) missing: Option<Millis>,
     pub(super) timer: Option<Millis>,
     pub(super) alive: bool,
@@ -47,12 +46,12 @@ pub(super) struct Standing {
     pub(super) outdated: bool,
 }
 
-impl Tally {
-    /// Replaces how a slot is counted.
-    pub(super) fn count(&mut self, index: u32, new: Standing) {
-        let old = match new == Standing::default() {
-            true => self.standings.remove(&index),
-            false => self.standings.insert(index, new),
+impl SlotCounters {
+    /// Replaces a slot's contribution.
+    pub(super) fn count(&mut self, index: u32, new: SlotSummary) {
+        let old = match new == SlotSummary::default() {
+            true => self.summaries.remove(&index),
+            false => self.summaries.insert(index, new),
         };
         let old = old.unwrap_or_default();
         if old == new {
@@ -73,7 +72,7 @@ impl Tally {
         self.serving = self.serving + u32::from(new.serving) - u32::from(old.serving);
         self.current = self.current + u32::from(new.current) - u32::from(old.current);
         self.renewed = self.renewed + u32::from(new.renewed) - u32::from(old.renewed);
-        let unknown = |standing: &Standing| u32::from(standing.outdated && !standing.known);
+        let unknown = |standing: &SlotSummary| u32::from(standing.outdated && !standing.known);
         self.outdated_unknown = self.outdated_unknown + unknown(&new) - unknown(&old);
         self.outdated_ready.remove(&index);
         self.outdated_unready.remove(&index);

@@ -1,14 +1,15 @@
-//! Agents of which nothing is heard, and what is concluded from that.
+//! Failure detection for agents: unresponsive ("silent") agents and mass outages.
 //!
-//! One silent agent has most likely failed: what it has is looked for elsewhere. Where *most* agents with instances fall silent at once, it
-//! is more likely that the masters cannot hear them, while clients can. That is an *outage*: what was known stays known, and nothing is
-//! replaced until the others had time to come back. Life of an outage:
+//! A single unresponsive agent has probably failed, so its instances are replaced. If *most* agents with instances
+//! become unresponsive at once, the masters are more likely cut off while clients still reach the agents. That is an
+//! *outage*: endpoints stay published, and replacements wait until the agents have had time to return. The life cycle
+//! of an outage:
 //!
 //! ```text
-//!           most are silent                   most are heard of                 SETTLE later
-//!  (none) -----------------> waits for them ------------------> lets them come -------------> (none)
+//!           most are silent                   most have returned                 SETTLE later
+//!  (none) -----------------> holding        ------------------> settling       -------------> (none)
 //!                                 |
-//!                                 | HOLD later, where some agent could take replacements
+//!                                 | HOLD later, if some agent could take replacements
 //!                                 v
 //!                             replaces
 //! ```
@@ -20,82 +21,81 @@ use serde::Serialize;
 
 use super::Millis;
 
-/// So long silent agents are waited for in an outage while another one could take their instances.
+/// How long replacements wait during an outage if another agent could take them.
 pub const HOLD: Millis = 30_000;
 
-/// So long the other agents may take to come back when most have.
+/// How long to wait for the remaining agents after most have returned.
 pub const SETTLE: Millis = 10_000;
 
-/// So long an agent that was given up counts among those that fell silent at once.
-const AT_ONCE: Millis = 30_000;
+/// How long an unreachable agent counts towards an outage after its instances were abandoned.
+const OUTAGE_WINDOW: Millis = 30_000;
 
-/// For so long after a silence an agent gets new instances only where no other one has room.
-const DISTRUST: Millis = 30_000;
+/// How long after its return an agent is used only as a last resort.
+const SUSPECT_FOR: Millis = 30_000;
 
-/// What is heard of the agents that have instances.
+/// The liveness of the agents that have instances.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Heard {
-    /// The agents of which the masters hear nothing.
+pub struct AgentLiveness {
+    /// Agents that have lost contact with the masters.
     pub away: BTreeSet<String>,
-    /// Those where no instance answers either.
+    /// Those of `away` whose instances do not answer probes.
     pub silent: BTreeSet<String>,
-    /// Those whose instances answer, although the masters hear nothing of them.
+    /// Those of `away` whose instances answer probes.
     pub answering: BTreeSet<String>,
-    /// Whether the masters hear of any agent.
+    /// True if the masters have contact with any agent.
     pub any: bool,
 }
 
-/// Most agents with instances are silent.
+/// An outage: most agents with instances are unresponsive.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Outage {
-    /// Since when, in milliseconds since the epoch.
+    /// Its start, as Unix time in milliseconds.
     pub since_ms: Millis,
-    /// How many agents with instances are silent.
+    /// The number of unresponsive agents with instances.
     pub silent: u32,
-    /// How many agents have instances.
+    /// The number of agents with instances.
     pub agents: u32,
 }
 
-/// What services have to know of silent agents.
+/// The detector's conclusions, shared by all services.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct Silence {
-    /// Agents where nothing answers, with the time since when.
+pub(super) struct UnresponsiveAgents {
+    /// Agents that do not answer probes, and since when.
     pub(super) silent: BTreeMap<String, Millis>,
-    /// Agents that answer although they count as unreachable.
+    /// Unreachable agents that answer probes.
     pub(super) answering: BTreeSet<String>,
-    /// Before this nothing on a silent agent is given up.
+    /// No instance on an unresponsive agent is abandoned before this time.
     pub(super) hold: Option<Millis>,
-    /// Whether there is an outage.
+    /// True during an outage.
     pub(super) outage: bool,
 }
 
-impl Silence {
-    /// The first moment from a time on at which an instance may be given up; none as long as nobody could replace it.
+impl UnresponsiveAgents {
+    /// The earliest time from `time` on at which an instance may be abandoned; `None` while no agent could replace it.
     pub(super) fn not_before(&self, time: Millis) -> Option<Millis> {
         let time = time.max(self.hold.unwrap_or_default());
         (time != Millis::MAX).then_some(time)
     }
 }
 
-/// All that is known of silent agents.
+/// Tracks unresponsive agents and detects outages.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Listener {
-    heard: Heard,
-    /// Agents that are unreachable for the masters, since when.
+pub(super) struct OutageDetector {
+    heard: AgentLiveness,
+    /// Agents that the masters have marked unreachable, and since when.
     unreachable: BTreeMap<String, Millis>,
-    /// When agents were silent last that are heard of again.
-    distrusted: BTreeMap<String, Millis>,
+    /// Agents that have recently returned, and when.
+    returned: BTreeMap<String, Millis>,
     outage: Option<Outage>,
     /// Since when some agent could take replacements during the outage.
     replaceable: Option<Millis>,
-    /// When the outage is over, as most agents are heard of.
+    /// When the outage ends, once most agents have returned.
     settles: Option<Millis>,
-    known: Arc<Silence>,
+    known: Arc<UnresponsiveAgents>,
 }
 
-impl Listener {
-    /// What services have to know.
-    pub(super) fn known(&self) -> &Arc<Silence> {
+impl OutageDetector {
+    pub(super) fn known(&self) -> &Arc<UnresponsiveAgents> {
         &self.known
     }
 
@@ -103,54 +103,54 @@ impl Listener {
         self.outage.as_ref()
     }
 
-    /// Whether new instances are to go elsewhere while there is a choice.
+    /// Returns true if new instances should prefer other agents.
     pub(super) fn is_suspect(&self, now: Millis, agent_id: &str) -> bool {
         let silent = self.known.silent.contains_key(agent_id) || self.heard.away.contains(agent_id);
-        let until = self.distrusted.get(agent_id).map(|since| since + DISTRUST);
+        let until = self.returned.get(agent_id).map(|since| since + SUSPECT_FOR);
         silent || until.is_some_and(|until| now < until)
     }
 
-    /// The agents are listened to again and again: this is what was heard last.
-    pub(super) fn hear(&mut self, now: Millis, heard: Heard) {
+    /// Records the result of the latest liveness poll.
+    pub(super) fn hear(&mut self, now: Millis, heard: AgentLiveness) {
         let again = self.heard.away.difference(&heard.away);
-        self.distrusted.retain(|_, since| now < *since + DISTRUST);
-        self.distrusted.extend(again.map(|agent| (agent.clone(), now)));
+        self.returned.retain(|_, since| now < *since + SUSPECT_FOR);
+        self.returned.extend(again.map(|agent| (agent.clone(), now)));
         self.unreachable.retain(|agent, _| heard.away.contains(agent));
         self.heard = heard;
     }
 
-    /// The masters have given an agent up. Tells whether that is news.
-    pub(super) fn lose(&mut self, now: Millis, agent_id: &str) -> bool {
+    /// Records that the masters marked an agent unreachable. Returns true if that is new.
+    pub(super) fn mark_unreachable(&mut self, now: Millis, agent_id: &str) -> bool {
         let known = self.unreachable.insert(agent_id.to_owned(), now).is_some();
         !known && !self.heard.away.contains(agent_id)
     }
 
-    /// Something is heard of a task on an agent. Tells whether that is news.
+    /// Records a sign of life from a task on an agent. Returns true if the agent was unreachable.
     pub(super) fn returns(&mut self, now: Millis, agent_id: &str) -> bool {
         let returns = self.unreachable.remove(agent_id).is_some();
         if returns {
-            self.distrusted.insert(agent_id.to_owned(), now);
+            self.returned.insert(agent_id.to_owned(), now);
             self.heard.away.remove(agent_id);
             self.heard.silent.remove(agent_id);
         }
         returns
     }
 
-    /// Excludes an outage of the scheduler from the time for which agents are waited for.
+    /// Excludes a stall of the scheduler from the outage timers.
     pub(super) fn postpone(&mut self, gap: Millis) {
         for time in [&mut self.replaceable, &mut self.settles].into_iter().flatten() {
             *time += gap;
         }
     }
 
-    /// When time alone changes something.
+    /// The time of the next timer.
     pub(super) fn wake_at(&self) -> Option<Millis> {
         self.settles
     }
 
-    /// Draws the conclusions; `with_instances` are the agents that have some. Tells whether they are others than before.
-    pub(super) fn conclude(&mut self, now: Millis, with_instances: &BTreeSet<&str>) -> bool {
-        let lately = |since: &Millis| now < since + AT_ONCE;
+    /// Re-evaluates the outage, given the agents that have instances. Returns true if the conclusions changed.
+    pub(super) fn evaluate(&mut self, now: Millis, with_instances: &BTreeSet<&str>) -> bool {
+        let lately = |since: &Millis| now < since + OUTAGE_WINDOW;
         let lost = self.unreachable.iter();
         let lost = lost.filter(|(agent, since)| with_instances.contains(agent.as_str()) || lately(since));
         let away = self.heard.away.iter().map(String::as_str);
@@ -159,7 +159,7 @@ impl Listener {
             .chain(lost.map(|(agent, _)| agent.as_str()))
             .collect();
         let agents = away.union(with_instances).count();
-        // One agent alone may well have failed, unless there is no other one at all.
+        // A single missing agent is an ordinary failure, unless it is the only agent.
         let enough = away.len() > 1 || self.heard.away.len() == 1 && !self.heard.any;
         let most = enough && 2 * away.len() > agents;
         let count = |number: usize| u32::try_from(number).unwrap_or(u32::MAX);
@@ -171,7 +171,7 @@ impl Listener {
                 agents: count(agents),
             });
             self.settles = None;
-            // Where nobody listens for the masters it is not known that there is no other agent.
+            // Without a liveness poll, `any` being false does not prove that there is no other agent.
             let nobody = !self.heard.any && !self.heard.away.is_empty();
             self.replaceable = (!nobody).then(|| self.replaceable.unwrap_or(now));
         } else if let Some(outage) = &mut self.outage {
@@ -187,7 +187,7 @@ impl Listener {
             (None, None) => Millis::MAX,
         });
         let since = |agent: &String| self.known.silent.get(agent).copied().unwrap_or(now);
-        let known = Silence {
+        let known = UnresponsiveAgents {
             silent: self
                 .heard
                 .silent
