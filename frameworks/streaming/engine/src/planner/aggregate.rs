@@ -1,4 +1,4 @@
-//! Aggregates by their names in SQL.
+//! Name resolution and type checking of aggregate functions.
 
 use crate::batch::DataType;
 use crate::expr::{Expr, Value, accepted, type_name};
@@ -39,35 +39,34 @@ const NAMES: [&str; 32] = [
     "VAR_SAMP",
 ];
 
-/// Whether a function is of many rows.
 pub(super) fn is_aggregate(name: &str) -> bool {
     NAMES.contains(&name)
 }
 
-/// Whether an aggregate takes ORDER BY or WITHIN GROUP.
+/// Returns true if the aggregate accepts ORDER BY or WITHIN GROUP.
 pub(super) fn is_ordered(name: &str) -> bool {
     ["ARRAY_AGG", "GROUP_CONCAT", "LISTAGG", "PERCENTILE_CONT", "STRING_AGG"].contains(&name)
 }
 
-/// An aggregate that a query asks for.
+/// A bound call of an aggregate function.
 #[derive(Debug, Clone, PartialEq)]
-pub(super) struct Wanted {
+pub(super) struct AggregateCall {
     pub(super) function: Function,
     pub(super) argument: Option<Expr>,
     pub(super) distinct: bool,
     pub(super) filter: Option<Expr>,
     pub(super) data_type: DataType,
-    /// Whether it is `GROUPING(argument)`: a constant of each grouping set, which no step computes.
+    /// True for `GROUPING(argument)`, which is constant in each grouping set and needs no operator.
     pub(super) is_grouping: bool,
 }
 
-impl Wanted {
+impl AggregateCall {
     pub(super) fn new(
         name: &str,
         mut values: Vec<Expr>,
         distinct: bool,
         filter: Option<Expr>,
-    ) -> Result<Wanted, String> {
+    ) -> Result<AggregateCall, String> {
         let function = function(name, &mut values)?;
         let counts = function == Function::Count;
         let distinct = distinct || name == "APPROX_COUNT_DISTINCT";
@@ -76,8 +75,8 @@ impl Wanted {
             (None, _) if counts && !distinct => None,
             _ => {
                 return Err(format!(
-                    "{name} takes one value{}",
-                    if counts { ", or * for all rows" } else { "" }
+                    "{name} expects one argument{}",
+                    if counts { ", or *" } else { "" }
                 ));
             }
         };
@@ -85,16 +84,16 @@ impl Wanted {
         let ignores_repeats = matches!(function, Function::Min | Function::Max | Function::AnyValue);
         if distinct && !takes_distinct && !ignores_repeats {
             return Err(format!(
-                "{name} does not take DISTINCT; select the distinct rows in a subquery"
+                "{name} does not support DISTINCT; select the distinct rows in a subquery"
             ));
         }
         let (argument, data_type) = match argument {
             Some(argument) => typed(function, name, argument)?,
             None => (None, DataType::Int64),
         };
-        // What is never NULL always counts.
+        // COUNT of a NOT NULL expression is COUNT(*).
         let counted = |argument: &Expr| counts && !distinct && !argument.nullable();
-        Ok(Wanted {
+        Ok(AggregateCall {
             function,
             argument: argument.filter(|argument| !counted(argument)),
             distinct: distinct && takes_distinct,
@@ -105,8 +104,8 @@ impl Wanted {
     }
 
     /// `GROUPING(key)`
-    pub(super) fn grouping(key: Expr) -> Wanted {
-        Wanted {
+    pub(super) fn grouping(key: Expr) -> AggregateCall {
+        AggregateCall {
             function: Function::Count,
             argument: Some(key),
             distinct: false,
@@ -116,15 +115,15 @@ impl Wanted {
         }
     }
 
-    /// The same by an event time that the operator does not read itself, if the order of rows matters.
-    pub(super) fn by_time(&self, time: &Expr) -> Wanted {
+    /// Makes an order-dependent aggregate order by `time`, for operators that do not read the event time themselves.
+    pub(super) fn by_time(&self, time: &Expr) -> AggregateCall {
         let (function, value) = match (self.function, &self.argument) {
             (Function::FirstValue | Function::AnyValue, Some(value)) => (Function::FirstByTime, value),
             (Function::LastValue, Some(value)) => (Function::LastByTime, value),
             _ => return self.clone(),
         };
         let fields = [("time", time), ("value", value)].map(|(name, field)| (name.to_owned(), field.clone()));
-        Wanted {
+        AggregateCall {
             function,
             argument: Some(Expr::row(fields.into())),
             ..self.clone()
@@ -136,9 +135,9 @@ impl Wanted {
     }
 }
 
-/// The function of a name. An argument that is a parameter is taken off the values.
+/// Resolves a function name. Removes a constant parameter, such as a fraction, from `values`.
 fn function(name: &str, values: &mut Vec<Expr>) -> Result<Function, String> {
-    // Version 1 keeps DOUBLEs in the state of statistics.
+    // Planner version 1 keeps the state of statistics as DOUBLEs.
     let is_version_1 = accepted::is_version_1();
     let mut parameter = || values.pop().and_then(|last| last.as_literal().cloned());
     Ok(match name {
@@ -160,14 +159,20 @@ fn function(name: &str, values: &mut Vec<Expr>) -> Result<Function, String> {
         "VAR_POP" => Function::Statistic(Statistic::VariancePopulation),
         "MEDIAN" | "PERCENTILE_CONT" => {
             let fraction = parameter().as_ref().and_then(fraction);
-            Function::Percentile(fraction.ok_or("PERCENTILE_CONT takes a fraction from 0 to 1")?)
+            Function::Percentile(fraction.ok_or("PERCENTILE_CONT expects a fraction between 0 and 1")?)
         }
         "NTH_VALUE" => match parameter() {
             Some(Value::Int(n @ 1..=10_000)) => Function::NthValue(n.unsigned_abs()),
-            _ => return Err("NTH_VALUE takes a value and a constant from 1 to 10000: (price, 2)".to_owned()),
+            _ => {
+                return Err(
+                    "NTH_VALUE expects a value and a constant between 1 and 10000, as in NTH_VALUE(price, 2)"
+                        .to_owned(),
+                );
+            }
         },
         _ => {
-            let usage = "APPROX_PERCENTILE takes a number and a fraction from 0 to 1: (price, 0.99)";
+            let usage = "APPROX_PERCENTILE expects a number and a fraction between 0 and 1, as in APPROX_PERCENTILE(price, \
+             0.99)";
             Function::ApproximatePercentile(parameter().as_ref().and_then(fraction).ok_or(usage)?)
         }
     })
@@ -183,7 +188,7 @@ fn fraction(value: &Value) -> Option<f64> {
     (0.0..=1.0).contains(&fraction).then_some(fraction)
 }
 
-/// Whether a function takes DECIMALs of a precision as they are, and not as DOUBLEs.
+/// Returns true if the function computes on DECIMALs of this precision without converting them to DOUBLE.
 fn takes_decimals(function: Function, precision: u8) -> bool {
     match function {
         Function::Avg | Function::StddevSample | Function::StddevPopulation | Function::ApproximatePercentile(_) => {
@@ -195,7 +200,7 @@ fn takes_decimals(function: Function, precision: u8) -> bool {
     }
 }
 
-/// The argument as the aggregate takes it, and the type of the result.
+/// Returns the coerced argument and the result type.
 fn typed(function: Function, name: &str, argument: Expr) -> Result<(Option<Expr>, DataType), String> {
     let given = argument.data_type().clone();
     let number = matches!(
@@ -207,7 +212,11 @@ fn typed(function: Function, name: &str, argument: Expr) -> Result<(Option<Expr>
         DataType::Decimal128(precision, _) if !takes_decimals(function, precision) => {
             argument.cast_to(&DataType::Float64)
         }
-        DataType::Duration(_) => return Err(format!("{name} takes no INTERVAL; TIMESTAMPDIFF makes it a number")),
+        DataType::Duration(_) => {
+            return Err(format!(
+                "{name} does not support INTERVAL; convert it to a number with TIMESTAMPDIFF"
+            ));
+        }
         _ => argument,
     };
     let data_type = match function {
@@ -219,7 +228,7 @@ fn typed(function: Function, name: &str, argument: Expr) -> Result<(Option<Expr>
         | Function::NthValue(_)
         | Function::AnyValue => argument.data_type().clone(),
         _ if !number && given != DataType::Null => {
-            return Err(format!("{name} takes a number; this is {}", type_name(&given)));
+            return Err(format!("{name} expects a number, found {}", type_name(&given)));
         }
         Function::Sum => match *argument.data_type() {
             DataType::Float64 => DataType::Float64,

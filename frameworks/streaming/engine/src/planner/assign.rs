@@ -1,4 +1,4 @@
-//! The conversions that INSERT applies without a CAST.
+//! Assignment casts: the conversions that INSERT applies without an explicit CAST.
 
 use super::builder::Planner;
 use super::relation::Column;
@@ -7,8 +7,8 @@ use crate::expr::{Expr, Function, common_type, type_name};
 use crate::plan::{self, Kind, OverFunction, Statistic};
 
 impl Planner {
-    /// A column over a node as the column of a sink takes it: numbers may be widened.
-    pub(super) fn assigned(&self, node: usize, column: &Column, field: &Field) -> Result<Expr, String> {
+    /// Converts a column of `node` to the type of a sink column. Numbers may be widened.
+    pub(super) fn assignment_cast(&self, node: usize, column: &Column, field: &Field) -> Result<Expr, String> {
         if *field.data_type() == DataType::Date32 && *column.expr.clone().day().data_type() == DataType::Date32 {
             return Ok(column.expr.clone().day());
         }
@@ -20,7 +20,7 @@ impl Planner {
                 DataType::Decimal128(..)
             )
         );
-        // In Flink, the AVG of integers has their type.
+        // In Flink, AVG of an integer column has the column's type.
         let averaged = || self.averaged_integers(node, column.expr.as_column()?);
         let takes = |from: &DataType| common_type(from, to).as_ref() == Some(to);
         if takes(from) || decimals || averaged().as_ref().is_some_and(takes) {
@@ -28,17 +28,17 @@ impl Planner {
         }
         let (from, to) = (type_name(from), type_name(to));
         Err(format!(
-            "{} is {to}, and the query gives it {from}: CAST(... AS {to}) makes it one",
+            "column `{}` has type {to}, but the query returns {from}; use CAST(... AS {to})",
             field.name()
         ))
     }
 
-    /// The type of the integers whose AVG a column of a node is.
+    /// If the column is the AVG of integers, returns their type.
     fn averaged_integers(&self, node: usize, column: usize) -> Option<DataType> {
         let node = &self.nodes[node];
         let input = *node.inputs.first()?;
         let width = self.nodes[input].schema.fields().len();
-        // What a step computes are its last columns.
+        // A node's computed columns come last.
         let computed = |count: usize| (column + count).checked_sub(node.schema.fields().len());
         let (function, argument) = match &node.kind {
             Kind::Project(exprs) => return self.averaged_integers(input, exprs[column].as_column()?),
@@ -66,7 +66,7 @@ impl Planner {
         (is_mean && matches!(values, DataType::Int32 | DataType::Int64)).then_some(values)
     }
 
-    /// The type of a column of a node, or of its operand if the node has cast it.
+    /// Returns the type of a column, or of its operand if the node is a projection that casts it.
     fn type_before_cast(&self, node: usize, column: usize) -> DataType {
         let node = &self.nodes[node];
         match &node.kind {

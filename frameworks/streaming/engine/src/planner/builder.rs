@@ -1,4 +1,4 @@
-//! The plan while it is made: its nodes and their names, and what the script has declared.
+//! The plan builder: plans the statements of a script in order, and adds uniquely named nodes.
 
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -18,42 +18,41 @@ use crate::capabilities::Connectors;
 use crate::expr::{Expr, Function, Value, type_name};
 use crate::plan::{Kind, Node, Plan, SinkSpec, Window};
 
-/// How many steps a job has at most.
 const NODES_MAX: usize = 2_000;
-/// How many SELECTs are planned at most: some are more than once, and those within them as well.
+/// Limit on planned SELECTs. A subquery can be planned several times, and so can the subqueries within it.
 const SELECTS_MAX: usize = 10_000;
-/// How many columns a table or a query has at most.
+/// Limit on the columns of a table or query.
 const COLUMNS_MAX: usize = 1_000;
-/// An expression that is larger is computed once, by a step of its own, and not wherever a view is used.
+/// A view's expression above this size is computed once in a projection instead of being inlined.
 const INLINE_MAX: usize = 12;
 
-/// The setting that says after how long state is forgotten.
+/// The setting for the time to live of state.
 pub(super) const STATE_TTL: &str = "state_ttl";
 
-/// What becomes of a query whose rows go nowhere.
+/// The handling of a query that has no sink.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Loose {
+pub(super) enum SinklessQuery {
     Refused,
-    /// The nodes that give the rows are told.
+    /// Its node is returned as a root of the plan.
     Explained,
     Printed,
 }
 
-/// Makes a plan of the statements of a script.
+/// Builds a plan from the statements of a script.
 #[derive(Debug)]
 pub(super) struct Planner {
     pub(super) connectors: &'static dyn Connectors,
     pub(super) nodes: Vec<Node>,
-    /// The nodes whose event time is the end of the window that a row came of.
+    /// The nodes whose event time is the end of the window that produced the row.
     pub(super) window_ends: HashSet<usize>,
     pub(super) names: HashSet<String>,
     selects: usize,
-    /// What queries read, in the order of the script.
+    /// The declared sources, tables and views, in script order.
     pub(super) tables: Vec<(String, Relation)>,
     pub(super) sinks: Vec<Sink>,
-    /// Where what a source cannot read goes: the source's node, the sink, and whether it was asked for yet.
+    /// Each source node that has a dead-letter sink, and that sink's name.
     pub(super) dead_letters: Vec<(usize, Ident)>,
-    /// Queries that are only explained.
+    /// The nodes of queries without a sink.
     pub(super) roots: Vec<usize>,
     wishes: Wishes,
 }
@@ -61,15 +60,15 @@ pub(super) struct Planner {
 #[derive(Debug)]
 pub(super) struct Sink {
     pub(super) spec: SinkSpec,
-    /// Whether the columns are those of the first query.
+    /// True until a sink that was declared without columns takes those of its first query.
     pub(super) open: bool,
     pub(super) inputs: Vec<usize>,
-    /// Where it is said what each input is.
+    /// The position in the script of each input, for errors.
     pub(super) places: Vec<Location>,
 }
 
 impl Planner {
-    /// A plan whose steps give changes while their input goes on, or answer at its end.
+    /// With `updates`, operators without windows emit a changelog. Without it, they emit at the end of their input.
     pub(super) fn new(updates: bool, connectors: &'static dyn Connectors) -> Planner {
         Planner {
             wishes: Wishes {
@@ -88,10 +87,14 @@ impl Planner {
         }
     }
 
-    /// Carries out all statements.
-    pub(super) fn plan(mut self, statements: &[Statement], loose: Loose) -> Result<(Plan, Vec<usize>), Refusal> {
+    /// Plans all statements. Also returns the nodes of queries without a sink.
+    pub(super) fn plan(
+        mut self,
+        statements: &[Statement],
+        loose: SinklessQuery,
+    ) -> Result<(Plan, Vec<usize>), Refusal> {
         version::select(statements)?;
-        // Names are given away first, so that no step takes that of a sink that is declared later.
+        // Reserve the declared names first, so that no node takes the name of a sink that is declared later.
         for statement in statements {
             let name = match statement {
                 Statement::Source(declaration) | Statement::Sink(declaration, _) => &declaration.name,
@@ -99,13 +102,10 @@ impl Planner {
                 _ => continue,
             };
             if !self.names.insert(plain_name(name)?) {
-                return Err(Refusal::new(
-                    name.span,
-                    format!("the name {name} is taken: each is given once"),
-                ));
+                return Err(Refusal::new(name.span, format!("the name `{name}` is already in use")));
             }
         }
-        // What is written to is a sink, though other engines have but one word for both.
+        // Other engines declare sinks with CREATE TABLE, so a table that is inserted into is a sink.
         let written = |declaration: &Declaration| {
             let name = &declaration.name.value;
             let writes = |statement: &Statement| matches!(statement, Statement::Insert { sink, .. } if sink.value.eq_ignore_ascii_case(name));
@@ -140,14 +140,14 @@ impl Planner {
         updates::apply(&plan, &roots, &self.wishes)
     }
 
-    /// Whether somebody takes the rows of a node: a step, a sink, or whoever asked for a query that goes nowhere.
+    /// Returns true if another node, a sink or a query without a sink reads the node.
     fn is_read(&self, node: usize) -> bool {
         let steps = self.nodes.iter().map(|node| &node.inputs);
         let inputs = steps.chain(self.sinks.iter().map(|sink| &sink.inputs));
         inputs.chain([&self.roots]).any(|inputs| inputs.contains(&node))
     }
 
-    fn statement(&mut self, statement: &Statement, loose: Loose) -> Result<(), Refusal> {
+    fn statement(&mut self, statement: &Statement, loose: SinklessQuery) -> Result<(), Refusal> {
         match statement {
             Statement::Source(declaration) => self.source(declaration),
             Statement::Sink(declaration, query) => {
@@ -164,26 +164,26 @@ impl Planner {
                 query,
             } => {
                 for setting in options {
-                    self.keep_for(Some(&name.value), setting)?;
+                    self.set_state_ttl(Some(&name.value), setting)?;
                 }
                 let mut relation = self.query(query, &[], &name.value)?;
                 self.rename(&mut relation, columns)?;
-                let relation = self.settled(relation, &name.value)?.named(&name.value);
-                let relation = self.small(relation, &name.value)?;
+                let relation = self.materialize_deferred(relation, &name.value)?.named(&name.value);
+                let relation = self.materialize_large(relation, &name.value)?;
                 self.tables.push((name.value.clone(), relation));
                 Ok(())
             }
             Statement::Insert { sink, columns, query } => self.write(sink, columns, query),
             Statement::Set(setting) if setting.key == version::SETTING => Ok(()),
-            Statement::Set(setting) => self.keep_for(None, setting),
-            Statement::Query(_, at) if loose == Loose::Refused => Err(Refusal::new(
+            Statement::Set(setting) => self.set_state_ttl(None, setting),
+            Statement::Query(_, at) if loose == SinklessQuery::Refused => Err(Refusal::new(
                 *at,
-                "the rows of this query go nowhere: INSERT INTO a sink; `proffer stream try` prints them",
+                "query has no sink; use INSERT INTO, or print its rows with `proffer stream try`",
             )),
-            Statement::Query(query, at) if loose == Loose::Printed => self.print(query, *at),
+            Statement::Query(query, at) if loose == SinklessQuery::Printed => self.print(query, *at),
             Statement::Query(query, _) => {
                 let relation = self.query(query, &[], "query")?;
-                let relation = self.settled(relation, "query")?;
+                let relation = self.materialize_deferred(relation, "query")?;
                 let exprs = relation
                     .shown()
                     .map(|column| (column.name.clone(), column.expr.clone()))
@@ -195,14 +195,14 @@ impl Planner {
         }
     }
 
-    /// Learns for how long the state of a sink's or view's steps is kept, or that of all.
-    pub(super) fn keep_for(&mut self, statement: Option<&str>, setting: &Setting) -> Result<(), Refusal> {
+    /// Sets the state TTL of one sink or view, or of the whole job if `statement` is `None`.
+    pub(super) fn set_state_ttl(&mut self, statement: Option<&str>, setting: &Setting) -> Result<(), Refusal> {
         if ![STATE_TTL, flink::STATE_TTL].contains(&&*setting.key) {
-            let message = format!("there is no setting {} here; there is: {STATE_TTL}", setting.key);
+            let message = format!("unknown setting `{}`; supported here: {STATE_TTL}", setting.key);
             return Err(Refusal::new(setting.at, message));
         }
         let ttl_ms = time_to_live(&setting.value);
-        let message = format!("{STATE_TTL}: expected a time such as '1 day', '12 hours' or '30 minutes'");
+        let message = format!("{STATE_TTL}: expected a duration such as '1 day', '12 hours' or '30 minutes'");
         let ttl_ms = ttl_ms.ok_or_else(|| Refusal::new(setting.at, message))?;
         match statement {
             Some(name) => drop(self.wishes.ttls_ms.insert(name.to_owned(), ttl_ms)),
@@ -211,29 +211,29 @@ impl Planner {
         Ok(())
     }
 
-    /// Refuses queries that are nested so that planning them takes for ever.
+    /// Counts a planned SELECT, which bounds the planning time of nested subqueries.
     pub(super) fn count_select(&mut self, at: Span) -> Result<(), Refusal> {
         self.selects += 1;
         match self.selects <= SELECTS_MAX {
             true => Ok(()),
             false => Err(Refusal::new(
                 at,
-                "there are too many queries within queries: CREATE VIEW gives one a name",
+                "too many nested subqueries; move some of them into views with CREATE VIEW",
             )),
         }
     }
 
-    /// Does something of which nothing is left but what it returns.
-    pub(super) fn tried<T>(&mut self, of: impl FnOnce(&mut Planner) -> Result<T, Refusal>) -> Result<T, Refusal> {
-        self.undone(of, |_| true)
+    /// Runs `of` and rolls back its changes to the plan.
+    pub(super) fn dry_run<T>(&mut self, of: impl FnOnce(&mut Planner) -> Result<T, Refusal>) -> Result<T, Refusal> {
+        self.with_rollback(of, |_| true)
     }
 
-    /// Does something of which nothing is left if it is refused.
+    /// Runs `of` and rolls back its changes to the plan if it fails.
     pub(super) fn attempt<T>(&mut self, of: impl FnOnce(&mut Planner) -> Result<T, Refusal>) -> Result<T, Refusal> {
-        self.undone(of, Result::is_err)
+        self.with_rollback(of, Result::is_err)
     }
 
-    fn undone<T>(&mut self, of: impl FnOnce(&mut Planner) -> T, is_undone: impl FnOnce(&T) -> bool) -> T {
+    fn with_rollback<T>(&mut self, of: impl FnOnce(&mut Planner) -> T, is_undone: impl FnOnce(&T) -> bool) -> T {
         let (count, names, window_ends) = (self.nodes.len(), self.names.clone(), self.window_ends.clone());
         let written: Vec<usize> = self.sinks.iter().map(|sink| sink.inputs.len()).collect();
         let made = of(self);
@@ -249,7 +249,7 @@ impl Planner {
         made
     }
 
-    /// Adds a step under a name that is free.
+    /// Adds a node. A name that is taken gets a numeric suffix.
     pub(super) fn push(
         &mut self,
         name: &str,
@@ -259,7 +259,7 @@ impl Planner {
         kind: Kind,
     ) -> Result<usize, Refusal> {
         if self.nodes.len() >= NODES_MAX {
-            let message = format!("the script has too many steps: {NODES_MAX} are the most");
+            let message = format!("script is too large: its plan has more than {NODES_MAX} operators");
             return Err(Refusal::new(Location::new(1, 1), message));
         }
         let mut free = name.to_owned();
@@ -282,7 +282,7 @@ impl Planner {
         Ok(self.nodes.len() - 1)
     }
 
-    /// Whether the event time of a new node is the end of the window that a row came of.
+    /// Returns true if the event time of a new node is the end of the window that produced the row.
     fn is_window_end(&self, inputs: &[usize], kind: &Kind, time: usize) -> bool {
         let input = |port: usize| self.window_ends.contains(&inputs[port]);
         match kind {
@@ -300,12 +300,12 @@ impl Planner {
         }
     }
 
-    /// The schema of what a node gives out.
+    /// Returns the output schema of a node.
     pub(super) fn schema(&self, node: usize) -> SchemaRef {
         Arc::clone(&self.nodes[node].schema)
     }
 
-    /// Makes a node's columns of the expressions. No step is added where they are the columns as they are.
+    /// Adds a projection, unless it would be the identity.
     pub(super) fn project(&mut self, node: usize, exprs: Vec<(String, Expr)>, name: &str) -> Result<usize, Refusal> {
         let schema = self.schema(node);
         let same = exprs.len() == schema.fields().len()
@@ -317,9 +317,9 @@ impl Planner {
         if same {
             return Ok(node);
         }
-        let twice = repeated(exprs.iter().map(|(_, expr)| expr));
+        let twice = common_subexpressions(exprs.iter().map(|(_, expr)| expr));
         if !twice.is_empty() {
-            // What is used more than once is computed once, by a step before.
+            // Common subexpressions are computed once, in an earlier projection.
             let (node, places) = self.as_columns(node, &twice, name)?;
             let schema = self.schema(node);
             let column = |part: &Expr| {
@@ -337,7 +337,7 @@ impl Planner {
         let schema = Arc::new(Schema::new(fields.collect::<Vec<_>>()));
         let event_time = self.nodes[node].event_time.and_then(|time| {
             let itself = exprs.iter().position(|(_, expr)| expr.as_column() == Some(time));
-            // The last moment of a window serves as well as its end.
+            // The last millisecond of a window works as event time, like its end.
             let last = || exprs.iter().position(|(_, expr)| is_last_moment(expr, time));
             itself.or_else(|| self.window_ends.contains(&node).then(last).flatten())
         });
@@ -345,7 +345,8 @@ impl Planner {
         self.push(name, vec![node], schema, event_time, Kind::Project(exprs))
     }
 
-    /// Makes sure that expressions are columns of a node: those of the node that comes back, where its own are first.
+    /// Materializes expressions as columns. Returns a node that starts with the columns of `node`, and the index of
+    /// each expression in it.
     pub(super) fn as_columns(
         &mut self,
         node: usize,
@@ -354,7 +355,7 @@ impl Planner {
     ) -> Result<(usize, Vec<usize>), Refusal> {
         if let Some(expr) = exprs.iter().find(|expr| !storable(expr.data_type())) {
             let found = type_name(expr.data_type());
-            let message = format!("{expr} is {found}: rows cannot be grouped, joined or ordered by that");
+            let message = format!("cannot group, join or order by {expr}, which has type {found}");
             return Err(Refusal::new(Span::empty(), message));
         }
         let schema = self.schema(node);
@@ -375,12 +376,12 @@ impl Planner {
             return Ok((node, places));
         }
         let own = (0..count).map(|column| (schema.field(column).name().clone(), Expr::column(&schema, column)));
-        let more = more.into_iter().map(|expr| (short(expr), expr.clone()));
+        let more = more.into_iter().map(|expr| (default_column_name(expr), expr.clone()));
         let node = self.project(node, own.chain(more).collect(), &format!("{scope}.compute"))?;
         Ok((node, places))
     }
 
-    /// Lets through the rows for which all conditions are TRUE.
+    /// Adds a filter for the conjunction of `conditions`.
     pub(super) fn filter(&mut self, node: usize, mut conditions: Vec<Expr>, scope: &str) -> Result<usize, Refusal> {
         let node = self.store_copied(node, &mut conditions, scope)?;
         let Some(condition) = all(conditions) else {
@@ -396,26 +397,26 @@ impl Planner {
         )
     }
 
-    /// Puts rows into their windows, if that was not done yet, and makes sure that no number is missing.
-    pub(super) fn settled(&mut self, mut relation: Relation, scope: &str) -> Result<Relation, Refusal> {
+    /// Adds the nodes that a relation still defers: its row numbers and its window assignment.
+    pub(super) fn materialize_deferred(&mut self, mut relation: Relation, scope: &str) -> Result<Relation, Refusal> {
         self.numbered(&mut relation, scope)?;
-        self.put_in_windows(&mut relation, scope)?;
+        self.assign_windows(&mut relation, scope)?;
         Ok(relation)
     }
 
-    /// Gives each row once for each window that it is in.
-    pub(super) fn put_in_windows(&mut self, relation: &mut Relation, scope: &str) -> Result<(), Refusal> {
+    /// Adds the deferred window assignment, which emits a row once for each window that contains it.
+    pub(super) fn assign_windows(&mut self, relation: &mut Relation, scope: &str) -> Result<(), Refusal> {
         let Windows::Pending(pending) = &relation.windows else {
             return Ok(());
         };
         let pending = pending.as_ref().clone();
         let at = Location::new(0, 0);
         if matches!(pending.window, Window::Session { .. } | Window::Processing { .. }) {
-            let message = "a window of this kind is there when its rows are grouped: GROUP BY window_start, window_end";
+            let message = "session and processing-time windows require GROUP BY window_start, window_end";
             return Err(Refusal::new(at, message));
         }
         if pending.lateness_ms > 0 || pending.late.is_some() {
-            let message = "rows are late for a window that groups them: GROUP BY window_start, window_end";
+            let message = "window options for late rows require GROUP BY window_start, window_end";
             return Err(Refusal::new(at, message));
         }
         let schema = self.schema(relation.node);
@@ -448,8 +449,9 @@ impl Planner {
         Ok(())
     }
 
-    /// Computes what is large or volatile once, instead of wherever it is used. A view of a TABLE keeps its primary key.
-    pub(super) fn small(&mut self, mut relation: Relation, scope: &str) -> Result<Relation, Refusal> {
+    /// Materializes large or volatile expressions, so that they are not inlined at each use. A view of a TABLE keeps
+    /// its primary key.
+    pub(super) fn materialize_large(&mut self, mut relation: Relation, scope: &str) -> Result<Relation, Refusal> {
         relation.table = self.table_key(&relation).unwrap_or_default();
         self.store_volatile(&mut relation, scope)?;
         let large =
@@ -473,11 +475,14 @@ impl Planner {
         Ok(relation)
     }
 
-    /// Gives the visible columns other names, if there are some.
+    /// Applies column aliases, if there are any, to the visible columns.
     pub(super) fn rename(&self, relation: &mut Relation, names: &[Ident]) -> Result<(), Refusal> {
         let shown = relation.shown().count();
         if let (Some(first), true) = (names.first(), names.len() != shown) {
-            let message = format!("there are {} names for {shown} columns", names.len());
+            let message = format!(
+                "{} column names are given, but the query has {shown} columns",
+                names.len()
+            );
             return Err(Refusal::new(first.span, message));
         }
         let columns = relation.columns.iter_mut().filter(|column| !column.hidden);
@@ -487,14 +492,12 @@ impl Planner {
         Ok(())
     }
 
-    /// What a name in FROM stands for.
+    /// Resolves a name in FROM.
     pub(super) fn table(&self, name: &Ident, near: &[(String, Relation)]) -> Result<Relation, Refusal> {
         let is = |known: &str| known.eq_ignore_ascii_case(&name.value);
         let known = near.iter().chain(&self.tables).any(|(known, _)| is(known));
         if !known && self.sinks.iter().any(|sink| is(&sink.spec.name)) {
-            let message = format!(
-                "this script writes {name}, so it cannot be read here as well: CREATE VIEW gives a query a name that others read"
-            );
+            let message = format!("cannot read from `{name}` because it is a sink; use CREATE VIEW to share a query");
             return Err(Refusal::new(name.span, message));
         }
         let known = near.iter().rev().chain(&self.tables);
@@ -507,20 +510,19 @@ impl Planner {
     }
 }
 
-/// Refuses more columns than can be dealt with.
-pub(super) fn countable(count: usize, at: Span) -> Result<(), Refusal> {
+pub(super) fn check_column_count(count: usize, at: Span) -> Result<(), Refusal> {
     match count <= COLUMNS_MAX {
         true => Ok(()),
         false => Err(Refusal::new(
             at,
-            format!("there are {count} columns here: {COLUMNS_MAX} are the most"),
+            format!("too many columns: {count}, the maximum is {COLUMNS_MAX}"),
         )),
     }
 }
 
-/// The parts that several expressions, or one in several places, are made of: the largest, without what is part of them alone.
-fn repeated<'a>(exprs: impl Iterator<Item = &'a Expr>) -> Vec<Expr> {
-    /// Comparing more parts with each other costs more than it saves.
+/// Returns the maximal common subexpressions.
+fn common_subexpressions<'a>(exprs: impl Iterator<Item = &'a Expr>) -> Vec<Expr> {
+    /// Beyond this, the search costs more than it saves.
     const PARTS_MAX: usize = 500;
     fn parts<'a>(expr: &'a Expr, seen: &mut Vec<&'a Expr>, twice: &mut Vec<Expr>) {
         let Some((_, arguments)) = expr.as_call() else { return };
@@ -540,8 +542,8 @@ fn repeated<'a>(exprs: impl Iterator<Item = &'a Expr>) -> Vec<Expr> {
     twice
 }
 
-/// What a computed column is called where nobody named it.
-fn short(expr: &Expr) -> String {
+/// Returns the name of a computed column without an alias: its text, truncated.
+fn default_column_name(expr: &Expr) -> String {
     let text = expr.to_string();
     match text.char_indices().nth(40) {
         Some((end, _)) => format!("{}...", &text[..end]),
@@ -549,14 +551,14 @@ fn short(expr: &Expr) -> String {
     }
 }
 
-/// All conditions as one.
+/// Combines conditions with AND.
 pub(super) fn all(conditions: Vec<Expr>) -> Option<Expr> {
     let mut conditions = conditions.into_iter();
     let first = conditions.next()?;
     Some(conditions.fold(first, |all, next| Expr::and(all.clone(), next).unwrap_or(all)))
 }
 
-/// The parts of a condition that must all be TRUE.
+/// Splits a condition at its ANDs.
 pub(super) fn conjuncts(condition: Expr, parts: &mut Vec<Expr>) {
     match condition.as_call() {
         Some((Function::And, both)) => both.iter().for_each(|part| conjuncts(part.clone(), parts)),

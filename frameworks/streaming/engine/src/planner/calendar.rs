@@ -1,4 +1,4 @@
-//! Windows that are of no fixed size: growing ones, and those of a calendar, whose days begin when the clocks of a place say so.
+//! Variable-length windows: CUMULATE, and calendar windows in a time zone.
 
 use std::sync::Arc;
 
@@ -15,14 +15,14 @@ use crate::expr::{CallError, Expr, Unit, Value, Zone};
 use crate::plan::Kind;
 
 const CUMULATE: &str =
-    "CUMULATE is written CUMULATE(table, ts, step, size), like CUMULATE(bid, ts, INTERVAL '1' HOUR, INTERVAL '1' DAY)";
-const CALENDAR: &str = "windows of a calendar are one HOUR, DAY, WEEK, MONTH, QUARTER or YEAR long: TUMBLE(table, ts, INTERVAL '1' DAY, \
-                        zone => 'Europe/Vienna')";
+    "expected CUMULATE(table, ts, step, size), as in CUMULATE(bid, ts, INTERVAL '1' HOUR, INTERVAL '1' DAY)";
+const CALENDAR: &str = "a calendar window must be one HOUR, DAY, WEEK, MONTH, QUARTER or YEAR long, as in TUMBLE(table, ts, INTERVAL \
+ '1' DAY, zone => 'Europe/Vienna')";
 
 impl Planner {
-    /// Puts rows into windows of no fixed size, if these are asked for, and says whether they are. `arguments` are those behind
-    /// the table.
-    pub(super) fn unusual_windows(
+    /// Assigns variable-length windows. Returns false if the call asks for another kind. `arguments` follow the table
+    /// argument.
+    pub(super) fn variable_length_windows(
         &mut self,
         name: &str,
         arguments: &[FunctionArg],
@@ -39,8 +39,9 @@ impl Planner {
             };
             given.finish(CUMULATE)?;
             if step_ms == 0 || size_ms % step_ms != 0 || size_ms / step_ms > STEPS_MAX {
-                let message =
-                    format!("the size of a growing window is a multiple of its step, up to {STEPS_MAX} of them");
+                let message = format!(
+                    "the size of a CUMULATE window must be a multiple of its step, and at most {STEPS_MAX} steps"
+                );
                 return Err(Refusal::new(span, message));
             }
             let (start, ends) = time.growing_windows(size_ms, step_ms);
@@ -89,7 +90,7 @@ impl Planner {
         Ok(true)
     }
 
-    /// The event time, which is the first argument.
+    /// Binds the first argument, the event time.
     fn time_of(&self, given: &mut Given<'_>, relation: &Relation, usage: &str) -> Result<Expr, Refusal> {
         let ast = given.next("time").ok_or_else(|| Refusal::new(given.span, usage))?;
         let node = &self.nodes[relation.node];
@@ -97,19 +98,19 @@ impl Planner {
         let Some(column) = time_column(ast, &relation.columns, node, ends)? else {
             return Err(Refusal::new(
                 ast.span(),
-                "by the wall clock there are TUMBLE windows alone",
+                "CUMULATE and calendar windows do not support processing time",
             ));
         };
         let time = Expr::column(&node.schema, column);
         Ok(match ends {
-            // What came of a window belongs to its last moment: its end is in the next one.
+            // The result of a window belongs to its last millisecond, because the window's end lies in the next window.
             true => super::relation::last_moment(time),
             false => time,
         })
     }
 }
 
-/// Rows that have the bounds of their windows in columns. The windows end anywhere.
+/// Describes windows whose bounds are in columns, and whose ends are not aligned.
 fn bounds(start: usize, end: usize) -> Windows {
     Windows::Columns(Bounds {
         start: Some(start),
@@ -118,7 +119,7 @@ fn bounds(start: usize, end: usize) -> Windows {
     })
 }
 
-/// The unit of a calendar that a window is long, if it is one of those that have no fixed length, or of a zone.
+/// Returns the unit of a calendar window: one that has a time zone or a length in months.
 fn calendar_unit(given: &Given<'_>) -> Result<Option<Unit>, Refusal> {
     let has_zone = given.has("zone");
     let size = given.second("size");
@@ -145,7 +146,7 @@ fn calendar_unit(given: &Given<'_>) -> Result<Option<Unit>, Refusal> {
     }
 }
 
-/// The start and the end of the window in which a moment lies.
+/// Returns the start and the end of the window that contains `time`.
 fn window(time: &Expr, unit: Unit, zone: &Zone) -> Result<[Expr; 2], CallError> {
     let clock = time.clone().in_zone(zone.clone())?.floored(unit)?;
     let next = clock.clone().plus(Expr::literal(Value::BigInt(1)), unit)?;

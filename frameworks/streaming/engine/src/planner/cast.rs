@@ -1,12 +1,12 @@
-//! What CAST does beyond changing the type: it cuts a text to the length of the type, a moment to its precision, and has no
-//! result for a number beyond the range of TINYINT and SMALLINT.
+//! The effects of CAST beyond the change of type: it truncates strings to their length and timestamps to their
+//! precision, and returns NULL outside the range of TINYINT and SMALLINT.
 
 use sqlparser::ast::{CharacterLength, DataType as SqlType};
 
 use crate::expr::{CallError, Comparison, Expr, Function, Unit, Value};
 
-/// A value that has the type which stands for the other one here, as that one would hold it.
-pub(super) fn cut(value: Expr, wanted: &SqlType) -> Result<Expr, CallError> {
+/// Applies the length, precision or range of `wanted` to a value that already has the corresponding engine type.
+pub(super) fn apply_type_modifiers(value: Expr, wanted: &SqlType) -> Result<Expr, CallError> {
     match wanted {
         SqlType::Varchar(length) | SqlType::Char(length) | SqlType::CharacterVarying(length) => match length {
             Some(CharacterLength::IntegerLength { length, .. }) => text(value, *length),

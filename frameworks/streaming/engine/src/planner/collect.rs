@@ -1,11 +1,12 @@
-//! Calls of aggregates, as expressions over the aggregates that operators compute. GROUP BY and OVER share them.
+//! Binds aggregate calls, and rewrites them to expressions over the aggregates that operators implement. Used by GROUP
+//! BY and OVER.
 
 use sqlparser::ast::{
     DuplicateTreatment, Function as Call, FunctionArg, FunctionArgExpr, FunctionArgumentClause, FunctionArguments,
     NullTreatment, OrderByExpr, Spanned,
 };
 
-use super::aggregate::{self, Wanted};
+use super::aggregate::{self, AggregateCall};
 use super::error::Refusal;
 use super::expr::{Binder, is_star};
 use super::modifiers::null_treatment;
@@ -14,11 +15,11 @@ use crate::batch::DataType;
 use crate::expr::{CallError, Expr, Function as Scalar, Value, accepted, list_of, percentile, type_name};
 use crate::plan::{Descending, Function, Order};
 
-/// The most expressions in the ORDER BY of an aggregate.
+/// Limit on the expressions in the ORDER BY of an aggregate.
 const ORDER_MAX: usize = 32;
 
 /// The bound arguments and modifiers of a call.
-pub(super) struct Given {
+pub(super) struct CallArguments {
     pub(super) values: Vec<Expr>,
     order: Vec<(Expr, Descending)>,
     filter: Option<Expr>,
@@ -27,15 +28,18 @@ pub(super) struct Given {
 }
 
 impl Binder<'_> {
-    /// An aggregate without OVER.
+    /// Binds an aggregate without OVER.
     pub(super) fn aggregate(&mut self, name: &str, call: &Call) -> Result<Expr, Refusal> {
         let span = call.name.span();
         let Some(all) = self.aggregates.take() else {
-            let message = format!("{name} is of many rows: it stands in SELECT and HAVING, and not within another one");
+            let message = format!(
+                "aggregate function {name} is only allowed in SELECT and HAVING, and cannot be nested in another \
+             aggregate"
+            );
             return Err(Refusal::new(span, message));
         };
-        // The same aggregate is computed once.
-        let mut column = |wanted: Wanted| {
+        // Identical aggregates are computed once.
+        let mut column = |wanted: AggregateCall| {
             let place = all.iter().position(|other| *other == wanted).unwrap_or(all.len());
             let label = if wanted.function.name() == "ARRAY_AGG" {
                 "ARRAY_AGG"
@@ -61,8 +65,13 @@ impl Binder<'_> {
         made
     }
 
-    pub(super) fn given(&mut self, name: &str, call: &Call) -> Result<Given, Refusal> {
-        let refuse = |what: &str| Err(Refusal::new(call.name.span(), format!("{} takes {what}", call.name)));
+    pub(super) fn given(&mut self, name: &str, call: &Call) -> Result<CallArguments, Refusal> {
+        let refuse = |what: &str| {
+            Err(Refusal::new(
+                call.name.span(),
+                format!("{} does not support {what}", call.name),
+            ))
+        };
         let (mut values, mut by): (Vec<Expr>, Vec<&OrderByExpr>) = (Vec::new(), call.within_group.iter().collect());
         let mut distinct = false;
         if let FunctionArguments::List(list) = &call.args {
@@ -70,7 +79,7 @@ impl Binder<'_> {
             for argument in list.args.iter().filter(|_| !is_star(call)) {
                 match argument {
                     FunctionArg::Unnamed(FunctionArgExpr::Expr(expr)) => values.push(self.bind(expr)?),
-                    _ => return refuse("values, without names"),
+                    _ => return refuse("named or wildcard arguments"),
                 }
             }
             for clause in &list.clauses {
@@ -81,7 +90,7 @@ impl Binder<'_> {
                         let text = text.value.clone().into_string().unwrap_or_default();
                         values.push(Expr::literal(Value::Text(text)));
                     }
-                    _ => return refuse("values, and ORDER BY behind them"),
+                    _ => return refuse("this clause; only ORDER BY may follow its arguments"),
                 }
             }
         }
@@ -90,7 +99,7 @@ impl Binder<'_> {
             self.ordered(by, &mut order)?;
         }
         let filter = call.filter.as_ref().filter(|_| aggregate::is_aggregate(name));
-        Ok(Given {
+        Ok(CallArguments {
             values,
             order,
             filter: filter.map(|filter| self.condition(filter)).transpose()?,
@@ -100,8 +109,12 @@ impl Binder<'_> {
     }
 }
 
-/// The expression of a call. `column` gives the column that stands for an aggregate.
-pub(super) fn compose(name: &str, given: Given, column: &mut dyn FnMut(Wanted) -> Expr) -> Result<Expr, CallError> {
+/// Rewrites a call to an expression. `column` registers an aggregate and returns its column.
+pub(super) fn compose(
+    name: &str,
+    given: CallArguments,
+    column: &mut dyn FnMut(AggregateCall) -> Expr,
+) -> Result<Expr, CallError> {
     let mut composer = Composer { name, given, column };
     if accepted::is_version_1()
         && let Some(expr) = composer.as_in_version_1()?
@@ -113,8 +126,8 @@ pub(super) fn compose(name: &str, given: Given, column: &mut dyn FnMut(Wanted) -
 
 struct Composer<'a> {
     name: &'a str,
-    given: Given,
-    column: &'a mut dyn FnMut(Wanted) -> Expr,
+    given: CallArguments,
+    column: &'a mut dyn FnMut(AggregateCall) -> Expr,
 }
 
 impl Composer<'_> {
@@ -132,9 +145,10 @@ impl Composer<'_> {
                 if values.len() == 1 {
                     self.given.values.push(Expr::literal(Value::Text(",".to_owned())));
                 }
-                let [value, separator] = self.values("value, text between the values [ORDER BY ...]")?;
+                let [value, separator] = self.values("value, separator [ORDER BY ...]")?;
                 if *value.data_type() == DataType::Binary {
-                    let message = format!("{name} takes no BYTES; TO_BASE64 or CAST(... AS VARCHAR) makes them a text");
+                    let message =
+                        format!("{name} does not support BYTES; convert it with TO_BASE64 or CAST(... AS VARCHAR)");
                     return Err(CallError::plain(message));
                 }
                 let value = value.cast(&DataType::Utf8)?;
@@ -168,7 +182,7 @@ impl Composer<'_> {
                 value_of(self.plain(name, values)?)
             }
             "MAX_BY" | "ARG_MAX" | "MIN_BY" | "ARG_MIN" => {
-                let [value, by] = self.values("value, by what")?;
+                let [value, by] = self.values("value, key")?;
                 let row = Expr::row(vec![("by".to_owned(), by), ("value".to_owned(), value)]);
                 value_of(self.plain(if name.contains("MAX") { "MAX" } else { "MIN" }, vec![row])?)
             }
@@ -177,7 +191,7 @@ impl Composer<'_> {
         }
     }
 
-    /// The aggregates whose state was that of others in planner version 1.
+    /// Rewrites the aggregates that planner version 1 computed from the state of other aggregates.
     fn as_in_version_1(&mut self) -> Result<Option<Expr>, CallError> {
         Ok(Some(match self.name {
             "SUM" | "AVG" if self.given.distinct => {
@@ -218,14 +232,14 @@ impl Composer<'_> {
     fn values<const N: usize>(&self, usage: &str) -> Result<[Expr; N], CallError> {
         let (name, count) = (self.name, self.given.values.len());
         let values = self.given.values.clone().try_into();
-        values.map_err(|_| CallError::plain(format!("{name} takes ({usage}); here are {count} values")))
+        values.map_err(|_| CallError::plain(format!("{name} expects the arguments ({usage}), found {count}")))
     }
 
     fn condition(&self) -> Result<Expr, CallError> {
         let [value] = self.values("condition")?;
         if !matches!(value.data_type(), DataType::Boolean | DataType::Null) {
             let message = format!(
-                "{} takes a condition; this is {}",
+                "{} expects a BOOLEAN, found {}",
                 self.name,
                 type_name(value.data_type())
             );
@@ -234,14 +248,14 @@ impl Composer<'_> {
         Ok(value.cast_to(&DataType::Boolean))
     }
 
-    /// The value and the fraction of MEDIAN or PERCENTILE_CONT.
+    /// Returns the value and the fraction of MEDIAN or PERCENTILE_CONT.
     fn percentile(&self) -> Result<(Expr, f64), CallError> {
         if self.name == "MEDIAN" {
             let [value] = self.values("number")?;
             return Ok((value, 0.5));
         }
-        let usage = || CallError::plain("PERCENTILE_CONT is written PERCENTILE_CONT(0.95) WITHIN GROUP (ORDER BY x)");
-        // NULLS FIRST and NULLS LAST add a condition before the value. NULLs do not count here.
+        let usage = || CallError::plain("expected PERCENTILE_CONT(fraction) WITHIN GROUP (ORDER BY value)");
+        // NULLS FIRST and NULLS LAST add a sort key before the value. Percentiles ignore NULLs, so skip it.
         let mut order = self.given.order.iter().filter(|(by, _)| !is_null_test(by));
         let (Some((value, Descending(descending))), None) = (order.next(), order.next()) else {
             return Err(usage());
@@ -249,22 +263,22 @@ impl Composer<'_> {
         let [fraction] = self.values("fraction").map_err(|_| usage())?;
         match fraction.cast_to(&DataType::Float64).as_literal() {
             Some(Value::Double(fraction)) => Ok((value.clone(), if *descending { 1.0 - fraction } else { *fraction })),
-            _ => Err(CallError::plain("PERCENTILE_CONT takes a fraction from 0 to 1")),
+            _ => Err(CallError::plain("PERCENTILE_CONT expects a fraction between 0 and 1")),
         }
     }
 
-    /// One bit for each key, the last one lowest: 1 where the grouping set leaves the key out.
+    /// Builds the bit mask of GROUPING: a bit is 1 if the grouping set omits that key. The last key is the lowest bit.
     fn grouping(&mut self, keys: Vec<Expr>) -> Result<Expr, CallError> {
         if !(1..64).contains(&keys.len()) || self.given.filter.is_some() {
             return Err(CallError::plain(format!(
-                "{} takes 1 to 63 keys of GROUP BY, and no FILTER",
+                "{} expects 1 to 63 GROUP BY keys and does not support FILTER",
                 self.name
             )));
         }
         let mut bits = Expr::literal(Value::BigInt(0));
         for key in keys {
             let shifted = Expr::arithmetic(Scalar::Multiply, bits, Expr::literal(Value::BigInt(2)))?;
-            bits = Expr::arithmetic(Scalar::Add, shifted, (self.column)(Wanted::grouping(key)))?;
+            bits = Expr::arithmetic(Scalar::Add, shifted, (self.column)(AggregateCall::grouping(key)))?;
         }
         Ok(bits)
     }
@@ -282,19 +296,19 @@ impl Composer<'_> {
         self.restrict(value.clone().is_null().opposite()?)
     }
 
-    /// An aggregate that an operator has under this name.
+    /// Registers an aggregate that operators implement directly.
     fn plain(&mut self, name: &str, values: Vec<Expr>) -> Result<Expr, CallError> {
-        let wanted = Wanted::new(name, values, self.given.distinct, self.given.filter.clone());
+        let wanted = AggregateCall::new(name, values, self.given.distinct, self.given.filter.clone());
         Ok((self.column)(wanted.map_err(CallError::plain)?))
     }
 
-    /// All values as an array.
+    /// Collects the values into an array.
     fn array_of(&mut self, value: Expr) -> Result<Expr, CallError> {
-        let (name, Given { order, distinct, .. }) = (self.name, &self.given);
+        let (name, CallArguments { order, distinct, .. }) = (self.name, &self.given);
         if !accepted::is_accepted() {
             if order.len() > ORDER_MAX {
                 return Err(CallError::plain(format!(
-                    "{name} is ordered by {ORDER_MAX} expressions at most"
+                    "{name} supports at most {ORDER_MAX} ORDER BY expressions"
                 )));
             }
             let is_value = |by: &Expr| by.clone().cast(value.data_type()).is_ok_and(|by| by == value);
@@ -302,7 +316,7 @@ impl Composer<'_> {
                 |by: &Expr| is_value(by) || is_null_test(by) && by.as_call().is_some_and(|(_, of)| is_value(&of[0]));
             if *distinct && !order.iter().all(|(by, _)| is_own(by)) {
                 return Err(CallError::plain(format!(
-                    "with DISTINCT, {name} can only be ordered by its value"
+                    "in {name} with DISTINCT, ORDER BY may only use the aggregated value"
                 )));
             }
         }
@@ -318,7 +332,7 @@ impl Composer<'_> {
         let row = (1_usize..)
             .zip(order)
             .map(|(place, (by, _))| (format!("by_{place}"), by.clone()));
-        let wanted = Wanted {
+        let wanted = AggregateCall {
             function: Function::Collect(by),
             argument: Some(Expr::row(row.chain([("value".to_owned(), value)]).collect())),
             distinct: *distinct,
@@ -336,5 +350,5 @@ fn is_null_test(expr: &Expr) -> bool {
 
 fn value_of(row: Expr) -> Result<Expr, CallError> {
     let value = row.field("value", true);
-    value.ok_or_else(|| CallError::plain("there is no such value"))
+    value.ok_or_else(|| CallError::plain("missing argument: expected the value to aggregate"))
 }

@@ -5,13 +5,14 @@ use sqlparser::ast::{ArrayElemTypeDef, DataType as SqlType, ExactNumberInfo, Str
 use crate::batch::{DataType, EVENT_TIME, Field, TIME};
 use crate::expr::{INTERVAL, list_of};
 
-/// The type that a declaration or CAST names.
+/// Resolves the type name in a column definition or CAST.
 pub(super) fn data_type(data_type: &SqlType) -> Result<DataType, String> {
     let decimal = |precision: u64, scale: i64| {
         let fits = (1..=38).contains(&precision) && (0..=precision as i64).contains(&scale);
         let made = DataType::Decimal128(precision.min(38) as u8, scale.clamp(0, 38) as i8);
-        fits.then_some(made)
-            .ok_or_else(|| "a DECIMAL has 1 to 38 digits, and of them so many behind the point".to_owned())
+        fits.then_some(made).ok_or_else(|| {
+            "DECIMAL precision must be between 1 and 38, and its scale between 0 and the precision".to_owned()
+        })
     };
     Ok(match data_type {
         SqlType::Boolean | SqlType::Bool => DataType::Boolean,
@@ -64,18 +65,18 @@ pub(super) fn data_type(data_type: &SqlType) -> Result<DataType, String> {
                 .collect::<Result<Vec<Field>, String>>()?;
             DataType::Struct(fields.into())
         }
-        // An object of JSON, as a text.
+        // Stored as JSON text.
         SqlType::Map(..) | SqlType::JSON | SqlType::JSONB => DataType::Utf8,
         other => {
             return Err(format!(
-                "there is no type {other}; there is: BOOLEAN, INT, BIGINT, DOUBLE, DECIMAL(p, s), VARCHAR, BYTES, DATE, TIME, \
-                 ARRAY<...>, ROW<name TYPE, ...>, and TIMESTAMP, which is UTC and has milliseconds"
+                "unsupported type {other}; supported types: BOOLEAN, INT, BIGINT, DOUBLE, DECIMAL(p, s), \
+                 VARCHAR, BYTES, DATE, TIME, ARRAY<...>, ROW<name TYPE, ...>, TIMESTAMP (UTC, in milliseconds)"
             ));
         }
     })
 }
 
-/// Whether a value of the type can be in a column.
+/// Returns true if a column can have this type.
 pub(super) fn storable(data_type: &DataType) -> bool {
     *data_type != INTERVAL && *data_type != DataType::Null
 }

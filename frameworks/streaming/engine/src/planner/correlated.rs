@@ -1,10 +1,9 @@
 //! Decorrelation, after Neumann and Kemper, "Unnesting Arbitrary Queries" (BTW 2015).
 //!
-//! A correlated subquery is planned once for all outer rows. It gets key columns that say for which outer values each of its rows is,
-//! and everything in it that looks at several rows (GROUP BY, DISTINCT, OVER, LIMIT) does so for each key. The keys come from one of
-//! two places:
+//! A correlated subquery is planned once for all outer rows. It gets key columns that hold the outer values of each of
+//! its rows, and its GROUP BY, DISTINCT, OVER and LIMIT are evaluated per key. There are two sources of keys:
 //! - If the only outer references are in equalities `inner = outer` of its WHERE, the inner sides are the keys.
-//! - Otherwise it is joined with its domain, the distinct outer values, and these are the keys: see `domain`.
+//! - Otherwise the subquery is joined with its domain, the distinct outer values, which become the keys: see `domain`.
 
 use sqlparser::ast::{
     BinaryOperator, Distinct, Expr as Ast, GroupByExpr, Ident, NamedWindowDefinition, NamedWindowExpr, OrderBy,
@@ -40,7 +39,7 @@ pub(super) enum Usage {
 #[derive(Debug)]
 pub(super) struct Decorrelated {
     pub(super) rows: Rows,
-    /// The outer values that it is joined by.
+    /// The outer values in its join condition.
     pub(super) outer: Vec<Expr>,
     /// The types of its own columns.
     pub(super) types: Vec<DataType>,
@@ -63,9 +62,9 @@ pub(super) struct Keyed {
     pub(super) keys: usize,
     /// Whether a NULL key matches a NULL outer value.
     pub(super) is_null_safe: bool,
-    /// Whether a key has one row at most.
+    /// True if each key has at most one row.
     pub(super) is_unique: bool,
-    /// The value of a scalar subquery for keys without a row, unless it is NULL.
+    /// The value of a scalar subquery for keys without a row, if that is not NULL.
     pub(super) empty: Option<Expr>,
 }
 
@@ -128,7 +127,7 @@ pub(super) fn same_key(outer: Expr, key: Expr, is_null_safe: bool) -> Result<Exp
     })
 }
 
-/// The name of the column of a key, from 0.
+/// Returns the column name of the key with this index.
 pub(super) fn key_name(key: usize) -> String {
     format!("key {}", key + 1)
 }
@@ -195,7 +194,7 @@ impl Planner {
 
     fn uncorrelated(&mut self, query: &Query, near: &Near, scope: &str) -> Result<Keyed, Refusal> {
         let relation = self.query(query, near, scope)?;
-        let relation = visible(self.settled(relation, scope)?);
+        let relation = visible(self.materialize_deferred(relation, scope)?);
         Ok(Keyed {
             is_unique: self.has_one_row(relation.node),
             is_null_safe: false,
@@ -203,7 +202,7 @@ impl Planner {
         })
     }
 
-    /// Plans a subquery without a domain. None if it needs one.
+    /// Decorrelates a subquery by its equalities. Returns `None` if it needs a domain.
     fn by_equalities(
         &mut self,
         query: &Query,
@@ -248,7 +247,7 @@ impl Planner {
         Ok(Some(Decorrelated::keyed(rows, outer)))
     }
 
-    /// The columns of the FROM of a subquery, unless it cannot be planned without the outer rows.
+    /// Returns the columns of a subquery's FROM, or `None` if the FROM depends on the outer rows.
     pub(super) fn inner_columns(&mut self, select: &Select, near: &Near, scope: &str) -> Option<Vec<Column>> {
         let mut columns = |from: &[_]| {
             let select = Select {
@@ -256,17 +255,17 @@ impl Planner {
                 selection: None,
                 ..select.clone()
             };
-            self.tried(|planner| Ok(planner.from(&select, near, scope)?.columns))
+            self.dry_run(|planner| Ok(planner.from(&select, near, scope)?.columns))
         };
-        // Streams with commas between them cannot be joined without WHERE.
+        // A comma join of streams cannot be planned without its WHERE, so plan each table alone.
         columns(&select.from).ok().or_else(|| {
             let each = select.from.chunks(1).map(|from| columns(from).ok());
             Some(each.collect::<Option<Vec<_>>>()?.concat())
         })
     }
 
-    /// Makes a SELECT compute its rows for each key, and select the keys last. Returns whether it was an aggregate without GROUP BY.
-    /// Without `partitions`, OVER and DISTINCT ON stay as they are.
+    /// Makes a SELECT compute its rows per key, and appends the keys to its select list. Returns true if it was an
+    /// aggregate without GROUP BY. OVER and DISTINCT ON are only changed with `partitions`.
     pub(super) fn add_keys(
         &mut self,
         select: &mut Select,
@@ -296,18 +295,19 @@ impl Planner {
             select.named_window.push(NamedWindowDefinition(name, window));
         }
         let is_global = match &select.group_by {
-            // Planning on trial doubles the work at each level of nesting.
+            // Avoid a dry run, which doubles the work at each level of nesting.
             GroupByExpr::Expressions(by, _) if by.is_empty() && is_plain => return Ok(false),
             GroupByExpr::Expressions(by, _) if by.is_empty() => {
-                // The keys are plain columns, so they are refused exactly if the SELECT aggregates.
-                match self.tried(|planner| planner.select(select, order, near, scope)) {
+                // The keys are plain columns, so selecting them fails exactly if the SELECT aggregates.
+                match self.dry_run(|planner| planner.select(select, order, near, scope)) {
                     Ok(_) => return Ok(false),
                     Err(refusal) if refusal.unresolved.is_some() => return Err(refusal),
                     Err(_) => true,
                 }
             }
             GroupByExpr::Expressions(by, _) if partitions && by.iter().any(is_grouping_sets) => {
-                let message = "a correlated subquery cannot have ROLLUP, CUBE or GROUPING SETS: use UNION ALL";
+                let message =
+                    "ROLLUP, CUBE and GROUPING SETS are not supported in a correlated subquery; use UNION ALL";
                 return Err(Refusal::new(select.span(), message));
             }
             _ => false,
@@ -327,7 +327,7 @@ impl Planner {
         is_global: bool,
         scope: &str,
     ) -> Result<Keyed, Refusal> {
-        let mut relation = self.settled(relation, scope)?;
+        let mut relation = self.materialize_deferred(relation, scope)?;
         if is_cut(query) {
             relation = self.first_rows(relation, query, order_of(query)?, keys, scope)?;
         }
@@ -337,7 +337,8 @@ impl Planner {
         })
     }
 
-    /// The columns of an aggregate over no rows, with NULL for its keys. None if later steps make them depend on other rows.
+    /// Returns the row of an aggregate over no input, with NULL keys. Returns `None` if later nodes make it depend on
+    /// other rows.
     pub(super) fn empty_row(&self, node: usize) -> Option<Vec<Expr>> {
         let node = &self.nodes[node];
         match &node.kind {
@@ -361,12 +362,12 @@ impl Planner {
     }
 }
 
-/// The keys as GROUP BY takes them: in parentheses, a number is no position.
+/// Wraps the keys in parentheses, so that GROUP BY does not read a number as a position.
 pub(super) fn group_keys(keys: &[Ast]) -> impl Iterator<Item = Ast> {
     keys.iter().map(|key| Ast::Nested(Box::new(key.clone())))
 }
 
-/// Whether a select item is a column, a literal or `*`.
+/// Returns true for a column, a literal or `*`.
 fn is_plain_item(item: &SelectItem) -> bool {
     match item {
         SelectItem::UnnamedExpr(expr) | SelectItem::ExprWithAlias { expr, .. } => {
@@ -390,7 +391,8 @@ fn visible(mut relation: Relation) -> Relation {
     relation
 }
 
-/// Removes parentheses around a subquery, and what has no effect on EXISTS. LIMIT without ORDER BY takes any rows.
+/// Removes parentheses around a subquery, and clauses that do not affect EXISTS. LIMIT without ORDER BY gets a constant
+/// order.
 fn normalized(query: &Query, usage: Usage) -> Query {
     if let SetExpr::Query(inner) = &*query.body
         && query.with.is_none()

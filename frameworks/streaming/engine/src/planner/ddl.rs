@@ -6,7 +6,7 @@ use std::sync::Arc;
 use sqlparser::ast::{Ident, Spanned};
 use sqlparser::tokenizer::{Location, Span};
 
-use super::builder::{Planner, STATE_TTL, Sink, countable};
+use super::builder::{Planner, STATE_TTL, Sink, check_column_count};
 use super::column_type::{data_type, storable};
 use super::error::Refusal;
 use super::expr::Binder;
@@ -21,13 +21,13 @@ use crate::plan::{DEBEZIUM, Kind, Node, SinkSpec, SourceSpec, Watermark};
 impl Planner {
     pub(super) fn source(&mut self, declaration: &Declaration) -> Result<(), Refusal> {
         let declaration = &flink::translated(declaration, flink::Role::Source)?;
-        countable(declaration.columns.len(), declaration.name.span)?;
+        check_column_count(declaration.columns.len(), declaration.name.span)?;
         let name = plain_name(&declaration.name)?;
         let mut fields: Vec<Field> = Vec::new();
         let mut columns: Vec<Column> = Vec::new();
         for (place, column) in declaration.columns.iter().enumerate() {
             let before = declaration.columns[..place].iter();
-            new_name(&column.name, before.map(|column| column.name.value.as_str()))?;
+            check_unique_column(&column.name, before.map(|column| column.name.value.as_str()))?;
             if let ColumnKind::Plain {
                 data_type: written,
                 not_null,
@@ -47,21 +47,21 @@ impl Planner {
         if fields.is_empty() {
             return Err(Refusal::new(
                 declaration.name.span,
-                "a source has columns: (name TYPE, ...)",
+                "a source must declare its columns: (name TYPE, ...)",
             ));
         }
-        // Computed columns may look at all others before them.
+        // A computed column may use all physical columns and the computed columns before it.
         let mut all = Vec::new();
         let mut plain = columns.into_iter();
         let mut seen: Vec<Column> = plain.clone().collect();
         for column in &declaration.columns {
             all.push(match &column.kind {
-                ColumnKind::Plain { .. } => plain.next().expect("there is one for each"),
+                ColumnKind::Plain { .. } => plain.next().expect("every physical column was bound above"),
                 ColumnKind::Computed(ast) => {
                     let made = Column::new(&column.name.value, Binder::new(&seen).bind(ast)?);
                     if !storable(made.expr.data_type()) {
                         let found = type_name(made.expr.data_type());
-                        return Err(Refusal::new(ast.span(), format!("a column cannot be {found}")));
+                        return Err(Refusal::new(ast.span(), format!("a column cannot have type {found}")));
                     }
                     seen.push(made.clone());
                     made
@@ -83,7 +83,7 @@ impl Planner {
             let (place, delay_ms) = watermark_of(watermark, &all)?;
             let time = all[place].expr.clone();
             let column = time.as_column().unwrap_or_else(|| {
-                // The event time is computed at the source, since watermarks are taken there.
+                // A computed event time is evaluated in the source, which generates the watermarks.
                 let mut fields: Vec<_> = output.fields().iter().cloned().collect();
                 fields.push(Arc::new(Field::new(&all[place].name, EVENT_TIME, time.nullable())));
                 output = Arc::new(Schema::new(fields));
@@ -103,26 +103,26 @@ impl Planner {
             let columns = all.iter().map(|column| (column.name.as_str(), column.expr.as_column()));
             let column = find(key, "column", columns.collect::<Vec<_>>())?;
             let column =
-                column.ok_or_else(|| Refusal::new(key.span, "a computed column cannot be in the primary key"))?;
+                column.ok_or_else(|| Refusal::new(key.span, "a computed column cannot be part of the primary key"))?;
             spec.primary_key.push(column);
         }
         if !declaration.table && !spec.primary_key.is_empty() {
-            let message = "a SOURCE has no primary key: it is a TABLE that has one row for each";
+            let message = "a SOURCE cannot have a primary key; use CREATE TABLE";
             return Err(Refusal::new(declaration.name.span, message));
         }
         let (options, dead_letter) = options(declaration, &["dead_letter"])?;
         spec.options = options;
         if spec.options.get("format").is_some_and(|format| format == DEBEZIUM) {
-            has_changes(declaration, &spec)?;
+            check_debezium_source(declaration, &spec)?;
         }
         if let Some((sink, at)) = dead_letter {
             let sink = Ident::with_span(Span::new(at, at), sink);
             self.dead_letters.push((self.nodes.len(), sink));
         }
-        let checked = connector_options(&spec.options).map_err(|error| wrong_option(declaration, &error))?;
+        let checked = connector_options(&spec.options).map_err(|error| option_error(declaration, &error))?;
         self.connectors
             .check_source(&spec.schema, &checked)
-            .map_err(|error| wrong_option(declaration, &error))?;
+            .map_err(|error| option_error(declaration, &error))?;
         let event_time = spec.watermark.map(|watermark| watermark.column);
         let table = spec.primary_key.clone();
         self.nodes.push(Node {
@@ -145,10 +145,10 @@ impl Planner {
 
     pub(super) fn sink(&mut self, declaration: &Declaration) -> Result<(), Refusal> {
         let declaration = &flink::translated(declaration, flink::Role::Sink)?;
-        countable(declaration.columns.len(), declaration.name.span)?;
+        check_column_count(declaration.columns.len(), declaration.name.span)?;
         let mut fields: Vec<Field> = Vec::new();
         for column in &declaration.columns {
-            new_name(&column.name, fields.iter().map(|field| field.name().as_str()))?;
+            check_unique_column(&column.name, fields.iter().map(|field| field.name().as_str()))?;
             match &column.kind {
                 ColumnKind::Plain {
                     data_type: written,
@@ -161,31 +161,31 @@ impl Planner {
                 ColumnKind::Computed(ast) => {
                     return Err(Refusal::new(
                         ast.span(),
-                        "a sink computes nothing: INSERT INTO it SELECT what it takes",
+                        "a sink cannot have computed columns; compute the value in the query that inserts into it",
                     ));
                 }
             }
         }
         if let Some(watermark) = &declaration.watermark {
-            return Err(Refusal::new(watermark.at, "a sink has no watermark: a source has one"));
+            return Err(Refusal::new(
+                watermark.at,
+                "a sink cannot have a watermark; declare it on the source",
+            ));
         }
         if let Some(key) = declaration.primary_key.first() {
-            return Err(Refusal::new(
-                key.span,
-                "a sink has no primary key: every row is written",
-            ));
+            return Err(Refusal::new(key.span, "a sink cannot have a primary key"));
         }
         let (options, ttl) = options(declaration, &[STATE_TTL])?;
         if let Some((value, at)) = ttl {
             let key = STATE_TTL.to_owned();
-            self.keep_for(Some(&declaration.name.value), &Setting { key, value, at })?;
+            self.set_state_ttl(Some(&declaration.name.value), &Setting { key, value, at })?;
         }
         let open = fields.is_empty();
         let schema = Arc::new(Schema::new(fields));
         if !open {
             self.connectors
                 .check_sink(&schema, &options)
-                .map_err(|error| wrong_option(declaration, &error))?;
+                .map_err(|error| option_error(declaration, &error))?;
         }
         self.sinks.push(Sink {
             spec: SinkSpec {
@@ -201,10 +201,10 @@ impl Planner {
     }
 }
 
-/// Makes sure that rows of Debezium can be deleted: of one that goes, there may be no more than its key.
-fn has_changes(declaration: &Declaration, spec: &SourceSpec) -> Result<(), Refusal> {
+/// Checks that a Debezium source can represent deletes, which may carry only the primary key.
+fn check_debezium_source(declaration: &Declaration, spec: &SourceSpec) -> Result<(), Refusal> {
     if !declaration.table {
-        let message = "format = 'debezium' has rows that change: CREATE TABLE ... PRIMARY KEY (...) reads them";
+        let message = "format = 'debezium' is a changelog and requires CREATE TABLE with a PRIMARY KEY";
         return Err(Refusal::new(declaration.name.span, message));
     }
     let fields = spec.schema.fields().iter().enumerate();
@@ -213,7 +213,7 @@ fn has_changes(declaration: &Declaration, spec: &SourceSpec) -> Result<(), Refus
         None => Ok(()),
         Some((_, field)) => {
             let message = format!(
-                "{} is NOT NULL, but a deletion may tell no more than the primary key: leave NOT NULL out",
+                "column `{}` cannot be NOT NULL, because a Debezium delete may carry only the primary key",
                 field.name()
             );
             Err(Refusal::new(declaration.name.span, message))
@@ -221,30 +221,36 @@ fn has_changes(declaration: &Declaration, spec: &SourceSpec) -> Result<(), Refus
     }
 }
 
-fn new_name<'a>(name: &Ident, mut before: impl Iterator<Item = &'a str>) -> Result<(), Refusal> {
+fn check_unique_column<'a>(name: &Ident, mut before: impl Iterator<Item = &'a str>) -> Result<(), Refusal> {
     match before.any(|known| known == name.value) {
-        true => Err(Refusal::new(name.span, format!("there is a column {name} already"))),
+        true => Err(Refusal::new(
+            name.span,
+            format!("column `{name}` is declared more than once"),
+        )),
         false => Ok(()),
     }
 }
 
-/// An option that is the planner's, and where it stands.
-type Own = Option<(String, Location)>;
+/// The value and position of an option that the planner handles itself.
+type PlannerOption = Option<(String, Location)>;
 
-/// The options of a WITH clause, each once. One of `own` is taken out.
-fn options(declaration: &Declaration, own: &[&str]) -> Result<(BTreeMap<String, String>, Own), Refusal> {
+/// Collects the options of a WITH clause and rejects duplicates. Returns an option in `own` separately.
+fn options(declaration: &Declaration, own: &[&str]) -> Result<(BTreeMap<String, String>, PlannerOption), Refusal> {
     let (mut options, mut taken) = (BTreeMap::new(), None);
     for setting in &declaration.options {
         if own.contains(&setting.key.as_str()) {
             taken = Some((setting.value.clone(), setting.at));
         } else if options.insert(setting.key.clone(), setting.value.clone()).is_some() {
-            return Err(Refusal::new(setting.at, format!("{} is there twice", setting.key)));
+            return Err(Refusal::new(
+                setting.at,
+                format!("option `{}` is specified more than once", setting.key),
+            ));
         }
     }
     Ok((options, taken))
 }
 
-/// Those of the options that are the connector's.
+/// Checks and removes `idle_ms`, which the dataflow handles, and returns the connector's options.
 fn connector_options(options: &BTreeMap<String, String>) -> Result<BTreeMap<String, String>, OptionError> {
     let mut options = options.clone();
     match options.remove("idle_ms").map(|text| text.parse::<u64>()) {
@@ -253,8 +259,8 @@ fn connector_options(options: &BTreeMap<String, String>) -> Result<BTreeMap<Stri
     }
 }
 
-/// A mistake in an option, at the option, or, where it is missing, at the name of what has it.
-fn wrong_option(declaration: &Declaration, error: &OptionError) -> Refusal {
+/// Positions an option error at the option, at the column of that name, or else at the name of the source or sink.
+fn option_error(declaration: &Declaration, error: &OptionError) -> Refusal {
     let setting = declaration.options.iter().find(|setting| setting.key == error.key);
     let column = declaration.columns.iter().find(|column| column.name.value == error.key);
     let at = match (setting, column) {
@@ -265,7 +271,7 @@ fn wrong_option(declaration: &Declaration, error: &OptionError) -> Refusal {
     Refusal::new(at, error.to_string())
 }
 
-/// `ts` or `ts - INTERVAL '4' SECOND`: the place of the column, and the delay.
+/// Binds `ts` or `ts - INTERVAL '4' SECOND`. Returns the column index and the delay.
 fn watermark_of(watermark: &super::parse::WatermarkFor, columns: &[Column]) -> Result<(usize, i64), Refusal> {
     let names = columns
         .iter()
@@ -274,7 +280,10 @@ fn watermark_of(watermark: &super::parse::WatermarkFor, columns: &[Column]) -> R
     let place = find(&watermark.column, "column", names.collect::<Vec<_>>())?;
     let time = &columns[place].expr;
     if *time.data_type() != EVENT_TIME {
-        let message = format!("event time is a TIMESTAMP; this is {}", type_name(time.data_type()));
+        let message = format!(
+            "the watermark column must be a TIMESTAMP, found {}",
+            type_name(time.data_type())
+        );
         return Err(Refusal::new(watermark.column.span, message));
     }
     let expr = Binder::new(columns).bind(&watermark.expr)?;
@@ -288,7 +297,7 @@ fn watermark_of(watermark: &super::parse::WatermarkFor, columns: &[Column]) -> R
     };
     let name = &watermark.column;
     let message =
-        format!("a watermark is {name}, or {name} - INTERVAL '4' SECOND, if rows may be so much out of order");
+        format!("the watermark must be {name}, or {name} minus a constant delay, as in {name} - INTERVAL '4' SECOND");
     delay
         .map(|delay| (place, delay))
         .ok_or_else(|| Refusal::new(watermark.expr.span(), message))

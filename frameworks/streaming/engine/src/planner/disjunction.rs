@@ -1,4 +1,4 @@
-//! Conditions with OR: what all branches have in common, and what they imply for one table.
+//! Rewrites of OR conditions: factoring out common conjuncts, and deriving implied filters for one table.
 
 use super::builder::{all, conjuncts};
 use crate::expr::{Comparison, Expr, Function};
@@ -40,20 +40,20 @@ pub(super) fn factored(conditions: Vec<Expr>) -> Vec<Expr> {
     found
 }
 
-/// The condition that an OR implies if only the `chosen` conjuncts of its branches are kept. None if a branch has none.
+/// Returns the weaker condition that keeps only the `chosen` conjuncts of each branch, or `None` if a branch has none.
 pub(super) fn implied(branches: &[Vec<Expr>], chosen: impl Fn(&Expr) -> bool) -> Option<Expr> {
     let kept = |branch: &Vec<Expr>| branch.iter().filter(|part| chosen(part)).cloned().collect();
     any(branches.iter().map(kept).collect())
 }
 
-/// The OR of branches. None if one of them is empty, and so always TRUE.
+/// Combines branches with OR. Returns `None` if a branch is empty, and so always TRUE.
 fn any(branches: Vec<Vec<Expr>>) -> Option<Expr> {
     let mut branches = branches.into_iter().map(all);
     let first = branches.next()??;
     branches.try_fold(first, |any, branch| Expr::or(any, branch?).ok())
 }
 
-/// Whether two conditions are the same, but for the order of the sides of `=`.
+/// Returns true if two conditions are equal, ignoring the order of the operands of `=`.
 fn is_same(one: &Expr, other: &Expr) -> bool {
     const EQUAL: Function = Function::Compare(Comparison::Equal);
     match (one.as_call(), other.as_call()) {

@@ -10,7 +10,7 @@ use sqlparser::ast::{
 };
 use sqlparser::tokenizer::Span;
 
-use super::aggregate::Wanted;
+use super::aggregate::AggregateCall;
 use super::builder::Planner;
 use super::correlated::{Decorrelated, Keyed, Rows, group_keys, key_name, same_key};
 use super::error::Refusal;
@@ -34,11 +34,12 @@ pub(super) struct Dependent {
     near: Vec<(String, Relation)>,
     /// The outer columns that it uses.
     columns: Vec<Column>,
-    /// Whether it looks up rows of a TABLE. Its domain then is a changelog, which keeps the results current for later outer rows.
+    /// True if it looks up rows of a TABLE. Its domain is then a changelog, which keeps the results current for later
+    /// outer rows.
     has_lookup: bool,
 }
 
-/// A value that can be a key: arrays and rows become JSON.
+/// Makes a value usable as a key: arrays and rows become JSON.
 pub(super) fn packed(value: &Expr) -> Expr {
     match is_nested(value.data_type()) {
         true => value.clone().cast_to(&DataType::Utf8),
@@ -51,7 +52,7 @@ pub(super) fn unpacked(value: Expr, data_type: &DataType) -> Expr {
     value.cast_to(data_type)
 }
 
-/// The outer column whose name a subquery could not resolve. Otherwise the refusal to report.
+/// Finds the outer column for the name that a subquery could not resolve, or returns the error to report.
 pub(super) fn outer_column<'a>(outer: &'a [Column], refusal: &Refusal) -> Result<&'a Column, Refusal> {
     let Some(path) = &refusal.unresolved else {
         return Err(refusal.clone());
@@ -71,7 +72,7 @@ pub(super) fn outer_column<'a>(outer: &'a [Column], refusal: &Refusal) -> Result
     })
 }
 
-/// The keys of the domain that is the last of `near`. Their names differ from those of the domains around it.
+/// Returns the keys of the innermost domain in `near`. Their names differ from those of enclosing domains.
 fn domain_keys(near: &Near) -> Vec<Ast> {
     let Some((_, domain)) = near.last().filter(|(name, _)| name == DOMAIN) else {
         return Vec::new();
@@ -81,29 +82,35 @@ fn domain_keys(near: &Near) -> Vec<Ast> {
     keys.iter().map(name).collect()
 }
 
-/// Refuses an aggregate of outer columns alone. By the standard it is one of the outer query, over that query's rows.
-pub(super) fn check_aggregates(relation: &Relation, wanted: &[Wanted], near: &Near, span: Span) -> Result<(), Refusal> {
+/// Rejects an aggregate that uses only outer columns. In standard SQL it would aggregate the rows of the outer query.
+pub(super) fn check_aggregates(
+    relation: &Relation,
+    wanted: &[AggregateCall],
+    near: &Near,
+    span: Span,
+) -> Result<(), Refusal> {
     let keys = domain_keys(near);
     let keys = keys
         .iter()
         .filter_map(|key| Binder::new(&relation.columns).bind(key).ok());
     let outer: Vec<Expr> = keys.collect();
     let is_inner = |column: usize| !outer.iter().any(|key| uses(key, |known| known == column));
-    let is_outer = |wanted: &Wanted| {
+    let is_outer = |wanted: &AggregateCall| {
         let mut inputs = wanted.argument.iter().chain(&wanted.filter);
         inputs.clone().any(|input| uses(input, |_| true)) && !inputs.any(|input| uses(input, is_inner))
     };
     match wanted.iter().any(is_outer) {
         true => Err(Refusal::new(
             span,
-            "an aggregate in a subquery must use a column of the subquery: compute that of the outer rows in a query in FROM",
+            "an aggregate in a subquery must use a column of that subquery; aggregate outer columns in a \
+             subquery in FROM",
         )),
         false => Ok(()),
     }
 }
 
 impl Planner {
-    /// Finds the outer columns of a subquery. `refusal` is that of planning it alone.
+    /// Finds the outer columns that a subquery uses. `refusal` is the error from planning it alone.
     pub(super) fn dependent(
         &mut self,
         query: &Query,
@@ -123,15 +130,16 @@ impl Planner {
             let is_it = |known: &Column| (&known.table, &known.name) == (&column.table, &column.name);
             if dependent.columns.iter().any(is_it) {
                 let message = format!(
-                    "{} is a column of the outer query, which cannot be used here: a subquery can use it in SELECT, WHERE, ON, \
-                     GROUP BY, HAVING and ORDER BY, but not in WITH, VALUES or the table of a window",
+                    "cannot reference outer column `{}` here; a subquery can use outer columns in SELECT, \
+                     WHERE, ON, GROUP BY, HAVING and ORDER BY, but not in WITH, VALUES or the table argument \
+                     of a window",
                     column.name
                 );
                 return Err(Refusal::new(refusal.at, message));
             }
             dependent.columns.push(column.clone());
             let outer: Vec<Expr> = dependent.columns.iter().map(|column| packed(&column.expr)).collect();
-            match self.tried(|planner| planner.over_nulls(&dependent, &outer, scope)) {
+            match self.dry_run(|planner| planner.over_nulls(&dependent, &outer, scope)) {
                 Ok((types, has_lookup)) => {
                     dependent.has_lookup = has_lookup;
                     let rows = Rows::Dependent(Box::new(dependent));
@@ -215,7 +223,8 @@ impl Planner {
         Ok(domain)
     }
 
-    /// Adds the domain and its keys to each SELECT of a query. Returns whether the query is an aggregate without GROUP BY.
+    /// Adds the domain and its keys to each SELECT of a query. Returns true if the query is an aggregate without GROUP
+    /// BY.
     fn add_domain(
         &mut self,
         body: &mut SetExpr,
@@ -236,15 +245,15 @@ impl Planner {
                 self.add_domain(&mut query.body, &[], near, scope)?;
             }
             other => {
-                let message =
-                    "this part of a correlated subquery must be a SELECT: write SELECT * FROM (...) around it";
+                let message = "this part of a correlated subquery must be a SELECT; wrap it in SELECT * FROM (...)";
                 return Err(Refusal::new(other.span(), message));
             }
         }
         Ok(false)
     }
 
-    /// Adds the domain to a FROM: first, so that its windows stay and the other tables can use it, or else after the outer joins.
+    /// Adds the domain to a FROM. It goes first, so that its windows are preserved and other tables can use it, or
+    /// after uncorrelated outer joins.
     fn join_domain(&mut self, select: &mut Select, near: &Near, scope: &str) -> Result<(), Refusal> {
         let is_correlated = self.inner_columns(select, near, scope).is_none();
         let (mut has_left_join, mut has_right_join) = (false, false);
@@ -266,7 +275,7 @@ impl Planner {
             }
         }
         if is_correlated && has_right_join {
-            let message = "a FROM with a RIGHT or FULL JOIN cannot use columns of the outer query: use them in WHERE";
+            let message = "a FROM clause with a RIGHT or FULL JOIN cannot reference outer columns; use them in WHERE";
             return Err(Refusal::new(select.span(), message));
         }
         let is_last = !is_correlated && (has_left_join || has_right_join);
@@ -275,8 +284,8 @@ impl Planner {
         Ok(())
     }
 
-    /// If a SELECT is an aggregate without GROUP BY over a domain, adds a group for each key without rows. `relation` has the groups, and
-    /// the columns of its node keep their places.
+    /// If a SELECT is an aggregate without GROUP BY over a domain, adds a group for each key without rows. `relation`
+    /// has the groups. The column indexes of its node do not change.
     pub(super) fn add_empty_groups(
         &mut self,
         relation: &mut Relation,
@@ -291,7 +300,8 @@ impl Planner {
             return Ok(());
         };
         let Some(mut row) = self.empty_row(relation.node) else {
-            let message = "a correlated subquery cannot have this aggregate: join a query with GROUP BY instead";
+            let message =
+                "this aggregate is not supported in a correlated subquery; join a query with GROUP BY instead";
             return Err(Refusal::new(select.span(), message));
         };
         let schema = self.schema(relation.node);

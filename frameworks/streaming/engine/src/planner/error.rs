@@ -1,4 +1,4 @@
-//! Why a script cannot be planned, shown at the place.
+//! Planner errors and their positions in the script.
 
 use std::fmt;
 
@@ -7,46 +7,51 @@ use sqlparser::tokenizer::{Location, Span};
 
 use crate::expr::CallError;
 
-/// Why a script cannot be planned. Its text shows the line, with a caret below the place.
+/// An error in a script. It is displayed with the offending line and a caret under the position.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub struct SqlError {
-    /// What is wrong, and what would be accepted.
+    /// The problem and, where possible, a hint.
     pub message: String,
-    /// The line, from 1.
+    /// The line number, from 1.
     pub line: usize,
-    /// The character in the line, from 1.
+    /// The column in characters, from 1.
     pub column: usize,
-    /// The line itself.
+    /// The text of the line.
     text: String,
 }
 
-/// How many characters of a line are shown on each side of the place.
-const SHOWN: usize = 100;
+/// The number of characters shown on each side of the position.
+const CONTEXT_CHARS: usize = 100;
 
 impl fmt::Display for SqlError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let before = self.column - 1;
-        let from = before.saturating_sub(SHOWN);
+        let from = before.saturating_sub(CONTEXT_CHARS);
         let shown = |character: char| if character.is_control() { ' ' } else { character };
-        let text: String = self.text.chars().skip(from).take(2 * SHOWN).map(shown).collect();
+        let text: String = self
+            .text
+            .chars()
+            .skip(from)
+            .take(2 * CONTEXT_CHARS)
+            .map(shown)
+            .collect();
         writeln!(f, "line {}, column {}: {}", self.line, self.column, self.message)?;
         writeln!(f, "  {}", text.trim_end())?;
         write!(f, "  {:width$}^", "", width = before - from)
     }
 }
 
-/// What is wrong at a place of a script.
+/// An error at a position. [`Refusal::shown`] adds the line's text.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Refusal {
     pub(super) message: String,
     pub(super) at: Location,
-    /// The name that is no column here, if that is the cause. It may be one of an outer query.
+    /// The unresolved column name, if that is the cause. It may belong to an outer query.
     pub(super) unresolved: Option<Vec<Ident>>,
 }
 
 impl Refusal {
-    /// What is wrong, and where.
-    pub(super) fn new(at: impl Into<Place>, message: impl Into<String>) -> Refusal {
+    pub(super) fn new(at: impl Into<Position>, message: impl Into<String>) -> Refusal {
         Refusal {
             message: message.into(),
             at: at.into().0,
@@ -54,21 +59,21 @@ impl Refusal {
         }
     }
 
-    /// The same, caused by a name that is no column here.
+    /// Marks the error as caused by an unresolved column name.
     pub(super) fn unresolved(mut self, path: &[Ident]) -> Refusal {
         self.unresolved = Some(path.to_vec());
         self
     }
 
-    /// The same place, unless there was none: then that one.
-    pub(super) fn or_at(mut self, at: impl Into<Place>) -> Refusal {
+    /// Sets the position, unless the error already has one.
+    pub(super) fn or_at(mut self, at: impl Into<Position>) -> Refusal {
         if self.at.line == 0 {
             self.at = at.into().0;
         }
         self
     }
 
-    /// As whoever wrote the script sees it.
+    /// Converts to the error that users see.
     pub(super) fn shown(self, script: &str) -> SqlError {
         let lines = script.split('\n').count();
         let line = (self.at.line as usize).clamp(1, lines);
@@ -84,39 +89,39 @@ impl Refusal {
 }
 
 impl From<CallError> for Refusal {
-    /// A refusal without a place: see [`Refusal::or_at`].
+    /// The result has no position: see [`Refusal::or_at`].
     fn from(error: CallError) -> Refusal {
         Refusal::new(Span::empty(), error.message)
     }
 }
 
-/// A place of a script.
+/// A position in a script, converted from a `Location` or a `Span`.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Place(Location);
+pub(super) struct Position(Location);
 
-impl From<Location> for Place {
-    fn from(location: Location) -> Place {
-        Place(location)
+impl From<Location> for Position {
+    fn from(location: Location) -> Position {
+        Position(location)
     }
 }
 
-impl From<Span> for Place {
-    fn from(span: Span) -> Place {
-        Place(span.start)
+impl From<Span> for Position {
+    fn from(span: Span) -> Position {
+        Position(span.start)
     }
 }
 
-/// Names, as a sentence about what would be accepted has them.
+/// Formats names as a comma-separated list for an error message, truncated if it is long.
 pub(super) fn listed<T: AsRef<str>>(names: impl IntoIterator<Item = T>) -> String {
-    const MOST: usize = 30;
+    const NAMES_MAX: usize = 30;
     let names: Vec<T> = names.into_iter().collect();
     let mut text = names
         .iter()
-        .take(MOST)
+        .take(NAMES_MAX)
         .map(AsRef::as_ref)
         .collect::<Vec<_>>()
         .join(", ");
-    if names.len() > MOST {
+    if names.len() > NAMES_MAX {
         text.push_str(", ...");
     }
     text

@@ -1,4 +1,4 @@
-//! From the expressions that sqlparser gives to those that are computed.
+//! The expression binder: resolves names and checks types, turning `sqlparser` expressions into [`Expr`].
 
 use sqlparser::ast::{
     BinaryOperator, CastKind, CeilFloorKind, DataType as SqlType, DateTimeField, Expr as Ast, Function as Call,
@@ -7,7 +7,7 @@ use sqlparser::ast::{
 };
 use sqlparser::tokenizer::Span;
 
-use super::aggregate::{self, Wanted};
+use super::aggregate::{self, AggregateCall};
 use super::column_type::data_type;
 use super::error::Refusal;
 use super::literal::{Length, length_of, literal, no_unit};
@@ -19,21 +19,21 @@ use crate::batch::{DataType, EVENT_TIME};
 use crate::expr::{CallError, Comparison, Expr, Function, Part, Unit, Value, accepted, budget, unit};
 use crate::plan::Descending;
 
-/// Reads expressions over some columns.
+/// Binds expressions against a list of columns.
 pub(super) struct Binder<'a> {
     pub(super) columns: &'a [Column],
-    /// The aggregates that were asked for, where there may be some.
-    pub(super) aggregates: Option<&'a mut Vec<Wanted>>,
-    /// How rows are numbered, where they may be.
+    /// Collects aggregate calls. `None` where they are not allowed.
+    pub(super) aggregates: Option<&'a mut Vec<AggregateCall>>,
+    /// Collects the ROW_NUMBER ranking. `None` where it is not allowed.
     pub(super) ranking: Option<&'a mut Option<Ranking>>,
-    /// The functions with OVER that were asked for, where there may be some.
+    /// Collects OVER calls. `None` where they are not allowed.
     pub(super) overs: Option<&'a mut Overs>,
-    /// The subqueries that are not planned yet, where there may be some.
+    /// Collects subqueries to plan later. `None` where they are not allowed.
     pub(super) queries: Option<&'a mut Vec<Subquery>>,
 }
 
 impl<'a> Binder<'a> {
-    /// Over columns alone.
+    /// Creates a binder that allows no aggregates, OVER calls or subqueries.
     pub(super) fn new(columns: &'a [Column]) -> Binder<'a> {
         Binder {
             columns,
@@ -44,7 +44,7 @@ impl<'a> Binder<'a> {
         }
     }
 
-    /// An expression that is a condition.
+    /// Binds an expression that must be BOOLEAN.
     pub(super) fn condition(&mut self, ast: &Ast) -> Result<Expr, Refusal> {
         let expr = self.bind(ast)?;
         match expr.data_type() {
@@ -54,13 +54,12 @@ impl<'a> Binder<'a> {
                 let found = crate::expr::type_name(other);
                 Err(Refusal::new(
                     ast.span(),
-                    format!("this must be a condition; it is {found}"),
+                    format!("expected a BOOLEAN condition, found {found}"),
                 ))
             }
         }
     }
 
-    /// An expression.
     pub(super) fn bind(&mut self, ast: &Ast) -> Result<Expr, Refusal> {
         match ast {
             Ast::Identifier(name) => self.column(std::slice::from_ref(name)),
@@ -73,7 +72,7 @@ impl<'a> Binder<'a> {
             Ast::TypedString(text) => {
                 let value = literal(&text.value.value, text.value.span)?;
                 let data_type = match text.data_type {
-                    // Stored state may hold it as a TIMESTAMP. Beside a DATE it is one: see [`Expr::day`].
+                    // Stored state may hold it as a TIMESTAMP. Next to a DATE it acts as a DATE: see [`Expr::day`].
                     SqlType::Date if accepted::is_version_1() => EVENT_TIME,
                     ref other => self::data_type(other).map_err(|message| Refusal::new(text.value.span, message))?,
                 };
@@ -83,7 +82,7 @@ impl<'a> Binder<'a> {
                 match cast.as_literal() {
                     Some(Value::Null) => {
                         let name = crate::expr::type_name(&data_type);
-                        Err(Refusal::new(text.value.span, format!("this is no {name}")))
+                        Err(Refusal::new(text.value.span, format!("invalid {name} literal")))
                     }
                     _ => Ok(cast),
                 }
@@ -92,7 +91,8 @@ impl<'a> Binder<'a> {
                 Length::Ms(ms) => Ok(Expr::literal(Value::Interval(ms))),
                 Length::Months(_) => Err(Refusal::new(
                     ast.span(),
-                    "months have no fixed length: they can be added to a TIMESTAMP, or taken from one",
+                    "an interval of months or years can only be added to or subtracted from a TIMESTAMP, \
+                     because its length varies",
                 )),
             },
             Ast::BinaryOp { left, op, right } => self.binary(left, op, right),
@@ -168,7 +168,7 @@ impl<'a> Binder<'a> {
             } => {
                 let made = data_type(wanted).map_err(|message| Refusal::new(expr.span(), message))?;
                 let value = self.bind(expr)?.cast(&made).or_at(&[expr])?;
-                super::cast::cut(value, wanted).or_at(&[expr])
+                super::cast::apply_type_modifiers(value, wanted).or_at(&[expr])
             }
             Ast::Case {
                 operand,
@@ -212,7 +212,7 @@ impl<'a> Binder<'a> {
                 }
                 Ok(value)
             }
-            _ => self.worded(ast),
+            _ => self.keyword_function(ast),
         }
     }
 
@@ -223,10 +223,7 @@ impl<'a> Binder<'a> {
             let others = match row {
                 Ast::Tuple(others) if others.len() == values.len() => others,
                 _ => {
-                    let message = format!(
-                        "{} values are looked for, and so many belong together here",
-                        values.len()
-                    );
+                    let message = format!("each row in this IN list must have {} values", values.len());
                     return Err(Refusal::new(row.span(), message));
                 }
             };
@@ -241,8 +238,8 @@ impl<'a> Binder<'a> {
         negate(negated, found)
     }
 
-    /// Functions whose arguments have words between them.
-    fn worded(&mut self, ast: &Ast) -> Result<Expr, Refusal> {
+    /// Binds functions with keyword syntax, such as `EXTRACT(HOUR FROM ts)`.
+    fn keyword_function(&mut self, ast: &Ast) -> Result<Expr, Refusal> {
         match ast {
             Ast::Extract { field, expr, .. } => {
                 let name = field.to_string().to_ascii_uppercase();
@@ -251,7 +248,7 @@ impl<'a> Binder<'a> {
                     let names = super::error::listed(Part::ALL.map(|(name, _)| name));
                     return Err(Refusal::new(
                         expr.span(),
-                        format!("there is no part {name}; there is: {names}"),
+                        format!("unknown date part {name}; supported parts: {names}"),
                     ));
                 };
                 self.bind(expr)?.part(*part).or_at(&[expr])
@@ -271,7 +268,7 @@ impl<'a> Binder<'a> {
                     }
                     _ => Err(Refusal::new(
                         expr.span(),
-                        "CEIL and FLOOR take a number; FLOOR(ts TO HOUR) cuts off a time",
+                        "CEIL and FLOOR expect one number; to truncate a timestamp, use FLOOR(ts TO HOUR)",
                     )),
                 }
             }
@@ -320,7 +317,7 @@ impl<'a> Binder<'a> {
             } => {
                 let (text, found) = (self.bind(expr)?, self.bind(pattern)?);
                 let Some(Value::Text(similar)) = found.as_literal() else {
-                    let message = "the pattern of SIMILAR TO is a text in single quotes, the same for all rows";
+                    let message = "the pattern of SIMILAR TO must be a string literal";
                     return Err(Refusal::new(pattern.span(), message));
                 };
                 let regex = Expr::literal(Value::Text(similar_as_regex(similar)));
@@ -341,16 +338,18 @@ impl<'a> Binder<'a> {
             }
             Ast::Subquery(query) => self.single(query),
             Ast::Exists { .. } | Ast::AnyOp { .. } | Ast::AllOp { .. } => self.subquery_predicate(ast),
-            Ast::Wildcard(_) | Ast::QualifiedWildcard(..) => Err(Refusal::new(ast.span(), "* is no value")),
+            Ast::Wildcard(_) | Ast::QualifiedWildcard(..) => {
+                Err(Refusal::new(ast.span(), "* is not allowed in an expression"))
+            }
             _ => Err(Refusal::new(
                 ast.span(),
-                "this kind of expression is not supported; there are + - * / % || = <> < <= > >= AND OR NOT, IS, IN, \
-                 BETWEEN, LIKE, CASE, CAST, EXTRACT and functions",
+                "unsupported expression; supported: + - * / % || = <> < <= > >= AND OR NOT, IS, IN, BETWEEN, \
+                 LIKE, CASE, CAST, EXTRACT and function calls",
             )),
         }
     }
 
-    /// A column, or a field of one that is a ROW.
+    /// Resolves a column, or a field of a ROW column.
     fn column(&self, path: &[Ident]) -> Result<Expr, Refusal> {
         if let Some(name) = path.first() {
             budget::at(name.span.start);
@@ -372,11 +371,14 @@ impl<'a> Binder<'a> {
         let known = match row.data_type() {
             DataType::Struct(fields) => super::error::listed(fields.iter().map(|field| field.name())),
             other => {
-                let message = format!("{row} is {}, which has no fields", crate::expr::type_name(other));
+                let message = format!(
+                    "cannot access a field of {row}, which has type {}",
+                    crate::expr::type_name(other)
+                );
                 return Err(Refusal::new(name.span, message));
             }
         };
-        let message = format!("{row} has no field {name}; it has: {known}");
+        let message = format!("{row} has no field `{name}`; available fields: {known}");
         let field = row.field(&name.value, name.quote_style.is_some());
         field.ok_or_else(|| Refusal::new(name.span, message))
     }
@@ -387,13 +389,13 @@ impl<'a> Binder<'a> {
             AccessExpr::Dot(Ast::Identifier(name)) => return self.field(value, name),
             AccessExpr::Subscript(Subscript::Index { index }) => index,
             _ => {
-                let message = "a part of a value is written a[1], m['key'] or r.name";
+                let message = "unsupported subscript; use a[1], m['key'] or r.name";
                 return Err(Refusal::new(root.span(), message));
             }
         };
         let key = self.bind(place)?;
         match (value.data_type(), key.as_literal()) {
-            // A MAP is a text that is JSON.
+            // A MAP is stored as JSON text.
             (DataType::Utf8, Some(Value::Text(key))) => {
                 let path = format!("$.\"{}\"", key.replace('\\', "\\\\").replace('"', "\\\""));
                 let path = Expr::literal(Value::Text(path));
@@ -404,7 +406,7 @@ impl<'a> Binder<'a> {
     }
 
     fn binary(&mut self, left: &Ast, op: &BinaryOperator, right: &Ast) -> Result<Expr, Refusal> {
-        // Months have no fixed length, and depend on the moment that they are added to.
+        // The length of an interval of months depends on the timestamp that it is added to.
         if let (BinaryOperator::Plus | BinaryOperator::Minus, Ast::Interval(interval)) = (op, right)
             && let Length::Months(months) = length_of(interval)?
         {
@@ -443,7 +445,7 @@ impl<'a> Binder<'a> {
                         let known = "+ - * / % || = <> < <= > >= AND OR";
                         return Err(Refusal::new(
                             right.span(),
-                            format!("there is no operator {op}; there is: {known}"),
+                            format!("unsupported operator {op}; supported operators: {known}"),
                         ));
                     }
                 };
@@ -453,7 +455,8 @@ impl<'a> Binder<'a> {
         Expr::compare(comparison, one, other).or_at(&[left, right])
     }
 
-    /// `json -> 'name'`, which may be an object, and `json ->> 'name'`, which is a text; or `row -> name`.
+    /// Binds `json -> 'name'`, which may return an object, `json ->> 'name'`, which returns a scalar as text, and `row
+    /// -> name`.
     fn member(&mut self, left: &Ast, is_text: bool, right: &Ast) -> Result<Expr, Refusal> {
         let value = self.bind(left)?;
         if let (DataType::Struct(_), Ast::Identifier(name)) = (value.data_type(), right) {
@@ -465,7 +468,7 @@ impl<'a> Binder<'a> {
             _ => {
                 return Err(Refusal::new(
                     right.span(),
-                    "the name of a member stands here, in single quotes",
+                    "expected a member name in single quotes, or an array index",
                 ));
             }
         };
@@ -487,7 +490,7 @@ impl<'a> Binder<'a> {
             UnaryOperator::Minus => self.bind(inner)?.negated().or_at(&[inner]),
             _ => Err(Refusal::new(
                 inner.span(),
-                format!("there is no operator {op}; there is: - + NOT"),
+                format!("unsupported unary operator {op}; supported operators: - + NOT"),
             )),
         }
     }
@@ -507,7 +510,7 @@ impl<'a> Binder<'a> {
                 _ => {
                     return Err(Refusal::new(
                         ast.span(),
-                        "the escape character is one character in single quotes",
+                        "ESCAPE must be a single character in single quotes",
                     ));
                 }
             },
@@ -531,7 +534,7 @@ impl<'a> Binder<'a> {
             };
         }
         if is_over(&name) {
-            let message = format!("{name} goes with OVER: {name}(...) OVER (PARTITION BY ... ORDER BY ...)");
+            let message = format!("{name} requires an OVER clause: {name}(...) OVER (PARTITION BY ... ORDER BY ...)");
             return Err(Refusal::new(span, message));
         }
         if let Some(bound) = window::bound(&name) {
@@ -542,7 +545,7 @@ impl<'a> Binder<'a> {
         }
         if window::is_window(&name) {
             let message = format!(
-                "{name} makes windows: it stands in FROM or in GROUP BY; {name}_START and {name}_END are values"
+                "{name} is only allowed in FROM and GROUP BY; select its bounds with {name}_START and {name}_END"
             );
             return Err(Refusal::new(span, message));
         }
@@ -550,7 +553,7 @@ impl<'a> Binder<'a> {
         let mut values = Vec::with_capacity(arguments.len());
         for (place, argument) in arguments.iter().enumerate() {
             values.push(match (name.as_str(), place, argument) {
-                // A unit is written without quotes here.
+                // The unit is a bare keyword here.
                 ("TIMESTAMPADD" | "TIMESTAMPDIFF", 0, Ast::Identifier(unit)) => {
                     Expr::literal(Value::Text(unit.value.clone()))
                 }
@@ -567,14 +570,14 @@ impl<'a> Binder<'a> {
         })
     }
 
-    /// Adds what rows are ordered by.
+    /// Binds an ORDER BY item and appends it to `order`.
     pub(super) fn ordered(&mut self, by: &OrderByExpr, order: &mut Vec<(Expr, Descending)>) -> Result<(), Refusal> {
         let expr = self.bind(&by.expr)?;
         add_order(expr, by, order)
     }
 }
 
-/// Adds something that rows are ordered by. NULLs come last, and with DESC first, unless it is said otherwise.
+/// Appends a sort key. By default NULLs sort last, and first with DESC.
 pub(super) fn add_order(expr: Expr, by: &OrderByExpr, order: &mut Vec<(Expr, Descending)>) -> Result<(), Refusal> {
     let OrderByExpr {
         expr: _,
@@ -582,10 +585,10 @@ pub(super) fn add_order(expr: Expr, by: &OrderByExpr, order: &mut Vec<(Expr, Des
         with_fill,
     } = by;
     let descending = match sort {
-        _ if with_fill.is_some() => return Err(Refusal::new(by.expr.span(), "there is no WITH FILL")),
+        _ if with_fill.is_some() => return Err(Refusal::new(by.expr.span(), "WITH FILL is not supported")),
         None | Some(OrderBySort::Asc) => false,
         Some(OrderBySort::Desc) => true,
-        Some(_) => return Err(Refusal::new(by.expr.span(), "the order is ASC or DESC")),
+        Some(_) => return Err(Refusal::new(by.expr.span(), "expected ASC or DESC")),
     };
     if let Some(first) = nulls_first.filter(|first| *first != descending) {
         order.push((expr.clone().is_null(), Descending(first)));
@@ -594,7 +597,7 @@ pub(super) fn add_order(expr: Expr, by: &OrderByExpr, order: &mut Vec<(Expr, Des
     Ok(())
 }
 
-/// The regular expression that says the same as a pattern of SIMILAR TO, whose signs % and _ are those of LIKE.
+/// Translates a SIMILAR TO pattern, in which % and _ work as in LIKE, to a regular expression.
 fn similar_as_regex(pattern: &str) -> String {
     let mut regex = "^(?s:".to_owned();
     let mut characters = pattern.chars();
@@ -615,7 +618,7 @@ fn similar_as_regex(pattern: &str) -> String {
     regex
 }
 
-/// A mistake in a call, at the argument that it is about.
+/// Positions a [`CallError`] at the offending argument.
 trait AtArgument {
     fn or_at(self, arguments: &[&Ast]) -> Result<Expr, Refusal>;
 }
@@ -651,17 +654,25 @@ pub(super) fn is_star(call: &Call) -> bool {
     }
 }
 
-/// The arguments of a function that has no names for them.
+/// Returns the arguments of a call, which must be positional.
 pub(super) fn arguments(call: &Call) -> Result<Vec<&Ast>, Refusal> {
     let span = call.name.span();
     let list = match &call.args {
         FunctionArguments::None => return Ok(Vec::new()),
         FunctionArguments::List(list) if list.clauses.is_empty() => &list.args,
-        _ => return Err(Refusal::new(span, "a function takes values with commas between them")),
+        _ => {
+            return Err(Refusal::new(
+                span,
+                "function arguments must be a comma-separated list of expressions",
+            ));
+        }
     };
     let each = list.iter().map(|argument| match argument {
         FunctionArg::Unnamed(FunctionArgExpr::Expr(expr)) => Ok(expr),
-        _ => Err(Refusal::new(span, format!("{} takes values, without names", call.name))),
+        _ => Err(Refusal::new(
+            span,
+            format!("{} does not support named or wildcard arguments", call.name),
+        )),
     });
     each.collect()
 }

@@ -1,5 +1,5 @@
-//! The items of FROM as the parser gives them. Each field is obeyed or refused: no pattern here has `..`, except for a whole kind of
-//! item that is refused.
+//! Table references and join operators in FROM, converted from the parser's AST. Every AST field is either used or
+//! rejected: no pattern here has `..`, except for a kind of item that is rejected as a whole.
 
 use sqlparser::ast::{
     Expr as Ast, FunctionArguments, Ident, Join, JoinConstraint, JoinOperator, Query, Spanned, TableAlias,
@@ -22,9 +22,9 @@ pub(super) struct Factor<'a> {
     pub(super) span: Span,
 }
 
-/// Where the rows of an item come from.
+/// The kind of a FROM item.
 pub(super) enum Rows<'a> {
-    /// A source, table or view, with the time behind FOR SYSTEM_TIME AS OF.
+    /// A source, table or view, with the expression of FOR SYSTEM_TIME AS OF.
     Named {
         name: &'a Ident,
         as_of: Option<&'a Ast>,
@@ -54,7 +54,7 @@ pub(super) struct Alias<'a> {
     pub(super) columns: Vec<Ident>,
 }
 
-/// Refuses the first of some clauses that is there. Stored jobs may have those that earlier releases ignored.
+/// Rejects the first clause that is present. Stored jobs are exempt, because earlier releases ignored these clauses.
 fn unsupported(span: Span, clauses: &[(bool, &str)]) -> Result<(), Refusal> {
     match clauses.iter().find(|(is_there, _)| *is_there) {
         Some((_, what)) if !accepted::is_accepted() => Err(Refusal::new(span, format!("FROM does not support {what}"))),
@@ -62,7 +62,7 @@ fn unsupported(span: Span, clauses: &[(bool, &str)]) -> Result<(), Refusal> {
     }
 }
 
-const SAMPLE: &str = "TABLESAMPLE; WHERE RAND() < 0.1 draws a sample";
+const SAMPLE: &str = "TABLESAMPLE; use WHERE RAND() < 0.1";
 
 impl<'a> Factor<'a> {
     pub(super) fn of(factor: &'a TableFactor) -> Result<Factor<'a>, Refusal> {
@@ -84,10 +84,10 @@ impl<'a> Factor<'a> {
                 let clauses = [
                     (!with_hints.is_empty(), "table hints"),
                     (!partitions.is_empty(), "PARTITION; filter with WHERE"),
-                    (json_path.is_some(), "a path behind a table; use UNNEST"),
+                    (json_path.is_some(), "a JSON path after a table; use UNNEST"),
                     (sample.is_some(), SAMPLE),
                     (!index_directives.is_empty(), "index hints"),
-                    (inheritance.is_some(), "ONLY or * with a table"),
+                    (inheritance.is_some(), "table inheritance (ONLY or *)"),
                 ];
                 unsupported(span, &clauses)?;
                 let rows = table(name, args.as_ref(), version.as_ref(), *with_ordinality, span)?;
@@ -104,7 +104,7 @@ impl<'a> Factor<'a> {
                 (Rows::Query { query, lateral }, alias)
             }
             TableFactor::TableFunction { expr, alias } => (wrapped_function(expr, span)?, alias),
-            // The arguments of UNNEST may name the tables before it with and without LATERAL.
+            // UNNEST may reference the preceding tables with or without LATERAL.
             TableFactor::Function {
                 lateral: _,
                 name,
@@ -120,7 +120,10 @@ impl<'a> Factor<'a> {
                 with_ordinality,
             } => {
                 let has_offset = *with_offset || with_offset_alias.is_some();
-                unsupported(span, &[(has_offset, "WITH OFFSET; WITH ORDINALITY counts from 1")])?;
+                unsupported(
+                    span,
+                    &[(has_offset, "WITH OFFSET; use WITH ORDINALITY, which counts from 1")],
+                )?;
                 let [array] = &array_exprs[..] else {
                     return Err(Refusal::new(span, ONE_ARRAY));
                 };
@@ -132,11 +135,13 @@ impl<'a> Factor<'a> {
                 alias,
             } => (Rows::Joins(table_with_joins), alias),
             TableFactor::MatchRecognize { .. } => {
-                let message = "there is no MATCH_RECOGNIZE; LAG(...) OVER (...) finds patterns of a fixed length";
+                let message =
+                    "MATCH_RECOGNIZE is not supported; use LAG(...) OVER (...) for patterns of a fixed length";
                 return Err(Refusal::new(span, message));
             }
             TableFactor::Pivot { .. } | TableFactor::Unpivot { .. } | TableFactor::UnpivotExpr { .. } => {
-                let message = "there is no PIVOT or UNPIVOT; use aggregates with FILTER (WHERE ...), or UNION ALL";
+                let message =
+                    "PIVOT and UNPIVOT are not supported; use aggregates with FILTER (WHERE ...), or UNION ALL";
                 return Err(Refusal::new(span, message));
             }
             TableFactor::JsonTable { .. }
@@ -144,7 +149,7 @@ impl<'a> Factor<'a> {
             | TableFactor::XmlTable { .. }
             | TableFactor::SemanticView { .. } => {
                 let message =
-                    "rows come FROM a source, a table, a view, a query in parentheses, TUMBLE, HOP or SESSION";
+                    "unsupported item in FROM; expected a source, table, view, subquery, TUMBLE, HOP or SESSION";
                 return Err(Refusal::new(span, message));
             }
         };
@@ -153,9 +158,9 @@ impl<'a> Factor<'a> {
     }
 }
 
-const ONE_ARRAY: &str = "UNNEST takes one array";
+const ONE_ARRAY: &str = "UNNEST expects exactly one array";
 
-/// A name, with or without arguments.
+/// Converts a table name or a call of a table function.
 fn table<'a>(
     name: &'a ObjectName,
     args: Option<&'a TableFunctionArgs>,
@@ -167,14 +172,14 @@ fn table<'a>(
         None => None,
         Some(TableVersion::ForSystemTimeAsOf(time)) => Some(time),
         Some(_) => {
-            let message = "a table is read FOR SYSTEM_TIME AS OF ..., or as it is";
+            let message = "unsupported table version clause; use FOR SYSTEM_TIME AS OF";
             return Err(Refusal::new(span, message));
         }
     };
     if let Some(TableFunctionArgs { args, settings }) = args {
         let clauses = [
             (settings.is_some(), "SETTINGS"),
-            (as_of.is_some(), "FOR SYSTEM_TIME AS OF behind a table function"),
+            (as_of.is_some(), "FOR SYSTEM_TIME AS OF after a table function"),
         ];
         unsupported(span, &clauses)?;
         return function(name, args, with_ordinality, span);
@@ -182,11 +187,11 @@ fn table<'a>(
     unsupported(span, &[(with_ordinality, ORDINALITY)])?;
     match &name.0[..] {
         [part] if let Some(name) = part.as_ident() => Ok(Rows::Named { name, as_of }),
-        _ => Err(Refusal::new(name.span(), "a table has a name without dots")),
+        _ => Err(Refusal::new(name.span(), "qualified table names are not supported")),
     }
 }
 
-const ORDINALITY: &str = "WITH ORDINALITY, except behind UNNEST";
+const ORDINALITY: &str = "WITH ORDINALITY, except after UNNEST";
 
 fn function<'a>(
     name: &'a ObjectName,
@@ -210,10 +215,13 @@ fn wrapped_function(expr: &Ast, span: Span) -> Result<Rows<'_>, Refusal> {
         && let FunctionArguments::List(list) = &call.args
     {
         modifiers::check(&plain_text(&call.name).to_ascii_uppercase(), call)?;
-        unsupported(span, &[(call.over.is_some(), "OVER behind a table function")])?;
+        unsupported(span, &[(call.over.is_some(), "OVER after a table function")])?;
         return function(&call.name, &list.args, false, span);
     }
-    Err(Refusal::new(span, "TABLE(...) is around TUMBLE, HOP or SESSION"))
+    Err(Refusal::new(
+        span,
+        "TABLE(...) must contain a call of TUMBLE, HOP or SESSION",
+    ))
 }
 
 impl<'a> Alias<'a> {
@@ -224,11 +232,14 @@ impl<'a> Alias<'a> {
             columns,
             at,
         } = alias;
-        // The parser takes this kind of join for an alias and a cross join.
+        // The parser reads POSITIONAL JOIN as an alias followed by a cross join.
         let is_positional = !explicit && name.quote_style.is_none() && name.value.eq_ignore_ascii_case("POSITIONAL");
         let clauses = [
-            (at.is_some(), "AT behind an alias; use WITH ORDINALITY"),
-            (is_positional, "POSITIONAL JOIN; an alias of this name needs AS"),
+            (at.is_some(), "AT after an alias; use WITH ORDINALITY"),
+            (
+                is_positional,
+                "POSITIONAL JOIN; to use this word as an alias, write AS before it",
+            ),
         ];
         unsupported(name.span, &clauses)?;
         let column = |TableAliasColumnDef { name, data_type }: &TableAliasColumnDef| {
@@ -244,7 +255,7 @@ impl<'a> Alias<'a> {
 
 /// The kind and the condition of a join.
 pub(super) fn join_of(join: &Join) -> Result<(JoinKind, Constraint<'_>), Refusal> {
-    // GLOBAL only says where another engine runs the join.
+    // GLOBAL is only a placement hint for other engines.
     let Join {
         relation,
         global: _,
@@ -264,18 +275,20 @@ pub(super) fn join_of(join: &Join) -> Result<(JoinKind, Constraint<'_>), Refusal
         | JoinOperator::Anti(_)
         | JoinOperator::LeftAnti(_)
         | JoinOperator::RightAnti(_) => {
-            return refused("there is no SEMI or ANTI JOIN; use WHERE EXISTS (...) or WHERE NOT EXISTS (...)");
+            return refused(
+                "SEMI JOIN and ANTI JOIN are not supported; use WHERE EXISTS (...) or WHERE NOT EXISTS (...)",
+            );
         }
         JoinOperator::CrossApply | JoinOperator::OuterApply => {
-            return refused("there is no APPLY; use CROSS JOIN LATERAL (...) or LEFT JOIN LATERAL (...) ON TRUE");
+            return refused("APPLY is not supported; use CROSS JOIN LATERAL (...) or LEFT JOIN LATERAL (...) ON TRUE");
         }
         JoinOperator::AsOf { .. } => {
-            return refused("there is no ASOF JOIN; join a TABLE FOR SYSTEM_TIME AS OF a time");
+            return refused("ASOF JOIN is not supported; join a TABLE with FOR SYSTEM_TIME AS OF");
         }
         JoinOperator::ArrayJoin | JoinOperator::LeftArrayJoin | JoinOperator::InnerArrayJoin => {
-            return refused("there is no ARRAY JOIN; use CROSS JOIN UNNEST(...)");
+            return refused("ARRAY JOIN is not supported; use CROSS JOIN UNNEST(...)");
         }
-        JoinOperator::StraightJoin(_) => return refused("there is no STRAIGHT_JOIN; use JOIN"),
+        JoinOperator::StraightJoin(_) => return refused("STRAIGHT_JOIN is not supported; use JOIN"),
     };
     let constraint = match constraint {
         JoinConstraint::None => Constraint::None,
@@ -283,11 +296,11 @@ pub(super) fn join_of(join: &Join) -> Result<(JoinKind, Constraint<'_>), Refusal
         JoinConstraint::Natural => Constraint::Natural,
         JoinConstraint::Using(names) => {
             let is_qualified = names.iter().any(|name| name.0.len() > 1);
-            unsupported(relation.span(), &[(is_qualified, "names with dots in USING")])?;
+            unsupported(relation.span(), &[(is_qualified, "qualified names in USING")])?;
             let idents = names.iter().filter_map(|name| name.0.first()?.as_ident().cloned());
             Constraint::Using(idents.collect())
         }
-        JoinConstraint::UsingAlias(..) => return refused("USING (...) takes no alias"),
+        JoinConstraint::UsingAlias(..) => return refused("USING (...) does not support an alias"),
     };
     Ok((kind, constraint))
 }

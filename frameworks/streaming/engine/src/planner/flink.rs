@@ -1,36 +1,35 @@
-//! Options in the notation of Flink and of those who follow it, as the options that they are here.
+//! Translates the connector options of Flink, and of engines that follow its syntax, to native options.
 //!
-//! What has no meaning here is left out: a job restarts from its snapshots and never fails because of a record, whatever the
-//! script says of that. What has another meaning is refused with what to write.
+//! Options without an effect here are dropped: a job always restarts from its snapshots, and never fails because of a
+//! bad record. Options that would behave differently are rejected with a hint.
 
 use sqlparser::ast::{DataType, TimezoneInfo};
 
 use super::error::Refusal;
 use super::parse::{ColumnKind, Declaration, Setting};
 
-/// The option that PARTITIONED BY stands for.
+/// The option that PARTITIONED BY maps to.
 pub(super) const PARTITIONED_BY: &str = "partition_by";
 
-/// Whether rows are read or written.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Role {
     Source,
     Sink,
 }
 
-/// What becomes of an option.
-enum Made {
-    /// Another name, and perhaps another value.
+/// The translation of one option.
+enum Translation {
+    /// The native options that replace it.
     Options(Vec<(&'static str, String)>),
-    Nothing,
-    /// It is no option of Flink's.
-    Same,
-    /// It has no counterpart: what to write instead.
+    Ignored,
+    /// It is not a Flink option.
+    Unchanged,
+    /// It has no equivalent. Holds the error message.
     Refused(String),
 }
 
-/// Keys that only have another name.
-const NAMES: [(&str, &str); 21] = [
+/// Options that are only renamed.
+const RENAMED: [(&str, &str); 21] = [
     ("properties.bootstrap.servers", "brokers"),
     ("bootstrap_servers", "brokers"),
     ("properties.client.id", "client_id"),
@@ -54,8 +53,8 @@ const NAMES: [(&str, &str); 21] = [
     ("scan.startup.timestamp-millis", "start"),
 ];
 
-/// Keys that change nothing here, and those that begin with one that ends with a point or a hyphen.
-const WITHOUT_MEANING: [&str; 33] = [
+/// Options without an effect. An entry that ends with a dot or a hyphen is a prefix.
+const IGNORED: [&str; 33] = [
     "scan.parallelism",
     "sink.parallelism",
     "scan.watermark.",
@@ -91,8 +90,8 @@ const WITHOUT_MEANING: [&str; 33] = [
     "byte-delimiter",
 ];
 
-/// Keys of Flink before 1.11 that change nothing here.
-const OLD_WITHOUT_MEANING: [&str; 6] = [
+/// Options of Flink before 1.11 without an effect.
+const LEGACY_IGNORED: [&str; 6] = [
     "connector.version",
     "connector.property-version",
     "connector.properties.zookeeper.connect",
@@ -101,9 +100,9 @@ const OLD_WITHOUT_MEANING: [&str; 6] = [
     "update-mode",
 ];
 
-/// The same declaration with the options that are meant.
+/// Returns the declaration with native options.
 pub(super) fn translated(declaration: &Declaration, role: Role) -> Result<Declaration, Refusal> {
-    let declaration = &with_present_names(declaration);
+    let declaration = &rename_legacy_options(declaration);
     let mut made = declaration.clone();
     made.options.clear();
     let value_of = |key: &str| {
@@ -113,13 +112,13 @@ pub(super) fn translated(declaration: &Declaration, role: Role) -> Result<Declar
     let of_flink = matches!(value_of("connector"), Some("filesystem" | "datagen" | "upsert-kafka"));
     for setting in &declaration.options {
         let options = match option(&setting.key, &setting.value, role, &value_of) {
-            Made::Same => vec![(setting.key.clone(), setting.value.clone())],
-            Made::Nothing => Vec::new(),
-            Made::Options(options) => options
+            Translation::Unchanged => vec![(setting.key.clone(), setting.value.clone())],
+            Translation::Ignored => Vec::new(),
+            Translation::Options(options) => options
                 .into_iter()
                 .map(|(key, value)| (key.to_owned(), value))
                 .collect(),
-            Made::Refused(message) => return Err(Refusal::new(setting.at, message)),
+            Translation::Refused(message) => return Err(Refusal::new(setting.at, message)),
         };
         let at = setting.at;
         let options = options.into_iter().map(|(key, value)| Setting { key, value, at });
@@ -133,7 +132,7 @@ pub(super) fn translated(declaration: &Declaration, role: Role) -> Result<Declar
         options.any(|setting| setting.key == key && (value.is_empty() || setting.value == value))
     };
     if role == Role::Sink && is("connector", "kafka") && !is("key", "") {
-        // The topic has the last row of each key.
+        // The primary key becomes the record key, so that the topic holds the latest row of each key.
         let names: Vec<String> = made.primary_key.drain(..).map(|name| name.value).collect();
         if let (false, Some(at)) = (names.is_empty(), made.options.first().map(|setting| setting.at)) {
             let (key, value) = ("key".to_owned(), names.join(","));
@@ -144,13 +143,12 @@ pub(super) fn translated(declaration: &Declaration, role: Role) -> Result<Declar
 }
 
 /// Renames the options of Flink before 1.11, such as `connector.type` and `format.field-delimiter`.
-fn with_present_names(declaration: &Declaration) -> Declaration {
+fn rename_legacy_options(declaration: &Declaration) -> Declaration {
     let mut made = declaration.clone();
     if !made.options.iter().any(|setting| setting.key == "connector.type") {
         return made;
     }
-    made.options
-        .retain(|setting| !OLD_WITHOUT_MEANING.contains(&&*setting.key));
+    made.options.retain(|setting| !LEGACY_IGNORED.contains(&&*setting.key));
     for setting in &mut made.options {
         setting.key = match setting.key.split_once('.') {
             Some((name @ ("connector" | "format"), "type")) => name.to_owned(),
@@ -166,7 +164,7 @@ fn with_present_names(declaration: &Declaration) -> Declaration {
     made
 }
 
-/// What Flink does where nothing is said.
+/// Adds Flink's defaults where they differ from the native ones.
 fn defaults(declaration: &Declaration, made: &mut Declaration) {
     let Some(at) = made.options.first().map(|setting| setting.at) else {
         return;
@@ -204,11 +202,11 @@ fn defaults(declaration: &Declaration, made: &mut Declaration) {
     }
 }
 
-fn option<'a>(key: &str, value: &str, role: Role, value_of: &dyn Fn(&str) -> Option<&'a str>) -> Made {
-    let one = |key: &'static str, value: &str| Made::Options(vec![(key, value.to_owned())]);
+fn option<'a>(key: &str, value: &str, role: Role, value_of: &dyn Fn(&str) -> Option<&'a str>) -> Translation {
+    let one = |key: &'static str, value: &str| Translation::Options(vec![(key, value.to_owned())]);
     let connector = value_of("connector").unwrap_or_default();
     let startup = value_of("scan.startup.mode");
-    if let Some((_, name)) = NAMES.iter().find(|(known, _)| *known == key) {
+    if let Some((_, name)) = RENAMED.iter().find(|(known, _)| *known == key) {
         return match *name {
             "format" => one("format", format(value)),
             "isolation" | "compression" => one(name, &value.to_ascii_lowercase()),
@@ -219,40 +217,44 @@ fn option<'a>(key: &str, value: &str, role: Role, value_of: &dyn Fn(&str) -> Opt
         true => key.starts_with(**known),
         false => key == **known,
     };
-    if WITHOUT_MEANING.iter().find(is_without).is_some() {
-        return Made::Nothing;
+    if IGNORED.iter().find(is_without).is_some() {
+        return Translation::Ignored;
     }
     match key {
         "connector" => match value {
             "filesystem" | "single_file" => one("connector", "files"),
             "datagen" => one("connector", "generator"),
             "upsert-kafka" => one("connector", "kafka"),
-            _ => Made::Same,
+            _ => Translation::Unchanged,
         },
         "format" => one("format", format(value)),
         "path" => {
             let path = value.strip_prefix("file://").unwrap_or(value);
-            // A directory stands for the files in it.
+            // A directory means all files in it.
             let all = role == Role::Source && path.ends_with('/') && connector == "filesystem";
             one("path", &format!("{path}{}", if all { "*" } else { "" }))
         }
-        PARTITIONED_BY if role == Role::Source => Made::Nothing,
-        // Arroyo tells the two apart by this.
-        "type" if matches!(value, "source" | "sink" | "lookup") => Made::Nothing,
+        PARTITIONED_BY if role == Role::Source => Translation::Ignored,
+        // Arroyo uses this option to distinguish sources from sinks.
+        "type" if matches!(value, "source" | "sink" | "lookup") => Translation::Ignored,
         "scan.startup.mode" | "source.offset" => match value {
             "earliest-offset" | "earliest" | "group-offsets" | "group" => one("start", "earliest"),
             "latest-offset" | "latest" => one("start", "latest"),
-            "timestamp" => Made::Nothing,
-            _ => Made::Refused("a source begins at start = 'earliest', 'latest', or a time".to_owned()),
+            "timestamp" => Translation::Ignored,
+            _ => Translation::Refused(
+                "unsupported startup mode; use start = 'earliest', 'latest' or a timestamp".to_owned(),
+            ),
         },
         "properties.auto.offset.reset" | "auto.offset.reset" => match startup {
-            Some(_) => Made::Nothing,
+            Some(_) => Translation::Ignored,
             None => one("start", value),
         },
         "scan.bounded.mode" => match value {
             "latest-offset" => one("end", "latest"),
-            "unbounded" => Made::Nothing,
-            _ => Made::Refused("a source ends with end = 'latest', or never".to_owned()),
+            "unbounded" => Translation::Ignored,
+            _ => Translation::Refused(
+                "unsupported bounded mode; use end = 'latest', or omit the option for an unbounded source".to_owned(),
+            ),
         },
         "source.monitor-interval" => one("bounded", "false"),
         "sink.delivery-guarantee" | "sink.commit_mode" => match value {
@@ -261,39 +263,43 @@ fn option<'a>(key: &str, value: &str, role: Role, value_of: &dyn Fn(&str) -> Opt
         },
         "sink.rolling-policy.file-size" => match bytes(value) {
             Some(bytes) => one("roll_bytes", &bytes.to_string()),
-            None => Made::Refused("a file ends with roll_bytes = '134217728'".to_owned()),
+            None => Translation::Refused(
+                "invalid file size; use a number of bytes, as in roll_bytes = '134217728'".to_owned(),
+            ),
         },
         "sink.rolling-policy.rollover-interval" => match milliseconds(value) {
             Some(ms) => one("roll_ms", &ms.to_string()),
-            None => Made::Refused("a file ends with roll_ms = '60000'".to_owned()),
+            None => {
+                Translation::Refused("invalid rollover interval; use milliseconds, as in roll_ms = '60000'".to_owned())
+            }
         },
         "scan.topic-partition-discovery.interval" => match milliseconds(value) {
             Some(ms) if ms > 0 => one("look_ms", &ms.to_string()),
-            _ => Made::Nothing,
+            _ => Translation::Ignored,
         },
-        _ if key.starts_with("sink.rolling-policy.") => Made::Nothing,
+        _ if key.starts_with("sink.rolling-policy.") => Translation::Ignored,
         "key.fields" if role == Role::Sink => one("key", &value.replace(';', ",")),
-        "key.format" | "key.fields" | "key.fields-prefix" => Made::Nothing,
+        "key.format" | "key.fields" | "key.fields-prefix" => Translation::Ignored,
         "csv.disable-quote-character" | "value.csv.disable-quote-character" => match value {
             "true" => one("quote", ""),
-            _ => Made::Nothing,
+            _ => Translation::Ignored,
         },
         "hostname" => match value_of("port") {
             Some(port) => one("address", &format!("tcp://{value}:{port}")),
-            None => Made::Same,
+            None => Translation::Unchanged,
         },
-        "port" if value_of("hostname").is_some() => Made::Nothing,
+        "port" if value_of("hostname").is_some() => Translation::Ignored,
         "properties.security.protocol" => match value.to_ascii_uppercase().as_str() {
             "SSL" | "SASL_SSL" => one("tls", "true"),
-            _ => Made::Nothing,
+            _ => Translation::Ignored,
         },
         "properties.sasl.mechanism" => one("sasl", &value.to_ascii_lowercase()),
         "properties.sasl.jaas.config" => login(value),
-        _ => Made::Same,
+        _ => Translation::Unchanged,
     }
 }
 
-/// What a format is called here.
+/// Translates a format name.
 fn format(name: &str) -> &str {
     match name {
         "debezium-json" | "debezium_json" => "debezium",
@@ -302,20 +308,25 @@ fn format(name: &str) -> &str {
     }
 }
 
-/// The user and the password of a line like `...ScramLoginModule required username="ada" password="...";`.
-fn login(text: &str) -> Made {
+/// Extracts the user and the password from a JAAS line such as `...ScramLoginModule required username="ada"
+/// password="...";`.
+fn login(text: &str) -> Translation {
     let value = |key: &str| {
         let (_, behind) = text.split_once(&format!("{key}="))?;
         let quote = behind.chars().next().filter(|quote| ['"', '\''].contains(quote))?;
         Some(behind[1..].split_once(quote)?.0.to_owned())
     };
     match (value("username"), value("password")) {
-        (Some(user), Some(password)) => Made::Options(vec![("sasl.user", user), ("sasl.password", password)]),
-        _ => Made::Refused("a login has sasl = 'plain', sasl.user and sasl.password_file".to_owned()),
+        (Some(user), Some(password)) => Translation::Options(vec![("sasl.user", user), ("sasl.password", password)]),
+        _ => Translation::Refused(
+            "the JAAS configuration has no username and password; use sasl = 'plain', sasl.user and \
+         sasl.password_file"
+                .to_owned(),
+        ),
     }
 }
 
-/// A number and the unit behind it.
+/// Splits a text into a number and its unit.
 fn with_unit(text: &str) -> Option<(u64, String)> {
     let digits = text.trim().bytes().take_while(u8::is_ascii_digit).count();
     let (number, unit) = text.trim().split_at(digits);
@@ -347,10 +358,10 @@ fn milliseconds(text: &str) -> Option<u64> {
     number.checked_mul(factor)
 }
 
-/// The setting that says after how long state is forgotten.
+/// Flink's setting for the time to live of state.
 pub(super) const STATE_TTL: &str = "table.exec.state.ttl";
 
-/// What `SET 'key' = 'value'` says, of which nothing is kept: it is refused where that would give other rows.
+/// Checks `SET 'key' = 'value'`. Such settings are ignored, so one that would change the results is rejected.
 pub(super) fn session(key: &str, value: &str) -> Result<(), String> {
     let same = match key {
         "auto.offset.reset" => value == "earliest",
@@ -360,15 +371,20 @@ pub(super) fn session(key: &str, value: &str) -> Result<(), String> {
     };
     match key {
         _ if same => Ok(()),
-        "auto.offset.reset" => Err("a source says where it begins: start = 'latest'".to_owned()),
+        "auto.offset.reset" => Err("this setting is not supported; set start = 'latest' on the source".to_owned()),
         "table.local-time-zone" => Err(format!(
-            "moments are UTC; ts AT TIME ZONE '{value}' is the clock of a place, and a window takes zone => '{value}'"
+            "the session time zone is always UTC; use ts AT TIME ZONE '{value}' for local time, and zone => \
+             '{value}' for windows"
         )),
-        _ => Err("a source says that it ends: bounded = TRUE for files, end = 'latest' for Kafka".to_owned()),
+        _ => Err(
+            "only the streaming runtime mode is supported; make the sources bounded with bounded = TRUE for files, \
+         or end = 'latest' for Kafka"
+                .to_owned(),
+        ),
     }
 }
 
-/// The column in which a connector gives what Flink calls metadata, and its type.
+/// Returns the name and type of the connector column for a Flink metadata key.
 pub(super) fn metadata(key: &str) -> Result<(&'static str, DataType), String> {
     Ok(match key {
         "timestamp" => ("kafka_timestamp", DataType::Timestamp(None, TimezoneInfo::None)),
@@ -379,7 +395,7 @@ pub(super) fn metadata(key: &str) -> Result<(&'static str, DataType), String> {
         "key" => ("kafka_key", DataType::Text),
         _ => {
             return Err(format!(
-                "there is no metadata '{key}'; there is: timestamp, topic, partition, offset, key, headers"
+                "unknown metadata key '{key}'; supported keys: timestamp, topic, partition, offset, key, headers"
             ));
         }
     })

@@ -1,57 +1,58 @@
-//! Words of other streaming languages, and what is written here in their place.
+//! Hints for syntax errors that are caused by keywords of other streaming SQL dialects.
 
 use sqlparser::tokenizer::{Location, Token, TokenWithSpan};
 
 use super::error::Refusal;
 
-/// What is written for a word that is not known here.
-const WORDS: &[(&str, &str)] = &[
-    ("EMIT", "leave EMIT out: the row of a window comes when it is over"),
+/// The hint for each keyword.
+const HINTS: &[(&str, &str)] = &[
+    ("EMIT", "remove EMIT: a window emits its row when it closes"),
     (
         "WITHIN",
-        "how near the times of two rows are is a condition: ON a.id = b.id AND b.ts BETWEEN a.ts AND a.ts + INTERVAL '1' HOUR",
+        "write the time bound as a join condition: ON a.id = b.id AND b.ts BETWEEN a.ts AND a.ts + INTERVAL \
+         '1' HOUR",
     ),
     (
         "WINDOW",
-        "windows stand in FROM: TUMBLE(table, ts, INTERVAL '30' SECOND), HOP and SESSION",
+        "define windows in FROM with TUMBLE(table, ts, INTERVAL '30' SECOND), HOP or SESSION",
     ),
     (
         "MATCH_RECOGNIZE",
-        "there is no pattern matching: LAG and LEAD with OVER compare neighbouring rows, and a program in Rust can match longer patterns",
+        "pattern matching is not supported: use LAG and LEAD with OVER to compare adjacent rows, or the Rust \
+         API for longer patterns",
     ),
-    ("MULTISET", "a list of values is an ARRAY<...>"),
+    ("MULTISET", "use ARRAY<...> for a list of values"),
     (
         "STREAM",
-        "a stream is declared by CREATE SOURCE name (...) WITH (connector = 'kafka', brokers = 'host:9092', topic = 'orders', format = 'json')",
+        "declare a stream with CREATE SOURCE name (...) WITH (connector = 'kafka', brokers = 'host:9092', \
+         topic = 'orders', format = 'json')",
     ),
     (
         "SUBSCRIBE",
-        "`proffer stream try` prints the rows of a query as they come",
+        "use `proffer stream try` to print the rows of a query continuously",
     ),
     (
         "GRACE",
-        "a window takes late rows for longer with lateness => INTERVAL '1' MINUTE",
+        "to accept late rows, pass lateness => INTERVAL '1' MINUTE to the window",
     ),
-    ("PARTITION", "the key of Kafka's records is the option key of a sink"),
-    (
-        "ENVELOPE",
-        "a later row replaces one with the same key in CREATE TABLE ... PRIMARY KEY",
-    ),
+    ("PARTITION", "set the key of Kafka records with the sink option `key`"),
+    ("ENVELOPE", "for upserts, use CREATE TABLE ... PRIMARY KEY"),
     (
         "CONNECTION",
-        "where rows come from stands in WITH (connector = 'kafka', brokers = 'host:9092', topic = 'orders')",
+        "put connection settings in WITH (connector = 'kafka', brokers = 'host:9092', topic = 'orders')",
     ),
     (
         "INCLUDE",
-        "what Kafka knows of a record are the columns kafka_key, kafka_timestamp, kafka_partition and kafka_offset",
+        "read Kafka metadata from the columns kafka_key, kafka_timestamp, kafka_partition and kafka_offset",
     ),
 ];
 
-/// How many tokens before a mistake may be its cause: a word that nobody knows is first taken for a name.
-const BACK: usize = 4;
+/// The number of tokens before an error that are searched. An unknown keyword first parses as a name, so the error
+/// comes later.
+const LOOKBEHIND_TOKENS: usize = 4;
 
-/// Adds to a mistake what would be written in place of a word shortly before it, if that is of another language.
-pub(super) fn hinted(refusal: Refusal, tokens: &[TokenWithSpan]) -> Refusal {
+/// Appends a hint to a syntax error if a keyword of another dialect shortly precedes it.
+pub(super) fn with_dialect_hint(refusal: Refusal, tokens: &[TokenWithSpan]) -> Refusal {
     let before = |token: &&TokenWithSpan| place(token.span.start) <= place(refusal.at);
     let words = tokens.iter().take_while(before).filter_map(|token| match &token.token {
         Token::Whitespace(_) => None,
@@ -59,9 +60,9 @@ pub(super) fn hinted(refusal: Refusal, tokens: &[TokenWithSpan]) -> Refusal {
         _ => Some(String::new()),
     });
     let words: Vec<String> = words.collect();
-    let last = words.iter().rev().take(BACK);
+    let last = words.iter().rev().take(LOOKBEHIND_TOKENS);
     let hint = last
-        .filter_map(|word| WORDS.iter().find(|(known, _)| known == word))
+        .filter_map(|word| HINTS.iter().find(|(known, _)| known == word))
         .next();
     match hint {
         Some((_, hint)) => Refusal::new(refusal.at, format!("{}; {hint}", refusal.message)),

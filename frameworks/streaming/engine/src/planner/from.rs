@@ -1,4 +1,4 @@
-//! FROM and WHERE: tables, windows over them, subqueries, and what joins them.
+//! Planning of FROM and WHERE: tables, window functions, subqueries and their joins.
 
 use sqlparser::ast::{Expr as Ast, FunctionArg, FunctionArgExpr, Join, Query, Select, Spanned, TableWithJoins};
 use sqlparser::tokenizer::Span;
@@ -21,14 +21,14 @@ use crate::plan::{Descending, JoinKind, Kind};
 
 /// The tables of one FROM that are planned so far.
 #[derive(Default)]
-struct Tables<'a> {
+struct FromList<'a> {
     parts: Vec<Part<'a>>,
-    /// The part of WHERE that may be applied as soon as its columns are there.
+    /// The part of WHERE that may be applied as soon as its columns are available.
     early: Option<&'a Ast>,
 }
 
 impl Planner {
-    /// The rows that a SELECT looks at.
+    /// Plans the FROM and WHERE of a SELECT.
     pub(super) fn from(&mut self, select: &Select, near: &Near, scope: &str) -> Result<Relation, Refusal> {
         let (partners, selection) = match &select.selection {
             Some(condition) => within::taken_apart(condition),
@@ -44,11 +44,11 @@ impl Planner {
         let mut relation = match parts.len() {
             0 => {
                 let relation = self.one_row(scope)?;
-                self.alone(relation, selection.as_ref(), scope)?
+                self.filter_single(relation, selection.as_ref(), scope)?
             }
             1 => {
                 let relation = parts.remove(0).relation;
-                self.alone(relation, selection.as_ref(), scope)?
+                self.filter_single(relation, selection.as_ref(), scope)?
             }
             _ => self.joined(parts, selection.as_ref(), scope)?,
         };
@@ -71,7 +71,7 @@ impl Planner {
     ) -> Result<Vec<Part<'a>>, Refusal> {
         let pads_left = |join: &Join| matches!(join_of(join), Ok((JoinKind::Right | JoinKind::Full, _)));
         let is_padded = list.first().is_some_and(|item| item.joins.iter().any(pads_left));
-        let mut tables = Tables {
+        let mut tables = FromList {
             parts: Vec::new(),
             early: selection.filter(|_| !is_padded && !accepted::is_version_1()),
         };
@@ -92,16 +92,16 @@ impl Planner {
         Ok(tables.parts)
     }
 
-    /// Joins in parentheses.
+    /// Plans a parenthesized join.
     fn nested(&mut self, joins: &TableWithJoins, near: &Near, scope: &str) -> Result<Relation, Refusal> {
         let parts = self.parts_of(std::slice::from_ref(joins), None, near, scope)?;
         self.joined(parts, None, scope)
     }
 
-    /// Adds an item that stands behind a JOIN, or else behind FROM or a comma.
+    /// Adds a FROM item. `join` is `None` for the first item and after a comma.
     fn add_part<'a>(
         &mut self,
-        tables: &mut Tables<'a>,
+        tables: &mut FromList<'a>,
         factor: &Factor<'_>,
         join: Option<(JoinKind, Constraint<'a>)>,
         near: &Near,
@@ -154,10 +154,10 @@ impl Planner {
         Ok(())
     }
 
-    /// Puts the elements of an array beside the rows of the tables before it.
+    /// Joins UNNEST to the preceding tables.
     fn join_elements(
         &mut self,
-        tables: &mut Tables<'_>,
+        tables: &mut FromList<'_>,
         array: &Unnested<'_>,
         (outer, constraint): (JoinKind, Constraint<'_>),
         span: Span,
@@ -178,7 +178,7 @@ impl Planner {
             (JoinKind::Left, None) if is_on => {}
             _ if accepted::is_accepted() => {}
             _ => {
-                let message = "UNNEST is joined by CROSS JOIN, JOIN ... ON a condition, or LEFT JOIN ... ON TRUE";
+                let message = "UNNEST only supports CROSS JOIN, JOIN ... ON, and LEFT JOIN ... ON TRUE";
                 return Err(Refusal::new(span, message));
             }
         }
@@ -186,11 +186,11 @@ impl Planner {
         Ok(())
     }
 
-    /// A query behind LATERAL, and the conditions that join its keys to the tables before it.
+    /// Plans a LATERAL subquery. Also returns the conditions that join its keys to the preceding tables.
     fn lateral(
         &mut self,
         query: &Query,
-        tables: &mut Tables<'_>,
+        tables: &mut FromList<'_>,
         near: &Near,
         scope: &str,
     ) -> Result<(Relation, Vec<Expr>), Refusal> {
@@ -221,8 +221,8 @@ impl Planner {
         Ok((rows.relation, on.map_err(|refusal| refusal.or_at(query.span()))?))
     }
 
-    /// Takes the tables that are planned so far, and joins them. Without any there is one row.
-    fn joined_so_far(&mut self, tables: &mut Tables<'_>, span: Span, scope: &str) -> Result<Relation, Refusal> {
+    /// Removes the tables planned so far and joins them. Without tables, the result is one row.
+    fn joined_so_far(&mut self, tables: &mut FromList<'_>, span: Span, scope: &str) -> Result<Relation, Refusal> {
         let mut parts = std::mem::take(&mut tables.parts);
         let joined = match parts.len() {
             0 => self.one_row(scope)?,
@@ -232,11 +232,12 @@ impl Planner {
                 self.joined(parts, early.as_ref(), scope)?
             }
         };
-        self.settled(joined, scope).map_err(|refusal| refusal.or_at(span))
+        self.materialize_deferred(joined, scope)
+            .map_err(|refusal| refusal.or_at(span))
     }
 
-    /// The rows of one relation for which the condition is TRUE.
-    fn alone(&mut self, relation: Relation, condition: Option<&Ast>, scope: &str) -> Result<Relation, Refusal> {
+    /// Applies WHERE to a single relation.
+    fn filter_single(&mut self, relation: Relation, condition: Option<&Ast>, scope: &str) -> Result<Relation, Refusal> {
         let mut conditions = Vec::new();
         let span = condition.map_or(Span::empty(), Ast::span);
         if let Some(ast) = condition {
@@ -245,7 +246,7 @@ impl Planner {
         self.restricted(relation, conditions, span, scope)
     }
 
-    /// The rows for which all conditions are TRUE. A bound on a pending ROW_NUMBER makes a top-n step.
+    /// Filters a relation. An upper bound on a deferred ROW_NUMBER becomes a top-N node.
     pub(super) fn restricted(
         &mut self,
         mut relation: Relation,
@@ -261,16 +262,17 @@ impl Planner {
                 .filter(|rows| *rows < i64::MAX);
             let Some(rows) = rows else {
                 relation.ranking = Some(ranking);
-                along(&mut relation, &mut conditions, |relation| {
+                rewrite_along(&mut relation, &mut conditions, |relation| {
                     self.numbered(relation, scope)
                 })?;
                 relation.node = self.filter(relation.node, conditions, scope)?;
                 return Ok(relation);
             };
             let rows = usize::try_from(rows).ok().filter(|rows| *rows > 0);
-            let rows = rows.ok_or_else(|| Refusal::new(span, "rows are numbered from 1"))?;
+            let rows =
+                rows.ok_or_else(|| Refusal::new(span, "this condition is never true, because ROW_NUMBER starts at 1"))?;
             conditions.retain(|condition| rows_wanted(condition).is_none());
-            along(&mut relation, &mut conditions, |relation| {
+            rewrite_along(&mut relation, &mut conditions, |relation| {
                 self.rank(relation, ranking.partition, ranking.order, rows, scope)
             })?;
         }
@@ -281,8 +283,8 @@ impl Planner {
             relation.table.clear();
         }
         if !inside.is_empty() {
-            along(&mut relation, &mut inside, |relation| {
-                self.put_in_windows(relation, scope)
+            rewrite_along(&mut relation, &mut inside, |relation| {
+                self.assign_windows(relation, scope)
             })
             .map_err(|refusal| refusal.or_at(span))?;
             relation.node = self.filter(relation.node, inside, scope)?;
@@ -290,7 +292,7 @@ impl Planner {
         Ok(relation)
     }
 
-    /// Keeps the first rows of each partition, and numbers them if somebody looks at the number.
+    /// Adds a top-N node. It emits the row number only if a column uses it.
     pub(super) fn rank(
         &mut self,
         relation: &mut Relation,
@@ -305,7 +307,7 @@ impl Planner {
                 .into_iter()
                 .chain(order.iter().map(|(expr, _)| expr.clone()))
                 .collect();
-            along(relation, &mut moved, |relation| self.put_in_windows(relation, scope))?;
+            rewrite_along(relation, &mut moved, |relation| self.assign_windows(relation, scope))?;
             let by = moved.split_off(moved.len() - order.len());
             partition = moved;
             order.iter_mut().zip(by).for_each(|((expr, _), moved)| *expr = moved);
@@ -362,7 +364,7 @@ impl Planner {
         Ok(())
     }
 
-    /// The column with the start of the windows that rows are in.
+    /// Returns a node and the index of its window start column, which is computed if necessary.
     pub(super) fn window_start(
         &mut self,
         node: usize,
@@ -389,7 +391,7 @@ impl Planner {
         Ok(relation.named(name))
     }
 
-    /// `TUMBLE(table, ts, INTERVAL '10' SECOND)` and its like.
+    /// Plans a window table function such as `TUMBLE(table, ts, INTERVAL '10' SECOND)`.
     fn windows(
         &mut self,
         name: &str,
@@ -400,8 +402,7 @@ impl Planner {
     ) -> Result<Relation, Refusal> {
         let name = name.to_ascii_uppercase();
         if !window::is_window(&name) && name != "CUMULATE" {
-            let message =
-                format!("there is no table function {name}; there is: TUMBLE, HOP, SESSION, CUMULATE, UNNEST");
+            let message = format!("unknown table function {name}; supported: TUMBLE, HOP, SESSION, CUMULATE, UNNEST");
             return Err(Refusal::new(span, message));
         }
         let relation = match arguments.first() {
@@ -412,17 +413,17 @@ impl Planner {
             _ => {
                 return Err(Refusal::new(
                     span,
-                    format!("the first argument of {name} is a table, or a query in parentheses"),
+                    format!("the first argument of {name} must be a table name or a subquery"),
                 ));
             }
         };
-        let mut relation = self.settled(relation, scope)?;
+        let mut relation = self.materialize_deferred(relation, scope)?;
         let changing = self
             .changing_windows(&name, &arguments[1..], &mut relation, span, scope)
             .map_err(|refusal| refusal.or_at(span))?;
         let unusual = changing
             || self
-                .unusual_windows(&name, &arguments[1..], &mut relation, span, scope)
+                .variable_length_windows(&name, &arguments[1..], &mut relation, span, scope)
                 .map_err(|refusal| refusal.or_at(span))?;
         let (start, end) = match &relation.windows {
             Windows::Columns(bounds) if unusual => {
@@ -439,7 +440,7 @@ impl Planner {
             }
         };
         if changing {
-            // Groups of them are like any others.
+            // Over a changelog, the window bounds are ordinary grouping keys.
             relation.windows = Windows::None;
         }
         relation.table.clear();
@@ -449,7 +450,7 @@ impl Planner {
             ("window_end", end.clone(), false),
             ("window_time", relation::last_moment(end), true),
         ];
-        // A window of rows that had one before hides that.
+        // The new window columns replace those of an earlier window.
         relation
             .columns
             .retain(|column| bounds.iter().all(|(name, ..)| *name != column.name));
@@ -469,7 +470,7 @@ fn columns_of(parts: &[Part<'_>]) -> Vec<Column> {
     columns.collect()
 }
 
-/// The conjuncts of a condition that name only some tables, and can be evaluated twice.
+/// Returns the conjuncts that use only the tables in `parts` and are safe to evaluate twice.
 fn known_part(condition: &Ast, parts: &[Part<'_>]) -> Option<Ast> {
     let columns = within::numbered(&columns_of(parts), 0);
     let mut conditions = Vec::new();
@@ -498,9 +499,10 @@ fn without_queries(condition: Option<Ast>, parts: &[Part<'_>]) -> (Option<Ast>, 
     }
 }
 
-/// The inner joins whose ON has subqueries: the place of each, the rest of its condition, and the conjuncts that move to WHERE.
+/// Finds inner joins whose ON has subqueries. Returns the index of each, the rest of its condition, and the conjuncts
+/// that move to WHERE.
 fn split_join_conditions(parts: &[Part<'_>]) -> Vec<(usize, Option<Ast>, Vec<Ast>)> {
-    // No condition moves across a join that pads the rows before it.
+    // A condition cannot move across a RIGHT or FULL join, which pads the preceding rows with NULLs.
     let pads_left = |part: &Part<'_>| matches!(part.outer, JoinKind::Right | JoinKind::Full);
     let first = parts.iter().rposition(pads_left).unwrap_or(0);
     let split = |(place, part): (usize, &Part<'_>)| {
@@ -513,9 +515,9 @@ fn split_join_conditions(parts: &[Part<'_>]) -> Vec<(usize, Option<Ast>, Vec<Ast
     parts.iter().enumerate().skip(first).filter_map(split).collect()
 }
 
-/// The event time at which a table is looked at; none for the present one. `before` are the columns that can be named.
+/// Binds FOR SYSTEM_TIME AS OF against the preceding columns `before`. Returns `None` for processing time.
 fn as_of(moment: &Ast, before: &[Column], table: &Relation) -> Result<Option<Expr>, Refusal> {
-    // The tables before are numbered through, as they are joined.
+    // Number the preceding columns consecutively, as in the join's output.
     let numbered = before.iter().enumerate().map(|(place, column)| Column {
         expr: Expr::column_of(
             place,
@@ -526,7 +528,7 @@ fn as_of(moment: &Ast, before: &[Column], table: &Relation) -> Result<Option<Exp
         ..column.clone()
     });
     let time = Binder::new(&numbered.collect::<Vec<_>>()).bind(moment)?;
-    // A column that was computed as PROCTIME() means the same.
+    // A column that is computed as PROCTIME() also means processing time.
     let meant = time.as_column().and_then(|place| before.get(place));
     match meant.map_or(&time, |column| &column.expr).as_call() {
         Some((Function::Now, _)) => Ok(None),
@@ -534,13 +536,14 @@ fn as_of(moment: &Ast, before: &[Column], table: &Relation) -> Result<Option<Exp
         _ if !table.table.is_empty() && !before.is_empty() => Ok(Some(time)),
         _ => Err(Refusal::new(
             moment.span(),
-            "versions by event time are those of a TABLE with a primary key and a WATERMARK, behind JOIN",
+            "FOR SYSTEM_TIME AS OF an event time requires a TABLE with a primary key and a WATERMARK, on the \
+             right side of a JOIN",
         )),
     }
 }
 
-/// Does something to a relation that changes what its columns are computed of, and changes the expressions likewise.
-pub(super) fn along(
+/// Applies `change` to a relation, and rewrites `exprs` in the same way as its columns.
+pub(super) fn rewrite_along(
     relation: &mut Relation,
     exprs: &mut Vec<Expr>,
     change: impl FnOnce(&mut Relation) -> Result<(), Refusal>,

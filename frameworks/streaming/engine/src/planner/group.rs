@@ -1,11 +1,11 @@
-//! Grouping: what GROUP BY, DISTINCT and aggregates become.
+//! Builds the aggregate nodes for GROUP BY and DISTINCT.
 
 use std::sync::Arc;
 
 use sqlparser::ast::Ident;
 use sqlparser::tokenizer::Span;
 
-use super::aggregate::Wanted;
+use super::aggregate::AggregateCall;
 use super::builder::Planner;
 use super::error::Refusal;
 use super::relation::{
@@ -18,26 +18,27 @@ use crate::batch::{DataType, EVENT_TIME, Field, Schema};
 use crate::expr::{Expr, Function, Value, accepted};
 use crate::plan::{Aggregate, Kind, Window};
 
-/// The rows of groups, and what became of what they were made of.
+/// An aggregate node, and the mapping from input expressions to its columns.
 #[derive(Debug)]
 pub(super) struct Grouped {
     pub(super) node: usize,
     pub(super) windows: Windows,
-    /// What the rows were grouped by, and what that is now.
+    /// Each grouping key, as an expression over the input and over the output.
     keys: Vec<(Expr, Expr)>,
     pub(super) aggregates: Vec<Expr>,
 }
 
 impl Grouped {
-    /// Says that the groups have nothing for what other rows of the same query are grouped by.
-    pub(super) fn lacks(&mut self, key: Expr) {
+    /// Records a key that this grouping set omits, so that it is NULL.
+    pub(super) fn omit_key(&mut self, key: Expr) {
         if self.keys.iter().all(|(known, _)| *known != key) {
             let nothing = Expr::null(key.data_type().clone());
             self.keys.push((key, nothing));
         }
     }
 
-    /// An expression over the rows that were grouped, as one over the groups. An error is a column that groups do not have.
+    /// Rewrites an expression over the input to one over the groups. Fails for a column that is neither grouped nor
+    /// aggregated.
     pub(super) fn rewritten(&self, expr: &Expr) -> Result<Expr, String> {
         let (mut unknown, mut has_absent_key) = (None, false);
         let expr = expr.replaced(&mut |part| {
@@ -46,7 +47,7 @@ impl Grouped {
                 return Some(key.clone());
             }
             let column = part.as_column()?;
-            // What is counted over the groups, or joined with them, is known later.
+            // OVER results and subqueries are resolved later.
             if column == NUMBER || column >= OVERS {
                 return Some(part.clone());
             }
@@ -59,44 +60,46 @@ impl Grouped {
             aggregate.cloned()
         });
         match unknown {
-            // What is computed of a NOT NULL column may be NULL in a grouping set that leaves the column out.
+            // An expression over a NOT NULL column may be NULL in a grouping set that omits the column.
             None if has_absent_key && !expr.nullable() && expr.as_literal().is_none() => {
                 let always = Expr::literal(Value::Boolean(true));
                 Expr::case(vec![(always, expr)], None).map_err(|error| error.message)
             }
             None => Ok(expr),
             Some(column) => Err(format!(
-                "{column} may differ within a group: GROUP BY it, or say which is meant, as with MAX({column})"
+                "column `{column}` must appear in GROUP BY or be used in an aggregate function, such as \
+                 MAX({column})"
             )),
         }
     }
 }
 
-/// The windows by which rows are grouped.
+/// The window of an aggregation.
 struct Windowed {
     window: Window,
     lateness_ms: i64,
     late: Option<Ident>,
     shape: Option<Shape>,
-    /// What start and end of the window were before.
+    /// The window's start and end, as expressions over the input.
     before: Option<(Option<Expr>, Expr)>,
 }
 
-/// An aggregate, and what its column is called.
-pub(super) type Named = (String, Wanted);
+/// An aggregate call and the name of its column.
+pub(super) type NamedAggregate = (String, AggregateCall);
 
 impl Planner {
-    /// Groups the rows of a relation. Rows that are to be put into windows are, if `by` has these. Without `by` there is one
-    /// group, even of no rows.
+    /// Groups a relation, by window too if `by` contains the window bounds. Without `by` there is one group, even for
+    /// empty input.
     pub(super) fn group(
         &mut self,
         relation: &Relation,
         by: Option<Vec<Expr>>,
-        wanted: &[Named],
+        wanted: &[NamedAggregate],
         scope: &str,
     ) -> Result<Grouped, Refusal> {
         if inputs(wanted).any(|expr| uses(expr, |column| column >= WINDOW_START)) {
-            let message = "the bounds of a window are the same for all of its rows: they stand outside of an aggregate";
+            let message =
+                "window_start and window_end cannot be used inside an aggregate function; select them directly";
             return Err(Refusal::new(Span::empty(), message));
         }
         let mut keys: Vec<Expr> = Vec::new();
@@ -116,10 +119,11 @@ impl Planner {
             keys.push(Expr::literal(Value::Boolean(true)));
         }
         if keys.iter().any(|key| uses(key, |column| column >= WINDOW_START)) {
-            let message = "rows are grouped by window_start and window_end themselves, not by what is computed of them";
+            let message =
+                "cannot group by an expression over window_start or window_end; group by these columns directly";
             return Err(Refusal::new(Span::empty(), message));
         }
-        // Only windows by event time read it themselves. In version 1, all others go by arrival.
+        // Only event-time windows read the event time themselves. In planner version 1, all others use arrival order.
         let window_time = windowed.as_ref().and_then(|windowed| windowed.window.time());
         let time = self.nodes[node].event_time;
         let time = time.filter(|time| window_time != Some(*time) && !accepted::is_version_1());
@@ -144,7 +148,7 @@ impl Planner {
         self.aggregated(relation, node, &keys, key_places, aggregates, &wanted, windowed, scope)
     }
 
-    /// By which windows rows are grouped, whose bounds are taken out of the keys.
+    /// Finds the window to group by, and removes its bounds from `keys`.
     fn windowed(
         &mut self,
         relation: &Relation,
@@ -177,7 +181,7 @@ impl Planner {
                 let end = Expr::column(&schema, bounds.end);
                 let start = bounds.start.map(|start| Expr::column(&schema, start));
                 let fixed = matches!(bounds.shape, Shape::Fixed { .. });
-                // The end says which window it is; so does the start, if all are of one size.
+                // The end identifies a window. So does the start, if all windows have the same size.
                 let mut columns = vec![bounds.end];
                 columns.extend(bounds.start.filter(|_| fixed));
                 let before = keys.len();
@@ -185,7 +189,7 @@ impl Planner {
                 if keys.len() == before {
                     return Ok(None);
                 }
-                // All rows of a window are there at its last moment, and no row of the next one is.
+                // Regroup by the last millisecond, which lies in this window and not in the next.
                 let (after, places) = self.as_columns(*node, &[last_moment(end.clone())], scope)?;
                 *node = after;
                 let (size_ms, offset_ms) = match bounds.shape {
@@ -207,7 +211,7 @@ impl Planner {
         }
     }
 
-    #[allow(clippy::too_many_arguments, reason = "they are the parts of one step")]
+    #[allow(clippy::too_many_arguments, reason = "they all describe one node")]
     fn aggregated(
         &mut self,
         relation: &Relation,
@@ -215,7 +219,7 @@ impl Planner {
         keys: &[Expr],
         key_places: Vec<usize>,
         aggregates: Vec<Aggregate>,
-        wanted: &[Named],
+        wanted: &[NamedAggregate],
         windowed: Result<Windowed, Window>,
         scope: &str,
     ) -> Result<Grouped, Refusal> {
@@ -307,7 +311,7 @@ impl Planner {
         })
     }
 
-    /// Writes the rows that were too late for a window to a sink.
+    /// Writes the late rows of a window to a sink.
     fn late_rows(
         &mut self,
         relation: &Relation,
@@ -333,13 +337,13 @@ impl Planner {
         self.write_aside(relation, sink, &name)
     }
 
-    /// Gives each row of a relation once.
+    /// Removes duplicate rows.
     pub(super) fn distinct(&mut self, relation: &mut Relation, scope: &str) -> Result<(), Refusal> {
         relation.columns.retain(|column| !column.hidden || is_added(column));
         let by: Vec<Expr> = relation.columns.iter().map(|column| column.expr.clone()).collect();
         let by_window = by.iter().any(|expr| uses(expr, |column| column >= WINDOW_START));
         if !by_window {
-            self.put_in_windows(relation, scope)?;
+            self.assign_windows(relation, scope)?;
         }
         let by = relation.columns.iter().map(|column| column.expr.clone()).collect();
         let grouped = self.group(relation, Some(by), &[], scope)?;
@@ -355,14 +359,14 @@ impl Planner {
 }
 
 /// The arguments and filters of aggregates.
-fn inputs(wanted: &[Named]) -> impl Iterator<Item = &Expr> {
+fn inputs(wanted: &[NamedAggregate]) -> impl Iterator<Item = &Expr> {
     wanted
         .iter()
         .flat_map(|(_, wanted)| wanted.argument.iter().chain(&wanted.filter))
 }
 
-/// The start of a window as an expression, and whether it is the column. Where windows overlap, and rows that are in them
-/// already are grouped again, that is by their ends alone.
+/// Returns the window start, and whether it is the node's own start column. Overlapping windows are regrouped by their
+/// end alone, so their start is computed.
 fn bounds_of(windowed: &Windowed, start: Expr, end: Expr) -> (Expr, bool) {
     let size = match (windowed.shape, windowed.window) {
         (Some(Shape::Fixed { size_ms, .. }), Window::Tumble { size_ms: step, .. }) if size_ms != step => size_ms,

@@ -5,11 +5,11 @@ use std::collections::HashSet;
 use sqlparser::ast::{Expr as Ast, Function as Call, FunctionArguments, GroupByExpr, Select, SelectItem, Spanned};
 use sqlparser::tokenizer::Span;
 
-use super::aggregate::Wanted;
+use super::aggregate::AggregateCall;
 use super::builder::Planner;
 use super::error::Refusal;
 use super::expr::Binder;
-use super::group::{Grouped, Named};
+use super::group::{Grouped, NamedAggregate};
 use super::relation::{self, AGGREGATES, Column, Relation, WINDOW_START, Windows, uses, window_end, window_start};
 use super::select::whole_number;
 use super::window;
@@ -18,21 +18,21 @@ use crate::expr::{Expr, Value, accepted};
 /// The largest number of grouping sets in one SELECT.
 const SETS_MAX: usize = 64;
 
-/// One way in which a SELECT groups its rows.
+/// One grouping set of a SELECT.
 pub(super) struct GroupingSet {
     keys: Vec<Ast>,
     /// The keys of all sets. Those that this one leaves out are NULL.
     all: Vec<Ast>,
-    /// Whether GROUPING SETS, ROLLUP or CUBE made it.
+    /// True if it comes from GROUPING SETS, ROLLUP or CUBE.
     pub(super) is_explicit: bool,
 }
 
 /// The bound keys of a grouping set.
 pub(super) struct Keys {
-    /// None where all rows are one group, which exists even without rows.
+    /// `None` if all rows form one group, which exists even for empty input.
     pub(super) by: Option<Vec<Expr>>,
     all: Vec<Expr>,
-    /// Whether rows are grouped even without an aggregate.
+    /// True if rows are grouped even without an aggregate.
     pub(super) is_grouped: bool,
 }
 
@@ -43,10 +43,15 @@ pub(super) fn sets_of(select: &Select) -> Result<Vec<GroupingSet>, Refusal> {
         GroupByExpr::All(modifiers) => (&[][..], modifiers),
     };
     if !modifiers.is_empty() {
-        let message = "GROUP BY takes no modifier; there are ROLLUP (...), CUBE (...) and GROUPING SETS (...)";
+        let message = "GROUP BY modifiers are not supported; use ROLLUP (...), CUBE (...) or GROUPING SETS (...)";
         return Err(Refusal::new(select.group_by.span(), message).or_at(select.span()));
     }
-    let too_many = || Refusal::new(select.span(), format!("rows are grouped in {SETS_MAX} ways at most"));
+    let too_many = || {
+        Refusal::new(
+            select.span(),
+            format!("too many grouping sets; the maximum is {SETS_MAX}"),
+        )
+    };
     let (mut always, mut sets, mut is_explicit) = (Vec::new(), vec![Vec::new()], false);
     for ast in by {
         let several: Vec<Vec<Ast>> = match ast {
@@ -107,10 +112,10 @@ impl Planner {
         let mut bounds = Vec::new();
         for call in set.keys.iter().filter_map(as_window) {
             if !bounds.is_empty() || matches!(relation.windows, Windows::Pending(_)) {
-                return Err(Refusal::new(call.span(), "rows are grouped by one window"));
+                return Err(Refusal::new(call.span(), "GROUP BY supports only one window"));
             }
             let FunctionArguments::List(list) = &call.args else {
-                return Err(Refusal::new(call.span(), "a window has a time and a size"));
+                return Err(Refusal::new(call.span(), "a window requires a time column and a size"));
             };
             let name = call.name.to_string().to_ascii_uppercase();
             let pending = self.window(&name, &list.args, relation, call.name.span(), scope)?;
@@ -132,8 +137,8 @@ impl Planner {
         let has_clause = !matches!(&select.group_by, GroupByExpr::Expressions(by, _) if by.is_empty());
         let is_grouped = !is_one_group || has_clause && !accepted::is_version_1();
         if is_grouped && !by_window && matches!(relation.windows, Windows::Pending(_)) {
-            // Grouped by something else, a row counts for each window that it is in.
-            self.put_in_windows(relation, scope)?;
+            // If the keys do not include the window, a row counts once for each window that contains it.
+            self.assign_windows(relation, scope)?;
             by = keys(relation)?;
         }
         let all = set.all.iter().map(|ast| key(ast, select, relation));
@@ -144,8 +149,8 @@ impl Planner {
         })
     }
 
-    /// Gives each column of a relation its own column of the node. Keys are recognized by their expressions, so a set could not
-    /// otherwise leave out a constant, or a column that repeats or is computed of another key.
+    /// Gives each column of a relation its own column of the node. Keys are matched by expression, so a grouping set
+    /// could otherwise not omit a constant, or a column that repeats or derives from another key.
     fn separate_columns(&mut self, relation: &mut Relation, scope: &str) -> Result<(), Refusal> {
         let schema = self.schema(relation.node);
         let width = schema.fields().len();
@@ -180,16 +185,18 @@ impl Planner {
         relation: &Relation,
         keys: Keys,
         selected: &[Column],
-        wanted: Vec<Wanted>,
+        wanted: Vec<AggregateCall>,
         scope: &str,
     ) -> Result<Grouped, Refusal> {
         let refuse = |message: String| Refusal::new(Span::empty(), message);
-        let (mut named, mut constants): (Vec<Named>, _) = (Vec::new(), Vec::new());
+        let (mut named, mut constants): (Vec<NamedAggregate>, _) = (Vec::new(), Vec::new());
         for (place, wanted) in wanted.into_iter().enumerate() {
             if let Some(key) = wanted.argument.as_ref().filter(|_| wanted.is_grouping) {
                 let is_present = keys.by.iter().flatten().any(|by| by == key);
                 if !is_present && !keys.all.contains(key) {
-                    return Err(refuse(format!("GROUPING takes keys of GROUP BY; {key} is none")));
+                    return Err(refuse(format!(
+                        "arguments of GROUPING must be GROUP BY keys, but {key} is not"
+                    )));
                 }
                 constants.push((place, Expr::literal(Value::BigInt((!is_present).into()))));
                 continue;
@@ -199,12 +206,12 @@ impl Planner {
             named.push((name.unwrap_or_else(|| wanted.function.name().to_lowercase()), wanted));
         }
         if keys.by.is_none() && named.is_empty() && !accepted::is_version_1() {
-            // The group of all rows exists even without rows, which takes an aggregate.
-            let count = Wanted::new("COUNT", Vec::new(), false, None).map_err(refuse)?;
+            // The global group exists even for empty input, which requires at least one aggregate.
+            let count = AggregateCall::new("COUNT", Vec::new(), false, None).map_err(refuse)?;
             named.push(("count".to_owned(), count));
         }
         let mut grouped = self.group(relation, keys.by, &named, scope)?;
-        keys.all.into_iter().for_each(|key| grouped.lacks(key));
+        keys.all.into_iter().for_each(|key| grouped.omit_key(key));
         for (place, constant) in constants {
             grouped.aggregates.insert(place, constant);
         }
@@ -251,7 +258,8 @@ fn key(ast: &Ast, select: &Select, relation: &Relation) -> Result<Expr, Refusal>
     let is_behind_star =
         place.is_some_and(|place| select.projection.iter().take(place).any(|item| expr_of(item).is_none()));
     if whole_number(ast).is_some() && (selected.is_none() || is_behind_star) && !accepted::is_accepted() {
-        let message = format!("GROUP BY {ast} names no selected expression before any *: name the column");
+        let message =
+            format!("GROUP BY position {ast} is not in the select list, or follows a *; name the column instead");
         return Err(Refusal::new(ast.span(), message));
     }
     Binder::new(&relation.columns).bind(selected.unwrap_or(ast))

@@ -83,7 +83,7 @@ impl Planner {
         scope: &str,
     ) -> Result<(), Refusal> {
         let relation = self
-            .settled(relation, scope)
+            .materialize_deferred(relation, scope)
             .map_err(|refusal| refusal.or_at(at.span))?;
         let shown: Vec<Column> = relation.shown().cloned().collect();
         if self.sinks[sink].open {
@@ -116,7 +116,7 @@ impl Planner {
         for (field, column) in schema.fields().iter().zip(given) {
             let expr = match column {
                 Some(column) => self
-                    .assigned(relation.node, column, field)
+                    .assignment_cast(relation.node, column, field)
                     .map_err(|message| Refusal::new(at.span, message))?,
                 None => Expr::null(field.data_type().clone()),
             };

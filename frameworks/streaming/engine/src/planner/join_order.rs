@@ -353,13 +353,13 @@ impl Planner {
         let mut joining = Joining::new(parts, condition, timed)?;
         let (first, _) = joining.take(0, 0);
         let first = self
-            .settled(first.relation, scope)
+            .materialize_deferred(first.relation, scope)
             .map_err(|refusal| refusal.or_at(first.span))?;
         let mut left = Joined::new(first);
         while let Some(table) = joining.next(|node| self.has_one_row(node)) {
             let (part, on) = joining.take(table, left.exprs.len());
             let right = self
-                .settled(part.relation, scope)
+                .materialize_deferred(part.relation, scope)
                 .map_err(|refusal| refusal.or_at(part.span))?;
             left = match &part.versions {
                 None => self.join(left, right, part.outer, on, part.span, scope)?,

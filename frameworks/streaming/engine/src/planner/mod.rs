@@ -50,7 +50,7 @@ mod within;
 
 use std::thread;
 
-use self::builder::{Loose, Planner};
+use self::builder::{Planner, SinklessQuery};
 use self::error::Refusal;
 pub use self::error::SqlError;
 pub use self::substitute::substitute;
@@ -89,9 +89,9 @@ pub(crate) fn plan(script: &str, mode: Mode, connectors: &'static dyn Connectors
             ));
         }
         let loose = if mode == Mode::Printed {
-            Loose::Printed
+            SinklessQuery::Printed
         } else {
-            Loose::Refused
+            SinklessQuery::Refused
         };
         let (plan, _) = Planner::new(mode != Mode::AtEnd, connectors).plan(&script.statements, loose)?;
         Ok((plan, accepted::planner_version().number()))
@@ -115,7 +115,7 @@ pub(crate) fn query(script: &str, connectors: &'static dyn Connectors) -> Result
             return Err(Refusal::new(at, "the script ends with one query, whose rows go on"));
         }
         // Whoever takes the rows takes none back.
-        let (plan, roots) = Planner::new(false, connectors).plan(&script.statements, Loose::Explained)?;
+        let (plan, roots) = Planner::new(false, connectors).plan(&script.statements, SinklessQuery::Explained)?;
         match roots.first() {
             Some(&node) => Ok((plan, node)),
             None => {
@@ -135,7 +135,7 @@ pub(crate) fn explain(script: &str, connectors: &'static dyn Connectors) -> Resu
     on_large_stack(|| {
         let script = parse::parse(script)?;
         Ok(Planner::new(true, connectors)
-            .plan(&script.statements, Loose::Explained)?
+            .plan(&script.statements, SinklessQuery::Explained)?
             .0
             .explain())
     })

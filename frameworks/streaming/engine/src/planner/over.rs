@@ -8,9 +8,9 @@ use sqlparser::ast::{Function as Call, NamedWindowDefinition, NullTreatment, Spa
 use sqlparser::tokenizer::Span;
 
 use self::frame::{frame, is_clock, spec_of};
-use super::aggregate::{self, Wanted};
+use super::aggregate::{self, AggregateCall};
 use super::builder::Planner;
-use super::collect::{Given, compose};
+use super::collect::{CallArguments, compose};
 use super::error::Refusal;
 use super::expr::Binder;
 use super::relation::{self, NUMBER, OVERS, Ranking, Relation, Windows};
@@ -154,7 +154,7 @@ impl Binder<'_> {
         let has_distinct = !accepted::is_version_1() || matches!(frame, Frame::Between { .. });
         given.distinct &= has_distinct;
         given.nulls.get_or_insert(NullTreatment::RespectNulls);
-        let made = compose(name, given, &mut |wanted: Wanted| {
+        let made = compose(name, given, &mut |wanted: AggregateCall| {
             let function = match wanted.distinct && has_distinct {
                 true => OverFunction::Distinct(wanted.function, frame),
                 false => OverFunction::Aggregate(wanted.function, frame),
@@ -194,7 +194,7 @@ impl Binder<'_> {
 }
 
 /// A function of the place of a row in its partition. As in PostgreSQL, these have no frame.
-fn positional(name: &str, given: Given, column: &mut dyn FnMut(Computed) -> Expr) -> Result<Expr, String> {
+fn positional(name: &str, given: CallArguments, column: &mut dyn FnMut(Computed) -> Expr) -> Result<Expr, String> {
     let (function, data_type) = match name {
         "ROW_NUMBER" => (OverFunction::Number, DataType::Int64),
         "RANK" => (OverFunction::Rank, DataType::Int64),
@@ -315,7 +315,7 @@ impl Planner {
         if let Windows::Pending(_) = relation.windows {
             let exprs = wanted.iter_mut().flat_map(WantedOver::exprs);
             let mut moved: Vec<Expr> = exprs.map(|expr| expr.clone()).collect();
-            super::from::along(relation, &mut moved, |relation| self.put_in_windows(relation, scope))?;
+            super::from::along(relation, &mut moved, |relation| self.assign_windows(relation, scope))?;
             let exprs = wanted.iter_mut().flat_map(WantedOver::exprs);
             exprs.zip(moved).for_each(|(expr, moved)| *expr = moved);
         }

@@ -12,7 +12,7 @@ use sqlparser::tokenizer::{Location, Token, TokenWithSpan, Tokenizer};
 
 use self::tokens::{charged, shallow, short_lists, within_windows, without_emit};
 use super::error::{Refusal, listed};
-use super::foreign::hinted;
+use super::foreign::with_dialect_hint;
 use super::types::parse_type;
 use crate::expr::{accepted, budget};
 
@@ -188,7 +188,9 @@ pub(super) fn parse(script: &str) -> Result<Script, Refusal> {
         end,
         explain: None,
     };
-    let statements = reading.statements().map_err(|refusal| hinted(refusal, &tokens))?;
+    let statements = reading
+        .statements()
+        .map_err(|refusal| with_dialect_hint(refusal, &tokens))?;
     Ok(Script {
         statements,
         explain: reading.explain,

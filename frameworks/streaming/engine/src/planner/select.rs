@@ -8,7 +8,7 @@ use sqlparser::ast::{
 };
 
 use self::items::Asked;
-use super::builder::{Planner, conjuncts, countable};
+use super::builder::{Planner, check_column_count, conjuncts};
 use super::domain::check_aggregates;
 use super::error::Refusal;
 use super::expr::{Binder, add_order};
@@ -105,7 +105,7 @@ impl Planner {
             let inner = format!("{scope}.{}", name.value);
             let mut relation = self.query(query, &known, &inner)?;
             self.rename(&mut relation, &names)?;
-            let relation = self.small(relation, &inner)?;
+            let relation = self.materialize_large(relation, &inner)?;
             known.push((name.value.clone(), relation.named(&name.value)));
         }
         Ok(known)
@@ -131,7 +131,7 @@ impl Planner {
         let (Some(rows), Some(before), false) = (rows, offset(query), order.is_empty()) else {
             return Err(Refusal::new(query.span(), LIMIT));
         };
-        let relation = self.settled(relation, scope)?;
+        let relation = self.materialize_deferred(relation, scope)?;
         let mut by = Vec::with_capacity(order.len());
         for ast in order {
             add_order(chosen(&relation, &ast.expr)?, ast, &mut by)?;
@@ -179,14 +179,14 @@ impl Planner {
             for set in &sets {
                 let selected = self.selected(select, &[], set, near, scope)?;
                 let relation = self.finish(selected, select, &[], scope)?;
-                parts.push(self.settled(relation, scope)?);
+                parts.push(self.materialize_deferred(relation, scope)?);
             }
             return self.union(parts, select.span(), scope);
         }
         let mut outer = None;
         for set in &sets {
             let selected = self.selected(select, order, set, near, scope)?;
-            parts.push(self.settled(selected.relation, scope)?);
+            parts.push(self.materialize_deferred(selected.relation, scope)?);
             outer = selected.outer;
         }
         let relation = self.union(parts, select.span(), scope)?;
@@ -215,7 +215,7 @@ impl Planner {
         };
         let singles = self.singles(&mut relation, find, near, scope)?;
         let mut asked = Asked::of(select, order, &relation, None)?;
-        countable(asked.items.len(), select.span())?;
+        check_column_count(asked.items.len(), select.span())?;
         let outer = (set.is_explicit && !accepted::is_version_1()).then(|| asked.split_off_outer());
         let Asked {
             items,
@@ -304,7 +304,7 @@ impl Planner {
                     .map_err(|refusal| refusal.or_at(span))?;
             }
             Some(Distinct::On(exprs)) => {
-                relation = self.settled(relation, scope)?;
+                relation = self.materialize_deferred(relation, scope)?;
                 let by = exprs.iter().map(|ast| chosen(&relation, ast));
                 let (by, mut first) = (by.collect::<Result<Vec<Expr>, Refusal>>()?, Vec::new());
                 for ast in order.iter().filter(|ast| !exprs.contains(&ast.expr)) {
@@ -313,7 +313,7 @@ impl Planner {
                 self.rank(&mut relation, by, first, 1, scope)?;
             }
         }
-        self.small(relation, scope)
+        self.materialize_large(relation, scope)
     }
 }
 

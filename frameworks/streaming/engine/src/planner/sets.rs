@@ -5,7 +5,7 @@ use std::sync::Arc;
 use sqlparser::ast::{SetExpr, SetOperator, SetQuantifier, Spanned, Values};
 use sqlparser::tokenizer::Span;
 
-use super::aggregate::Wanted;
+use super::aggregate::AggregateCall;
 use super::builder::Planner;
 use super::column_type::storable;
 use super::error::Refusal;
@@ -77,7 +77,7 @@ impl Planner {
         for (side, body) in (0..).zip(sides) {
             let relation = self.set(body, near, scope)?;
             let mut relation = self
-                .settled(relation, scope)
+                .materialize_deferred(relation, scope)
                 .map_err(|refusal| refusal.or_at(body.span()))?;
             relation.columns.retain(|column| !column.hidden);
             if all {
@@ -95,7 +95,7 @@ impl Planner {
         let side = relation.columns.pop().map(|column| column.expr);
         let by: Vec<Expr> = relation.columns.iter().map(|column| column.expr.clone()).collect();
         let bound = |name: &str| -> Result<Named, Refusal> {
-            let wanted = Wanted::new(name, side.iter().cloned().collect(), false, None);
+            let wanted = AggregateCall::new(name, side.iter().cloned().collect(), false, None);
             let wanted = wanted.map_err(|message| Refusal::new(span, message))?;
             Ok((name.to_lowercase(), wanted))
         };
@@ -146,7 +146,7 @@ impl Planner {
         }
         let relation = self.set(body, near, scope)?;
         let relation = self
-            .settled(relation, scope)
+            .materialize_deferred(relation, scope)
             .map_err(|refusal| refusal.or_at(body.span()))?;
         parts.push(relation);
         Ok(())

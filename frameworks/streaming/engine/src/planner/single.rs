@@ -7,7 +7,7 @@
 use sqlparser::ast::{Expr as Ast, Query, Spanned};
 use sqlparser::tokenizer::Span;
 
-use super::aggregate::Wanted;
+use super::aggregate::AggregateCall;
 use super::builder::Planner;
 use super::correlated::{Decorrelated, Keyed, Usage};
 use super::domain::{packed, unpacked};
@@ -151,7 +151,7 @@ impl Planner {
         scope: &str,
     ) -> Result<Relation, Refusal> {
         let mut relation = self
-            .settled(relation, scope)
+            .materialize_deferred(relation, scope)
             .map_err(|refusal| refusal.or_at(condition.span()))?;
         let find = |relation: &Relation| queries_in(&relation.columns, |binder| binder.condition(condition));
         let singles = self.singles(&mut relation, find, near, scope)?;
@@ -224,7 +224,7 @@ impl Planner {
         &mut self,
         relation: &mut Relation,
         singles: &[Single],
-        wanted: &mut [Wanted],
+        wanted: &mut [AggregateCall],
         scope: &str,
     ) -> Result<(), Refusal> {
         let inside = wanted
@@ -256,7 +256,7 @@ impl Planner {
         relation.columns.retain(|column| !is_declaration(column));
         if let Windows::Pending(_) = relation.windows {
             let mut moved = others.iter().map(|expr| (**expr).clone()).collect();
-            along(relation, &mut moved, |relation| self.put_in_windows(relation, scope))?;
+            along(relation, &mut moved, |relation| self.assign_windows(relation, scope))?;
             others.iter_mut().zip(moved).for_each(|(expr, moved)| **expr = moved);
         }
         relation.table.clear();
@@ -363,7 +363,8 @@ impl Planner {
         let refuse = |message| Refusal::new(Span::empty(), message);
         let (mut wanted, mut columns) = (Vec::new(), Vec::new());
         for (name, function, argument, filter) in aggregates {
-            let aggregate = Wanted::new(function, argument.into_iter().collect(), false, filter).map_err(refuse)?;
+            let aggregate =
+                AggregateCall::new(function, argument.into_iter().collect(), false, filter).map_err(refuse)?;
             let expr = Expr::column_of(AGGREGATES + wanted.len(), name, aggregate.data_type.clone(), true);
             columns.push(Column::new(name, expr));
             wanted.push((name.to_owned(), aggregate));

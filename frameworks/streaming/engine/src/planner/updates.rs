@@ -63,7 +63,7 @@ pub(super) fn apply(plan: &Plan, roots: &[usize], wishes: &Wishes) -> Result<(Pl
         nodes: Vec::new(),
         properties: Vec::new(),
         places: Vec::new(),
-        settled: HashMap::new(),
+        materialize_deferred: HashMap::new(),
         changelogs: HashMap::new(),
     };
     for place in 0..plan.nodes.len() {
@@ -136,7 +136,7 @@ struct Planning<'a> {
     /// Where the nodes of the old plan are in it.
     places: Vec<usize>,
     /// What gives the rows of a node that are left at the end.
-    settled: HashMap<usize, usize>,
+    materialize_deferred: HashMap<usize, usize>,
     /// What gives the rows of a node with its deletions or retractions.
     changelogs: HashMap<usize, usize>,
 }
@@ -487,11 +487,11 @@ impl<'a> Planning<'a> {
             let message = self.refusal(place, source, taker);
             return Err(Refusal::new(self.written_at(old), message));
         }
-        if let Some(known) = self.settled.get(&place) {
+        if let Some(known) = self.materialize_deferred.get(&place) {
             return Ok(*known);
         }
         let node = &self.nodes[place];
-        let settled = Node {
+        let materialize_deferred = Node {
             name: format!("{}.settled", node.name),
             inputs: vec![place],
             schema: changes::without(&node.schema),
@@ -501,8 +501,8 @@ impl<'a> Planning<'a> {
                 ttl_ms: None,
             }),
         };
-        let made = self.add(settled);
-        self.settled.insert(place, made);
+        let made = self.add(materialize_deferred);
+        self.materialize_deferred.insert(place, made);
         Ok(made)
     }
 

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use sqlparser::ast::{Expr as Ast, Parens, Spanned};
 use sqlparser::tokenizer::Span;
 
-use super::builder::{Planner, countable};
+use super::builder::{Planner, check_column_count};
 use super::error::Refusal;
 use super::expr::Binder;
 use super::relation::{Column, Relation, Windows};
@@ -25,7 +25,7 @@ impl Planner {
             return Err(Refusal::new(span, message));
         }
         let width = rows.first().map_or(0, |row| row.len());
-        countable(width, span)?;
+        check_column_count(width, span)?;
         let mut columns: Vec<Vec<Expr>> = vec![Vec::new(); width];
         for row in rows {
             if row.len() != width {

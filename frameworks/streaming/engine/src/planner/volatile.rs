@@ -128,7 +128,7 @@ impl Planner {
         if has_random
             && matches!(&relation.windows, Windows::Pending(pending) if matches!(pending.window, Window::Hop { .. }))
         {
-            self.put_in_windows(relation, scope)?;
+            self.assign_windows(relation, scope)?;
         }
         let (node, replace) = self.store_calls(relation.node, calls, scope)?;
         relation.node = node;

@@ -190,7 +190,7 @@ impl Planner {
         span: Span,
         scope: &str,
     ) -> Result<(), Refusal> {
-        if self.unusual_windows(name, arguments, relation, span, scope)? {
+        if self.variable_length_windows(name, arguments, relation, span, scope)? {
             return Ok(());
         }
         let node = &self.nodes[relation.node];
@@ -206,7 +206,7 @@ impl Planner {
             return Err(Refusal::new(span, message));
         }
         relation.windows = Windows::Pending(Box::new(pending));
-        self.put_in_windows(relation, scope)
+        self.assign_windows(relation, scope)
     }
 
     /// Whether rows of a node may be taken back, or come at any time.

@@ -137,7 +137,7 @@ impl Planner {
         near: &Near,
         scope: &str,
     ) -> Result<Relation, Refusal> {
-        let mut relation = self.settled(relation, scope)?;
+        let mut relation = self.materialize_deferred(relation, scope)?;
         let scope = &format!("{scope}.in");
         if (within.usage, within.negated) == (Usage::Exists, true)
             && !accepted::is_version_1()

@@ -8,7 +8,7 @@ use sqlparser::tokenizer::Span;
 
 use super::{QUALIFY, added, has_over, plain_text, whole_number};
 use crate::expr::{Expr, Value, accepted};
-use crate::planner::aggregate::Wanted;
+use crate::planner::aggregate::AggregateCall;
 use crate::planner::error::Refusal;
 use crate::planner::expr::Binder;
 use crate::planner::over::{Overs, WantedOver};
@@ -37,7 +37,7 @@ impl Item {
 pub(super) struct Asked {
     pub(super) items: Vec<Item>,
     pub(super) having: Option<Expr>,
-    pub(super) wanted: Vec<Wanted>,
+    pub(super) wanted: Vec<AggregateCall>,
     pub(super) ranking: Option<Ranking>,
     pub(super) overs: Vec<WantedOver>,
 }
