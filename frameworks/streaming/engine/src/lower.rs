@@ -390,7 +390,7 @@ impl Lowering<'_> {
         let route = || match spec
             .options
             .get("format")
-            .is_some_and(|format| format == connect::TABLE)
+            .is_some_and(|format| format == crate::capabilities::TABLE_FORMAT)
         {
             // Without columns all rows have the same key.
             true => Route::ByKey(Vec::new()),

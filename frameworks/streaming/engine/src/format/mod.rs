@@ -160,7 +160,7 @@ impl From<&Columns> for Columns {
 
 /// Checks that all columns have types that formats have.
 pub fn check_types(schema: &SchemaRef) -> Result<(), OptionError> {
-    rows::Rows::new(schema, &Patterns::default()).map(drop)
+    crate::encoding::rows::Rows::new(schema, &Patterns::default()).map(drop)
 }
 
 /// What the records of a source or a sink are, as its options say.

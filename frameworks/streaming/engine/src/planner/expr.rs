@@ -1,9 +1,9 @@
 //! The expression binder: resolves names and checks types, turning `sqlparser` expressions into [`Expr`].
 
 use sqlparser::ast::{
-    BinaryOperator, CastKind, CeilFloorKind, DataType as SqlType, DateTimeField, Expr as Ast, Function as Call,
-    FunctionArg, FunctionArgExpr, FunctionArguments, InTarget, OrderByExpr, OrderByOptions, OrderBySort, Spanned,
-    TrimWhereField, UnaryOperator,
+    AccessExpr, BinaryOperator, CastKind, CeilFloorKind, DataType as SqlType, DateTimeField, Expr as Ast,
+    Function as Call, FunctionArg, FunctionArgExpr, FunctionArguments, Ident, InTarget, OrderByExpr, OrderByOptions,
+    OrderBySort, Spanned, Subscript, TrimWhereField, UnaryOperator,
 };
 use sqlparser::tokenizer::Span;
 
@@ -11,8 +11,8 @@ use super::aggregate::{self, AggregateCall};
 use super::column_type::data_type;
 use super::error::Refusal;
 use super::literal::{Length, length_of, literal, no_unit};
-use super::over::{Overs, is_over};
-use super::relation::{Column, Ranking};
+use super::over::{Overs, requires_over};
+use super::relation::{self, Column, Ranking};
 use super::single::Subquery;
 use super::window;
 use crate::batch::{DataType, EVENT_TIME};
@@ -533,7 +533,7 @@ impl<'a> Binder<'a> {
                 false => self.over(&name, call, over),
             };
         }
-        if is_over(&name) {
+        if requires_over(&name) {
             let message = format!("{name} requires an OVER clause: {name}(...) OVER (PARTITION BY ... ORDER BY ...)");
             return Err(Refusal::new(span, message));
         }

@@ -9,7 +9,7 @@ use super::error::Refusal;
 use super::expr::Binder;
 use super::factor::{Alias, Factor, Rows, join_of};
 use super::join::Joined;
-use super::join_order::{Constraint, Part};
+use super::join_order::{Constraint, FromItem};
 use super::relation::{Column, NUMBER, Relation, WINDOW_START, Windows, uses, window_end, window_start};
 use super::select::{Near, plain_text, rows_wanted};
 use super::single::queries_in;
@@ -22,7 +22,7 @@ use crate::plan::{Descending, JoinKind, Kind};
 /// The tables of one FROM that are planned so far.
 #[derive(Default)]
 struct FromList<'a> {
-    parts: Vec<Part<'a>>,
+    parts: Vec<FromItem<'a>>,
     /// The part of WHERE that may be applied as soon as its columns are available.
     early: Option<&'a Ast>,
 }
@@ -68,7 +68,7 @@ impl Planner {
         selection: Option<&'a Ast>,
         near: &Near,
         scope: &str,
-    ) -> Result<Vec<Part<'a>>, Refusal> {
+    ) -> Result<Vec<FromItem<'a>>, Refusal> {
         let pads_left = |join: &Join| matches!(join_of(join), Ok((JoinKind::Right | JoinKind::Full, _)));
         let is_padded = list.first().is_some_and(|item| item.joins.iter().any(pads_left));
         let mut tables = FromList {
@@ -80,7 +80,7 @@ impl Planner {
             // A comma binds less tightly than JOIN, which matters for RIGHT and FULL JOIN.
             if !tables.parts.is_empty() && joins.iter().any(pads_left) && !accepted::is_version_1() {
                 let joined = self.nested(item, near, scope)?;
-                tables.parts.push(Part::listed(joined, relation.span()));
+                tables.parts.push(FromItem::listed(joined, relation.span()));
                 continue;
             }
             self.add_part(&mut tables, &Factor::of(relation)?, None, near, scope)?;
@@ -142,7 +142,7 @@ impl Planner {
                 relation.named("")
             }
         };
-        tables.parts.push(Part {
+        tables.parts.push(FromItem {
             relation: self.aliased(relation, alias)?,
             outer,
             constraint,
@@ -182,7 +182,7 @@ impl Planner {
                 return Err(Refusal::new(span, message));
             }
         }
-        tables.parts.push(Part::listed(relation, span));
+        tables.parts.push(FromItem::listed(relation, span));
         Ok(())
     }
 
@@ -209,7 +209,7 @@ impl Planner {
                 let joined = Joined::new(before.clone());
                 let values: Vec<Expr> = plan.outer.iter().map(|value| joined.over(value)).collect();
                 let rows = self.keyed_rows(&plan, &before, &values, scope)?;
-                tables.parts.push(Part::listed(before, query.span()));
+                tables.parts.push(FromItem::listed(before, query.span()));
                 rows
             }
         };
@@ -465,13 +465,13 @@ impl Planner {
 }
 
 /// The columns of all tables.
-fn columns_of(parts: &[Part<'_>]) -> Vec<Column> {
+fn columns_of(parts: &[FromItem<'_>]) -> Vec<Column> {
     let columns = parts.iter().flat_map(|part| part.relation.columns.iter().cloned());
     columns.collect()
 }
 
 /// Returns the conjuncts that use only the tables in `parts` and are safe to evaluate twice.
-fn known_part(condition: &Ast, parts: &[Part<'_>]) -> Option<Ast> {
+fn known_part(condition: &Ast, parts: &[FromItem<'_>]) -> Option<Ast> {
     let columns = within::numbered(&columns_of(parts), 0);
     let mut conditions = Vec::new();
     within::conjuncts(condition, &mut conditions);
@@ -484,7 +484,7 @@ fn known_part(condition: &Ast, parts: &[Part<'_>]) -> Option<Ast> {
 }
 
 /// Takes the conjuncts with subqueries out of a condition.
-fn without_queries(condition: Option<Ast>, parts: &[Part<'_>]) -> (Option<Ast>, Vec<Ast>) {
+fn without_queries(condition: Option<Ast>, parts: &[FromItem<'_>]) -> (Option<Ast>, Vec<Ast>) {
     let columns = columns_of(parts);
     let mut conditions = Vec::new();
     condition
@@ -501,11 +501,11 @@ fn without_queries(condition: Option<Ast>, parts: &[Part<'_>]) -> (Option<Ast>, 
 
 /// Finds inner joins whose ON has subqueries. Returns the index of each, the rest of its condition, and the conjuncts
 /// that move to WHERE.
-fn split_join_conditions(parts: &[Part<'_>]) -> Vec<(usize, Option<Ast>, Vec<Ast>)> {
+fn split_join_conditions(parts: &[FromItem<'_>]) -> Vec<(usize, Option<Ast>, Vec<Ast>)> {
     // A condition cannot move across a RIGHT or FULL join, which pads the preceding rows with NULLs.
-    let pads_left = |part: &Part<'_>| matches!(part.outer, JoinKind::Right | JoinKind::Full);
+    let pads_left = |part: &FromItem<'_>| matches!(part.outer, JoinKind::Right | JoinKind::Full);
     let first = parts.iter().rposition(pads_left).unwrap_or(0);
-    let split = |(place, part): (usize, &Part<'_>)| {
+    let split = |(place, part): (usize, &FromItem<'_>)| {
         let (JoinKind::Inner, Constraint::On(on)) = (part.outer, &part.constraint) else {
             return None;
         };

@@ -334,7 +334,7 @@ impl Planner {
             ranking: None,
             table: Vec::new(),
         };
-        self.write_aside(relation, sink, &name)
+        self.write_side_output(relation, sink, &name)
     }
 
     /// Removes duplicate rows.

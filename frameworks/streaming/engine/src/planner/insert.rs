@@ -21,13 +21,13 @@ impl Planner {
     /// Writes the rows of a query to a sink.
     pub(super) fn write(&mut self, sink: &Ident, columns: &[Ident], query: &Query) -> Result<(), Refusal> {
         let place = self.sink_of(sink)?;
-        let scope = self.free(&self.sinks[place].spec.name, self.sinks[place].inputs.len());
+        let scope = self.insert_scope(&self.sinks[place].spec.name, self.sinks[place].inputs.len());
         let relation = self.query(query, &[], &scope)?;
         self.insert(relation, place, columns, sink, &scope)
     }
 
-    /// The scope of the names of a statement's steps: the first into a sink has the sink's name.
-    fn free(&self, sink: &str, before: usize) -> String {
+    /// Returns the prefix for the node names of an INSERT: the sink's name, with a number from the second INSERT on.
+    fn insert_scope(&self, sink: &str, before: usize) -> String {
         match before {
             0 => sink.to_owned(),
             before => format!("{sink}.{}", before + 1),
@@ -46,7 +46,7 @@ impl Planner {
         ]);
         let mut query = query.clone();
         if let (None, Some(rows), Some(0)) = (&query.order_by, limit(&query), offset(&query)) {
-            // Any rows will do: the first that come.
+            // LIMIT without ORDER BY accepts any rows, so the sink prints the first to arrive.
             options.insert(capabilities::ROWS_OPTION.to_owned(), rows.to_string());
             (query.limit_clause, query.fetch) = (None, None);
         }
@@ -73,7 +73,7 @@ impl Planner {
         find(name, "sink", sinks)
     }
 
-    /// Writes the rows of a relation to a sink: by position, or into the columns that are named.
+    /// Writes a relation to a sink, by position or into the named columns.
     fn insert(
         &mut self,
         relation: Relation,
@@ -87,20 +87,27 @@ impl Planner {
             .map_err(|refusal| refusal.or_at(at.span))?;
         let shown: Vec<Column> = relation.shown().cloned().collect();
         if self.sinks[sink].open {
-            self.open_sink(sink, &shown, names, at)?;
+            self.infer_sink_schema(sink, &shown, names, at)?;
         }
         let schema = Arc::clone(&self.sinks[sink].spec.schema);
         let mut given: Vec<Option<&Column>> = vec![None; schema.fields().len()];
         if names.is_empty() {
             if shown.len() != given.len() {
                 let (sink, columns) = (&self.sinks[sink].spec.name, given.len());
-                let message = format!("{sink} has {columns} columns, and the query gives {}", shown.len());
+                let message = format!(
+                    "sink `{sink}` has {columns} columns, but the query returns {}",
+                    shown.len()
+                );
                 return Err(Refusal::new(at.span, message));
             }
             given = shown.iter().map(Some).collect();
         } else {
             if names.len() != shown.len() {
-                let message = format!("{} columns are named, and the query gives {}", names.len(), shown.len());
+                let message = format!(
+                    "INSERT names {} columns, but the query returns {}",
+                    names.len(),
+                    shown.len()
+                );
                 return Err(Refusal::new(at.span, message));
             }
             for (name, column) in names.iter().zip(&shown) {
@@ -122,7 +129,7 @@ impl Planner {
             };
             if expr.nullable() && !field.is_nullable() {
                 let name = field.name();
-                let message = format!("{name} is NOT NULL, and what it is given may be NULL: COALESCE(..., ...) helps");
+                let message = format!("column `{name}` is NOT NULL, but the inserted value may be NULL; use COALESCE");
                 return Err(Refusal::new(at.span, message));
             }
             exprs.push((field.name().clone(), expr));
@@ -133,20 +140,23 @@ impl Planner {
         Ok(())
     }
 
-    /// A sink without columns has those of what is first written to it.
-    fn open_sink(&mut self, sink: usize, shown: &[Column], names: &[Ident], at: &Ident) -> Result<(), Refusal> {
+    /// Infers the schema of a sink that was declared without columns from its first query.
+    fn infer_sink_schema(&mut self, sink: usize, shown: &[Column], names: &[Ident], at: &Ident) -> Result<(), Refusal> {
         let mut fields: Vec<Field> = Vec::new();
         for (place, column) in shown.iter().enumerate() {
             let name = names.get(place).map_or(&column.name, |name| &name.value);
             if fields.iter().any(|field| field.name() == name) {
-                let message = format!("two columns would be called {name}: `... AS another` gives one another name");
+                let message = format!("duplicate column name `{name}`; rename one with AS");
                 return Err(Refusal::new(at.span, message));
             }
             if !storable(column.expr.data_type()) {
                 let found = type_name(column.expr.data_type());
                 return Err(Refusal::new(
                     at.span,
-                    format!("{name} is {found}, which no column can be: TIMESTAMPDIFF(SECOND, a, b) is a number"),
+                    format!(
+                        "column `{name}` has type {found}, which a sink cannot store; use CAST, or \
+                     TIMESTAMPDIFF(SECOND, a, b) for an interval"
+                    ),
                 ));
             }
             fields.push(Field::new(name, column.expr.data_type().clone(), true));
@@ -159,8 +169,9 @@ impl Planner {
             .map_err(|error| Refusal::new(at.span, format!("{}: {error}", sink.spec.name)))
     }
 
-    /// Writes what is not the result of a query: columns of the same name, or, where the sink names none, all.
-    pub(super) fn write_aside(&mut self, relation: Relation, sink: &Ident, scope: &str) -> Result<(), Refusal> {
+    /// Writes late rows or dead letters to a sink. Columns are matched by name. A sink without declared columns takes
+    /// all.
+    pub(super) fn write_side_output(&mut self, relation: Relation, sink: &Ident, scope: &str) -> Result<(), Refusal> {
         let place = self.sink_of(sink)?;
         let mut relation = relation;
         if !self.sinks[place].open {
@@ -187,6 +198,6 @@ impl Planner {
             ranking: None,
             table: Vec::new(),
         };
-        self.write_aside(relation, sink, &name)
+        self.write_side_output(relation, sink, &name)
     }
 }

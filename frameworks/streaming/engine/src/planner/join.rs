@@ -1,4 +1,5 @@
-//! Joins: which of the four it is follows from what its condition says of time, of windows and of keys.
+//! Join planning: chooses a window, interval, lookup or regular join from the keys, windows and time bounds in the
+//! condition.
 
 use std::sync::Arc;
 
@@ -12,14 +13,14 @@ use crate::batch::{EVENT_TIME, Field, Schema};
 use crate::expr::{Comparison, Expr, Function, Value, accepted};
 use crate::plan::{JoinKind, Kind};
 
-/// An OR with more branches is not split into one join for each, since each of them keeps both sides.
+/// An OR with more branches is not split into one join per branch, because each join stores both sides.
 const KEYED_BRANCHES_MAX: usize = 8;
 
-/// Tables that were joined, whose columns are numbered through.
+/// The result of joining some tables, whose columns are numbered consecutively.
 #[derive(Debug)]
 pub(super) struct Joined {
     pub(super) node: usize,
-    /// What became of each column.
+    /// Each numbered column, as an expression over the node.
     pub(super) exprs: Vec<Expr>,
     pub(super) windows: Windows,
     table: Vec<usize>,
@@ -35,7 +36,7 @@ impl Joined {
         }
     }
 
-    /// An expression over the numbered columns, as one over those of the node.
+    /// Rewrites an expression over the numbered columns to one over the node's columns.
     pub(super) fn over(&self, expr: &Expr) -> Expr {
         expr.replaced(&mut |part| self.exprs.get(part.as_column()?).cloned())
     }
@@ -48,26 +49,26 @@ impl Joined {
     }
 }
 
-/// What a condition says, in parts.
+/// An analyzed join condition.
 #[derive(Debug, Default)]
-struct Condition {
-    /// What must be equal: of the left side, and of the right one.
+struct JoinCondition {
+    /// The equi-join keys, as pairs of a left and a right expression.
     keys: Vec<(Expr, Expr)>,
-    /// What else must be TRUE, over the columns of both.
+    /// The residual conditions, over the columns of both sides.
     rest: Vec<Expr>,
-    /// Whether it is TRUE for no pair.
+    /// True if no pair can match.
     never_holds: bool,
 }
 
-/// From when to when the right event time may be, after the left one.
+/// The bounds on the right event time minus the left one.
 #[derive(Debug, Clone, Copy, Default)]
-struct Near {
+struct TimeBounds {
     lower_ms: Option<i64>,
     upper_ms: Option<i64>,
 }
 
 impl Planner {
-    /// Joins a table to those before it. `on` is over the numbered columns, of which the right side has the last.
+    /// Joins a table to the preceding ones. `on` uses the numbered columns, of which the right side's come last.
     pub(super) fn join(
         &mut self,
         mut left: Joined,
@@ -79,14 +80,15 @@ impl Planner {
     ) -> Result<Joined, Refusal> {
         let mut right = Joined::new(right);
         let count = left.exprs.len();
-        if !looks_up(&left, &right, outer, &on) {
+        if !is_lookup_join(&left, &right, outer, &on) {
             self.last_rows(&mut left)?;
             self.last_rows(&mut right)?;
         }
         if !left.table.is_empty() {
-            return self.turned(left, right, on, span, scope);
+            return self.join_swapped(left, right, on, span, scope);
         }
-        // What is NULL without a partner must not be computed of NULLs later.
+        // Materialize the padded side first. Evaluated after the join, its expressions would see NULLs instead of being
+        // NULL.
         if matches!(outer, JoinKind::Left | JoinKind::Full) {
             self.computed(&mut right, scope)?;
         }
@@ -95,7 +97,8 @@ impl Planner {
         }
         let mut condition = self.condition(&mut left, &mut right, outer, on, scope)?;
         if let Some(call) = volatile::copied(&condition.rest).first() {
-            let message = format!("{call} would be evaluated twice in this join condition: select it in a subquery");
+            let message =
+                format!("{call} would be evaluated twice in this join condition; select it in a subquery first");
             return Err(Refusal::new(span, message));
         }
         let joined = if right.table.is_empty() {
@@ -126,7 +129,7 @@ impl Planner {
         })
     }
 
-    /// Puts the last rows of a table in the place of all that came.
+    /// Replaces the upserts of a table by its latest row per key.
     fn last_rows(&mut self, side: &mut Joined) -> Result<(), Refusal> {
         if side.table.is_empty() {
             return Ok(());
@@ -143,8 +146,8 @@ impl Planner {
         Ok(())
     }
 
-    /// A table that stands before the stream: the same with the sides exchanged.
-    fn turned(
+    /// Plans a join with the table on the left and the stream on the right, by swapping the sides.
+    fn join_swapped(
         &mut self,
         left: Joined,
         right: Joined,
@@ -190,7 +193,8 @@ impl Planner {
         Ok(())
     }
 
-    /// Takes a condition apart. What is about one side filters that, if its rows are not wanted without a partner.
+    /// Splits a condition into keys and residual conditions. A conjunct over one side is pushed down, unless that
+    /// side's unmatched rows are kept.
     fn condition(
         &mut self,
         left: &mut Joined,
@@ -198,12 +202,12 @@ impl Planner {
         outer: JoinKind,
         on: Vec<Expr>,
         scope: &str,
-    ) -> Result<Condition, Refusal> {
+    ) -> Result<JoinCondition, Refusal> {
         let count = left.exprs.len();
         let is_left = |expr: &Expr| !uses(expr, |column| column >= count);
         let is_right = |expr: &Expr| !uses(expr, |column| column < count);
         let over_right = |right: &Joined, expr: &Expr| right.over(&expr.moved(&|column| column - count));
-        let (mut condition, mut rest) = (Condition::default(), Vec::new());
+        let (mut condition, mut rest) = (JoinCondition::default(), Vec::new());
         let (mut of_left, mut of_right) = (Vec::new(), Vec::new());
         condition.never_holds = on.iter().any(join_keys::never_holds);
         for part in on {
@@ -227,7 +231,7 @@ impl Planner {
         Ok(condition)
     }
 
-    /// The conditions that are left, over the output of the join.
+    /// Rewrites residual conditions over the join's output.
     fn rest(&self, left: &Joined, right: &Joined, rest: &[Expr]) -> Vec<Expr> {
         let (count, first) = (left.exprs.len(), self.schema(left.node).fields().len());
         let each = rest.iter().map(|part| {
@@ -242,7 +246,7 @@ impl Planner {
         each.collect()
     }
 
-    /// Makes keys columns of both sides.
+    /// Materializes the keys as columns on both sides.
     fn keys(
         &mut self,
         left: &mut Joined,
@@ -257,7 +261,7 @@ impl Planner {
         Ok((left_keys, right_keys))
     }
 
-    /// The columns of both sides; those of a side whose rows may be missing may be NULL.
+    /// Returns the join's schema. Columns of a padded side become nullable.
     fn both(&self, left: &Joined, right: &Joined, outer: JoinKind) -> Arc<Schema> {
         let side = |side: &Joined, may_miss: bool| {
             let schema = self.schema(side.node);
@@ -269,8 +273,8 @@ impl Planner {
         Arc::new(Schema::new(fields))
     }
 
-    /// The bounds of the windows of both sides, if the condition says that they are the same.
-    fn same_window(&self, left: &Joined, right: &Joined, condition: &mut Condition) -> Option<(Bounds, Bounds)> {
+    /// Returns the window bounds of both sides if the condition equates them, and removes those keys.
+    fn same_window(&self, left: &Joined, right: &Joined, condition: &mut JoinCondition) -> Option<(Bounds, Bounds)> {
         let (one, other) = (left.bounds()?, right.bounds()?);
         let pair = |is_one: &dyn Fn(&Expr) -> bool, is_other: &dyn Fn(&Expr) -> bool| {
             condition
@@ -302,7 +306,7 @@ impl Planner {
         right: &mut Joined,
         (one, other): (Bounds, Bounds),
         outer: JoinKind,
-        condition: Condition,
+        condition: JoinCondition,
         scope: &str,
     ) -> Result<(usize, Windows), Refusal> {
         let (left_keys, right_keys) = self.keys(left, right, &condition.keys, scope)?;
@@ -351,7 +355,7 @@ impl Planner {
         left: &mut Joined,
         right: &mut Joined,
         outer: JoinKind,
-        mut condition: Condition,
+        mut condition: JoinCondition,
         span: Span,
         scope: &str,
     ) -> Result<(usize, Windows), Refusal> {
@@ -364,7 +368,7 @@ impl Planner {
                 .position(|(_, right)| right.as_column() == Some(column));
             let Some(found) = found else {
                 let names = listed(right.table.iter().map(|column| schema.field(*column).name()));
-                let message = format!("the join with a TABLE compares its primary key, all of it: {names}");
+                let message = format!("a join with a TABLE must have an equality for each primary key column: {names}");
                 return Err(Refusal::new(span, message));
             };
             keys.push(condition.keys.remove(found));
@@ -393,7 +397,7 @@ impl Planner {
         Ok((node, left.windows.clone()))
     }
 
-    /// Joins a table as it was at an event time of the stream.
+    /// Plans a temporal join, which uses the table's version at the event time of each stream row.
     pub(super) fn version_join(
         &mut self,
         mut left: Joined,
@@ -407,16 +411,17 @@ impl Planner {
         if event_time.is_none() || left.over(time).as_column() != event_time {
             return Err(Refusal::new(
                 span,
-                "a table is looked at FOR SYSTEM_TIME AS OF the event time of the stream, or PROCTIME()",
+                "FOR SYSTEM_TIME AS OF must be the event time of the stream, or PROCTIME()",
             ));
         }
         let Some(from) = self.nodes[right.node].event_time else {
-            let message = "the rows of this TABLE have no times: WATERMARK FOR ts AS ts says from when on each counts";
+            let message =
+                "a temporal join requires the TABLE to have an event time; declare WATERMARK FOR ts AS ts on it";
             return Err(Refusal::new(span, message));
         };
         let left_time = event_time.unwrap_or_default();
         if !accepted::is_version_1() {
-            // Every row of a TABLE on the left is an event of its time.
+            // A TABLE on the left acts as a stream of its rows.
             left.table.clear();
         }
         let joined = self.join(left, right, outer, on, span, scope)?;
@@ -431,10 +436,10 @@ impl Planner {
                 return Ok(joined);
             }
             let message =
-                "FOR SYSTEM_TIME AS OF needs JOIN or LEFT JOIN, with an equality for each column of the primary key";
+                "FOR SYSTEM_TIME AS OF requires JOIN or LEFT JOIN with an equality for each primary key column";
             return Err(Refusal::new(span, message));
         };
-        // A step before the join may have added columns to the table, but always behind its own.
+        // A projection before the join may have added columns to the table, but only at the end.
         self.nodes[joined.node].kind = Kind::VersionJoin {
             left_keys,
             right_keys,
@@ -451,7 +456,7 @@ impl Planner {
         &mut self,
         left: &mut Joined,
         right: &mut Joined,
-        branches: &[Condition],
+        branches: &[JoinCondition],
         scope: &str,
     ) -> Result<usize, Refusal> {
         let keys: Vec<(Expr, Expr)> = branches.iter().flat_map(|branch| branch.keys.clone()).collect();
@@ -471,42 +476,55 @@ impl Planner {
         self.push(&format!("{scope}.union"), joins, schema, None, Kind::Union)
     }
 
-    /// Whether the conditions bound the distance of both event times in both directions.
-    fn is_interval(&self, left: &Joined, right: &Joined, times: (usize, usize), mut near: Near, rest: &[Expr]) -> bool {
+    /// Returns true if the conditions bound the difference of the event times in both directions.
+    fn is_interval(
+        &self,
+        left: &Joined,
+        right: &Joined,
+        times: (usize, usize),
+        mut near: TimeBounds,
+        rest: &[Expr],
+    ) -> bool {
         let first = self.schema(left.node).fields().len();
         for part in self.rest(left, right, rest) {
-            near.learn(&part, times.0, times.1 + first);
+            near.tighten(&part, times.0, times.1 + first);
         }
         near.lower_ms.is_some() && near.upper_ms.is_some()
     }
 
-    /// Refuses to compare every row of one unbounded stream with every row of another.
-    fn check_keyless(&self, left: &Joined, right: &Joined, condition: &Condition, span: Span) -> Result<(), Refusal> {
+    /// Rejects a cross join of two unbounded streams.
+    fn check_keyless(
+        &self,
+        left: &Joined,
+        right: &Joined,
+        condition: &JoinCondition,
+        span: Span,
+    ) -> Result<(), Refusal> {
         match (self.growing_source(left.node), self.growing_source(right.node)) {
             (Some(one), Some(other)) if !condition.never_holds => Err(Refusal::new(
                 span,
                 format!(
-                    "this join would compare every row of {one} with every row of {other}, and both are unbounded: add an \
-                     equality (ON a.id = b.id), bounds on both event times, or equal windows; or make one side a TABLE, a \
-                     bounded source or an aggregate"
+                    "cross join of the unbounded sources `{one}` and `{other}` is not supported; add an \
+                     equality (ON a.id = b.id), bounds on both event times, or equal windows; or make one side \
+                     a TABLE, a bounded source or an aggregate"
                 ),
             )),
             _ => Ok(()),
         }
     }
 
-    /// A join by keys: of rows whose times are near, if the condition says so, and else of all.
+    /// Plans an interval join if the condition bounds the event times, and a regular join otherwise.
     fn time_join(
         &mut self,
         left: &mut Joined,
         right: &mut Joined,
         outer: JoinKind,
-        mut condition: Condition,
+        mut condition: JoinCondition,
         span: Span,
         scope: &str,
     ) -> Result<(usize, Windows), Refusal> {
         let times = self.nodes[left.node].event_time.zip(self.nodes[right.node].event_time);
-        let mut near = Near::default();
+        let mut near = TimeBounds::default();
         if let Some((one, other)) = times {
             condition.keys.retain(|(left, right)| {
                 let same = left.as_column() == Some(one) && right.as_column() == Some(other);
@@ -538,7 +556,7 @@ impl Planner {
         if let Some((one, other)) = times {
             others = rest
                 .iter()
-                .filter(|part| !near.learn(part, one, other + first))
+                .filter(|part| !near.tighten(part, one, other + first))
                 .cloned()
                 .collect();
         }
@@ -546,12 +564,12 @@ impl Planner {
             if lower_ms > upper_ms {
                 return Err(Refusal::new(
                     span,
-                    "no two rows have such times: the bounds exclude each other",
+                    "the time bounds of this join contradict each other, so no rows can match",
                 ));
             }
             let (by_left, by_right) = (Some(left_time), Some(right_time + first));
             let event_time = match outer {
-                // That of the side which is less behind.
+                // Keep the event time of the side whose watermark is delayed less.
                 JoinKind::Inner if upper_ms.max(0) > lower_ms.saturating_neg().max(0) => by_right,
                 JoinKind::Inner | JoinKind::Left => by_left,
                 JoinKind::Right => by_right,
@@ -591,8 +609,8 @@ impl Planner {
         Ok((self.push(&name, inputs, schema, event_time, kind)?, windows))
     }
 
-    /// The side that keeps its event time, because the other is bounded: see [`crate::plan::Step::BoundedJoin`]. Two bounded sides
-    /// with a key are peers, of which neither is the stream.
+    /// Returns the side that keeps its event time because the other is bounded: see [`crate::plan::Step::BoundedJoin`].
+    /// If both are bounded and there is a key, neither side counts as the stream.
     fn timed_side(&self, nodes: [usize; 2], outer: JoinKind, is_keyless: bool) -> Option<usize> {
         let is_bounded = nodes.map(|node| self.is_bounded(node));
         (0..2).filter(|_| !accepted::is_version_1()).find(|&side| {
@@ -604,7 +622,7 @@ impl Planner {
     }
 }
 
-/// The key pairs that stand for a condition over the numbered columns, if it equates something of each side.
+/// Returns the key pairs for a condition that equates an expression of each side.
 fn keys_of(left: &Joined, right: &Joined, condition: &Expr) -> Option<Vec<(Expr, Expr)>> {
     let count = left.exprs.len();
     let (one, other) = join_keys::equated(condition)?;
@@ -620,7 +638,7 @@ fn keys_of(left: &Joined, right: &Joined, condition: &Expr) -> Option<Vec<(Expr,
 }
 
 /// Splits conditions without a key at an OR that has a key in each branch. No pair satisfies more than one of the results.
-fn keyed_branches(left: &Joined, right: &Joined, rest: &[Expr]) -> Option<Vec<Condition>> {
+fn keyed_branches(left: &Joined, right: &Joined, rest: &[Expr]) -> Option<Vec<JoinCondition>> {
     if accepted::is_version_1() || rest.iter().any(volatile::is_volatile) {
         return None;
     }
@@ -631,9 +649,9 @@ fn keyed_branches(left: &Joined, right: &Joined, rest: &[Expr]) -> Option<Vec<Co
     others.remove(place);
     let mut conditions = Vec::with_capacity(branches.len());
     for branch in branches {
-        let mut condition = Condition {
+        let mut condition = JoinCondition {
             rest: others.clone(),
-            ..Condition::default()
+            ..JoinCondition::default()
         };
         for part in &branch {
             match keys_of(left, right, part) {
@@ -647,8 +665,8 @@ fn keyed_branches(left: &Joined, right: &Joined, rest: &[Expr]) -> Option<Vec<Co
     Some(conditions)
 }
 
-/// Whether the rows of a stream are looked up in a table: by the whole of its primary key.
-fn looks_up(left: &Joined, right: &Joined, outer: JoinKind, on: &[Expr]) -> bool {
+/// Returns true for a lookup join: a stream joined to a table on its whole primary key.
+fn is_lookup_join(left: &Joined, right: &Joined, outer: JoinKind, on: &[Expr]) -> bool {
     let count = left.exprs.len();
     let (table, first, end) = match (left.table.is_empty(), right.table.is_empty()) {
         (true, false) if matches!(outer, JoinKind::Inner | JoinKind::Left) => (right, count, usize::MAX),
@@ -669,7 +687,7 @@ fn looks_up(left: &Joined, right: &Joined, outer: JoinKind, on: &[Expr]) -> bool
     table.table.iter().all(|key| on.iter().any(|part| compares(part, *key)))
 }
 
-impl Near {
+impl TimeBounds {
     fn at_least(&mut self, ms: i64) {
         self.lower_ms = Some(self.lower_ms.map_or(ms, |known| known.max(ms)));
     }
@@ -678,21 +696,22 @@ impl Near {
         self.upper_ms = Some(self.upper_ms.map_or(ms, |known| known.min(ms)));
     }
 
-    /// Learns from a condition how far the times in two columns are apart. Returns whether it says that and nothing else.
-    fn learn(&mut self, condition: &Expr, left: usize, right: usize) -> bool {
+    /// Tightens the bounds from a comparison of the two time columns. Returns true if the bounds capture the whole
+    /// condition.
+    fn tighten(&mut self, condition: &Expr, left: usize, right: usize) -> bool {
         let Some((Function::Compare(comparison), [one, other])) = condition.as_call() else {
             return false;
         };
         let (Some(one), Some(other)) = (shifted(one), shifted(other)) else {
             return false;
         };
-        // As `right - left`, compared with a number of milliseconds.
+        // Normalize to `right - left` compared with a number of milliseconds.
         let (comparison, ms) = match (one, other) {
             ((column, before), (other, behind)) if (column, other) == (right, left) => {
                 (*comparison, behind.checked_sub(before))
             }
             ((column, before), (other, behind)) if (column, other) == (left, right) => {
-                (comparison.turned(), before.checked_sub(behind))
+                (Comparison::TURNED(*comparison), before.checked_sub(behind))
             }
             _ => return false,
         };
@@ -712,7 +731,7 @@ impl Near {
     }
 }
 
-/// A moment in a column, and how much later is meant.
+/// Matches a timestamp column plus a constant offset in milliseconds.
 fn shifted(expr: &Expr) -> Option<(usize, i64)> {
     if *expr.data_type() != EVENT_TIME {
         return None;

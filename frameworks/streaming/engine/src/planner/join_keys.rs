@@ -14,7 +14,8 @@ pub(super) fn equated(condition: &Expr) -> Option<(&Expr, &Expr)> {
     }
 }
 
-/// The key pairs that are all equal exactly if `left IS NOT DISTINCT FROM right`. None if the type has no value to replace NULL with.
+/// Returns key pairs that are all equal exactly if `left IS NOT DISTINCT FROM right`, or `None` if the type has no
+/// value to replace NULL with.
 pub(super) fn null_safe(left: Expr, right: Expr) -> Option<Vec<(Expr, Expr)>> {
     let filler = filler(left.data_type())?;
     if !left.nullable() || !right.nullable() {
@@ -25,7 +26,7 @@ pub(super) fn null_safe(left: Expr, right: Expr) -> Option<Vec<(Expr, Expr)>> {
     Some(vec![values, (left.is_null(), right.is_null())])
 }
 
-/// Any value of a type.
+/// Returns an arbitrary non-NULL value of a type.
 fn filler(data_type: &DataType) -> Option<Expr> {
     let value = match data_type {
         DataType::Boolean => Value::Boolean(false),
@@ -38,25 +39,27 @@ fn filler(data_type: &DataType) -> Option<Expr> {
     Some(Expr::literal(value).cast_to(data_type))
 }
 
-/// The key pair of a join without an equality: all rows have the same key, or, if no pair can match, each side has its own.
+/// Returns the key pair for a join without an equality: the same constant on both sides, or different ones if no pair
+/// can match.
 pub(super) fn constant(can_match: bool) -> (Expr, Expr) {
     let key = |number: i32| Expr::literal(Value::Int(number));
     (key(1), key(i32::from(can_match)))
 }
 
-/// Whether a condition is FALSE or NULL for all rows.
+/// Returns true if a condition is constantly FALSE or NULL.
 pub(super) fn never_holds(condition: &Expr) -> bool {
     matches!(condition.as_literal(), Some(Value::Boolean(false) | Value::Null))
 }
 
 impl Planner {
-    /// Whether all sources of a node have an end.
+    /// Returns true if all sources of a node are bounded.
     pub(super) fn is_bounded(&self, node: usize) -> bool {
         let is_unbounded = |spec: &SourceSpec| !capabilities::has_end(&spec.options);
         self.find_source(node, |_| true, is_unbounded).is_none()
     }
 
-    /// The name of an unbounded source with which the rows of a node grow. Tables, groups and top rows without windows count as small.
+    /// Returns an unbounded source that makes the node's output grow. Tables, and aggregates and top-N without windows,
+    /// count as small.
     pub(super) fn growing_source(&self, node: usize) -> Option<&str> {
         let grows = |kind: &Kind| {
             !matches!(
@@ -72,7 +75,7 @@ impl Planner {
         self.find_source(node, grows, is_stream).map(|spec| &*spec.name)
     }
 
-    /// The first wanted source of a node, through the steps that `passes` accepts.
+    /// Finds a source upstream of a node, passing only through nodes that `passes` accepts.
     fn find_source(
         &self,
         node: usize,

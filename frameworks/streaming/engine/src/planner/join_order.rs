@@ -1,7 +1,8 @@
-//! The order in which the tables of FROM are joined, and the join at which each condition is applied.
+//! Join ordering: the order in which the tables of FROM are joined, and the join at which each condition is applied.
 //!
-//! Tables are joined in the written order, except that a table waits while another has a better link to those joined so far. The order
-//! depends on the script alone, so a restarted job finds its state. No table moves across a RIGHT or FULL JOIN.
+//! Tables are joined in the written order, except that a table is deferred while another is better connected to those
+//! joined so far. The order depends only on the script, so a restarted job finds its state. No table moves across a
+//! RIGHT or FULL JOIN.
 
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -22,15 +23,15 @@ use crate::expr::{Comparison, Expr, Function, accepted};
 use crate::plan::JoinKind;
 
 /// A table, and how it is joined to those before it.
-pub(super) struct Part<'a> {
+pub(super) struct FromItem<'a> {
     pub(super) relation: Relation,
     pub(super) outer: JoinKind,
     pub(super) constraint: Constraint<'a>,
-    /// Whether it stands behind FROM or a comma, and not behind JOIN.
+    /// True if it follows FROM or a comma, and not JOIN.
     pub(super) is_listed: bool,
-    /// The event time at which the table is looked at, over the columns before it.
+    /// The event time of a temporal join, over the preceding columns.
     pub(super) versions: Option<Expr>,
-    /// The conditions that join a correlated query behind LATERAL, over the numbered columns.
+    /// The join conditions of a correlated LATERAL subquery, over the numbered columns.
     pub(super) lateral: Vec<Expr>,
     pub(super) span: Span,
 }
@@ -43,10 +44,10 @@ pub(super) enum Constraint<'a> {
     Natural,
 }
 
-impl Part<'_> {
-    /// A table behind FROM or a comma.
+impl FromItem<'_> {
+    /// A table that follows FROM or a comma.
     pub(super) fn listed(relation: Relation, span: Span) -> Self {
-        Part {
+        FromItem {
             relation,
             outer: JoinKind::Inner,
             constraint: Constraint::None,
@@ -57,26 +58,26 @@ impl Part<'_> {
         }
     }
 
-    /// Whether the tables before it get NULLs for its rows without a partner.
+    /// Returns true if its unmatched rows pad the preceding tables with NULLs.
     fn pads_left(&self) -> bool {
         matches!(self.outer, JoinKind::Right | JoinKind::Full)
     }
 }
 
-/// The columns of all tables, numbered through in the written order.
+/// The columns of all tables, numbered consecutively in the written order.
 #[derive(Default)]
 struct Numbering {
-    /// What names refer to. USING hides columns, and adds one in a FULL JOIN.
+    /// The columns for name resolution. USING hides columns, and adds one in a FULL JOIN.
     columns: Vec<Column>,
-    /// The number behind the last column of each table.
+    /// The exclusive end of each table's column numbers.
     ends: Vec<usize>,
-    /// The place in `columns` at which the last item of the comma list begins.
+    /// The index in `columns` at which the last item of the comma list starts.
     item: usize,
 }
 
 impl Numbering {
     /// Adds the columns of a table, and returns the conjuncts of its join condition.
-    fn add(&mut self, part: &Part<'_>) -> Result<Vec<Expr>, Refusal> {
+    fn add(&mut self, part: &FromItem<'_>) -> Result<Vec<Expr>, Refusal> {
         let numbered = |number: usize, column: &Column, padded: bool| {
             let nullable = padded || column.expr.nullable();
             Expr::column_of(number, &column.name, column.expr.data_type().clone(), nullable)
@@ -109,7 +110,7 @@ impl Numbering {
         Ok(on)
     }
 
-    /// The names that the columns from `begin` on share with those that they are joined to.
+    /// Returns the names for a NATURAL JOIN: those that the columns from `begin` on share with the left side.
     fn common_names(&self, begin: usize, span: Span) -> Vec<Ident> {
         let shown = |places: Range<usize>| self.columns[places].iter().filter(|column| !column.hidden);
         let is_common =
@@ -118,8 +119,9 @@ impl Numbering {
         common.map(|column| Ident::with_span(span, &column.name)).collect()
     }
 
-    /// The equalities of `USING (names)`. Afterwards each name alone refers to the value that every row has.
-    fn using(&mut self, names: &[Ident], part: &Part<'_>) -> Result<Vec<Expr>, Refusal> {
+    /// Returns the equalities of `USING (names)`. Afterwards each unqualified name refers to the side that is never
+    /// padded.
+    fn using(&mut self, names: &[Ident], part: &FromItem<'_>) -> Result<Vec<Expr>, Refusal> {
         let mut on = Vec::with_capacity(names.len());
         for name in names {
             let (begin, end) = (self.columns.len() - part.relation.columns.len(), self.columns.len());
@@ -172,7 +174,7 @@ impl Numbering {
         }
     }
 
-    /// The filters of single tables that follow from an OR over several.
+    /// Derives single-table filters from an OR over several tables.
     fn implied(&self, conjunct: &Conjunct) -> Vec<Conjunct> {
         let branches = branches(&conjunct.expr);
         if branches.len() == 1 || conjunct.tables.len() == 1 || is_random(&conjunct.expr) {
@@ -188,48 +190,48 @@ fn equal(one: &Expr, other: &Expr, span: Span) -> Result<Expr, Refusal> {
     Expr::compare(Comparison::Equal, one.clone(), other.clone()).map_err(|error| Refusal::new(span, error.message))
 }
 
-/// A part of a condition over the numbered columns, and the tables that it names.
+/// A conjunct over the numbered columns, and the tables that it references.
 struct Conjunct {
     expr: Expr,
     tables: BTreeSet<usize>,
 }
 
-/// How well conditions tie a table to those that are joined already.
+/// How well conditions connect a table to those that are already joined.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Link {
     None,
-    /// All pairs are compared.
+    /// A condition without a key, so all pairs are compared.
     Condition,
-    /// A key, or the event times.
+    /// An equality, or a comparison of the event times.
     Key,
 }
 
-/// The tables and conditions of one FROM while they are joined.
-struct Joining<'a> {
+/// The state of join ordering for one FROM.
+struct JoinOrder<'a> {
     numbering: Numbering,
-    /// The tables that are not joined yet, by their written place.
-    waiting: Vec<Option<Part<'a>>>,
+    /// The tables that are not joined yet, by written position.
+    waiting: Vec<Option<FromItem<'a>>>,
     /// The conditions that belong to the join of one table.
     own: Vec<Vec<Conjunct>>,
     /// The conditions of WHERE and of inner joins: each is applied at the first inner join that has its tables.
     pool: Vec<Conjunct>,
-    /// The conditions that are applied behind all joins.
+    /// The conditions that are applied after all joins.
     last: Vec<Expr>,
-    /// The tables up to this place are joined in the written order, and without the pool.
+    /// The tables up to this position are joined in the written order, without the pool.
     fixed: usize,
     /// Which tables have an event time.
     timed: Vec<bool>,
-    /// The place of each numbered column among those that are joined.
+    /// The position of each numbered column in the join's output.
     places: Vec<usize>,
 }
 
-impl<'a> Joining<'a> {
-    fn new(parts: Vec<Part<'a>>, condition: Option<&Ast>, timed: Vec<bool>) -> Result<Joining<'a>, Refusal> {
+impl<'a> JoinOrder<'a> {
+    fn new(parts: Vec<FromItem<'a>>, condition: Option<&Ast>, timed: Vec<bool>) -> Result<JoinOrder<'a>, Refusal> {
         // Version 1 keeps the written order, and takes join keys from WHERE only if all joins are inner ones.
         let is_old = accepted::is_version_1();
         let fixed = match is_old && parts.iter().any(|part| part.outer != JoinKind::Inner) {
             true => parts.len(),
-            false => parts.iter().rposition(Part::pads_left).unwrap_or(0),
+            false => parts.iter().rposition(FromItem::pads_left).unwrap_or(0),
         };
         let simplified = |conditions: Vec<Expr>| if is_old { conditions } else { factored(conditions) };
         let (mut numbering, mut own, mut shared) = (Numbering::default(), Vec::new(), Vec::new());
@@ -245,7 +247,7 @@ impl<'a> Joining<'a> {
             conjuncts(Binder::new(&numbering.columns).condition(ast)?, &mut filters);
             shared.extend(simplified(filters));
         }
-        // A random sample is drawn from the joined rows.
+        // A random condition samples the joined rows, so it is applied last.
         let samples = |expr: &Expr| !is_old && is_random(expr) && equated(expr).is_none();
         let (last, shared): (Vec<Expr>, Vec<Expr>) = shared.into_iter().partition(samples);
         let mut pool: Vec<Conjunct> = shared.into_iter().map(|expr| numbering.conjunct(expr)).collect();
@@ -253,7 +255,7 @@ impl<'a> Joining<'a> {
             let implied: Vec<Conjunct> = pool.iter().flat_map(|conjunct| numbering.implied(conjunct)).collect();
             pool.extend(implied);
         }
-        Ok(Joining {
+        Ok(JoinOrder {
             places: vec![0; numbering.ends.last().copied().unwrap_or(0)],
             waiting: parts.into_iter().map(Some).collect(),
             numbering,
@@ -265,13 +267,14 @@ impl<'a> Joining<'a> {
         })
     }
 
-    /// Whether a condition names only joined tables, and perhaps `table`.
+    /// Returns true if a conjunct references only joined tables and `table`.
     fn is_ready(&self, conjunct: &Conjunct, table: usize) -> bool {
         let mut tables = conjunct.tables.iter();
         tables.all(|other| *other == table || self.waiting[*other].is_none())
     }
 
-    /// The table that is joined next. A table for which `has_one_row` is true multiplies no rows, and so needs no link.
+    /// Chooses the next table. A table for which `has_one_row` is true does not multiply rows, so it needs no
+    /// condition.
     fn next(&self, has_one_row: impl Fn(usize) -> bool) -> Option<usize> {
         let first = self.waiting.iter().position(Option::is_some)?;
         if first <= self.fixed || accepted::is_version_1() {
@@ -317,8 +320,8 @@ impl<'a> Joining<'a> {
         }
     }
 
-    /// Takes a table whose columns come behind `width` others, with the conditions of its join.
-    fn take(&mut self, table: usize, width: usize) -> (Part<'a>, Vec<Expr>) {
+    /// Removes a table whose columns will follow `width` others, and returns it with its join conditions.
+    fn take(&mut self, table: usize, width: usize) -> (FromItem<'a>, Vec<Expr>) {
         let mut part = self.waiting[table].take().expect("each table is joined once");
         for (place, number) in (width..).zip(self.numbering.numbers(table)) {
             self.places[number] = place;
@@ -334,23 +337,23 @@ impl<'a> Joining<'a> {
         (part, on.iter().map(|conjunct| self.placed(&conjunct.expr)).collect())
     }
 
-    /// An expression over the numbered columns, as one over the columns in the order of the joins.
+    /// Rewrites an expression over the numbered columns to the column order of the joins.
     fn placed(&self, expr: &Expr) -> Expr {
         expr.moved(&|number| self.places[number])
     }
 }
 
 impl Planner {
-    /// Joins tables, of which there is at least one, and keeps the rows for which the condition is TRUE.
+    /// Joins one or more tables and applies the WHERE condition.
     pub(super) fn joined(
         &mut self,
-        parts: Vec<Part<'_>>,
+        parts: Vec<FromItem<'_>>,
         condition: Option<&Ast>,
         scope: &str,
     ) -> Result<Relation, Refusal> {
-        let is_timed = |part: &Part<'_>| self.nodes[part.relation.node].event_time.is_some();
+        let is_timed = |part: &FromItem<'_>| self.nodes[part.relation.node].event_time.is_some();
         let timed = parts.iter().map(is_timed).collect();
-        let mut joining = Joining::new(parts, condition, timed)?;
+        let mut joining = JoinOrder::new(parts, condition, timed)?;
         let (first, _) = joining.take(0, 0);
         let first = self
             .materialize_deferred(first.relation, scope)

@@ -65,7 +65,7 @@ fn key(parser: &mut Parser<'_>, dialect: &dyn Dialect) -> Result<Ast, ParserErro
     {
         return Ok(key);
     }
-    parser.expected("VALUE and the value of the key", parser.peek_token())
+    parser.expected("VALUE after the key", parser.peek_token())
 }
 
 fn null_clause(parser: &mut Parser<'_>) -> Option<JsonNullClause> {
@@ -98,12 +98,12 @@ fn call(name: Ident, arguments: Vec<Ast>, on_null: Option<JsonNullClause>) -> As
 }
 
 impl Binder<'_> {
-    /// A constructor as [`parse`] gives it. By default an object keeps NULLs, and an array leaves them out.
+    /// Binds the output of [`parse`]. By default an object keeps NULLs, and an array omits them.
     pub(super) fn json_constructor(&mut self, name: &str, call: &Call) -> Result<Expr, Refusal> {
         let FunctionArguments::List(list) = &call.args else {
             return Err(Refusal::new(
                 call.name.span(),
-                format!("{name} takes arguments in parentheses"),
+                format!("{name} requires an argument list in parentheses"),
             ));
         };
         let has_keys = name == "JSON_OBJECT";
@@ -114,7 +114,10 @@ impl Binder<'_> {
         let mut texts = Vec::with_capacity(list.args.len());
         for (place, argument) in list.args.iter().enumerate() {
             let FunctionArg::Unnamed(FunctionArgExpr::Expr(ast)) = argument else {
-                return Err(Refusal::new(argument.span(), format!("{name} takes values")));
+                return Err(Refusal::new(
+                    argument.span(),
+                    format!("{name} does not support named or wildcard arguments"),
+                ));
             };
             let value = self.bind(ast)?;
             let text = match (has_keys && place % 2 == 0) || is_embedded(ast) {
@@ -131,7 +134,7 @@ impl Binder<'_> {
     }
 }
 
-/// The syntax decides, since JSON has no type of its own.
+/// Returns true if the argument is JSON. This depends on the syntax, because JSON has no type of its own.
 fn is_embedded(ast: &Ast) -> bool {
     match ast {
         Ast::Nested(inner) => is_embedded(inner),

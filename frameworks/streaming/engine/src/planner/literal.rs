@@ -1,6 +1,6 @@
 //! Literals: strings, numbers and intervals.
 
-use sqlparser::ast::{Expr as Ast, Interval, Value as SqlValue};
+use sqlparser::ast::{Expr as Ast, Interval, Spanned, Value as SqlValue};
 use sqlparser::tokenizer::Span;
 
 use super::error::Refusal;
@@ -12,23 +12,23 @@ pub(super) fn literal(value: &SqlValue, span: Span) -> Result<Expr, Refusal> {
         SqlValue::Boolean(truth) => Value::Boolean(*truth),
         SqlValue::SingleQuotedString(text) => Value::Text(text.clone()),
         SqlValue::HexStringLiteral(digits) => {
-            let message = "BYTES are written with two hexadecimal digits for each byte: X'00ff'";
+            let message = "invalid BYTES literal; use two hexadecimal digits per byte, as in X'00ff'";
             Value::Bytes(crate::encoding::text::from_hex(digits.as_bytes()).ok_or_else(|| Refusal::new(span, message))?)
         }
         SqlValue::Number(digits, _) => {
             let number = number(digits);
-            number.ok_or_else(|| Refusal::new(span, format!("{digits} has too many digits: 38 are the most")))?
+            number.ok_or_else(|| Refusal::new(span, format!("number {digits} has more than 38 digits")))?
         }
         _ => {
             return Err(Refusal::new(
                 span,
-                "a value is a number, a text in single quotes, TRUE, FALSE or NULL",
+                "unsupported literal; expected a number, a string in single quotes, TRUE, FALSE or NULL",
             ));
         }
     }))
 }
 
-/// A whole number, a DECIMAL with the digits that were written, or, with an exponent, a DOUBLE.
+/// Parses an integer, a DECIMAL with the written precision and scale, or, with an exponent, a DOUBLE.
 fn number(text: &str) -> Option<Value> {
     if let Ok(number) = text.parse() {
         return Some(whole(number));
@@ -49,19 +49,19 @@ fn number(text: &str) -> Option<Value> {
     })
 }
 
-/// A span of time as it was written.
+/// The length of an interval literal.
 #[derive(Debug, Clone, Copy)]
 pub(super) enum Length {
     Ms(i64),
     Months(i64),
 }
 
-/// `INTERVAL '10' SECOND`, `INTERVAL 10 SECOND`, `INTERVAL '10 seconds'`, `INTERVAL '1:30' MINUTE TO SECOND`.
+/// Parses `INTERVAL '10' SECOND`, `INTERVAL 10 SECOND` or `INTERVAL '10 seconds'`.
 pub(super) fn length_of(interval: &Interval) -> Result<Length, Refusal> {
     let span = interval.value.span();
     let wrong = || {
         let message = format!(
-            "this is no interval; INTERVAL '10' SECOND is one, with a unit from {}",
+            "invalid interval; expected a form such as INTERVAL '10' SECOND, with one of the units {}",
             unit_names()
         );
         Refusal::new(span, message)
@@ -73,7 +73,7 @@ pub(super) fn length_of(interval: &Interval) -> Result<Length, Refusal> {
         SqlValue::SingleQuotedString(text) | SqlValue::Number(text, _) => text.trim(),
         _ => return Err(wrong()),
     };
-    // The precision in `DAY (3)` only says how many digits there may be.
+    // Ranges such as `MINUTE TO SECOND` are not supported. A precision, as in `DAY (3)`, is ignored.
     if interval.last_field.is_some() {
         return Err(wrong());
     }
@@ -114,5 +114,8 @@ pub(super) fn length_of(interval: &Interval) -> Result<Length, Refusal> {
 }
 
 pub(super) fn no_unit(name: &str, span: Span) -> Refusal {
-    Refusal::new(span, format!("there is no unit {name}; there is: {}", unit_names()))
+    Refusal::new(
+        span,
+        format!("unknown time unit {name}; supported units: {}", unit_names()),
+    )
 }

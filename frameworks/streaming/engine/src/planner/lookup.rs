@@ -1,5 +1,5 @@
-//! Subqueries whose table is joined directly, so that the outer rows are neither kept for ever nor retracted: lookups in a TABLE by its
-//! primary key, and NOT EXISTS within a span of event time.
+//! Subqueries that are planned as a direct join, so that outer rows are neither stored forever nor retracted: primary
+//! key lookups in a TABLE, and NOT EXISTS within an event-time interval.
 
 use sqlparser::ast::{GroupByExpr, Ident, Query, Select, SelectItem, SetExpr, Spanned};
 
@@ -15,27 +15,27 @@ use super::within::{Within, not, three_valued, truth};
 use crate::expr::{Comparison, Expr, Function, accepted, common_type};
 use crate::plan::Kind;
 
-/// A lookup. Its expressions number the outer values, then the columns of the table.
+/// A lookup. Its expressions number the outer values first, then the table's columns.
 #[derive(Debug)]
 pub(super) struct Lookup {
     pub(super) table: Relation,
     outer: usize,
     conditions: Vec<Expr>,
     values: Vec<Expr>,
-    /// A column of the table that is not NULL in a row that matches.
+    /// A column of the table that is not NULL in a matching row.
     key: usize,
-    /// Whether the left side of IN supplies a part of the key.
+    /// True if the left operand of IN supplies a part of the key.
     is_by_operand: bool,
 }
 
 impl Lookup {
-    /// The place of a column of the table's node among the columns of the table.
+    /// Maps a column of the table's node to its index among the table's columns.
     fn place_of(&self, column: usize) -> Option<usize> {
         let mut columns = self.table.columns.iter();
         columns.position(|known| known.expr.as_column() == Some(column))
     }
 
-    /// Whether a condition equates a column with a constant or with outer values.
+    /// Returns true if a condition equates the column with a constant or with outer values.
     fn fixes(&self, column: usize) -> bool {
         let is_outer = |expr: &Expr| !uses(expr, |column| column >= self.outer);
         let fixes = |one: &Expr, other: &Expr| one.as_column() == Some(column) && is_outer(other);
@@ -45,7 +45,7 @@ impl Lookup {
         })
     }
 
-    /// An expression as one that numbers `arguments`, then the columns of the table.
+    /// Renumbers an expression so that the table's columns follow `arguments`.
     fn shifted(&self, expr: &Expr, arguments: &[Expr]) -> Expr {
         expr.moved(&|column| match column < self.outer {
             true => column,
@@ -75,7 +75,7 @@ impl Lookup {
 }
 
 impl Planner {
-    /// The lookup for a predicate between the ANDs of WHERE, if it is one.
+    /// Tries to plan a top-level conjunct of WHERE as a lookup.
     pub(super) fn filter_lookup(
         &self,
         within: &Within<'_>,
@@ -95,7 +95,7 @@ impl Planner {
         Some(plan)
     }
 
-    /// The lookup for a subquery in an expression, if it is one.
+    /// Tries to plan a subquery in an expression as a lookup.
     pub(super) fn expression_lookup(
         &self,
         query: &Query,
@@ -111,10 +111,10 @@ impl Planner {
     /// A lookup cannot tell whether the subquery is empty, in which case `NULL IN` is FALSE. The general plan can, and costs nothing
     /// more if both sides are bounded and no event time must be kept.
     fn is_batch(&self, lookup: &Lookup, outer: &Relation) -> bool {
-        self.has_end(outer.node) && self.has_end(lookup.table.node) && self.nodes[outer.node].event_time.is_none()
+        self.is_bounded(outer.node) && self.is_bounded(lookup.table.node) && self.nodes[outer.node].event_time.is_none()
     }
 
-    /// The lookup that a subquery is, if it fixes the whole primary key of a TABLE.
+    /// Matches a subquery that fixes the whole primary key of a TABLE.
     fn lookup(&self, query: &Query, usage: Usage, outer: &Relation, near: &Near) -> Option<Decorrelated> {
         let (mut lookup, outer) = self.bound(query, usage, outer, near)?;
         let keys = lookup.table.table.iter().map(|key| lookup.place_of(*key));
@@ -211,7 +211,7 @@ impl Planner {
         ))
     }
 
-    /// Joins a scalar lookup, and returns its value.
+    /// Joins a scalar lookup and returns its value.
     pub(super) fn lookup_value(
         &mut self,
         relation: &mut Relation,
@@ -251,7 +251,7 @@ impl Planner {
     }
 }
 
-/// The SELECT of a query that only filters one table, the name of the table, and its alias.
+/// Matches a query that only filters one table. Returns its SELECT, the table's name and its alias.
 fn plain_select(query: &Query) -> Option<(&Select, &Ident, &str)> {
     let SetExpr::Select(select) = &*query.body else {
         return None;

@@ -1,6 +1,7 @@
-//! The SQL of streaming jobs: turns a script into a [`Plan`].
+//! The SQL planner: parses a script, binds and optimizes its queries, and builds a [`Plan`].
 //!
-//! The same script gives the same plan everywhere. Reading any script ends soon and does no harm.
+//! The planner is deterministic and does no I/O. It sees connectors only through [`Connectors`]. The public entry
+//! points are in [`crate::sql`].
 
 mod aggregate;
 mod assign;
@@ -62,7 +63,7 @@ use crate::expr::accepted;
 use crate::expr::budget::{self, Exceeded, LIVE_BYTES_MAX, Limit, TYPE_FIELDS_MAX};
 use crate::plan::Plan;
 
-/// Reading recurses, with frames that are large in a debug build: its stack must not depend on who calls.
+/// Planning is recursive, with large frames in a debug build, so it runs on its own stack instead of the caller's.
 const STACK_BYTES: usize = 64 << 20;
 
 /// The entry point of [`crate::sql`] that plans a script.
@@ -77,7 +78,7 @@ pub(crate) enum Mode {
 pub(crate) fn plan(script: &str, mode: Mode, connectors: &'static dyn Connectors) -> Result<Plan, SqlError> {
     let planned = on_large_stack(|| {
         if matches!(mode, Mode::Accepted | Mode::AtEnd) {
-            // A stored job must start again, so the budget does not apply to it.
+            // A stored job must be able to restart, so the budget does not apply.
             accepted::begin();
             budget::lift();
         }
@@ -85,7 +86,7 @@ pub(crate) fn plan(script: &str, mode: Mode, connectors: &'static dyn Connectors
         if let Some(at) = script.explain {
             return Err(Refusal::new(
                 at,
-                "EXPLAIN shows a plan and runs nothing: leave it out to run the job",
+                "a script with EXPLAIN cannot be run; remove EXPLAIN to run the job",
             ));
         }
         let loose = if mode == Mode::Printed {
@@ -102,7 +103,7 @@ pub(crate) fn plan(script: &str, mode: Mode, connectors: &'static dyn Connectors
     Ok(plan)
 }
 
-/// Plans a script that ends with a query. Returns the plan, and which node gives the rows of the query.
+/// Plans a script that ends with a query. Also returns the node that produces the query's rows.
 pub(crate) fn query(script: &str, connectors: &'static dyn Connectors) -> Result<(Plan, usize), SqlError> {
     on_large_stack(|| {
         let script = parse::parse(script)?;
@@ -112,25 +113,25 @@ pub(crate) fn query(script: &str, connectors: &'static dyn Connectors) -> Result
         });
         let queries: Vec<_> = queries.collect();
         if let Some(at) = script.explain.or(queries.get(1).copied()) {
-            return Err(Refusal::new(at, "the script ends with one query, whose rows go on"));
+            return Err(Refusal::new(
+                at,
+                "the script must have exactly one query without a sink, and no EXPLAIN",
+            ));
         }
-        // Whoever takes the rows takes none back.
+        // The consumer cannot handle retractions.
         let (plan, roots) = Planner::new(false, connectors).plan(&script.statements, SinklessQuery::Explained)?;
         match roots.first() {
             Some(&node) => Ok((plan, node)),
             None => {
                 let at = sqlparser::tokenizer::Location::new(1, 1);
-                Err(Refusal::new(
-                    at,
-                    "the script ends with a query, whose rows go on: there is none",
-                ))
+                Err(Refusal::new(at, "the script must end with a query"))
             }
         }
     })
     .map_err(|refusal| refusal.shown(script))
 }
 
-/// Plans a script and shows the plan as a tree. It may say EXPLAIN, and may end with a query whose rows go nowhere.
+/// Plans a script and formats the plan as a tree.
 pub(crate) fn explain(script: &str, connectors: &'static dyn Connectors) -> Result<String, SqlError> {
     on_large_stack(|| {
         let script = parse::parse(script)?;
@@ -145,7 +146,10 @@ pub(crate) fn explain(script: &str, connectors: &'static dyn Connectors) -> Resu
 fn on_large_stack<T: Send>(work: impl FnOnce() -> Result<T, Refusal> + Send) -> Result<T, Refusal> {
     let busy = |_| {
         let start = sqlparser::tokenizer::Location::new(1, 1);
-        Refusal::new(start, "no thread can be started to read this: the machine has too many")
+        Refusal::new(
+            start,
+            "failed to start the planner thread; the host may have reached its thread limit",
+        )
     };
     let versions = SCOPE.get();
     let work = move || {
@@ -165,11 +169,13 @@ fn on_large_stack<T: Send>(work: impl FnOnce() -> Result<T, Refusal> + Send) -> 
 fn over_budget(Exceeded { limit, at }: Exceeded) -> Refusal {
     let message = match limit {
         Limit::Memory => format!(
-            "the script is too complex: planning takes at most {} MiB. CASE x WHEN, BETWEEN and NULLIF copy their operand; \
-             compute a large operand in a view",
+            "script is too complex: planning exceeds {} MiB; CASE x WHEN, BETWEEN and NULLIF copy their \
+             operand, so compute a large operand in a view",
             LIVE_BYTES_MAX >> 20
         ),
-        Limit::TypeFields => format!("this type is too large: it has at most {TYPE_FIELDS_MAX} fields at all levels"),
+        Limit::TypeFields => {
+            format!("type is too large: it has more than {TYPE_FIELDS_MAX} fields, including nested ones")
+        }
     };
     Refusal::new(at, message)
 }

@@ -1,4 +1,4 @@
-//! The modifiers of a function call, such as DISTINCT and FILTER: each is obeyed or refused, never ignored.
+//! Validation of call modifiers such as DISTINCT and FILTER: each is applied or rejected, never ignored.
 
 use sqlparser::ast::{
     DuplicateTreatment, Function as Call, FunctionArgumentClause, FunctionArgumentList, FunctionArguments,
@@ -9,9 +9,9 @@ use super::aggregate::{is_aggregate, is_ordered};
 use super::error::Refusal;
 use crate::expr::accepted;
 
-/// Refuses a modifier that the function `name` would ignore.
+/// Rejects a modifier that the function `name` would ignore.
 pub(super) fn check(name: &str, call: &Call) -> Result<(), Refusal> {
-    // No `..`: a field that the parser gains must be decided here.
+    // No `..`, so that a new field in the parser's AST fails to compile here.
     let Call {
         name: _,
         uses_odbc_syntax: _,
@@ -38,7 +38,7 @@ pub(super) fn check(name: &str, call: &Call) -> Result<(), Refusal> {
     };
     let (collects, aggregates, nulls) = (is_ordered(name), is_aggregate(name), null_treatment(call));
     let picks = ["FIRST_VALUE", "LAST_VALUE", "NTH_VALUE"].contains(&name);
-    // The state of version 1 has no room for distinct values with OVER, nor for the other treatment of NULLs.
+    // The state of planner version 1 supports neither DISTINCT with OVER nor the other NULL treatment.
     let is_version_1 = accepted::is_version_1();
     let can_skip_nulls = picks || name == "ANY_VALUE" || ["LAG", "LEAD", "ARRAY_AGG"].contains(&name) && !is_version_1;
     let can_keep_nulls = if picks {
@@ -48,20 +48,23 @@ pub(super) fn check(name: &str, call: &Call) -> Result<(), Refusal> {
     };
     let counts_distinct = name == "APPROX_COUNT_DISTINCT" || is_distinct && !["MIN", "MAX"].contains(&name);
     let ignored = [
-        (*parameters != FunctionArguments::None, "a second list of arguments"),
+        (*parameters != FunctionArguments::None, "a second argument list"),
         (
             !within_group.is_empty() && !collects,
-            "WITHIN GROUP; PERCENTILE_CONT and LISTAGG do",
+            "WITHIN GROUP, which is for functions such as PERCENTILE_CONT and LISTAGG",
+        ),
+        (has_clauses && !collects, "ORDER BY or other clauses in its arguments"),
+        (
+            filter.is_some() && !aggregates,
+            "FILTER, because it is not an aggregate function",
         ),
         (
-            has_clauses && !collects,
-            "ORDER BY or another clause among its arguments",
+            is_distinct && !aggregates,
+            "DISTINCT, because it is not an aggregate function",
         ),
-        (filter.is_some() && !aggregates, "FILTER; aggregates do"),
-        (is_distinct && !aggregates, "DISTINCT; aggregates do"),
         (
             over.is_some() && counts_distinct && is_version_1,
-            "distinct values with OVER in planner version 1",
+            "DISTINCT with OVER in planner version 1",
         ),
         (
             nulls == Some(NullTreatment::IgnoreNulls) && !can_skip_nulls,
@@ -73,18 +76,19 @@ pub(super) fn check(name: &str, call: &Call) -> Result<(), Refusal> {
         ),
         (
             has_arguments && ["ROW_NUMBER", "RANK", "DENSE_RANK", "PERCENT_RANK", "CUME_DIST"].contains(&name),
-            "arguments; the order is in OVER",
+            "arguments; put the ordering in OVER",
         ),
     ];
     match ignored.iter().find(|(is_there, _)| *is_there) {
-        Some((_, what)) if !accepted::is_accepted() => {
-            Err(Refusal::new(call.name.span(), format!("{name} does not take {what}")))
-        }
+        Some((_, what)) if !accepted::is_accepted() => Err(Refusal::new(
+            call.name.span(),
+            format!("{name} does not support {what}"),
+        )),
         _ => Ok(()),
     }
 }
 
-/// IGNORE NULLS or RESPECT NULLS, behind the parentheses or between them.
+/// Returns IGNORE NULLS or RESPECT NULLS, from inside or after the parentheses.
 pub(super) fn null_treatment(call: &Call) -> Option<NullTreatment> {
     let FunctionArguments::List(list) = &call.args else {
         return call.null_treatment;

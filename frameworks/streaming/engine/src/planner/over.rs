@@ -1,4 +1,4 @@
-//! Functions with OVER: what is asked for, and the steps that compute it.
+//! Window functions (OVER): binding of the calls, and the nodes that compute them.
 
 mod frame;
 
@@ -18,7 +18,7 @@ use crate::batch::{DataType, Field, Schema};
 use crate::expr::{Expr, Value, accepted, common_type};
 use crate::plan::{Bound, Descending, Due, Frame, Function, Kind, OverCall, OverFunction};
 
-/// The functions that go with OVER alone.
+/// The functions that require OVER.
 const NAMES: [&str; 9] = [
     "ROW_NUMBER",
     "RANK",
@@ -31,30 +31,30 @@ const NAMES: [&str; 9] = [
     "NTH_VALUE",
 ];
 
-/// The functions with OVER of a SELECT.
+/// The OVER calls of a SELECT.
 #[derive(Debug)]
 pub(super) struct Overs {
-    /// The windows that have names.
+    /// The definitions of its WINDOW clause.
     pub(super) named: Vec<NamedWindowDefinition>,
-    pub(super) wanted: Vec<WantedOver>,
+    pub(super) wanted: Vec<BoundOver>,
 }
 
-/// A function with OVER that a query asks for.
+/// A bound OVER call.
 #[derive(Debug, Clone, PartialEq)]
-pub(super) struct WantedOver {
+pub(super) struct BoundOver {
     pub(super) partition: Vec<Expr>,
     pub(super) order: Vec<(Expr, Descending)>,
     function: OverFunction,
-    /// What it is computed of, and what stands where there is nothing.
+    /// The argument and, for LAG and LEAD, the default.
     pub(super) arguments: Vec<Expr>,
     data_type: DataType,
     span: Span,
 }
 
-impl WantedOver {
-    /// The number of each row.
-    pub(super) fn number(ranking: Ranking) -> WantedOver {
-        WantedOver {
+impl BoundOver {
+    /// The call of ROW_NUMBER for a deferred ranking.
+    pub(super) fn number(ranking: Ranking) -> BoundOver {
+        BoundOver {
             partition: ranking.partition,
             order: ranking.order,
             function: OverFunction::Number,
@@ -64,20 +64,20 @@ impl WantedOver {
         }
     }
 
-    /// All that it is computed of.
+    /// All input expressions of the call.
     pub(super) fn exprs(&mut self) -> impl Iterator<Item = &mut Expr> {
         let order = self.order.iter_mut().map(|(by, _)| by);
         self.partition.iter_mut().chain(order).chain(&mut self.arguments)
     }
 }
 
-/// Whether a function goes with OVER alone.
-pub(super) fn is_over(name: &str) -> bool {
+/// Returns true if the function requires OVER.
+pub(super) fn requires_over(name: &str) -> bool {
     NAMES.contains(&name)
 }
 
-/// What a call with OVER computes: the function, its arguments, and the type of its result.
-type Computed = (OverFunction, Vec<Expr>, DataType);
+/// The function of an OVER call, its arguments and its result type.
+type OverFunctionCall = (OverFunction, Vec<Expr>, DataType);
 
 impl Binder<'_> {
     /// `function(...) OVER (PARTITION BY ... ORDER BY ...)`
@@ -85,7 +85,8 @@ impl Binder<'_> {
         let span = call.name.span();
         let Some(overs) = self.overs.take() else {
             let message = format!(
-                "{name} with OVER stands in SELECT and QUALIFY alone, and not within another one; a query around it can look at the result"
+                "{name} with OVER is only allowed in SELECT and QUALIFY, and cannot be nested; use its result \
+                 in an outer query"
             );
             return Err(Refusal::new(span, message));
         };
@@ -97,7 +98,7 @@ impl Binder<'_> {
         made
     }
 
-    /// `first` is the pending ROW_NUMBER of the SELECT, if there is one.
+    /// `first` is the deferred ROW_NUMBER of the SELECT, if there is one.
     fn over_of(
         &mut self,
         name: &str,
@@ -112,15 +113,15 @@ impl Binder<'_> {
             partition, mut order, ..
         } = self.ranking_of(spec, span)?;
         let aggregates = name == "NTH_VALUE" || aggregate::is_aggregate(name) && !name.starts_with("GROUPING");
-        if !aggregates && !is_over(name) {
+        if !aggregates && !requires_over(name) {
             return Err(refuse(format!(
-                "OVER goes with aggregates and {}, not with {name}",
+                "OVER is only supported for aggregate functions and {}, not for {name}",
                 NAMES.join(", ")
             )));
         }
         if !aggregates && order.is_empty() {
             return Err(refuse(format!(
-                "{name} needs an order: OVER (PARTITION BY ... ORDER BY ...)"
+                "{name} requires ORDER BY: OVER (PARTITION BY ... ORDER BY ...)"
             )));
         }
         // The same ROW_NUMBER again, as in QUALIFY, shares the bound of the first.
@@ -130,14 +131,14 @@ impl Binder<'_> {
         }
         let mut given = self.given(name, call)?;
         let frame = aggregates.then(|| frame(spec, &mut order, span)).transpose()?;
-        let mut column = |(function, arguments, data_type): Computed| {
+        let mut column = |(function, arguments, data_type): OverFunctionCall| {
             let column = Expr::column_of(
                 OVERS + overs.wanted.len(),
                 &name.to_lowercase(),
                 data_type.clone(),
                 true,
             );
-            overs.wanted.push(WantedOver {
+            overs.wanted.push(BoundOver {
                 partition: partition.clone(),
                 order: order.clone(),
                 function,
@@ -150,7 +151,7 @@ impl Binder<'_> {
         let Some(frame) = frame else {
             return positional(name, given, &mut column).map_err(refuse);
         };
-        // The frames that version 1 knew have no distinct values in their state.
+        // In planner version 1, only the newer frames can keep distinct values in their state.
         let has_distinct = !accepted::is_version_1() || matches!(frame, Frame::Between { .. });
         given.distinct &= has_distinct;
         given.nulls.get_or_insert(NullTreatment::RespectNulls);
@@ -165,14 +166,14 @@ impl Binder<'_> {
         made.map_err(|error| refuse(error.message))
     }
 
-    /// The first ROW_NUMBER of a SELECT. It stays pending, since a bound on it makes a top-n step.
+    /// Binds the first ROW_NUMBER of a SELECT. It is deferred, because a bound on it turns it into a top-N node.
     pub(super) fn number(&mut self, over: &WindowType, span: Span) -> Result<Expr, Refusal> {
         let named = self.overs.as_ref().map_or(&[][..], |overs| &overs.named[..]);
         let spec = spec_of(over, named, span)?;
         let slot = self.ranking.take();
         let ranking = self.ranking_of(&spec, span)?;
         if ranking.order.is_empty() {
-            let message = "ROW_NUMBER needs an order: OVER (PARTITION BY ... ORDER BY ...)";
+            let message = "ROW_NUMBER requires ORDER BY: OVER (PARTITION BY ... ORDER BY ...)";
             return Err(Refusal::new(span, message));
         }
         self.ranking = slot;
@@ -193,8 +194,12 @@ impl Binder<'_> {
     }
 }
 
-/// A function of the place of a row in its partition. As in PostgreSQL, these have no frame.
-fn positional(name: &str, given: CallArguments, column: &mut dyn FnMut(Computed) -> Expr) -> Result<Expr, String> {
+/// Binds a function of a row's position in its partition. As in PostgreSQL, these ignore the frame.
+fn positional(
+    name: &str,
+    given: CallArguments,
+    column: &mut dyn FnMut(OverFunctionCall) -> Expr,
+) -> Result<Expr, String> {
     let (function, data_type) = match name {
         "ROW_NUMBER" => (OverFunction::Number, DataType::Int64),
         "RANK" => (OverFunction::Rank, DataType::Int64),
@@ -203,7 +208,7 @@ fn positional(name: &str, given: CallArguments, column: &mut dyn FnMut(Computed)
         "CUME_DIST" => (OverFunction::CumulativeShare, DataType::Float64),
         "NTILE" => match given.values.iter().map(Expr::as_literal).collect::<Vec<_>>()[..] {
             [Some(Value::Int(tiles @ 1..))] => (OverFunction::Tile(tiles.unsigned_abs()), DataType::Int64),
-            _ => return Err("NTILE takes a constant number of buckets, from 1".to_owned()),
+            _ => return Err("NTILE expects a positive constant number of buckets".to_owned()),
         },
         _ => {
             let (rows, arguments, data_type) = shift(name, given.values)?;
@@ -217,7 +222,9 @@ fn positional(name: &str, given: CallArguments, column: &mut dyn FnMut(Computed)
                     Bound::Unbounded,
                 ),
                 1 => (Function::LastValue, Bound::Unbounded, Bound::Rows(-1)),
-                _ => return Err("LAG with IGNORE NULLS looks one value back; filter the rows first".to_owned()),
+                _ => {
+                    return Err("LAG with IGNORE NULLS only supports an offset of 1; filter the rows first".to_owned());
+                }
             };
             let function = OverFunction::Aggregate(function, Frame::Between { start, end, key: 0 });
             let found = column((function, arguments[..1].to_vec(), data_type));
@@ -230,16 +237,17 @@ fn positional(name: &str, given: CallArguments, column: &mut dyn FnMut(Computed)
     Ok(column((function, Vec::new(), data_type)))
 }
 
-/// `LAG(value [, rows [, default]])`: how many rows back, the value and the default, and their type.
+/// Binds `LAG(value [, rows [, default]])` or LEAD. Returns the offset backwards, the value and default, and their
+/// type.
 fn shift(name: &str, values: Vec<Expr>) -> Result<(i64, Vec<Expr>, DataType), String> {
     let usage =
-        || format!("{name} takes a value, and perhaps how many rows away it is, and what stands where there is none");
+        || format!("expected {name}(value [, offset [, default]]), with a default of the same type as the value");
     let mut values = values.into_iter();
     let value = values.next().ok_or_else(usage)?;
     let rows = match values.next().as_ref().map(Expr::as_literal) {
         None => 1,
         Some(Some(Value::Int(rows))) if (0..=10_000).contains(rows) => i64::from(*rows),
-        Some(_) => return Err(format!("{name} looks at most 10000 rows away, the same for all rows")),
+        Some(_) => return Err(format!("the offset of {name} must be a constant between 0 and 10000")),
     };
     let mut data_type = value.data_type().clone();
     let mut arguments = vec![value];
@@ -255,15 +263,16 @@ fn shift(name: &str, values: Vec<Expr>) -> Result<(i64, Vec<Expr>, DataType), St
     Ok((rows, arguments, data_type))
 }
 
-/// An argument that is NULL where a condition is not TRUE.
+/// Returns an argument that is NULL where the filter is not TRUE.
 fn filtered(argument: Option<Expr>, filter: Option<Expr>) -> Option<Expr> {
     let Some(filter) = filter else { return argument };
     let argument = argument.unwrap_or_else(|| Expr::literal(Value::Int(1)));
     Expr::case(vec![(filter, argument)], None).ok()
 }
 
-/// How far a function reads behind a row. Version 1 computes a frame of the whole partition with the steps that do not wait.
-fn lookahead(wanted: &WantedOver) -> Option<Bound> {
+/// Returns how far a function reads past the current row. Planner version 1 computes whole-partition frames in nodes
+/// without lookahead.
+fn lookahead(wanted: &BoundOver) -> Option<Bound> {
     let is_whole = matches!(wanted.function.aggregate(), Some((_, Frame::All)));
     wanted
         .function
@@ -271,9 +280,9 @@ fn lookahead(wanted: &WantedOver) -> Option<Bound> {
         .filter(|_| !(is_whole && accepted::is_version_1()))
 }
 
-/// When the rows of a step are sorted, given the columns of its order and of the end of its window.
+/// Decides when a node sorts and emits its rows, from its order and its window end column.
 fn due(
-    calls: &[&WantedOver],
+    calls: &[&BoundOver],
     order: &[(usize, Descending)],
     window: Option<usize>,
     event_time: Option<usize>,
@@ -284,13 +293,14 @@ fn due(
         let (call, message) = match (reads_to_end, &by[..]) {
             (Some(call), _) => (
                 call,
-                "by the wall clock, no function reads to the end of the partition: order by a column",
+                "a function that reads to the end of the partition cannot be ordered by processing time; order \
+                 by a column",
             ),
             (None, [(_, Descending(false))]) => return Ok(Due::Arrival),
             _ if accepted::is_accepted() => return Ok(Due::Arrival),
             _ => (
                 &calls[0],
-                "ORDER BY PROCTIME() takes rows as they come: it stands alone, without DESC",
+                "ORDER BY PROCTIME() cannot be combined with DESC or other sort keys",
             ),
         };
         return Err(Refusal::new(call.span, message));
@@ -305,18 +315,18 @@ fn due(
 }
 
 impl Planner {
-    /// Computes the functions with OVER that the columns of a relation look at.
+    /// Plans the OVER calls that the columns of a relation use.
     pub(super) fn overs_of(
         &mut self,
         relation: &mut Relation,
-        mut wanted: Vec<WantedOver>,
+        mut wanted: Vec<BoundOver>,
         scope: &str,
     ) -> Result<(), Refusal> {
         if let Windows::Pending(_) = relation.windows {
-            let exprs = wanted.iter_mut().flat_map(WantedOver::exprs);
+            let exprs = wanted.iter_mut().flat_map(BoundOver::exprs);
             let mut moved: Vec<Expr> = exprs.map(|expr| expr.clone()).collect();
-            super::from::along(relation, &mut moved, |relation| self.assign_windows(relation, scope))?;
-            let exprs = wanted.iter_mut().flat_map(WantedOver::exprs);
+            super::from::rewrite_along(relation, &mut moved, |relation| self.assign_windows(relation, scope))?;
+            let exprs = wanted.iter_mut().flat_map(BoundOver::exprs);
             exprs.zip(moved).for_each(|(expr, moved)| *expr = moved);
         }
         let made = self.overs(relation, &wanted, scope)?;
@@ -324,7 +334,7 @@ impl Planner {
         Ok(())
     }
 
-    /// Numbers the rows of a relation that were to be numbered.
+    /// Plans the deferred ROW_NUMBER of a relation, if it has one.
     pub(super) fn numbered(&mut self, relation: &mut Relation, scope: &str) -> Result<(), Refusal> {
         let Some(ranking) = relation.ranking.take() else {
             return Ok(());
@@ -334,17 +344,17 @@ impl Planner {
             let is_number = expr.as_column() == Some(NUMBER);
             is_number.then(|| Expr::column_of(OVERS, "row_number", DataType::Int64, false))
         });
-        self.overs_of(relation, vec![WantedOver::number(ranking)], scope)?;
+        self.overs_of(relation, vec![BoundOver::number(ranking)], scope)?;
         let waits = matches!(&self.nodes[relation.node].kind, Kind::Over { due: Due::End, .. });
-        if waits && !self.has_end(relation.node) {
+        if waits && !self.is_bounded(relation.node) {
             let message =
-                "ROW_NUMBER needs a bound: the query around it says how many rows it wants, like WHERE n <= 10";
+                "ROW_NUMBER over an unbounded input requires a limit in the outer query, such as WHERE n <= 10";
             return Err(Refusal::new(span, message));
         }
         Ok(())
     }
 
-    /// Whether the input of a node has an end.
+    /// Returns true if all sources of a node are bounded.
     pub(super) fn has_end(&self, node: usize) -> bool {
         match &self.nodes[node].kind {
             Kind::Source(spec) => crate::capabilities::has_end(&spec.options),
@@ -352,15 +362,15 @@ impl Planner {
         }
     }
 
-    /// Computes functions with OVER. Afterwards they are columns of the relation's node: which, is told for each.
+    /// Adds the nodes for OVER calls. Returns the result column of each call.
     pub(super) fn overs(
         &mut self,
         relation: &mut Relation,
-        wanted: &[WantedOver],
+        wanted: &[BoundOver],
         scope: &str,
     ) -> Result<Vec<Expr>, Refusal> {
         let mut found: Vec<Option<usize>> = vec![None; wanted.len()];
-        // What waits for later rows has a step of its own, behind the others: it leaves no event time.
+        // Calls with lookahead get their own nodes, after the others, because their output has no event time.
         let waits = |place: &usize| lookahead(&wanted[*place]).is_some();
         let open = |found: &[Option<usize>]| {
             let open = || (0..wanted.len()).filter(|place| found[*place].is_none());
@@ -385,11 +395,11 @@ impl Planner {
             .collect())
     }
 
-    /// Adds the step for functions with the same partition and order. Returns their columns.
+    /// Adds one node for calls with the same partition and order. Returns their columns.
     fn over_step(
         &mut self,
         relation: &mut Relation,
-        wanted: &[WantedOver],
+        wanted: &[BoundOver],
         together: &[usize],
         scope: &str,
     ) -> Result<Vec<usize>, Refusal> {
@@ -417,7 +427,7 @@ impl Planner {
             Windows::Columns(bounds) if partition.contains(&bounds.end) => Some(bounds.end),
             _ => None,
         };
-        let together: Vec<&WantedOver> = together.iter().map(|place| &wanted[*place]).collect();
+        let together: Vec<&BoundOver> = together.iter().map(|place| &wanted[*place]).collect();
         let due = due(&together, &order, window, event_time)?;
         let schema = self.schema(node);
         let mut fields: Vec<Arc<Field>> = schema.fields().iter().cloned().collect();

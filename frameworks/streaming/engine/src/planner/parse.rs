@@ -4,7 +4,7 @@
 
 mod tokens;
 
-use sqlparser::ast::{CastKind, DataType, Expr, Ident, Query, Select};
+use sqlparser::ast::{CastKind, DataType, Expr, Ident, Query};
 use sqlparser::dialect::Dialect;
 use sqlparser::keywords::Keyword;
 use sqlparser::parser::{Parser, ParserError};
@@ -14,7 +14,7 @@ use self::tokens::{charged, shallow, short_lists, within_windows, without_emit};
 use super::error::{Refusal, listed};
 use super::foreign::with_dialect_hint;
 use super::types::parse_type;
-use crate::expr::{accepted, budget};
+use crate::expr::accepted;
 
 /// The longest script, in bytes.
 pub(super) const BYTES_MAX: usize = 1 << 20;

@@ -13,7 +13,7 @@ use super::domain::check_aggregates;
 use super::error::Refusal;
 use super::expr::{Binder, add_order};
 use super::grouping::{self, GroupingSet};
-use super::over::WantedOver;
+use super::over::BoundOver;
 use super::relation::{Column, NUMBER, OVERS, Relation, SINGLES, WINDOW_END, WINDOW_START, Windows, number, uses};
 use crate::expr::{Comparison, Expr, Value, accepted};
 
@@ -243,7 +243,7 @@ impl Planner {
                 others.extend(&mut ranking.partition);
                 others.extend(ranking.order.iter_mut().map(|(by, _)| by));
             }
-            others.extend(overs.iter_mut().flat_map(WantedOver::exprs));
+            others.extend(overs.iter_mut().flat_map(BoundOver::exprs));
             let own = columns.iter_mut().map(|column| &mut column.expr).zip(spans);
             for (expr, span) in own.chain(others.into_iter().map(|expr| (expr, span))) {
                 *expr = grouped.rewritten(expr).map_err(|message| Refusal::new(span, message))?;
@@ -254,7 +254,7 @@ impl Planner {
         relation.ranking = ranking;
         relation.table.clear();
         self.add_empty_groups(&mut relation, select, near, scope)?;
-        let others = having.iter_mut().chain(overs.iter_mut().flat_map(WantedOver::exprs));
+        let others = having.iter_mut().chain(overs.iter_mut().flat_map(BoundOver::exprs));
         self.join_singles(&mut relation, &singles, others.collect(), scope)?;
         let mut parts = Vec::new();
         having.into_iter().for_each(|having| conjuncts(having, &mut parts));
@@ -321,7 +321,7 @@ impl Planner {
 struct Selected {
     relation: Relation,
     /// The functions with OVER that its columns still need.
-    overs: Vec<WantedOver>,
+    overs: Vec<BoundOver>,
     /// For one of several grouping sets: what is computed of their union.
     outer: Option<items::Outer>,
 }

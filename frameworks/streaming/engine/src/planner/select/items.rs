@@ -11,7 +11,7 @@ use crate::expr::{Expr, Value, accepted};
 use crate::planner::aggregate::AggregateCall;
 use crate::planner::error::Refusal;
 use crate::planner::expr::Binder;
-use crate::planner::over::{Overs, WantedOver};
+use crate::planner::over::{BoundOver, Overs};
 use crate::planner::relation::{self, Column, Ranking, Relation, uses};
 use crate::planner::single::Subquery;
 
@@ -39,7 +39,7 @@ pub(super) struct Asked {
     pub(super) having: Option<Expr>,
     pub(super) wanted: Vec<AggregateCall>,
     pub(super) ranking: Option<Ranking>,
-    pub(super) overs: Vec<WantedOver>,
+    pub(super) overs: Vec<BoundOver>,
 }
 
 impl Asked {
@@ -143,7 +143,7 @@ impl Asked {
             let order = ranking.order.iter_mut().map(|(by, _)| by);
             ranking.partition.iter_mut().chain(order)
         });
-        for expr in ranked.chain(outer.overs.iter_mut().flat_map(WantedOver::exprs)) {
+        for expr in ranked.chain(outer.overs.iter_mut().flat_map(BoundOver::exprs)) {
             split(expr, "value", span);
         }
         if self.items.is_empty() {
@@ -163,17 +163,17 @@ impl Asked {
 pub(super) struct Outer {
     items: Vec<Item>,
     ranking: Option<Ranking>,
-    overs: Vec<WantedOver>,
+    overs: Vec<BoundOver>,
 }
 
 impl Outer {
     /// The columns of the SELECT over the union, and the functions with OVER that they need.
-    pub(super) fn over(mut self, mut union: Relation) -> (Relation, Vec<WantedOver>) {
+    pub(super) fn over(mut self, mut union: Relation) -> (Relation, Vec<BoundOver>) {
         let inputs = std::mem::replace(&mut union.columns, self.items.into_iter().map(Item::column).collect());
         let mut input = |expr: &Expr| Some(inputs.get(expr.as_column()?)?.expr.clone());
         union.ranking = self.ranking;
         union.replace(&mut input);
-        for expr in self.overs.iter_mut().flat_map(WantedOver::exprs) {
+        for expr in self.overs.iter_mut().flat_map(BoundOver::exprs) {
             *expr = expr.replaced(&mut input);
         }
         (union, self.overs)

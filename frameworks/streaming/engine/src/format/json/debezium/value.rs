@@ -6,8 +6,8 @@ use super::schema::{Encoding, Unit};
 use crate::batch::{DataType, EVENT_TIME, Field, TIME, type_name};
 use crate::calendar::DAY;
 use crate::encoding::json_nested::{Kind, Node};
+use crate::encoding::json_write::put_text;
 use crate::encoding::text::{self, Timestamps};
-use crate::format::json::encode::put_text;
 use crate::format::{Unfit, unavailable};
 
 /// 0001-01-01 and 9999-12-31, which stand for `-infinity` and `infinity`.
