@@ -490,7 +490,7 @@ impl Startup {
             about,
             bounds,
             self.dial,
-            transport::Protection {
+            transport::Security {
                 authority: self.authority,
                 rotation,
                 audit: self.audit,
@@ -550,8 +550,8 @@ impl Startup {
         }
     }
 
-    fn about(&self) -> transport::About {
-        transport::About {
+    fn about(&self) -> transport::MasterDescription {
+        transport::MasterDescription {
             version: VERSION,
             cluster: self.config.cluster.clone(),
             advertise: self.advertise.clone(),

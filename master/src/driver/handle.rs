@@ -232,7 +232,7 @@ pub enum MastersError {
     NotLeader,
     /// The call is invalid, and a retry will not help.
     #[error("{0}")]
-    Wrong(String),
+    Invalid(String),
     /// The call is valid, but not possible in the current state.
     #[error("{0}")]
     Refused(String),

@@ -440,7 +440,7 @@ async fn names_of_masters_that_are_not_there_are_answered_with_those_that_are() 
     driver.accept(Request::Masters { call, reply });
     let refusal = answer.try_recv().unwrap().unwrap_err();
     assert!(
-        matches!(&refusal, MastersError::Wrong(text) if text.contains("here:5050")),
+        matches!(&refusal, MastersError::Invalid(text) if text.contains("here:5050")),
         "{refusal}"
     );
     // The last master does not leave.

@@ -16,7 +16,7 @@ use tonic::service::Routes;
 use tonic::{Request, Response, Status, Streaming};
 
 use super::operator_http::health;
-use super::{About, client_certificate, raft};
+use super::{MasterDescription, client_certificate, raft};
 use crate::driver::Handle;
 use crate::formation::{Forming, PeerCall};
 
@@ -28,11 +28,11 @@ struct Service(Forming);
 #[derive(Debug, Clone)]
 struct Context {
     forming: Forming,
-    about: About,
+    about: MasterDescription,
 }
 
 /// Returns the router of a master that has no group yet.
-pub fn forming(forming: Forming, about: About) -> Router {
+pub fn forming(forming: Forming, about: MasterDescription) -> Router {
     let context = Context {
         forming: forming.clone(),
         about,

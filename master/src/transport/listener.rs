@@ -1,5 +1,5 @@
-//! Accepts connections and serves HTTP/1.1 and HTTP/2 on each, over TLS or not, until told to stop. Requests that a foreign web page makes
-//! a browser send go no further.
+//! The listener: accepts connections, and serves HTTP/1.1 and HTTP/2 with or without TLS. It rejects cross-site
+//! requests.
 
 use std::io;
 use std::net::SocketAddr;
@@ -30,30 +30,30 @@ use super::pages;
 use super::tls::{self, Certificates};
 use super::write_coalescing::CoalescingStream;
 
-/// A peer that does not answer a ping of HTTP/2 for so long is disconnected; pings are as far apart.
+/// The interval and the timeout of HTTP/2 keep-alive pings.
 const KEEP_ALIVE: Duration = Duration::from_secs(5);
-/// A peer that has not said its first byte, or has not finished the handshake of TLS, by then is disconnected.
-const SPEAKS_WITHIN: Duration = Duration::from_secs(5);
+/// The timeout for a client's first byte and its TLS handshake.
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
 const STREAMS_PER_CONNECTION_MAX: u32 = 4096;
-/// A peer that does not acknowledge or take what was sent for so long is disconnected, in milliseconds.
-const TAKES_WITHIN_MS: u32 = 60_000;
-const STOP_WITHIN: Duration = Duration::from_secs(2);
+/// The TCP user timeout: how long sent data may remain unacknowledged or unread.
+const TCP_USER_TIMEOUT_MS: u32 = 60_000;
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// What a port answers with.
+/// The configuration of the listener.
 #[derive(Debug, Clone)]
 pub struct Port {
-    /// Each request is for the router that there is when it comes.
+    /// The current router, which is looked up for each request.
     pub routers: watch::Receiver<Router>,
     /// The names under which browsers may reach this server.
     pub hosts: Hosts,
-    /// While there are none, nobody is understood who speaks TLS.
+    /// The TLS configuration. TLS is unavailable while it is `None`.
     pub certificates: Certificates,
-    /// For clients that want only the leader.
+    /// True while this master is the leader, for clients that want only the leader.
     pub leads: watch::Receiver<bool>,
 }
 
 impl Port {
-    /// A port where nobody speaks TLS.
+    /// Creates a configuration without TLS.
     pub fn plain(routers: watch::Receiver<Router>, hosts: Hosts) -> Self {
         let (_, certificates) = watch::channel(None);
         Self {
@@ -65,15 +65,15 @@ impl Port {
     }
 }
 
-/// Serves until `stopped` says so; then connections may finish what they are at, but not for long.
+/// Serves until `stopped` is set, then gives connections a short time to finish.
 pub async fn serve(listener: TcpListener, port: Port, mut stopped: watch::Receiver<bool>) {
     let newcomers = Newcomers::default();
     let mut connections = JoinSet::new();
     loop {
         let accepted = tokio::select! {
             accepted = listener.accept() => accepted,
-            () = told(&mut stopped) => break,
-            // Keeps the set from growing with connections that have ended.
+            () = signalled(&mut stopped) => break,
+            // Reap finished connections.
             Some(_) = connections.join_next() => continue,
         };
         match accepted {
@@ -87,29 +87,29 @@ pub async fn serve(listener: TcpListener, port: Port, mut stopped: watch::Receiv
                 ));
             }
             Err(error) => {
-                // Most often too many open files: trying again at once would only spin.
-                tracing::warn!(%error, "a connection cannot be accepted");
+                // Usually the open file limit, so an immediate retry would spin.
+                tracing::warn!(%error, "failed to accept a connection");
                 tokio::time::sleep(Duration::from_millis(100)).await;
             }
         }
     }
     drop(listener);
     let all_ended = async { while connections.join_next().await.is_some() {} };
-    if tokio::time::timeout(STOP_WITHIN, all_ended).await.is_err() {
-        tracing::info!("connections that did not end in time are cut");
+    if tokio::time::timeout(SHUTDOWN_TIMEOUT, all_ended).await.is_err() {
+        tracing::info!("closing connections that did not finish in time");
     }
 }
 
-async fn told(stopped: &mut watch::Receiver<bool>) {
-    // Where nobody can tell any more, it is time to stop too.
+async fn signalled(stopped: &mut watch::Receiver<bool>) {
+    // A dropped sender also means stop.
     drop(stopped.wait_for(|stopped| *stopped).await);
 }
 
-/// A handler that panics costs its own call, not the others of its connection.
+/// Runs a handler. A panic fails only this request, not others on the connection.
 async fn respond(mut router: Router, request: Request) -> Response {
     let grpc = guard::is_grpc(request.headers());
     let path = request.uri().path().to_owned();
-    // What a handler shares with others is the driver's, which is not here: a panic leaves nothing half done.
+    // Unwinding is safe, because shared state belongs to the driver's thread.
     match AssertUnwindSafe(async { router.call(request).await })
         .catch_unwind()
         .await
@@ -117,10 +117,7 @@ async fn respond(mut router: Router, request: Request) -> Response {
         Ok(Ok(response)) => response,
         Ok(Err(never)) => match never {},
         Err(_) => {
-            tracing::error!(
-                path,
-                "a call's handler panicked: please report the panic's message above"
-            );
+            tracing::error!(path, "request handler panicked; please report the panic message above");
             pages::broken(grpc)
         }
     }
@@ -133,17 +130,17 @@ async fn connection(
     newcomers: Newcomers,
     mut stopped: watch::Receiver<bool>,
 ) {
-    let timeout_set = set_tcp_user_timeout(&stream, TAKES_WITHIN_MS).map_err(io::Error::from);
+    let timeout_set = set_tcp_user_timeout(&stream, TCP_USER_TIMEOUT_MS).map_err(io::Error::from);
     if let Err(error) = timeout_set.and_then(|()| stream.set_nodelay(true)) {
-        tracing::debug!(%error, %address, "a connection broke at once");
+        tracing::debug!(%error, %address, "failed to set socket options");
         return;
     }
     let mut place = newcomers.enter(address.ip());
     let opened = tokio::select! {
-        // Apart, so that a connection keeps no memory for what is over.
-        opened = tokio::time::timeout(SPEAKS_WITHIN, Box::pin(open(stream, &port))) => opened,
+        // Boxed, so that the handshake's memory is freed afterwards.
+        opened = tokio::time::timeout(HANDSHAKE_TIMEOUT, Box::pin(open(stream, &port))) => opened,
         () = place.lost() => return,
-        () = told(&mut stopped) => return,
+        () = signalled(&mut stopped) => return,
     };
     let caller = |is_encrypted, machine| Caller {
         address,
@@ -151,16 +148,16 @@ async fn connection(
         machine,
     };
     match opened {
-        Ok(Ok(Opened::Plain(stream))) => Box::pin(talk(stream, place, caller(false, None), port, stopped)).await,
+        Ok(Ok(Opened::Plain(stream))) => Box::pin(serve_http(stream, place, caller(false, None), port, stopped)).await,
         Ok(Ok(Opened::Encrypted(stream, machine))) => {
-            Box::pin(talk(stream, place, caller(true, machine), port, stopped)).await
+            Box::pin(serve_http(stream, place, caller(true, machine), port, stopped)).await
         }
-        Ok(Err(error)) => tracing::debug!(%error, %address, "a connection broke before the first request"),
-        Err(_) => tracing::debug!(%address, "a connection that says nothing is closed"),
+        Ok(Err(error)) => tracing::debug!(%error, %address, "connection failed before the first request"),
+        Err(_) => tracing::debug!(%address, "closing a connection that sent nothing"),
     }
 }
 
-/// A connection on which requests can come.
+/// A connection that is ready for requests.
 enum Opened {
     Plain(TcpStream),
     Encrypted(Box<TlsStream<TcpStream>>, Option<Machine>),
@@ -174,22 +171,22 @@ async fn open(stream: TcpStream, port: &Port) -> io::Result<Opened> {
             let (stream, machine) = tls::accept(stream, &server, &port.leads).await?;
             Ok(Opened::Encrypted(Box::new(stream), machine))
         }
-        // Whoever speaks TLS where there is none is told so by an error of HTTP.
+        // A TLS client gets an HTTP error if this master has no certificate.
         _ => Ok(Opened::Plain(stream)),
     }
 }
 
-async fn talk<S>(stream: S, place: Place, caller: Caller, port: Port, mut stopped: watch::Receiver<bool>)
+async fn serve_http<S>(stream: S, place: Place, caller: Caller, port: Port, mut stopped: watch::Receiver<bool>)
 where
     S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
 {
     let address = caller.address;
     let Port { routers, hosts, .. } = port;
-    let cut = ConnectionCloser::default();
-    let cut_by_handler = cut.clone();
+    let closer = ConnectionCloser::default();
+    let handler_closer = closer.clone();
     let handler = move |mut request: Request| {
         request.extensions_mut().insert(caller.clone());
-        request.extensions_mut().insert(cut_by_handler.clone());
+        request.extensions_mut().insert(handler_closer.clone());
         let refused = guard::check(&request, &hosts).err();
         let router = routers.borrow().clone();
         async move {
@@ -203,23 +200,23 @@ where
     builder
         .http1()
         .writev(true)
-        // As Mesos writes them: some of its clients look for these very letters.
+        // Some Mesos clients match header names case-sensitively.
         .title_case_headers(true)
         .http2()
         .timer(TokioTimer::new())
         .keep_alive_interval(KEEP_ALIVE)
         .keep_alive_timeout(KEEP_ALIVE)
         .max_concurrent_streams(STREAMS_PER_CONNECTION_MAX);
-    let stop = told(&mut stopped);
+    let stop = signalled(&mut stopped);
     let result = tokio::select! {
         result = proffer_http::connection::serve(&builder, CoalescingStream::new(stream), place, handler, stop) => result,
-        () = cut.asked() => {
-            tracing::debug!(%address, "a connection whose peer does not read is closed");
+        () = closer.close_requested() => {
+            tracing::debug!(%address, "closing a connection whose client is not reading");
             return;
         }
     };
     if let Err(error) = result {
-        tracing::debug!(%error, %address, "a connection broke");
+        tracing::debug!(%error, %address, "connection failed");
     }
 }
 
@@ -230,7 +227,7 @@ mod tests {
 
     use super::*;
 
-    /// One request of HTTP/1.1, and the head of its answer.
+    /// Sends an HTTP/1.1 request and returns the response.
     async fn ask(stream: &mut TcpStream, path: &str) -> String {
         let request = format!("GET {path} HTTP/1.1\r\nhost: here\r\n\r\n");
         stream.write_all(request.as_bytes()).await.unwrap();

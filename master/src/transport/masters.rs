@@ -1,4 +1,4 @@
-//! The group of masters, for operators.
+//! The gRPC `Masters` service: listing and changing the group of masters.
 
 use proffer_proto::api::masters_server::Masters;
 use proffer_proto::masters::{AddMaster, GroupChanged, ListMasters, MastersList, RemoveMaster, TransferLeadership};
@@ -24,7 +24,7 @@ impl Service {
     }
 }
 
-/// Asks the driver about the group.
+/// Sends a membership call to the driver, and returns the resulting list.
 pub(super) async fn list(handle: &Handle, call: MastersCall) -> Result<MastersList, Status> {
     let (reply, answered) = oneshot::channel();
     let answer = status::send(handle, answered, driver::Request::Masters { call, reply }).await?;
@@ -34,7 +34,7 @@ pub(super) async fn list(handle: &Handle, call: MastersCall) -> Result<MastersLi
 pub(super) fn refusal(handle: &Handle, error: MastersError) -> Status {
     match error {
         MastersError::NotLeader => status::not_leader(handle.leader()),
-        MastersError::Wrong(text) => Status::invalid_argument(text),
+        MastersError::Invalid(text) => Status::invalid_argument(text),
         MastersError::Refused(text) => Status::failed_precondition(text),
         MastersError::Uncertain(text) => Status::aborted(text),
     }

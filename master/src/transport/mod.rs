@@ -1,5 +1,5 @@
-//! The master's port: gRPC, and pages and APIs over plain HTTP. Handlers decode, enqueue and encode. They decide
-//! nothing.
+//! The master's network interface: gRPC services, HTTP APIs and the web UI on one port. Handlers only decode, enqueue
+//! and encode; decisions are made in the core.
 
 mod access;
 mod agent_link;
@@ -13,8 +13,8 @@ mod forming;
 mod http;
 mod joining;
 mod keys;
+mod large_grpc_responses;
 mod listener;
-mod long_answers;
 mod masters;
 mod operator;
 mod operator_http;
@@ -63,86 +63,86 @@ use crate::driver::Handle;
 use crate::peers::{Dial, Incoming};
 use crate::stream_queue::QueueLimits;
 
-/// The response metadata and call metadata that name a scheduler's event stream.
+/// The metadata key of a scheduler's stream id, in responses and calls.
 pub const STREAM_ID: &str = "mesos-stream-id";
 
 /// The largest call of a scheduler or an operator.
 const CALL_BYTES_MAX: usize = 16 << 20;
-/// The largest request to join, which is read before its sender is authenticated.
+/// The largest join request, which is read before its sender is authenticated.
 const JOIN_BYTES_MAX: usize = 16 << 10;
-/// The largest envelope of another master: it holds one entry at least, however large that is.
+/// The largest envelope from another master. An envelope holds at least one entry, however large.
 const ENVELOPE_BYTES_MAX: usize = 64 << 20;
 
-/// What the pages say of this master.
+/// Static information about this master.
 #[derive(Debug, Clone)]
-pub struct About {
-    /// Its version.
+pub struct MasterDescription {
+    /// The release version.
     pub version: &'static str,
     /// The cluster's name.
     pub cluster: String,
-    /// Where it is reached.
+    /// The advertised address.
     pub advertise: String,
-    /// Its settings, for people.
+    /// The effective settings, for display.
     pub settings: Arc<[Flag]>,
-    /// Whether nothing is changed from the pages.
+    /// True if the web UI cannot change the cluster.
     pub ui_read_only: bool,
-    /// Links to pages of other programs.
+    /// External links in the web UI.
     pub page_links: Arc<[PageLink]>,
-    /// When it was started, in seconds since 1970.
+    /// The start time, in seconds since the Unix epoch.
     pub started: f64,
 }
 
-impl About {
-    /// The version as whole numbers between dots, which is how clients of Mesos compare it.
+impl MasterDescription {
+    /// Returns the version without its suffix, because Mesos clients compare dotted numbers.
     pub fn plain_version(&self) -> &'static str {
         let is_other = |c: char| !c.is_ascii_digit() && c != '.';
         self.version.split(is_other).next().unwrap_or_default()
     }
 }
 
-/// What keeps others out, and remembers who came in.
+/// The authentication and audit configuration.
 #[derive(Debug, Clone)]
-pub struct Protection {
-    /// The key of the cluster, if this master has it.
+pub struct Security {
+    /// The cluster key, if this master has it.
     pub authority: Option<Arc<Authority>>,
-    /// What replaces that key.
+    /// The key rotation state.
     pub rotation: Option<Arc<Rotation>>,
-    /// Where it is written who did what.
+    /// The audit log.
     pub audit: Audit,
-    /// Who may call without TLS.
+    /// The clients that may connect without TLS.
     pub plain: Option<PlainHttp>,
-    /// With which browsers log in.
+    /// The login codes of the web UI.
     pub codes: LoginCodes,
 }
 
-/// Every service and page of a master that is of a cluster.
+/// Returns all routes of a master that belongs to a cluster.
 pub fn router(
     handle: Handle,
     incoming: Incoming,
     founders: Founders,
-    about: About,
+    about: MasterDescription,
     bounds: QueueLimits,
     dial: Dial,
-    protection: Protection,
+    security: Security,
 ) -> Router {
-    let Protection {
+    let Security {
         authority,
         rotation,
         audit,
         plain,
         codes,
-    } = protection;
+    } = security;
     let scheduler = SchedulerServer::new(scheduler::Service::new(handle.clone(), bounds));
     let me = incoming.me().clone();
     let context = operator_http::Context::new(handle.clone(), me.clone(), about.clone());
     let forwarding = operator_http::forward::Forwarding::new(context.clone(), dial);
     let operator = OperatorServer::new(operator::Service::new(context.clone()));
     let operator = operator.max_decoding_message_size(CALL_BYTES_MAX);
-    let submit = long_answers::Submit {
+    let submit = large_grpc_responses::Submit {
         context: context.clone(),
         operator: operator.clone(),
     };
-    let submit = axum::routing::post(long_answers::submit).with_state(submit);
+    let submit = axum::routing::post(large_grpc_responses::submit).with_state(submit);
     let cluster = cluster_id::Cluster::new(&me.cluster_id, &about.cluster);
     let link = AgentLinkServer::new(agent_link::Service::new(handle.clone(), me.address.clone(), bounds));
     let state = StateServer::new(state::Service::new(handle.clone(), bounds, authority.clone()));
@@ -186,7 +186,7 @@ pub fn router(
         .add_service(keys)
         .add_service(raft.max_decoding_message_size(ENVELOPE_BYTES_MAX))
         .into_axum_router()
-        .route(long_answers::PATH, submit)
+        .route(large_grpc_responses::PATH, submit)
         .merge(http::router(handle.clone(), me.address.clone(), bounds))
         .merge(operator_http::router(context.clone(), forwarding.clone()))
         .merge(ui::router(context, forwarding, agents))
@@ -197,7 +197,7 @@ pub fn router(
             client_certificate::guard,
         ))
         .layer(axum::middleware::from_fn_with_state(cluster, cluster_id::guard))
-        // Strangers of a closed cluster come no further.
+        // The outermost layer, so that it runs first.
         .layer(axum::middleware::from_fn_with_state(
             identification,
             authentication::authenticate_request,

@@ -11,7 +11,7 @@ use tokio::sync::oneshot;
 use tokio_stream::{Stream, StreamExt as _};
 use tonic::{Request, Response, Status};
 
-use super::operator_http::{Context, events, own};
+use super::operator_http::{Context, events, process_calls};
 use super::{authentication, status};
 use crate::driver;
 use crate::encoded_event::EncodedEvent;
@@ -35,7 +35,7 @@ impl Service {
         }
         let permitted = context.permit(call.r#type());
         permitted.map_err(|refusal| status::of_refusal(&refusal))?;
-        if let Some(answer) = own::answer(&context, &call).await {
+        if let Some(answer) = process_calls::answer(&context, &call).await {
             let answer = answer.map_err(|refusal| status::of_refusal(&refusal))?;
             return Ok(answer.unwrap_or_default());
         }
@@ -76,7 +76,7 @@ impl Operator for Service {
         let context = self.context.of(authentication::caller(request.extensions()));
         let events = events::subscribe(&context, |_| ()).await;
         let (view, events) = events.map_err(|refusal| status::of_refusal(&refusal))?;
-        let begin = move || events::beginning(&view);
+        let begin = move || events::subscribed_event(&view);
         let first = place().await.work(begin).await;
         let first = first.map_err(|refusal| status::of_refusal(&refusal))?;
         let decoded = |event: Result<EncodedEvent, Status>| {

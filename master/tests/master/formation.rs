@@ -441,7 +441,7 @@ async fn a_master_that_waits_says_so_and_stops_at_once() -> anyhow::Result<()> {
     let alone = Bootstrap::Peers(vec![group.0[0].address.to_string()]);
     let refused = group.0[1].start(alone).await.unwrap_err().to_string();
     assert!(
-        refused.contains(&format!("this master's own address {}", group.0[1].address)),
+        refused.contains(&format!("this master's advertised address {}", group.0[1].address)),
         "{refused}"
     );
     assert_eq!(id(&group.0[1])?, waited);

@@ -156,11 +156,11 @@ impl Driver {
             [] => {
                 let known: Vec<&str> = self.master.members().values().map(|m| m.address.as_str()).collect();
                 let known = known.join(", ");
-                Err(MastersError::Wrong(format!(
+                Err(MastersError::Invalid(format!(
                     "unknown master {name:?}; the masters are {known}"
                 )))
             }
-            _ => Err(MastersError::Wrong(format!(
+            _ => Err(MastersError::Invalid(format!(
                 "several masters have the address {name}; specify a member id"
             ))),
         }

@@ -22,7 +22,7 @@ impl ConnectionCloser {
     }
 
     /// Waits until a close is requested.
-    pub(in crate::transport) async fn asked(&self) {
+    pub(in crate::transport) async fn close_requested(&self) {
         self.0.notified().await;
     }
 }

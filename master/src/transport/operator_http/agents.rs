@@ -1,4 +1,4 @@
-//! Agents as tools of Mesos read them: `/slaves`.
+//! The Mesos-compatible `/slaves` endpoint.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -13,24 +13,24 @@ use proffer_proto::v1::{self, Attribute};
 use serde::ser::{Serialize, SerializeMap, Serializer};
 
 use super::Context;
-use super::query::{self, Asked, Selection, answered, seconds};
-use super::resources::{Sums, full, text_of_ranges, text_of_set};
+use super::query::{self, IdFilter, ParsedQuery, or_error_response, seconds};
+use super::resources::{ResourceTotals, full, text_of_ranges, text_of_set};
 use crate::view::{Listed, Sketch, Write, shown, shown_agents};
 
 #[derive(Debug, serde::Deserialize)]
-pub(super) struct Wanted {
+pub(super) struct Parameters {
     slave_id: Option<String>,
 }
 
-pub(super) async fn page(context: Context, asked: Asked<Wanted>) -> Response {
-    answered(list(&context, asked).await)
+pub(super) async fn page(context: Context, asked: ParsedQuery<Parameters>) -> Response {
+    or_error_response(list(&context, asked).await)
 }
 
-async fn list(context: &Context, asked: Asked<Wanted>) -> Result<Response, Refusal> {
-    let wanted = query::read(asked)?;
-    let question = ("/slaves", wanted.slave_id.clone());
+async fn list(context: &Context, asked: ParsedQuery<Parameters>) -> Result<Response, Refusal> {
+    let parameters = query::read(asked)?;
+    let question = ("/slaves", parameters.slave_id.clone());
     let page = context.page(question, move |view| {
-        let selection = Selection(wanted.slave_id);
+        let selection = IdFilter(parameters.slave_id);
         let selected = |list| {
             let mut entries = view.entries(list);
             entries.retain(|entry| {
@@ -40,7 +40,7 @@ async fn list(context: &Context, asked: Asked<Wanted>) -> Result<Response, Refus
             entries
         };
         let sketch = Sketch::default();
-        let whole = shown_agents(|agent: &Agent, out| json::append(&Whole(agent), out));
+        let whole = shown_agents(|agent: &Agent, out| json::append(&FullAgentJson(agent), out));
         let page = Page {
             slaves: sketch.list(selected(List::Agents), &whole),
             recovered_slaves: sketch.list(selected(List::RecoveredAgents), &recovered()),
@@ -56,16 +56,16 @@ struct Page<'a> {
     recovered_slaves: Listed<'a>,
 }
 
-/// How agents are shown that have not come back since the election.
+/// Returns the encoder for agents that have not reregistered since the election.
 pub(super) fn recovered() -> Write {
-    shown(|agent: &v1::AgentInfo, out| json::append(&Known(agent), out))
+    shown(|agent: &v1::AgentInfo, out| json::append(&AgentInfoJson(agent), out))
 }
 
 pub(super) fn id(agent: &v1::AgentInfo) -> &str {
     agent.id.as_ref().map_or("", |id| &id.value)
 }
 
-/// How many agents are offered, away for a moment or not offered, and unreachable.
+/// Counts the agents that are active, disconnected or deactivated, and unreachable.
 pub(super) fn counts(view: &View) -> (usize, usize, usize) {
     let (mut active, mut others, mut unreachable) = (0, 0, 0);
     for agent in view.agents() {
@@ -79,11 +79,11 @@ pub(super) fn counts(view: &View) -> (usize, usize, usize) {
     (active, others, unreachable)
 }
 
-/// What an agent says of itself.
+/// The JSON form of an `AgentInfo`.
 #[derive(Debug)]
-pub(super) struct Known<'a>(pub(super) &'a v1::AgentInfo);
+pub(super) struct AgentInfoJson<'a>(pub(super) &'a v1::AgentInfo);
 
-impl Serialize for Known<'_> {
+impl Serialize for AgentInfoJson<'_> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let mut map = serializer.serialize_map(None)?;
         known(&mut map, self.0)?;
@@ -117,11 +117,11 @@ fn attribute(attribute: &Attribute) -> (&str, serde_json::Value) {
     (&attribute.name, value)
 }
 
-/// An agent that has registered.
+/// The JSON form of a registered agent.
 #[derive(Debug)]
-pub(super) struct Registered<'a>(pub(super) &'a Agent);
+pub(super) struct AgentJson<'a>(pub(super) &'a Agent);
 
-impl Serialize for Registered<'_> {
+impl Serialize for AgentJson<'_> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let mut map = serializer.serialize_map(None)?;
         registered(&mut map, self.0)?;
@@ -129,7 +129,7 @@ impl Serialize for Registered<'_> {
     }
 }
 
-/// Where the agent serves: tools read its address from here.
+/// Returns the agent's libprocess pid, from which tools read its address.
 fn pid(agent: &Agent) -> String {
     let port = agent.agent_info.port();
     match agent.pid.as_deref().map(str::parse::<SocketAddr>) {
@@ -141,7 +141,7 @@ fn pid(agent: &Agent) -> String {
     }
 }
 
-/// The fields that `/state`, `/state-summary` and `/slaves` share.
+/// Writes the fields that `/state`, `/state-summary` and `/slaves` share.
 pub(super) fn registered<M: SerializeMap>(map: &mut M, agent: &Agent) -> Result<(), M::Error> {
     known(map, &agent.agent_info)?;
     map.serialize_entry("pid", &pid(agent))?;
@@ -149,9 +149,9 @@ pub(super) fn registered<M: SerializeMap>(map: &mut M, agent: &Agent) -> Result<
     if let Some(time) = &agent.reregistered_time {
         map.serialize_entry("reregistered_time", &seconds(Some(time)))?;
     }
-    map.serialize_entry("resources", &Sums(&agent.total_resources))?;
-    map.serialize_entry("used_resources", &Sums(&agent.allocated_resources))?;
-    map.serialize_entry("offered_resources", &Sums(&agent.offered_resources))?;
+    map.serialize_entry("resources", &ResourceTotals(&agent.total_resources))?;
+    map.serialize_entry("used_resources", &ResourceTotals(&agent.allocated_resources))?;
+    map.serialize_entry("offered_resources", &ResourceTotals(&agent.offered_resources))?;
     reservations(map, &agent.total_resources)?;
     map.serialize_entry("active", &agent.active)?;
     map.serialize_entry("deactivated", &agent.deactivated())?;
@@ -167,19 +167,22 @@ pub(super) fn registered<M: SerializeMap>(map: &mut M, agent: &Agent) -> Result<
     map.serialize_entry("capabilities", &capabilities)
 }
 
-/// What of an agent's resources is reserved for whom, and the rest.
+/// Writes an agent's reserved resources by role, and the unreserved ones.
 fn reservations<M: SerializeMap>(map: &mut M, total: &[v1::Resource]) -> Result<(), M::Error> {
     if total.iter().all(|resource| resource.reservations.is_empty()) {
-        map.serialize_entry("reserved_resources", &BTreeMap::<&str, Sums<'_>>::new())?;
-        return map.serialize_entry("unreserved_resources", &Sums(total));
+        map.serialize_entry("reserved_resources", &BTreeMap::<&str, ResourceTotals<'_>>::new())?;
+        return map.serialize_entry("unreserved_resources", &ResourceTotals(total));
     }
     let total = Resources::from_wire(total).unwrap_or_default();
     let reserved: Vec<(&str, Vec<v1::Resource>)> = by_role(&total)
         .map(|(role, resources)| (role, resources.to_wire()))
         .collect();
-    let reserved: BTreeMap<&str, Sums<'_>> = reserved.iter().map(|(role, list)| (*role, Sums(list))).collect();
+    let reserved: BTreeMap<&str, ResourceTotals<'_>> = reserved
+        .iter()
+        .map(|(role, list)| (*role, ResourceTotals(list)))
+        .collect();
     map.serialize_entry("reserved_resources", &reserved)?;
-    map.serialize_entry("unreserved_resources", &Sums(&total.unreserved().to_wire()))
+    map.serialize_entry("unreserved_resources", &ResourceTotals(&total.unreserved().to_wire()))
 }
 
 fn by_role(resources: &Resources) -> impl Iterator<Item = (&str, Resources)> {
@@ -191,10 +194,10 @@ fn by_role(resources: &Resources) -> impl Iterator<Item = (&str, Resources)> {
     })
 }
 
-/// With whole resources, as calls about reservations and volumes take them.
-struct Whole<'a>(&'a Agent);
+/// The JSON form of an agent with full resource objects, as reservation and volume calls need them.
+struct FullAgentJson<'a>(&'a Agent);
 
-impl Serialize for Whole<'_> {
+impl Serialize for FullAgentJson<'_> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let agent = self.0;
         let mut map = serializer.serialize_map(None)?;

@@ -13,7 +13,7 @@ use proffer_proto::v1::master::call::Type;
 use super::Context;
 use crate::transport::authentication;
 
-/// Handlers get the context with the caller of their request in it.
+/// Extracts the context with the request's caller.
 impl FromRequestParts<Context> for Context {
     type Rejection = Infallible;
 
@@ -23,22 +23,22 @@ impl FromRequestParts<Context> for Context {
 }
 
 impl Context {
-    /// For another caller.
+    /// Returns the context for the given caller.
     pub(in crate::transport) fn of(&self, caller: proffer_master_core::Caller) -> Self {
         Context { caller, ..self.clone() }
     }
 
-    /// Checks whether the caller may make such a call at all.
+    /// Checks that the caller may make this type of call.
     pub(in crate::transport) fn permit(&self, kind: Type) -> Result<(), Refusal> {
         authentication::check(&self.handle, &self.caller, operator_need(kind))
     }
 
-    /// What the caller may see now.
+    /// Returns the caller's current visibility filter.
     pub(in crate::transport) fn visibility(&self) -> Visibility {
         Visibility::of(&self.handle.access(), &self.caller)
     }
 
-    /// The cluster as the caller sees it now.
+    /// Returns a view of the cluster, filtered for the caller.
     pub(in crate::transport) async fn view(&self) -> Result<Arc<View>, Refusal> {
         self.readers.view(self.visibility()).await
     }

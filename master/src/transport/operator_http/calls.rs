@@ -1,4 +1,4 @@
-//! The v1 operator API: one call a request, in JSON or protobuf.
+//! The v1 operator API over HTTP: one call in each request, as JSON or protobuf.
 
 use axum::extract::Request;
 use axum::response::{IntoResponse as _, Response};
@@ -10,7 +10,7 @@ use proffer_proto::v1::master::Call;
 use proffer_proto::v1::master::call::Type;
 use prost::Message as _;
 
-use super::{Context, ask, events, own, rendering};
+use super::{Context, core_requests, events, process_calls, responses};
 use crate::transport::{CALL_BYTES_MAX, pages};
 use crate::view::{is_long, place};
 
@@ -29,7 +29,7 @@ async fn respond(context: &Context, request: Request) -> Result<Response, Refusa
     if kind == Type::Subscribe {
         return events::stream(context, &head, wanted).await;
     }
-    if let Some(answer) = own::answer(context, &call).await {
+    if let Some(answer) = process_calls::answer(context, &call).await {
         return match answer? {
             Some(response) => encoded(wanted, response).await,
             None => Ok(StatusCode::OK.into_response()),
@@ -37,28 +37,28 @@ async fn respond(context: &Context, request: Request) -> Result<Response, Refusa
     }
     if is_long(kind) {
         let answer = context.readers.call(kind, wanted, context.visibility()).await?;
-        return Ok(rendering::long(wanted, answer));
+        return Ok(responses::long(wanted, answer));
     }
     if let Some(response) = context.read(&call).await {
         return encoded(wanted, response?).await;
     }
-    match ask::call(context, call).await? {
+    match core_requests::call(context, call).await? {
         Answer::Response(response) => encoded(wanted, *response).await,
-        _ => Ok(done(kind).into_response()),
+        _ => Ok(success_status(kind).into_response()),
     }
 }
 
 async fn encoded(encoding: Encoding, response: master::Response) -> Result<Response, Refusal> {
-    let body = if response.encoded_len() <= rendering::SMALL_BYTES {
+    let body = if response.encoded_len() <= responses::SMALL_BYTES {
         encoding.encode(&response)
     } else {
         place().await.work(move || encoding.encode(&response)).await?
     };
-    Ok(rendering::answer(encoding.media_type(), body))
+    Ok(responses::answer(encoding.media_type(), body))
 }
 
-/// An agent has yet to do what was ordered about its resources.
-fn done(kind: Type) -> StatusCode {
+/// Returns the success status. Resource operations get 202, because the agent applies them later.
+fn success_status(kind: Type) -> StatusCode {
     match kind {
         Type::ReserveResources
         | Type::UnreserveResources

@@ -1,7 +1,7 @@
-//! SUBSCRIBE: the cluster's state, and then every change, as a stream of records.
+//! The operator's SUBSCRIBE stream: the cluster's state, then every change.
 //!
-//! Records are framed as RecordIO, one in a chunk; the state of a large cluster has several. A reader that lets too much wait is cut off; it
-//! subscribes again.
+//! Each RecordIO record is one HTTP chunk, except for a large initial state. A reader that falls too far behind is
+//! disconnected, and must subscribe again.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -24,30 +24,30 @@ use tokio::sync::oneshot;
 use tokio::time::{Instant, Interval, MissedTickBehavior, interval_at};
 use tonic::Status;
 
-use super::{Context, ask, rendering};
+use super::{Context, core_requests, responses};
 use crate::driver::{ClosedStream, Request};
 use crate::encoded_event::{EncodedEvent, WAITING_BYTES_MAX};
 use crate::stream_queue::{Outbox, QueueLimits, Reader, outbox};
 use crate::transport::http::ConnectionCloser;
 use crate::view::{SharedResponse, place, subscribed};
 
-/// How often a stream has a record at least; the core tells readers the same.
+/// The heartbeat interval. It matches the one that the core reports in SUBSCRIBED.
 const HEARTBEAT: Duration = Duration::from_secs(15);
-/// What may wait for a reader.
+/// The queue limits of a subscriber.
 const BOUNDS: QueueLimits = QueueLimits {
     messages: 1 << 16,
     bytes: WAITING_BYTES_MAX,
 };
-/// A state that is longer is written as it is read.
+/// A larger initial state is streamed.
 const WHOLE_BYTES_MAX: usize = 1 << 20;
 
-/// Events with heartbeats among them, after those that the view tells of.
+/// The events after the initial state, with heartbeats.
 pub(in crate::transport) struct Events {
     reader: Reader<EncodedEvent>,
     beats: Interval,
 }
 
-/// Subscribes to the core's events. `prepare` gets the queue in which they wait.
+/// Subscribes to the core's events. `prepare` is called with the event queue.
 pub(in crate::transport) async fn subscribe(
     context: &Context,
     prepare: impl FnOnce(&Outbox<EncodedEvent>),
@@ -63,13 +63,13 @@ pub(in crate::transport) async fn subscribe(
         outbox,
         reply,
     };
-    let view = match ask::send(&context.handle, request, answered).await? {
+    let view = match core_requests::send(&context.handle, request, answered).await? {
         Ok(view) => view,
         Err(answer) => {
-            ask::accepted(answer)?;
+            core_requests::accepted(answer)?;
             return Err(Refusal::new(
                 StatusCode::SERVICE_UNAVAILABLE,
-                "this master does not lead",
+                "this master is not the leader",
             ));
         }
     };
@@ -78,8 +78,8 @@ pub(in crate::transport) async fn subscribe(
     Ok((view, Events { reader, beats }))
 }
 
-/// The event with which a stream begins, as a whole message.
-pub(in crate::transport) fn beginning(view: &View) -> Event {
+/// Builds the SUBSCRIBED event in memory.
+pub(in crate::transport) fn subscribed_event(view: &View) -> Event {
     Event {
         r#type: Some(Type::Subscribed as i32),
         subscribed: Some(Subscribed {
@@ -97,7 +97,7 @@ fn beats() -> Interval {
 }
 
 impl Events {
-    /// As a stream.
+    /// Converts the events to a stream.
     pub(in crate::transport) fn into_stream(self) -> impl Stream<Item = Result<EncodedEvent, Status>> + Send {
         unfold(self, |mut events| async move {
             let event = events.next().await?;
@@ -105,7 +105,7 @@ impl Events {
         })
     }
 
-    /// The next event; none where the master leads no more.
+    /// Returns the next event, or `None` once the master has lost leadership.
     async fn next(&mut self) -> Option<Result<EncodedEvent, Status>> {
         tokio::select! {
             event = self.reader.next() => event,
@@ -117,7 +117,7 @@ impl Events {
     }
 }
 
-/// The answer to SUBSCRIBE over HTTP.
+/// Handles SUBSCRIBE over HTTP.
 pub(super) async fn stream(context: &Context, head: &Parts, encoding: Encoding) -> Result<Response, Refusal> {
     let (view, events) = subscribe(context, |outbox| ConnectionCloser::with(head, outbox)).await?;
     let first = place().await.work(move || state(view, encoding)).await?;
@@ -128,10 +128,10 @@ pub(super) async fn stream(context: &Context, head: &Parts, encoding: Encoding) 
         }
     });
     let records = first.chain(records);
-    Ok(rendering::answer(encoding.media_type(), Body::from_stream(records)))
+    Ok(responses::answer(encoding.media_type(), Body::from_stream(records)))
 }
 
-/// The first record.
+/// Streams the first record, which has the cluster's state.
 fn state(view: Arc<View>, encoding: Encoding) -> BoxStream<'static, Result<Bytes, String>> {
     let outline = subscribed(&view, encoding);
     let state = SharedResponse::with_length(view, outline);
@@ -144,7 +144,7 @@ fn state(view: Arc<View>, encoding: Encoding) -> BoxStream<'static, Result<Bytes
 }
 
 async fn record(encoding: Encoding, event: EncodedEvent) -> Result<Bytes, String> {
-    if event.0.len() <= rendering::SMALL_BYTES {
+    if event.0.len() <= responses::SMALL_BYTES {
         return Ok(framed(encoding, &event));
     }
     let written = place().await.work(move || framed(encoding, &event));

@@ -1,4 +1,4 @@
-//! Frameworks as tools of Mesos read them: `/frameworks`.
+//! The Mesos-compatible `/frameworks` endpoint.
 
 use axum::response::Response;
 use proffer_http::Refusal;
@@ -11,46 +11,46 @@ use proffer_proto::v1::{self, CommandInfo};
 use serde::ser::{Serialize, SerializeMap, Serializer};
 
 use super::Context;
-use super::query::{self, Asked, Selection, answered, seconds};
-use super::resources::{Sums, role};
-use super::task_entries;
+use super::query::{self, IdFilter, ParsedQuery, or_error_response, seconds};
+use super::resources::{ResourceTotals, role};
+use super::task_json;
 use crate::view::{Listed, Sketch, shown};
 
 #[derive(Debug, serde::Deserialize)]
-pub(super) struct Wanted {
+pub(super) struct Parameters {
     framework_id: Option<String>,
 }
 
-pub(super) async fn page(context: Context, asked: Asked<Wanted>) -> Response {
-    answered(list(&context, asked).await)
+pub(super) async fn page(context: Context, asked: ParsedQuery<Parameters>) -> Response {
+    or_error_response(list(&context, asked).await)
 }
 
-async fn list(context: &Context, asked: Asked<Wanted>) -> Result<Response, Refusal> {
-    let wanted = query::read(asked)?;
-    let question = ("/frameworks", wanted.framework_id.clone());
+async fn list(context: &Context, asked: ParsedQuery<Parameters>) -> Result<Response, Refusal> {
+    let parameters = query::read(asked)?;
+    let question = ("/frameworks", parameters.framework_id.clone());
     let page = context.page(question, move |view| {
         let sketch = Sketch::default();
-        sketch.write(&Frameworks::of(&sketch, view, &Selection(wanted.framework_id)))
+        sketch.write(&Frameworks::of(&sketch, view, &IdFilter(parameters.framework_id)))
     });
     page.await
 }
 
-/// All frameworks, with what belongs to each.
+/// All frameworks, with their tasks and executors.
 #[derive(serde::Serialize)]
 pub(super) struct Frameworks<'a> {
-    frameworks: Vec<Whole<'a>>,
-    completed_frameworks: Vec<Whole<'a>>,
-    /// There are none, but tools expect the field.
+    frameworks: Vec<FrameworkJson<'a>>,
+    completed_frameworks: Vec<FrameworkJson<'a>>,
+    /// Always empty, but tools expect the field.
     unregistered_frameworks: [(); 0],
 }
 
 impl<'a> Frameworks<'a> {
-    pub(super) fn of(sketch: &'a Sketch, view: &View, selection: &Selection) -> Self {
-        let task = task_entries::write();
-        let running = shown(|executor: &Executor, out| json::append(&Running(executor), out));
+    pub(super) fn of(sketch: &'a Sketch, view: &View, selection: &IdFilter) -> Self {
+        let task = task_json::write();
+        let running = shown(|executor: &Executor, out| json::append(&ExecutorJson(executor), out));
         let known = view.frameworks();
         let known = known.filter(|framework| selection.accepts(&framework.id().value));
-        let whole = known.map(|framework| Whole {
+        let whole = known.map(|framework| FrameworkJson {
             framework: framework.message(),
             tasks: sketch.list(framework.entries(List::Tasks), &task),
             unreachable_tasks: sketch.list(framework.entries(List::UnreachableTasks), &task),
@@ -61,7 +61,7 @@ impl<'a> Frameworks<'a> {
         let removed = removed.filter(|framework| selection.accepts(id(framework)));
         let removed = removed.map(|framework| {
             let executors = framework.framework_info.id.as_ref().map(|id| view.executors_of(id));
-            Whole {
+            FrameworkJson {
                 tasks: sketch.list(Vec::new(), &task),
                 unreachable_tasks: sketch.list(Vec::new(), &task),
                 completed_tasks: sketch.list(Vec::new(), &task),
@@ -81,13 +81,13 @@ pub(super) fn id(framework: &Framework) -> &str {
     framework.framework_info.id.as_ref().map_or("", |id| &id.value)
 }
 
-/// The fields that `/state-summary` has too.
+/// Writes the fields that `/state-summary` shares.
 pub(super) fn summary<M: SerializeMap>(map: &mut M, framework: &Framework) -> Result<(), M::Error> {
     let info = &framework.framework_info;
     map.serialize_entry("id", id(framework))?;
     map.serialize_entry("name", &info.name)?;
-    map.serialize_entry("used_resources", &Sums(&framework.allocated_resources))?;
-    map.serialize_entry("offered_resources", &Sums(&framework.offered_resources))?;
+    map.serialize_entry("used_resources", &ResourceTotals(&framework.allocated_resources))?;
+    map.serialize_entry("offered_resources", &ResourceTotals(&framework.offered_resources))?;
     let capabilities = info.capabilities.iter();
     let capabilities: Vec<&str> = capabilities.map(|known| known.r#type().as_str_name()).collect();
     map.serialize_entry("capabilities", &capabilities)?;
@@ -98,7 +98,7 @@ pub(super) fn summary<M: SerializeMap>(map: &mut M, framework: &Framework) -> Re
     map.serialize_entry("recovered", &framework.recovered)
 }
 
-struct Whole<'a> {
+struct FrameworkJson<'a> {
     framework: Framework,
     tasks: Listed<'a>,
     unreachable_tasks: Listed<'a>,
@@ -106,7 +106,7 @@ struct Whole<'a> {
     executors: Listed<'a>,
 }
 
-impl Serialize for Whole<'_> {
+impl Serialize for FrameworkJson<'_> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let framework = &self.framework;
         let info = &framework.framework_info;
@@ -125,7 +125,7 @@ impl Serialize for Whole<'_> {
         }
         let used = framework.allocated_resources.iter().chain(&framework.offered_resources);
         let used: Vec<v1::Resource> = used.cloned().collect();
-        map.serialize_entry("resources", &Sums(&used))?;
+        map.serialize_entry("resources", &ResourceTotals(&used))?;
         let is = |capability| info.capabilities.iter().any(|known| known.r#type() == capability);
         if is(Capability::MultiRole) {
             map.serialize_entry("roles", &info.roles)?;
@@ -157,14 +157,14 @@ impl Serialize for Offer<'_> {
         if let Some(info) = &offer.allocation_info {
             map.serialize_entry("allocation_info", info)?;
         }
-        map.serialize_entry("resources", &Sums(&offer.resources))?;
+        map.serialize_entry("resources", &ResourceTotals(&offer.resources))?;
         map.end()
     }
 }
 
-struct Running<'a>(&'a Executor);
+struct ExecutorJson<'a>(&'a Executor);
 
-impl Serialize for Running<'_> {
+impl Serialize for ExecutorJson<'_> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let executor = &self.0.executor_info;
         let mut map = serializer.serialize_map(None)?;
@@ -177,7 +177,7 @@ impl Serialize for Running<'_> {
         if let Some(command) = &executor.command {
             map.serialize_entry("command", &Command(command))?;
         }
-        map.serialize_entry("resources", &Sums(&executor.resources))?;
+        map.serialize_entry("resources", &ResourceTotals(&executor.resources))?;
         map.serialize_entry("role", role(&executor.resources))?;
         if let Some(labels) = &executor.labels {
             map.serialize_entry("labels", &labels.labels)?;

@@ -1,4 +1,4 @@
-//! Whether this master works, who leads, and which version this is.
+//! The health, readiness, version and redirect endpoints.
 
 use std::time::Duration;
 
@@ -11,18 +11,18 @@ use serde_json::json;
 
 use super::Context;
 use crate::driver::MastersCall;
-use crate::transport::{About, masters, pages};
+use crate::transport::{MasterDescription, masters, pages};
 
-/// How long the driver may take to say how it is.
-const SAYS_WITHIN: Duration = Duration::from_secs(1);
+/// How long a health check waits for the driver.
+const DRIVER_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Answers as long as the process does; whether there is a leader is a field of the answer. `role` and `term` are missing where
-/// the driver is too busy to say.
+/// Handles `/health`, which succeeds as long as the process runs. `role` and `term` are null if the driver is too busy
+/// to reply.
 pub(super) async fn health(context: Context) -> Response {
     let Context { handle, me, .. } = &context;
     let leader = handle.leader();
     let leading = leader.as_deref() == Some(me.address.as_str());
-    let group = tokio::time::timeout(SAYS_WITHIN, masters::list(handle, MastersCall::List)).await;
+    let group = tokio::time::timeout(DRIVER_TIMEOUT, masters::list(handle, MastersCall::List)).await;
     let group = group.ok().and_then(Result::ok);
     let role = group.as_ref().map(|group| role(group, me.member));
     Json(json!({
@@ -53,28 +53,28 @@ fn role(group: &MastersList, member: u64) -> &'static str {
     }
 }
 
-/// Whether the process works: restart it if not.
+/// Handles the liveness probe.
 pub(in crate::transport) async fn live() -> Response {
     Json(json!({ "live": true })).into_response()
 }
 
-/// Whether requests to this master are answered: send them elsewhere if not.
+/// Handles the readiness probe.
 pub(super) async fn ready(context: Context) -> Response {
     let Some(leader) = context.handle.leader() else {
-        return not_ready("no master leads");
+        return not_ready("there is no leader");
     };
     if context.leads() {
-        let asked = tokio::time::timeout(SAYS_WITHIN, context.view()).await;
+        let asked = tokio::time::timeout(DRIVER_TIMEOUT, context.view()).await;
         match asked {
             Ok(Ok(_)) => {}
-            Ok(Err(_)) => return not_ready("this master was elected and has not read the whole registry yet"),
-            Err(_) => return not_ready("this master leads and is too busy to answer"),
+            Ok(Err(_)) => return not_ready("this master was elected, but has not applied the whole registry yet"),
+            Err(_) => return not_ready("this master is the leader, but is too busy to respond"),
         }
     }
     Json(json!({ "ready": true, "leader": leader })).into_response()
 }
 
-/// Says why a master is not ready.
+/// Returns a failed readiness response.
 pub(in crate::transport) fn not_ready(reason: &str) -> Response {
     let body = json!({ "ready": false, "reason": reason });
     (StatusCode::SERVICE_UNAVAILABLE, Json(body)).into_response()
@@ -84,12 +84,12 @@ pub(super) async fn version(context: Context) -> Response {
     version_of(&context.about)
 }
 
-/// The version in whole numbers between dots: clients of Mesos compare it so.
-pub(in crate::transport) fn version_of(about: &About) -> Response {
+/// Returns the version response, in the dotted form that Mesos clients compare.
+pub(in crate::transport) fn version_of(about: &MasterDescription) -> Response {
     Json(json!({ "version": about.plain_version(), "cluster": about.cluster })).into_response()
 }
 
-/// Sends the caller to the leader.
+/// Redirects to the leader.
 pub(super) async fn redirect(context: Context) -> Response {
     match context.handle.leader() {
         Some(leader) => (
@@ -99,7 +99,7 @@ pub(super) async fn redirect(context: Context) -> Response {
             .into_response(),
         None => pages::refused(&Refusal::new(
             StatusCode::SERVICE_UNAVAILABLE,
-            "no master leads at the moment; try again",
+            "there is no leader at the moment; try again",
         )),
     }
 }

@@ -1,29 +1,29 @@
-//! The operators' side of the HTTP port: the v1 operator API, pages for tools, health, and metrics.
+//! The operator's HTTP endpoints: the v1 operator API, the Mesos-compatible JSON endpoints, health and metrics.
 //!
-//! Questions about the cluster go to the leader: other masters forward them ([`forward`]). Health, metrics and the like
-//! are about the master that is asked.
+//! Followers forward requests about the cluster to the leader ([`forward`]). Health and metrics describe the master
+//! that receives the request.
 
 mod agents;
-pub(super) mod ask;
 mod caller;
 mod calls;
+pub(super) mod core_requests;
 pub(super) mod events;
 pub(super) mod forward;
 mod frameworks;
 pub(super) mod health;
 mod metrics;
 mod openapi;
-pub(super) mod own;
-mod pages_of_view;
+pub(super) mod process_calls;
 mod query;
 mod reads;
-mod rendering;
 mod resources;
+mod responses;
 mod roles;
 mod routes;
 mod state;
+mod streamed_json;
 mod summary;
-mod task_entries;
+mod task_json;
 mod tasks;
 
 use std::sync::Arc;
@@ -34,50 +34,50 @@ use axum::middleware::from_fn_with_state;
 use proffer_master_core::Caller;
 use routes::Route;
 
-use super::{About, pages};
+use super::{MasterDescription, pages};
 use crate::driver::Handle;
 use crate::peers::LocalMember;
 use crate::view::Readers;
 
-/// What all handlers need.
+/// The handlers' shared state.
 #[derive(Debug, Clone)]
 pub(super) struct Context {
     pub(super) handle: Handle,
     pub(super) me: LocalMember,
-    pub(super) about: About,
+    pub(super) about: MasterDescription,
     pub(super) readers: Readers,
-    /// Who makes the request.
+    /// The request's caller.
     pub(super) caller: Caller,
-    figures: Arc<metrics::Latest>,
+    master_metrics: Arc<metrics::Cache>,
     explained: Arc<tokio::sync::Mutex<Option<reads::Explained>>>,
 }
 
 impl Context {
-    pub(super) fn new(handle: Handle, me: LocalMember, about: About) -> Self {
+    pub(super) fn new(handle: Handle, me: LocalMember, about: MasterDescription) -> Self {
         Self {
             readers: Readers::new(handle.clone()),
             handle,
             me,
             about,
             caller: Caller::default(),
-            figures: Arc::default(),
+            master_metrics: Arc::default(),
             explained: Arc::default(),
         }
     }
 
-    /// Whether this master leads, as far as it knows.
+    /// Returns true if this master believes that it is the leader.
     pub(super) fn leads(&self) -> bool {
         self.handle.leader().as_deref() == Some(self.me.address.as_str())
     }
 }
 
-/// All routes, each also below `/master`, as tools of Mesos expect.
+/// Returns all routes. Each is also served under `/master`, as Mesos tools expect.
 pub(super) fn router(context: Context, forwarding: forward::Forwarding) -> Router {
     let join = |router: Router<Context>, route: Route| router.route(route.path, route.handler);
-    let of_cluster = routes::of_cluster().into_iter().fold(Router::new(), join);
-    let of_cluster = of_cluster.route_layer(from_fn_with_state(forwarding, forward::to_leader));
-    let own = routes::own().into_iter().fold(Router::new(), join);
-    let routes = of_cluster.merge(own).method_not_allowed_fallback(pages::wrong_method);
+    let forwarded = routes::forwarded().into_iter().fold(Router::new(), join);
+    let forwarded = forwarded.route_layer(from_fn_with_state(forwarding, forward::to_leader));
+    let own = routes::local().into_iter().fold(Router::new(), join);
+    let routes = forwarded.merge(own).method_not_allowed_fallback(pages::wrong_method);
     let routes = routes.with_state(context);
     Router::new().merge(routes.clone()).nest("/master", routes)
 }

@@ -1,4 +1,4 @@
-//! The OpenAPI description of the port: `/openapi.json`.
+//! The OpenAPI description at `/openapi.json`.
 
 use std::sync::LazyLock;
 
@@ -9,26 +9,26 @@ use proffer_proto::json;
 use serde_json::{Map, Value, json};
 
 use super::routes::{self, Kind, Route};
-use super::{Context, rendering};
+use super::{Context, responses};
 
-/// The description, which is the same for as long as the program runs.
+/// The description, built once.
 static TEXT: LazyLock<Vec<u8>> = LazyLock::new(|| json::to_vec(&description()));
 
 const VERSION: &str = env!("CARGO_PKG_VERSION");
 
 pub(super) async fn page(State(_): State<Context>) -> Response {
-    rendering::answer(Encoding::Json.media_type(), TEXT.as_slice())
+    responses::answer(Encoding::Json.media_type(), TEXT.as_slice())
 }
 
 fn description() -> Value {
     let mut paths = Map::new();
-    for route in routes::of_cluster().into_iter().chain(routes::own()) {
+    for route in routes::forwarded().into_iter().chain(routes::local()) {
         for prefix in ["", "/master"] {
             paths.insert(format!("{prefix}{}", route.path), operation(&route));
         }
     }
     let schedulers = calls(
-        "Takes a call of the v1 scheduler API; SUBSCRIBE opens a stream of events in RecordIO",
+        "Handles a call of the v1 scheduler API; SUBSCRIBE opens a RecordIO event stream",
         "mesos.v1.scheduler.Call",
         "mesos.v1.scheduler.Event",
     );
@@ -48,7 +48,7 @@ fn description() -> Value {
             "schemas": json::schemas(&messages),
             "responses": {
                 "Refusal": {
-                    "description": "The request is refused; `error` says why",
+                    "description": "The request was rejected; `error` gives the reason",
                     "content": { "application/json": { "schema": {
                         "type": "object", "properties": { "error": { "type": "string" } }, "required": ["error"],
                     } } },
@@ -63,7 +63,7 @@ fn operation(route: &Route) -> Value {
         let refusal = json!({ "$ref": "#/components/responses/Refusal" });
         json!({ status: answer, "default": refusal })
     };
-    let of_type = |media_type: &str, schema: Value| json!({ "description": "The answer", "content": { media_type: { "schema": schema } } });
+    let of_type = |media_type: &str, schema: Value| json!({ "description": "The response", "content": { media_type: { "schema": schema } } });
     match route.kind {
         Kind::Calls => json!({ "post": calls(route.summary, "mesos.v1.master.Call", "mesos.v1.master.Response") }),
         Kind::Page(parameters) => {
@@ -83,7 +83,7 @@ fn operation(route: &Route) -> Value {
     }
 }
 
-/// Calls and answers are JSON or protobuf.
+/// Describes an endpoint whose calls and responses are JSON or protobuf.
 fn calls(summary: &str, call: &str, answer: &str) -> Value {
     let content = |message: &str| {
         json!({
@@ -95,8 +95,8 @@ fn calls(summary: &str, call: &str, answer: &str) -> Value {
         "summary": summary,
         "requestBody": { "required": true, "content": content(call) },
         "responses": {
-            "200": { "description": "The answer; empty for calls that change something", "content": content(answer) },
-            "202": { "description": "An agent has yet to do what is ordered" },
+            "200": { "description": "The response; empty for calls that make a change", "content": content(answer) },
+            "202": { "description": "Accepted; the agent applies the operation later" },
             "default": { "$ref": "#/components/responses/Refusal" },
         },
     })

@@ -1,4 +1,4 @@
-//! What the pages for tools share: selection by id, times, refusals.
+//! Helpers of the Mesos-compatible endpoints: query parameters, id filters, timestamps and errors.
 
 use axum::extract::Query;
 use axum::extract::rejection::QueryRejection;
@@ -9,32 +9,32 @@ use proffer_proto::v1::TimeInfo;
 
 use crate::transport::pages;
 
-/// The parameters of a query, if they can be read.
-pub(super) type Asked<T> = Result<Query<T>, QueryRejection>;
+/// The result of parsing a query string.
+pub(super) type ParsedQuery<T> = Result<Query<T>, QueryRejection>;
 
-/// The parameters.
-pub(super) fn read<T>(asked: Asked<T>) -> Result<T, Refusal> {
+/// Returns the parameters, or a 400 error.
+pub(super) fn read<T>(asked: ParsedQuery<T>) -> Result<T, Refusal> {
     match asked {
         Ok(Query(parameters)) => Ok(parameters),
         Err(rejection) => Err(Refusal::new(StatusCode::BAD_REQUEST, rejection.body_text())),
     }
 }
 
-/// One id, or any.
+/// An optional id filter.
 #[derive(Debug)]
-pub(super) struct Selection(pub(super) Option<String>);
+pub(super) struct IdFilter(pub(super) Option<String>);
 
-impl Selection {
+impl IdFilter {
     pub(super) fn accepts(&self, id: &str) -> bool {
         self.0.as_ref().is_none_or(|wanted| wanted == id)
     }
 }
 
-/// Seconds since 1970, and 0 for a time that is not known.
+/// Converts a time to seconds since the Unix epoch, or 0 if it is unknown.
 pub(super) fn seconds(time: Option<&TimeInfo>) -> f64 {
     time.map_or(0.0, |time| time.nanoseconds as f64 / 1e9)
 }
 
-pub(super) fn answered(page: Result<Response, Refusal>) -> Response {
+pub(super) fn or_error_response(page: Result<Response, Refusal>) -> Response {
     page.unwrap_or_else(|refusal| pages::refused(&refusal))
 }

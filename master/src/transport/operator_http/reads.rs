@@ -1,4 +1,4 @@
-//! Calls that only read. Their answers are whole messages; [`crate::view`] streams those that grow with the cluster.
+//! Read-only calls with responses built in memory. [`crate::view`] streams those that grow with the cluster.
 
 use std::time::{Duration, Instant};
 
@@ -9,24 +9,24 @@ use proffer_proto::v1::master::call::{GetEvents, Type};
 use proffer_proto::v1::master::{Call, Response, response};
 use tokio::time::timeout_at;
 
-use super::{Context, ask, own};
+use super::{Context, core_requests, process_calls};
 use crate::view::place;
 
-/// No call waits longer for the next event.
+/// The longest that a call waits for the next event.
 const WAIT_MAX: Duration = Duration::from_secs(10);
 
-/// The last answer to EXPLAIN.
+/// The latest EXPLAIN response.
 #[derive(Debug)]
 pub(super) struct Explained {
     begun: Instant,
-    /// Each caller sees its own roles.
+    /// The response depends on the caller's visibility.
     caller: Caller,
     call: Call,
     response: Response,
 }
 
 impl Context {
-    /// The answer to a call that only reads; `None` where the core answers it.
+    /// Handles a read-only call. Returns `None` for calls that the core handles.
     pub(in crate::transport) async fn read(&self, call: &Call) -> Option<Result<Response, Refusal>> {
         match call.r#type() {
             Type::GetEvents => Some(self.events(call.get_events.unwrap_or_default()).await),
@@ -36,7 +36,7 @@ impl Context {
         }
     }
 
-    /// The answer to a call without content that only reads.
+    /// Handles a read-only call without parameters.
     pub(super) async fn get(&self, kind: Type) -> Result<Response, Refusal> {
         let place = match kind {
             Type::GetHealth | Type::GetVersion | Type::GetMaster | Type::GetWeights | Type::GetMaintenanceSchedule => {
@@ -50,11 +50,12 @@ impl Context {
             Some(place) => place.work(read).await?,
             None => read(),
         };
-        own::complete(self, &mut response);
+        process_calls::complete(self, &mut response);
         Ok(response)
     }
 
-    /// The allocator is asked on the driver's thread, which takes long: once at a time, and once for all who wait with the same question.
+    /// Handles EXPLAIN. It is expensive and runs on the driver's thread, so one runs at a time, and identical waiting
+    /// calls share the result.
     async fn explain(&self, call: &Call) -> Result<Response, Refusal> {
         let asked = Instant::now();
         let mut latest = self.explained.lock().await;
@@ -65,7 +66,7 @@ impl Context {
             return Ok(known.response.clone());
         }
         let begun = Instant::now();
-        let Answer::Response(response) = ask::call(self, call.clone()).await? else {
+        let Answer::Response(response) = core_requests::call(self, call.clone()).await? else {
             return Ok(Response::default());
         };
         *latest = Some(Explained {
@@ -77,7 +78,7 @@ impl Context {
         Ok(*response)
     }
 
-    /// The events that are there, or the next ones where the caller waits for them.
+    /// Returns the matching events, waiting for new ones if the caller asks to.
     async fn events(&self, call: GetEvents) -> Result<Response, Refusal> {
         let until = tokio::time::Instant::now() + wait(&call)?;
         let mut latest = self.handle.latest();
@@ -96,7 +97,7 @@ impl Context {
     }
 }
 
-/// How long a call waits for the next event.
+/// Returns how long a call waits for the next event.
 fn wait(call: &GetEvents) -> Result<Duration, Refusal> {
     let nanoseconds = call.wait.map_or(0, |wait| wait.nanoseconds);
     let wait = u64::try_from(nanoseconds).map(Duration::from_nanos).map_err(|_| {

@@ -1,4 +1,4 @@
-//! Roles as tools of Mesos read them: `/roles`.
+//! The Mesos-compatible `/roles` endpoint.
 
 use std::collections::BTreeMap;
 
@@ -9,11 +9,11 @@ use proffer_proto::v1::value::Scalar;
 use serde_json::{Value, json};
 
 use super::Context;
-use super::query::answered;
-use super::resources::Sums;
+use super::query::or_error_response;
+use super::resources::ResourceTotals;
 
 pub(super) async fn page(context: Context) -> Response {
-    answered(list(&context).await)
+    or_error_response(list(&context).await)
 }
 
 async fn list(context: &Context) -> Result<Response, Refusal> {
@@ -37,7 +37,7 @@ async fn list(context: &Context) -> Result<Response, Refusal> {
         let mut known = json!({
             "name": role.name,
             "weight": role.weight,
-            "resources": Sums(&role.resources),
+            "resources": ResourceTotals(&role.resources),
             "frameworks": frameworks,
         });
         if let Some(quota) = quotas.get(role.name.as_str()) {

@@ -1,10 +1,10 @@
-//! The routes of the operator's side. The router and the OpenAPI description are made of the same list.
+//! The operator's routes. The router and the OpenAPI description are built from the same list.
 
 use axum::routing::{MethodRouter, get, post};
 
 use super::{Context, agents, calls, frameworks, health, metrics, openapi, roles, state, summary, tasks};
 
-/// One path.
+/// One route.
 pub(super) struct Route {
     pub(super) path: &'static str,
     pub(super) summary: &'static str,
@@ -12,20 +12,20 @@ pub(super) struct Route {
     pub(super) handler: MethodRouter<Context>,
 }
 
-/// What a path takes and gives.
+/// The request and response format of a route.
 #[derive(Clone, Copy)]
 pub(super) enum Kind {
     /// The v1 operator API.
     Calls,
-    /// GET with these parameters, and a JSON object.
+    /// GET with these parameters, returning a JSON object.
     Page(&'static [Parameter]),
-    /// GET, and text.
+    /// GET, returning text.
     Text,
-    /// GET, and a redirection.
+    /// GET, returning a redirect.
     Redirect,
 }
 
-/// The name of a parameter of a query, and what it means.
+/// A query parameter's name and description.
 pub(super) type Parameter = (&'static str, &'static str);
 
 fn route(path: &'static str, summary: &'static str, kind: Kind, handler: MethodRouter<Context>) -> Route {
@@ -37,12 +37,12 @@ fn route(path: &'static str, summary: &'static str, kind: Kind, handler: MethodR
     }
 }
 
-/// Routes about the cluster, which the leader answers.
-pub(super) fn of_cluster() -> Vec<Route> {
+/// Returns the routes about the cluster, which followers forward to the leader.
+pub(super) fn forwarded() -> Vec<Route> {
     let calls = |path| {
         route(
             path,
-            "Takes a call of the v1 operator API",
+            "Handles a call of the v1 operator API",
             Kind::Calls,
             post(calls::answer),
         )
@@ -54,7 +54,7 @@ pub(super) fn of_cluster() -> Vec<Route> {
         ("framework_id", "Only tasks of the framework with this id"),
         ("task_id", "Only tasks with this id"),
         ("limit", "Number of tasks; 100 by default"),
-        ("offset", "Number of tasks that are left out before the first"),
+        ("offset", "Number of tasks to skip"),
         ("order", "`asc` for the oldest task first"),
     ];
     vec![
@@ -64,7 +64,7 @@ pub(super) fn of_cluster() -> Vec<Route> {
         route("/state", "Shows the whole cluster", Kind::Page(NONE), get(state::page)),
         route(
             "/state-summary",
-            "Shows agents and frameworks with numbers of tasks",
+            "Shows agents and frameworks with task counts",
             Kind::Page(NONE),
             get(summary::page),
         ),
@@ -83,31 +83,36 @@ pub(super) fn of_cluster() -> Vec<Route> {
         ),
         route(
             "/roles",
-            "Lists roles with weights, quotas and use",
+            "Lists roles with weights, quotas and usage",
             Kind::Page(NONE),
             get(roles::page),
         ),
     ]
 }
 
-/// Routes about the master that is asked.
-pub(super) fn own() -> Vec<Route> {
+/// Returns the routes about this master.
+pub(super) fn local() -> Vec<Route> {
     const NONE: Kind = Kind::Page(&[]);
     vec![
         route(
             "/health",
-            "Tells how the master stands in its group",
+            "Shows the master's status in its group",
             NONE,
             get(health::health),
         ),
-        route("/livez", "Answers 200 while the process works", NONE, get(health::live)),
+        route(
+            "/livez",
+            "Liveness probe: returns 200 while the process runs",
+            NONE,
+            get(health::live),
+        ),
         route(
             "/readyz",
-            "Answers 200 while requests are answered, else 503 with the reason",
+            "Readiness probe: returns 200, or 503 with the reason",
             NONE,
             get(health::ready),
         ),
-        route("/version", "Tells the version", NONE, get(health::version)),
+        route("/version", "Shows the version", NONE, get(health::version)),
         route(
             "/redirect",
             "Redirects to the leading master",
@@ -122,9 +127,9 @@ pub(super) fn own() -> Vec<Route> {
         ),
         route(
             "/metrics/snapshot",
-            "Shows metrics under the names of Mesos",
+            "Shows metrics under their Mesos names",
             NONE,
-            get(metrics::page_for_tools),
+            get(metrics::snapshot_page),
         ),
         route("/openapi.json", "Describes this API", NONE, get(openapi::page)),
     ]

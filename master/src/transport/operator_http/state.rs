@@ -13,14 +13,14 @@ use serde::Serialize;
 use serde_json::json;
 
 use super::Context;
-use super::agents::{self, Registered};
+use super::agents::{self, AgentJson};
 use super::frameworks::Frameworks;
-use super::query::{Selection, answered};
-use crate::transport::About;
+use super::query::{IdFilter, or_error_response};
+use crate::transport::MasterDescription;
 use crate::view::{Listed, Sketch, shown_agents};
 
 pub(super) async fn page(context: Context) -> Response {
-    answered(write(&context).await)
+    or_error_response(write(&context).await)
 }
 
 async fn write(context: &Context) -> Result<Response, Refusal> {
@@ -64,9 +64,9 @@ struct Page<'a> {
 }
 
 impl<'a> Page<'a> {
-    fn of(sketch: &'a Sketch, about: &'a About, master: &'a MasterInfo, view: &'a View) -> Self {
+    fn of(sketch: &'a Sketch, about: &'a MasterDescription, master: &'a MasterInfo, view: &'a View) -> Self {
         let (activated_slaves, deactivated_slaves, unreachable_slaves) = agents::counts(view);
-        let registered = shown_agents(|agent: &Agent, out| json::append(&Registered(agent), out));
+        let registered = shown_agents(|agent: &Agent, out| json::append(&AgentJson(agent), out));
         let flag = |flag: &'a Flag| (flag.name.as_str(), flag.value());
         Page {
             version: about.plain_version(),
@@ -95,7 +95,7 @@ impl<'a> Page<'a> {
             flags: about.settings.iter().map(flag).collect(),
             slaves: sketch.list(view.entries(List::Agents), &registered),
             recovered_slaves: sketch.list(view.entries(List::RecoveredAgents), &agents::recovered()),
-            frameworks: Frameworks::of(sketch, view, &Selection(None)),
+            frameworks: Frameworks::of(sketch, view, &IdFilter(None)),
             orphan_tasks: [],
         }
     }

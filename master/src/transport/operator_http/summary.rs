@@ -10,7 +10,7 @@ use proffer_proto::v1::master::response::get_agents::Agent;
 use proffer_proto::v1::master::response::get_frameworks::Framework;
 use serde::ser::{Serialize, SerializeMap, Serializer};
 
-use super::query::answered;
+use super::query::or_error_response;
 use super::{Context, agents, frameworks};
 use crate::view::{Listed, Sketch, shown_agents};
 
@@ -40,7 +40,7 @@ pub(super) async fn page(context: Context) -> Response {
                 .collect(),
         })
     });
-    answered(page.await)
+    or_error_response(page.await)
 }
 
 #[derive(serde::Serialize)]

@@ -6,15 +6,15 @@ use proffer_master_core::view::{Entry, List, View};
 use proffer_proto::v1::Task;
 
 use super::Context;
-use super::query::{self, Asked, Selection, answered};
-use super::task_entries;
+use super::query::{self, IdFilter, ParsedQuery, or_error_response};
+use super::task_json;
 use crate::view::{Listed, Sketch, decode_entry};
 
 /// How many are listed if the question does not say.
 const LISTED: usize = 100;
 
 #[derive(Debug, Clone, serde::Deserialize)]
-pub(super) struct Wanted {
+pub(super) struct Parameters {
     framework_id: Option<String>,
     task_id: Option<String>,
     limit: Option<usize>,
@@ -23,14 +23,14 @@ pub(super) struct Wanted {
     order: Option<String>,
 }
 
-pub(super) async fn page(context: Context, asked: Asked<Wanted>) -> Response {
-    answered(list(&context, asked).await)
+pub(super) async fn page(context: Context, asked: ParsedQuery<Parameters>) -> Response {
+    or_error_response(list(&context, asked).await)
 }
 
-async fn list(context: &Context, asked: Asked<Wanted>) -> Result<Response, Refusal> {
-    let wanted = query::read(asked)?;
-    let page = context.page(("/tasks", wanted.clone()), move |view| {
-        let (framework, task) = (Selection(wanted.framework_id), Selection(wanted.task_id));
+async fn list(context: &Context, asked: ParsedQuery<Parameters>) -> Result<Response, Refusal> {
+    let parameters = query::read(asked)?;
+    let page = context.page(("/tasks", parameters.clone()), move |view| {
+        let (framework, task) = (IdFilter(parameters.framework_id), IdFilter(parameters.task_id));
         let mut tasks: Vec<(f64, Entry)> = Vec::new();
         for entry in all(view) {
             let known: Task = decode_entry(view, entry);
@@ -40,14 +40,17 @@ async fn list(context: &Context, asked: Asked<Wanted>) -> Result<Response, Refus
             }
         }
         tasks.sort_by(|(one, _), (other, _)| one.total_cmp(other));
-        if wanted.order.as_deref() != Some("asc") {
+        if parameters.order.as_deref() != Some("asc") {
             tasks.reverse();
         }
-        let (offset, limit) = (wanted.offset.unwrap_or_default(), wanted.limit.unwrap_or(LISTED));
+        let (offset, limit) = (
+            parameters.offset.unwrap_or_default(),
+            parameters.limit.unwrap_or(LISTED),
+        );
         let tasks = tasks.into_iter().skip(offset).take(limit).map(|(_, entry)| entry);
         let sketch = Sketch::default();
         sketch.write(&Page {
-            tasks: sketch.list(tasks.collect(), &task_entries::write()),
+            tasks: sketch.list(tasks.collect(), &task_json::write()),
         })
     });
     page.await

@@ -12,7 +12,7 @@ use proffer_pages::query::Query;
 
 use super::page::{self, Wish};
 use super::{Site, model};
-use crate::transport::operator_http::ask;
+use crate::transport::operator_http::core_requests;
 
 /// The largest form.
 const FORM_BYTES_MAX: usize = 64 << 10;
@@ -38,7 +38,7 @@ pub(super) async fn change(site: Site, request: Request) -> Response {
         return page::write(&site, wish, model, Extras::default()).await;
     }
     let done = match deed.call(&model, &query) {
-        Ok(call) => ask::call(&site.context, call).await.and_then(accepted),
+        Ok(call) => core_requests::call(&site.context, call).await.and_then(accepted),
         Err(problem) => Err(Refusal::new(StatusCode::CONFLICT, problem)),
     };
     site.forget().await;

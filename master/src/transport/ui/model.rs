@@ -30,7 +30,7 @@ use super::Site;
 use super::turn::Turn;
 use crate::driver::MastersCall;
 use crate::transport::masters;
-use crate::transport::operator_http::{ask, own};
+use crate::transport::operator_http::{core_requests, process_calls};
 use crate::view::{discard, place};
 
 /// A page does not wait longer for a scheduler.
@@ -148,7 +148,7 @@ impl Site {
     }
 
     async fn read(&self, latest: &mut Read, visibility: Visibility) -> Result<Model, Refusal> {
-        let metrics = match own::answer(&self.context, &of(Type::GetMetrics)).await {
+        let metrics = match process_calls::answer(&self.context, &of(Type::GetMetrics)).await {
             Some(answer) => answer?.unwrap_or_default().get_metrics.unwrap_or_default().metrics,
             None => Vec::new(),
         };
@@ -241,7 +241,7 @@ impl Site {
     }
 
     async fn answer(&self, call: Call) -> Result<Response, Refusal> {
-        match ask::call(&self.context, call).await? {
+        match core_requests::call(&self.context, call).await? {
             Answer::Response(response) => Ok(*response),
             _ => Ok(Response::default()),
         }

@@ -65,7 +65,7 @@ async fn an_agent_s_certificate_opens_nothing_but_the_link_of_agents() -> anyhow
 }
 
 fn ensure_refused(status: &Status) -> anyhow::Result<()> {
-    let is_refused = status.code() == Code::PermissionDenied && status.message().contains("certificate of an agent");
+    let is_refused = status.code() == Code::PermissionDenied && status.message().contains("agent certificate");
     ensure!(is_refused, "{status:?}");
     Ok(())
 }

@@ -1,7 +1,8 @@
-//! Metrics: for Prometheus at `/metrics`, and under the names of Mesos at `/metrics/snapshot` and by GET_METRICS.
+//! The metrics endpoints: Prometheus at `/metrics`, and Mesos-compatible names at `/metrics/snapshot` and in
+//! GET_METRICS.
 //!
-//! They are added up at most once a second, however many ask. Sums over the cluster are the same for every caller. Series of single
-//! roles and frameworks need the permission `metrics`, or else one for that role.
+//! Metrics are computed at most once a second. Cluster totals are the same for every caller. Series for single roles
+//! and frameworks need the `metrics` permission, or a permission for that role.
 
 mod prometheus;
 mod roles;
@@ -23,25 +24,25 @@ use super::{Context, ask, query, rendering};
 use crate::driver::{MasterMetrics, Request};
 use crate::view::place;
 
-const FRESH: Duration = Duration::from_secs(1);
+const CACHE_TTL: Duration = Duration::from_secs(1);
 
-/// The figures that were added up last.
+/// The cached metrics.
 #[derive(Debug, Default)]
-pub(super) struct Latest(Mutex<Option<(Instant, Arc<MasterMetrics>)>>);
+pub(super) struct Cache(Mutex<Option<(Instant, Arc<MasterMetrics>)>>);
 
 impl Context {
-    async fn figures(&self) -> Result<Arc<MasterMetrics>, Refusal> {
-        let mut latest = self.figures.0.lock().await;
-        if let Some((added, figures)) = &*latest
-            && added.elapsed() < FRESH
+    async fn master_metrics(&self) -> Result<Arc<MasterMetrics>, Refusal> {
+        let mut latest = self.master_metrics.0.lock().await;
+        if let Some((added, master_metrics)) = &*latest
+            && added.elapsed() < CACHE_TTL
         {
-            return Ok(figures.clone());
+            return Ok(master_metrics.clone());
         }
         let (reply, answered) = oneshot::channel();
-        let figures = ask::send(&self.handle, Request::Metrics { reply }, answered).await?;
-        let figures = Arc::new(place().await.work(|| figures.count()).await?);
-        *latest = Some((Instant::now(), figures.clone()));
-        Ok(figures)
+        let master_metrics = ask::send(&self.handle, Request::Metrics { reply }, answered).await?;
+        let master_metrics = Arc::new(place().await.work(|| master_metrics.count()).await?);
+        *latest = Some((Instant::now(), master_metrics.clone()));
+        Ok(master_metrics)
     }
 
     fn metrics_visibility(&self) -> Visibility {
@@ -51,33 +52,33 @@ impl Context {
         }
     }
 
-    /// The metrics under the names of Mesos.
+    /// Returns the metrics under their Mesos names.
     async fn snapshot(&self) -> Result<Vec<(String, f64)>, Refusal> {
-        let (figures, visibility) = (self.figures().await?, self.metrics_visibility());
-        let cluster = figures.cluster.iter();
+        let (master_metrics, visibility) = (self.master_metrics().await?, self.metrics_visibility());
+        let cluster = master_metrics.cluster.iter();
         let mut held_back: Vec<_> = cluster.flat_map(|cluster| &cluster.held_back).collect();
         if !held_back.is_empty() && !visibility.lists_all() {
             let view = self.view().await?;
             held_back.retain(|id| view.framework(id).is_some());
         }
-        Ok(snapshot::metrics(self, &figures, &visibility, &held_back))
+        Ok(snapshot::metrics(self, &master_metrics, &visibility, &held_back))
     }
 }
 
 pub(super) async fn page(context: Context) -> Response {
-    let figures = context.figures().await;
-    query::answered(figures.map(|figures| {
-        let page: String = prometheus::page(&context, &figures, &context.metrics_visibility()).into();
+    let master_metrics = context.master_metrics().await;
+    query::or_error_response(master_metrics.map(|master_metrics| {
+        let page: String = prometheus::page(&context, &master_metrics, &context.metrics_visibility()).into();
         rendering::answer(metrics::CONTENT_TYPE, page)
     }))
 }
 
-pub(super) async fn page_for_tools(context: Context) -> Response {
+pub(super) async fn snapshot_page(context: Context) -> Response {
     let metrics = context.snapshot().await;
-    query::answered(metrics.map(|metrics| Json(BTreeMap::from_iter(metrics)).into_response()))
+    query::or_error_response(metrics.map(|metrics| Json(BTreeMap::from_iter(metrics)).into_response()))
 }
 
-/// The answer to GET_METRICS.
+/// Handles GET_METRICS.
 pub(super) async fn list(context: &Context) -> Result<Vec<Metric>, Refusal> {
     let metric = |(name, value)| Metric {
         name,

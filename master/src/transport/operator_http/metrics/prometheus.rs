@@ -1,4 +1,4 @@
-//! The metrics of a master. `docs/metrics.md` lists them.
+//! The master's Prometheus metrics. `docs/metrics.md` lists them.
 
 use proffer_http::metrics::{Page, process};
 use proffer_master_core::metrics::ClusterMetrics as Cluster;
@@ -11,15 +11,15 @@ use super::roles;
 use crate::driver::MasterMetrics;
 use crate::transport::operator_http::Context;
 
-/// States in which a task is known, and those in which it can end.
-const OPEN: [TaskState; 5] = [
+/// The non-terminal task states.
+const ACTIVE_STATES: [TaskState; 5] = [
     TaskState::TaskStaging,
     TaskState::TaskStarting,
     TaskState::TaskRunning,
     TaskState::TaskKilling,
     TaskState::TaskUnreachable,
 ];
-const ENDED: [TaskState; 8] = [
+const TERMINAL_STATES: [TaskState; 8] = [
     TaskState::TaskFinished,
     TaskState::TaskFailed,
     TaskState::TaskKilled,
@@ -30,7 +30,7 @@ const ENDED: [TaskState; 8] = [
     TaskState::TaskGoneByOperator,
 ];
 
-pub(super) fn page(context: &Context, figures: &MasterMetrics, visibility: &Visibility) -> Page {
+pub(super) fn page(context: &Context, master_metrics: &MasterMetrics, visibility: &Visibility) -> Page {
     let mut page = Page::default();
     let text = &mut page;
     text.gauge(
@@ -38,10 +38,10 @@ pub(super) fn page(context: &Context, figures: &MasterMetrics, visibility: &Visi
         "Always 1; the label is the version of the program",
     )
     .by([("version", context.about.version)], 1u8);
-    masters(text, context, &figures.masters);
-    queues(text, context, figures);
+    masters(text, context, &master_metrics.masters);
+    queues(text, context, master_metrics);
     log(text, context);
-    if let Some(cluster) = &figures.cluster {
+    if let Some(cluster) = &master_metrics.cluster {
         agents(text, cluster);
         frameworks(text, cluster);
         tasks(text, cluster);
@@ -52,15 +52,15 @@ pub(super) fn page(context: &Context, figures: &MasterMetrics, visibility: &Visi
 }
 
 fn masters(page: &mut Page, context: &Context, group: &MastersList) {
-    page.gauge(
-        "proffer_master_has_leader",
-        "Whether this master knows which master leads",
-    )
-    .is(u8::from(context.handle.leader().is_some()));
-    page.gauge("proffer_master_leads", "Whether this master leads")
+    page.gauge("proffer_master_has_leader", "Whether this master knows the leader")
+        .is(u8::from(context.handle.leader().is_some()));
+    page.gauge("proffer_master_leads", "Whether this master is the leader")
         .is(u8::from(context.leads()));
-    page.gauge("proffer_master_term", "Number of the term; each election begins one")
-        .is(group.term);
+    page.gauge(
+        "proffer_master_term",
+        "Current raft term; each election starts a new one",
+    )
+    .is(group.term);
     let count = |role: Role| group.masters.iter().filter(|master| master.role() == role).count();
     page.gauge("proffer_master_members", "Number of masters in the group, by role")
         .by([("role", "voter")], count(Role::Voter))
@@ -71,50 +71,47 @@ fn masters(page: &mut Page, context: &Context, group: &MastersList) {
     }
     page.gauge(
         "proffer_master_members_spare",
-        "Number of masters that can be lost before the group stops; only the leader has it",
+        "Number of masters that can fail without losing quorum; leader only",
     )
     .is(spare(&group.masters));
     let is_away = |master: &&Master| master.role() == Role::Voter && !master.reachable();
     page.gauge(
         "proffer_master_members_away",
-        "Number of voting masters that were not heard for two seconds; only the leader has it",
+        "Number of voting masters that have been silent for two seconds; leader only",
     )
     .is(group.masters.iter().filter(is_away).count());
     let mut behind = page.gauge(
         "proffer_master_member_behind_entries",
-        "Number of log entries that a master lacks, by the master's address; only the leader has it",
+        "Number of log entries by which a master lags, by its address; leader only",
     );
     for master in &group.masters {
         behind.by([("member", &master.address)], master.behind_entries());
     }
 }
 
-/// More than half of the voters must be there.
+/// Returns how many voters can fail without losing quorum.
 fn spare(masters: &[Master]) -> usize {
     let voters: Vec<&Master> = masters.iter().filter(|master| master.role() == Role::Voter).collect();
     let reachable = voters.iter().filter(|master| master.reachable()).count();
     reachable.saturating_sub(voters.len() / 2 + 1)
 }
 
-fn queues(page: &mut Page, context: &Context, figures: &MasterMetrics) {
-    page.gauge(
-        "proffer_master_requests_waiting",
-        "Number of requests that the master has not looked at",
-    )
-    .is(context.handle.requests_waiting());
-    let waiting = figures.waiting;
+fn queues(page: &mut Page, context: &Context, master_metrics: &MasterMetrics) {
+    page.gauge("proffer_master_requests_waiting", "Number of queued requests")
+        .is(context.handle.requests_waiting());
+    let waiting = master_metrics.waiting;
     page.gauge(
         "proffer_master_messages_waiting",
-        "Number of messages that their readers have not taken, by kind of reader",
+        "Number of queued outbound messages, by kind of reader",
     )
     .by([("reader", "agent")], waiting.agents)
     .by([("reader", "scheduler")], waiting.schedulers)
     .by([("reader", "watch")], waiting.watches)
     .by([("reader", "operator")], waiting.operators);
-    if let Some(cluster) = &figures.cluster {
+    if let Some(cluster) = &master_metrics.cluster {
         page.gauge(
             "proffer_master_changes_waiting",
-            "Number of registry changes that are not committed",
+            "Number of uncommitted registry changes",
         )
         .is(cluster.proposals);
     }
@@ -124,7 +121,7 @@ fn log(page: &mut Page, context: &Context) {
     let totals = context.handle.log();
     page.histogram(
         "proffer_master_log_write_duration_seconds",
-        "Time of a write of the log, with its sync",
+        "Duration of a log write, including its sync",
         context.handle.write_times(),
     );
     page.counter(
@@ -143,7 +140,7 @@ fn agents(page: &mut Page, cluster: &Cluster) {
     let agents = cluster.agents;
     page.gauge(
         "proffer_master_agents",
-        "Number of agents, by state; `recovered` agents have not come back since the last election",
+        "Number of agents, by state; `recovered` agents have not reregistered since the last election",
     )
     .by([("state", "connected")], agents.connected)
     .by([("state", "disconnected")], agents.disconnected)
@@ -151,7 +148,7 @@ fn agents(page: &mut Page, cluster: &Cluster) {
     .by([("state", "unreachable")], agents.unreachable);
     page.gauge(
         "proffer_master_agents_silent",
-        "Number of agents that do not answer, whether or not they are unreachable yet",
+        "Number of unresponsive agents, including those not yet marked unreachable",
     )
     .is(cluster.silent.len() as u64 + agents.unreachable);
     page.gauge(
@@ -166,14 +163,11 @@ fn agents(page: &mut Page, cluster: &Cluster) {
     .is(agents.network_failed);
     page.gauge(
         "proffer_master_agents_deactivated",
-        "Number of agents of which an operator lets nothing be offered",
+        "Number of agents that an operator has deactivated",
     )
     .is(agents.deactivated);
-    page.gauge(
-        "proffer_master_agents_draining",
-        "Number of agents whose tasks are being ended for a drain",
-    )
-    .is(agents.draining);
+    page.gauge("proffer_master_agents_draining", "Number of draining agents")
+        .is(agents.draining);
     page.gauge(
         "proffer_master_agents_draining_late",
         "Number of draining agents that still have tasks a minute after the grace period",
@@ -185,18 +179,18 @@ fn frameworks(page: &mut Page, cluster: &Cluster) {
     let frameworks = cluster.frameworks;
     page.gauge(
         "proffer_master_frameworks",
-        "Number of frameworks, by state of the connection to their scheduler; `recovered` ones have not come back since the last \
-         election",
+        "Number of frameworks, by connection state; `recovered` frameworks have not resubscribed since the \
+         last election",
     )
     .by([("state", "connected")], frameworks.connected)
     .by([("state", "disconnected")], frameworks.disconnected)
     .by([("state", "recovered")], frameworks.recovered);
     page.gauge(
         "proffer_master_frameworks_held_back",
-        "Number of frameworks that are offered less, because they hold offers that others wait for or read too slowly",
+        "Number of frameworks whose offers are throttled, because they hold contended offers or read too slowly",
     )
     .is(frameworks.held_back);
-    page.gauge("proffer_master_offers", "Number of offers that are not answered")
+    page.gauge("proffer_master_offers", "Number of outstanding offers")
         .is(cluster.offers);
     page.counter(
         "proffer_master_offers_made_total",
@@ -205,19 +199,16 @@ fn frameworks(page: &mut Page, cluster: &Cluster) {
     .is(cluster.offers_made);
     page.gauge(
         "proffer_master_state_bytes",
-        "Size of the state that frameworks keep in the masters",
+        "Size of the state that frameworks store in the masters",
     )
     .is(cluster.state_bytes);
-    page.gauge(
-        "proffer_master_state_max_bytes",
-        "Largest size that this state may have",
-    )
-    .is(cluster.state_bytes_max);
+    page.gauge("proffer_master_state_max_bytes", "Limit on the size of that state")
+        .is(cluster.state_bytes_max);
 }
 
 fn tasks(page: &mut Page, cluster: &Cluster) {
-    let mut open = page.gauge("proffer_master_tasks", "Number of tasks that have not ended, by state");
-    for state in OPEN {
+    let mut open = page.gauge("proffer_master_tasks", "Number of non-terminal tasks, by state");
+    for state in ACTIVE_STATES {
         open.by(
             [("state", &label(state))],
             cluster.tasks.get(&state).copied().unwrap_or_default(),
@@ -235,9 +226,9 @@ fn tasks(page: &mut Page, cluster: &Cluster) {
     .is(cluster.tasks_launched);
     let mut ended = page.counter(
         "proffer_master_tasks_ended_total",
-        "Number of tasks that have ended under this leader, by last state",
+        "Number of tasks that have terminated under this leader, by final state",
     );
-    for state in ENDED {
+    for state in TERMINAL_STATES {
         ended.by(
             [("state", &label(state))],
             cluster.tasks_ended.get(&state).copied().unwrap_or_default(),

@@ -1,4 +1,4 @@
-//! What the cluster has, and what roles have of it. A hundred roles have metrics of their own; the others are one.
+//! Capacity and per-role metrics. Up to 100 roles have their own series, and the rest are aggregated.
 
 use std::collections::BTreeMap;
 
@@ -7,10 +7,10 @@ use proffer_master_core::metrics::{Amounts, ClusterMetrics, RoleMetrics};
 use proffer_master_core::view::Visibility;
 
 const ROLES_MAX: usize = 100;
-/// No role has a name with a space.
+/// The label of the aggregate. No role name contains a space.
 const OTHERS: &str = "other roles";
 
-/// A kind of resource: the end of its metrics' names, its own name, and what one of it is in the metric's unit.
+/// For each resource: its metric suffix, its name, and the factor to the metric's unit.
 const KINDS: [(&str, &str, f64); 4] = [
     ("cpus", "cpus", 1.0),
     ("gpus", "gpus", 1.0),
@@ -20,23 +20,21 @@ const KINDS: [(&str, &str, f64); 4] = [
 
 type Part = fn(&RoleMetrics) -> &Amounts;
 
-/// What roles have, and the same for those with a quota.
+/// The metrics of every role.
 const PARTS: [(&str, &str, Part); 2] = [
     ("allocated", "in use by tasks of a role", |role| &role.allocated),
-    ("offered", "in offers to a role that are not answered", |role| {
-        &role.offered
-    }),
+    ("offered", "in outstanding offers to a role", |role| &role.offered),
 ];
 const QUOTAS: [(&str, &str, Part); 3] = [
     (
         "quota_used",
-        "counted for the quota of a role, with the roles below it",
+        "counted against the quota of a role, including its child roles",
         |role| &role.consumed,
     ),
     ("guaranteed", "that the quota of a role guarantees", |role| {
         &role.guarantees
     }),
-    ("limit", "that a role may have by its quota", |role| &role.limits),
+    ("limit", "to which the quota of a role limits it", |role| &role.limits),
 ];
 
 pub(super) fn write(page: &mut Page, cluster: &ClusterMetrics, visibility: &Visibility) {
@@ -76,7 +74,7 @@ pub(super) fn write(page: &mut Page, cluster: &ClusterMetrics, visibility: &Visi
 
 fn what(resource: &str) -> &'static str {
     match resource {
-        "cpus" => "Processors",
+        "cpus" => "CPUs",
         "gpus" => "GPUs",
         "mem" => "Memory",
         _ => "Disk space",
@@ -87,7 +85,7 @@ fn amount(amounts: &Amounts, resource: &str, unit: f64) -> f64 {
     amounts.get(resource).copied().unwrap_or_default() as f64 * unit / 1000.0
 }
 
-/// Roles with a quota come first, then those that use most.
+/// Keeps the roles with a quota, then those with the highest use, and aggregates the rest.
 fn bounded<'a>(roles: impl Iterator<Item = (&'a String, &'a RoleMetrics)>) -> BTreeMap<&'a str, RoleMetrics> {
     let mut order: Vec<(&String, &RoleMetrics)> = roles.collect();
     let use_of = |role: &RoleMetrics| role.allocated.get("cpus").copied().unwrap_or_default();

@@ -1,4 +1,4 @@
-//! Metrics under the names that tools of Mesos know.
+//! The metrics under their Mesos names.
 
 use proffer_master_core::metrics::ClusterMetrics as Cluster;
 use proffer_master_core::view::Visibility;
@@ -11,20 +11,20 @@ use crate::transport::operator_http::Context;
 
 type Named = (String, f64);
 
-/// All of them; those about the cluster are 0 on a master that does not lead, as there.
+/// Returns all metrics. As in Mesos, the cluster metrics are 0 on a follower.
 pub(super) fn metrics(
     context: &Context,
-    figures: &MasterMetrics,
+    master_metrics: &MasterMetrics,
     visibility: &Visibility,
     held_back: &[&FrameworkId],
 ) -> Vec<Named> {
     let nothing = Cluster::default();
-    let cluster = figures.cluster.as_ref().unwrap_or(&nothing);
+    let cluster = master_metrics.cluster.as_ref().unwrap_or(&nothing);
     let now = unix_time::now();
     let mut metrics = vec![
         ("elected", f64::from(u8::from(context.leads()))),
         ("uptime_secs", now.as_secs_f64() - context.about.started),
-        ("event_queue_messages", figures.waiting.agents as f64),
+        ("event_queue_messages", master_metrics.waiting.agents as f64),
         ("event_queue_http_requests", context.handle.requests_waiting() as f64),
         ("outstanding_offers", cluster.offers as f64),
         ("tasks_launched", cluster.tasks_launched as f64),
@@ -50,7 +50,7 @@ pub(super) fn metrics(
         .map(|(name, value)| (format!("master/{name}"), value));
     own.chain(tasks(cluster))
         .chain(resources(cluster))
-        .chain(beside(cluster, visibility, held_back))
+        .chain(extensions(cluster, visibility, held_back))
         .collect()
 }
 
@@ -69,8 +69,8 @@ fn tasks(cluster: &Cluster) -> Vec<Named> {
     states.map(metric).collect()
 }
 
-/// What Mesos has no names for, and pages and `proffer status` need.
-fn beside(cluster: &Cluster, visibility: &Visibility, held_back: &[&FrameworkId]) -> Vec<Named> {
+/// Returns the metrics without a Mesos name that the web UI and `proffer status` need.
+fn extensions(cluster: &Cluster, visibility: &Visibility, held_back: &[&FrameworkId]) -> Vec<Named> {
     let waiting = cluster
         .roles
         .iter()

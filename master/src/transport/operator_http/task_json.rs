@@ -4,7 +4,7 @@ use proffer_proto::json;
 use proffer_proto::v1::{Task, TaskStatus};
 use serde::ser::{Serialize, SerializeMap as _, Serializer};
 
-use super::resources::{Sums, role};
+use super::resources::{ResourceTotals, role};
 use crate::view::{Write, shown};
 
 /// Returns the encoder for a list of tasks.
@@ -37,7 +37,7 @@ impl Serialize for TaskJson<'_> {
         if let Some(container) = &task.container {
             map.serialize_entry("container", container)?;
         }
-        map.serialize_entry("resources", &Sums(&task.resources))?;
+        map.serialize_entry("resources", &ResourceTotals(&task.resources))?;
         map.serialize_entry("role", role(&task.resources))?;
         map.end()
     }

@@ -1,14 +1,14 @@
-//! Pages about the cluster, which are written as they are read.
+//! Streamed JSON responses about the cluster.
 
 use axum::response::Response;
 use proffer_http::{Encoding, Refusal};
 use proffer_master_core::view::View;
 
-use super::{Context, rendering};
+use super::{Context, responses};
 use crate::view::{Outline, Question};
 
 impl Context {
-    /// A page in JSON; the same path, parameters and visibility give the same page.
+    /// Streams a JSON response. Concurrent requests with the same path, parameters and visibility share it.
     pub(super) async fn page(
         &self,
         (path, parameters): (&str, impl std::fmt::Debug),
@@ -16,6 +16,6 @@ impl Context {
     ) -> Result<Response, Refusal> {
         let question = Question::Page(format!("{path} {parameters:?}"));
         let answer = self.readers.answer(question, self.visibility(), outline).await?;
-        Ok(rendering::long(Encoding::Json, answer))
+        Ok(responses::long(Encoding::Json, answer))
     }
 }

@@ -1,4 +1,4 @@
-//! Calls that are about the process of the master, not about the cluster: settings, metrics, logging, files.
+//! Operator calls about the master process rather than the cluster: flags, metrics, logging and files.
 
 use std::time::Duration;
 
@@ -12,7 +12,7 @@ use super::{Context, metrics};
 use crate::driver::audit_events;
 use crate::logging;
 
-/// The answer, and none to a call that orders something; `None` where the core answers the call.
+/// Handles a call about the process. Returns `None` for other calls, and `Ok(None)` for a call without a response body.
 pub(in crate::transport) async fn answer(context: &Context, call: &Call) -> Option<Result<Option<Response>, Refusal>> {
     let of = |kind: response::Type| Response {
         r#type: Some(kind as i32),
@@ -61,7 +61,7 @@ pub(in crate::transport) async fn answer(context: &Context, call: &Call) -> Opti
     Some(Ok(Some(response)))
 }
 
-/// Adds what only the process knows.
+/// Adds the fields that the core does not know.
 pub(in crate::transport) fn complete(context: &Context, response: &mut Response) {
     if let Some(master) = &mut response.get_master {
         master.start_time = Some(context.about.started);
@@ -75,25 +75,25 @@ fn set_level(call: Option<&SetLoggingLevel>) -> Result<(), Refusal> {
     if call.level > max {
         let level = call.level;
         return Err(wrong(format!(
-            "`set_logging_level.level` is {level}; 0 for what the settings say, up to {max} for everything, is accepted"
+            "`set_logging_level.level` is {level}; accepted: 0 for the configured level, up to {max} for \
+             everything"
         )));
     }
     let nanoseconds = u64::try_from(call.duration.nanoseconds);
     let nanoseconds = nanoseconds.map_err(|_| {
-        let text = "`set_logging_level.duration.nanoseconds` is negative; 0 or more is accepted";
+        let text = "`set_logging_level.duration.nanoseconds` is negative; accepted: 0 or more";
         wrong(text.to_owned())
     })?;
     let set = logging::set_level(call.level, Duration::from_nanos(nanoseconds));
     set.map_err(|foreign| Refusal::new(StatusCode::CONFLICT, foreign.to_string()))
 }
 
-/// Masters log to standard error, and show no files.
+/// Returns the error for a file request. A master logs to standard error and serves no files.
 fn no_file(path: Option<&str>, field: &str) -> Refusal {
     let Some(path) = path else {
         return Refusal::new(StatusCode::BAD_REQUEST, format!("`{field}` is missing"));
     };
-    let text = format!(
-        "a master has no file {path:?}: it logs to standard error, and the files of tasks are their agent's to show"
-    );
+    let text =
+        format!("the master has no file {path:?}: it logs to standard error, and task files are served by their agent");
     Refusal::new(StatusCode::NOT_FOUND, text)
 }

@@ -1,4 +1,4 @@
-//! Answers with a body.
+//! Construction of HTTP responses.
 
 use std::sync::Arc;
 
@@ -9,10 +9,10 @@ use proffer_http::Encoding;
 
 use crate::view::SharedResponse;
 
-/// Messages that are no larger are written where they are.
+/// Messages up to this size are encoded inline rather than on the reader pool.
 pub(super) const SMALL_BYTES: usize = 64 << 10;
 
-/// An answer of this type.
+/// Returns a response with the given media type.
 pub(super) fn answer(media_type: &'static str, body: impl Into<Body>) -> Response {
     let mut response = Response::new(body.into());
     let media_type = header::HeaderValue::from_static(media_type);
@@ -20,7 +20,7 @@ pub(super) fn answer(media_type: &'static str, body: impl Into<Body>) -> Respons
     response
 }
 
-/// A long answer, which is written as it is read.
+/// Returns a streamed response.
 pub(super) fn long(encoding: Encoding, long: Arc<SharedResponse>) -> Response {
     let length = long.length();
     let mut response = answer(encoding.media_type(), Body::from_stream(long.read()));

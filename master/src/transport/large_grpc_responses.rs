@@ -1,4 +1,5 @@
-//! Long answers over gRPC: they are written as their reader takes them, where tonic would make and encode the whole message first.
+//! Streaming of large unary gRPC responses. This bypasses tonic, which would build and encode the whole message in
+//! memory.
 
 use axum::body::{Body, to_bytes};
 use axum::extract::{Request, State};
@@ -26,20 +27,20 @@ use crate::view::{SharedResponse, is_long};
 /// The path of `Operator.Submit`.
 pub(super) const PATH: &str = "/proffer.api.v1.Operator/Submit";
 
-/// What stands before a message: whether it is compressed, and its length.
+/// The gRPC message prefix: a compression flag and the length.
 const HEAD_BYTES: usize = 5;
-/// Calls with long answers have a few bytes. Larger calls are not decoded here.
-const QUESTION_BYTES_MAX: usize = 4096;
+/// Calls with large responses are only a few bytes long, so longer calls are not decoded here.
+const READ_CALL_BYTES_MAX: usize = 4096;
 
-/// Who answers `Operator.Submit`.
+/// The state of the `Operator.Submit` handler.
 #[derive(Debug, Clone)]
 pub(super) struct Submit {
     pub(super) context: Context,
-    /// What is not long is answered as any other call.
+    /// The tonic service, which handles all other calls.
     pub(super) operator: OperatorServer<Service>,
 }
 
-/// Answers a call.
+/// Handles `Operator.Submit`.
 pub(super) async fn submit(State(submit): State<Submit>, request: Request) -> Response {
     let Submit { context, operator } = submit;
     let (head, body) = request.into_parts();
@@ -47,7 +48,7 @@ pub(super) async fn submit(State(submit): State<Submit>, request: Request) -> Re
     let body = match to_bytes(body, CALL_BYTES_MAX + HEAD_BYTES).await {
         Ok(body) => body,
         Err(error) => {
-            let text = format!("the call was not read: {error}; it may have {CALL_BYTES_MAX} bytes");
+            let text = format!("failed to read the call: {error}; the limit is {CALL_BYTES_MAX} bytes");
             return Status::out_of_range(text).into_http();
         }
     };
@@ -63,7 +64,7 @@ pub(super) async fn submit(State(submit): State<Submit>, request: Request) -> Re
             .call(kind, Encoding::Protobuf, context.visibility())
             .await
         {
-            Ok(answer) => written(answer),
+            Ok(answer) => grpc_response(answer),
             Err(refusal) => status::of_refusal(&refusal).into_http(),
         };
     }
@@ -74,17 +75,17 @@ pub(super) async fn submit(State(submit): State<Submit>, request: Request) -> Re
     }
 }
 
-/// What is asked, if it can be read.
+/// Returns the call's type, if the call is small and can be decoded.
 fn kind(body: &Bytes) -> Option<Type> {
     let message = body.get(HEAD_BYTES..)?;
-    let message = Some(message).filter(|_| body[0] == 0 && message.len() <= QUESTION_BYTES_MAX)?;
+    let message = Some(message).filter(|_| body[0] == 0 && message.len() <= READ_CALL_BYTES_MAX)?;
     Some(Call::decode_from(message).ok()?.r#type())
 }
 
-fn written(answer: std::sync::Arc<SharedResponse>) -> Response {
+fn grpc_response(answer: std::sync::Arc<SharedResponse>) -> Response {
     let length = answer.length().and_then(|length| u32::try_from(length).ok());
     let Some(length) = length else {
-        return Status::internal("the answer is longer than gRPC allows").into_http();
+        return Status::internal("the response exceeds the gRPC size limit").into_http();
     };
     let mut head = BytesMut::with_capacity(HEAD_BYTES);
     head.put_u8(0);

@@ -1,4 +1,4 @@
-//! Questions to the core, and its answers as HTTP has them.
+//! Requests to the core, and the mapping of its rejections to HTTP statuses.
 
 use http::StatusCode;
 use proffer_http::Refusal;
@@ -10,7 +10,7 @@ use tokio::sync::oneshot;
 use super::Context;
 use crate::driver::{Handle, Request};
 
-/// An operator's call to the core.
+/// Sends an operator call to the core.
 pub(in crate::transport) async fn call(context: &Context, call: Call) -> Result<Answer, Refusal> {
     let (reply, answered) = oneshot::channel();
     let request = Request::Operator {
@@ -22,7 +22,7 @@ pub(in crate::transport) async fn call(context: &Context, call: Call) -> Result<
     accepted(answer)
 }
 
-/// Hands a request to the driver and waits for its answer.
+/// Sends a request to the driver and waits for the reply.
 pub(super) async fn send<T>(handle: &Handle, request: Request, answered: oneshot::Receiver<T>) -> Result<T, Refusal> {
     let stopping = || Refusal::new(StatusCode::SERVICE_UNAVAILABLE, "the master is stopping");
     handle.send(request).await.map_err(|_| stopping())?;
@@ -40,8 +40,8 @@ pub(super) fn accepted(answer: Answer) -> Result<Answer, Refusal> {
         Answer::Unidentified => (StatusCode::UNAUTHORIZED, WITHOUT_CREDENTIAL.to_owned()),
         Answer::Forbidden(reason) => (StatusCode::FORBIDDEN, reason),
         Answer::NotLeader => {
-            let text =
-                "this master does not lead, or lost the leadership before it could answer; a change may have been made";
+            let text = "this master is not the leader, or lost leadership before it could respond; the change may \
+                 have been made";
             (StatusCode::SERVICE_UNAVAILABLE, text.to_owned())
         }
         answer => return Ok(answer),
