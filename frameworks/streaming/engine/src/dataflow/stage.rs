@@ -329,7 +329,7 @@ impl Stage {
             let rows = batch.num_rows() as u64;
             self.meter.change(|measures| match is_late {
                 false => measures.rows_out += rows,
-                true => measures.describe_late += rows,
+                true => measures.late += rows,
             });
             if is_late {
                 let mut losses = self.shared.losses.borrow_mut();

@@ -1,4 +1,4 @@
-//! From single records to the batches of a source's intake.
+//! Batching of decoded records, with size limits and rejection of invalid records.
 
 use std::borrow::Cow;
 
@@ -7,56 +7,56 @@ use super::{Decoder, Decoding, Piece, Unfit};
 use crate::batch::ROWS_MAX;
 use crate::intake::{Intake, Rejected};
 
-/// A batch ends when its records had so many bytes together, and no record may be longer.
+/// The total record size at which a batch is closed. Also the upper limit for one record.
 pub const BATCH_BYTES_MAX: usize = 64 << 20;
 
-/// The byte order mark of UTF-8, with which many programs begin a file. It is no part of any record.
-pub(super) const MARK: &[u8] = b"\xef\xbb\xbf";
+/// The UTF-8 byte order mark, which is not part of a record.
+pub(super) const BYTE_ORDER_MARK: &[u8] = b"\xef\xbb\xbf";
 
-/// A record without its byte order mark.
+/// Strips a leading byte order mark.
 #[inline]
-pub(crate) fn unmarked(record: &[u8]) -> &[u8] {
+pub(crate) fn strip_bom(record: &[u8]) -> &[u8] {
     match record.first() {
-        Some(0xef) => record.strip_prefix(MARK).unwrap_or(record),
+        Some(0xef) => record.strip_prefix(BYTE_ORDER_MARK).unwrap_or(record),
         _ => record,
     }
 }
 
-/// Which lines are no records.
+/// The blank lines that a format skips.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Blank {
-    /// Each is one.
+pub(super) enum BlankLines {
+    /// None: every line is a record.
     Never,
-    /// Those without any character.
+    /// Empty lines.
     Empty,
-    /// Those without any character but white space.
+    /// Empty and whitespace-only lines.
     Space,
 }
 
-impl Blank {
+impl BlankLines {
     #[inline]
     fn is(self, line: &[u8]) -> bool {
         match self {
-            Blank::Never => false,
-            Blank::Empty => line.is_empty(),
-            Blank::Space => line.first().is_none_or(u8::is_ascii_whitespace) && line.trim_ascii().is_empty(),
+            BlankLines::Never => false,
+            BlankLines::Empty => line.is_empty(),
+            BlankLines::Space => line.first().is_none_or(u8::is_ascii_whitespace) && line.trim_ascii().is_empty(),
         }
     }
 }
 
-/// Makes batches of records, and says which of them are no rows.
+/// Decodes records into batches, and collects the rejected ones.
 #[derive(Debug)]
 pub struct Batcher {
     decoder: Box<dyn Decoder>,
     charset: Option<Charset>,
     record_bytes_max: usize,
-    blank: Blank,
+    blank: BlankLines,
     is_binary: bool,
     bytes: usize,
 }
 
 impl Batcher {
-    /// Reads records as the options say.
+    /// Creates a batcher for a source's format options.
     pub fn new(decoding: &Decoding) -> Batcher {
         Batcher {
             decoder: decoding.decoder(),
@@ -68,13 +68,13 @@ impl Batcher {
         }
     }
 
-    /// Takes a record. `place` says where it was, should it be no row.
+    /// Decodes a record. `place` returns its position, and is called only if it is rejected.
     #[inline]
     pub fn record(&mut self, record: &[u8], place: impl FnOnce() -> String, intake: &mut Intake) {
         if record.len() > self.record_bytes_max {
             return self.too_long(record, place, intake);
         }
-        let record = if self.is_binary { record } else { unmarked(record) };
+        let record = if self.is_binary { record } else { strip_bom(record) };
         let taken = match self.charset {
             None => self.decoder.record(record),
             Some(charset) => charset.utf8(record).and_then(|record| self.decoder.record(&record)),
@@ -86,7 +86,7 @@ impl Batcher {
         self.count(record.len(), intake);
     }
 
-    /// Takes the key of a record without a value: see [`Decoder::tombstone`].
+    /// Processes a tombstone, a record with a key but no value. See [`Decoder::tombstone`].
     pub fn tombstone(&mut self, key: &[u8], intake: &mut Intake) {
         if key.len() <= self.record_bytes_max {
             self.decoder.tombstone(key);
@@ -94,7 +94,7 @@ impl Batcher {
         }
     }
 
-    /// Ends the batch if it is full after a record of so many bytes.
+    /// Accounts for a record of `bytes`, and closes the batch if it is full.
     #[inline]
     fn count(&mut self, bytes: usize, intake: &mut Intake) {
         self.bytes += bytes;
@@ -103,7 +103,7 @@ impl Batcher {
         }
     }
 
-    /// Takes a piece of a file or stream; blank lines are no records, unless the format has such.
+    /// Decodes a line of a file or stream. Skips blank lines, depending on the format.
     #[inline]
     pub fn line(&mut self, piece: Piece<'_>, place: impl FnOnce() -> String, intake: &mut Intake) {
         match piece {
@@ -113,17 +113,18 @@ impl Batcher {
         }
     }
 
-    /// Takes the names of the columns from the first line of a file that is not blank, and says whether this is one.
+    /// Reads the column names from a header line. Returns false for a blank line, after which the header is still
+    /// expected.
     ///
     /// # Errors
-    /// It has none of them.
+    /// If the header names none of the declared columns.
     pub fn header(&mut self, piece: Piece<'_>) -> Result<bool, Unfit> {
         match piece {
-            Piece::Line(line) if unmarked(line).trim_ascii().is_empty() => Ok(false),
+            Piece::Line(line) if strip_bom(line).trim_ascii().is_empty() => Ok(false),
             Piece::Line(line) => {
                 let line = match self.charset {
-                    None => Cow::Borrowed(unmarked(line)),
-                    Some(charset) => charset.utf8(unmarked(line))?,
+                    None => Cow::Borrowed(strip_bom(line)),
+                    Some(charset) => charset.utf8(strip_bom(line))?,
                 };
                 self.decoder.header(&line).map(|()| true)
             }
@@ -131,19 +132,19 @@ impl Batcher {
         }
     }
 
-    /// Refuses a record of which only the beginning is there, because it is too long.
+    /// Rejects an oversized record, of which only `beginning` was kept.
     #[cold]
     pub fn too_long(&mut self, beginning: &[u8], place: impl FnOnce() -> String, intake: &mut Intake) {
         let unfit = Unfit::new(format!("longer than {} bytes", self.record_bytes_max));
         intake.rejected.push(Rejected::new(&unfit, place(), beginning));
     }
 
-    /// How many rows there are that are in no batch yet.
+    /// The number of buffered rows.
     pub fn rows(&self) -> usize {
         self.decoder.rows()
     }
 
-    /// Gives the rows that are left: to be called before a read returns.
+    /// Flushes the buffered rows as a batch. Call it before a read returns.
     pub fn finish(&mut self, intake: &mut Intake) {
         self.bytes = 0;
         if self.decoder.rows() > 0 {
@@ -161,7 +162,7 @@ mod tests {
     use crate::format::{Columns, Encoding, Records};
     use crate::options::Options;
 
-    /// Reads records, and returns their rows as the same format writes them, and then the reasons of the rejected ones.
+    /// Decodes and re-encodes records. Returns the encoded rows, followed by the rejection reasons.
     fn copy(format: &str, columns: &[(&str, DataType)], records: &[&[u8]]) -> Vec<Vec<u8>> {
         let fields = columns
             .iter()

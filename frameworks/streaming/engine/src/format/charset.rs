@@ -1,4 +1,4 @@
-//! Text that is not UTF-8.
+//! Character encodings other than UTF-8.
 
 use std::borrow::Cow;
 
@@ -7,24 +7,24 @@ use encoding_rs::Encoding;
 use super::Unfit;
 use crate::options::{OptionError, Options};
 
-/// How the characters of records are written. Newlines, quotes and delimiters are the bytes that they are in ASCII.
+/// An ASCII-compatible encoding, so that newlines, quotes and delimiters can be found before decoding.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Charset(&'static Encoding);
 
 impl Charset {
-    /// Takes the option `encoding`. None stands for UTF-8.
+    /// Parses the option `encoding`. Returns `None` for UTF-8.
     pub(super) fn parse(options: &mut Options) -> Result<Option<Charset>, OptionError> {
         let Some(label) = options.text("encoding") else {
             return Ok(None);
         };
         let known = Encoding::for_label(label.as_bytes()).filter(|encoding| encoding.is_ascii_compatible());
-        let expected = "utf-8, windows-1252, or the name of another encoding that has ASCII in it; \
-                        UTF-16 is known by its byte order mark and needs no option";
+        let expected = "utf-8, windows-1252, or another ASCII-compatible encoding; UTF-16 is detected by its byte order mark \
+         and needs no option";
         let encoding = known.ok_or_else(|| OptionError::new("encoding", expected))?;
         Ok(Some(Charset(encoding)).filter(|_| encoding != encoding_rs::UTF_8))
     }
 
-    /// A record in UTF-8.
+    /// Converts a record to UTF-8.
     pub(super) fn utf8(self, record: &[u8]) -> Result<Cow<'_, [u8]>, Unfit> {
         match self.0.decode_without_bom_handling_and_without_replacement(record) {
             Some(Cow::Borrowed(text)) => Ok(Cow::Borrowed(text.as_bytes())),

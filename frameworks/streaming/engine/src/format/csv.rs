@@ -1,8 +1,8 @@
-//! Comma-separated values (RFC 4180): the fields of a record are columns by their place, or by the names in a header.
+//! The CSV format (RFC 4180). Fields map to columns by position, or by the names in a header.
 
 use std::ops::Range;
 
-use super::batcher::{Blank, MARK, unmarked};
+use super::batcher::{BYTE_ORDER_MARK, BlankLines, strip_bom};
 use super::{Columns, Decoder, Encoder, Records, Unfit};
 use crate::batch::{RecordBatch, SchemaRef};
 use crate::calendar::TimePattern;
@@ -13,23 +13,23 @@ use crate::encoding::rows::Rows;
 use crate::encoding::text::{self, Timestamps};
 use crate::options::{OptionError, Options};
 
-/// How the fields of a record are told apart.
+/// The CSV dialect.
 #[derive(Debug, Clone, PartialEq)]
-pub(super) struct Settings {
+pub(super) struct Dialect {
     delimiter: u8,
     quote: Option<u8>,
-    /// What stands for NULL, where it is not in quotes.
+    /// The unquoted text that represents NULL.
     null: Vec<u8>,
     timestamps: Timestamps,
-    /// Numbers have a comma before their fraction, and points between their thousands.
+    /// True if numbers have a decimal comma, and points as thousands separators.
     comma: bool,
-    /// Whether spaces behind a delimiter are skipped; none if the header is to decide.
+    /// Skips spaces after a delimiter. `None` infers this from the header.
     skip_initial_space: Option<bool>,
     patterns: Patterns,
 }
 
-impl Settings {
-    pub(super) fn parse(options: &mut Options) -> Result<Settings, OptionError> {
+impl Dialect {
+    pub(super) fn parse(options: &mut Options) -> Result<Dialect, OptionError> {
         let delimiter = match options.text("delimiter").as_deref() {
             None => b',',
             Some("\\t") => b'\t',
@@ -40,11 +40,11 @@ impl Settings {
             Some("") => None,
             Some(text) => {
                 let quote = single(text).filter(|quote| *quote != delimiter);
-                let expected = "one ASCII character other than the delimiter, or nothing where there are no quotes";
+                let expected = "one ASCII character other than the delimiter, or '' to disable quoting";
                 Some(quote.ok_or_else(|| OptionError::new("quote", expected))?)
             }
         };
-        Ok(Settings {
+        Ok(Dialect {
             delimiter,
             quote,
             null: options.text("null").unwrap_or_default().into_bytes(),
@@ -61,28 +61,28 @@ impl Settings {
         self.quote
     }
 
-    /// Which lines are no records, where records have several fields.
-    pub(super) fn blank(&self) -> Blank {
+    /// The blank lines to skip if records have several fields.
+    pub(super) fn blank(&self) -> BlankLines {
         match self.delimiter.is_ascii_whitespace() {
-            true => Blank::Empty,
-            false => Blank::Space,
+            true => BlankLines::Empty,
+            false => BlankLines::Space,
         }
     }
 
-    /// Whether a header has a space behind each of its delimiters.
+    /// Returns true if every delimiter in the header is followed by a space.
     fn is_spaced(&self, header: &[u8]) -> bool {
         let mut names = header.split(|byte| *byte == self.delimiter).skip(1).peekable();
         names.peek().is_some() && names.all(|name| name.starts_with(b" "))
     }
 
-    /// Whether a quote opens a field behind this part of a record, which is plain.
+    /// Returns true if a quote after the unquoted text `before` opens a field.
     pub(super) fn opens(&self, before: &[u8]) -> bool {
-        before.last() == Some(&self.delimiter) || before == MARK
+        before.last() == Some(&self.delimiter) || before == BYTE_ORDER_MARK
     }
 
-    /// Whether the quotes of a record are as they must be.
+    /// Returns true if the quoting of a record is valid.
     pub(super) fn is_record(&self, record: &[u8]) -> bool {
-        Fields::default().split(unmarked(record), self).is_ok()
+        Fields::default().split(strip_bom(record), self).is_ok()
     }
 }
 
@@ -96,22 +96,22 @@ fn single(text: &str) -> Option<u8> {
 /// The fields of one record.
 #[derive(Debug, Default)]
 struct Fields {
-    /// Texts of fields in quotes, without them.
+    /// The contents of quoted fields, unescaped.
     unquoted: Vec<u8>,
-    places: Vec<Place>,
+    places: Vec<FieldRange>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-enum Place {
-    /// In the record.
+enum FieldRange {
+    /// A range of the record.
     Plain(Range<usize>),
-    /// In the buffer.
+    /// A range of the `unquoted` buffer.
     Unquoted(Range<usize>),
 }
 
 impl Fields {
-    /// Finds the fields of a record.
-    fn split(&mut self, record: &[u8], settings: &Settings) -> Result<(), Unfit> {
+    /// Splits a record into fields.
+    fn split(&mut self, record: &[u8], settings: &Dialect) -> Result<(), Unfit> {
         self.unquoted.clear();
         self.places.clear();
         let mut at = 0;
@@ -121,7 +121,7 @@ impl Fields {
             } else {
                 let rest = &record[at..];
                 let end = memchr::memchr(settings.delimiter, rest).unwrap_or(rest.len());
-                self.places.push(Place::Plain(at..at + end));
+                self.places.push(FieldRange::Plain(at..at + end));
                 at += end;
             }
             if at == record.len() {
@@ -134,58 +134,58 @@ impl Fields {
         }
     }
 
-    /// Reads a field behind its opening quote, and returns where the next delimiter is.
-    fn quoted(&mut self, record: &[u8], mut at: usize, settings: &Settings) -> Result<usize, Unfit> {
+    /// Reads a quoted field from after its opening quote. Returns the position of the next delimiter.
+    fn quoted(&mut self, record: &[u8], mut at: usize, settings: &Dialect) -> Result<usize, Unfit> {
         let quote = settings.quote.unwrap_or_default();
         let begin = self.unquoted.len();
         loop {
-            let end = memchr::memchr(quote, &record[at..]).ok_or(Unfit::new("not CSV: a quote is not closed"))?;
+            let end = memchr::memchr(quote, &record[at..]).ok_or(Unfit::new("invalid CSV: unclosed quote"))?;
             self.unquoted.extend_from_slice(&record[at..at + end]);
             at += end + 1;
             match record.get(at) {
-                // Two quotes stand for one.
+                // A doubled quote is an escaped quote.
                 Some(next) if *next == quote => {
                     self.unquoted.push(quote);
                     at += 1;
                 }
                 Some(next) if *next != settings.delimiter => {
-                    return Err(Unfit::new("not CSV: text behind a closing quote"));
+                    return Err(Unfit::new("invalid CSV: text after a closing quote"));
                 }
                 _ => {
-                    self.places.push(Place::Unquoted(begin..self.unquoted.len()));
+                    self.places.push(FieldRange::Unquoted(begin..self.unquoted.len()));
                     return Ok(at);
                 }
             }
         }
     }
 
-    /// A field, and whether it was in quotes.
+    /// The content of a field, and whether it was quoted.
     fn get<'a>(&'a self, record: &'a [u8], place: usize) -> Option<(&'a [u8], bool)> {
         self.places.get(place).map(|place| match place {
-            Place::Plain(range) => (&record[range.clone()], false),
-            Place::Unquoted(range) => (&self.unquoted[range.clone()], true),
+            FieldRange::Plain(range) => (&record[range.clone()], false),
+            FieldRange::Unquoted(range) => (&self.unquoted[range.clone()], true),
         })
     }
 }
 
-/// Reads records of fields.
+/// Decodes CSV records.
 #[derive(Debug)]
 pub(super) struct CsvDecoder {
-    settings: Settings,
+    settings: Dialect,
     header_decides_spaces: bool,
     rows: Rows,
     fields: Fields,
     columns: Columns,
-    /// For each column the place of its field; none where records do not have it.
+    /// The field index of each column, or `None` if the header lacks it.
     places: Vec<Option<usize>>,
-    /// How many fields a record has.
+    /// The minimum number of fields in a record.
     count: usize,
-    /// A number with a point before its fraction.
+    /// A buffer for converting numbers with a decimal comma.
     number: Vec<u8>,
 }
 
 impl CsvDecoder {
-    pub(super) fn new(columns: &Columns, settings: &Settings) -> Result<CsvDecoder, OptionError> {
+    pub(super) fn new(columns: &Columns, settings: &Dialect) -> Result<CsvDecoder, OptionError> {
         settings.patterns.check(columns.declared())?;
         let declared = columns.declared().fields();
         let place = |name: &str| declared.iter().position(|field| field.name() == name);
@@ -210,9 +210,13 @@ impl CsvDecoder {
         text::utf8(record)?;
         self.fields.split(record, &self.settings)?;
         let count = self.fields.places.len();
-        // What is appended to a table later is read with the columns that were there before.
+        // Extra fields are ignored, so columns can be appended to a file's schema later.
         if count < self.count {
-            let none = if count == 1 { ": the delimiter is not there" } else { "" };
+            let none = if count == 1 {
+                ": the delimiter was not found"
+            } else {
+                ""
+            };
             return Err(Unfit::new(format!("fewer than {} fields{none}", self.count)));
         }
         for (column, place) in self.places.iter().enumerate() {
@@ -223,13 +227,13 @@ impl CsvDecoder {
             let is_null = !quoted && text == self.settings.null;
             if !is_null {
                 let number = match self.settings.comma && cell.is_number() {
-                    true => point(text, &mut self.number),
+                    true => normalize_decimal_comma(text, &mut self.number),
                     false => Some(text),
                 };
                 if number.is_some_and(|text| cell.put_text(text, self.settings.timestamps)) {
                     continue;
                 }
-                // What is blank is no number, and many programs put all fields in quotes.
+                // Many programs quote every field, so a quoted or padded NULL marker counts if it is not a valid value.
                 if text.trim_ascii() != self.settings.null {
                     return Err(self.rows.mistyped(column));
                 }
@@ -248,7 +252,7 @@ impl Decoder for CsvDecoder {
     }
 
     fn header(&mut self, record: &[u8]) -> Result<(), Unfit> {
-        text::utf8(record).map_err(|_| Unfit::new("not UTF-8: `encoding` says what else it is"))?;
+        text::utf8(record).map_err(|_| Unfit::new("not UTF-8: set the option `encoding`"))?;
         if self.header_decides_spaces {
             self.settings.skip_initial_space = Some(self.settings.is_spaced(record));
         }
@@ -260,7 +264,7 @@ impl Decoder for CsvDecoder {
             .collect();
         let unique = Columns::header_names(names.iter().copied());
         self.places = self.columns.places(unique.iter().map(String::as_str))?;
-        // Delimiters at the end of the header need not be at the end of each record.
+        // Records need not repeat trailing delimiters of the header.
         let named = names.iter().rposition(|name| !name.is_empty());
         self.count = self
             .places
@@ -280,8 +284,8 @@ impl Decoder for CsvDecoder {
     }
 }
 
-/// Writes a number whose fraction is behind a comma as one with a point, and without the points between its thousands.
-fn point<'a>(text: &[u8], number: &'a mut Vec<u8>) -> Option<&'a [u8]> {
+/// Converts a number with a decimal comma to one with a point, and removes thousands separators.
+fn normalize_decimal_comma<'a>(text: &[u8], number: &'a mut Vec<u8>) -> Option<&'a [u8]> {
     let comma = text.iter().position(|byte| *byte == b',');
     let mut groups = text[..comma.unwrap_or(text.len())].split(|byte| *byte == b'.');
     number.clear();
@@ -299,18 +303,18 @@ fn point<'a>(text: &[u8], number: &'a mut Vec<u8>) -> Option<&'a [u8]> {
     Some(number)
 }
 
-/// Writes records of fields.
+/// Encodes CSV records.
 #[derive(Debug)]
 pub(super) struct CsvEncoder {
-    settings: Settings,
+    settings: Dialect,
     names: Vec<String>,
-    /// How the moments of columns are written, where that is said.
+    /// The date or time pattern of each column that has one.
     patterns: Vec<Option<TimePattern>>,
     field: Vec<u8>,
 }
 
 impl CsvEncoder {
-    pub(super) fn new(schema: &SchemaRef, settings: &Settings) -> Result<CsvEncoder, OptionError> {
+    pub(super) fn new(schema: &SchemaRef, settings: &Dialect) -> Result<CsvEncoder, OptionError> {
         Rows::new(schema, &settings.patterns)?;
         settings.patterns.check(schema)?;
         Ok(CsvEncoder {
@@ -321,25 +325,25 @@ impl CsvEncoder {
         })
     }
 
-    /// Writes a number that may have a fraction.
+    /// Writes a number with the configured decimal separator.
     fn fraction(&self, field: &mut Vec<u8>, write: impl FnOnce(&mut Vec<u8>)) {
         write(field);
         if self.settings.comma
-            && let Some(point) = field.iter_mut().find(|byte| **byte == b'.')
+            && let Some(separator) = field.iter_mut().find(|byte| **byte == b'.')
         {
-            *point = b',';
+            *separator = b',';
         }
     }
 
-    /// Writes a field, in quotes where it would be read as something else without.
+    /// Writes a field, and quotes it if it would otherwise be misread.
     fn put(&self, field: &[u8], bytes: &mut Vec<u8>) {
-        let Settings { delimiter, null, .. } = &self.settings;
+        let Dialect { delimiter, null, .. } = &self.settings;
         let Some(quote) = self.settings.quote else {
             return bytes.extend_from_slice(field);
         };
         let special = |byte: &u8| [*delimiter, quote, b'\n', b'\r'].contains(byte);
         let is_spaced = self.settings.skip_initial_space == Some(true) && field.starts_with(b" ");
-        if field != null && !is_spaced && !field.iter().any(special) && !field.starts_with(MARK) {
+        if field != null && !is_spaced && !field.iter().any(special) && !field.starts_with(BYTE_ORDER_MARK) {
             return bytes.extend_from_slice(field);
         }
         bytes.push(quote);
@@ -425,10 +429,10 @@ mod tests {
         ]))
     }
 
-    fn settings(pairs: &[(&str, &str)]) -> Settings {
+    fn settings(pairs: &[(&str, &str)]) -> Dialect {
         let owned = |(key, value): &(&str, &str)| ((*key).to_owned(), (*value).to_owned());
         let mut options = Options::new(pairs.iter().map(owned));
-        let settings = Settings::parse(&mut options).unwrap();
+        let settings = Dialect::parse(&mut options).unwrap();
         options.finish().unwrap();
         settings
     }

@@ -1,19 +1,19 @@
-//! Finds the lines in a stream of bytes, however they arrive, in bounded memory.
+//! Line splitting for byte streams that arrive in arbitrary chunks, in bounded memory.
 //!
-//! Where fields may be in quotes, a newline within a field ends no line. A record of several lines whose quotes are wrong
-//! is given line by line, so that a quote that was never closed costs one line and not all that follow it.
+//! In CSV, a newline inside quotes does not end a record. A multi-line record with invalid quoting is returned line by
+//! line, so an unclosed quote costs one line and not the rest of the stream.
 //!
-//! Lines end with LF or CRLF. In a stream whose beginning has carriage returns alone, they end with CR.
+//! Lines end with LF or CRLF, or with CR if the start of the stream has only CRs.
 
 use std::fmt;
 use std::io::{self, Read};
 
 use super::{Decoding, Format, csv};
 
-/// How much is read at once.
+/// The size of one read.
 const CHUNK_BYTES: usize = 128 << 10;
 
-/// What a stream has next.
+/// The next line of a stream.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Piece<'a> {
     /// A line without its newline.
@@ -22,19 +22,19 @@ pub enum Piece<'a> {
     TooLong(&'a [u8]),
 }
 
-/// A place from which a stream can be read on.
+/// A position from which a stream can be resumed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Mark {
-    /// In bytes from the beginning of the stream.
+    /// The byte offset from the start of the stream.
     pub offset: u64,
-    /// Within a line that is too long, whose rest is passed over.
+    /// True inside an oversized line, whose rest is skipped.
     pub skipping: bool,
-    /// How many newlines are before it, where that is known.
+    /// The number of preceding newlines, if known.
     pub newlines: Option<u64>,
 }
 
 impl Mark {
-    /// The first byte.
+    /// The start of the stream.
     pub const BEGINNING: Mark = Mark {
         offset: 0,
         skipping: false,
@@ -42,7 +42,7 @@ impl Mark {
     };
 }
 
-/// The offset, and the number of the line, as editors show it.
+/// Shows the offset and the 1-based line number.
 impl fmt::Display for Mark {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}", self.offset)?;
@@ -51,45 +51,45 @@ impl fmt::Display for Mark {
     }
 }
 
-/// What was read of a stream and is in no line yet.
+/// A buffer that splits a stream into lines.
 #[derive(Debug, Default)]
 pub struct Lines {
-    /// How fields are told apart, where they may be in quotes.
-    quotes: Option<csv::Settings>,
-    /// Whether the beginning of the stream decides `ends_with_cr`.
+    /// The CSV dialect, if fields can be quoted.
+    quotes: Option<csv::Dialect>,
+    /// True if `ends_with_cr` is detected from the start of the stream.
     detects_cr: bool,
     ends_with_cr: bool,
     line_bytes_max: usize,
     buffer: Vec<u8>,
-    /// What is there of the next line is at this place of the buffer, and was looked through so far.
+    /// The next line starts at `begin`, has been scanned up to `looked`, and the data ends at `end`.
     begin: usize,
     looked: usize,
     end: usize,
-    quoted: Quoted,
-    /// Within a line that is too long and was given already.
+    quoted: QuoteState,
+    /// True inside an oversized line that was already reported.
     skipping: bool,
     ended: bool,
     offset: u64,
-    /// How many newlines were passed, and whether all were counted from the beginning on.
+    /// The number of newlines passed. It is the line number only if `counted`.
     newlines: u64,
     counted: bool,
 }
 
-/// What is known of the quotes in the present line, as far as it was looked through.
+/// The quoting state of the scanned part of the current line.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-struct Quoted {
-    /// Whether the place that was looked at last is within quotes.
+struct QuoteState {
+    /// True if the scan position is inside quotes.
     within: bool,
-    /// How far behind the beginning of the line the last field in quotes ended: another quote there stands for one in the
-    /// text. Zero before the first, where a quote opens a field, too.
+    /// The offset in the line after the last closing quote, where another quote is an escaped one. Initially zero,
+    /// where a quote also opens a field.
     closed: usize,
-    /// How many newlines are within quotes, and how far behind the beginning the first of them is.
+    /// The number of quoted newlines, and the offset of the first in the line.
     newlines: u64,
     first_newline: usize,
 }
 
 impl Lines {
-    /// The lines of a stream from its first byte on.
+    /// Creates a splitter at the start of a stream.
     pub fn new(decoding: &Decoding) -> Lines {
         Lines {
             quotes: decoding.quotes().cloned(),
@@ -100,7 +100,7 @@ impl Lines {
         }
     }
 
-    /// Where the next line begins; or, within a line that is too long, how far that was read.
+    /// The start of the next line or, inside an oversized line, the current position.
     #[inline]
     pub fn mark(&self) -> Mark {
         Mark {
@@ -110,42 +110,42 @@ impl Lines {
         }
     }
 
-    /// Goes on elsewhere. What was read and not given is forgotten.
+    /// Moves to another position, and discards the buffer.
     pub fn seek(&mut self, to: Mark) {
         (self.begin, self.looked, self.end) = (0, 0, 0);
-        (self.quoted, self.ended) = (Quoted::default(), false);
+        (self.quoted, self.ended) = (QuoteState::default(), false);
         (self.offset, self.skipping) = (to.offset, to.skipping);
         (self.newlines, self.counted) = (to.newlines.unwrap_or(0), to.newlines.is_some());
     }
 
-    /// Where the next byte to be read is in the stream.
+    /// The stream offset of the next byte to read.
     pub fn read_to(&self) -> u64 {
         self.offset + (self.end - self.begin) as u64
     }
 
-    /// What is there of a line that has not ended.
+    /// The buffered part of an unterminated line.
     pub fn partial(&self) -> &[u8] {
         &self.buffer[self.begin..self.end]
     }
 
-    /// Reads more, once all lines that are there were taken. Zero means that there is nothing now.
+    /// Reads more data, after all complete lines were consumed. Returns zero if none is available now.
     ///
     /// # Errors
-    /// What `from` says. Nothing is lost by it.
+    /// If `from` fails. No buffered data is lost.
     pub fn fill(&mut self, from: &mut dyn Read) -> io::Result<usize> {
         self.make_room();
         let read = from.read(&mut self.buffer[self.end..])?;
         self.end += read;
         if self.offset == 0 && self.detects_cr {
-            let quote = self.quotes.as_ref().and_then(csv::Settings::quote);
+            let quote = self.quotes.as_ref().and_then(csv::Dialect::quote);
             if self.ends_with_cr != Lines::ends_with_cr(self.partial(), quote) {
-                (self.ends_with_cr, self.looked, self.quoted) = (!self.ends_with_cr, self.begin, Quoted::default());
+                (self.ends_with_cr, self.looked, self.quoted) = (!self.ends_with_cr, self.begin, QuoteState::default());
             }
         }
         Ok(read)
     }
 
-    /// Whether the lines of a text end with CR alone: it has a CR and no LF, outside quotes and before its last byte.
+    /// Returns true if a text has CR line endings: it contains a CR and no LF, outside quotes and before its last byte.
     pub(crate) fn ends_with_cr(text: &[u8], quote: Option<u8>) -> bool {
         let text = text.strip_suffix(b"\n").unwrap_or(text);
         // A last CR may be half of a CRLF.
@@ -167,7 +167,7 @@ impl Lines {
         if self.ends_with_cr { b'\r' } else { b'\n' }
     }
 
-    /// Puts bytes that came by another way behind what is there.
+    /// Appends bytes to the buffer.
     pub fn put(&mut self, mut bytes: &[u8]) {
         while !bytes.is_empty() {
             let _ = self.fill(&mut bytes);
@@ -186,7 +186,7 @@ impl Lines {
         }
     }
 
-    /// Gives back the memory that is not needed while nothing comes.
+    /// Shrinks the buffer while the stream is idle.
     pub fn rest(&mut self) {
         if self.buffer.len() > self.end - self.begin {
             self.buffer = self.partial().to_vec();
@@ -196,14 +196,14 @@ impl Lines {
         }
     }
 
-    /// Nothing more will come: what is behind the last newline is a line, too.
+    /// Marks the end of the stream, so that an unterminated last line is returned too.
     pub fn end(&mut self) {
         self.ended = true;
     }
 
-    /// The next line, if all of it is there.
+    /// Returns the next complete line.
     #[inline]
-    #[expect(clippy::should_implement_trait, reason = "what it returns is borrowed from this")]
+    #[expect(clippy::should_implement_trait, reason = "the result borrows from the buffer")]
     pub fn next(&mut self) -> Option<Piece<'_>> {
         if self.skipping && !self.skip() {
             return None;
@@ -237,7 +237,7 @@ impl Lines {
         }
     }
 
-    /// Passes over the rest of a line, and says whether its end is there.
+    /// Skips the rest of an oversized line. Returns true if its end was found.
     #[cold]
     fn skip(&mut self) -> bool {
         let newline = memchr::memchr(self.newline(), self.partial());
@@ -249,7 +249,7 @@ impl Lines {
         !self.skipping
     }
 
-    /// Where the present line ends.
+    /// Finds the end of the current line.
     #[inline]
     fn find(&mut self) -> Option<usize> {
         let (rest, newline) = (&self.buffer[self.looked..self.end], self.newline());
@@ -282,7 +282,8 @@ impl Lines {
         None
     }
 
-    /// Where a record of several lines ends, and where the next one begins: behind its first line, if its quotes are wrong.
+    /// Validates a multi-line record. Returns its end and the start of the next one. If its quoting is invalid, it ends
+    /// after its first line.
     #[cold]
     fn check_quotes(&mut self, end: usize, next: usize) -> (usize, usize) {
         let quoted = std::mem::take(&mut self.quoted);
@@ -306,7 +307,7 @@ impl Lines {
         }
         let quoted = std::mem::take(&mut self.quoted);
         if quoted.newlines > 0 {
-            // A quote that was never closed, most likely.
+            // This is most likely an unclosed quote.
             let newline = begin + quoted.first_newline;
             (self.begin, self.looked) = (newline + 1, newline + 1);
             self.offset += (newline + 1 - begin) as u64;
@@ -328,7 +329,7 @@ mod tests {
     use crate::options::Options;
 
     fn lines(quotes: bool) -> Lines {
-        let settings = csv::Settings::parse(&mut Options::default()).unwrap();
+        let settings = csv::Dialect::parse(&mut Options::default()).unwrap();
         Lines {
             quotes: quotes.then_some(settings),
             line_bytes_max: 10,
@@ -371,7 +372,7 @@ mod tests {
             let found = all(&mut pieces, &chunks);
             prop_assert_eq!(pieces.mark().offset, bytes.len() as u64);
             let newlines = bytes.iter().filter(|byte| **byte == b'\n').count() as u64;
-            // What is behind the last one counts as a line, too, where it is not too long.
+            // An unterminated last line counts too, unless it is too long.
             prop_assert!(pieces.mark().newlines.is_some_and(|passed| (newlines..=newlines + 1).contains(&passed)));
             prop_assert_eq!(&found, &all(&mut lines(quotes), &[bytes]));
             if !quotes {
@@ -414,7 +415,7 @@ mod tests {
             ("1,5\" x\n2,a\n3,6\" y\n", &["1,5\" x", "2,a", "3,6\" y"][..]),
             ("1,5\"\"\n2,\"\"\n", &["1,5\"\"", "2,\"\""]),
             ("\u{feff}\"a\nb\"\nc", &["\u{feff}\"a\nb\"", "c"]),
-            // What looks like a field of two lines has text behind its end.
+            // This looks like a two-line field, but has text after its closing quote.
             ("1,\"a\n2,b\"c\n3,d\n", &["1,\"a", "2,b\"c", "3,d"]),
             ("1,\"a\n2,b\n3,c\n", &["1,\"a", "2,b", "3,c"]),
             ("1,\"a\n2,b\n3,c\n4,d\n5,\"\n", &["1,\"a", "2,b", "3,c", "4,d", "5,\""]),

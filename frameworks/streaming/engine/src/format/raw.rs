@@ -1,4 +1,4 @@
-//! Records without any form: the one column, a VARCHAR or BYTES, is the record.
+//! The raw format: each record is the value of a single VARCHAR or BYTES column.
 
 use super::{Columns, Decoder, Encoder, Records, Unfit};
 use crate::batch::{DataType, RecordBatch, SchemaRef};
@@ -8,14 +8,14 @@ use crate::encoding::rows::{Rows, Values};
 use crate::encoding::text;
 use crate::options::OptionError;
 
-/// Makes a row of each record.
+/// Decodes each record into one row.
 #[derive(Debug)]
 pub(super) struct RawDecoder {
     rows: Rows,
     is_text: bool,
 }
 
-/// Writes the one column.
+/// Encodes the single column.
 #[derive(Debug)]
 pub(super) struct RawEncoder;
 
@@ -24,7 +24,7 @@ fn check(schema: &SchemaRef) -> Result<(), OptionError> {
         [field] if matches!(field.data_type(), DataType::Utf8 | DataType::Binary) => Ok(()),
         _ => Err(OptionError::new(
             "format",
-            "one column, a VARCHAR or BYTES, where it is raw",
+            "a single VARCHAR or BYTES column for the raw format",
         )),
     }
 }
@@ -44,7 +44,7 @@ impl Decoder for RawDecoder {
         if self.is_text {
             text::utf8(record)?;
         }
-        // Whoever only counts wants no column.
+        // A job that only counts rows uses no column.
         if !self.rows.schema().fields().is_empty()
             && let Values::Texts(texts) | Values::Bytes(texts) = &mut self.rows.column(0).values
         {

@@ -162,7 +162,7 @@ fn decoded(sample: &[u8], whole: bool) -> Result<(String, Option<&'static str>),
                 .to_owned(),
         ));
     }
-    let sample = crate::format::unmarked(sample);
+    let sample = crate::format::strip_bom(sample);
     let (text, encoding) = match std::str::from_utf8(sample) {
         // The sample may end within a character.
         Err(error) if whole || error.error_len().is_some() => {

@@ -1,19 +1,19 @@
-//! A JSON array as lines: each of its elements becomes one, and every byte stays where it is.
+//! An adapter that reads a JSON array as JSON lines, one per element. Byte offsets are preserved.
 
 use std::io::{self, Read};
 
-use crate::format::batcher::unmarked;
+use crate::format::batcher::strip_bom;
 
-/// Whether a text begins as an array does.
+/// Returns true if a text starts like a JSON array.
 pub(in crate::format) fn is_array(text: &[u8]) -> bool {
-    unmarked(text).trim_ascii_start().first() == Some(&b'[')
+    strip_bom(text).trim_ascii_start().first() == Some(&b'[')
 }
 
-/// Reads an array: see [`is_array`].
+/// Converts a JSON array to lines while it is read.
 #[derive(Debug)]
 pub struct ArrayLines<R> {
     from: R,
-    /// How many brackets are open, that of the array among them.
+    /// The nesting depth, including the outer array.
     depth: u64,
     in_string: bool,
     escaped: bool,
@@ -21,7 +21,7 @@ pub struct ArrayLines<R> {
 }
 
 impl<R: Read> ArrayLines<R> {
-    /// Reads an array from its beginning on.
+    /// Wraps a reader that is at the start of the array.
     pub fn new(from: R) -> ArrayLines<R> {
         ArrayLines {
             from,
@@ -62,7 +62,7 @@ impl<R: Read> Read for ArrayLines<R> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         let read = self.from.read(buffer)?;
         if read == 0 && !self.ended && !buffer.is_empty() {
-            let error = "the array does not end: it may not be whole yet";
+            let error = "the JSON array is not closed; the file may be incomplete";
             return Err(io::Error::new(io::ErrorKind::UnexpectedEof, error));
         }
         for byte in &mut buffer[..read] {

@@ -1,4 +1,4 @@
-//! From JSON to rows, directed by the schema: what no column wants is passed over without being made anything.
+//! Schema-directed JSON decoding. Members that no column uses are skipped without being parsed into values.
 
 use super::{not_json, unframed};
 use crate::batch::RecordBatch;
@@ -6,19 +6,19 @@ use crate::encoding::json_scan::{Malformed, Number, Scanner, Text};
 use crate::encoding::patterns::Patterns;
 use crate::encoding::rows::{Column, Rows, Values, put};
 use crate::encoding::text::{self, Timestamps};
-use crate::format::names::{Meaning, Names};
+use crate::format::column_lookup::{ColumnLookup, NameMatch};
 use crate::format::{Columns, Decoder, Unfit};
 use crate::options::OptionError;
 
-/// Reads objects.
+/// Decodes JSON objects.
 #[derive(Debug)]
 pub(in crate::format) struct JsonDecoder {
     rows: Rows,
-    names: Names,
-    /// The members of a record that was read before: the next ones mostly have the same, in the same order.
+    names: ColumnLookup,
+    /// The member sequence of an earlier record. Most records repeat it, which allows a fast path.
     shape: Vec<Member>,
-    /// How many records had another shape since this one was learnt.
-    others: u32,
+    /// The number of mismatching records since `shape` was learned.
+    mismatches: u32,
     timestamps: Timestamps,
     unescaped: Vec<u8>,
 }
@@ -26,19 +26,19 @@ pub(in crate::format) struct JsonDecoder {
 /// A member of an object.
 #[derive(Debug)]
 struct Member {
-    /// What stands before its value, from the end of the one before: `,"name":`.
+    /// The exact bytes between the previous value and this one: `,"name":`.
     before: Box<[u8]>,
-    /// The column of its name.
-    column: Meaning,
+    /// The column that it maps to.
+    column: NameMatch,
 }
 
-/// After so many records of another shape, the next one is learnt.
-const OTHERS_MAX: u32 = 64;
-/// A shape has at most so many members.
+/// The shape is relearned after this many mismatches.
+const MISMATCHES_MAX: u32 = 64;
+/// The maximum number of members in a shape.
 const MEMBERS_MAX: usize = 1_024;
 
-/// Why an object is no row.
-enum Fault {
+/// The reason why a record is rejected.
+enum RecordError {
     Malformed,
     NotText,
     NotObject,
@@ -48,9 +48,9 @@ enum Fault {
     Missing(Unfit),
 }
 
-impl From<Malformed> for Fault {
-    fn from(_: Malformed) -> Fault {
-        Fault::Malformed
+impl From<Malformed> for RecordError {
+    fn from(_: Malformed) -> RecordError {
+        RecordError::Malformed
     }
 }
 
@@ -63,17 +63,17 @@ impl JsonDecoder {
         patterns.check(columns.declared())?;
         Ok(JsonDecoder {
             rows: Rows::new(columns.wanted(), patterns)?,
-            names: Names::new(columns),
+            names: ColumnLookup::new(columns),
             shape: Vec::new(),
-            others: 0,
+            mismatches: 0,
             timestamps,
             unescaped: Vec::new(),
         })
     }
 
-    fn object(&mut self, scanner: &mut Scanner<'_>) -> Result<(), Fault> {
-        if self.others > OTHERS_MAX {
-            self.others = 0;
+    fn object(&mut self, scanner: &mut Scanner<'_>) -> Result<(), RecordError> {
+        if self.mismatches > MISMATCHES_MAX {
+            self.mismatches = 0;
             self.shape.clear();
         }
         let learns = self.shape.is_empty();
@@ -98,9 +98,9 @@ impl JsonDecoder {
                 },
             };
             match column {
-                Meaning::Column(column) => self.value(column, scanner)?,
-                // A member of exactly the column's name counts more.
-                Meaning::Like(column) if !self.rows.has(column) => self.value(column, scanner)?,
+                NameMatch::Column(column) => self.value(column, scanner)?,
+                // An exact name takes precedence over a case-insensitive match.
+                NameMatch::CaseInsensitive(column) if !self.rows.has(column) => self.value(column, scanner)?,
                 _ => drop(scanner.value(&mut self.unescaped)?),
             }
             if scanner.peek() == b'}' {
@@ -110,19 +110,18 @@ impl JsonDecoder {
         }
         scanner.space();
         if !scanner.is_at_end() {
-            return Err(Fault::Malformed);
+            return Err(RecordError::Malformed);
         }
         if scanner.is_wide() {
-            text::utf8(scanner.since(0)).map_err(|_| Fault::NotText)?;
+            text::utf8(scanner.since(0)).map_err(|_| RecordError::NotText)?;
         }
-        self.others += u32::from(!same && !learns);
-        self.rows.end().map_err(Fault::Missing)
+        self.mismatches += u32::from(!same && !learns);
+        self.rows.end().map_err(RecordError::Missing)
     }
 
-    /// Reads what stands before a value: a brace or a comma, and a name. Returns the column of that name; or nothing at the
-    /// end of the object.
+    /// Reads a brace or comma and the following member name. Returns its column, or `None` at the end of the object.
     #[inline(never)]
-    fn name(&mut self, scanner: &mut Scanner<'_>, learns: bool) -> Result<Option<Meaning>, Fault> {
+    fn name(&mut self, scanner: &mut Scanner<'_>, learns: bool) -> Result<Option<NameMatch>, RecordError> {
         let begin = scanner.at();
         let first = begin == 0;
         match (scanner.space(), first) {
@@ -135,12 +134,12 @@ impl JsonDecoder {
                 scanner.value(&mut self.unescaped)?;
                 scanner.space();
                 return Err(if scanner.is_at_end() {
-                    Fault::NotObject
+                    RecordError::NotObject
                 } else {
-                    Fault::Malformed
+                    RecordError::Malformed
                 });
             }
-            _ => return Err(Fault::Malformed),
+            _ => return Err(RecordError::Malformed),
         }
         match scanner.space() {
             b'"' => {}
@@ -148,7 +147,7 @@ impl JsonDecoder {
                 scanner.step();
                 return Ok(None);
             }
-            _ => return Err(Fault::Malformed),
+            _ => return Err(RecordError::Malformed),
         }
         let name = match scanner.string(&mut self.unescaped)? {
             Text::Plain(name) => name,
@@ -156,7 +155,7 @@ impl JsonDecoder {
         };
         let column = self.names.find(name);
         if scanner.space() != b':' {
-            return Err(Fault::Malformed);
+            return Err(RecordError::Malformed);
         }
         scanner.step();
         scanner.space();
@@ -169,9 +168,9 @@ impl JsonDecoder {
     }
 
     #[inline]
-    fn value(&mut self, place: usize, scanner: &mut Scanner<'_>) -> Result<(), Fault> {
+    fn value(&mut self, place: usize, scanner: &mut Scanner<'_>) -> Result<(), RecordError> {
         let column = self.rows.column(place);
-        // What most values are.
+        // Fast path for the most common types.
         match &mut column.values {
             Values::BigInts(values) => {
                 if let Some(value) = scanner.integer() {
@@ -190,7 +189,11 @@ impl JsonDecoder {
         let next = scanner.peek();
         if next == b'n' {
             scanner.word_is(b"null")?;
-            return if column.null() { Ok(()) } else { Err(Fault::Null(place)) };
+            return if column.null() {
+                Ok(())
+            } else {
+                Err(RecordError::Null(place))
+            };
         }
         let fits = match next {
             b'"' => {
@@ -207,7 +210,7 @@ impl JsonDecoder {
                 // `true` would pass as base64.
                 !matches!(column.values, Values::Bytes(_)) && column.put_text(word, self.timestamps)
             }
-            // An array or an object is text, as it stands.
+            // An array or object is kept as raw JSON text.
             _ => {
                 let text = scanner.value(&mut self.unescaped)?;
                 match &mut column.values {
@@ -217,11 +220,15 @@ impl JsonDecoder {
                 }
             }
         };
-        if fits { Ok(()) } else { Err(Fault::Mistyped(place)) }
+        if fits {
+            Ok(())
+        } else {
+            Err(RecordError::Mistyped(place))
+        }
     }
 
     #[cold]
-    fn refuse(&mut self, fault: &Fault, record: &[u8]) -> Unfit {
+    fn reject(&mut self, fault: &RecordError, record: &[u8]) -> Unfit {
         self.rows.forget();
         let json = unframed(record);
         if json.len() < record.len() && json.trim_ascii_start().first() != Some(&b'{') {
@@ -231,11 +238,11 @@ impl JsonDecoder {
             return unfit;
         }
         match fault {
-            Fault::Malformed | Fault::NotText => Unfit::new("not JSON"),
-            Fault::NotObject => Unfit::new("not a JSON object"),
-            Fault::Mistyped(column) => self.rows.mistyped(*column),
-            Fault::Null(column) => self.rows.missing(*column),
-            Fault::Missing(unfit) => unfit.clone(),
+            RecordError::Malformed | RecordError::NotText => Unfit::new("not JSON"),
+            RecordError::NotObject => Unfit::new("not a JSON object"),
+            RecordError::Mistyped(column) => self.rows.mistyped(*column),
+            RecordError::Null(column) => self.rows.missing(*column),
+            RecordError::Missing(unfit) => unfit.clone(),
         }
     }
 }
@@ -269,7 +276,7 @@ fn put_number(column: &mut Column, number: &Number<'_>, timestamps: Timestamps) 
 impl Decoder for JsonDecoder {
     fn record(&mut self, record: &[u8]) -> Result<(), Unfit> {
         let read = self.object(&mut Scanner::new(unframed(record)));
-        read.map_err(|fault| self.refuse(&fault, record))
+        read.map_err(|fault| self.reject(&fault, record))
     }
 
     fn rows(&self) -> usize {

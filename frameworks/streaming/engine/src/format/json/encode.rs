@@ -1,4 +1,4 @@
-//! From rows to JSON: an object a row, with its columns in order.
+//! JSON encoding: one object per row, with the columns in order.
 
 use crate::batch::{RecordBatch, SchemaRef};
 use crate::calendar::TimePattern;
@@ -10,13 +10,13 @@ use crate::encoding::text::Timestamps;
 use crate::format::{Encoder, Records};
 use crate::options::OptionError;
 
-/// Writes objects.
+/// Encodes JSON objects.
 #[derive(Debug)]
 pub(in crate::format) struct JsonEncoder {
-    /// What stands before each value.
+    /// The bytes that precede each value: `{"name":` or `,"name":`.
     names: Vec<Vec<u8>>,
     timestamps: Timestamps,
-    /// How the moments of columns are written, where that is said.
+    /// The date or time pattern of each column that has one.
     patterns: Vec<Option<TimePattern>>,
 }
 

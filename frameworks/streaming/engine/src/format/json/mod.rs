@@ -1,4 +1,4 @@
-//! JSON lines: each record an object, whose members are the columns of their names. An array of them is read as lines.
+//! The JSON format: one object per record, whose members map to columns by name. A top-level array is read as lines.
 
 mod array;
 mod debezium;
@@ -14,7 +14,7 @@ pub(super) use self::decode::JsonDecoder;
 pub(super) use self::encode::JsonEncoder;
 use super::Unfit;
 
-/// A record without the prefix of Confluent's Schema Registry: a zero, which begins no JSON, and the schema's id in four bytes.
+/// Strips the prefix of Confluent's Schema Registry: a zero byte, which cannot start JSON, and a four-byte schema id.
 #[inline]
 fn unframed(record: &[u8]) -> &[u8] {
     match record {
@@ -25,7 +25,7 @@ fn unframed(record: &[u8]) -> &[u8] {
 
 fn not_json(record: &[u8]) -> Unfit {
     match unframed(record).len() < record.len() {
-        true => Unfit::new("not JSON behind the prefix of a schema registry: Avro and Protobuf are not supported"),
+        true => Unfit::new("not JSON after the schema registry prefix: Avro and Protobuf are not supported"),
         false => Unfit::new("not JSON"),
     }
 }

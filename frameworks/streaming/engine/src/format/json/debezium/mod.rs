@@ -1,6 +1,8 @@
-//! Debezium's change records: the envelope with `op`, `before` and `after`, alone or as the `payload` beside a `schema`.
+//! The Debezium format: change records whose envelope has `op`, `before` and `after`, either alone or as the `payload`
+//! beside a `schema`.
 //!
-//! A row is rewritten as plain JSON (`value`), by the types of the record's schema (`schema`), and then read by the JSON decoder.
+//! Each row is rewritten as plain JSON (`value`) according to the record's schema (`schema`), and then passed to the
+//! JSON decoder.
 
 mod row;
 mod schema;
@@ -8,7 +10,7 @@ mod schema;
 mod tests;
 mod value;
 
-use self::row::{Part, RowWriter};
+use self::row::{RowPart, RowWriter};
 pub(in crate::format) use self::schema::DebeziumOptions;
 use super::decode::JsonDecoder;
 use super::{not_json, unframed};
@@ -19,23 +21,23 @@ use crate::encoding::text::Timestamps;
 use crate::format::{Columns, Decoder, Patterns, Unfit};
 use crate::options::OptionError;
 
-/// Reads changes as rows. It fills the columns [`DELETES`] and [`crate::changes::BEFORE`] if they are wanted.
+/// Decodes change records. It also fills the columns [`DELETES`] and [`crate::changes::BEFORE`] if they are used.
 #[derive(Debug)]
 pub(in crate::format) struct DebeziumDecoder {
     rows: JsonDecoder,
     writer: RowWriter,
     wants_deletions: bool,
-    /// Whether the last record was a deletion, which the next tombstone only repeats.
+    /// True if the last record was a deletion, which makes the following tombstone redundant.
     has_deleted: bool,
     unescaped: Vec<u8>,
 }
 
-/// The members of a record that matter, as JSON. A member that is `null` is left out.
+/// The relevant members of a record, as raw JSON. `null` members are `None`.
 #[derive(Debug, Default)]
 struct Envelope<'a> {
     schema: Option<&'a [u8]>,
     payload: Option<&'a [u8]>,
-    /// Whether it is `null`, or its payload is.
+    /// True if the record or its payload is `null`.
     is_tombstone: bool,
     operation: Option<&'a [u8]>,
     before: Option<&'a [u8]>,
@@ -61,7 +63,7 @@ impl DebeziumDecoder {
         }
         let mut members = Members::new(text)?;
         while let Some(name) = members.next_name(&mut self.unescaped)? {
-            // The schema is most of a record. A known one is compared, not scanned.
+            // The schema is most of a record. Comparing it with a cached one is faster than scanning it.
             let begin = members.scanner.at();
             if name != b"\"schema\"" || !self.writer.schemas().any(|known| members.scanner.pass_over(known)) {
                 members.scanner.value(&mut self.unescaped)?;
@@ -79,7 +81,7 @@ impl DebeziumDecoder {
         Ok(found)
     }
 
-    fn read(&mut self, parts: &[(Part, &[u8])]) -> Result<(), Unfit> {
+    fn read(&mut self, parts: &[(RowPart, &[u8])]) -> Result<(), Unfit> {
         self.rows.record(self.writer.write(parts)?)
     }
 }
@@ -93,34 +95,35 @@ impl Decoder for DebeziumDecoder {
             found = self.envelope(payload).map_err(malformed)?;
         }
         self.has_deleted = found.operation == Some(b"\"d\"");
-        let no_row = || Unfit::new("no row in `before` or `after`");
+        let no_row = || Unfit::new("the change record has no row in `before` or `after`");
         match found.operation.unwrap_or_default() {
             b"\"c\"" | b"\"r\"" | b"\"u\"" => {
                 self.writer.select(schema);
-                let after = (Part::Row, found.after.ok_or_else(no_row)?);
-                // An old key that cannot be read belongs to no row of the table.
+                let after = (RowPart::Row, found.after.ok_or_else(no_row)?);
+                // If the old key fails to decode, no row of the table can have it.
                 match found.before.filter(|_| self.writer.knows_key()) {
-                    Some(before) if self.read(&[after, (Part::OldKey, before)]).is_ok() => Ok(()),
+                    Some(before) if self.read(&[after, (RowPart::OldKey, before)]).is_ok() => Ok(()),
                     _ => self.read(&[after]),
                 }
             }
             b"\"d\"" if self.wants_deletions => {
                 self.writer.select(schema);
                 let before = found.before.ok_or_else(no_row)?;
-                // A value that cannot be read must not keep its row alive.
-                match self.read(&[(Part::DeletedRow, before)]) {
-                    Err(_) if self.writer.knows_key() => self.read(&[(Part::DeletedKey, before)]),
+                // An undecodable value must not prevent the deletion.
+                match self.read(&[(RowPart::DeletedRow, before)]) {
+                    Err(_) if self.writer.knows_key() => self.read(&[(RowPart::DeletedKey, before)]),
                     read => read,
                 }
             }
             // `m` is a message that an application wrote into the database's log.
             b"\"d\"" | b"\"m\"" => Ok(()),
             b"\"t\"" => Err(Unfit::new(
-                "the table was truncated in its database, and its rows stay here: run the job again from a new snapshot",
+                "the table was truncated in its database, but its rows remain in this job: rerun the job from \
+                 a new Debezium snapshot",
             )),
             b"" if found.is_tombstone => Ok(()),
-            b"" => Err(Unfit::new("no record of Debezium: it has no `op`")),
-            _ => Err(Unfit::new("unknown `op`: Debezium's are c, r, u, d, t and m")),
+            b"" => Err(Unfit::new("not a Debezium record: `op` is missing")),
+            _ => Err(Unfit::new("unknown `op`: expected c, r, u, d, t or m")),
         }
     }
 
@@ -134,8 +137,8 @@ impl Decoder for DebeziumDecoder {
         {
             let wrapped = found.schema.and(found.payload);
             self.writer.select(wrapped.and(found.schema));
-            // The record's key may have other columns than the table's. Then only the `d` before it deletes.
-            let _ = self.read(&[(Part::DeletedKey, wrapped.unwrap_or(key))]);
+            // The record's key may differ from the table's. In that case only the preceding `d` record deletes the row.
+            let _ = self.read(&[(RowPart::DeletedKey, wrapped.unwrap_or(key))]);
         }
     }
 
@@ -148,7 +151,7 @@ impl Decoder for DebeziumDecoder {
     }
 }
 
-/// The members of a JSON object, one after the other.
+/// An iterator over the members of a JSON object.
 struct Members<'a> {
     scanner: Scanner<'a>,
     is_first: bool,

@@ -1,4 +1,4 @@
-//! The types of Kafka Connect's schemas, and the options that stand in for them.
+//! Kafka Connect schema types, and the options that replace a missing schema.
 
 use std::collections::BTreeMap;
 
@@ -9,10 +9,10 @@ use crate::options::{OptionError, Options};
 
 const PREFIX: &str = "type.";
 
-/// How a value is encoded.
+/// The wire encoding of a value.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Encoding {
-    /// There is no schema, or it says no more than the JSON does.
+    /// There is no schema, or it adds nothing to the JSON type.
     Unknown,
     Text,
     /// Base64.
@@ -23,7 +23,7 @@ pub(super) enum Encoding {
     Timestamp(Unit),
     /// Units since midnight, or a duration.
     Time(Unit),
-    /// The base64 of a big-endian two's complement, of whose digits `scale` are behind the point.
+    /// A big-endian two's complement integer in base64, with `scale` fractional digits.
     Decimal {
         scale: i32,
     },
@@ -128,7 +128,7 @@ impl Encoding {
         field.map_or(&Encoding::Unknown, |(_, encoding)| encoding)
     }
 
-    /// The encoding within all levels of arrays.
+    /// The element encoding inside all levels of arrays.
     pub(super) fn innermost(&self) -> &Encoding {
         match self {
             Encoding::Array(element) => element.innermost(),
@@ -150,7 +150,7 @@ fn text<'a>(object: &'a Node<'_>, name: &str) -> Option<&'a str> {
     object.member(name)?.scalar()
 }
 
-/// The options of the format: what numbers and strings mean where no schema says it.
+/// The format options, which supply types for records without a schema.
 #[derive(Debug, Clone)]
 pub(in crate::format) struct DebeziumOptions {
     pub(super) timestamps: Timestamps,
@@ -166,14 +166,14 @@ impl DebeziumOptions {
         })
     }
 
-    /// The encodings that the options name, one for each column.
+    /// The encoding that the options set for each column.
     pub(super) fn encodings(&self, columns: &Schema) -> Result<Vec<Encoding>, OptionError> {
         let mut encodings = vec![Encoding::Unknown; columns.fields().len()];
         for (column, name) in &self.types {
             let wrong = |expected: &str| OptionError::new(format!("{PREFIX}{column}"), expected);
             let (index, field) = columns
                 .column_with_name(column)
-                .ok_or_else(|| wrong("the name of a column behind the point"))?;
+                .ok_or_else(|| wrong("the name of a declared column after `type.`"))?;
             encodings[index] = named(name, field.data_type()).ok_or_else(|| {
                 let names = TEMPORAL.map(|(name, _)| name).join(", ");
                 wrong(&format!("one of {names}, or Decimal for a DECIMAL"))

@@ -1,63 +1,63 @@
-//! Which column a name in a file or record means: the one of exactly that name; else the one that differs from it by nothing
-//! but the case of letters, unless two columns do.
+//! Matching of field names to columns. An exact match wins. Otherwise names match case-insensitively, unless that is
+//! ambiguous.
 
 use std::collections::{HashMap, HashSet};
 
 use super::{Columns, Unfit};
 
-/// How much of a list is told.
-const TOLD_MAX: usize = 20;
+/// The maximum number of names listed in an error.
+const LISTED_MAX: usize = 20;
 
-/// The columns of a source by their names.
+/// Looks up the columns of a source by name.
 #[derive(Debug)]
-pub(super) struct Names(Vec<Name>);
+pub(super) struct ColumnLookup(Vec<ColumnName>);
 
 #[derive(Debug)]
-struct Name {
+struct ColumnName {
     exact: String,
-    /// In small letters; none where another column has the same.
+    /// The lower-case name, or `None` if another column has the same.
     folded: Option<String>,
-    /// Its place among the columns that are wanted.
+    /// Its index among the used columns.
     wanted: Option<usize>,
 }
 
-/// What a name means.
+/// The result of a lookup.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Meaning {
-    /// A column that is wanted.
+pub(super) enum NameMatch {
+    /// An exact match with a used column.
     Column(usize),
-    /// The same, but for the case of letters: it counts where there is no exact name.
-    Like(usize),
-    /// A column that nobody wants.
+    /// A case-insensitive match with a used column. It applies only if no field matches exactly.
+    CaseInsensitive(usize),
+    /// A declared column that the job does not use.
     Unused,
     Unknown,
 }
 
-impl Names {
-    pub(super) fn new(columns: &Columns) -> Names {
+impl ColumnLookup {
+    pub(super) fn new(columns: &Columns) -> ColumnLookup {
         let declared = columns.declared().fields();
         let folded: Vec<_> = declared.iter().map(|field| field.name().to_lowercase()).collect();
-        let name = |(place, folded_name): (usize, &String)| Name {
+        let name = |(place, folded_name): (usize, &String)| ColumnName {
             exact: declared[place].name().clone(),
             folded: (folded.iter().filter(|other| *other == folded_name).count() == 1).then(|| folded_name.clone()),
             wanted: columns.wanted().index_of(declared[place].name()).ok(),
         };
-        Names(folded.iter().enumerate().map(name).collect())
+        ColumnLookup(folded.iter().enumerate().map(name).collect())
     }
 
-    pub(super) fn find(&self, name: &[u8]) -> Meaning {
+    pub(super) fn find(&self, name: &[u8]) -> NameMatch {
         if let Some(found) = self.0.iter().find(|known| known.exact.as_bytes() == name) {
-            return found.wanted.map_or(Meaning::Unused, Meaning::Column);
+            return found.wanted.map_or(NameMatch::Unused, NameMatch::Column);
         }
-        let like = |known: &&Name| known.folded.as_ref().is_some_and(|folded| same(folded, name));
+        let like = |known: &&ColumnName| known.folded.as_ref().is_some_and(|folded| same(folded, name));
         match self.0.iter().find(like) {
-            Some(found) => found.wanted.map_or(Meaning::Unused, Meaning::Like),
-            None => Meaning::Unknown,
+            Some(found) => found.wanted.map_or(NameMatch::Unused, NameMatch::CaseInsensitive),
+            None => NameMatch::Unknown,
         }
     }
 }
 
-/// Whether a name is the one in small letters.
+/// Returns true if `name` in lower case equals `folded`.
 fn same(folded: &str, name: &[u8]) -> bool {
     if name.is_ascii() {
         return folded.as_bytes().eq_ignore_ascii_case(name);
@@ -66,7 +66,7 @@ fn same(folded: &str, name: &[u8]) -> bool {
 }
 
 impl Columns {
-    /// The names of the columns under a header. An empty third name is `column_3`, and a second `a` is `a_2`.
+    /// Makes the names of a header unique. An empty third name becomes `column_3`, and a second `a` becomes `a_2`.
     pub(crate) fn header_names<'a>(header: impl IntoIterator<Item = &'a str>) -> Vec<String> {
         let header: Vec<&str> = header.into_iter().map(str::trim).collect();
         let mut taken: HashSet<String> = header.iter().map(|name| (*name).to_owned()).collect();
@@ -86,15 +86,15 @@ impl Columns {
         header.iter().enumerate().map(name).collect()
     }
 
-    /// For each column that is wanted the place of its name among those that a file has.
+    /// For each used column, its index among the field names `found`.
     ///
     /// # Errors
-    /// None of the declared columns is there.
+    /// If `found` contains none of the declared columns.
     pub fn places<'a>(&self, found: impl IntoIterator<Item = &'a str>) -> Result<Vec<Option<usize>>, Unfit> {
         let found: Vec<_> = found.into_iter().collect();
-        let names = Names::new(self);
+        let names = ColumnLookup::new(self);
         let meanings: Vec<_> = found.iter().map(|name| names.find(name.as_bytes())).collect();
-        if meanings.iter().all(|meaning| *meaning == Meaning::Unknown) && !names.0.is_empty() {
+        if meanings.iter().all(|meaning| *meaning == NameMatch::Unknown) && !names.0.is_empty() {
             let declared = self.declared().fields().iter().map(|field| field.name().as_str());
             return Err(Unfit::new(format!(
                 "expected the columns {}, found {}",
@@ -104,21 +104,21 @@ impl Columns {
         }
         let place = |column| {
             let of = |meaning| meanings.iter().position(|found| *found == meaning);
-            of(Meaning::Column(column)).or_else(|| of(Meaning::Like(column)))
+            of(NameMatch::Column(column)).or_else(|| of(NameMatch::CaseInsensitive(column)))
         };
         Ok((0..self.wanted().fields().len()).map(place).collect())
     }
 }
 
 fn list<'a>(names: impl ExactSizeIterator<Item = &'a str>) -> String {
-    let more = names.len().saturating_sub(TOLD_MAX);
-    let mut told: Vec<_> = names.take(TOLD_MAX).map(|name| format!("{name:?}")).collect();
+    let more = names.len().saturating_sub(LISTED_MAX);
+    let mut listed: Vec<_> = names.take(LISTED_MAX).map(|name| format!("{name:?}")).collect();
     if more > 0 {
-        told.push(format!("{more} more"));
+        listed.push(format!("{more} more"));
     }
-    match told.is_empty() {
+    match listed.is_empty() {
         true => "none".to_owned(),
-        false => told.join(", "),
+        false => listed.join(", "),
     }
 }
 
@@ -142,16 +142,16 @@ mod tests {
             Ok(vec![Some(2), Some(0), None])
         );
         assert_eq!(columns.places(["ID", "id", "Id"]), Ok(vec![None, Some(1), None]));
-        // Which of the two it is nobody can say.
+        // The name is ambiguous between two columns.
         assert_eq!(columns.places(["a", "id"]), Ok(vec![None, Some(1), None]));
         assert_eq!(columns.places(["a"]), Ok(vec![None, None, None]));
     }
 
     #[test]
     fn where_no_column_is_there_it_is_told_what_is() {
-        let told = columns(&["id", "name"], &[0]).places(["id;name"]).unwrap_err();
+        let listed = columns(&["id", "name"], &[0]).places(["id;name"]).unwrap_err();
         assert_eq!(
-            told.to_string(),
+            listed.to_string(),
             r#"expected the columns "id", "name", found "id;name""#
         );
     }
