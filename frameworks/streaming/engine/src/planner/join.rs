@@ -711,7 +711,7 @@ impl TimeBounds {
                 (*comparison, behind.checked_sub(before))
             }
             ((column, before), (other, behind)) if (column, other) == (left, right) => {
-                (Comparison::TURNED(*comparison), before.checked_sub(behind))
+                (comparison.turned(), before.checked_sub(behind))
             }
             _ => return false,
         };

@@ -354,14 +354,6 @@ impl Planner {
         Ok(())
     }
 
-    /// Returns true if all sources of a node are bounded.
-    pub(super) fn has_end(&self, node: usize) -> bool {
-        match &self.nodes[node].kind {
-            Kind::Source(spec) => crate::capabilities::has_end(&spec.options),
-            _ => self.nodes[node].inputs.iter().all(|input| self.has_end(*input)),
-        }
-    }
-
     /// Adds the nodes for OVER calls. Returns the result column of each call.
     pub(super) fn overs(
         &mut self,
