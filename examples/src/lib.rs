@@ -1,4 +1,4 @@
-//! Complete small programs: a web service, frameworks and an executor on the SDK.
+//! Example programs: a web service, a load generator, and frameworks and an executor built on the SDK.
 
 pub mod load;
 pub mod primes;

@@ -1,6 +1,6 @@
-//! A complete small framework: launches tasks that sleep, again where one is lost, and ends when all are done.
+//! A small, complete framework: launches tasks that sleep, relaunches lost ones, and exits when all have finished.
 //!
-//! It keeps no id, so each run is a new framework.
+//! It does not store its framework id, so each run is a new framework.
 
 use std::collections::HashSet;
 
@@ -81,7 +81,7 @@ impl Scheduler for Sleeper {
 /// Runs the framework until all its tasks are done.
 ///
 /// # Errors
-/// The master refuses the framework, or a task ended in a way that trying again does not help.
+/// The master rejects the framework, or a task fails in a way that a retry would not fix.
 pub async fn run(args: Args) -> anyhow::Result<()> {
     let command = format!("sleep {}", args.seconds);
     let sleeper = Sleeper {
@@ -94,7 +94,7 @@ pub async fn run(args: Args) -> anyhow::Result<()> {
     let options = Options::new(args.master, Framework::new("sleeper").role(args.role));
     let sleeper = proffer_sdk::run(sleeper, options)
         .await
-        .context("running the framework")?;
+        .context("the framework failed")?;
     tracing::info!(finished = sleeper.finished, "done");
     ensure!(
         sleeper.failure.is_none(),

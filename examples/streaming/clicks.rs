@@ -1,17 +1,17 @@
-//! Requests, failures and latencies by route and minute, from the access logs of the web service in `examples/src/web`: a job
-//! that runs for as long as the service does. `clicks.sql` computes the same.
+//! An unbounded job that computes requests, failures and latency by route and minute from the access logs of the web
+//! service in `examples/src/web`. `clicks.sql` computes the same.
 //!
 //! ```sh
 //! cargo run -p proffer-examples --example clicks -- '/srv/web/*/access.log' /tmp/clicks --local
 //! ```
-//! It follows the logs until it is interrupted (Ctrl-C). Without `--local` it prints how it is run on a cluster.
+//! It follows the logs until Ctrl-C. Without `--local` it prints how to run it on a cluster.
 
 use std::process::ExitCode;
 use std::time::Duration;
 
 use proffer_stream_engine::typed::{Destination, Job, Origin, Record, Timestamp, Window};
 
-/// A line of the access log, as far as it matters here.
+/// The fields of an access log line that the job uses.
 #[derive(Record)]
 struct Request {
     #[record(event_time)]
@@ -21,7 +21,7 @@ struct Request {
     latency_us: i64,
 }
 
-/// What becomes of a minute.
+/// The result for one route and minute.
 #[derive(Record)]
 struct Clicks {
     minute: Timestamp,
@@ -37,7 +37,8 @@ pub fn job(logs: &str, clicks: &str) -> Job {
     Job::new("clicks", move |flow| {
         let requests = Origin::<Request>::connector("files")
             .with("path", &logs)
-            // A minute is over when all logs are a second past it; one in which nothing is written for 5 s is not waited for.
+            // A window closes when all logs are one second past its end. A log that is idle for 5 s does not hold back
+            // the watermark.
             .disorder(Duration::from_secs(1))
             .idle_after(Duration::from_secs(5));
         flow.source("requests", requests)
@@ -64,7 +65,7 @@ pub fn job(logs: &str, clicks: &str) -> Job {
 fn main() -> ExitCode {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
     let [logs, clicks, ..] = &arguments[..] else {
-        eprintln!("expected two paths: of the access logs, and of a directory for the results");
+        eprintln!("expected two paths: the access logs, and a directory for the results");
         return ExitCode::from(2);
     };
     proffer_streaming::main(job(logs, clicks))

@@ -1,11 +1,11 @@
-//! Tells which cards are tried out: a small payment, and soon after it a large one. Such a pattern needs a memory of each card,
-//! and a timer that lets go of it.
+//! Detects card testing: a small payment soon followed by a large one. The pattern needs state for each card, and a
+//! timer that clears it.
 //!
 //! ```sh
 //! cargo run -p proffer-examples --example fraud -- '/srv/payments/*.json' /tmp/alerts --local
 //! ```
-//! The payments are lines such as `{"card": 7, "cents": 50, "at": "2026-03-01T12:00:00Z"}`; all of a card are in one file. The
-//! files are followed until the program is interrupted (Ctrl-C).
+//! The payments are lines such as `{"card": 7, "cents": 50, "at": "2026-03-01T12:00:00Z"}`, and all payments of a card
+//! are in one file. The files are followed until Ctrl-C.
 
 use std::process::ExitCode;
 use std::time::Duration;
@@ -13,19 +13,19 @@ use std::time::Duration;
 use proffer_stream_engine::typed::{Context, Destination, Job, Origin, Process, Record, Timer, Timestamp};
 use serde::{Deserialize, Serialize};
 
-/// What is read.
+/// An input record.
 #[derive(Debug, Clone, Record)]
 pub struct Payment {
-    /// Which card.
+    /// The card number.
     pub card: i64,
-    /// How much.
+    /// The amount.
     pub cents: i64,
-    /// When.
+    /// The time of the payment.
     #[record(event_time)]
     pub at: Timestamp,
 }
 
-/// What is told.
+/// An output record.
 #[derive(Debug, Clone, Record)]
 struct Alert {
     card: i64,
@@ -33,23 +33,23 @@ struct Alert {
     cents: i64,
 }
 
-/// Below this a payment may be a try.
+/// A payment below this amount may be a test of the card.
 pub const SMALL: i64 = 100;
-/// From this on it may be a fraud.
+/// A payment of at least this amount may be fraud.
 pub const LARGE: i64 = 50_000;
-/// For how long a try is remembered.
+/// How long a small payment is remembered.
 pub const SOON: Duration = Duration::from_secs(60);
 
-/// Looks for a large payment that is the next one after a small one, and soon.
-struct TriedOut;
+/// Detects a large payment that directly follows a small one within [`SOON`].
+struct CardTestingDetector;
 
-/// What is remembered of a card. It is in the job's snapshots, so that no restart forgets it.
+/// The state of one card. It is part of the job's snapshots, so it survives restarts.
 #[derive(Default, Serialize, Deserialize)]
 struct Suspicion {
     tried_at: Option<Timestamp>,
 }
 
-impl Process<i64, Payment> for TriedOut {
+impl Process<i64, Payment> for CardTestingDetector {
     type State = Suspicion;
     type Output = Alert;
 
@@ -72,7 +72,7 @@ impl Process<i64, Payment> for TriedOut {
         }
     }
 
-    /// Nothing came of it: the card need not be remembered.
+    /// No large payment followed in time, so clear the card's state.
     fn timer(&mut self, _: Timer, _: &mut Suspicion, context: &mut Context<'_, i64, Alert>) {
         context.forget();
     }
@@ -85,9 +85,9 @@ pub fn job(payments: &str, alerts: &str) -> Job {
         let payments = Origin::<Payment>::connector("files").with("path", &payments);
         flow.source("payments", payments)
             .key_by(|payment| payment.card)
-            .process(TriedOut)
+            .process(CardTestingDetector)
             .sink("alerts", Destination::connector("files").with("path", &alerts));
-        // What could not be read or used, with the reason.
+        // Records that could not be parsed or were rejected, with the reason.
         let rejected = Destination::connector("files").with("path", format!("{alerts}/rejected"));
         flow.dead_letters().sink("rejected", rejected);
     })
@@ -96,7 +96,7 @@ pub fn job(payments: &str, alerts: &str) -> Job {
 fn main() -> ExitCode {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
     let [payments, alerts, ..] = &arguments[..] else {
-        eprintln!("expected two paths: of the payments, and of a directory for the alerts");
+        eprintln!("expected two paths: the payments, and a directory for the alerts");
         return ExitCode::from(2);
     };
     proffer_streaming::main(job(payments, alerts))

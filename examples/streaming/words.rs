@@ -9,7 +9,7 @@ use std::process::ExitCode;
 
 use proffer_stream_engine::typed::{Destination, Job, Origin, Record};
 
-/// What comes out: its fields are the columns.
+/// An output record; its fields are the columns.
 #[derive(Record)]
 struct Counted {
     word: String,
@@ -20,7 +20,7 @@ struct Counted {
 pub fn job(texts: &str, counts: &str) -> Job {
     let (texts, counts) = (texts.to_owned(), counts.to_owned());
     Job::new("words", move |flow| {
-        // `raw` takes lines as they are. `bounded` lets the job end when all files are read.
+        // `raw` reads each line as a string. `bounded` makes the job finish when all files are read.
         let lines = Origin::<String>::connector("files")
             .with("path", &texts)
             .with("format", "raw")
@@ -31,7 +31,7 @@ pub fn job(texts: &str, counts: &str) -> Job {
                 let words = words.filter(|word| !word.is_empty()).map(str::to_lowercase);
                 words.collect::<Vec<String>>()
             })
-            // Equal words come to the same worker, wherever they were read.
+            // Equal words go to the same worker, wherever they were read.
             .key_by(|word| word.clone())
             .count()
             .map(|(word, times)| Counted {
@@ -45,9 +45,9 @@ pub fn job(texts: &str, counts: &str) -> Job {
 fn main() -> ExitCode {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
     let [texts, counts, ..] = &arguments[..] else {
-        eprintln!("expected two paths: of the texts, and of a directory for the counts");
+        eprintln!("expected two paths: the text files, and a directory for the counts");
         return ExitCode::from(2);
     };
-    // Runs the job here, or is one of its workers on a cluster, as the program was started.
+    // Runs the job locally or as one of its cluster workers, depending on how the program was started.
     proffer_streaming::main(job(texts, counts))
 }

@@ -62,7 +62,12 @@ fn check(file: &Path, program: Option<String>) -> Result<(), Failure> {
 
 /// Returns the program that recognizes the most settings in the file. The file name breaks a tie.
 fn detect_program(file: &Path) -> Result<&'static str, Failure> {
-    let count = |name: &&'static str| (proffer_settings::known(&command_line::program(name), file), *name);
+    let count = |name: &&'static str| {
+        (
+            proffer_settings::count_known_settings(&command_line::program(name), file),
+            *name,
+        )
+    };
     let known: Vec<_> = PROGRAMS.iter().map(count).collect();
     let most = known.iter().map(|(count, _)| *count).max();
     let best = known
@@ -153,7 +158,7 @@ fn show(output: &OutputArgs, program: &str, flags: Vec<OsString>) -> Result<(), 
     let mut command = command.mut_args(|flag| flag.required(false));
     let matches = command.try_get_matches_from_mut(arguments);
     let matches = matches.unwrap_or_else(|error| error.exit());
-    origins.know(&command, &matches);
+    origins.record(&command, &matches);
     let row = |setting: &Effective| {
         let flag = proffer_settings::settings(&command).find(|flag| flag.get_long() == Some(&setting.name))?;
         Some(SettingRow {

@@ -1,4 +1,4 @@
-//! The framework that counts primes, and its executor, as a program of its own.
+//! Standalone binary of the prime-counting framework and its executor.
 
 use clap::Parser;
 use proffer_examples::primes::{self, Args};

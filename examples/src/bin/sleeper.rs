@@ -1,4 +1,4 @@
-//! The framework whose tasks sleep, as a program of its own.
+//! Standalone binary of the sleeper framework.
 
 use clap::Parser;
 use proffer_examples::sleeper::{self, Args};

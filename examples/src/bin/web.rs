@@ -1,4 +1,4 @@
-//! The example web server as a program of its own.
+//! Standalone binary of the example web server.
 
 use clap::Parser;
 use proffer_examples::web::{self, Args};

@@ -1,4 +1,4 @@
-//! The keep-alive connections of one driver, one to each endpoint that it has used.
+//! The keep-alive connections of one load driver, one for each endpoint.
 
 use std::collections::HashMap;
 use std::time::Duration;
@@ -14,17 +14,16 @@ use tokio::time::timeout;
 
 use super::Target;
 
-/// How long a connect may take.
-const CONNECT: Duration = Duration::from_secs(2);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// How one attempt to send a request ended.
+/// The outcome of one attempt to send a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Outcome {
-    /// No byte of it was sent. It may be sent elsewhere.
+    /// Nothing was sent, so it is safe to retry elsewhere.
     NotSent,
-    /// It may have been seen by the server, and no whole response came.
+    /// The server may have received it, but no complete response arrived.
     Ambiguous,
-    /// The whole response came, with this status.
+    /// A complete response arrived, with this status.
     Answered(u16),
 }
 
@@ -32,8 +31,8 @@ pub(super) enum Outcome {
 pub(super) struct Connections {
     endpoints: watch::Receiver<Vec<String>>,
     open: HashMap<String, Connection>,
-    /// Index of the endpoint whose turn it is.
-    turn: usize,
+    /// Round-robin position in the endpoints.
+    cursor: usize,
 }
 
 #[derive(Debug)]
@@ -49,15 +48,15 @@ impl Drop for Connection {
 }
 
 impl Connections {
-    pub(super) fn new(endpoints: watch::Receiver<Vec<String>>, turn: usize) -> Self {
+    pub(super) fn new(endpoints: watch::Receiver<Vec<String>>, cursor: usize) -> Self {
         Self {
             endpoints,
             open: HashMap::new(),
-            turn,
+            cursor,
         }
     }
 
-    /// Sends one request to the endpoint whose turn it is.
+    /// Sends one request to the next endpoint.
     pub(super) async fn send(&mut self, target: &Target, number: u64, id: &str, limit: Duration) -> Outcome {
         let Some(endpoint) = self.pick() else {
             return Outcome::NotSent;
@@ -82,23 +81,26 @@ impl Connections {
     fn pick(&mut self) -> Option<String> {
         let endpoints = self.endpoints.borrow_and_update();
         self.open.retain(|endpoint, _| endpoints.contains(endpoint));
-        self.turn = self.turn.wrapping_add(1);
-        endpoints.get(self.turn % endpoints.len().max(1)).cloned()
+        self.cursor = self.cursor.wrapping_add(1);
+        endpoints.get(self.cursor % endpoints.len().max(1)).cloned()
     }
 
-    /// Takes the open connection, or makes one.
+    /// Takes the open connection to an endpoint, or opens one.
     async fn connected(&mut self, endpoint: &str) -> Option<Connection> {
         if let Some(mut connection) = self.open.remove(endpoint)
             && connection.requests.ready().await.is_ok()
         {
             return Some(connection);
         }
-        let stream = timeout(CONNECT, TcpStream::connect(endpoint)).await.ok()?.ok()?;
+        let stream = timeout(CONNECT_TIMEOUT, TcpStream::connect(endpoint))
+            .await
+            .ok()?
+            .ok()?;
         stream.set_nodelay(true).ok()?;
         let (requests, io) = http1::handshake(TokioIo::new(stream)).await.ok()?;
         let io = tokio::spawn(async move {
             if let Err(error) = io.await {
-                tracing::debug!(%error, "connection of the load ended early");
+                tracing::debug!(%error, "a load connection closed with an error");
             }
         });
         Some(Connection { requests, io })
@@ -108,7 +110,7 @@ impl Connections {
 async fn exchange(requests: &mut SendRequest<Full<Bytes>>, request: hyper::Request<Full<Bytes>>) -> Outcome {
     let response = match requests.try_send_request(request).await {
         Ok(response) => response,
-        // The message comes back only when the connection had not begun to write it.
+        // Hyper returns the request only if it had not begun to write it.
         Err(mut error) => return error.take_message().map_or(Outcome::Ambiguous, |_| Outcome::NotSent),
     };
     let status = response.status().as_u16();

@@ -1,4 +1,4 @@
-//! What a load asks for.
+//! The request mix of the load generator.
 
 use bytes::Bytes;
 use http_body_util::Full;
@@ -9,7 +9,7 @@ use hyper::{Method, Request, header};
 pub struct Target {
     /// The pattern under which the web server logs it.
     pub route: &'static str,
-    /// How the request is made from its number.
+    /// Builds the request from its sequence number.
     make: fn(u64) -> (Method, String, Bytes),
 }
 
@@ -57,7 +57,7 @@ impl Target {
     }
 }
 
-/// Mostly items, some orders, now and then something slow.
+/// Returns a mix of mostly item requests, some orders, and a few slow requests.
 pub fn default_mix() -> Vec<Target> {
     let (home, item, order, slow) = (Target::HOME, Target::ITEM, Target::ORDER, Target::SLOW);
     vec![item, item, order, item, home, item, item, order, item, slow]

@@ -23,10 +23,10 @@ pub use report::{Comparison, Report};
 
 use connection::{Connections, Outcome};
 
-/// How long a driver waits before it looks again when there is no endpoint or none lets it connect.
+/// Delay before a retry when no endpoint accepts a connection.
 const RETRY: Duration = Duration::from_millis(10);
 
-/// When a load ends by itself.
+/// The condition that ends a load.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Limit {
     /// After exactly this many answered requests. Ambiguous ones are replaced by new ones.
@@ -35,20 +35,20 @@ pub enum Limit {
     Elapsed(Duration),
 }
 
-/// What to drive, and how hard.
+/// The configuration of a load.
 #[derive(Clone, Debug)]
 pub struct Config {
-    /// Requests in flight at a time; each one has a connection to every endpoint at most.
+    /// Number of concurrent requests. Each driver has at most one connection to each endpoint.
     pub concurrency: usize,
-    /// When the load ends by itself.
+    /// When the load ends.
     pub limit: Limit,
-    /// Requests a second over all connections; as fast as answers come where absent.
+    /// Total requests per second; `None` for no rate limit.
     pub rate: Option<f64>,
-    /// Beginning of every request id. Unique per load, or comparison with logs means nothing.
+    /// Prefix of every request id. It must be unique per load for the comparison with logs.
     pub prefix: String,
     /// How long a response may take before its request is ambiguous.
     pub timeout: Duration,
-    /// What is asked for, in turn.
+    /// The requests to send, in round-robin order.
     pub mix: Vec<Target>,
     /// Ends the load when no request was answered for this long.
     pub give_up_after: Duration,
@@ -69,18 +69,18 @@ impl Config {
     }
 }
 
-/// Counts of a load under way, for progress displays.
+/// Counters of a running load, for progress displays.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Progress {
     /// Requests handed to a connection.
     pub sent: u64,
-    /// Requests with a whole response.
+    /// Requests with a complete response.
     pub answered: u64,
-    /// Requests of which nobody knows whether a server saw them.
+    /// Requests that a server may or may not have received.
     pub ambiguous: u64,
 }
 
-/// A load under way. Dropping it ends it.
+/// A running load. Dropping it aborts it.
 #[derive(Debug)]
 pub struct Load {
     shared: Arc<Shared>,
@@ -88,7 +88,7 @@ pub struct Load {
 }
 
 impl Load {
-    /// Begins to drive requests at `endpoints`, each `host:port`; the set may change and be empty for a while.
+    /// Starts sending requests to `endpoints`, each `host:port`. The set may change, and may be empty for a while.
     pub fn start(config: Config, endpoints: watch::Receiver<Vec<String>>) -> Self {
         let begun = Instant::now();
         let shared = Arc::new(Shared::new(config, begun));
@@ -108,7 +108,7 @@ impl Load {
         }
     }
 
-    /// Lets requests in flight end and begins no new ones.
+    /// Stops sending new requests, and lets those in flight complete.
     pub fn stop(&self) {
         self.shared.stopped.store(true, Relaxed);
     }
@@ -127,19 +127,19 @@ impl Load {
     }
 }
 
-/// Drives one load from beginning to end.
+/// Runs a load to completion.
 pub fn run(config: Config, endpoints: watch::Receiver<Vec<String>>) -> impl Future<Output = Report> {
     Load::start(config, endpoints).finish()
 }
 
-/// What the drivers of one load share.
+/// State shared by the drivers of one load.
 #[derive(Debug)]
 struct Shared {
     config: Config,
     begun: Instant,
-    /// Requests that may still be begun, where the limit is a number.
+    /// Number of requests that may still be started under [`Limit::Answered`].
     budget: AtomicU64,
-    /// The number of the next request, and with a rate its time.
+    /// The next request's number, which also determines its start time under a rate limit.
     next: AtomicU64,
     sent: AtomicU64,
     answered: AtomicU64,
@@ -178,7 +178,7 @@ impl Shared {
         elapsed || self.stopped.load(Relaxed) || silent_ms >= give_up_ms
     }
 
-    /// Takes the right to begin one request.
+    /// Takes one request from the budget.
     fn take(&self) -> bool {
         self.budget
             .fetch_update(Relaxed, Relaxed, |left| left.checked_sub(1))
@@ -204,14 +204,14 @@ async fn drive(shared: Arc<Shared>, mut connections: Connections) -> Report {
         let number = shared.next.fetch_add(1, Relaxed);
         shared.pace(number).await;
         if !request(&shared, &mut connections, number, &mut report).await {
-            // Others may have left when the budget was empty; this driver stays and takes what it gives back.
+            // Other drivers may have exited on an empty budget, so this one continues and uses the returned request.
             shared.give_back();
         }
     }
     report
 }
 
-/// Sends one request, to one endpoint after the other until one takes it. Tells whether it was answered.
+/// Sends one request, trying the endpoints in turn until one accepts it. Returns true if it was answered.
 async fn request(shared: &Shared, connections: &mut Connections, number: u64, report: &mut Report) -> bool {
     let Some(target) = usize::try_from(number)
         .ok()

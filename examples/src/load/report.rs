@@ -1,25 +1,25 @@
-//! What a load did, and how that compares with what the servers logged.
+//! The results of a load, and their comparison with the servers' access logs.
 
 use std::collections::{BTreeMap, HashSet};
 use std::time::Duration;
 
 use hdrhistogram::Histogram;
 
-/// The longest latency that is told apart from longer ones, in microseconds.
+/// Upper bound of the latency histogram, in microseconds.
 const LATENCY_US_MAX: u64 = 120_000_000;
 
-/// What a load did.
+/// The results of a load.
 #[derive(Clone, Debug)]
 pub struct Report {
-    /// Beginning of every request id of the load.
+    /// Prefix of every request id.
     pub prefix: String,
-    /// Requests with a whole response.
+    /// Requests with a complete response.
     pub answered: u64,
     /// Answered requests by status.
     pub statuses: BTreeMap<u16, u64>,
     /// Answered requests by the pattern of their route.
     pub routes: BTreeMap<&'static str, u64>,
-    /// Ids of the requests of which nobody knows whether a server saw them.
+    /// Ids of the requests that a server may or may not have received.
     pub ambiguous: Vec<String>,
     /// How long the load took.
     pub elapsed: Duration,
@@ -27,7 +27,7 @@ pub struct Report {
     latencies_us: Histogram<u64>,
 }
 
-/// The answered requests of a load beside the ids in the servers' logs.
+/// The differences between a load's requests and the ids in the servers' logs.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Comparison {
     /// Lines of this load in the logs.
@@ -43,7 +43,7 @@ pub struct Comparison {
 }
 
 impl Comparison {
-    /// Whether every answered request is logged once, and nothing else but ambiguous ones is.
+    /// Returns true if every answered request is logged exactly once, and any other logged request is an ambiguous one.
     pub fn equal(&self) -> bool {
         self.missing.is_empty() && self.repeated.is_empty() && self.unknown.is_empty()
     }
@@ -87,17 +87,17 @@ impl Report {
             .expect("all parts have the same bounds");
     }
 
-    /// The latency, in microseconds, that `quantile` (0 to 1) of the answered requests did not exceed.
+    /// Returns a latency quantile (0 to 1) of the answered requests, in microseconds.
     pub fn latency_us(&self, quantile: f64) -> u64 {
         self.latencies_us.value_at_quantile(quantile)
     }
 
-    /// Ids of the requests with a whole response.
+    /// Ids of the requests with a complete response.
     pub fn answered_ids(&self) -> impl Iterator<Item = String> {
         self.numbers.iter().map(|number| format!("{}-{number}", self.prefix))
     }
 
-    /// Compares with the ids that the servers logged. Ids of other loads are passed over.
+    /// Compares the requests with the ids that the servers logged. Ids of other loads are ignored.
     pub fn compare<'a>(&self, logged: impl IntoIterator<Item = &'a str>) -> Comparison {
         let mut comparison = Comparison::default();
         let answered: HashSet<String> = self.answered_ids().collect();

@@ -3,7 +3,7 @@
 use std::io::{Read as _, Write as _};
 
 use super::*;
-use crate::web::access::{self, AccessLog};
+use crate::web::access_log::{self, AccessLog};
 
 fn endpoints(ports: &[u16]) -> (watch::Sender<Vec<String>>, watch::Receiver<Vec<String>>) {
     watch::channel(ports.iter().map(|port| format!("127.0.0.1:{port}")).collect())
@@ -43,7 +43,7 @@ async fn with_servers<F: Future<Output = ()>>(
 
 fn logged_ids(logs: &[std::path::PathBuf]) -> Vec<String> {
     logs.iter()
-        .flat_map(|log| access::read(log).unwrap())
+        .flat_map(|log| access_log::read(log).unwrap())
         .map(|line| line.id)
         .collect()
 }
@@ -62,7 +62,11 @@ async fn answers_are_counted_exactly_and_spread_over_the_endpoints() {
         assert!(comparison.equal(), "{comparison:?}");
         assert_eq!(comparison.logged, 500);
         for log in &logs {
-            assert!(access::read(log).unwrap().len() > 50, "{} got its share", log.display());
+            assert!(
+                access_log::read(log).unwrap().len() > 50,
+                "{} got its share",
+                log.display()
+            );
         }
     })
     .await;

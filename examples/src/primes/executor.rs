@@ -1,4 +1,4 @@
-//! The executor: counts each task's part in a thread.
+//! The executor: counts the primes in each task's range on a thread.
 
 use std::collections::HashMap;
 use std::ops::Range;
@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use proffer_proto::v1::{KillPolicy, TaskId, TaskInfo, TaskState, TaskStatus};
 use proffer_sdk::executor::{Context, Executor, Options};
 
-/// A thread's result; none where it was told to stop.
+/// A thread's result; `primes` is `None` if the task was killed.
 struct Counted {
     task_id: TaskId,
     primes: Option<usize>,
@@ -16,7 +16,7 @@ struct Counted {
 
 #[derive(Default)]
 struct Counter {
-    /// Set for those that are to stop.
+    /// The cancellation flag of each running task.
     stops: HashMap<TaskId, Arc<AtomicBool>>,
 }
 
@@ -25,7 +25,7 @@ impl Executor for Counter {
 
     async fn launch(&mut self, context: &mut Context<Counted>, task: TaskInfo) {
         let Some(part) = super::read(task.data()) else {
-            return context.failed(&task.task_id, "its data are not FROM..TO");
+            return context.failed(&task.task_id, "the task's data is not a range FROM..TO");
         };
         context.running(&task.task_id);
         let stop = Arc::new(AtomicBool::new(false));
@@ -36,7 +36,7 @@ impl Executor for Counter {
                 task_id: task.task_id,
                 primes: count(part, &stop),
             };
-            // Nobody listens only where the executor ends.
+            // The receiver is gone only when the executor shuts down.
             let _ = sender.send(counted);
         });
     }
@@ -59,7 +59,7 @@ impl Executor for Counter {
     }
 }
 
-/// Runs the executor that the environment describes until it is shut down.
+/// Runs the executor, configured by its environment, until it is shut down.
 pub(super) async fn run() -> anyhow::Result<()> {
     proffer_sdk::executor::run(Counter::default(), Options::from_environment()?).await?;
     Ok(())

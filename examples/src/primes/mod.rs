@@ -1,7 +1,7 @@
-//! A framework with a custom executor: counts primes in parts, each of which is a task of a process that stays.
+//! An example framework with a custom executor, which counts primes in ranges of numbers.
 //!
-//! The same program is both: the scheduler divides the numbers and adds up, and each agent runs it once more, as the executor,
-//! which counts the parts that it is given in threads of its own. A part that is lost is counted again.
+//! One program is both scheduler and executor. The scheduler splits the numbers into ranges and sums the results. Each
+//! agent runs the program as a long-lived executor, which counts each range on a thread. A lost range is counted again.
 
 mod executor;
 mod scheduler;
@@ -11,50 +11,50 @@ use std::ops::Range;
 use anyhow::Context as _;
 use proffer_sdk::Masters;
 
-/// Counts primes, each part of the numbers in a task.
+/// Counts primes, with one task for each range of numbers.
 #[derive(Debug, Clone, clap::Parser)]
 #[command(name = "primes", version)]
 pub struct Args {
     /// The masters, as `host:port,host:port`.
     #[arg(long, default_value = "127.0.0.1:5050", env = "PROFFER_MASTER")]
     pub master: Masters,
-    /// Numbers below this are looked at.
+    /// Count the primes below this number.
     #[arg(long, default_value_t = 1_000_000)]
     pub below: u64,
-    /// How many parts they are divided into.
+    /// Number of ranges, and so of tasks.
     #[arg(long, default_value_t = 20)]
     pub parts: u64,
-    /// The shell command that starts the executor on an agent; this program there, unless told otherwise.
+    /// Shell command that starts the executor on an agent; by default this program at the same path.
     #[arg(long)]
     pub executor_command: Option<String>,
-    /// Be the executor: what an agent starts.
+    /// Run as the executor; agents pass this flag.
     #[arg(long)]
     pub as_executor: bool,
 }
 
-/// Runs the framework until all is counted, or the executor until it is shut down, on a runtime of its own.
+/// Runs the scheduler or the executor on a new runtime.
 ///
 /// # Errors
-/// The master refuses the framework, a part cannot be counted, or the environment is not that of an executor.
+/// The master rejects the framework, a task fails, or the executor's environment is missing.
 pub fn main_with(args: Args) -> anyhow::Result<()> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     if args.as_executor {
         return runtime.block_on(executor::run());
     }
     let primes = runtime.block_on(run(args))?;
-    tracing::info!(primes, "all is counted");
+    tracing::info!(primes, "finished counting");
     Ok(())
 }
 
-/// Runs the framework, and says how many primes there are.
+/// Runs the framework and returns the number of primes.
 ///
 /// # Errors
-/// The master refuses the framework, or a part cannot be counted.
+/// The master rejects the framework, or a task fails.
 pub async fn run(args: Args) -> anyhow::Result<u64> {
     let command = match args.executor_command {
         Some(command) => command,
         None => {
-            let program = std::env::current_exe().context("find this program")?;
+            let program = std::env::current_exe().context("failed to find the current executable")?;
             format!("exec '{}' --as-executor", program.display())
         }
     };
@@ -69,7 +69,7 @@ fn parts(below: u64, count: u64) -> Vec<Range<u64>> {
         .collect()
 }
 
-/// As the data of a task.
+/// Encodes a range as task data.
 fn write(part: &Range<u64>) -> String {
     format!("{}..{}", part.start, part.end)
 }

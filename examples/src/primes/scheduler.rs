@@ -1,4 +1,4 @@
-//! The scheduler: hands parts to executors, and adds up what they say.
+//! The scheduler: assigns ranges to executors and sums their results.
 
 use std::collections::HashMap;
 use std::ops::Range;
@@ -82,9 +82,9 @@ pub(super) async fn run(masters: Masters, parts: Vec<Range<u64>>, command: Strin
     let options = Options::new(masters, Framework::new("primes"));
     let primes = proffer_sdk::run(primes, options)
         .await
-        .context("running the framework")?;
+        .context("the framework failed")?;
     match primes.failure {
-        Some(failure) => bail!("a part ended with {failure}"),
+        Some(failure) => bail!("a task ended with {failure}"),
         None => Ok(primes.sum),
     }
 }

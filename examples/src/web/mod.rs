@@ -1,10 +1,10 @@
-//! A small HTTP/1.1 server that behaves like a service somebody depends on: keep-alive, an access log, an orderly end.
+//! A small HTTP/1.1 server with keep-alive, an access log and graceful shutdown.
 //!
-//! Every request except those to `/health` and `/bind` leaves exactly one line in the access log *before* its response
-//! leaves: whoever has the response knows that the line is in the file. A request whose line cannot be written gets no
-//! response at all; its connection is closed.
+//! Every request except those to `/health` and `/bind` is written to the access log *before* its response is sent, so a
+//! client that has a response knows that the line exists. If the line cannot be written, the connection is closed
+//! without a response.
 
-pub mod access;
+pub mod access_log;
 mod routes;
 
 use std::future::Future;
@@ -25,25 +25,25 @@ use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::Semaphore;
 use tokio::task::LocalSet;
 
-use access::AccessLog;
+use access_log::AccessLog;
 
 /// Connections served at a time; more wait in the kernel's backlog.
 const CONNECTIONS_MAX: usize = 1_024;
 
-/// How long requests in flight may take to end after SIGTERM.
+/// How long requests in flight may take to complete after SIGTERM.
 const DRAIN: Duration = Duration::from_secs(5);
 
-/// How long a connection may take to send the head of a request, and so how long it may idle.
+/// Timeout for reading a request's headers, which is also the idle timeout of a connection.
 const HEADER_READ: Duration = Duration::from_secs(75);
 
 /// A small web server with an access log
 #[derive(Clone, Debug, clap::Parser)]
 #[command(name = "web", version)]
 pub struct Args {
-    /// TCP port to listen at; 0 lets the kernel choose
+    /// TCP port to listen on; 0 lets the kernel choose
     #[arg(long, env = "PORT0")]
     pub port: u16,
-    /// Address to listen at
+    /// Address to listen on
     #[arg(long, default_value = "0.0.0.0")]
     pub host: IpAddr,
     /// File to which one JSON line per request is appended
@@ -67,15 +67,15 @@ async fn run(args: Args) -> anyhow::Result<()> {
     let mut terminate = signal(SignalKind::terminate())?;
     let mut interrupt = signal(SignalKind::interrupt())?;
     let log = AccessLog::open(&args.access_log, args.instance)
-        .with_context(|| format!("open the access log {}", args.access_log.display()))?;
+        .with_context(|| format!("failed to open the access log {}", args.access_log.display()))?;
     let address = SocketAddr::new(args.host, args.port);
     let listener = TcpListener::bind(address)
         .await
-        .with_context(|| format!("listen at {address}"))?;
+        .with_context(|| format!("failed to listen on {address}"))?;
     let address = listener.local_addr()?;
-    tracing::info!(%address, "web server listens");
+    tracing::info!(%address, "web server is listening");
     if let Some(path) = &args.address_file {
-        write_atomically(path, address.to_string()).with_context(|| format!("write {}", path.display()))?;
+        write_atomically(path, address.to_string()).with_context(|| format!("failed to write {}", path.display()))?;
     }
     serve(listener, log, async move {
         tokio::select! {
@@ -84,11 +84,11 @@ async fn run(args: Args) -> anyhow::Result<()> {
         }
     })
     .await;
-    tracing::info!("web server ended");
+    tracing::info!("web server stopped");
     Ok(())
 }
 
-/// Serves connections until `shutdown` completes, then lets requests in flight end.
+/// Serves connections until `shutdown` completes, then drains the requests in flight.
 ///
 /// Must run inside a [`LocalSet`].
 pub async fn serve(listener: TcpListener, log: AccessLog, shutdown: impl Future<Output = ()>) {
@@ -123,14 +123,14 @@ pub async fn serve(listener: TcpListener, log: AccessLog, shutdown: impl Future<
         let connection = graceful.watch(connection);
         tokio::task::spawn_local(async move {
             if let Err(error) = connection.await {
-                tracing::debug!(%error, "connection ended early");
+                tracing::debug!(%error, "connection closed with an error");
             }
             drop(permit);
         });
     }
     drop(listener);
     if tokio::time::timeout(DRAIN, graceful.shutdown()).await.is_err() {
-        tracing::warn!("requests in flight were cut off");
+        tracing::warn!("shutdown timed out; aborting requests in flight");
     }
 }
 

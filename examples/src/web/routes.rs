@@ -1,4 +1,4 @@
-//! The routes: from a request to its response, with its line in the access log between the two.
+//! Request handlers of the example web server.
 
 use std::collections::HashMap;
 use std::io;
@@ -12,7 +12,7 @@ use hyper::body::Incoming;
 use hyper::{Method, Request, Response, StatusCode, header};
 use serde_json::{Value, json};
 
-use super::access::{AccessLog, Entry};
+use super::access_log::{AccessLog, Entry};
 
 /// The largest body of an order, in bytes.
 const BODY_BYTES_MAX: usize = 64 * 1024;
@@ -23,7 +23,7 @@ const SLOW_MS_MAX: u64 = 60_000;
 /// The longest `x-request-id` that is logged, in bytes.
 const ID_BYTES_MAX: usize = 128;
 
-/// What a route answers.
+/// A handler's response.
 struct Answer {
     route: &'static str,
     status: StatusCode,
@@ -55,7 +55,7 @@ impl Answer {
     }
 }
 
-/// Answers one request. An error closes the connection without a response.
+/// Handles and logs one request. An error closes the connection without a response.
 pub(super) async fn answer(log: Rc<AccessLog>, request: Request<Incoming>) -> io::Result<Response<Full<Bytes>>> {
     let begun = Instant::now();
     let method = request.method().clone();
@@ -73,7 +73,7 @@ pub(super) async fn answer(log: Rc<AccessLog>, request: Request<Incoming>) -> io
             id: &id,
         };
         log.append(entry)
-            .inspect_err(|error| tracing::error!(%error, "append to the access log"))?;
+            .inspect_err(|error| tracing::error!(%error, "failed to append to the access log"))?;
     }
     let mut response = Response::new(Full::new(Bytes::from(answer.body.to_string())));
     *response.status_mut() = answer.status;
@@ -107,7 +107,7 @@ async fn route(request: Request<Incoming>) -> io::Result<Answer> {
 }
 
 fn not_allowed(route: &'static str, accepted: &str) -> Answer {
-    let body = json!({ "error": format!("method: accepted is {accepted}"), "field": "method" });
+    let body = json!({ "error": format!("method: expected {accepted}"), "field": "method" });
     Answer::new(route, StatusCode::METHOD_NOT_ALLOWED, body)
 }
 
@@ -121,7 +121,7 @@ fn items(item: &str) -> Answer {
                 json!({ "item": n, "name": format!("item {n}"), "price_cents": price_cents }),
             )
         }
-        Err(_) => Answer::rejected(ROUTE, "n", "a number from 0 is accepted"),
+        Err(_) => Answer::rejected(ROUTE, "n", "expected a non-negative integer"),
     }
 }
 
@@ -130,22 +130,18 @@ async fn order(body: Incoming) -> io::Result<Answer> {
     let body = match Limited::new(body, BODY_BYTES_MAX).collect().await {
         Ok(body) => body.to_bytes(),
         Err(error) if error.is::<http_body_util::LengthLimitError>() => {
-            return Ok(Answer::rejected(ROUTE, "body", "at most 65536 bytes are accepted"));
+            return Ok(Answer::rejected(ROUTE, "body", "expected at most 65536 bytes"));
         }
         Err(error) => return Err(io::Error::other(error)),
     };
     let Ok(order) = serde_json::from_slice::<Value>(&body) else {
-        return Ok(Answer::rejected(ROUTE, "body", "JSON is accepted"));
+        return Ok(Answer::rejected(ROUTE, "body", "expected JSON"));
     };
     let Some(item) = order["item"].as_u64() else {
-        return Ok(Answer::rejected(ROUTE, "item", "a number from 0 is accepted"));
+        return Ok(Answer::rejected(ROUTE, "item", "expected a non-negative integer"));
     };
     let Some(quantity @ 1..=1_000) = order["quantity"].as_u64() else {
-        return Ok(Answer::rejected(
-            ROUTE,
-            "quantity",
-            "a number from 1 to 1000 is accepted",
-        ));
+        return Ok(Answer::rejected(ROUTE, "quantity", "expected a number from 1 to 1000"));
     };
     Ok(Answer::new(
         ROUTE,
@@ -162,7 +158,7 @@ async fn slow(query: &HashMap<String, String>) -> Answer {
             tokio::time::sleep(Duration::from_millis(ms)).await;
             Answer::ok(ROUTE, json!({ "slept_ms": ms }))
         }
-        _ => Answer::rejected(ROUTE, "ms", "a number from 0 to 60000 is accepted"),
+        _ => Answer::rejected(ROUTE, "ms", "expected a number from 0 to 60000"),
     }
 }
 
@@ -171,7 +167,7 @@ fn bind(query: &HashMap<String, String>) -> Answer {
     const ROUTE: &str = "/bind";
     let port = query.get("port").and_then(|port| port.parse::<u16>().ok());
     let Some(port @ 1..) = port else {
-        return Answer::rejected(ROUTE, "port", "a number from 1 to 65535 is accepted");
+        return Answer::rejected(ROUTE, "port", "expected a number from 1 to 65535");
     };
     match TcpListener::bind((Ipv4Addr::UNSPECIFIED, port)) {
         Ok(_) => Answer::ok(ROUTE, json!({ "port": port, "bound": true, "errno": null })),

@@ -7,7 +7,7 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 use tokio::sync::oneshot;
 
-use super::access::Line;
+use super::access_log::Line;
 use super::*;
 
 struct Server {
@@ -44,7 +44,7 @@ impl Server {
     }
 
     fn lines(&self) -> Vec<Line> {
-        access::read(&self.log).unwrap()
+        access_log::read(&self.log).unwrap()
     }
 }
 
@@ -148,7 +148,7 @@ async fn a_request_in_flight_is_answered_after_the_stop() {
         server.stop.send(()).unwrap();
         assert_eq!(slow.await.unwrap(), 200);
         server.ended.await.unwrap();
-        assert_eq!(access::read(&server.log).unwrap().len(), 3);
+        assert_eq!(access_log::read(&server.log).unwrap().len(), 3);
     })
     .await;
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::fs;
 
-use proffer_examples::web::access::Line;
+use proffer_examples::web::access_log::Line;
 use proffer_stream_engine::key::mix;
 use serde::Deserialize;
 

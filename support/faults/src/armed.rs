@@ -1,7 +1,7 @@
-//! What happens at the places, as a test says: `place=action@hit`, several separated by `;`.
+//! Failpoint actions that tests configure, as `name=action@hit`, separated by `;`.
 //!
-//! The actions are `end`, as `kill -9` does; `error(28)`, with a number of the system; and `wait(50)`, milliseconds. They
-//! happen at the hit of that number, counted from 1; without one at every hit.
+//! The actions are `end` (SIGKILL), `error(28)` (an errno) and `wait(50)` (milliseconds). An action fires at the given
+//! hit, counted from 1, or at every hit if there is none.
 
 use std::io;
 use std::path::PathBuf;
@@ -17,16 +17,16 @@ static ARMED: OnceLock<Armed> = OnceLock::new();
 struct Armed {
     from_start: Vec<Fault>,
     file: Option<PathBuf>,
-    /// What the file said last.
+    /// The file's last content, and the faults parsed from it.
     from_file: Mutex<(String, Vec<Fault>)>,
 }
 
-/// One thing that is to happen.
+/// An action at a failpoint.
 #[derive(Debug)]
 struct Fault {
     place: String,
     action: Action,
-    /// None for every hit.
+    /// `None` fires at every hit.
     at_hit: Option<u64>,
     hits: AtomicU64,
 }
@@ -38,17 +38,19 @@ enum Action {
     Wait(Duration),
 }
 
-/// Says, once, what is to happen in this process: what `text` says from now on, and what the file says as soon as there is one.
+/// Arms the failpoints in `text` now, and those in `file` whenever that file exists. Can be called only once.
 ///
 /// # Errors
-/// The text is wrong, or this was called before.
+/// The text is invalid, or failpoints are already armed.
 pub fn arm(text: &str, file: Option<PathBuf>) -> Result<(), String> {
     let armed = Armed {
         from_start: parse_all(text)?,
         file,
         ..Armed::default()
     };
-    ARMED.set(armed).map_err(|_| "faults are armed once".to_owned())
+    ARMED
+        .set(armed)
+        .map_err(|_| "failpoints can be armed only once".to_owned())
 }
 
 pub(crate) fn reach(place: Place) -> io::Result<()> {
@@ -57,15 +59,15 @@ pub(crate) fn reach(place: Place) -> io::Result<()> {
     match action {
         None => Ok(()),
         Some(Action::End) => {
-            say(&format!("the process ends at {}", place.0));
+            log(&format!("the process ends at {}", place.0));
             let _ = rustix::process::kill_process(rustix::process::getpid(), rustix::process::Signal::KILL);
-            // This thread gets the signal before the call returns.
+            // This thread receives the signal before the call returns.
             loop {
                 std::thread::park();
             }
         }
         Some(Action::Error(number)) => {
-            say(&format!("error {number} at {}", place.0));
+            log(&format!("error {number} at {}", place.0));
             Err(io::Error::from_raw_os_error(number))
         }
         Some(Action::Wait(time)) => {
@@ -75,8 +77,8 @@ pub(crate) fn reach(place: Place) -> io::Result<()> {
     }
 }
 
-/// For the log that a test reads.
-fn say(what: &str) {
+/// Writes a line to standard error, where tests look for it.
+fn log(what: &str) {
     use std::io::Write as _;
     let _ = writeln!(io::stderr(), "fault: {what}");
 }
@@ -92,7 +94,7 @@ impl Armed {
         let mut said = self.from_file.lock().unwrap_or_else(PoisonError::into_inner);
         if said.0 != text {
             let faults = parse_all(text.trim()).unwrap_or_else(|problem| {
-                say(&problem);
+                log(&problem);
                 Vec::new()
             });
             *said = (text, faults);
@@ -102,7 +104,7 @@ impl Armed {
 }
 
 impl Fault {
-    /// Counts a hit; whether it is the one.
+    /// Counts a hit, and returns true if the action fires.
     fn is_hit(&self) -> bool {
         let hit = self.hits.fetch_add(1, Ordering::Relaxed) + 1;
         self.at_hit.is_none_or(|at| at == hit)
@@ -116,7 +118,8 @@ fn parse_all(text: &str) -> Result<Vec<Fault>, String> {
 fn parse(text: &str) -> Result<Fault, String> {
     let wrong = || {
         format!(
-            "`{text}` is no fault: `place=action@hit` is accepted, with `end`, `error(28)` or `wait(50)`, and `@hit` may be left out"
+            "invalid fault `{text}`: expected `name=action[@hit]`, where the action is `end`, `error(28)` or \
+             `wait(50)`"
         )
     };
     let (place, rest) = text.split_once('=').ok_or_else(wrong)?;

@@ -1,53 +1,53 @@
-//! Named places at which a test can make a process end, get an error of the system, or wait.
+//! Failpoints: named points at which a test can kill a process, inject an I/O error, or add a delay.
 //!
-//! A place costs nothing in a release: without the feature `armed` it is an empty inline function. With the feature,
-//! nothing happens until [`armed::arm`] is called. Only the program of the tests does that.
+//! A failpoint costs nothing in a release: without the feature `armed` it is an empty inline function. With the
+//! feature, nothing happens until [`armed::arm`] is called, which only the tests' binary does.
 //!
-//! The crate `fail` does not fit: none of its actions ends the process (a panic ends one thread, and runs what is
-//! dropped), it reads the environment by itself, and it brings `rand`.
+//! The `fail` crate does not fit: none of its actions kills the process (a panic ends one thread and runs destructors),
+//! it reads the environment itself, and it depends on `rand`.
 
 #[cfg(feature = "armed")]
 pub mod armed;
 
-/// One place. Places are declared in lists by [`places!`], so that a test can go through all of them.
+/// A failpoint. They are declared in lists with [`failpoints!`], so that a test can iterate over all of them.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Place(pub &'static str);
 
 impl Place {
-    /// Passes the place.
+    /// Evaluates the failpoint.
     ///
     /// # Errors
-    /// The error of the system that a test wants here.
+    /// The I/O error that a test has injected.
     #[cfg(not(feature = "armed"))]
     #[inline(always)]
     pub fn reach(self) -> std::io::Result<()> {
         Ok(())
     }
 
-    /// Passes the place.
+    /// Evaluates the failpoint.
     ///
     /// # Errors
-    /// The error of the system that a test wants here.
+    /// The I/O error that a test has injected.
     #[cfg(feature = "armed")]
     pub fn reach(self) -> std::io::Result<()> {
         armed::reach(self)
     }
 
-    /// Passes a place where nothing can go wrong but that the process ends.
+    /// Evaluates a failpoint that can only kill or delay the process.
     #[inline(always)]
     pub fn pass(self) {
-        // An error would mean nothing here.
+        // An injected error has no meaning here.
         let _ = self.reach();
     }
 }
 
-/// Declares places as constants, and all of them together as `ALL`.
+/// Declares failpoints as constants, and their list as `ALL`.
 #[macro_export]
 macro_rules! places {
     ($($(#[$text:meta])* $name:ident = $value:literal;)*) => {
         $($(#[$text])* pub const $name: $crate::Place = $crate::Place($value);)*
 
-        /// All places.
+        /// All failpoints of this module.
         pub const ALL: &[$crate::Place] = &[$($name),*];
     };
 }

@@ -1,4 +1,4 @@
-//! Files that are replaced in one step: whoever reads one sees the old content or the new content, and never a part.
+//! Atomic file replacement: a reader sees the old content or the new content, never a partial write.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Write as _};
@@ -7,28 +7,29 @@ use std::path::{Path, PathBuf};
 
 use crate::modes::{PRIVATE_FILE, PUBLIC_FILE};
 
-/// Replaces a file. After a power loss it may be the old one, or empty: see [`write_durably`].
+/// Replaces a file atomically, without fsync. After a power loss it may be the old file, or empty; see
+/// [`write_durably`].
 ///
 /// # Errors
-/// The directory is not there, or may not be written to.
+/// The directory is missing or not writable.
 pub fn write_atomically(path: &Path, content: impl AsRef<[u8]>) -> io::Result<()> {
     let unfinished = unfinished(path);
     create(&unfinished, PUBLIC_FILE)?.write_all(content.as_ref())?;
     fs::rename(&unfinished, path)
 }
 
-/// Replaces a file. When this returns, the new content survives a power loss.
+/// Replaces a file atomically. When this returns, the new content survives a power loss.
 ///
 /// # Errors
-/// The directory is not there, may not be written to, or the disk fails.
+/// The directory is missing or not writable, or the disk fails.
 pub fn write_durably(path: &Path, content: impl AsRef<[u8]>) -> io::Result<()> {
     write_synced(path, content.as_ref(), PUBLIC_FILE)
 }
 
-/// The same for a file that only its owner may read.
+/// Like [`write_durably`], for a file that only its owner may read.
 ///
 /// # Errors
-/// As those of [`write_durably`].
+/// See [`write_durably`].
 pub fn write_private(path: &Path, content: impl AsRef<[u8]>) -> io::Result<()> {
     write_synced(path, content.as_ref(), PRIVATE_FILE)
 }

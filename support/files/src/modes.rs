@@ -1,4 +1,4 @@
-//! File modes that do not depend on the umask, and the correction of existing ones.
+//! File permissions that do not depend on the umask, and repair of existing ones.
 
 use std::fs::{self, DirBuilder, Permissions};
 use std::io;
@@ -50,7 +50,7 @@ pub fn set(path: &Path, mode: u32) -> io::Result<()> {
     }
 }
 
-/// Sets the mode of a file that this user created. File systems with fixed modes, such as SMB, refuse that, which is no error.
+/// Sets the mode of a file that this user created. It is not an error if the file system has fixed modes, as SMB does.
 ///
 /// # Errors
 /// The file is missing, or the disk fails.
@@ -64,7 +64,7 @@ pub fn set_own(path: &Path, mode: u32) -> io::Result<()> {
 /// Removes the write permission of group and others, except from a shared directory such as `/tmp`.
 ///
 /// # Errors
-/// As those of [`set`].
+/// See [`set`].
 pub fn deny_writing(path: &Path) -> io::Result<()> {
     match fs::metadata(path)?.mode() {
         mode if mode & STICKY != 0 => Ok(()),
@@ -72,11 +72,11 @@ pub fn deny_writing(path: &Path) -> io::Result<()> {
     }
 }
 
-/// Makes the named entries of a program's state directory private, with all below them. The directory itself becomes private only if
-/// it holds nothing else: an agent's work directory may lie in it.
+/// Recursively makes the named entries of a state directory private. The directory itself becomes private only if it
+/// holds nothing else, because it may contain an agent's work directory.
 ///
 /// # Errors
-/// The first mode that cannot be changed. The others are changed nevertheless.
+/// The first mode that cannot be changed. The others are still changed.
 pub fn protect_state(directory: &Path, names: &[&str]) -> io::Result<()> {
     let (mut result, mut is_shared) = (Ok(()), false);
     for entry in fs::read_dir(directory)? {

@@ -1,12 +1,12 @@
-//! Addresses to listen on.
+//! Parser for listen addresses.
 
 use std::net::SocketAddr;
 
-/// Reads an IP address and a port: `127.0.0.1:5050`, `[::1]:5050`.
+/// Parses an IP address and a port: `127.0.0.1:5050`, `[::1]:5050`.
 ///
 /// # Errors
-/// What would be accepted.
+/// A description of the expected syntax.
 pub fn listening_address(text: &str) -> Result<SocketAddr, String> {
-    let accepted = "an IP address and a port, such as 127.0.0.1:5050 or 0.0.0.0:5050, is accepted";
+    let accepted = "expected an IP address and a port, such as 127.0.0.1:5050 or 0.0.0.0:5050";
     text.trim().parse().map_err(|_| accepted.to_owned())
 }

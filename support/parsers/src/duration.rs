@@ -1,36 +1,36 @@
-//! Durations as people write them.
+//! Parsers for durations.
 
 use std::time::Duration;
 
-/// A duration, or nothing for "never". As an alias clap takes it for one value.
+/// A duration, or `None` for never. The alias keeps clap from treating the flag itself as optional.
 pub type OrNever = Option<Duration>;
 
-/// What `none` means where a program needs a number: a hundred years.
+/// The value of `none` where a program needs a number: a hundred years.
 pub const FOREVER: Duration = Duration::from_secs(100 * 365 * 86_400);
 
-const ACCEPTED: &str = "a duration such as 500ms, 15s, 10min, 2h or 7d is accepted; a number alone means seconds";
+const EXPECTED: &str = "expected a duration such as 500ms, 15s, 10min, 2h or 7d; a plain number means seconds";
 
-/// Reads a duration: `500ms`, `15s`, `1.5min`, `1h30min`, `7 days`. A number alone means seconds.
+/// Parses a duration: `500ms`, `15s`, `1.5min`, `1h30min`, `7 days`. A plain number means seconds.
 ///
 /// # Errors
-/// What would be accepted.
+/// A description of the expected syntax.
 pub fn duration(text: &str) -> Result<Duration, String> {
-    parse(text.trim()).ok_or_else(|| ACCEPTED.to_owned())
+    parse(text.trim()).ok_or_else(|| EXPECTED.to_owned())
 }
 
-/// Reads a duration of more than 0.
+/// Parses a positive duration.
 ///
 /// # Errors
-/// What would be accepted.
+/// A description of the expected syntax.
 pub fn longer_than_zero(text: &str) -> Result<Duration, String> {
     let positive = parse(text.trim()).filter(|duration| !duration.is_zero());
-    positive.ok_or_else(|| ACCEPTED.replacen("a duration", "a duration longer than 0,", 1))
+    positive.ok_or_else(|| EXPECTED.replacen("a duration", "a duration longer than 0,", 1))
 }
 
-/// Reads a duration of more than 0, or `none` for never.
+/// Parses a positive duration, or `none` for never.
 ///
 /// # Errors
-/// What would be accepted.
+/// A description of the expected syntax.
 pub fn duration_or_none(text: &str) -> Result<OrNever, String> {
     if is_none(text) {
         return Ok(None);
@@ -38,10 +38,10 @@ pub fn duration_or_none(text: &str) -> Result<OrNever, String> {
     longer_than_zero(text).map(Some).map_err(with_none)
 }
 
-/// Reads a duration; `none` is [`FOREVER`].
+/// Parses a duration; `none` is [`FOREVER`].
 ///
 /// # Errors
-/// What would be accepted.
+/// A description of the expected syntax.
 pub fn duration_or_forever(text: &str) -> Result<Duration, String> {
     if is_none(text) {
         return Ok(FOREVER);
@@ -49,23 +49,23 @@ pub fn duration_or_forever(text: &str) -> Result<Duration, String> {
     duration(text).map_err(with_none)
 }
 
-/// Reads a duration as a number of seconds; `none` is [`FOREVER`].
+/// Parses a duration and returns it in seconds; `none` is [`FOREVER`].
 ///
 /// # Errors
-/// What would be accepted.
+/// A description of the expected syntax.
 pub fn seconds_or_forever(text: &str) -> Result<f64, String> {
     duration_or_forever(text).map(|duration| duration.as_secs_f64())
 }
 
-/// Reads a duration of whole seconds.
+/// Parses a duration of whole seconds.
 ///
 /// # Errors
-/// What would be accepted.
+/// A description of the expected syntax.
 pub fn whole_seconds(text: &str) -> Result<u32, String> {
     let duration = duration(text)?;
     let seconds = u32::try_from(duration.as_secs()).ok();
     let whole = seconds.filter(|_| duration.subsec_nanos() == 0);
-    whole.ok_or_else(|| "a duration of whole seconds, such as 5s, is accepted".to_owned())
+    whole.ok_or_else(|| "expected a duration of whole seconds, such as 5s".to_owned())
 }
 
 fn is_none(text: &str) -> bool {
@@ -138,7 +138,10 @@ mod tests {
             "", " ", "+", "s", "-1", "-3s", "NaN", "inf", "1,5min", "5 apples", "5s,", "1.2.3s", "1e400", "none",
             "1s 5", "٣s",
         ] {
-            assert!(duration(bad).unwrap_err().starts_with("a duration such as"), "{bad}");
+            assert!(
+                duration(bad).unwrap_err().starts_with("expected a duration such as"),
+                "{bad}"
+            );
         }
     }
 

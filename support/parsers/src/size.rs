@@ -1,11 +1,11 @@
-//! Sizes as people write them.
+//! Parser for sizes in bytes.
 
-const ACCEPTED: &str = "a size such as 128MiB or 1GB is accepted; a number alone means bytes";
+const EXPECTED: &str = "expected a size such as 128MiB or 1GB; a plain number means bytes";
 
-/// Reads a number of bytes: `1048576`, `64KiB`, `1.5GiB` (powers of 1024), `1GB` (powers of 1000).
+/// Parses a size in bytes: `1048576`, `64KiB`, `1.5GiB` (powers of 1024), `1GB` (powers of 1000).
 ///
 /// # Errors
-/// What would be accepted. `1G` is refused, as some programs mean 1GiB by it and others 1GB.
+/// A description of the expected syntax. `1G` is rejected as ambiguous between 1GiB and 1GB.
 pub fn bytes(text: &str) -> Result<u64, String> {
     let text = text.trim();
     let number_end = text
@@ -28,9 +28,9 @@ pub fn bytes(text: &str) -> Result<u64, String> {
                 "write {number}{letter}iB (powers of 1024) or {number}{letter}B (powers of 1000)"
             ));
         }
-        _ => return Err(ACCEPTED.to_owned()),
+        _ => return Err(EXPECTED.to_owned()),
     };
-    whole(number, unit_bytes).ok_or_else(|| ACCEPTED.to_owned())
+    whole(number, unit_bytes).ok_or_else(|| EXPECTED.to_owned())
 }
 
 fn whole(number: &str, unit_bytes: u64) -> Option<u64> {
@@ -38,7 +38,7 @@ fn whole(number: &str, unit_bytes: u64) -> Option<u64> {
         return count.checked_mul(unit_bytes);
     }
     let bytes = number.parse::<f64>().ok()? * unit_bytes as f64;
-    // Doubles hold all whole numbers up to this one.
+    // An `f64` represents all integers up to this one exactly.
     let is_exact = unit_bytes > 1 && bytes < (1_u64 << 53) as f64;
     is_exact.then_some(bytes.round() as u64)
 }
@@ -77,7 +77,7 @@ mod tests {
             "1GiB2",
             "1.2.3MiB",
         ] {
-            assert!(bytes(bad).unwrap_err().starts_with("a size such as"), "{bad}");
+            assert!(bytes(bad).unwrap_err().starts_with("expected a size such as"), "{bad}");
         }
         assert!(
             bytes("100m")

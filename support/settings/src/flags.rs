@@ -1,4 +1,4 @@
-//! Which flag the name of a setting means, and the setting's value as that flag takes it.
+//! Mapping of a file's settings to flags: name lookup, former names, and conversion of values.
 //!
 //! A flag takes a list if its value name ends with a separator and dots: `HOST:PORT,...` or `NAME:VALUE;...`. In a file such a
 //! setting may be an array, or a table where the value name has two parts.
@@ -15,24 +15,24 @@ use crate::text::Value;
 /// The flag that names the file.
 pub(crate) const CONFIG: &str = "config";
 
-/// The flags of a program that a file may set.
+/// Returns the flags that a settings file may set.
 pub fn settings(command: &Command) -> impl Iterator<Item = &Arg> {
     let others = [CONFIG, "help", "version"];
     let flags = command.get_arguments();
     flags.filter(move |flag| flag.get_long().is_some_and(|name| !others.contains(&name)))
 }
 
-/// The flag that a name means. Letter case, dashes and underscores do not matter, and the flag's variable means the flag too.
+/// Finds the flag for a setting's name, alias or environment variable, ignoring case, dashes and underscores.
 pub(crate) fn find<'a>(command: &'a Command, name: &str) -> Option<&'a Arg> {
-    let wanted = letters(name);
-    settings(command).find(|flag| names(flag).any(|name| letters(&name) == wanted))
+    let wanted = normalize(name);
+    settings(command).find(|flag| names(flag).any(|name| normalize(&name) == wanted))
 }
 
-/// The setting whose name is most like this one, if one is.
+/// Returns the most similar setting name, for a suggestion.
 pub(crate) fn nearest(command: &Command, name: &str) -> Option<String> {
-    let wanted = letters(name);
+    let wanted = normalize(name);
     let names = settings(command).flat_map(|flag| flag.get_long_and_visible_aliases().unwrap_or_default());
-    let rated = names.map(|name| (strsim::jaro_winkler(&letters(name), &wanted), name.to_owned()));
+    let rated = names.map(|name| (strsim::jaro_winkler(&normalize(name), &wanted), name.to_owned()));
     let best = rated.max_by(|(one, _), (other, _)| one.total_cmp(other));
     best.filter(|(likeness, _)| *likeness > 0.8).map(|(_, name)| name)
 }
@@ -69,31 +69,31 @@ pub(crate) fn accept_former_variable(flag: Arg) -> Arg {
     }
 }
 
-fn letters(name: &str) -> String {
+fn normalize(name: &str) -> String {
     let plain = name.chars().filter(|c| c.is_alphanumeric());
     plain.flat_map(char::to_lowercase).collect()
 }
 
-/// The values that the flag would be given on the command line.
+/// Converts a setting's value to the flag's command-line values.
 pub(crate) fn values(command: &Command, flag: &Arg, value: Value) -> Result<Vec<String>, String> {
-    let form = Form::of(flag);
+    let form = ListSyntax::of(flag);
     match value {
         Value::One(text) => Ok(vec![text]),
         Value::List(items) => {
             let items: Option<Vec<String>> = items.into_iter().map(one).collect();
-            let items = items.ok_or("an array of texts or numbers is accepted")?;
+            let items = items.ok_or("expected an array of strings or numbers")?;
             form.join(flag, items)
-                .ok_or_else(|| "one value is accepted, not an array".to_owned())
+                .ok_or_else(|| "expected one value, not an array".to_owned())
         }
         Value::Table { is_section, entries } => {
-            let pair = form.pair.ok_or("a table is not accepted here")?;
+            let pair = form.pair.ok_or("this setting does not take a table")?;
             let lost = entries
                 .iter()
                 .find(|(name, _)| is_section && find(command, name).is_some());
             if let Some((name, _)) = lost {
                 let section = flag.get_long().unwrap_or_default();
                 return Err(format!(
-                    "`{name}` is a setting of its own, but stands below [{section}]: write it above that line"
+                    "`{name}` is a top-level setting but is inside [{section}]; move it above that line"
                 ));
             }
             let mut items = Vec::new();
@@ -101,7 +101,7 @@ pub(crate) fn values(command: &Command, flag: &Arg, value: Value) -> Result<Vec<
                 form.entry(&name, pair, value, &mut items)?;
             }
             form.join(flag, items)
-                .ok_or_else(|| "a table is not accepted here".to_owned())
+                .ok_or_else(|| "this setting does not take a table".to_owned())
         }
     }
 }
@@ -113,15 +113,15 @@ fn one(value: Value) -> Option<String> {
     }
 }
 
-/// How a flag writes lists.
-struct Form {
-    /// Between the items.
+/// The list syntax of a flag.
+struct ListSyntax {
+    /// The separator between items.
     separator: Option<char>,
-    /// Between the two parts of an item.
+    /// The separator between an item's name and value.
     pair: Option<char>,
 }
 
-impl Form {
+impl ListSyntax {
     fn of(flag: &Arg) -> Self {
         let name = flag.get_value_names().and_then(<[_]>::first);
         let list = name.and_then(|name| name.strip_suffix("..."));
@@ -141,10 +141,10 @@ impl Form {
         }
     }
 
-    /// Adds what `name = value` in a table means: `ports = ["1-5", "8-9"]` is `ports:[1-5,8-9]`, and where items are separated by
-    /// commas `fpgas = ["/dev/a", "/dev/b"]` is one item for each.
+    /// Appends the items for a table entry: `ports = ["1-5", "8-9"]` becomes `ports:[1-5,8-9]`. If items are separated
+    /// by commas, `fpgas = ["/dev/a", "/dev/b"]` becomes one item for each element.
     fn entry(&self, name: &str, pair: char, value: Value, items: &mut Vec<String>) -> Result<(), String> {
-        let refused = || format!("`{name}` must be a text, a number, or an array of them");
+        let refused = || format!("`{name}` must be a string, a number, or an array of them");
         match value {
             Value::One(value) => items.push(format!("{name}{pair}{value}")),
             Value::List(values) => {
@@ -167,7 +167,7 @@ impl Form {
     }
 }
 
-/// Whether the flag's own parser takes the values.
+/// Validates values with the flag's own parser.
 pub(crate) fn check(flag: &Arg, values: &[String]) -> Result<(), String> {
     let parser: ValueParser = flag.get_value_parser().clone();
     let alone = Arg::new("value")
@@ -190,7 +190,7 @@ fn problem(error: &clap::Error) -> String {
     }
     match error.get(ContextKind::ValidValue) {
         Some(ContextValue::Strings(accepted)) if !accepted.is_empty() => {
-            format!("one of {} is accepted", accepted.join(", "))
+            format!("expected one of {}", accepted.join(", "))
         }
         _ => "a value is missing".to_owned(),
     }

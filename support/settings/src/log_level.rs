@@ -1,11 +1,11 @@
-//! What is logged.
+//! Validation of log filters against `tracing_subscriber`.
 
 use tracing_subscriber::EnvFilter;
 
-/// Checks a level, or directives such as `info,raft=debug`.
+/// Validates a level, or directives such as `info,raft=debug`.
 ///
 /// # Errors
-/// What would be accepted.
+/// A description of the expected syntax.
 pub fn log_level(text: &str) -> Result<String, String> {
     proffer_parsers::log_level(text, |text| EnvFilter::try_new(text).is_ok())
 }

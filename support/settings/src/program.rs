@@ -1,4 +1,4 @@
-//! The command line of a program, with the file that it names.
+//! Parsing of a program's command line together with its settings file.
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;
@@ -11,23 +11,23 @@ use clap::{Arg, ArgMatches, Command, Parser};
 use crate::flags::{self, CONFIG};
 use crate::text::{self, Entry};
 
-/// Something in a file is wrong.
+/// One error in a settings file.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Problem {
-    /// The line, from 1, if the problem is in one.
+    /// The line number, from 1, if known.
     pub line: Option<usize>,
-    /// The setting, and what would be accepted.
+    /// The error message.
     pub text: String,
 }
 
-/// A file cannot be used.
+/// A settings file is unreadable or invalid.
 #[derive(Debug)]
 pub struct Error {
     /// The file.
     pub path: PathBuf,
-    /// Why it cannot be read, if it cannot.
+    /// The I/O error, if the file cannot be read.
     pub unreadable: Option<std::io::Error>,
-    /// What is wrong in it, in the order of its lines.
+    /// The errors in the file, in line order.
     pub problems: Vec<Problem>,
 }
 
@@ -50,18 +50,18 @@ impl fmt::Display for Error {
 
 impl std::error::Error for Error {}
 
-/// A setting as a program has it.
+/// The effective value of a setting, and its source.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Effective {
-    /// The flag, without dashes in front.
+    /// The flag's name, without leading dashes.
     pub name: String,
-    /// The value as it was written; empty if there is none, and not that of a secret.
+    /// The value as it was written; empty if unset, and redacted for a secret.
     pub value: String,
-    /// `flag`, the name of a variable, a file with its line, or `default`.
+    /// The source: `flag`, the name of a variable, a file and line, or `default`.
     pub from: String,
 }
 
-/// Where a program has its settings from.
+/// The sources of a program's settings.
 #[derive(Debug, Clone, Default)]
 pub struct Origins {
     path: PathBuf,
@@ -70,19 +70,19 @@ pub struct Origins {
 }
 
 impl Origins {
-    /// File and line of a setting, if the file decides it.
+    /// Returns the file and line of a setting, if its effective value comes from the file.
     pub fn place(&self, flag: &str) -> Option<String> {
         let line = self.lines.get(flag)?;
         Some(format!("{}, line {line}", self.path.display()))
     }
 
-    /// All settings, once they are known.
+    /// Returns all effective settings, after [`Self::record`].
     pub fn settings(&self) -> &[Effective] {
         &self.settings
     }
 
-    /// Adds the settings of a command that was parsed.
-    pub fn know(&mut self, command: &Command, matches: &ArgMatches) {
+    /// Records the effective settings of a parsed command.
+    pub fn record(&mut self, command: &Command, matches: &ArgMatches) {
         let effective = |flag: &Arg| {
             let name = flag.get_long()?.to_owned();
             let id = flag.get_id().as_str();
@@ -111,7 +111,7 @@ impl Origins {
 /// Adds the flag `--config` to the command of a program, and makes renamed flags accept their former environment variables.
 pub fn with_config(command: Command) -> Command {
     let program = command.get_name().trim_start_matches("proffer-").to_uppercase();
-    // Clap keeps names for as long as the process lives.
+    // Clap needs `'static` names.
     let variable: &'static str = format!("PROFFER_{program}_CONFIG").leak();
     let config = Arg::new(CONFIG)
         .long(CONFIG)
@@ -119,33 +119,33 @@ pub fn with_config(command: Command) -> Command {
         .value_name("FILE")
         .value_parser(clap::value_parser!(PathBuf))
         .display_order(0)
-        .help("File of settings, in TOML: `name = value`, with the names of these flags");
+        .help("Settings file in TOML, with the names of these flags as keys");
     command.mut_args(flags::accept_former_variable).arg(config)
 }
 
-/// Parses the command line of a program that has a binary of its own. Ends the process if something is wrong.
+/// Parses the command line of a standalone program, and exits on an error.
 pub fn parse<P: Parser>() -> (P, Origins) {
     let arguments: Vec<OsString> = std::env::args_os().collect();
     let (mut command, mut origins) = with_file(with_config(P::command()), &arguments).unwrap_or_else(|error| {
         eprintln!("error: {error}");
-        // As clap does.
+        // The same exit code as clap's.
         std::process::exit(2)
     });
     let matches = command.try_get_matches_from_mut(arguments);
     let matches = matches.unwrap_or_else(|error| error.exit());
-    origins.know(&command, &matches);
+    origins.record(&command, &matches);
     let program = P::from_arg_matches(&matches).unwrap_or_else(|error| error.format(&mut command).exit());
     (program, origins)
 }
 
-/// Makes the settings of the file that the arguments or the environment name the defaults of a command that has `--config`. The first
+/// Loads the file that `--config` or its variable names, and makes its values the command's defaults. The first
 /// argument is the program's name.
 ///
 /// # Errors
-/// The file cannot be read, or something in it is wrong.
+/// The file is unreadable or invalid.
 pub fn with_file(command: Command, arguments: &[OsString]) -> Result<(Command, Origins), Error> {
     let lenient = command.clone().mut_args(|flag| flag.required(false));
-    // What is wrong with the arguments is said when they are parsed for good.
+    // Errors in the arguments are reported by the caller's final parse.
     let Ok(matches) = lenient.try_get_matches_from(arguments) else {
         return Ok((command, Origins::default()));
     };
@@ -168,7 +168,7 @@ pub fn with_file(command: Command, arguments: &[OsString]) -> Result<(Command, O
         defaults.insert(setting.id, setting.values);
     }
     let command = command.mut_args(|flag| match defaults.remove(flag.get_id().as_str()) {
-        // Clap keeps texts for as long as the process lives.
+        // Clap needs `'static` values.
         Some(values) => flag
             .required(false)
             .default_values(values.into_iter().map(|value| &*value.leak())),
@@ -177,10 +177,10 @@ pub fn with_file(command: Command, arguments: &[OsString]) -> Result<(Command, O
     Ok((command, origins))
 }
 
-/// A setting of a file that its flag takes.
+/// A validated setting from a file.
 #[derive(Debug)]
 pub struct Setting {
-    /// The flag, without dashes in front.
+    /// The flag's name, without leading dashes.
     pub name: String,
     /// Its line in the file.
     pub line: usize,
@@ -188,10 +188,10 @@ pub struct Setting {
     values: Vec<String>,
 }
 
-/// Reads a file for a program and checks every value in it.
+/// Reads a settings file and validates every value.
 ///
 /// # Errors
-/// The file cannot be read, or all that is wrong in it.
+/// The I/O error, or all errors in the file.
 pub fn check(command: &Command, path: &Path) -> Result<Vec<Setting>, Error> {
     let error = |unreadable, problems| Error {
         path: path.to_owned(),
@@ -214,8 +214,8 @@ pub fn check(command: &Command, path: &Path) -> Result<Vec<Setting>, Error> {
     }
 }
 
-/// How many names in a file are settings of a program; 0 if it cannot be read.
-pub fn known(command: &Command, path: &Path) -> usize {
+/// Counts the names in a file that are settings of the program; 0 if the file is unreadable.
+pub fn count_known_settings(command: &Command, path: &Path) -> usize {
     let entries = std::fs::read(path).ok().and_then(|bytes| text::read(&bytes).ok());
     let entries = entries.unwrap_or_default();
     entries
@@ -234,7 +234,7 @@ fn setting(command: &Command, entry: Entry, before: &[Setting]) -> Result<Settin
     };
     let long = flag.get_long().unwrap_or_default();
     if let Some(twice) = before.iter().find(|setting| setting.name == long) {
-        return Err(format!("`{long}` is set in line {} already", twice.line));
+        return Err(format!("`{long}` is already set in line {}", twice.line));
     }
     let conflicts = command.get_arg_conflicts_with(flag);
     let is_conflict = |setting: &&Setting| conflicts.iter().any(|other| other.get_id() == setting.id.as_str());
@@ -382,15 +382,15 @@ mod tests {
         let text = "mastr = 'a:1'\nkill-grace = 'soon'\nzzz = 1\nsize = 1G\nsize = 2\nkill_grace = 1\nlog-format = 'xml'\nroot = [true]\njoin = 'x'\n\
                     [resources]\ncpus = 4\nsize = 3";
         let expected = "line 1: `mastr` is not a setting; did you mean `master`?\n\
-            line 2: kill-grace is \"soon\": a duration such as 500ms, 15s, 10min, 2h or 7d is accepted; a number alone means seconds\n\
+            line 2: kill-grace is \"soon\": expected a duration such as 500ms, 15s, 10min, 2h or 7d; a plain number means seconds\n\
             line 3: `zzz` is not a setting; --help lists them\n\
-            line 7: log-format is \"xml\": one of text, json is accepted\n\
-            line 8: root: one value is accepted, not an array\n\
+            line 7: log-format is \"xml\": expected one of text, json\n\
+            line 8: root: expected one value, not an array\n\
             line 9: `join` and `size` cannot both be set\n\
-            line 10: resources: `size` is a setting of its own, but stands below [resources]: write it above that line";
+            line 10: resources: `size` is a top-level setting but is inside [resources]; move it above that line";
         let refused = with(text, &[]).unwrap_err();
         assert_eq!(refused, expected, "{refused}");
         let twice = with("kill-grace = '1s'\nkill_grace = '2s'", &[]).unwrap_err();
-        assert_eq!(twice, "line 2: `kill-grace` is set in line 1 already");
+        assert_eq!(twice, "line 2: `kill-grace` is already set in line 1");
     }
 }

@@ -1,6 +1,6 @@
 //! Runs every command of a file once. The scheduler may be killed at any time, and started again on any host.
 //!
-//! What is done stays done: another `--name` runs the file once more.
+//! Completed commands are remembered. Use another `--name` to run the file again.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
@@ -17,12 +17,12 @@ use proffer_sdk::{Context, Driver, Offers, Scheduler, State, Task, is_over};
 struct Args {
     #[command(flatten)]
     program: program::Args,
-    /// File of shell commands, one a line
+    /// File of shell commands, one per line
     #[arg(value_name = "FILE")]
     commands: PathBuf,
 }
 
-/// Where a command is on its way.
+/// The progress of a command.
 #[derive(Debug, PartialEq)]
 enum Stage {
     Waiting,
@@ -30,23 +30,23 @@ enum Stage {
     Done,
 }
 
-/// The scheduler. It knows a command by the number of its line.
+/// The scheduler. It identifies a command by its line number.
 struct Batch {
     commands: BTreeMap<usize, (String, Stage)>,
     state: State,
 }
 
 impl Batch {
-    /// Keeps how a command ended. This is written before the master learns that the update was handled. So it is either kept, or the
-    /// next scheduler is told again.
-    async fn keep(&mut self, number: usize, how: &str) {
+    /// Records a command's result. The write happens before the update is acknowledged, so after a crash either the
+    /// result is stored or the next scheduler gets the update again.
+    async fn record_result(&mut self, number: usize, how: &str) {
         let kept = insist(|| self.state.put(format!("done/{number}"), how.to_owned())).await;
         if let Err(error) = kept {
-            tracing::error!(number, %error, "cannot keep that a command has ended");
+            tracing::error!(number, %error, "failed to record the result of a command");
         }
     }
 
-    /// Ends the framework when all is done.
+    /// Removes the framework when all commands are done.
     fn end_if_done(&self, context: &mut Context<()>) {
         if self.commands.values().all(|(_, stage)| *stage == Stage::Done) {
             context.teardown();
@@ -61,7 +61,7 @@ impl Scheduler for Batch {
         self.end_if_done(context);
     }
 
-    /// The first offers come when `update` has told of all tasks of an earlier scheduler.
+    /// The first offers arrive after `update` has reported all tasks of the previous scheduler.
     async fn offers(&mut self, context: &mut Context<()>, offers: Offers) {
         let mut matcher = Matcher::new(&offers);
         for (number, (command, stage)) in &mut self.commands {
@@ -79,7 +79,7 @@ impl Scheduler for Batch {
     }
 
     async fn update(&mut self, context: &mut Context<()>, status: TaskStatus) {
-        // The id of a task begins with its name.
+        // A task's id begins with its name.
         let number = status
             .task_id
             .value
@@ -95,14 +95,14 @@ impl Scheduler for Batch {
                 tracing::warn!(number, why = status.message(), "command failed");
                 Stage::Done
             }
-            // Its agent was lost, or never had it.
+            // Its agent was lost, or the launch never reached it.
             state if is_over(state) => Stage::Waiting,
             _ => Stage::Running,
         };
         match stage {
             Stage::Waiting => context.revive(),
             Stage::Running => {}
-            Stage::Done => self.keep(number, status.state().as_str_name()).await,
+            Stage::Done => self.record_result(number, status.state().as_str_name()).await,
         }
         if let Some((_, known)) = self.commands.get_mut(&number) {
             *known = stage;
@@ -111,7 +111,7 @@ impl Scheduler for Batch {
     }
 }
 
-/// What happens when it is this process's turn.
+/// Builds the scheduler when this process becomes the active one.
 struct BatchProgram {
     commands: Vec<String>,
 }

@@ -1,4 +1,4 @@
-//! The access log: one JSON object a line, each line appended by a single write(2).
+//! The access log: one JSON object per line, each appended with a single write(2).
 
 use std::fs::{File, OpenOptions};
 use std::io::{self, Write as _};
@@ -33,7 +33,7 @@ pub struct AccessLog {
     instance: String,
 }
 
-/// What a server says about one request.
+/// The data to log for one request.
 #[derive(Clone, Copy, Debug)]
 pub struct Entry<'a> {
     /// Pattern of the route.
@@ -49,7 +49,7 @@ pub struct Entry<'a> {
 }
 
 impl AccessLog {
-    /// Opens the file for appending, and makes it where it is missing.
+    /// Opens the file for appending, creating it if needed.
     pub fn open(path: &Path, instance: String) -> io::Result<Self> {
         let file = OpenOptions::new().create(true).append(true).open(path)?;
         Ok(Self { file, instance })
