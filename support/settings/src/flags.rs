@@ -10,7 +10,7 @@ use clap::builder::ValueParser;
 use clap::error::{ContextKind, ContextValue};
 use clap::{Arg, ArgAction, Command};
 
-use crate::text::Value;
+use crate::file_format::Value;
 
 /// The flag that names the file.
 pub(crate) const CONFIG: &str = "config";

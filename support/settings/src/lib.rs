@@ -10,16 +10,16 @@
 //! | module | contents |
 //! |---|---|
 //! | `log_level` | validation of log filters |
-//! | `text` | parser for TOML and for plain `name = value` lines |
+//! | `file_format` | parser for TOML and for plain `name = value` lines |
 //! | `flags` | mapping of settings to flags |
 //! | `program` | parsing of a command line together with its file |
 //!
 //! The value parsers are re-exported from `proffer_parsers`, which the SDK also uses.
 
+mod file_format;
 mod flags;
 mod log_level;
 mod program;
-mod text;
 
 pub use flags::settings;
 pub use log_level::log_level;

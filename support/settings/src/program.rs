@@ -8,8 +8,8 @@ use std::path::{Path, PathBuf};
 use clap::parser::ValueSource;
 use clap::{Arg, ArgMatches, Command, Parser};
 
+use crate::file_format::{self, Entry};
 use crate::flags::{self, CONFIG};
-use crate::text::{self, Entry};
 
 /// One error in a settings file.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -199,7 +199,7 @@ pub fn check(command: &Command, path: &Path) -> Result<Vec<Setting>, Error> {
         problems,
     };
     let bytes = std::fs::read(path).map_err(|source| error(Some(source), Vec::new()))?;
-    let entries = text::read(&bytes).map_err(|(line, text)| error(None, vec![Problem { line, text }]))?;
+    let entries = file_format::read(&bytes).map_err(|(line, text)| error(None, vec![Problem { line, text }]))?;
     let (mut settings, mut problems) = (Vec::<Setting>::new(), Vec::new());
     for entry in entries {
         let line = entry.line;
@@ -216,7 +216,9 @@ pub fn check(command: &Command, path: &Path) -> Result<Vec<Setting>, Error> {
 
 /// Counts the names in a file that are settings of the program; 0 if the file is unreadable.
 pub fn count_known_settings(command: &Command, path: &Path) -> usize {
-    let entries = std::fs::read(path).ok().and_then(|bytes| text::read(&bytes).ok());
+    let entries = std::fs::read(path)
+        .ok()
+        .and_then(|bytes| file_format::read(&bytes).ok());
     let entries = entries.unwrap_or_default();
     entries
         .iter()

@@ -1,6 +1,6 @@
-//! What a file of settings says, before anybody asks what its names mean.
+//! Parser for settings files.
 //!
-//! Files are TOML. Lines of `name = value` without quotes are read too, as the master's files had them.
+//! Files are TOML. Unquoted `name = value` lines are also accepted, for compatibility with older master files.
 
 use std::ops::Range;
 
@@ -10,36 +10,36 @@ use toml::de::{DeTable, DeValue};
 /// One setting of a file.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) struct Entry {
-    /// The name as it is written.
+    /// The name as written.
     pub name: String,
-    /// The line of the name, from 1.
+    /// The line number of the name, from 1.
     pub line: usize,
-    /// What it is set to.
+    /// The value.
     pub value: Value,
 }
 
 /// The value of a setting.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) enum Value {
-    /// A text, number, date or truth value, as text.
+    /// A string, number, date or boolean, as text.
     One(String),
     /// An array.
     List(Vec<Value>),
-    /// A table; a section if it has a header of its own, such as `[resources]`.
+    /// A table, either inline or a section such as `[resources]`.
     Table {
-        /// Whether it has a header.
+        /// True if it has a section header.
         is_section: bool,
-        /// Names and values in the order of the names.
+        /// The entries, sorted by name.
         entries: Vec<(String, Value)>,
     },
 }
 
-/// Why a file cannot be read as settings: the line, if it is about one, and the problem.
-pub(crate) type Unreadable = (Option<usize>, String);
+/// A parse error: the line number, if known, and the message.
+pub(crate) type ParseError = (Option<usize>, String);
 
-/// Reads the bytes of a file.
-pub(crate) fn read(bytes: &[u8]) -> Result<Vec<Entry>, Unreadable> {
-    // Some programs end lines by a carriage return alone.
+/// Parses the content of a file.
+pub(crate) fn read(bytes: &[u8]) -> Result<Vec<Entry>, ParseError> {
+    // Some editors end lines with a bare carriage return.
     let text = decode(bytes)?.replace("\r\n", "\n").replace('\r', "\n");
     match parse(&text) {
         Ok(entries) => Ok(entries),
@@ -50,8 +50,8 @@ pub(crate) fn read(bytes: &[u8]) -> Result<Vec<Entry>, Unreadable> {
     }
 }
 
-/// UTF-8 or UTF-16 with its mark, without the mark.
-fn decode(bytes: &[u8]) -> Result<String, Unreadable> {
+/// Decodes UTF-8, or UTF-16 with a byte order mark, and strips the mark.
+fn decode(bytes: &[u8]) -> Result<String, ParseError> {
     let wide = |unit: fn([u8; 2]) -> u16| {
         let units = bytes[2..].chunks_exact(2).map(|pair| unit([pair[0], pair[1]]));
         let text: Result<String, _> = char::decode_utf16(units).collect();
@@ -74,7 +74,7 @@ fn count_lines(bytes: &[u8]) -> usize {
     bytes.iter().filter(|byte| **byte == b'\n').count()
 }
 
-fn parse(text: &str) -> Result<Vec<Entry>, Unreadable> {
+fn parse(text: &str) -> Result<Vec<Entry>, ParseError> {
     let line = |span: Range<usize>| 1 + count_lines(&text.as_bytes()[..span.start.min(text.len())]);
     let table = DeTable::parse(text).map_err(|error| {
         let problem = format!("`name = value` is expected: {}", error.message());
@@ -115,7 +115,7 @@ fn read_value(text: &str, value: Spanned<DeValue<'_>>) -> Value {
     }
 }
 
-/// The same text with quotes where lines lack them, if there are such lines. Of several lines with one name the last counts.
+/// Converts unquoted lines to TOML, or returns `None` if there are none. If a name is repeated, the last line wins.
 fn plain_lines(text: &str) -> Option<String> {
     let mut lines: Vec<String> = Vec::new();
     let mut names: Vec<(String, usize)> = Vec::new();
@@ -143,7 +143,7 @@ fn plain_lines(text: &str) -> Option<String> {
     has_plain.then(|| lines.join("\n"))
 }
 
-/// Name and value of a line such as `listen = 0.0.0.0:5050 # everywhere`.
+/// Splits an unquoted line such as `listen = 0.0.0.0:5050 # comment` into name and value.
 fn plain(line: &str) -> Option<(&str, &str)> {
     let (name, value) = line.split('#').next()?.split_once('=')?;
     let (name, value) = (name.trim(), value.trim());
