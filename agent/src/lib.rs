@@ -24,4 +24,3 @@ pub mod storage;
 
 pub use agent::{Error, Stop, main_with, run};
 pub use config::{Args, Config};
-pub use link::search;

@@ -1,13 +1,12 @@
 //! Keeps one stream to the leading master.
 //!
-//! One that does not lead names the leader in the metadata `proffer-leader` of its refusal, where it knows it; [`search`]
+//! One that does not lead names the leader in the metadata `proffer-leader` of its refusal, where it knows it; [`LeaderSearch`]
 //! decides who is asked next. A master that is gone or stands still is noticed by HTTP/2 keep-alive within eight seconds.
-
-pub mod search;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use proffer_http::leader_search::{LeaderSearch, MasterFailure, SearchPolicy};
 use proffer_http::tls::HANDSHAKE_WITHIN;
 use proffer_proto::api::agent_link_client::AgentLinkClient;
 use proffer_proto::limits::LINK_MESSAGE_BYTES_MAX;
@@ -20,7 +19,6 @@ use tonic::transport::{Channel, Endpoint};
 use crate::auth::identity::{Identity, JoinError};
 use crate::core::Input;
 use crate::event::{Event, Stream};
-use search::{End, Search};
 
 /// A stream on which nothing came for so long is asked for a sign of life.
 const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(3);
@@ -33,7 +31,7 @@ const OUTBOUND_MAX: usize = 4096;
 
 /// How a stream ended.
 struct Ended {
-    end: End,
+    end: MasterFailure,
     reason: String,
 }
 
@@ -44,13 +42,13 @@ pub(crate) async fn run(
     mut cluster: Option<String>,
     events: mpsc::Sender<Event>,
 ) {
-    let mut search = Search::new(masters);
+    let mut search = LeaderSearch::new(masters, SearchPolicy::LOW_LOAD);
     // A master that knows no leader is asked again on the same connection.
     let mut kept: Option<(String, Channel)> = None;
     // What each master was last reported to say.
     let mut said: BTreeMap<String, String> = BTreeMap::new();
     for session in 1.. {
-        let master = search.candidate().to_owned();
+        let master = search.next_candidate();
         let channel = match kept.take_if(|(address, _)| *address == master) {
             Some((_, channel)) => Ok(channel),
             None => connect(&search, &mut identity).await,
@@ -65,10 +63,10 @@ pub(crate) async fn run(
         if events.is_closed() {
             return;
         }
-        if end == End::Lost {
+        if end == MasterFailure::SessionLost {
             tracing::warn!(master, reason, "lost the master");
             said.clear();
-        } else if end == End::Unreached && search.wants_leader() {
+        } else if end == MasterFailure::Unreachable && search.is_leader_only() {
             tracing::debug!(master, reason, "the leader is not there");
         } else {
             // Said once for as long as it stays the same: the agent goes on trying.
@@ -77,15 +75,15 @@ pub(crate) async fn run(
                 false => tracing::warn!(master, reason, "cannot register with the master"),
             }
         }
-        if !matches!(end, End::NotLeading(_)) {
+        if !matches!(end, MasterFailure::NotLeader(_)) {
             kept = None;
         }
-        tokio::time::sleep(search.ended(end)).await;
+        tokio::time::sleep(search.failed(end)).await;
     }
 }
 
 /// Connects to the candidate; an agent that has a token joins there first.
-async fn connect(search: &Search, identity: &mut Identity) -> Result<Channel, Ended> {
+async fn connect(search: &LeaderSearch, identity: &mut Identity) -> Result<Channel, Ended> {
     let (master, timeout) = (search.candidate(), search.connect_timeout());
     let endpoint = Endpoint::from_shared(format!("http://{master}"))
         .map_err(|error| Ended::unreached(format!("`{master}` is not HOST:PORT: {error}")))?
@@ -99,7 +97,7 @@ async fn connect(search: &Search, identity: &mut Identity) -> Result<Channel, En
         JoinError::Status(status) => Ended::by(&status),
     })?;
     let timeout = timeout + HANDSHAKE_WITHIN;
-    match tokio::time::timeout(timeout, identity.connect(&endpoint, search.wants_leader())).await {
+    match tokio::time::timeout(timeout, identity.connect(&endpoint, search.is_leader_only())).await {
         Ok(connected) => connected.map_err(Ended::unreached),
         Err(_) => Err(Ended::unreached(format!(
             "no connection within {} ms",
@@ -134,7 +132,7 @@ async fn attach(
     let _ = events.send(Event::Input(Input::Detached(session))).await;
     match registered {
         true => Ended {
-            end: End::Lost,
+            end: MasterFailure::SessionLost,
             ..ended
         },
         false => ended,
@@ -210,14 +208,14 @@ async fn receive(
 impl Ended {
     fn unreached(reason: impl Into<String>) -> Self {
         Ended {
-            end: End::Unreached,
+            end: MasterFailure::Unreachable,
             reason: reason.into(),
         }
     }
 
     fn by(status: &tonic::Status) -> Self {
         Ended {
-            end: End::of(status),
+            end: MasterFailure::from_status(status),
             reason: format!("{}: {}", status.code(), status.message()),
         }
     }

@@ -9,13 +9,15 @@ use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
 use http::header::AUTHORIZATION;
 use http::{HeaderMap, HeaderValue, Request, Response};
+use proffer_proto::access::AwaitKey;
+use proffer_proto::api::keys_client::KeysClient;
 use proffer_proto::metadata::CLUSTER;
+use tokio::task::JoinSet;
 use tonic::body::Body;
 use tonic::transport::{Channel, Error};
 use tower::Service;
 
 use crate::credential::Credential;
-use crate::next_key::Listener;
 
 /// Of an answer that has no messages, which is how masters refuse.
 const STATUS_HEADER: &str = "grpc-status";
@@ -49,8 +51,8 @@ pub struct Line {
     cluster: Cluster,
     /// The caller's.
     credential: Option<Credential>,
-    /// Ends with the last clone.
-    _next_key: Option<Arc<Listener>>,
+    /// Runs [`watch_key_rotation`] until the last clone is dropped.
+    _key_watcher: Option<Arc<JoinSet<()>>>,
 }
 
 impl Line {
@@ -59,18 +61,31 @@ impl Line {
             channel,
             cluster,
             credential,
-            _next_key: None,
+            _key_watcher: None,
         }
     }
 
     /// Lets the credential hear of the cluster's next key, if it is of any use under that.
     pub(crate) fn hearing_keys(self) -> Self {
         let credential = self.credential.clone().filter(Credential::outlives_key);
-        let listener = credential.map(|credential| Arc::new(Listener::start(self.clone(), credential)));
+        let watcher =
+            credential.map(|credential| Arc::new(JoinSet::from_iter([watch_key_rotation(self.clone(), credential)])));
         Line {
-            _next_key: listener,
+            _key_watcher: watcher,
             ..self
         }
+    }
+}
+
+/// Long-polls the master for the next cluster key, and passes its pin to the credential.
+async fn watch_key_rotation(line: Line, credential: Credential) {
+    let (mut client, mut known) = (KeysClient::new(line), None);
+    // Older masters lack this call. If the connection breaks, its user opens a new one with a new watcher.
+    while let Ok(next) = client.next(AwaitKey { known }).await {
+        let next = next.into_inner().pin;
+        let Ok(pin) = next.parse() else { return };
+        credential.expect(pin);
+        known = Some(next);
     }
 }
 

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use futures_util::Stream;
 use futures_util::future::BoxFuture;
+use proffer_http::leader_search::{LeaderSearch, MasterFailure, SearchPolicy};
 use proffer_proto::api::scheduler_client::SchedulerClient;
 use proffer_proto::v1::FrameworkInfo;
 use proffer_proto::v1::scheduler::event::{self, Subscribed};
@@ -16,7 +17,6 @@ use tonic::Streaming;
 
 use crate::calls::{CallError, Calls, STREAM_ID_METADATA};
 use crate::cluster_channel::Line;
-use crate::finder::{Failed, Finder};
 use crate::masters::{Masters, leader_of};
 
 /// The interval of heartbeats where the master does not say.
@@ -83,13 +83,15 @@ pub async fn connect_with(masters: &Masters, subscribe: call::Subscribe) -> Resu
 /// Subscribes again and again, remembering the last leader.
 #[derive(Debug)]
 pub(crate) struct Connector {
-    finder: Finder,
+    masters: Masters,
+    search: LeaderSearch,
 }
 
 impl Connector {
     pub(crate) fn new(masters: Masters) -> Self {
         Connector {
-            finder: Finder::new(masters),
+            search: LeaderSearch::new(masters.addresses().to_vec(), SearchPolicy::LOW_LATENCY),
+            masters,
         }
     }
 
@@ -107,10 +109,10 @@ impl Connector {
                 ..Default::default()
             };
             loop {
-                let address = self.finder.candidate();
+                let address = self.search.next_candidate();
                 let failed = match self.subscribe_at(&address, call.clone()).await {
                     Ok(subscription) => {
-                        self.finder.found(&address);
+                        self.search.found(&address);
                         return Ok(subscription);
                     }
                     Err(Failure::Rejected(text)) => return Err(SubscribeRejected(text)),
@@ -119,22 +121,22 @@ impl Connector {
                         failed
                     }
                 };
-                tokio::time::sleep(self.finder.failed(failed)).await;
+                tokio::time::sleep(self.search.failed(failed)).await;
             }
         })
     }
 
     async fn subscribe_at(&self, address: &str, call: Call) -> Result<(Events, Calls), Failure> {
         let line = self
-            .finder
-            .line(address)
+            .masters
+            .line(address, self.search.connect_timeout())
             .await
-            .map_err(|why| Failure::Useless(Failed::Unreachable, why))?;
+            .map_err(|error| Failure::Useless(MasterFailure::Unreachable, error.why))?;
         // An answer takes one commit of the registry.
-        let subscribed = tokio::time::timeout(self.finder.answer_timeout(), subscribe(line, call)).await;
+        let subscribed = tokio::time::timeout(self.search.response_timeout(), subscribe(line, call)).await;
         subscribed.unwrap_or_else(|_| {
             let why = "no answer to SUBSCRIBE in time".to_owned();
-            Err(Failure::Useless(Failed::Silent, why))
+            Err(Failure::Useless(MasterFailure::TimedOut, why))
         })
     }
 }
@@ -142,7 +144,7 @@ impl Connector {
 enum Failure {
     Rejected(String),
     /// The next master is asked.
-    Useless(Failed, String),
+    Useless(MasterFailure, String),
 }
 
 impl Failure {
@@ -151,12 +153,12 @@ impl Failure {
             (CallError::Rejected(text), _) | (CallError::NotSubscribed(text), tonic::Code::FailedPrecondition) => {
                 Failure::Rejected(text)
             }
-            (error, _) => Failure::Useless(Failed::NotLeading(leader_of(status)), error.to_string()),
+            (error, _) => Failure::Useless(MasterFailure::NotLeader(leader_of(status)), error.to_string()),
         }
     }
 
     fn broken(why: impl Into<String>) -> Self {
-        Failure::Useless(Failed::NotLeading(None), why.into())
+        Failure::Useless(MasterFailure::NotLeader(None), why.into())
     }
 }
 

@@ -5,25 +5,26 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
+use proffer_http::leader_search::{LeaderSearch, MasterFailure, SearchPolicy};
 use tokio::sync::Mutex;
 use tokio::time::Instant;
 
 use crate::batched_calls::CallStream;
 use crate::cluster_channel::Line;
-use crate::finder::{Failed, Finder};
 use crate::masters::Masters;
-use crate::state::StateCalls;
+use crate::state_calls::StateCalls;
 
 /// How long a master that is known to lead may take to answer. One that stands still is noticed sooner, by the keep-alive.
 const PATIENCE_WITH_LEADER: Duration = Duration::from_secs(15);
 
 /// Cheap to clone; the clones share the connection.
 #[derive(Debug, Clone)]
-pub(crate) struct Leader(Arc<Mutex<Search>>);
+pub(crate) struct Leader(Arc<Mutex<Inner>>);
 
 #[derive(Debug)]
-struct Search {
-    finder: Finder,
+struct Inner {
+    masters: Masters,
+    search: LeaderSearch,
     present: Option<Connection>,
     /// Connections so far.
     opened: u64,
@@ -33,8 +34,8 @@ struct Search {
     why: BTreeMap<String, String>,
     /// The masters that have refused the credential since one last accepted it.
     denying: BTreeSet<String>,
-    /// How many masters are configured.
-    configured: usize,
+    /// The masters whose last attempt failed because they have another cluster key than the credential.
+    other_key: BTreeSet<String>,
 }
 
 /// A connection to a master that leads, for all that is known.
@@ -54,10 +55,11 @@ pub(crate) struct Connection {
 impl Leader {
     /// Connects when it is needed.
     pub(crate) fn new(masters: Masters) -> Self {
-        Leader(Arc::new(Mutex::new(Search {
-            configured: masters.addresses().len(),
+        Leader(Arc::new(Mutex::new(Inner {
+            other_key: BTreeSet::new(),
             denying: BTreeSet::new(),
-            finder: Finder::new(masters),
+            search: LeaderSearch::new(masters.addresses().to_vec(), SearchPolicy::LOW_LATENCY),
+            masters,
             present: None,
             opened: 0,
             not_before: Instant::now(),
@@ -69,28 +71,33 @@ impl Leader {
     // Boxed, so that it is compiled here and not in each crate that awaits it.
     pub(crate) fn connection(&self) -> BoxFuture<'_, Connection> {
         Box::pin(async move {
-            let mut search = self.0.lock().await;
-            if let Some(present) = &search.present {
+            let mut inner = self.0.lock().await;
+            if let Some(present) = &inner.present {
                 return present.clone();
             }
             loop {
-                tokio::time::sleep_until(search.not_before).await;
-                let address = search.finder.candidate();
-                match search.finder.line(&address).await {
+                tokio::time::sleep_until(inner.not_before).await;
+                let address = inner.search.next_candidate();
+                match inner.masters.line(&address, inner.search.connect_timeout()).await {
                     Ok(line) => {
-                        search.opened += 1;
+                        inner.opened += 1;
                         let connection = Connection {
-                            number: search.opened,
+                            number: inner.opened,
                             address,
                             calls: Arc::new(CallStream::new(StateCalls(line.clone()))),
                             line,
                             confirmed: false,
-                            answer_timeout: search.finder.answer_timeout(),
+                            answer_timeout: inner.search.response_timeout(),
                         };
-                        search.present = Some(connection.clone());
+                        inner.present = Some(connection.clone());
                         return connection;
                     }
-                    Err(why) => search.failed(&address, Failed::Unreachable, &why),
+                    Err(error) => {
+                        inner.failed(&address, MasterFailure::Unreachable, &error.why);
+                        if error.has_other_key {
+                            inner.other_key.insert(address);
+                        }
+                    }
                 }
             }
         })
@@ -101,11 +108,12 @@ impl Leader {
         if connection.confirmed {
             return;
         }
-        let mut search = self.0.lock().await;
-        search.finder.found(&connection.address);
-        search.why.clear();
-        search.denying.clear();
-        if let Some(present) = &mut search.present
+        let mut inner = self.0.lock().await;
+        inner.search.found(&connection.address);
+        inner.why.clear();
+        inner.denying.clear();
+        inner.other_key.clear();
+        if let Some(present) = &mut inner.present
             && present.number == connection.number
         {
             present.confirmed = true;
@@ -114,40 +122,46 @@ impl Leader {
     }
 
     /// The connection is of no use any more. Of those who share it only the first to say so is heard.
-    pub(crate) async fn failed(&self, connection: &Connection, failed: Failed, why: String) {
-        let mut search = self.0.lock().await;
-        if search
+    pub(crate) async fn failed(&self, connection: &Connection, failed: MasterFailure, why: String) {
+        let mut inner = self.0.lock().await;
+        if inner
             .present
             .take_if(|present| present.number == connection.number)
             .is_some()
         {
             tracing::debug!(master = connection.address, ?failed, why, "leaving a master");
-            search.failed(&connection.address, failed, &why);
+            inner.failed(&connection.address, failed, &why);
         }
     }
 
     /// Leaves a master that refuses the credential. Returns whether half of the masters have: a single one may lag behind.
     pub(crate) async fn denied(&self, connection: &Connection, why: String) -> bool {
-        self.failed(connection, Failed::NotLeading(None), why).await;
-        let mut search = self.0.lock().await;
-        search.denying.insert(connection.address.clone());
-        search.denying.len() * 2 >= search.configured
+        self.failed(connection, MasterFailure::NotLeader(None), why).await;
+        let mut inner = self.0.lock().await;
+        inner.denying.insert(connection.address.clone());
+        inner.denying.len() * 2 >= inner.masters.addresses().len()
+    }
+
+    /// Returns true if the last attempt at some master found another cluster key, and no leader has responded since.
+    pub(crate) async fn saw_other_key(&self) -> bool {
+        !self.0.lock().await.other_key.is_empty()
     }
 
     /// What became of the last attempt at each master.
     pub(crate) async fn why(&self) -> String {
-        let search = self.0.lock().await;
-        let all = search.why.iter().map(|(address, why)| format!("{address}: {why}"));
-        match search.why.is_empty() {
+        let inner = self.0.lock().await;
+        let all = inner.why.iter().map(|(address, why)| format!("{address}: {why}"));
+        match inner.why.is_empty() {
             true => "no master answered in time".to_owned(),
             false => all.collect::<Vec<_>>().join("; "),
         }
     }
 }
 
-impl Search {
-    fn failed(&mut self, address: &str, failed: Failed, why: &str) {
-        self.not_before = Instant::now() + self.finder.failed(failed);
+impl Inner {
+    fn failed(&mut self, address: &str, failed: MasterFailure, why: &str) {
+        self.not_before = Instant::now() + self.search.failed(failed);
+        self.other_key.remove(address);
         // Some reasons begin with the address.
         let why = why
             .strip_prefix(address)

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use proffer_http::leader_search::MasterFailure;
 use proffer_proto::api::backups_client::BackupsClient;
 use proffer_proto::api::masters_client::MastersClient;
 use proffer_proto::masters::{
@@ -13,7 +14,6 @@ use tonic::{Code, Response, Status};
 
 use crate::calls::is_denial;
 use crate::cluster_channel::Line;
-use crate::finder::Failed;
 use crate::leader::{Connection, Leader};
 use crate::masters::{Masters, leader_of};
 
@@ -190,7 +190,7 @@ impl GroupClient {
                     return Err(GroupError::Unavailable(text));
                 }
             };
-            let failed = Failed::NotLeading(leader_of(&status));
+            let failed = MasterFailure::NotLeader(leader_of(&status));
             self.leader
                 .failed(&connection, failed, status.message().to_owned())
                 .await;
@@ -207,7 +207,9 @@ impl GroupClient {
             };
             // A master that ends takes connections and answers nothing: what it never had is not uncertain.
             if let Err(GroupError::Unavailable(why)) = list(&connection.address, connection.line.clone()).await {
-                self.leader.failed(&connection, Failed::NotLeading(None), why).await;
+                self.leader
+                    .failed(&connection, MasterFailure::NotLeader(None), why)
+                    .await;
                 continue;
             }
             let Ok(answered) = timeout(self.patience, submit(&connection, change.clone())).await else {
@@ -224,7 +226,7 @@ impl GroupClient {
             let text = status.message().to_owned();
             match status.code() {
                 Code::Unavailable if std::error::Error::source(&status).is_none() => {
-                    let failed = Failed::NotLeading(leader_of(&status));
+                    let failed = MasterFailure::NotLeader(leader_of(&status));
                     self.leader.failed(&connection, failed, text).await;
                 }
                 Code::InvalidArgument | Code::Unauthenticated | Code::PermissionDenied => {
@@ -279,7 +281,7 @@ async fn ask_all(masters: &Masters, addresses: &[String]) -> (Option<MastersList
 
 async fn ask(masters: Masters, address: String) -> Result<MastersList, GroupError> {
     let line = masters.line(&address, LIST_TIMEOUT).await;
-    list(&address, line.map_err(GroupError::Unavailable)?).await
+    list(&address, line.map_err(|error| GroupError::Unavailable(error.why))?).await
 }
 
 async fn list(address: &str, line: Line) -> Result<MastersList, GroupError> {

@@ -123,7 +123,9 @@ impl Masters {
     /// # Errors
     /// It cannot be reached.
     pub async fn connect(&self, address: &str) -> Result<Line, Unreachable> {
-        self.line(address, CONNECT_TIMEOUT).await.map_err(Unreachable)
+        self.line(address, CONNECT_TIMEOUT)
+            .await
+            .map_err(|error| Unreachable(error.why))
     }
 
     /// The certificate of the cluster's authority as PEM, for programs such as `curl` that ask for a file of trusted authorities. A master of the
@@ -146,19 +148,22 @@ impl Masters {
     }
 
     /// Opens a connection to one of the masters, or to one that another named; the error says which and why.
-    pub(crate) async fn line(&self, address: &str, timeout: Duration) -> Result<Line, String> {
-        let credential = self.credential().map_err(|error| error.to_string())?;
+    pub(crate) async fn line(&self, address: &str, timeout: Duration) -> Result<Line, NotOpened> {
+        let credential = self.credential().map_err(|error| NotOpened {
+            is_foreign: false,
+            has_other_key: false,
+            why: error.to_string(),
+        })?;
         let connector = credential.as_ref().map(Credential::to_masters);
         let error = match open(address, "master", timeout, connector).await {
             Ok(channel) => return Ok(self.line_of(channel, credential)),
             Err(error) if error.is_foreign => error,
-            Err(error) => return Err(error.why),
+            Err(error) => return Err(error),
         };
         if let Some(credential) = credential
             && let Some((token, connector)) = credential.successor()
         {
-            let opened = open(address, "master", timeout, Some(connector)).await;
-            let channel = opened.map_err(|error| error.why)?;
+            let channel = open(address, "master", timeout, Some(connector)).await?;
             credential.succeed(token);
             return Ok(self.line_of(channel, Some(credential)));
         }
@@ -166,15 +171,14 @@ impl Masters {
         // key there is one that is being replaced.
         let is_replaced = error.has_other_key && self.was_trusted.load(Ordering::Relaxed);
         if self.is_found() && !is_replaced {
-            let opened = open(address, "master", timeout, None).await;
-            let channel = opened.map_err(|error| error.why)?;
+            let channel = open(address, "master", timeout, None).await?;
             return Ok(Line::new(channel, self.cluster.clone(), None));
         }
         if error.has_other_key {
             let mut foreign = self.foreign.lock().unwrap_or_else(PoisonError::into_inner);
             foreign.insert(address.to_owned());
         }
-        Err(error.why)
+        Err(error)
     }
 
     /// Returns whether the credential is of another cluster, or of an earlier key: no master has matched it, and at least half of them

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
+use proffer_http::leader_search::MasterFailure;
 use proffer_proto::access::Right;
 use proffer_proto::agent_rights::right_for;
 use proffer_proto::api::agent_operator_client::AgentOperatorClient;
@@ -13,7 +14,6 @@ use tonic::transport::Channel;
 use tonic::{Code, Streaming};
 
 use crate::calls::CallError;
-use crate::finder::Failed;
 use crate::leader::{Connection, Leader};
 use crate::masters::{Masters, leader_of, open};
 
@@ -197,7 +197,7 @@ impl OperatorClient {
     }
 }
 
-async fn attempt(connection: &Connection, call: master::Call) -> Result<master::Response, (CallError, Failed)> {
+async fn attempt(connection: &Connection, call: master::Call) -> Result<master::Response, (CallError, MasterFailure)> {
     attempt_within(connection, call, connection.answer_timeout).await
 }
 
@@ -206,7 +206,7 @@ fn attempt_within(
     connection: &Connection,
     call: master::Call,
     timeout: Duration,
-) -> BoxFuture<'_, Result<master::Response, (CallError, Failed)>> {
+) -> BoxFuture<'_, Result<master::Response, (CallError, MasterFailure)>> {
     Box::pin(async move {
         let mut client = GrpcClient::new(connection.line.clone()).max_decoding_message_size(ANSWER_BYTES_MAX);
         match proffer_http::timeout(timeout, client.submit(call)).await {
@@ -214,12 +214,15 @@ fn attempt_within(
             // An operator has no subscription: what fails a precondition cannot be done as things are.
             Ok(Err(status)) if status.code() == Code::FailedPrecondition => Err((
                 CallError::Rejected(status.message().to_owned()),
-                Failed::NotLeading(None),
+                MasterFailure::NotLeader(None),
             )),
-            Ok(Err(status)) => Err((CallError::from_status(&status), Failed::NotLeading(leader_of(&status)))),
+            Ok(Err(status)) => Err((
+                CallError::from_status(&status),
+                MasterFailure::NotLeader(leader_of(&status)),
+            )),
             Err(_) => {
                 let error = CallError::Disconnected(format!("{} does not answer", connection.address));
-                Err((error, Failed::Silent))
+                Err((error, MasterFailure::TimedOut))
             }
         }
     })

@@ -2,7 +2,8 @@
 
 use std::fmt;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering::Relaxed};
-use std::sync::{Mutex, PoisonError};
+
+use parking_lot::Mutex;
 
 /// Written by those who pull, read by all who wait.
 #[derive(Debug, Default)]
@@ -39,7 +40,7 @@ impl Progress {
 
     /// Adds a line to `fetch.log`, unless it repeats the last one.
     pub(crate) fn note(&self, text: &str) {
-        let mut notes = self.notes();
+        let mut notes = self.notes.lock();
         if notes.last().is_none_or(|last| last != text) {
             notes.push(text.to_owned());
         }
@@ -47,16 +48,12 @@ impl Progress {
 
     /// What was noted, from this one on.
     pub(crate) fn notes_from(&self, first: usize) -> Vec<String> {
-        self.notes().get(first..).unwrap_or_default().to_vec()
+        self.notes.lock().get(first..).unwrap_or_default().to_vec()
     }
 
     /// Bytes that came over the network.
     pub(crate) fn bytes_come(&self) -> u64 {
         self.bytes_come.load(Relaxed)
-    }
-
-    fn notes(&self) -> std::sync::MutexGuard<'_, Vec<String>> {
-        self.notes.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

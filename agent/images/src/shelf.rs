@@ -20,9 +20,10 @@ use std::fs::{self, DirBuilder, File};
 use std::io;
 use std::os::unix::fs::{DirBuilderExt, symlink};
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 use std::time::{Duration, SystemTime};
 
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
 use crate::checksum::Checksum;
@@ -151,7 +152,7 @@ impl Image {
     /// # Errors
     /// The layers cannot be read, or the file is none, or too long.
     pub fn read(&self, path: &Path) -> io::Result<Option<Arc<[u8]>>> {
-        let known = || self.read.lock().unwrap_or_else(PoisonError::into_inner);
+        let known = || self.read.lock();
         if let Some(read) = known().get(path) {
             return Ok(read.clone());
         }
@@ -221,7 +222,7 @@ impl Shelf {
         shelf.find_layers(is_same_boot)?;
         shelf.find_images()?;
         let names = fs::read(directory.join("names.json")).unwrap_or_default();
-        let mut state = shelf.lock();
+        let mut state = shelf.state.lock();
         let names: BTreeMap<String, Named> = serde_json::from_slice(&names).unwrap_or_default();
         state.names = names;
         state.forget_names();
@@ -235,7 +236,7 @@ impl Shelf {
         for entry in fs::read_dir(self.directory.join("layers"))? {
             names.extend(entry?.file_name().into_string());
         }
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         for name in names.iter().filter(|name| !name.ends_with(WRITTEN)) {
             let path = self.layer_path(name);
             let is_written = names.contains(&format!("{name}{WRITTEN}"));
@@ -253,7 +254,7 @@ impl Shelf {
     }
 
     fn find_images(&self) -> io::Result<()> {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         for entry in fs::read_dir(self.directory.join("images"))? {
             let path = entry?.path();
             let record = fs::read(&path).ok().and_then(|text| serde_json::from_slice(&text).ok());
@@ -267,7 +268,7 @@ impl Shelf {
 
     /// The image and the version that a name last stood for.
     pub(crate) fn named(&self, name: &str) -> Option<(Arc<Image>, String)> {
-        let state = self.lock();
+        let state = self.state.lock();
         let named = state.names.get(name).or_else(|| {
             // Any name of the repository that stands for the digest will do.
             let (_, digest) = name.split_once('@')?;
@@ -283,16 +284,16 @@ impl Shelf {
     }
 
     pub(crate) fn image(&self, digest: &Checksum) -> Option<Arc<Image>> {
-        self.lock().images.get(digest).cloned()
+        self.state.lock().images.get(digest).cloned()
     }
 
     pub(crate) fn layer(&self, name: &str) -> Option<Arc<Layer>> {
-        self.lock().layers.get(name).cloned()
+        self.state.lock().layers.get(name).cloned()
     }
 
     /// An empty directory for a layer in the making.
     pub(crate) fn make(&self) -> io::Result<PathBuf> {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         state.count += 1;
         let path = self.layer_path(&format!("{}{MAKING}", state.count));
         DirBuilder::new().mode(0o755).create(&path)?;
@@ -301,7 +302,7 @@ impl Shelf {
 
     /// Gives a layer that was made its name. One of that name may have been made meanwhile.
     pub(crate) fn settle(&self, made: &Path, name: &str) -> io::Result<Arc<Layer>> {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         if let Some(layer) = state.layers.get(name).cloned() {
             drop(state);
             fs::remove_dir_all(made)?;
@@ -314,7 +315,7 @@ impl Shelf {
 
     /// Keeps an image whose layers are there, and what its name stands for now.
     pub(crate) fn keep(&self, record: Record, name: &str, version: &str) -> io::Result<Arc<Image>> {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         let digest = record.digest;
         let image = match state.images.get(&digest) {
             Some(image) => Arc::clone(image),
@@ -344,7 +345,7 @@ impl Shelf {
 
     /// Makes sure that what was added outlives a power cut. Takes as long as the disk does.
     pub(crate) fn write_through(&self) {
-        let unwritten = std::mem::take(&mut self.lock().unwritten);
+        let unwritten = std::mem::take(&mut self.state.lock().unwritten);
         if unwritten.is_empty() {
             return;
         }
@@ -361,7 +362,7 @@ impl Shelf {
     /// Removes the images that nobody uses and that `is_wanted` does not keep, told for how long they have not been used and by which
     /// names they are known; then the layers that no image has.
     pub(crate) fn sweep(&self, is_wanted: &dyn Fn(Duration, &[&str]) -> bool) -> io::Result<u64> {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         let (mut kept, mut removed) = (HashMap::new(), 0);
         for (digest, image) in std::mem::take(&mut state.images) {
             let names = state.names.iter().filter(|(_, named)| named.image == digest);
@@ -403,7 +404,7 @@ impl Shelf {
 
     /// A name for a file that is removed at the next start, if it is still there.
     pub(crate) fn file(&self) -> PathBuf {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         state.count += 1;
         self.directory.join("short").join(format!(".file-{}", state.count))
     }
@@ -413,7 +414,7 @@ impl Shelf {
     }
 
     pub(crate) fn count(&self) -> (u64, u64) {
-        let state = self.lock();
+        let state = self.state.lock();
         (state.images.len() as u64, state.layers.len() as u64)
     }
 
@@ -457,10 +458,6 @@ impl Shelf {
 
     fn write_names(&self, state: &State) -> io::Result<()> {
         write_whole(&self.directory.join("names.json"), &serde_json::to_vec(&state.names)?)
-    }
-
-    fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

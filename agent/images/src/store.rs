@@ -4,11 +4,12 @@ use std::collections::HashMap;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering::Relaxed};
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use http::Method;
 use http::header::HeaderMap;
+use parking_lot::{Condvar, Mutex};
 use tokio::sync::{Notify, Semaphore};
 
 use crate::aci;
@@ -22,7 +23,7 @@ use crate::pull::{Got, Locks, Pull};
 use crate::registry::{Context, Hosts, Registry};
 use crate::shelf::{Image, Layer, Shelf};
 use crate::space;
-use crate::transport::{self, Connections};
+use crate::transport::{self, Downloader};
 
 /// How many layers are made at the same time, for all images together.
 const LAYERS_PARALLEL: usize = 6;
@@ -211,7 +212,7 @@ impl Store {
         if order.credentials.is_some() || !order.cached && local.is_none() {
             return None;
         }
-        let shelf = Arc::clone(lock(&self.shelves).get("")?);
+        let shelf = Arc::clone(self.shelves.lock().get("")?);
         let known = shelf.named(&order.key())?;
         let is_same = local.is_none_or(|(_, version)| version == known.1);
         is_same.then(|| Pulled::from(known))
@@ -220,7 +221,7 @@ impl Store {
     /// Finds an image again by its id.
     pub fn find(&self, id: &str) -> Option<Arc<Image>> {
         let (shelf, digits) = id.rsplit_once('/').unwrap_or(("", id));
-        let shelf = Arc::clone(lock(&self.shelves).get(shelf)?);
+        let shelf = Arc::clone(self.shelves.lock().get(shelf)?);
         shelf.image(&format!("sha256:{digits}").parse().ok()?)
     }
 
@@ -241,7 +242,7 @@ impl Store {
         let request = self.request(order)?;
         // A pull that may use what is here gives nothing to those who want to know whether it has changed.
         let flight_key = format!("{} {} {}", request.shelf.prefix(), request.key, order.cached);
-        let mut flights = lock(&self.flights);
+        let mut flights = self.flights.lock();
         let flight = match flights.get(&flight_key) {
             Some(flight) => Arc::clone(flight),
             None => {
@@ -276,8 +277,7 @@ impl Store {
                 tell(&now);
                 said = now;
             }
-            let waited = self.landed.wait_timeout(flights, LOOK_INTERVAL);
-            flights = waited.unwrap_or_else(PoisonError::into_inner).0;
+            self.landed.wait_for(&mut flights, LOOK_INTERVAL);
         }
     }
 
@@ -298,7 +298,7 @@ impl Store {
         Figures {
             images,
             layers,
-            pulling: lock(&self.flights).len() as u64,
+            pulling: self.flights.lock().len() as u64,
             pulled: self.pulled.load(Relaxed),
             failed: self.failed.load(Relaxed),
             bytes: self.bytes.load(Relaxed),
@@ -306,7 +306,7 @@ impl Store {
     }
 
     fn shelves(&self) -> Vec<Arc<Shelf>> {
-        lock(&self.shelves).values().cloned().collect()
+        self.shelves.lock().values().cloned().collect()
     }
 
     /// What was pulled with a task's own credentials is for those alone who have the same.
@@ -324,7 +324,7 @@ impl Store {
             }
             _ => String::new(),
         };
-        let mut shelves = lock(&self.shelves);
+        let mut shelves = self.shelves.lock();
         let shelf = match shelves.get(&shelf) {
             Some(shelf) => Arc::clone(shelf),
             None => {
@@ -349,7 +349,7 @@ impl Store {
         counter.fetch_add(1, Relaxed);
         self.bytes.fetch_add(flight.progress.bytes_come(), Relaxed);
         let pulled = result.map(Pulled::from);
-        let mut flights = lock(&self.flights);
+        let mut flights = self.flights.lock();
         let _ = flight.result.set(pulled);
         if flights.get(flight_key).is_some_and(|other| Arc::ptr_eq(other, &flight)) {
             flights.remove(flight_key);
@@ -470,7 +470,7 @@ impl Store {
                 }
                 let (file, shown) = (Fetched(request.shelf.file()), transport::without_query(name));
                 match (self.fetch(name, &file.0, budget).await, known) {
-                    (Err(transport::Error::Broken(outage)), Some(known)) => {
+                    (Err(transport::Error::Transient(outage)), Some(known)) => {
                         return fall_back(known, format!("{shown}: {outage}"));
                     }
                     (fetched, _) => fetched.map_err(|error| format!("{shown}: {error}"))?,
@@ -505,15 +505,15 @@ impl Store {
     async fn fetch(&self, url: &str, to: &Path, budget: &Budget) -> Result<(), transport::Error> {
         let failed = |error: io::Error| {
             budget.stop_if_disk_is_full(&error);
-            transport::Error::Refused(error.to_string())
+            transport::Error::Permanent(error.to_string())
         };
-        let url = transport::address(url).map_err(transport::Error::Refused)?;
-        let (connections, settings) = (Connections::default(), &self.settings.transport);
+        let url = transport::address(url).map_err(transport::Error::Permanent)?;
+        let downloader = Downloader::new(&self.settings.transport);
         let headers = HeaderMap::new();
-        let mut answer = connections.ask(settings, &Method::GET, &url, &headers, false).await?;
+        let mut answer = downloader.request(&Method::GET, &url, &headers, false).await?;
         answer.check_status()?;
         let mut file = std::fs::File::create_new(to).map_err(failed)?;
-        while let Some(data) = answer.next(settings.stall).await? {
+        while let Some(data) = answer.next_chunk().await? {
             budget.take(data.len() as u64).map_err(failed)?;
             io::Write::write_all(&mut file, &data).map_err(failed)?;
         }
@@ -536,8 +536,4 @@ fn open_shelf(settings: &Settings, name: &str) -> io::Result<Arc<Shelf>> {
         name => (settings.directory.join(PRIVATE).join(name), format!("{name}/")),
     };
     Shelf::open(&directory, &prefix, &settings.boot_id, settings.ids).map(Arc::new)
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

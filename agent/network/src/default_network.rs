@@ -12,7 +12,9 @@ use std::io;
 use std::net::{Ipv4Addr, SocketAddrV4};
 use std::os::fd::AsFd;
 use std::path::PathBuf;
-use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::OnceLock;
+
+use parking_lot::Mutex;
 
 use self::inspection::Inspection;
 use crate::error::{Error, system};
@@ -112,10 +114,6 @@ impl DefaultNetwork {
         }
     }
 
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     fn sockets(&self) -> io::Result<&Sockets> {
         if let Some(sockets) = self.sockets.get() {
             return Ok(sockets);
@@ -130,18 +128,18 @@ impl DefaultNetwork {
 
     /// Whether a container was connected since the process was started.
     pub(crate) fn is_made(&self) -> bool {
-        self.state().made.is_some()
+        self.state.lock().made.is_some()
     }
 
     /// An address for a container.
     pub(crate) fn take(&self) -> Result<Ipv4Addr, Error> {
-        let address = self.state().addresses.take();
+        let address = self.state.lock().addresses.take();
         address.ok_or_else(|| Error::failed(DEFAULT, format!("no address left in {}", self.plan.subnet)))
     }
 
     /// Gives an address back that has no connections.
     pub(crate) fn give_back(&self, address: Ipv4Addr) {
-        self.state().addresses.give_back(address);
+        self.state.lock().addresses.give_back(address);
     }
 
     /// Connects a container with this address, and leads host ports to it. None where another agent of this host has the address.
@@ -166,7 +164,7 @@ impl DefaultNetwork {
         let Some(link) = connected.map_err(system(format!("connect {address}")))? else {
             return Ok(None);
         };
-        self.state().links.insert(address, link);
+        self.state.lock().links.insert(address, link);
         faults::LINKED.pass();
         self.lead(address, ports)?;
         Ok(Some(()))
@@ -179,7 +177,7 @@ impl DefaultNetwork {
             .ok()
             .and_then(|sockets| Link::of(&sockets.links, address))
         {
-            self.state().links.insert(address, link);
+            self.state.lock().links.insert(address, link);
         }
     }
 
@@ -204,7 +202,7 @@ impl DefaultNetwork {
             .iter()
             .map(|port| (port.host_port(), SocketAddrV4::new(address, port.container)))
             .collect();
-        let mut state = self.state();
+        let mut state = self.state.lock();
         let before = with.keys().filter_map(|port| Some((*port, *state.forwards.get(port)?)));
         let without: Forwards = before.collect();
         if let Some(table) = state.made.clone()
@@ -242,7 +240,7 @@ impl DefaultNetwork {
     /// Leads nothing to a container any more. Its link goes with its network, or by the second comparison.
     pub(crate) fn unlead(&self, address: Ipv4Addr) -> io::Result<()> {
         let sockets = self.sockets()?;
-        let mut state = self.state();
+        let mut state = self.state.lock();
         let own = state.forwards.iter().filter(|(_, to)| *to.ip() == address);
         let own: Forwards = own.map(|(port, to)| (*port, *to)).collect();
         if let Some(table) = &state.made {
@@ -260,7 +258,7 @@ impl DefaultNetwork {
 
     /// A container of an earlier agent process has this address and these ports.
     pub(crate) fn restore(&self, address: Ipv4Addr, ports: &[PortMapping]) {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         state.addresses.keep(address);
         let to = |port: &PortMapping| (port.host_port(), SocketAddrV4::new(address, port.container));
         state.forwards.extend(ports.iter().map(to));
@@ -268,14 +266,14 @@ impl DefaultNetwork {
 
     /// Lets the host forward for a container of CNI networks, which has these addresses beside those that it had.
     pub(crate) fn exempt(&self, container: &str, addresses: impl Iterator<Item = Ipv4Addr>) -> io::Result<()> {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         state.exempt.entry(container.to_owned()).or_default().extend(addresses);
         self.write_exemptions(&state)
     }
 
     /// Undoes [`exempt`](Self::exempt).
     pub(crate) fn revoke_exemption(&self, container: &str) -> io::Result<()> {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         state.exempt.remove(container);
         self.write_exemptions(&state)
     }
@@ -294,7 +292,7 @@ impl DefaultNetwork {
 
     /// Removes the table, when no container is left. The host forwards as little as before then, unless other agents need it.
     pub(crate) fn leave(&self) -> io::Result<()> {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         let Some(table) = state.made.clone() else { return Ok(()) };
         let sockets = self.sockets()?;
         let mut ended = std::mem::take(&mut state.ended).into_iter().flatten();

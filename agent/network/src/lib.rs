@@ -21,6 +21,7 @@ mod ports;
 mod record;
 mod routes;
 mod rules;
+mod sock_diag;
 mod subnet;
 
 pub use default_network::DEFAULT;
@@ -29,6 +30,7 @@ pub use links::HOST_ADDRESS;
 pub use name_files::FILES;
 pub use networks::{Availability, Joined, Network, Networks, Origin, Request, Settings, Wanted};
 pub use ports::{PortMapping, Protocol};
+pub use sock_diag::socket_cgroup;
 pub use subnet::Subnet;
 
 /// Creates a directory, with its missing parents, that only its owner can enter.

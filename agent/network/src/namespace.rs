@@ -4,10 +4,10 @@ use std::fs::File;
 use std::io;
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd};
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
+use parking_lot::Mutex;
 use rustix::fs::{AtFlags, CWD, StatxAttributes, StatxFlags};
 use rustix::mount::{MountPropagationFlags, UnmountFlags, mount_bind, mount_change, unmount};
 use rustix::thread::UnshareFlags;
@@ -99,7 +99,7 @@ enum Next {
 impl Stock {
     /// Returns the one that is ready, or makes one.
     pub(crate) fn take(&self) -> io::Result<Namespace> {
-        let next = std::mem::replace(&mut *self.next(), Next::Owed);
+        let next = std::mem::replace(&mut *self.next.lock(), Next::Owed);
         let making = match next {
             Next::Begun(making) => making,
             Next::Unwanted | Next::Owed => Namespace::making(Duration::ZERO)?,
@@ -107,11 +107,7 @@ impl Stock {
         making.thread().unpark();
         let made = making.join().map_err(|_| io::Error::other("the thread panicked"))??;
         let now = Instant::now();
-        let last = self
-            .last_taken
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .replace(now);
+        let last = self.last_taken.lock().replace(now);
         if last.is_some_and(|last| now.duration_since(last) < REPORTED_WITHIN) {
             self.refill_after(Duration::ZERO);
         }
@@ -124,14 +120,10 @@ impl Stock {
     }
 
     fn refill_after(&self, pause: Duration) {
-        let mut next = self.next();
+        let mut next = self.next.lock();
         if matches!(*next, Next::Owed) {
             *next = Namespace::making(pause).map_or(Next::Owed, Next::Begun);
         }
-    }
-
-    fn next(&self) -> MutexGuard<'_, Next> {
-        self.next.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -4,9 +4,9 @@ mod message;
 
 use std::io;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use rustix::io::Errno;
 use rustix::net::sockopt::{Timeout, set_socket_send_buffer_size, set_socket_timeout};
 use rustix::net::{AddressFamily, Protocol, RecvFlags, SendFlags, SocketFlags, SocketType, recv, send, socket_with};
@@ -63,7 +63,7 @@ impl Socket {
     /// # Errors
     /// The first message that was refused. The kernel carries the others out, unless they are a batch.
     pub(crate) fn request(&self, mut messages: Vec<Message>) -> io::Result<()> {
-        let mut next = self.next.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut next = self.next.lock();
         let first = *next;
         let last = messages.iter().rposition(Message::is_acknowledged);
         let mut bytes = Vec::new();
@@ -107,7 +107,7 @@ impl Socket {
     }
 
     fn query(&self, message: &Message, flags: u16) -> io::Result<Vec<Vec<u8>>> {
-        let mut next = self.next.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut next = self.next.lock();
         for _ in 0..READS_MAX {
             let sequence = *next;
             *next = next.wrapping_add(1);

@@ -9,9 +9,10 @@ use std::collections::HashMap;
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, SocketAddrV4};
 use std::path::PathBuf;
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use parking_lot::{Condvar, Mutex};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 
@@ -229,7 +230,7 @@ impl Networks {
         }
         let connected = inner.connect(container, request);
         let namespace = connected.inspect_err(|_| self.disconnect(container))?;
-        let mut containers = inner.containers();
+        let mut containers = inner.containers.lock();
         let held = containers.get_mut(container).ok_or_else(|| has_left(container))?;
         (held.namespace, held.is_ready) = (Some(namespace), true);
         inner.changed.notify_all();
@@ -238,7 +239,7 @@ impl Networks {
 
     /// The networks of a container that was connected.
     pub fn of(&self, container: &str) -> Option<Network> {
-        let containers = self.0.containers();
+        let containers = self.0.containers.lock();
         let held = containers.get(container).filter(|held| held.is_ready);
         held.map(|held| self.0.network(held))
     }
@@ -248,7 +249,7 @@ impl Networks {
     /// # Errors
     /// The kernel refuses it.
     pub fn lead(&self, container: &str, ports: &[PortMapping]) -> Result<(), Error> {
-        let mut containers = self.0.containers();
+        let mut containers = self.0.containers.lock();
         let networks = containers.get_mut(container).map(|held| &mut held.record.networks);
         let Some(network) = networks.into_iter().flatten().find(|network| network.plugins.is_none()) else {
             return Ok(());
@@ -274,7 +275,8 @@ impl Networks {
     pub fn started(&self, container: &str) {
         let namespace = self
             .0
-            .containers()
+            .containers
+            .lock()
             .get_mut(container)
             .and_then(|held| held.namespace.take());
         drop(namespace);
@@ -320,7 +322,7 @@ impl Networks {
                 true => running.push((container.clone(), inner.network(&held))),
                 false => ended.push(container.clone()),
             }
-            inner.containers().insert(container, held);
+            inner.containers.lock().insert(container, held);
         }
         inner.remove_strangers();
         if let Err(error) = inner.default.recover() {
@@ -333,7 +335,7 @@ impl Networks {
     /// Looks whether somebody has changed what should be there, and repairs it. Tries again what plugins could not undo.
     pub fn look_after(&self) {
         let (mut addresses, mut owed) = (HashMap::new(), Vec::new());
-        for (container, held) in self.0.containers().iter() {
+        for (container, held) in self.0.containers.lock().iter() {
             match held.is_leaving {
                 true if held.awaits_sweep => {}
                 true => owed.push(held.record.clone()),
@@ -352,7 +354,7 @@ impl Networks {
 
     /// Whose an address is.
     pub fn origin(&self, address: IpAddr) -> Origin {
-        let containers = self.0.containers();
+        let containers = self.0.containers.lock();
         let has = |network: &Attachment| network.addresses.iter().any(|own| own.address == address);
         let mut networks = containers.values().flat_map(|held| {
             let container = &held.record.container;
@@ -375,15 +377,14 @@ impl Networks {
     pub fn leave(&self) -> io::Result<()> {
         self.0.sweep();
         let until = Instant::now() + LEAVING_TIMEOUT;
-        let mut containers = self.0.containers();
+        let mut containers = self.0.containers.lock();
         while !containers.is_empty() {
             let left = until.saturating_duration_since(Instant::now());
             if left.is_zero() {
                 // The next agent on this host goes on with them.
                 return Ok(());
             }
-            let waited = self.0.changed.wait_timeout(containers, left);
-            containers = waited.unwrap_or_else(PoisonError::into_inner).0;
+            self.0.changed.wait_for(&mut containers, left);
         }
         drop(containers);
         self.0.default.leave()?;
@@ -399,10 +400,6 @@ struct Chosen {
 }
 
 impl Inner {
-    fn containers(&self) -> MutexGuard<'_, HashMap<String, Held>> {
-        self.containers.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     fn obstacle(&self) -> Option<String> {
         let has_cni = !cni::names(&self.settings.cni_configurations).is_empty();
         self.default.obstacle(has_cni)
@@ -428,7 +425,7 @@ impl Inner {
 
     /// Reserves the container's place, or waits until somebody else has connected it.
     fn begin(&self, container: &str, request: &Request) -> Result<Option<Network>, Error> {
-        let mut containers = self.containers();
+        let mut containers = self.containers.lock();
         while let Some(held) = containers.get(container) {
             if held.is_leaving {
                 return Err(has_left(container));
@@ -436,7 +433,7 @@ impl Inner {
             if held.is_ready {
                 return Ok(Some(self.network(held)));
             }
-            containers = self.changed.wait(containers).unwrap_or_else(PoisonError::into_inner);
+            self.changed.wait(&mut containers);
         }
         let held = Held {
             record: Record {
@@ -513,7 +510,7 @@ impl Inner {
             held.is_leaving && own.any(|port| ports.contains(&port.host_port()))
         };
         let until = Instant::now() + LEAVING_TIMEOUT;
-        let mut containers = self.containers();
+        let mut containers = self.containers.lock();
         while let Some(held) = containers.values().find(|held| is_taken(held)) {
             let left = until.saturating_duration_since(Instant::now());
             if left.is_zero() {
@@ -521,8 +518,7 @@ impl Inner {
                 let problem = "its plugins have not let go of a host port of a container that has ended";
                 return Err(Error::failed(name, problem));
             }
-            let waited = self.changed.wait_timeout(containers, left);
-            containers = waited.unwrap_or_else(PoisonError::into_inner).0;
+            self.changed.wait_for(&mut containers, left);
         }
         Ok(())
     }
@@ -533,7 +529,7 @@ impl Inner {
         let namespace = self.stock.take().map_err(system("make a network namespace"))?;
         let directory = self.directory(container);
         let is_kept = request.is_kept || chosen.iter().any(|chosen| chosen.configuration.is_some());
-        if let Some(held) = self.containers().get_mut(container) {
+        if let Some(held) = self.containers.lock().get_mut(container) {
             held.record.is_kept = is_kept;
         }
         let failed = |error| system(format!("make {}", directory.display()))(error);
@@ -567,7 +563,8 @@ impl Inner {
             }
         }
         let networks = self
-            .containers()
+            .containers
+            .lock()
             .get(container)
             .map(|held| held.record.networks.clone());
         let networks = networks.unwrap_or_default();
@@ -626,7 +623,8 @@ impl Inner {
             match self.default.connect(namespace, interface, address, &wanted.ports) {
                 Ok(None) => {
                     others.push(address);
-                    self.containers()
+                    self.containers
+                        .lock()
                         .get_mut(container)
                         .and_then(|held| held.record.networks.pop());
                     None
@@ -672,7 +670,8 @@ impl Inner {
         if let Some(plugins) = &mut attachment.plugins {
             plugins.result = Some(result);
         }
-        self.containers()
+        self.containers
+            .lock()
             .get_mut(place.container)
             .and_then(|held| held.record.networks.pop());
         self.note(place.container, attachment.clone())?;
@@ -692,7 +691,7 @@ impl Inner {
 
     /// Adds a network to a container's record, on disk before anything is made.
     fn note(&self, container: &str, network: Attachment) -> Result<(), Error> {
-        let mut containers = self.containers();
+        let mut containers = self.containers.lock();
         let Some(held) = containers.get_mut(container) else {
             return Err(has_left(container));
         };

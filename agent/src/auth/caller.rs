@@ -5,8 +5,6 @@
 //! by its address. Of a caller on the executors' socket the kernel knows the process, whose cgroup is read at once. A caller of whom it
 //! cannot be said counts as contained.
 
-mod socket;
-
 use std::net::SocketAddr;
 use std::os::fd::AsRawFd;
 use std::path::Path;
@@ -124,7 +122,7 @@ pub(crate) fn is_outside(caller: SocketAddr, own: SocketAddr, tree: Option<&Hier
 /// Where the socket at one end of a local connection was made.
 fn place(caller: SocketAddr, own: SocketAddr, tree: Option<&Hierarchy>) -> Place {
     let Some(tree) = tree else { return Place::Unknown };
-    let found = socket::cgroup(caller, own).and_then(|id| {
+    let found = proffer_network::socket_cgroup(caller, own).and_then(|id| {
         let cgroup = proffer_shim::cgroup::open(tree.directory(), id)?;
         std::fs::read_link(format!("/proc/self/fd/{}", cgroup.as_raw_fd()))
     });

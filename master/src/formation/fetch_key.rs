@@ -2,14 +2,14 @@
 
 use std::time::Duration;
 
+use proffer_http::leader_search::{LeaderSearch, MasterFailure, SearchPolicy};
 use proffer_identity::{Authority, Pin};
 use proffer_proto::access::JoinRequest;
 use proffer_proto::metadata::LEADER;
 use tokio::sync::watch;
 use tonic::{Code, Status};
 
-use super::join::{PAUSE_FIRST, PAUSE_LAST, Search};
-use crate::peers::{Dial, Pause, reason_of};
+use crate::peers::{Dial, reason_of};
 
 const ANSWER_WITHIN: Duration = Duration::from_secs(15);
 
@@ -34,26 +34,29 @@ pub async fn fetch_key(
     pin: Pin,
     waits_for: watch::Sender<Vec<String>>,
 ) -> Result<Authority, Refused> {
-    let mut pause = Pause::new(PAUSE_FIRST, PAUSE_LAST, 0);
-    let mut search = Search::new(addresses);
+    let mut search = LeaderSearch::new(addresses, SearchPolicy::LOW_LOAD);
     loop {
-        let address = search.next();
-        let problem = match ask(&dial, &address, &token, pin).await {
+        let address = search.next_candidate();
+        let (delay, problem) = match ask(&dial, &address, &token, pin).await {
             Ok(authority) => return Ok(authority),
             Err(Problem::Refused(reason)) => return Err(Refused { address, reason }),
-            Err(Problem::Elsewhere(leader)) if search.follow(&leader) => continue,
             Err(Problem::Elsewhere(leader)) => {
-                format!("the master at {address} says that {leader} leads, which does not answer yet")
+                let problem = format!("the master at {address} says that {leader} leads, which does not answer yet");
+                match search.failed(MasterFailure::NotLeader(Some(leader))) {
+                    Duration::ZERO => continue,
+                    delay => (delay, problem),
+                }
             }
-            Err(Problem::Later(problem)) => {
-                format!("the master at {address} cannot be asked for the key of the cluster: {problem}")
-            }
+            Err(Problem::Later(problem)) => (
+                search.failed(MasterFailure::Unreachable),
+                format!("the master at {address} cannot be asked for the key of the cluster: {problem}"),
+            ),
         };
         let is_news = waits_for.send_replace(vec![problem.clone()]) != [problem.clone()];
         if is_news {
             tracing::warn!(problem, "this master has no `cluster.key` yet, and tries again");
         }
-        tokio::time::sleep(pause.next()).await;
+        tokio::time::sleep(delay).await;
     }
 }
 

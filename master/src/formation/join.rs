@@ -1,18 +1,16 @@
 //! How a master joins a group that is there: it asks for the leader, and becomes a learner.
 
-use std::collections::VecDeque;
 use std::time::Duration;
 
+use proffer_http::leader_search::{LeaderSearch, MasterFailure, SearchPolicy};
 use proffer_proto::raft::{Introduction, JoinAnswer, JoinRequest, Joined, join_answer};
 use tokio::sync::watch;
 
 use crate::peers::PROTOCOL;
-use crate::peers::{Dial, Pause, reason_of};
+use crate::peers::{Dial, reason_of};
 use crate::work_directory::{self, WorkDirectory};
 
 const ANSWER_WITHIN: Duration = Duration::from_secs(15);
-pub(super) const PAUSE_FIRST: Duration = Duration::from_millis(200);
-pub(super) const PAUSE_LAST: Duration = Duration::from_secs(5);
 
 /// Waits until a group takes this master in, and that is durable here.
 ///
@@ -25,22 +23,31 @@ pub async fn join(
     dial: Dial,
     waits_for: watch::Sender<Vec<String>>,
 ) -> Result<WorkDirectory, work_directory::Error> {
-    let mut pause = Pause::new(PAUSE_FIRST, PAUSE_LAST, me.member);
     let others: Vec<String> = addresses.into_iter().filter(|address| *address != me.address).collect();
-    let mut search = Search::new(others);
+    let mut search = LeaderSearch::new(others, SearchPolicy::LOW_LOAD);
     let joined = loop {
-        let address = search.next();
-        let problem = match ask(&dial, &address, &me).await {
+        let address = search.next_candidate();
+        let (failure, problem) = match ask(&dial, &address, &me).await {
             Ok(join_answer::Body::Joined(joined)) => break joined,
             Ok(join_answer::Body::Leader(leader)) => {
-                if search.follow(&leader) {
-                    continue;
-                }
-                format!("the master at {address} says that {leader} leads, which does not take this one in yet")
+                let problem =
+                    format!("the master at {address} says that {leader} leads, which does not take this one in yet");
+                (MasterFailure::NotLeader(Some(leader)), problem)
             }
-            Ok(join_answer::Body::Refusal(refusal)) => format!("the master at {address} refuses: {refusal}"),
-            Err(problem) => format!("the master at {address} cannot be asked: {problem}"),
+            Ok(join_answer::Body::Refusal(refusal)) => (
+                MasterFailure::NotLeader(None),
+                format!("the master at {address} refuses: {refusal}"),
+            ),
+            Err(problem) => (
+                MasterFailure::Unreachable,
+                format!("the master at {address} cannot be asked: {problem}"),
+            ),
         };
+        let is_redirect = matches!(failure, MasterFailure::NotLeader(Some(_)));
+        let delay = search.failed(failure);
+        if is_redirect && delay.is_zero() {
+            continue;
+        }
         let news = waits_for.send_if_modified(|now| {
             let news = !now.contains(&problem);
             if news {
@@ -51,7 +58,7 @@ pub async fn join(
         if news {
             tracing::warn!(problem, "this master has not joined yet, and tries again");
         }
-        tokio::time::sleep(pause.next()).await;
+        tokio::time::sleep(delay).await;
     };
     let Joined {
         cluster_id, cluster, ..
@@ -81,45 +88,6 @@ async fn ask(dial: &Dial, address: &str, me: &Introduction) -> Result<join_answe
     body.ok_or_else(|| "its answer is empty".to_owned())
 }
 
-/// Whom to ask next.
-#[derive(Debug)]
-pub(super) struct Search {
-    addresses: VecDeque<String>,
-    /// Named as the leader, one by another, since the list's last was asked.
-    leaders: Vec<String>,
-    next: Option<String>,
-}
-
-impl Search {
-    /// One is asked for ever after the other.
-    pub(super) fn new(addresses: Vec<String>) -> Self {
-        Self {
-            addresses: addresses.into(),
-            leaders: Vec::new(),
-            next: None,
-        }
-    }
-
-    pub(super) fn next(&mut self) -> String {
-        if let Some(leader) = self.next.take() {
-            return leader;
-        }
-        self.leaders.clear();
-        self.addresses.rotate_left(1);
-        self.addresses.back().cloned().unwrap_or_default()
-    }
-
-    /// Asks the named leader next; false where that was asked just before, so that waiting is better.
-    pub(super) fn follow(&mut self, leader: &str) -> bool {
-        let is_new = !self.leaders.iter().any(|named| named == leader);
-        if is_new {
-            self.leaders.push(leader.to_owned());
-            self.next = Some(leader.to_owned());
-        }
-        is_new
-    }
-}
-
 /// What a newcomer says of itself.
 pub(crate) fn introduction(me: &proffer_proto::registry::Member) -> Introduction {
     Introduction {
@@ -133,27 +101,5 @@ pub(crate) fn introduction(me: &proffer_proto::registry::Member) -> Introduction
         leader: None,
         peers: Vec::new(),
         pin: None,
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_addresses_are_asked_in_turn_and_leaders_that_are_named_in_between() {
-        let mut search = Search::new(vec!["a:1".to_owned(), "b:1".to_owned()]);
-        assert_eq!(search.next(), "a:1");
-        assert_eq!(search.next(), "b:1");
-        assert!(search.follow("c:1"));
-        assert_eq!(search.next(), "c:1");
-        assert!(search.follow("d:1"));
-        assert_eq!(search.next(), "d:1");
-        assert!(
-            !search.follow("c:1"),
-            "two that name each other are not asked without a pause"
-        );
-        assert_eq!(search.next(), "a:1");
-        assert!(search.follow("c:1"));
     }
 }

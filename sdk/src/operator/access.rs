@@ -3,6 +3,7 @@
 use std::time::{Duration, Instant};
 
 use futures_util::future::BoxFuture;
+use proffer_http::leader_search::MasterFailure;
 use proffer_identity::{Kind, Pin, Secret, Token, random};
 use proffer_proto::access::answer::Body as Answered;
 use proffer_proto::access::call::Body;
@@ -17,7 +18,6 @@ use proffer_proto::v1::FrameworkId;
 use tonic::Code;
 
 use crate::calls::CallError;
-use crate::finder::Failed;
 use crate::leader::{Connection, Leader};
 use crate::masters::{Masters, leader_of};
 
@@ -281,18 +281,21 @@ impl AccessClient {
     }
 }
 
-async fn attempt(connection: &Connection, call: Call) -> Result<Answer, (CallError, Failed)> {
+async fn attempt(connection: &Connection, call: Call) -> Result<Answer, (CallError, MasterFailure)> {
     let mut client = GrpcClient::new(connection.line.clone());
     match tokio::time::timeout(connection.answer_timeout, client.submit(call)).await {
         Ok(Ok(answer)) => Ok(answer.into_inner()),
         Ok(Err(status)) if status.code() == Code::FailedPrecondition => Err((
             CallError::Rejected(status.message().to_owned()),
-            Failed::NotLeading(None),
+            MasterFailure::NotLeader(None),
         )),
-        Ok(Err(status)) => Err((CallError::from_status(&status), Failed::NotLeading(leader_of(&status)))),
+        Ok(Err(status)) => Err((
+            CallError::from_status(&status),
+            MasterFailure::NotLeader(leader_of(&status)),
+        )),
         Err(_) => {
             let error = CallError::Disconnected(format!("{} does not answer", connection.address));
-            Err((error, Failed::Silent))
+            Err((error, MasterFailure::TimedOut))
         }
     }
 }

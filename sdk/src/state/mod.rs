@@ -50,7 +50,6 @@
 //! that lost and regained the leadership. An expected version of 1 or more excludes that, because that version never
 //! comes back. `put`, `delete` and `create` (which expects no key) do not.
 
-mod stream;
 mod submit;
 mod watch;
 
@@ -64,7 +63,6 @@ use proffer_proto::v1::FrameworkId;
 
 use crate::leader::Leader;
 use crate::masters::Masters;
-pub(crate) use stream::StateCalls;
 use submit::Answered;
 pub use watch::{Change, Watch};
 
@@ -182,6 +180,7 @@ pub enum StateError {
 
 impl StateError {
     /// Whether no master led, and one of them had another key than the credential's. A task's token is of no use after that.
+    #[deprecated(note = "inspects the error text; use `State::saw_other_key`")]
     pub fn is_other_key(&self) -> bool {
         matches!(self, Self::Unavailable(why) if why.contains(&OtherCluster.to_string()))
     }
@@ -237,6 +236,21 @@ impl State {
     pub fn timeout(mut self, timeout: Duration) -> Self {
         self.timeout = timeout;
         self
+    }
+
+    /// Returns true if a master presented another cluster key than the credential's, and no leader has responded since.
+    ///
+    /// Check it after [`StateError::Unavailable`]: a task's token does not survive a key rotation, so retrying is futile.
+    ///
+    /// ```no_run
+    /// # async fn example(state: proffer_sdk::state::State) {
+    /// if state.get("target").await.is_err() && state.saw_other_key().await {
+    ///     eprintln!("the cluster key was rotated");
+    /// }
+    /// # }
+    /// ```
+    pub async fn saw_other_key(&self) -> bool {
+        self.leader.saw_other_key().await
     }
 
     /// Its name.

@@ -1,6 +1,7 @@
 //! Makes a call until it is answered, and keeps account of what earlier attempts may have done.
 
 use futures_util::future::BoxFuture;
+use proffer_http::leader_search::MasterFailure;
 use proffer_proto::api::state_client::StateClient;
 use proffer_proto::state::{Call, answer, call};
 use tonic::{Code, Status};
@@ -9,7 +10,6 @@ use super::{State, StateError};
 use crate::batched_calls::Lost;
 use crate::calls::is_denial;
 use crate::connection::MESSAGE_BYTES_MAX;
-use crate::finder::Failed;
 use crate::leader::Connection;
 use crate::masters::leader_of;
 
@@ -26,9 +26,9 @@ pub(super) enum Failure {
     /// There will be no other one.
     Final(StateError),
     /// The next master may have one.
-    Again(Failed, String),
+    Again(MasterFailure, String),
     /// As well; this one has not heard of the call.
-    Unsent(Failed, String),
+    Unsent(MasterFailure, String),
     /// The master refuses the whole stream of calls to this caller.
     Denied(String),
 }
@@ -136,7 +136,7 @@ async fn submit(connection: &Connection, call: &Call) -> Result<answer::Body, Fa
     let answered = proffer_http::timeout(connection.answer_timeout, answer(connection, call)).await;
     let answered = answered.map_err(|_| {
         let why = format!("{} does not answer", connection.address);
-        Failure::Again(Failed::Silent, why)
+        Failure::Again(MasterFailure::TimedOut, why)
     })?;
     answered?.ok_or_else(|| {
         let why = "the master answered something that this version does not know".to_owned();
@@ -155,8 +155,8 @@ async fn answer(connection: &Connection, call: &Call) -> Result<Option<answer::B
         Err(Lost::Broken(status) | Lost::Unsent(status)) if is_denial(&status) => {
             return Err(Failure::Denied(status.message().to_owned()));
         }
-        Err(Lost::Broken(status)) => return Err(Failure::Again(Failed::NotLeading(None), status.to_string())),
-        Err(Lost::Unsent(status)) => return Err(Failure::Unsent(Failed::NotLeading(None), status.to_string())),
+        Err(Lost::Broken(status)) => return Err(Failure::Again(MasterFailure::NotLeader(None), status.to_string())),
+        Err(Lost::Unsent(status)) => return Err(Failure::Unsent(MasterFailure::NotLeader(None), status.to_string())),
         Err(Lost::Alone) => {}
     }
     let mut client = StateClient::new(connection.line.clone())
@@ -190,7 +190,7 @@ impl Failure {
             Code::FailedPrecondition => Failure::Final(StateError::Refused(text)),
             Code::ResourceExhausted => Failure::Final(StateError::Full(text)),
             Code::Unimplemented => Failure::Final(StateError::Unsupported(text)),
-            code => Failure::Again(Failed::NotLeading(leader_of(status)), format!("{code:?}: {text}")),
+            code => Failure::Again(MasterFailure::NotLeader(leader_of(status)), format!("{code:?}: {text}")),
         }
     }
 }

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use futures_util::Stream;
+use proffer_http::leader_search::MasterFailure;
 use proffer_proto::api::state_client::StateClient;
 use proffer_proto::state as wire;
 use proffer_proto::state::event;
@@ -11,7 +12,6 @@ use tonic::Streaming;
 use super::submit::Failure;
 use super::{Entry, StateError};
 use crate::connection::MESSAGE_BYTES_MAX;
-use crate::finder::Failed;
 use crate::leader::{Connection, Leader};
 use crate::masters::leader_of;
 
@@ -110,7 +110,7 @@ impl Watch {
             };
             let connection = connection.clone();
             self.stream = None;
-            let failed = Failed::NotLeading(leader);
+            let failed = MasterFailure::NotLeader(leader);
             self.leader.failed(&connection, failed, why).await;
         }
     }
@@ -155,7 +155,10 @@ impl Watch {
                 Failure::Again(failed, why) | Failure::Unsent(failed, why) => (failed, why),
                 Failure::Denied(why) => return Err(StateError::Rejected(why)),
             },
-            Err(_) => (Failed::Silent, format!("{} does not answer", connection.address)),
+            Err(_) => (
+                MasterFailure::TimedOut,
+                format!("{} does not answer", connection.address),
+            ),
         };
         self.leader.failed(&connection, failed, why).await;
         Ok(())

@@ -4,13 +4,13 @@
 //! boxed futures and know one type of connector, so the client is compiled here alone.
 
 use std::io;
-use std::pin::Pin;
 
 use http::Uri;
 use hyper::rt::{Read, Write};
 use hyper_util::rt::TokioIo;
 use tonic::transport::{Channel, Endpoint, Error};
 
+use crate::BoxFuture;
 use crate::tls::Connector;
 
 /// An open connection of any kind.
@@ -18,11 +18,10 @@ pub trait Duplex: Read + Write + Send + Unpin {}
 
 impl<T: Read + Write + Send + Unpin> Duplex for T {}
 
-type Pending<T> = Pin<Box<dyn Future<Output = T> + Send>>;
-type Dial = Box<dyn FnMut(Uri) -> Pending<io::Result<Box<dyn Duplex>>> + Send>;
+type Dial = Box<dyn FnMut(Uri) -> BoxFuture<'static, io::Result<Box<dyn Duplex>>> + Send>;
 
 /// Opens a channel over TCP, with TLS if there is a connector.
-pub fn open(endpoint: Endpoint, tls: Option<Connector>) -> Pending<Result<Channel, Error>> {
+pub fn open(endpoint: Endpoint, tls: Option<Connector>) -> BoxFuture<'static, Result<Channel, Error>> {
     let Some(tls) = tls else {
         return Box::pin(async move { endpoint.connect().await });
     };
@@ -36,7 +35,7 @@ pub fn open(endpoint: Endpoint, tls: Option<Connector>) -> Pending<Result<Channe
 pub fn open_by<F, S>(
     endpoint: Endpoint,
     mut dial: impl FnMut(Uri) -> F + Send + 'static,
-) -> Pending<Result<Channel, Error>>
+) -> BoxFuture<'static, Result<Channel, Error>>
 where
     F: Future<Output = io::Result<S>> + Send + 'static,
     S: Duplex + 'static,
@@ -48,6 +47,6 @@ where
     open_dialled(endpoint, dial)
 }
 
-fn open_dialled(endpoint: Endpoint, dial: Dial) -> Pending<Result<Channel, Error>> {
+fn open_dialled(endpoint: Endpoint, dial: Dial) -> BoxFuture<'static, Result<Channel, Error>> {
     Box::pin(async move { endpoint.connect_with_connector(tower::service_fn(dial)).await })
 }

@@ -4,24 +4,24 @@
 //! for the connection, one for the answer, and one for the length of a body that is read whole.
 
 use std::io;
-use std::pin::Pin;
 use std::time::Duration;
 
+use axum::body::Body;
 use bytes::{Bytes, BytesMut};
 use http::header::{AUTHORIZATION, CONNECTION, CONTENT_TYPE, HOST, HeaderValue};
 use http::request::Builder;
 use http::{Method, StatusCode};
-use http_body_util::{BodyExt as _, Full};
-use hyper::body::Incoming;
+use http_body_util::BodyExt as _;
+use http_body_util::combinators::BoxBody;
 use hyper::client::conn::http1;
 use hyper_util::rt::TokioIo;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::net::TcpStream;
-use tokio::task::JoinHandle;
+use tokio::task::JoinSet;
 
-use crate::Duplex;
 use crate::tls::{self, Connector};
+use crate::{BoxFuture, Duplex, channel};
 
 /// How long a connection may take unless told otherwise.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
@@ -159,7 +159,7 @@ impl Request {
         let (limit, bytes_max) = (self.answer_timeout, self.body_bytes_max);
         let connection = self.connect().await?;
         let answer = async {
-            let mut stream = self.ask(connection).await?;
+            let mut stream = self.exchange(connection).await?;
             let body = stream.rest(bytes_max).await?;
             Ok(Answer {
                 status: stream.status,
@@ -177,7 +177,7 @@ impl Request {
     pub async fn open(self) -> Result<Stream, ClientError> {
         let limit = self.answer_timeout;
         let connection = self.connect().await?;
-        let answer = tokio::time::timeout(limit, self.ask(connection)).await;
+        let answer = tokio::time::timeout(limit, self.exchange(connection)).await;
         answer.unwrap_or(Err(ClientError::NoAnswer(limit)))
     }
 
@@ -198,37 +198,47 @@ impl Request {
         connected.unwrap_or(Err(ClientError::NoConnection(limit)))
     }
 
-    /// In a box, it is compiled here and not in each crate that awaits it.
-    #[inline(never)]
-    fn ask(self, connection: Box<dyn Duplex>) -> Pin<Box<dyn Future<Output = Result<Stream, ClientError>> + Send>> {
-        Box::pin(self.speak(connection))
-    }
-
-    async fn speak(self, connection: Box<dyn Duplex>) -> Result<Stream, ClientError> {
-        let request = self.head.body(Full::new(self.body)).map_err(ClientError::Impossible)?;
-        let (mut sender, connection) = http1::handshake(TokioIo::new(connection))
-            .await
-            .map_err(ClientError::Broken)?;
-        // Its errors are those of the answer.
-        let connection = Connection(tokio::spawn(async { drop(connection.await) }));
-        let answer = sender.send_request(request).await.map_err(ClientError::Broken)?;
-        let (head, body) = answer.into_parts();
-        Ok(Stream {
-            status: head.status,
-            body,
-            _connection: connection,
-        })
+    async fn exchange(self, connection: Box<dyn Duplex>) -> Result<Stream, ClientError> {
+        let request = self.head.body(self.body.into()).map_err(ClientError::Impossible)?;
+        let response = send_once(TokioIo::new(connection), request).await;
+        let (head, body) = response.map_err(ClientError::Broken)?.into_parts();
+        let status = head.status;
+        Ok(Stream { status, body })
     }
 }
 
-/// What works on a connection, for as long as its answer is read.
-#[derive(Debug)]
-struct Connection(JoinHandle<()>);
+/// A response body that owns its connection. Dropping it closes the connection.
+pub type ResponseBody = BoxBody<Bytes, hyper::Error>;
 
-impl Drop for Connection {
-    fn drop(&mut self) {
-        self.0.abort();
-    }
+/// Sends one request on a connection that the caller has opened, and waits for the response headers without a timeout.
+///
+/// # Errors
+/// The connection fails, or the response is not HTTP.
+pub async fn send_once(
+    connection: impl channel::Duplex + 'static,
+    request: http::Request<Body>,
+) -> Result<http::Response<ResponseBody>, hyper::Error> {
+    send_once_boxed(Box::new(connection), request).await
+}
+
+// Not generic and boxed, so that it is compiled here and not in each crate that awaits it.
+#[inline(never)]
+fn send_once_boxed(
+    connection: Box<dyn channel::Duplex>,
+    request: http::Request<Body>,
+) -> BoxFuture<'static, Result<http::Response<ResponseBody>, hyper::Error>> {
+    Box::pin(async move {
+        let (mut sender, connection) = http1::handshake(connection).await?;
+        // Connection errors also reach the response. The task is aborted when the set is dropped.
+        let mut task = JoinSet::new();
+        task.spawn(connection);
+        let response = sender.send_request(request).await?;
+        let owning_task = move |error| {
+            let _ = &task;
+            error
+        };
+        Ok(response.map(|body| body.map_err(owning_task).boxed()))
+    })
 }
 
 /// An answer that was read whole.
@@ -260,8 +270,7 @@ impl Answer {
 pub struct Stream {
     /// The status of the answer.
     pub status: StatusCode,
-    body: Incoming,
-    _connection: Connection,
+    body: ResponseBody,
 }
 
 impl Stream {

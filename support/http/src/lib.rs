@@ -22,9 +22,12 @@ pub mod connection;
 mod encoding;
 pub mod first_byte;
 pub mod guard;
+pub mod leader_search;
 mod listen;
 pub mod metrics;
 pub mod newcomers;
+pub mod pool;
+pub mod proxy;
 mod serve;
 mod timeout;
 pub mod tls;
@@ -36,6 +39,8 @@ pub use timeout::timeout;
 
 use http::StatusCode;
 use tokio::io::{AsyncRead, AsyncWrite};
+
+type BoxFuture<'a, T> = std::pin::Pin<Box<dyn Future<Output = T> + Send + 'a>>;
 
 /// A connection, encrypted or not.
 trait Duplex: AsyncRead + AsyncWrite + Send + Unpin {}

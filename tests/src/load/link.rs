@@ -9,7 +9,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use hyper_util::rt::TokioIo;
-use proffer_agent::search::{End, Search};
+use proffer_http::leader_search::{LeaderSearch, MasterFailure, SearchPolicy};
 use proffer_http::tls::{Connector, HANDSHAKE_WITHIN};
 use proffer_identity::{Machine, client};
 use proffer_master::transport::Gathered;
@@ -57,13 +57,13 @@ impl Connections {
     }
 
     /// A single agent keeps its connection only to retry the same master.
-    fn ended(&self, end: &End) {
-        if self.is_alone && !matches!(end, End::NotLeading(_)) {
+    fn ended(&self, end: &MasterFailure) {
+        if self.is_alone && !matches!(end, MasterFailure::NotLeader(_)) {
             self.channels.lock().unwrap_or_else(PoisonError::into_inner).clear();
         }
     }
 
-    fn channel(&self, search: &Search) -> Result<Authenticated, tonic::transport::Error> {
+    fn channel(&self, search: &LeaderSearch) -> Result<Authenticated, tonic::transport::Error> {
         let (master, reached_within) = (search.candidate(), search.connect_timeout());
         let mut channels = self.channels.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(channel) = channels.get(master) {
@@ -79,7 +79,7 @@ impl Connections {
             .keep_alive_while_idle(true);
         let channel = match &self.tls {
             Some(tls) => {
-                let tls = Connector::to_masters(match search.wants_leader() {
+                let tls = Connector::to_masters(match search.is_leader_only() {
                     true => client::for_leader(tls),
                     false => tls.clone(),
                 });
@@ -107,37 +107,38 @@ async fn connect(master: Uri) -> io::Result<TokioIo<Gathered<TcpStream>>> {
 
 /// The reconnect loop.
 pub(super) async fn run(mut agent: Agent, lines: Arc<Connections>, masters: Vec<String>, ledger: Arc<Ledger>) {
-    let mut search = Search::new(masters);
+    let mut search = LeaderSearch::new(masters, SearchPolicy::LOW_LOAD);
     let mut round = None;
     loop {
+        search.next_candidate();
         let end = attach(&mut agent, &lines, &search, &ledger, &mut round).await;
         lines.ended(&end);
-        tokio::time::sleep(search.ended(end)).await;
+        tokio::time::sleep(search.failed(end)).await;
     }
 }
 
 async fn attach(
     agent: &mut Agent,
     lines: &Connections,
-    search: &Search,
+    search: &LeaderSearch,
     ledger: &Ledger,
     round: &mut Option<u64>,
-) -> End {
+) -> MasterFailure {
     let Ok(channel) = lines.channel(search) else {
-        return End::Unreached;
+        return MasterFailure::Unreachable;
     };
     let mut client = AgentLinkClient::new(channel)
         .max_decoding_message_size(MESSAGE_BYTES_MAX)
         .max_encoding_message_size(MESSAGE_BYTES_MAX);
     let (outbound, sending) = mpsc::channel(OUTBOUND_MAX);
     if outbound.try_send(agent.register()).is_err() {
-        return End::Unreached;
+        return MasterFailure::Unreachable;
     }
     let attached = tokio::time::timeout(REGISTER_TIMEOUT, client.attach(ReceiverStream::new(sending))).await;
     let mut messages = match attached {
         Ok(Ok(response)) => response.into_inner(),
-        Ok(Err(status)) => return End::of(&status),
-        Err(_) => return End::Unreached,
+        Ok(Err(status)) => return MasterFailure::from_status(&status),
+        Err(_) => return MasterFailure::Unreachable,
     };
     let mut registration = Registration { ledger, counted: false };
     let mut patience = REGISTER_TIMEOUT;
@@ -158,12 +159,12 @@ async fn attach(
                         *round = ledger.attached(*round);
                         registration.counted = true;
                     }
-                    News::Rejected => break End::Unreached,
+                    News::Rejected => break MasterFailure::Unreachable,
                 }
             }
-            Ok(Ok(None)) => break End::Unreached,
-            Ok(Err(status)) => break End::of(&status),
-            Err(_) if now >= heard + patience => break End::Unreached,
+            Ok(Ok(None)) => break MasterFailure::Unreachable,
+            Ok(Err(status)) => break MasterFailure::from_status(&status),
+            Err(_) if now >= heard + patience => break MasterFailure::Unreachable,
             Err(_) => agent.tick(now, &mut out),
         }
         for message in out.drain(..) {
@@ -174,7 +175,7 @@ async fn attach(
         }
     };
     match registration.counted {
-        true => End::Lost,
+        true => MasterFailure::SessionLost,
         false => end,
     }
 }

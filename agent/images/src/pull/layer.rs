@@ -4,10 +4,11 @@ use std::collections::HashMap;
 use std::io::{self, BufRead, Read};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::Ordering::Relaxed;
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 
 use bytes::{Buf, Bytes};
 use http::{StatusCode, header};
+use parking_lot::Mutex;
 use tokio::sync::mpsc;
 
 use super::{Blob, From, Pull};
@@ -30,7 +31,7 @@ pub(crate) struct Locks(Mutex<HashMap<String, Weak<tokio::sync::Mutex<()>>>>);
 
 impl Locks {
     fn of(&self, layer: &str) -> Arc<tokio::sync::Mutex<()>> {
-        let mut locks = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut locks = self.0.lock();
         locks.retain(|_, lock| lock.strong_count() > 0);
         if let Some(lock) = locks.get(layer).and_then(Weak::upgrade) {
             return lock;
@@ -225,7 +226,7 @@ impl Pull {
             _ if is_part => return Err(Problem::Refused("answers what was not asked".into())),
             _ => coming.bytes,
         };
-        while let Some(mut data) = answer.next(source.stall()).await.map_err(Problem::from)? {
+        while let Some(mut data) = answer.next_chunk().await.map_err(Problem::from)? {
             let skip = usize::try_from(skipped).unwrap_or(usize::MAX).min(data.len());
             skipped -= skip as u64;
             data.advance(skip);
@@ -240,7 +241,6 @@ impl Pull {
                 coming.bytes
             )));
         }
-        source.keep(answer);
         Ok(())
     }
 }

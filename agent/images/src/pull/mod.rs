@@ -3,10 +3,11 @@
 mod layer;
 
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
-use std::sync::{Arc, Mutex, PoisonError};
 
 use futures_util::{StreamExt, TryStreamExt};
+use parking_lot::Mutex;
 use proffer_units::format_bytes;
 use tokio::sync::Semaphore;
 
@@ -255,7 +256,7 @@ impl Pull {
     }
 
     fn pin(&self, layer: Arc<Layer>) {
-        self.pinned.lock().unwrap_or_else(PoisonError::into_inner).push(layer);
+        self.pinned.lock().push(layer);
     }
 
     fn check_space(&self, bytes: u64) -> Result<(), String> {

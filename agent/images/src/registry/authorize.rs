@@ -3,12 +3,22 @@
 
 use http::header::{self, HeaderMap, HeaderValue};
 use http::{Method, StatusCode};
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::Deserialize;
 
 use super::challenge::Challenge;
-use super::{Problem, Registry, SHORT_BODY_BYTES_MAX, lock};
+use super::{Problem, Registry, SHORT_BODY_BYTES_MAX};
 use crate::login::Login;
-use crate::transport::{self, percent};
+use crate::transport;
+
+/// The characters that are percent-encoded in a query or a form (RFC 3986, section 2.1).
+const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC
+    .remove(b'-')
+    .remove(b'.')
+    .remove(b'_')
+    .remove(b'~')
+    .remove(b'/')
+    .remove(b':');
 
 #[derive(Deserialize)]
 struct Token {
@@ -32,8 +42,12 @@ impl Registry {
             Challenge::Basic => login.as_ref().and_then(Login::basic),
             Challenge::Bearer { realm, service, scope } => {
                 let scope = scope.unwrap_or_else(|| format!("repository:{}:pull", self.repository));
-                let service = service.map(|service| format!("service={}&", percent::encode(&service)));
-                let parameters = format!("{}scope={}", service.unwrap_or_default(), percent::encode(&scope));
+                let service = service.map(|service| format!("service={}&", utf8_percent_encode(&service, ESCAPED)));
+                let parameters = format!(
+                    "{}scope={}",
+                    service.unwrap_or_default(),
+                    utf8_percent_encode(&scope, ESCAPED)
+                );
                 let token = self.token(&realm, &parameters, login.as_ref()).await?;
                 token.map(|token| format!("Bearer {token}"))
             }
@@ -48,24 +62,23 @@ impl Registry {
     async fn token(&self, realm: &str, parameters: &str, login: Option<&Login>) -> Result<Option<String>, Problem> {
         let refused = |problem: String| Problem::Refused(format!("sends to {realm} for a token, which {problem}"));
         let url = transport::address(realm).map_err(refused)?;
-        if url.scheme_str() != Some("https") && lock(&self.base).starts_with("https:") {
+        if url.scheme_str() != Some("https") && self.base.lock().starts_with("https:") {
             return Err(refused("is not encrypted".into()));
         }
-        let (connections, settings) = (&self.connections, &self.settings);
         let is_exchange = matches!(login, Some(Login::IdentityToken(_)));
         let answer = if let Some(Login::IdentityToken(token)) = login {
-            let token = percent::encode(token);
+            let token = utf8_percent_encode(token, ESCAPED);
             let form = format!("grant_type=refresh_token&client_id=proffer&{parameters}&refresh_token={token}");
-            connections.post(settings, &url, form).await
+            self.downloader.post(&url, form).await
         } else {
             let separator = if realm.contains('?') { '&' } else { '?' };
             let url = transport::address(&format!("{realm}{separator}{parameters}")).map_err(refused)?;
             let basic = login.and_then(|login| HeaderValue::try_from(login.basic()?).ok());
             let headers = HeaderMap::from_iter(basic.map(|basic| (header::AUTHORIZATION, basic)));
-            connections.ask(settings, &Method::GET, &url, &headers, false).await
+            self.downloader.request(&Method::GET, &url, &headers, false).await
         };
         let answer = answer.map_err(|error| match error {
-            transport::Error::Broken(text) => Problem::Broken(format!("token server {realm}: {text}")),
+            transport::Error::Transient(text) => Problem::Broken(format!("token server {realm}: {text}")),
             error => error.into(),
         })?;
         Problem::check_busy(&answer)?;
@@ -76,7 +89,7 @@ impl Registry {
             StatusCode::BAD_REQUEST if is_exchange => return Ok(None),
             status => return Err(refused(format!("answers {status}"))),
         }
-        let bytes = connections.whole(settings, answer, SHORT_BODY_BYTES_MAX).await?;
+        let bytes = answer.read_to_end(SHORT_BODY_BYTES_MAX).await?;
         let token: Option<Token> = serde_json::from_slice(&bytes).ok();
         let token = token.and_then(|answer| answer.token.filter(|token| !token.is_empty()).or(answer.access_token));
         token.map(Some).ok_or_else(|| refused("gives none".into()))

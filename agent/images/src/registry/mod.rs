@@ -9,11 +9,13 @@ mod hosts;
 mod problem;
 
 use std::fmt;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use http::header::{self, HeaderMap, HeaderValue};
 use http::{Method, StatusCode};
+use parking_lot::Mutex;
+use proffer_http::pool::Origin;
 use serde::Deserialize;
 
 use self::authorize::{Authorization, denied};
@@ -24,7 +26,7 @@ use crate::login::{Credentials, Login, Logins};
 use crate::manifest;
 use crate::name::{DEFAULT_HOST, Name};
 use crate::progress::Progress;
-use crate::transport::{self, Answer, Connections, Origin, Proxies, Settings};
+use crate::transport::{self, Download, Downloader, Proxies, Settings};
 
 /// How often a failing connection or credential helper is tried without progress.
 const ATTEMPTS_MAX: u32 = 5;
@@ -63,10 +65,10 @@ pub(crate) struct Registry {
     repository: String,
     /// What precedes `/v2/`, such as `https://host:port`.
     base: Mutex<String>,
-    settings: Settings,
+    retry_delay: Duration,
     credentials: Credentials,
     authorization: Mutex<Option<Authorization>>,
-    connections: Connections,
+    downloader: Downloader,
     /// For how long it is retried while it is busy; none for a mirror, which is never retried.
     retry_time: Option<Duration>,
     progress: Arc<Progress>,
@@ -138,10 +140,10 @@ impl Context<'_> {
             name: name.to_owned(),
             repository: repository.to_owned(),
             base: Mutex::new(base),
-            settings: settings.clone(),
+            retry_delay: settings.pause,
             credentials: credentials.clone(),
             authorization: Mutex::default(),
-            connections: Connections::default(),
+            downloader: Downloader::new(&settings),
             retry_time,
             progress: Arc::clone(self.progress),
         };
@@ -190,7 +192,7 @@ impl Registry {
     }
 
     /// The body of a blob from an offset on; the server may ignore the offset. Foreign layers are at their own URLs.
-    pub(crate) async fn blob(&self, digest: &Checksum, urls: &[String], offset: u64) -> Result<Answer, Problem> {
+    pub(crate) async fn blob(&self, digest: &Checksum, urls: &[String], offset: u64) -> Result<Download, Problem> {
         let mut headers = HeaderMap::new();
         if offset > 0 {
             let range = HeaderValue::try_from(format!("bytes={offset}-"));
@@ -201,26 +203,16 @@ impl Registry {
                 return self.request(Method::GET, &format!("blobs/{digest}"), &headers).await;
             };
             let url = transport::address(url).map_err(Problem::Transport)?;
-            let answer = self.connections.ask(&self.settings, &Method::GET, &url, &headers, true);
+            let answer = self.downloader.request(&Method::GET, &url, &headers, true);
             of_other_server(answer.await?)
         };
         self.retry(None, attempt).await
     }
 
-    /// How long the server may be silent.
-    pub(crate) fn stall(&self) -> Duration {
-        self.settings.stall
-    }
-
     /// The pause after so many failed connections in a row; none if it is time to give up.
     pub(crate) fn pause(&self, failures: u32) -> Option<Duration> {
         let may_retry = self.retry_time.is_some_and(|time| !time.is_zero()) && failures < ATTEMPTS_MAX;
-        may_retry.then(|| self.settings.pause * 4_u32.pow(failures.saturating_sub(1)))
-    }
-
-    /// Keeps the connection of an answer that was read to its end.
-    pub(crate) fn keep(&self, answer: Answer) {
-        self.connections.keep(answer);
+        may_retry.then(|| self.retry_delay * 4_u32.pow(failures.saturating_sub(1)))
     }
 
     /// Repeats an attempt while its failure may be temporary, and for no longer than `limit`.
@@ -240,7 +232,7 @@ impl Registry {
                 Problem::Busy { retry_after, .. } => {
                     // Agents should not all come back at the same time.
                     let jitter = Duration::from_millis(proffer_identity::random::<1>()[0].into());
-                    let pause = retry_after.unwrap_or(backoff + jitter).max(self.settings.pause);
+                    let pause = retry_after.unwrap_or(backoff + jitter).max(self.retry_delay);
                     (failures, backoff) = (0, BUSY_PAUSE.1.min(backoff * 2));
                     self.retry_time.is_some_and(|time| fits(pause, time)).then_some(pause)
                 }
@@ -258,28 +250,24 @@ impl Registry {
         }
     }
 
-    async fn request_manifest(&self, method: Method, reference: &str) -> Result<Answer, Problem> {
+    async fn request_manifest(&self, method: Method, reference: &str) -> Result<Download, Problem> {
         let headers = HeaderMap::from_iter([(header::ACCEPT, HeaderValue::from_static(manifest::ACCEPTED))]);
         self.request(method, &format!("manifests/{reference}"), &headers).await
     }
 
     /// One attempt, which logs in at most once.
-    async fn request(&self, method: Method, path: &str, headers: &HeaderMap) -> Result<Answer, Problem> {
-        let mut authorization = lock(&self.authorization).clone();
+    async fn request(&self, method: Method, path: &str, headers: &HeaderMap) -> Result<Download, Problem> {
+        let mut authorization = self.authorization.lock().clone();
         let mut has_logged_in = false;
         loop {
             let mut headers = headers.clone();
             if let Some(authorization) = &authorization {
                 headers.insert(header::AUTHORIZATION, authorization.header.clone());
             }
-            let url = format!("{}/v2/{}/{path}", lock(&self.base), self.repository);
+            let url = format!("{}/v2/{}/{path}", self.base.lock(), self.repository);
             let url = transport::address(&url).map_err(Problem::Transport)?;
-            let answer = match self
-                .connections
-                .ask(&self.settings, &method, &url, &headers, true)
-                .await
-            {
-                Err(transport::Error::Plain(_)) if self.fall_back_to_http() => continue,
+            let answer = match self.downloader.request(&method, &url, &headers, true).await {
+                Err(transport::Error::NotTls(_)) if self.fall_back_to_http() => continue,
                 answer => answer?,
             };
             if answer.origin != Origin::of(&url) {
@@ -293,7 +281,7 @@ impl Registry {
                     // Read to its end, so that the connection can be used again.
                     self.error_detail(answer).await;
                     authorization = Some(self.authorize(challenge).await?);
-                    lock(&self.authorization).clone_from(&authorization);
+                    self.authorization.lock().clone_from(&authorization);
                 }
                 (StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN, _) => {
                     return Err(denied(authorization.and_then(|used| used.login).as_ref()));
@@ -307,18 +295,15 @@ impl Registry {
         }
     }
 
-    async fn whole(&self, answer: Answer) -> Result<Found, Problem> {
-        let bytes = self
-            .connections
-            .whole(&self.settings, answer, manifest::BYTES_MAX)
-            .await?;
+    async fn whole(&self, answer: Download) -> Result<Found, Problem> {
+        let bytes = answer.read_to_end(manifest::BYTES_MAX).await?;
         let digest = checksum::of(&bytes);
         Ok(Found { bytes, digest })
     }
 
     /// A registry on this machine may speak plain HTTP without a setting.
     fn fall_back_to_http(&self) -> bool {
-        let mut base = lock(&self.base);
+        let mut base = self.base.lock();
         let plain = base.strip_prefix("https://").filter(|rest| is_local(rest));
         match plain.map(|rest| format!("http://{rest}")) {
             Some(plain) => {
@@ -329,11 +314,8 @@ impl Registry {
         }
     }
 
-    async fn error_detail(&self, answer: Answer) -> ErrorDetail {
-        let bytes = self
-            .connections
-            .whole(&self.settings, answer, SHORT_BODY_BYTES_MAX)
-            .await;
+    async fn error_detail(&self, answer: Download) -> ErrorDetail {
+        let bytes = answer.read_to_end(SHORT_BODY_BYTES_MAX).await;
         let body: ErrorBody = serde_json::from_slice(&bytes.unwrap_or_default()).unwrap_or_default();
         let mut detail = body.errors.into_iter().next().unwrap_or_default();
         detail.message = detail
@@ -347,7 +329,7 @@ impl Registry {
 }
 
 /// Checks the answer of a server that the registry refers to, such as a blob store. Its challenges are never answered.
-fn of_other_server(answer: Answer) -> Result<Answer, Problem> {
+fn of_other_server(answer: Download) -> Result<Download, Problem> {
     Problem::check_busy(&answer)?;
     let (status, server) = (answer.response.status(), &answer.origin);
     let hint = match status {
@@ -365,8 +347,4 @@ fn is_local(place: &str) -> bool {
     let host = authority.rsplit_once(':').map_or(authority, |(host, _)| host);
     let address = host.trim_matches(['[', ']']).parse::<std::net::IpAddr>();
     host == "localhost" || address.is_ok_and(|address| address.is_loopback())
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

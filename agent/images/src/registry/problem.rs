@@ -5,7 +5,7 @@ use std::time::{Duration, SystemTime};
 
 use http::{StatusCode, header};
 
-use crate::transport::{self, Answer};
+use crate::transport::{self, Download};
 
 /// Why a request to a registry failed.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -32,7 +32,7 @@ pub(crate) enum Problem {
 
 impl Problem {
     /// Fails if the status asks the client to come back later.
-    pub(super) fn check_busy(answer: &Answer) -> Result<(), Problem> {
+    pub(super) fn check_busy(answer: &Download) -> Result<(), Problem> {
         let status = answer.response.status();
         let is_busy = matches!(status, StatusCode::TOO_MANY_REQUESTS | StatusCode::REQUEST_TIMEOUT);
         if !is_busy && !status.is_server_error() {
@@ -89,7 +89,7 @@ impl Problem {
 impl From<transport::Error> for Problem {
     fn from(error: transport::Error) -> Self {
         match error {
-            transport::Error::Broken(text) => Problem::Broken(text),
+            transport::Error::Transient(text) => Problem::Broken(text),
             error => Problem::Transport(error.to_string()),
         }
     }

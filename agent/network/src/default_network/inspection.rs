@@ -2,7 +2,6 @@
 
 use std::io;
 use std::net::{IpAddr, SocketAddrV4};
-use std::sync::{MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use super::{DefaultNetwork, is_forwarding};
@@ -31,7 +30,7 @@ pub(super) struct Inspection {
 impl DefaultNetwork {
     /// Why containers cannot use the network on this host, with the remedy. Logs each change of the answer.
     pub(crate) fn obstacle(&self, has_cni: bool) -> Option<String> {
-        let mut last = self.inspection();
+        let mut last = self.inspection.lock();
         let start = Instant::now();
         let mut found = Inspection::default();
         found.obstacle = self
@@ -53,18 +52,15 @@ impl DefaultNetwork {
 
     /// Whether an inspection found no obstacle so recently that a launch needs no other.
     pub(crate) fn is_just_inspected(&self) -> bool {
-        self.inspection()
+        self.inspection
+            .lock()
             .reused_until
             .is_some_and(|until| Instant::now() < until)
     }
 
     /// The MTU of a new container.
     pub(super) fn mtu(&self) -> Option<u32> {
-        self.plan.mtu.map(u32::from).or_else(|| self.inspection().mtu)
-    }
-
-    fn inspection(&self) -> MutexGuard<'_, Inspection> {
-        self.inspection.lock().unwrap_or_else(PoisonError::into_inner)
+        self.plan.mtu.map(u32::from).or_else(|| self.inspection.lock().mtu)
     }
 
     /// Returns the obstacle, and notes the rest in `found`.

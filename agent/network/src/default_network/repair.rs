@@ -14,7 +14,7 @@ impl DefaultNetwork {
     /// Takes over what an earlier process left.
     pub(crate) fn recover(&self) -> io::Result<()> {
         let sockets = self.sockets()?;
-        let mut state = self.state();
+        let mut state = self.state.lock();
         // The marker may be older than a boot, unless a container has survived with it.
         let is_marked = !state.links.is_empty() && self.plan.forwarding_marker.exists();
         let has_containers = !state.links.is_empty() || !state.forwards.is_empty();
@@ -27,7 +27,7 @@ impl DefaultNetwork {
 
     /// Sets the host up before the first container, and repairs it before a later one. Only the periodic comparison reads the map.
     pub(super) fn prepare(&self, sockets: &Sockets) -> io::Result<()> {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         match &state.made {
             None => self.set_up(sockets, &mut state, false),
             Some(made) if self.table(made.is_router).is_whole(&sockets.rules)? && is_forwarding()? => Ok(()),
@@ -37,7 +37,7 @@ impl DefaultNetwork {
 
     /// Compares the host with what should be there, and repairs it. `containers` are the addresses of those that run.
     pub(crate) fn compare(&self, containers: &HashMap<Ipv4Addr, String>) -> io::Result<()> {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         let Some(table) = state.made.clone() else { return Ok(()) };
         let sockets = self.sockets()?;
         self.repair(sockets, &mut state)?;

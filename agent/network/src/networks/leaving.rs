@@ -6,9 +6,10 @@
 use std::io;
 use std::net::Ipv4Addr;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Mutex, PoisonError};
 use std::thread;
 use std::time::Duration;
+
+use parking_lot::Mutex;
 
 use super::{Inner, Networks, ipv4};
 use crate::cni::{Chain, Configuration, Place};
@@ -76,7 +77,7 @@ fn addresses(record: &Record) -> impl Iterator<Item = Ipv4Addr> {
 impl Inner {
     /// The record of a container, unless it is leaving already, and whether it waits for others.
     fn begin_to_leave(&self, container: &str, may_wait: bool) -> Option<(Record, bool)> {
-        let mut containers = self.containers();
+        let mut containers = self.containers.lock();
         let held = containers.get_mut(container).filter(|held| !held.is_leaving)?;
         held.is_leaving = true;
         held.awaits_sweep = may_wait && !has_plugins(&held.record);
@@ -86,8 +87,8 @@ impl Inner {
 
     /// Lets all leave that wait for it.
     pub(super) fn sweep(&self) {
-        let _alone = self.sweep.running.lock().unwrap_or_else(PoisonError::into_inner);
-        let containers = self.containers();
+        let _alone = self.sweep.running.lock();
+        let containers = self.containers.lock();
         let waiting = containers.values().filter(|held| held.awaits_sweep);
         let records: Vec<Record> = waiting.map(|held| held.record.clone()).collect();
         drop(containers);
@@ -100,7 +101,7 @@ impl Inner {
         };
         for record in records {
             self.leave(&record, connections);
-            if let Some(owed) = self.containers().get_mut(&record.container) {
+            if let Some(owed) = self.containers.lock().get_mut(&record.container) {
                 owed.awaits_sweep = false;
             }
         }
@@ -137,7 +138,7 @@ impl Inner {
         if let Err(error) = removed.and_then(|()| self.records.remove(container)) {
             tracing::warn!(container_id = container, %error, "the files of a container's networks cannot be removed");
         }
-        self.containers().remove(container);
+        self.containers.lock().remove(container);
         self.changed.notify_all();
     }
 
@@ -166,7 +167,7 @@ impl Inner {
 
     /// Removes directories of containers without a record, which were never connected.
     pub(super) fn remove_strangers(&self) {
-        let known = self.containers();
+        let known = self.containers.lock();
         let entries = std::fs::read_dir(&self.settings.runtime)
             .into_iter()
             .flatten()

@@ -5,6 +5,7 @@ use std::net::{IpAddr, SocketAddr};
 use axum::body::Body;
 use http::{Request, header};
 use hyper_util::rt::TokioIo;
+use proffer_http::client::send_once;
 use proffer_proto::redact;
 use tokio::io::{AsyncRead, AsyncWrite};
 
@@ -36,18 +37,13 @@ async fn get(
     authority: SocketAddr,
     path: &str,
 ) -> std::result::Result<u16, String> {
-    let shaken = hyper::client::conn::http1::handshake(TokioIo::new(stream)).await;
-    let (mut sender, connection) = shaken.map_err(|error| error.to_string())?;
     let request = Request::get(path)
         .header(header::HOST, authority.to_string())
         .header(header::USER_AGENT, concat!("proffer-agent/", env!("CARGO_PKG_VERSION")))
         .header(header::CONNECTION, "close")
         .body(Body::empty())
         .map_err(|error| error.to_string())?;
-    let answer = async { sender.send_request(request).await.map_err(|error| error.to_string()) };
-    // The connection is worked on only for as long as the answer is waited for: of its body nothing is read.
-    tokio::select! {
-        answer = answer => Ok(answer?.status().as_u16()),
-        Err(error) = connection => Err(error.to_string()),
-    }
+    // The body is never read: dropping the response closes the connection.
+    let response = send_once(TokioIo::new(stream), request).await;
+    Ok(response.map_err(|error| error.to_string())?.status().as_u16())
 }

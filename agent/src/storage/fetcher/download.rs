@@ -9,7 +9,7 @@ use std::io::{Seek, Write};
 use http::header::{self, HeaderMap, HeaderValue};
 use http::{Method, StatusCode, Uri};
 use proffer_images::checksum::{Checksum, Hasher};
-use proffer_images::transport::{Answer, Connections, Error, Settings};
+use proffer_images::transport::{Download, Downloader, Error, Settings};
 
 use super::progress::Progress;
 
@@ -67,13 +67,13 @@ pub(super) async fn download(
         version: Version::default(),
         validator: None,
     };
-    let (mut failures, connections) = (0, Connections::default());
+    let (mut failures, downloader) = (0, Downloader::new(settings));
     loop {
         let before = part.bytes;
         let headers = ask_for(&part, order.have);
-        let asked = connections.ask(settings, &Method::GET, order.url, &headers, order.plain_redirects);
+        let asked = downloader.request(&Method::GET, order.url, &headers, order.plain_redirects);
         let outcome = match asked.await {
-            Ok(answer) => receive(settings, answer, &mut part, order.bytes_max, progress).await,
+            Ok(answer) => receive(answer, &mut part, order.bytes_max, progress).await,
             Err(error) => Err(error),
         };
         let error = match outcome {
@@ -85,8 +85,8 @@ pub(super) async fn download(
                 }));
             }
             Ok(None) => return Ok(None),
-            Err(Error::Refused(problem) | Error::Untrusted(problem) | Error::Plain(problem)) => return Err(problem),
-            Err(Error::Broken(problem)) => problem,
+            Err(Error::Permanent(problem) | Error::NotTls(problem)) => return Err(problem),
+            Err(Error::Transient(problem)) => problem,
         };
         failures = if part.bytes > before { 1 } else { failures + 1 };
         let is_cached = order.have.is_some() && part.bytes == 0;
@@ -123,8 +123,7 @@ fn ask_for(part: &Part<'_>, have: Option<&Version>) -> HeaderMap {
 
 /// Takes the body in; none when nothing changed.
 async fn receive(
-    settings: &Settings,
-    mut answer: Answer,
+    mut answer: Download,
     part: &mut Part<'_>,
     bytes_max: u64,
     progress: &mut Progress,
@@ -136,7 +135,7 @@ async fn receive(
         StatusCode::PARTIAL_CONTENT | StatusCode::RANGE_NOT_SATISFIABLE => {
             part.restart()?;
             (part.version, part.validator) = (Version::default(), None);
-            return Err(Error::Broken(format!(
+            return Err(Error::Transient(format!(
                 "the server answers {status} to what was not asked"
             )));
         }
@@ -152,14 +151,14 @@ async fn receive(
         .and_then(|length| length.to_str().ok()?.parse::<u64>().ok());
     let total = length.map(|length| part.bytes.saturating_add(length));
     let too_large = || {
-        Error::Refused(format!(
+        Error::Permanent(format!(
             "is larger than {bytes_max} bytes, which is what the task may fetch"
         ))
     };
     if total.is_some_and(|total| total > bytes_max) {
         return Err(too_large());
     }
-    while let Some(data) = answer.next(settings.stall).await? {
+    while let Some(data) = answer.next_chunk().await? {
         if part.bytes + data.len() as u64 > bytes_max {
             return Err(too_large());
         }
@@ -171,7 +170,7 @@ async fn receive(
 
 impl Part<'_> {
     fn restart(&mut self) -> Result<(), Error> {
-        let failed = |error: std::io::Error| Error::Refused(format!("cannot be written: {error}"));
+        let failed = |error: std::io::Error| Error::Permanent(format!("cannot be written: {error}"));
         self.hasher = Hasher::new();
         self.bytes = 0;
         self.to.set_len(0).map_err(failed)?;
@@ -182,7 +181,7 @@ impl Part<'_> {
         self.hasher.update(data);
         self.bytes += data.len() as u64;
         let written = self.to.write_all(data);
-        written.map_err(|error| Error::Refused(format!("cannot be written: {error}")))
+        written.map_err(|error| Error::Permanent(format!("cannot be written: {error}")))
     }
 }
 

@@ -336,7 +336,7 @@ fn there_is_an_end_to_patience_redirects_and_sizes() {
         ("away", "Location"),
         ("large", "larger than"),
         ("endless", "larger than"),
-        ("silent", "no answer within"),
+        ("silent", "no response within"),
         ("busy", "503"),
     ] {
         let error = place.fetch(path, &uri(&server.url(path))).unwrap_err();

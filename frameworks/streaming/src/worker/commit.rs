@@ -191,7 +191,9 @@ impl Committer {
                     }
                 }
                 // The scheduler gives the next attempt a token of the new key.
-                Err(error) if error.is_other_key() => return Err(Fenced("the cluster has another key".to_owned())),
+                Err(proffer_sdk::state::StateError::Unavailable(_)) if self.state.saw_other_key().await => {
+                    return Err(Fenced("the cluster has another key".to_owned()));
+                }
                 Err(error) => {
                     troubled = true;
                     self.trouble(Some(error.to_string()));

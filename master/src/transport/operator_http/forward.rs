@@ -11,7 +11,7 @@ use axum::middleware::Next;
 use axum::response::Response;
 use http::header::{self, HeaderMap, HeaderName, HeaderValue};
 use http::{StatusCode, Uri, Version};
-use hyper::client::conn::http1;
+use proffer_http::client::send_once;
 use proffer_http::{Refusal, guard};
 use proffer_proto::metadata::CLUSTER;
 
@@ -78,15 +78,7 @@ impl Forwarding {
     pub(in crate::transport) async fn hand_on(&self, leader: &str, request: Request) -> Result<Response, String> {
         let opening = tokio::time::timeout(CONNECT_WITHIN, self.dial.open(leader)).await;
         let connection = opening.map_err(|_| "it cannot be reached in time".to_owned())??;
-        let shaken = http1::handshake(connection).await;
-        let (mut sender, connection) = shaken.map_err(|error| error.to_string())?;
-        // It ends with the answer, or when nobody reads that any more.
-        tokio::spawn(async move {
-            if let Err(error) = connection.await {
-                tracing::debug!(%error, "a request that was handed on to the leader broke");
-            }
-        });
-        let answer = sender.send_request(self.addressed(leader, request)?);
+        let answer = send_once(connection, self.addressed(leader, request)?);
         let answer = tokio::time::timeout(ANSWERS_WITHIN, answer).await;
         let answer = answer.map_err(|_| "it took too long".to_owned())?;
         let mut answer = answer.map_err(|error| error.to_string())?.map(Body::new);

@@ -7,14 +7,14 @@ use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
 use http_body_util::{BodyExt, Full};
-use hyper::client::conn::http1::{SendRequest, handshake};
 use hyper::header::{CONTENT_TYPE, HOST, HeaderMap, HeaderName, HeaderValue, RETRY_AFTER};
 use hyper::{Method, Request, Response, Uri};
-use hyper_util::rt::TokioIo;
+use proffer_http::pool::Client;
+use proffer_http::proxy::Proxies;
 use tokio::time::timeout;
 
 use crate::batch::{RecordBatch, SchemaRef};
-use crate::connect::network::{Address, Background};
+use crate::connect::network::Background;
 use crate::connect::outbox::{Outbox, Outgoing, outbox};
 use crate::connect::{ConnectError, OptionError, Options, Sink, SinkContext};
 use crate::format::{Encoder, Encoding, Records};
@@ -27,7 +27,6 @@ const ANSWER_MAX: Duration = Duration::from_secs(30);
 /// What a sink over HTTP was asked for.
 #[derive(Debug)]
 pub(in crate::connect) struct SinkConfig {
-    address: Address,
     uri: Uri,
     headers: HeaderMap,
     encoding: Encoding,
@@ -39,11 +38,9 @@ impl SinkConfig {
         let url = options.required("url", expected)?;
         let wrong = || OptionError::new("url", expected);
         let uri: Uri = url.parse().map_err(|_| wrong())?;
-        let host = uri
-            .host()
-            .filter(|_| uri.scheme_str() == Some("http"))
-            .ok_or_else(wrong)?;
-        let address = Address::Tcp(format!("{host}:{}", uri.port_u16().unwrap_or(80)));
+        if uri.scheme_str() != Some("http") {
+            return Err(wrong());
+        }
         let encoding = Encoding::parse_lines(schema, options)?;
         let mut headers = HeaderMap::new();
         headers.insert(CONTENT_TYPE, HeaderValue::from_static(encoding.media_type()));
@@ -57,12 +54,7 @@ impl SinkConfig {
             };
             headers.insert(name, value);
         }
-        Ok(SinkConfig {
-            address,
-            uri,
-            headers,
-            encoding,
-        })
+        Ok(SinkConfig { uri, headers, encoding })
     }
 
     pub(in crate::connect) fn open(mut self, context: &SinkContext) -> Result<HttpSink, ConnectError> {
@@ -88,7 +80,7 @@ impl SinkConfig {
         let header = self.encoding.has_header();
         let poster = Poster {
             config: self,
-            connection: None,
+            client: Client::new(Proxies::default(), None),
         };
         Ok(HttpSink {
             encoder,
@@ -154,11 +146,11 @@ type Failure = Box<dyn std::error::Error + Send + Sync>;
 /// What goes on in the thread beside the worker's.
 struct Poster {
     config: SinkConfig,
-    connection: Option<SendRequest<Full<Bytes>>>,
+    client: Client,
 }
 
 impl Poster {
-    async fn run(mut self, mut outgoing: Outgoing<Parcel>) {
+    async fn run(self, mut outgoing: Outgoing<Parcel>) {
         while let Some(parcel) = outgoing.next().await {
             let mut again_after = AGAIN_AFTER;
             loop {
@@ -169,7 +161,6 @@ impl Poster {
                     Ok(Err(error)) => (error, None),
                     Err(_) => ("no answer in time".into(), None),
                 };
-                self.connection = None;
                 outgoing.trouble(format!("cannot post to {}", self.config.uri), &why);
                 tokio::time::sleep(later.unwrap_or(again_after)).await;
                 again_after = (again_after * 2).min(AGAIN_AFTER_MAX);
@@ -179,42 +170,19 @@ impl Poster {
     }
 
     /// Posts, and returns what was answered if it was no success, with how long to wait where that was said.
-    async fn post(&mut self, parcel: &Parcel) -> Result<Option<(String, Option<Duration>)>, Failure> {
+    async fn post(&self, parcel: &Parcel) -> Result<Option<(String, Option<Duration>)>, Failure> {
         let mut request = Request::new(Full::new(parcel.body.clone()));
         *request.method_mut() = Method::POST;
-        *request.uri_mut() = self
-            .config
-            .uri
-            .path_and_query()
-            .map_or("/", |path| path.as_str())
-            .parse()?;
+        *request.uri_mut() = self.config.uri.clone();
         *request.headers_mut() = self.config.headers.clone();
         let headers = request.headers_mut();
         headers.insert("proffer-epoch", parcel.epoch.into());
         headers.insert("proffer-batch", parcel.number.into());
-        let connection = self.connect().await?;
-        let response = connection.send_request(request).await?;
+        let response = self.client.send(request, ANSWER_MAX).await?;
         let (status, later) = (response.status(), retry_after(&response));
         // The connection serves again when the answer was read.
         response.into_body().collect().await?;
         Ok((!status.is_success()).then(|| (format!("the answer was {status}"), later)))
-    }
-
-    async fn connect(&mut self) -> Result<&mut SendRequest<Full<Bytes>>, Failure> {
-        let open = match self.connection.take() {
-            Some(mut open) => open.ready().await.is_ok().then_some(open),
-            None => None,
-        };
-        let open = match open {
-            Some(open) => open,
-            None => {
-                let stream = self.config.address.connect().await?;
-                let (sender, connection) = handshake(TokioIo::new(stream)).await?;
-                tokio::spawn(connection);
-                sender
-            }
-        };
-        Ok(self.connection.insert(open))
     }
 }
 

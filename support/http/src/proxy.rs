@@ -6,10 +6,9 @@ use std::{fmt, io};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use http::{StatusCode, Uri};
+use percent_encoding::percent_decode_str;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
-
-use super::{Error, Origin, percent};
 
 /// The longest answer of a proxy.
 const HEAD_BYTES_MAX: usize = 16 << 10;
@@ -19,27 +18,27 @@ const HEAD_BYTES_MAX: usize = 16 << 10;
 pub struct Proxies {
     http: Option<Proxy>,
     https: Option<Proxy>,
-    exceptions: Vec<Exception>,
+    no_proxy: Vec<NoProxyRule>,
 }
 
 /// One proxy.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Proxy {
-    pub(super) host: String,
-    pub(super) port: u16,
+    /// `http://host:port`
+    pub(crate) url: Uri,
     /// The value of `Proxy-Authorization`.
-    pub(super) authorization: Option<String>,
+    pub(crate) authorization: Option<String>,
 }
 
 /// An entry of `NO_PROXY`, in the forms that Go's `httpproxy` and curl accept.
 #[derive(Debug, Clone, PartialEq, Eq)]
-struct Exception {
-    hosts: Hosts,
+struct NoProxyRule {
+    hosts: HostPattern,
     port: Option<u16>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-enum Hosts {
+enum HostPattern {
     All,
     /// An address, and the length of the prefix in bits.
     Network(IpAddr, u32),
@@ -51,7 +50,7 @@ enum Hosts {
 /// `host:port`, without the login.
 impl fmt::Display for Proxy {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(formatter, "{}:{}", self.host, self.port)
+        formatter.write_str(self.url.authority().map_or("", |authority| authority.as_str()))
     }
 }
 
@@ -76,12 +75,14 @@ impl std::str::FromStr for Proxy {
         let authority = authority.ok_or_else(bad)?;
         let basic = |login: &str| {
             let (user, password) = login.split_once(':').unwrap_or((login, ""));
-            let pair = [percent::decode(user), percent::decode(password)].join(&b':');
+            let pair = [user, password]
+                .map(|part| percent_decode_str(part).collect::<Vec<u8>>())
+                .join(&b':');
             format!("Basic {}", STANDARD.encode(pair))
         };
+        let url = format!("http://{}:{}", authority.host(), authority.port_u16().unwrap_or(3128));
         Ok(Proxy {
-            host: authority.host().trim_matches(['[', ']']).to_owned(),
-            port: authority.port_u16().unwrap_or(3128),
+            url: url.parse().map_err(|_| bad())?,
             authorization: login.map(basic),
         })
     }
@@ -89,7 +90,7 @@ impl std::str::FromStr for Proxy {
 
 impl Proxy {
     /// Asks for a tunnel to a server, and returns the status of the answer.
-    pub(super) async fn open_tunnel(&self, stream: &mut TcpStream, to: &Origin) -> io::Result<StatusCode> {
+    pub(crate) async fn open_tunnel(&self, stream: &mut TcpStream, to: &str) -> io::Result<StatusCode> {
         let login = self.authorization.as_ref();
         let login = login.map_or_else(String::new, |login| format!("Proxy-Authorization: {login}\r\n"));
         let request = format!("CONNECT {to} HTTP/1.1\r\nHost: {to}\r\n{login}\r\n");
@@ -104,19 +105,9 @@ impl Proxy {
         let status = head.split(u8::is_ascii_whitespace).nth(1).unwrap_or_default();
         StatusCode::from_bytes(status).map_err(|_| io::Error::other("its answer is not HTTP"))
     }
-
-    /// Fails if the status says that the proxy refuses the login.
-    pub(super) fn check_login(&self, status: StatusCode) -> Result<(), Error> {
-        let problem = match (status, &self.authorization) {
-            (StatusCode::PROXY_AUTHENTICATION_REQUIRED, Some(_)) => "refuses the login",
-            (StatusCode::PROXY_AUTHENTICATION_REQUIRED, None) => "needs a login",
-            _ => return Ok(()),
-        };
-        Err(Error::Refused(format!("the proxy {self} {problem} (407)")))
-    }
 }
 
-impl Exception {
+impl NoProxyRule {
     fn parse(text: &str) -> Self {
         let (host, port) = match text.rsplit_once(':').map(|(host, port)| (host, port.parse())) {
             // An IPv6 address has a port only after brackets.
@@ -128,27 +119,27 @@ impl Exception {
             None => (host, Ok(u32::MAX)),
         };
         let hosts = match (address.trim_matches(['[', ']']).parse(), bits, host.strip_prefix("*.")) {
-            (Ok(address), Ok(bits), _) => Hosts::Network(address, bits),
-            (_, _, Some(domain)) => Hosts::Subdomains(domain.to_owned()),
-            _ if host == "*" => Hosts::All,
-            _ => Hosts::Domain(host.trim_matches('.').to_owned()),
+            (Ok(address), Ok(bits), _) => HostPattern::Network(address, bits),
+            (_, _, Some(domain)) => HostPattern::Subdomains(domain.to_owned()),
+            _ if host == "*" => HostPattern::All,
+            _ => HostPattern::Domain(host.trim_matches('.').to_owned()),
         };
-        Exception { hosts, port }
+        NoProxyRule { hosts, port }
     }
 
     fn matches(&self, host: &str, port: u16) -> bool {
         let is_below = |domain: &str| host.strip_suffix(domain).is_some_and(|rest| rest.ends_with('.'));
         let matches_host = match (&self.hosts, host.parse()) {
-            (Hosts::All, _) => true,
-            (Hosts::Network(IpAddr::V4(network), bits), Ok(IpAddr::V4(address))) => {
+            (HostPattern::All, _) => true,
+            (HostPattern::Network(IpAddr::V4(network), bits), Ok(IpAddr::V4(address))) => {
                 (network.to_bits() ^ address.to_bits()).leading_zeros() >= u32::BITS.min(*bits)
             }
-            (Hosts::Network(IpAddr::V6(network), bits), Ok(IpAddr::V6(address))) => {
+            (HostPattern::Network(IpAddr::V6(network), bits), Ok(IpAddr::V6(address))) => {
                 (network.to_bits() ^ address.to_bits()).leading_zeros() >= u128::BITS.min(*bits)
             }
-            (Hosts::Network(..), _) => false,
-            (Hosts::Domain(domain), _) => host == domain || is_below(domain),
-            (Hosts::Subdomains(domain), _) => is_below(domain),
+            (HostPattern::Network(..), _) => false,
+            (HostPattern::Domain(domain), _) => host == domain || is_below(domain),
+            (HostPattern::Subdomains(domain), _) => is_below(domain),
         };
         matches_host && self.port.is_none_or(|own| own == port)
     }
@@ -169,15 +160,15 @@ impl Proxies {
             let parsed = found.map(|(name, value)| value.parse().map_err(|problem| format!("{name}: {problem}")));
             parsed.transpose()
         };
-        let exceptions = ["NO_PROXY", "no_proxy"].into_iter().filter_map(&variable);
-        let exceptions = exceptions.collect::<Vec<_>>().join(",").to_ascii_lowercase();
+        let no_proxy = ["NO_PROXY", "no_proxy"].into_iter().filter_map(&variable);
+        let no_proxy = no_proxy.collect::<Vec<_>>().join(",").to_ascii_lowercase();
         Ok(Proxies {
             http: read(&["http_proxy"])?,
             https: read(&["HTTPS_PROXY", "https_proxy"])?,
-            exceptions: exceptions
+            no_proxy: no_proxy
                 .split([',', ' ', '\t'])
                 .filter(|part| !part.is_empty())
-                .map(Exception::parse)
+                .map(NoProxyRule::parse)
                 .collect(),
         })
     }
@@ -187,16 +178,16 @@ impl Proxies {
         Proxies {
             http: Some(proxy.clone()),
             https: Some(proxy),
-            exceptions: Vec::new(),
+            no_proxy: Vec::new(),
         }
     }
 
-    pub(super) fn to(&self, host: &str, port: u16, is_https: bool) -> Option<&Proxy> {
+    pub(crate) fn select(&self, host: &str, port: u16, is_https: bool) -> Option<&Proxy> {
         let proxy = if is_https { &self.https } else { &self.http };
         let host = host.to_ascii_lowercase();
         let is_local = host == "localhost" || host.parse().is_ok_and(|address: IpAddr| address.is_loopback());
-        let is_excepted = self.exceptions.iter().any(|exception| exception.matches(&host, port));
-        proxy.as_ref().filter(|_| !is_excepted && !is_local)
+        let is_excluded = self.no_proxy.iter().any(|exception| exception.matches(&host, port));
+        proxy.as_ref().filter(|_| !is_excluded && !is_local)
     }
 }
 
@@ -215,14 +206,14 @@ mod tests {
             found.map(|(_, value)| (*value).to_owned())
         };
         let proxies = Proxies::of_environment(variable).unwrap();
-        let proxy = proxies.to("quay.example", 443, true).unwrap();
-        assert_eq!((proxy.host.as_str(), proxy.port), ("proxy.example", 8080));
+        let proxy = proxies.select("quay.example", 443, true).unwrap();
+        assert_eq!(proxy.to_string(), "proxy.example:8080");
         assert!(!format!("{proxies:?}").contains("secret"));
         for direct in ["inner.example", "a.Inner.example", "10.0.0.7", "127.0.0.1", "localhost"] {
-            assert_eq!(proxies.to(direct, 443, true), None, "{direct}");
+            assert_eq!(proxies.select(direct, 443, true), None, "{direct}");
         }
-        assert!(proxies.to("winner.example", 443, true).is_some());
-        assert_eq!(proxies.to("quay.example", 80, false), None);
+        assert!(proxies.select("winner.example", 443, true).is_some());
+        assert_eq!(proxies.select("quay.example", 80, false), None);
         assert!(Proxies::of_environment(|name| (name == "https_proxy").then(|| "socks5://x".into())).is_err());
     }
 
@@ -241,14 +232,19 @@ mod tests {
         ] {
             let variable = |name: &str| Some(if name == "no_proxy" { exception } else { "proxy:1" }.to_owned());
             let proxies = Proxies::of_environment(variable).unwrap();
-            assert_eq!(proxies.to(direct.0, direct.1, true), None, "{exception}");
-            assert!(proxies.to(proxied.0, proxied.1, true).is_some(), "{exception}");
+            assert_eq!(proxies.select(direct.0, direct.1, true), None, "{exception}");
+            assert!(proxies.select(proxied.0, proxied.1, true).is_some(), "{exception}");
         }
     }
 
     #[test]
     fn a_login_is_percent_decoded() {
-        for (login, pair) in [("a%5Cb:p%40ss", "a\\b:p@ss"), ("a:p@s#s/", "a:p@s#s/"), ("a", "a:")] {
+        for (login, pair) in [
+            ("a%5Cb:p%40ss", "a\\b:p@ss"),
+            ("a:p@s#s/", "a:p@s#s/"),
+            ("a", "a:"),
+            ("%4%40%zz%", "%4@%zz%:"),
+        ] {
             let proxy: Proxy = format!("http://{login}@proxy:1/").parse().unwrap();
             assert_eq!(proxy.authorization, Some(format!("Basic {}", STANDARD.encode(pair))));
         }

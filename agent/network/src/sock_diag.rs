@@ -1,0 +1,108 @@
+//! Looks up the cgroup of a local TCP socket with sock_diag(7) and `INET_DIAG_CGROUP_ID` (Linux 5.8).
+
+use std::io;
+use std::net::{IpAddr, SocketAddr};
+
+use rustix::net::AddressFamily;
+use rustix::net::netlink::SOCK_DIAG;
+
+use crate::netlink::{Message, Socket, attribute};
+
+const SOCK_DIAG_BY_FAMILY: u16 = 20;
+const IPPROTO_TCP: u8 = 6;
+const INET_DIAG_CGROUP_ID: u16 = 21;
+/// `struct inet_diag_msg`
+const RESPONSE_BYTES: usize = 72;
+
+/// Returns the id of the cgroup in which a socket was created. `own` is the socket's local address, and `other` its peer.
+///
+/// # Errors
+/// There is no such socket, or the kernel is too old.
+pub fn socket_cgroup(own: SocketAddr, other: SocketAddr) -> io::Result<u64> {
+    let message = Message::new(SOCK_DIAG_BY_FAMILY, 0, &request(own, other));
+    parse(&Socket::open(Some(SOCK_DIAG))?.get(&message)?)
+}
+
+/// `struct inet_diag_req_v2`
+fn request(own: SocketAddr, other: SocketAddr) -> Vec<u8> {
+    let mut bytes = Vec::new();
+    let family = if own.is_ipv4() {
+        AddressFamily::INET
+    } else {
+        AddressFamily::INET6
+    };
+    bytes.extend([family.as_raw() as u8, IPPROTO_TCP, 0, 0]);
+    // In any state.
+    bytes.extend(u32::MAX.to_ne_bytes());
+    for address in [own, other] {
+        bytes.extend(address.port().to_be_bytes());
+    }
+    for address in [own, other] {
+        let mut field = [0; 16];
+        match address.ip() {
+            IpAddr::V4(ip) => field[..4].copy_from_slice(&ip.octets()),
+            IpAddr::V6(ip) => field.copy_from_slice(&ip.octets()),
+        }
+        bytes.extend(field);
+    }
+    let interface = match own {
+        SocketAddr::V6(own) => own.scope_id(),
+        SocketAddr::V4(_) => 0,
+    };
+    bytes.extend(interface.to_ne_bytes());
+    // `INET_DIAG_NOCOOKIE`
+    bytes.extend([0xff; 8]);
+    bytes
+}
+
+fn parse(response: &[u8]) -> io::Result<u64> {
+    let attributes = response.get(RESPONSE_BYTES..).unwrap_or_default();
+    let id = attribute(attributes, &[INET_DIAG_CGROUP_ID]).and_then(<[u8]>::first_chunk);
+    let unsupported = || {
+        io::Error::new(
+            io::ErrorKind::Unsupported,
+            "the kernel does not report the cgroup of a socket",
+        )
+    };
+    id.map(|id| u64::from_ne_bytes(*id)).ok_or_else(unsupported)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::net::{TcpListener, TcpStream};
+
+    use super::*;
+
+    #[test]
+    fn the_cgroup_of_a_connection_is_told() {
+        for address in ["127.0.0.1:0", "[::1]:0"] {
+            let Ok(listener) = TcpListener::bind(address) else {
+                proffer_skip::skip!("no {address}");
+                continue;
+            };
+            let other = listener.local_addr().unwrap();
+            let stream = TcpStream::connect(other).unwrap();
+            let own = stream.local_addr().unwrap();
+            match socket_cgroup(own, other) {
+                Ok(id) => assert_ne!(id, 0),
+                Err(error) => {
+                    proffer_skip::skip!("the kernel does not tell: {error}");
+                    return;
+                }
+            }
+            drop(listener);
+            let nobody = SocketAddr::new(own.ip(), 1);
+            let error = socket_cgroup(nobody, own).unwrap_err();
+            assert_eq!(error.kind(), io::ErrorKind::NotFound, "{error}");
+        }
+    }
+
+    #[test]
+    fn an_answer_may_be_anything() {
+        for length in 0..200 {
+            for byte in [0, 1, 21, 0xff] {
+                assert!(parse(&vec![byte; length]).is_err());
+            }
+        }
+    }
+}
