@@ -66,7 +66,7 @@ fn round(agents: u32, ruled: bool) -> Times {
         base: 0,
         is_stable: false,
     };
-    plan.step(0, Input::DesiredService(Box::new(put)), &mut effects);
+    plan.step(0, Input::Put(Box::new(put)), &mut effects);
 
     let begun = Instant::now();
     let missing: Vec<u32> = plan.services()["web"].missing(0).collect();

@@ -52,7 +52,7 @@ use volume_sets::{VolumeSet, VolumeSets};
 #[derive(Clone, Debug)]
 pub enum Input {
     /// A service was created or updated.
-    DesiredService(Box<DesiredService>),
+    Put(Box<DesiredService>),
     /// A service was removed.
     Remove(String),
     /// A non-terminal task from a previous scheduler.
@@ -307,7 +307,7 @@ impl Plan {
     /// Applies one input, and appends the resulting effects in execution order.
     pub fn step(&mut self, now: Millis, input: Input, effects: &mut Vec<Effect>) {
         match input {
-            Input::DesiredService(put) => self.put(now, *put, effects),
+            Input::Put(put) => self.put(now, *put, effects),
             Input::Remove(id) => {
                 if let Some(service) = self.services.get_mut(&id) {
                     service.removed = true;

@@ -14,5 +14,5 @@ mod workers;
 
 pub use output::{Installed, Output, OutputError};
 pub use renderer::{RenderError, Renderer};
-pub use template::{BUILT_IN, Made, Template, TemplateError};
+pub use template::{BUILT_IN, Rendered, Template, TemplateError};
 pub use workers::Workers;

@@ -1,4 +1,4 @@
-//! The shell around the plan: events of the cluster and requests of users go in, and its effects are carried out.
+//! The event loop: feeds cluster events and user requests to the [`Plan`], and carries out its effects.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet, VecDeque};
 use std::time::Duration;
@@ -21,11 +21,11 @@ mod admission;
 mod change;
 mod check_output;
 mod clock;
+mod connection_draining;
 mod demand;
-mod draining;
 mod launching;
-mod leaving;
 mod listening;
+mod maintenance;
 mod message;
 mod publishing;
 mod restoring;
@@ -34,11 +34,11 @@ mod stalls;
 mod status;
 mod task;
 
-use change::{Deferred, put_of};
+use change::{Deferred, desired_service};
 use check_output::CheckOutputs;
 use clock::Clock;
-use leaving::Asked;
 pub(crate) use listening::{listen, poll_interval};
+use maintenance::InverseOffers;
 use stalls::Stalls;
 pub(crate) use stalls::heartbeats;
 
@@ -46,7 +46,7 @@ pub use message::{Accepted, ChangeError};
 pub(crate) use message::{Message, Request};
 pub(crate) use task::shape;
 
-/// When a launch that could not be written down is tried again.
+/// The delay before a failed write is retried.
 const STORE_RETRY: Duration = Duration::from_secs(1);
 
 /// The scheduler of all services.
@@ -57,41 +57,40 @@ pub struct Services {
     clock: Clock,
     stalls: Stalls,
     catalogue: watch::Sender<Catalogue>,
-    /// What is remembered of the services that are wanted.
+    /// The version history of each service that is not removed.
     versions: BTreeMap<String, Versions>,
-    /// The greatest version that each service has had, also where it was removed and its tasks may still be there.
-    numbers: BTreeMap<String, u64>,
+    /// The highest version of each service, including removed ones, whose tasks may still exist.
+    highest_versions: BTreeMap<String, u64>,
     counts: SchedulerStats,
     latencies: VecDeque<u64>,
-    /// When the tasks that do not run yet were placed.
+    /// The placement time of each task that is not running yet.
     placed: HashMap<String, Instant>,
-    /// Ports that others seem to have.
+    /// Ports that other programs seem to use.
     failed_ports: FailedPorts,
-    /// Tasks that are found no more, and end as soon as nobody uses them.
+    /// Tasks that were removed from discovery and will be killed after their drain period.
     draining: HashSet<String>,
     /// Effects from before the subscription.
     early: Vec<Effect>,
-    /// What is to be kept when the plan has been followed.
+    /// Writes that wait until the current step is complete.
     deferred: VecDeque<Deferred>,
-    /// Inverse offers that were not answered yet.
-    asked: Asked,
+    inverse_offers: InverseOffers,
     roles: Roles,
     /// The subscribed roles that are not suppressed.
     active_roles: BTreeSet<String>,
-    /// Whether offer constraints are sent. They are only hints, so they are left out after a refused update.
+    /// False after the master rejected a framework update. Offer constraints are only hints, so they are then omitted.
     sends_constraints: bool,
     check_outputs: CheckOutputs,
-    /// What the master was told of the agents that are of use.
+    /// The offer constraints last sent to the master.
     constraints: Option<OfferConstraints>,
     alarm: Option<(Millis, AbortHandle)>,
     published_at: Millis,
-    /// The time of the plan's last step: what became due since then is still to be stepped for.
+    /// The time of the plan's last step. Anything due later has not been processed yet.
     stepped_at: Millis,
     registered: bool,
 }
 
 impl Services {
-    /// Takes over what an earlier process left. Also returns the tasks of which the driver has to know.
+    /// Restores the state of a previous scheduler. Also returns the tasks that the driver must reconcile.
     pub(crate) fn new(
         store: Store,
         recovered: Recovered,
@@ -105,15 +104,15 @@ impl Services {
         let services = services.map(|current| (&current.spec.id, current.version));
         let launches = recovered.launches.iter();
         let launches = launches.map(|launch| (&launch.instance.service, launch.version));
-        let mut numbers = BTreeMap::new();
+        let mut highest_versions = BTreeMap::new();
         for (service, version) in services.chain(launches) {
-            let greatest = numbers.entry(service.clone()).or_insert(version);
+            let greatest = highest_versions.entry(service.clone()).or_insert(version);
             *greatest = version.max(*greatest);
         }
         let (mut plan, mut early) = (Plan::new(seed), Vec::new());
         let mut versions = BTreeMap::new();
         for known in recovered.services {
-            plan.step(now, Input::Put(Box::new(put_of(&known))), &mut early);
+            plan.step(now, Input::Put(Box::new(desired_service(&known))), &mut early);
             versions.insert(known.current.spec.id.clone(), known);
         }
         for (service, restarts) in recovered.restarts {
@@ -123,7 +122,7 @@ impl Services {
             plan.step(now, Input::VolumeSet(Box::new(volume_set)), &mut early);
         }
         let mut known = Vec::new();
-        // Of two tasks of one instance the older was given up on, so the newer is to have the slot.
+        // If an instance has two tasks, the older one was abandoned, so the newer one gets the slot.
         for launch in recovered.launches.into_iter().rev() {
             let agent_id = launch.agent_id();
             known.extend(
@@ -134,7 +133,7 @@ impl Services {
             plan.step(now, Input::Recovered(launch), &mut early);
         }
         plan.step(now, Input::Tick, &mut early);
-        // Who asks before there is a master is told of what is wanted, not that there is nothing.
+        // Publish now, so that clients see the services even before a master is connected.
         let counts = SchedulerStats::default();
         catalogue.send_replace(Catalogue::build(
             &plan,
@@ -151,7 +150,7 @@ impl Services {
             stalls: Stalls::new(now),
             catalogue,
             versions,
-            numbers,
+            highest_versions,
             counts,
             latencies: VecDeque::new(),
             placed: HashMap::new(),
@@ -159,7 +158,7 @@ impl Services {
             draining: HashSet::new(),
             early,
             deferred: VecDeque::new(),
-            asked: Asked::new(),
+            inverse_offers: InverseOffers::new(),
             roles,
             active_roles: BTreeSet::new(),
             sends_constraints: true,
@@ -201,24 +200,24 @@ impl Services {
             Some(outage) if !before => tracing::warn!(
                 silent = outage.silent,
                 agents = outage.agents,
-                "most agents with instances are silent: their endpoints are kept, and replacements wait"
+                "most agents with instances are unresponsive; keeping their endpoints and postponing replacements"
             ),
-            None if before => tracing::info!("most agents with instances are heard of again"),
+            None if before => tracing::info!("most agents with instances are responsive again"),
             _ => {}
         }
-        self.carry_out(context, effects);
+        self.apply_effects(context, effects);
     }
 
-    /// Takes the present names and attributes of agents. Publishes only if some changed.
+    /// Updates the host names and attributes of agents. Publishes only after a change.
     fn refresh(&mut self, context: &mut Context<Message>, agents: &AgentsById) {
         let mut effects = Vec::new();
         self.plan.refresh(agents, &mut effects);
         if !effects.is_empty() {
-            self.carry_out(context, effects);
+            self.apply_effects(context, effects);
         }
     }
 
-    fn carry_out(&mut self, context: &mut Context<Message>, mut effects: Vec<Effect>) {
+    fn apply_effects(&mut self, context: &mut Context<Message>, mut effects: Vec<Effect>) {
         if !self.registered {
             self.early.append(&mut effects);
         }
@@ -234,7 +233,7 @@ impl Services {
                     grace_ms,
                     drain_ms,
                 } => self.drain(context, task_id, grace_ms, drain_ms),
-                Effect::Revive => self.ask(context),
+                Effect::Revive => self.request_offers(context),
                 Effect::Suppress => self.suppress(context),
                 Effect::Forget(task_id) => {
                     self.placed.remove(&task_id);
@@ -243,15 +242,15 @@ impl Services {
                         tracing::warn!(
                             task_id,
                             error = &error as &dyn std::error::Error,
-                            "cannot save that a task ended"
+                            "failed to store the termination of a task"
                         );
                     }
                 }
                 Effect::Switch { service, base } => self.deferred.push_back(Deferred::Switch { service, base }),
                 Effect::SaveVolumeSet(volume_set) => self.deferred.push_back(Deferred::VolumeSet(volume_set)),
                 Effect::SaveLaunches(launches) => self.deferred.push_back(Deferred::Launches(launches)),
-                Effect::DeleteVolumeSet(id) => self.deferred.push_back(Deferred::NoHome(id)),
-                Effect::Restarted { service, restarts } => self.keep_restarts(&service, restarts),
+                Effect::DeleteVolumeSet(id) => self.deferred.push_back(Deferred::DeleteVolumeSet(id)),
+                Effect::Restarted { service, restarts } => self.save_restarts(&service, restarts),
                 Effect::Removed(service) => {
                     tracing::info!(service, "service removed");
                     self.check_outputs.remove(&service);
@@ -271,28 +270,29 @@ impl Services {
             }
         }
         self.suppress_idle_roles(context);
-        self.give_back(context);
+        self.release_drained_agents(context);
         self.settle(context);
     }
 
-    fn keep_restarts(&mut self, service: &str, restarts: u64) {
-        // With a service its number goes.
+    fn save_restarts(&mut self, service: &str, restarts: u64) {
+        // A removed service has no stored count.
         if self.versions.contains_key(service)
-            && let Err(error) = self.store.keep_restarts(service, restarts)
+            && let Err(error) = self.store.save_restarts(service, restarts)
         {
             let error = &error as &dyn std::error::Error;
-            tracing::warn!(service, error, "cannot save how often instances were replaced");
+            tracing::warn!(service, error, "failed to store the restart count");
         }
     }
 
-    /// The framework was torn down.
+    /// Deletes all state after a teardown.
     pub(crate) async fn forget_all(mut self) -> Result<(), StoreError> {
         self.store.clear().await
     }
 }
 
 impl Services {
-    /// Whether another scheduler has taken over; then this one ends, and leaves all as it is.
+    /// Returns true if the error means that another scheduler is active. This one then stops and leaves the tasks
+    /// running.
     fn is_overtaken(&mut self, context: &mut Context<Message>, error: &StoreError) -> bool {
         let overtaken = matches!(error, StoreError::Overtaken(_));
         if overtaken {
@@ -306,19 +306,19 @@ impl Scheduler for Services {
     type Message = Message;
 
     async fn registered(&mut self, context: &mut Context<Message>, framework_id: &FrameworkId) {
-        if let Err(error) = self.store.keep_framework_id(&framework_id.value).await {
+        if let Err(error) = self.store.save_framework_id(&framework_id.value).await {
             if self.is_overtaken(context, &error) {
                 return;
             }
             tracing::error!(
                 error = &error as &dyn std::error::Error,
-                "cannot save the framework id: nothing is launched"
+                "failed to store the framework id; stopping the scheduler"
             );
             return context.stop();
         }
         self.registered = true;
         let early = std::mem::take(&mut self.early);
-        // What was asked for first is void by what was asked for last.
+        // Only the last revive or suppress matters.
         let demand = early
             .iter()
             .rposition(|effect| matches!(effect, Effect::Revive | Effect::Suppress));
@@ -328,7 +328,7 @@ impl Scheduler for Services {
             .filter(|(index, effect)| !matches!(effect, Effect::Revive | Effect::Suppress) || Some(*index) == demand);
         let effects = effects.map(|(_, effect)| effect).collect();
         self.update_roles(context).await;
-        self.carry_out(context, effects);
+        self.apply_effects(context, effects);
         self.finish(context).await;
     }
 
@@ -336,33 +336,33 @@ impl Scheduler for Services {
         self.update_roles(context).await;
         // A new subscription begins without demand.
         if self.missing().next().is_some() {
-            self.ask(context);
+            self.request_offers(context);
         }
         self.restore(context).await;
         self.settle(context);
     }
 
     async fn disconnected(&mut self, context: &mut Context<Message>) {
-        // They are made again.
-        self.asked.clear();
+        // The master sends the inverse offers again.
+        self.inverse_offers.clear();
         self.reset_roles(context);
         self.step(context, Input::Tick);
     }
 
     async fn offers(&mut self, context: &mut Context<Message>, offers: Offers) {
-        self.look_who_stays(context, &offers);
+        self.undrain_offered_agents(context, &offers);
         let answer = self.place(&offers);
         if answer.placed.is_empty() {
             return self.accept(context, answer);
         }
         let launches: Vec<_> = answer.placed.iter().map(|placed| placed.launch.clone()).collect();
-        if let Err(error) = self.keep_launches(&answer, &launches).await {
+        if let Err(error) = self.save_launches(&answer, &launches).await {
             if self.is_overtaken(context, &error) {
                 return;
             }
             tracing::error!(
                 error = &error as &dyn std::error::Error,
-                "cannot save the launches: they are not made"
+                "failed to store launches; retrying before the tasks are launched"
             );
             let sender = context.sender();
             tokio::spawn(async move {
@@ -375,7 +375,7 @@ impl Scheduler for Services {
         for placed in &answer.placed {
             self.counts.launched += 1;
             self.placed.insert(placed.launch.task_id.clone(), now);
-            if let Some((volume_set, _)) = &placed.residence {
+            if let Some((volume_set, _)) = &placed.volumes {
                 self.step(context, Input::VolumeSet(Box::new(volume_set.clone())));
             }
         }
@@ -383,13 +383,13 @@ impl Scheduler for Services {
         self.accept(context, answer);
         self.step(context, Input::Launched(launches));
         if more {
-            self.ask(context);
+            self.request_offers(context);
         }
         self.finish(context).await;
     }
 
     async fn inverse_offers(&mut self, context: &mut Context<Message>, offers: Vec<InverseOffer>) {
-        self.asked_back(context, offers);
+        self.handle_inverse_offers(context, offers);
         self.finish(context).await;
     }
 
@@ -407,17 +407,17 @@ impl Scheduler for Services {
         let task_id = news.task_id.as_str();
         match news.state {
             ObservedState::Ended | ObservedState::Vanished => {
-                tracing::info!(task_id, reason = news.message, "instance ended")
+                tracing::info!(task_id, reason = news.message, "instance terminated")
             }
             ObservedState::Unreachable => tracing::warn!(task_id, "instance unreachable"),
             ObservedState::Starting | ObservedState::Running => {
-                tracing::debug!(task_id, state = ?news.state, "instance heard of")
+                tracing::debug!(task_id, state = ?news.state, "instance status received")
             }
         }
         self.note_failure(&news);
         self.step(context, Input::Task(news));
         if let Some(agent_id) = draining {
-            self.step(context, Input::Leave(agent_id));
+            self.step(context, Input::Drain(agent_id));
         }
         self.finish(context).await;
     }
@@ -427,7 +427,7 @@ impl Scheduler for Services {
             Message::Versions(id, answer) => drop(answer.send(self.versions.get(&id).cloned())),
             Message::Change(request, answer) => {
                 let result = self.change(context, request).await;
-                // Whoever has the answer finds it in the catalogue.
+                // Publish first, so that the caller finds its change in the catalogue.
                 self.publish(context);
                 let _ = answer.send(result);
             }
@@ -461,7 +461,7 @@ impl Scheduler for Services {
     }
 
     async fn error(&mut self, _context: &mut Context<Message>, message: &str) {
-        tracing::warn!(message, "the master ended the framework's subscription");
+        tracing::warn!(message, "the master closed the framework's subscription");
     }
 }
 

@@ -151,26 +151,26 @@ impl Store {
     }
 
     /// Keeps the id of the framework.
-    pub async fn keep_framework_id(&mut self, id: &str) -> Result<(), StoreError> {
+    pub async fn save_framework_id(&mut self, id: &str) -> Result<(), StoreError> {
         match self {
-            Self::Directory(directory) => directory.keep_framework_id(id),
-            Self::Masters(replicated) => replicated.keep_framework_id(id).await,
+            Self::Directory(directory) => directory.save_framework_id(id),
+            Self::Masters(replicated) => replicated.save_framework_id(id).await,
         }
     }
 
     /// Keeps the versions of a service.
-    pub async fn keep_service(&mut self, versions: &Versions) -> Result<(), StoreError> {
+    pub async fn save_service(&mut self, versions: &Versions) -> Result<(), StoreError> {
         match self {
-            Self::Directory(directory) => directory.keep_service(versions),
-            Self::Masters(replicated) => replicated.keep_service(versions).await,
+            Self::Directory(directory) => directory.save_service(versions),
+            Self::Masters(replicated) => replicated.save_service(versions).await,
         }
     }
 
     /// Drops a service.
-    pub async fn drop_service(&mut self, id: &str) -> Result<(), StoreError> {
+    pub async fn delete_service(&mut self, id: &str) -> Result<(), StoreError> {
         match self {
-            Self::Directory(directory) => directory.drop_service(id),
-            Self::Masters(replicated) => replicated.drop_service(id).await,
+            Self::Directory(directory) => directory.delete_service(id),
+            Self::Masters(replicated) => replicated.delete_service(id).await,
         }
     }
 
@@ -207,11 +207,11 @@ impl Store {
     }
 
     /// Keeps how often instances of a service were replaced. What is lost of this does no harm.
-    pub fn keep_restarts(&mut self, service: &str, restarts: u64) -> Result<(), StoreError> {
+    pub fn save_restarts(&mut self, service: &str, restarts: u64) -> Result<(), StoreError> {
         match self {
-            Self::Directory(directory) => directory.keep_restarts(service, restarts),
+            Self::Directory(directory) => directory.save_restarts(service, restarts),
             Self::Masters(replicated) => {
-                replicated.keep_restarts(service, restarts);
+                replicated.save_restarts(service, restarts);
                 Ok(())
             }
         }

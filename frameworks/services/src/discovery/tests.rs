@@ -122,7 +122,7 @@ async fn one_that_stands_by_repeats_what_the_active_one_tells() {
     let active = listener.local_addr().unwrap().to_string();
     let server = tokio::spawn(axum::serve(listener, http::router(told)).into_future());
     let (known, mut heard) = tokio::sync::watch::channel(None);
-    let repeating = tokio::spawn(echo(
+    let repeating = tokio::spawn(mirror(
         active.clone(),
         active.parse().unwrap(),
         proffer_sdk::state::State::of(active.parse().unwrap(), "services"),

@@ -144,7 +144,8 @@ async fn another_teams_service_is_like_none_and_list_shows_no_contents() {
     });
     bench.until(|catalogue| catalogue.services["shop"].ready == 1).await;
     let mut directory = bench.services.remote().directory();
-    let is_known = |known: &discovery::Known| known.as_ref().is_some_and(|known| !known.all.services.is_empty());
+    let is_known =
+        |known: &discovery::LatestDirectory| known.as_ref().is_some_and(|known| !known.all.services.is_empty());
     directory.wait_for(is_known).await.unwrap();
     let lister = caller(Right::List, &["all"], "nobody");
     let lists = [

@@ -205,13 +205,13 @@ mod tests {
     use proffer_sdk::testing;
 
     use super::*;
-    use crate::spec::{PersistentVolume, VolumeSource};
+    use crate::spec::{self, VolumeSource};
 
     const ROLE: &str = "db";
 
     fn spec(size: f64) -> ServiceSpec {
         let volume = VolumeSpec {
-            source: VolumeSource::Persistent(PersistentVolume { size }),
+            source: VolumeSource::Persistent(spec::PersistentVolume { size }),
             path: "data".to_owned(),
             mode: Mode::Rw,
         };

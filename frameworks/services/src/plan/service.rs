@@ -6,12 +6,12 @@ use std::sync::Arc;
 use crate::agent_metadata::AgentsById;
 use crate::spec::{Partition, ServiceSpec, Strategy};
 
+use super::agent_outage::UnresponsiveAgents;
 use super::blue_green::{BlueGreen, IndexRanges, SIDE};
 use super::counters::{SlotCounters, SlotSummary};
 use super::min_ready::MinReady;
 use super::rollout::{Canary, InstanceCounts, Rollout, RolloutState, UpdateBounds};
 use super::slot::AbandonedTask;
-use super::unresponsive::UnresponsiveAgents;
 use super::{CheckResults, DesiredService, Effect, Launch, Millis, ObservedState, Phase, Slot, TaskUpdate, millis};
 use proffer_sdk::restart_backoff::Jitter;
 

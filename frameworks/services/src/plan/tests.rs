@@ -36,7 +36,7 @@ fn launch(instance: &str, unique: &str, version: u64) -> Launch {
 }
 
 fn put(spec: ServiceSpec, version: u64) -> Input {
-    Input::DesiredService(Box::new(DesiredService {
+    Input::Put(Box::new(DesiredService {
         spec,
         version,
         instance_version: version,

@@ -431,7 +431,7 @@ mod tests {
         (instance.due_ms, instance.failures, instance.last_end) = (Some(7_500), 3, Some("TASK_FAILED".to_owned()));
         assert_eq!(
             pending_reasons(&catalogue)[&1],
-            "it is started again in 3 s; it failed 3 times in a row, the last time by TASK_FAILED"
+            "it restarts in 3 s; it failed 3 times in a row, most recently with TASK_FAILED"
         );
     }
 }

@@ -207,10 +207,10 @@ mod tests {
         assert_eq!(
             warnings,
             [
-                "other: the label `proxy.http.host` asks for \"a{b\", which is left out: it is no name of a host",
-                "other: the label `proxy.http.listen` asks for \"10.0.0.1:80\", which is left out: all services share it",
-                "a-thief: the label `proxy.http.host` asks for \"Shop.example.org\", which is left out: shop.http has it",
-                "a-thief: the label `proxy.http.listen` asks for \"127.0.0.1:8080\", which is left out: shop.http has it",
+                "other: ignoring \"a{b\" in the label `proxy.http.host`: it is not a valid host name",
+                "other: ignoring \"10.0.0.1:80\" in the label `proxy.http.listen`: it overlaps the shared listener",
+                "a-thief: ignoring \"Shop.example.org\" in the label `proxy.http.host`: it is already claimed by shop.http",
+                "a-thief: ignoring \"127.0.0.1:8080\" in the label `proxy.http.listen`: it is already claimed by shop.http",
             ]
         );
     }
@@ -244,7 +244,7 @@ mod tests {
         ];
         let warnings = assign_claims(&mut services, 46, None);
         assert!(
-            warnings.len() == 1 && warnings[0].ends_with("the proxy takes up to 46 bytes"),
+            warnings.len() == 1 && warnings[0].ends_with("the proxy accepts at most 46 bytes"),
             "{warnings:?}"
         );
         assert_eq!(services[1]["proxy"]["http"]["listen"], "[fd00::1]:80");

@@ -1,4 +1,4 @@
-//! A file that is made again and again, with a check before it counts and a command that tells its reader.
+//! Atomic installation of a generated file, with a check command before and a reload command after.
 
 use std::io::Write as _;
 use std::os::unix::fs::{OpenOptionsExt as _, PermissionsExt as _};
@@ -9,83 +9,82 @@ use std::time::Duration;
 use tokio::io::AsyncReadExt as _;
 use tokio::process::Command;
 
-/// How long a command may take.
-const COMMAND: Duration = Duration::from_secs(60);
+const COMMAND_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// The most of what a command says that is kept, in bytes.
-const SAID_BYTES_MAX: usize = 8 * 1024;
+/// The amount of a command's output that is kept.
+const OUTPUT_BYTES_MAX: usize = 8 * 1024;
 
-/// A file with what is done when it changes.
+/// A generated file and the commands that run when it changes.
 #[derive(Clone, Debug)]
 pub struct Output {
     /// The file.
     pub path: PathBuf,
-    /// A line for the shell that is to exit with 0, or the file stays as it was. It finds the new file by `$FILE`; one that
-    /// does not name that is run with the new file in its place.
+    /// A shell command that must exit with 0, or the old file is kept. `$FILE` is the path of the new file. A command
+    /// that does not mention `FILE` runs with the new file already in place.
     pub check: Option<String>,
-    /// A line for the shell that is run when the file has changed.
+    /// A shell command that runs after the file has changed.
     pub reload: Option<String>,
 }
 
-/// What became of a text.
+/// The result of installing a file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Installed {
-    /// The file holds it already.
+    /// The content was unchanged.
     Same,
-    /// It is in its place now.
+    /// The new content is installed.
     Changed,
 }
 
-/// Why a text is not in its place, or nobody was told.
+/// A failure to install a file or to reload its reader.
 #[derive(Debug, thiserror::Error)]
 pub enum OutputError {
     /// The file cannot be written.
-    #[error("write {}", .path.display())]
+    #[error("failed to write {}", .path.display())]
     Write {
         /// Its path.
         path: PathBuf,
-        /// Why not.
+        /// The cause.
         source: std::io::Error,
     },
     /// A command cannot be run.
-    #[error("run `{command}`")]
+    #[error("failed to run `{command}`")]
     Run {
-        /// The line.
+        /// The command.
         command: String,
-        /// Why not.
+        /// The cause.
         source: std::io::Error,
     },
-    /// The check did not succeed: the file is as it was.
-    #[error("the check `{command}` {ended}, so {} stays as it was: {said}", .path.display())]
+    /// The check failed, and the old file was kept.
+    #[error("the check `{command}` {status}, so {} was not changed: {output}", .path.display())]
     Check {
         /// The file.
         path: PathBuf,
-        /// The line.
+        /// The command.
         command: String,
-        /// How it ended.
-        ended: String,
-        /// What it said.
-        said: String,
+        /// Its exit status or timeout.
+        status: String,
+        /// The end of its output.
+        output: String,
     },
-    /// The reader was not told.
-    #[error("`{command}` {ended}: {said}")]
+    /// The reload command failed.
+    #[error("`{command}` {status}: {output}")]
     Reload {
-        /// The line.
+        /// The command.
         command: String,
-        /// How it ended.
-        ended: String,
-        /// What it said.
-        said: String,
+        /// Its exit status or timeout.
+        status: String,
+        /// The end of its output.
+        output: String,
     },
 }
 
 impl Output {
-    /// Puts a text in its place, as a whole, once it was checked.
+    /// Checks the text and installs it atomically.
     pub async fn install(&self, text: &str) -> Result<Installed, OutputError> {
         self.stage(text, true).await
     }
 
-    /// Checks a text, and leaves the file as it was.
+    /// Checks the text without installing it.
     pub(super) async fn test(&self, text: &str) -> Result<(), OutputError> {
         self.stage(text, false).await.map(drop)
     }
@@ -103,7 +102,7 @@ impl Output {
         if keeps && before.as_deref() == Some(text.as_bytes()) {
             return Ok(Installed::Same);
         }
-        let new = self.beside("new");
+        let new = self.temporary_path("new");
         self.write(&new, text.as_bytes()).map_err(written)?;
         let apart = self.check.as_ref().is_some_and(|check| check.contains("FILE"));
         if apart {
@@ -118,7 +117,7 @@ impl Output {
         if checked.is_err() || !keeps {
             match before {
                 Some(before) => {
-                    let old = self.beside("old");
+                    let old = self.temporary_path("old");
                     self.write(&old, &before)
                         .and_then(|()| std::fs::rename(&old, &self.path))
                         .map_err(written)?;
@@ -130,15 +129,15 @@ impl Output {
         Ok(Installed::Changed)
     }
 
-    /// Tells the reader.
+    /// Runs the reload command.
     pub async fn reload(&self) -> Result<(), OutputError> {
         let Some(command) = &self.reload else { return Ok(()) };
         match run(command, &self.path).await? {
             None => Ok(()),
-            Some((ended, said)) => Err(OutputError::Reload {
+            Some((status, output)) => Err(OutputError::Reload {
                 command: command.clone(),
-                ended,
-                said,
+                status,
+                output,
             }),
         }
     }
@@ -147,22 +146,22 @@ impl Output {
         let Some(command) = &self.check else { return Ok(()) };
         match run(command, file).await? {
             None => Ok(()),
-            Some((ended, said)) => Err(OutputError::Check {
+            Some((status, output)) => Err(OutputError::Check {
                 path: self.path.clone(),
                 command: command.clone(),
-                ended,
-                said,
+                status,
+                output,
             }),
         }
     }
 
-    /// A file in the same directory, which readers of `*.conf` and the like pass over.
-    fn beside(&self, what: &str) -> PathBuf {
+    /// A temporary path in the same directory, which patterns such as `*.conf` do not match.
+    fn temporary_path(&self, what: &str) -> PathBuf {
         let name = self.path.file_name().unwrap_or_default().to_string_lossy();
         self.path.with_file_name(format!(".{name}.{what}"))
     }
 
-    /// Writes a file that is on the disk, with the mode of the one whose place it is to take, else 0644.
+    /// Writes and syncs a file, with the mode of the file that it replaces, or 0644.
     fn write(&self, path: &Path, bytes: &[u8]) -> std::io::Result<()> {
         let mut options = std::fs::File::options();
         let mut file = options.write(true).create(true).truncate(true).mode(0o600).open(path)?;
@@ -173,7 +172,7 @@ impl Output {
     }
 }
 
-/// Runs a line in the shell. Where it did not succeed: how it ended, and what it said last.
+/// Runs a shell command. On failure, returns its exit status and the end of its output.
 async fn run(command: &str, file: &Path) -> Result<Option<(String, String)>, OutputError> {
     let failed = |source| OutputError::Run {
         command: command.to_owned(),
@@ -190,9 +189,9 @@ async fn run(command: &str, file: &Path) -> Result<Option<(String, String)>, Out
         .kill_on_drop(true)
         .spawn()
         .map_err(failed)?;
-    let mut said = Vec::new();
-    let ended = tokio::time::timeout(COMMAND, async {
-        // A daemon that it starts may keep the pipe: what counts is its own end.
+    let mut output = Vec::new();
+    let status = tokio::time::timeout(COMMAND_TIMEOUT, async {
+        // A daemon that the command starts may keep the pipe open, so wait for the exit, not for end of file.
         let mut buffer = [0; 1024];
         let mut open = true;
         loop {
@@ -200,36 +199,36 @@ async fn run(command: &str, file: &Path) -> Result<Option<(String, String)>, Out
                 status = child.wait() => return status,
                 read = reader.read(&mut buffer), if open => match read {
                     Ok(0) | Err(_) => open = false,
-                    Ok(length) => keep_last(&mut said, &buffer[..length]),
+                    Ok(length) => keep_last(&mut output, &buffer[..length]),
                 }
             }
         }
     });
-    let ended = match ended.await {
+    let status = match status.await {
         Ok(status) => {
             let status = status.map_err(failed)?;
             if status.success() {
                 return Ok(None);
             }
             match status.code() {
-                Some(code) => format!("ended with {code}"),
+                Some(code) => format!("exited with code {code}"),
                 None => status.to_string(),
             }
         }
-        Err(_) => format!("took longer than {} s", COMMAND.as_secs()),
+        Err(_) => format!("timed out after {} s", COMMAND_TIMEOUT.as_secs()),
     };
     let mut buffer = [0; 1024];
     while let Ok(length @ 1..) = reader.try_read(&mut buffer) {
-        keep_last(&mut said, &buffer[..length]);
+        keep_last(&mut output, &buffer[..length]);
     }
-    let said = String::from_utf8_lossy(&said).trim().to_owned();
-    Ok(Some((ended, said)))
+    let output = String::from_utf8_lossy(&output).trim().to_owned();
+    Ok(Some((status, output)))
 }
 
-fn keep_last(said: &mut Vec<u8>, more: &[u8]) {
-    said.extend_from_slice(more);
-    let surplus = said.len().saturating_sub(SAID_BYTES_MAX);
-    said.drain(..surplus);
+fn keep_last(output: &mut Vec<u8>, more: &[u8]) {
+    output.extend_from_slice(more);
+    let surplus = output.len().saturating_sub(OUTPUT_BYTES_MAX);
+    output.drain(..surplus);
 }
 
 #[cfg(test)]

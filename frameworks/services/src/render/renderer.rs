@@ -1,8 +1,8 @@
-//! Updates of a proxy's configuration that one service's labels cannot stop.
+//! The update loop of a proxy's configuration, which quarantines services with bad labels.
 //!
-//! A proxy accepts or refuses a file as a whole. When it refuses, the services at fault are quarantined: they keep the labels that it
-//! accepted last, and still get their current instances. After a failed check they are found by bisection. A reload that fails after a
-//! good check is blamed on new listeners, because checks do not bind.
+//! A proxy accepts or rejects a file as a whole. After a rejection, the services at fault are quarantined: they keep
+//! their last accepted labels, and still get their current instances. After a failed check they are found by bisection.
+//! A reload that fails after a successful check is blamed on new listeners, because checks do not bind.
 
 use std::collections::BTreeMap;
 use std::io::ErrorKind;
@@ -12,33 +12,33 @@ use std::time::Duration;
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
-use super::{Installed, Made, Output, OutputError, Template, TemplateError, Workers, listener};
+use super::{Installed, Output, OutputError, Rendered, Template, TemplateError, Workers, listener};
 
 /// How long a proxy may take to start new workers.
 const RELOAD_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The first and the longest wait before quarantined labels are retried.
+/// The initial and maximum delay before quarantined labels are retried.
 const BACKOFF: (Duration, Duration) = (Duration::from_secs(5), Duration::from_secs(600));
 
-/// Keeps one file in line with the directory.
+/// Keeps one file in sync with the directory.
 #[derive(Debug)]
 pub struct Renderer {
     template: Template,
     output: Output,
     workers: Option<Workers>,
-    /// The text that the proxy runs with, as far as that is known.
+    /// The configuration that the proxy is believed to run.
     loaded: String,
     has_reloaded: bool,
-    owes_reload: bool,
+    needs_reload: bool,
     /// The labels in `loaded`, by service.
     accepted: BTreeMap<String, Labels>,
     quarantined: BTreeMap<String, Quarantine>,
     left_out: Vec<String>,
-    /// Whether a listener was left out that may become available.
+    /// True if a skipped listener may become available.
     awaits_listener: bool,
 }
 
-/// Why the proxy does not have the current configuration.
+/// A failure to update the proxy's configuration.
 #[derive(Debug, thiserror::Error)]
 pub enum RenderError {
     /// The template fails.
@@ -48,7 +48,7 @@ pub enum RenderError {
     #[error(transparent)]
     Output(#[from] OutputError),
     /// The reload command succeeded without an effect.
-    #[error("the process of {} has started no new workers since the reload; its log says why", .0.display())]
+    #[error("the process in {} started no new workers after the reload; see its log", .0.display())]
     NoNewWorkers(PathBuf),
 }
 
@@ -75,7 +75,7 @@ struct Quarantine {
 }
 
 impl Renderer {
-    /// With `workers` a reload counts only if the proxy starts new ones.
+    /// With `workers`, a reload succeeds only if the proxy starts new worker processes.
     pub fn new(template: Template, output: Output, workers: Option<Workers>) -> Self {
         Self {
             loaded: std::fs::read_to_string(&output.path).unwrap_or_default(),
@@ -83,7 +83,7 @@ impl Renderer {
             output,
             workers,
             has_reloaded: false,
-            owes_reload: false,
+            needs_reload: false,
             accepted: BTreeMap::new(),
             quarantined: BTreeMap::new(),
             left_out: Vec::new(),
@@ -93,29 +93,29 @@ impl Renderer {
 
     /// Makes the next update reload the proxy even if the file does not change.
     pub fn require_reload(&mut self) {
-        self.owes_reload = true;
+        self.needs_reload = true;
     }
 
-    /// What the last update left out, and why.
+    /// Warnings about everything that the last update skipped.
     pub fn left_out(&self) -> Vec<String> {
         let quarantined = self.quarantined.iter();
-        let quarantined = quarantined.map(|(id, one)| format!("{id}: its new labels are left out: {}", one.reason));
+        let quarantined = quarantined.map(|(id, one)| format!("{id}: ignoring its new labels: {}", one.reason));
         self.left_out.iter().cloned().chain(quarantined).collect()
     }
 
-    /// Whether another update may get further although the directory is the same.
+    /// Returns true if a retry may succeed with the same directory.
     pub fn wants_retry(&self) -> bool {
         self.awaits_listener || !self.quarantined.is_empty()
     }
 
-    /// Renders an answer to `GET /v1/discovery`, checks and installs the file, and reloads the proxy.
+    /// Renders a response of `GET /v1/discovery`, checks and installs the file, and reloads the proxy.
     ///
     /// # Errors
-    /// It fails also without the new labels of services.
+    /// The update fails even without the services' new labels.
     pub async fn update(&mut self, directory: &Value) -> Result<Installed, RenderError> {
         let current = |id: &str| Labels::of(&directory["services"][id]);
         self.quarantined.retain(|id, one| one.labels == current(id));
-        // One at a time, so that a failure shows whose it is.
+        // Retry one service at a time, so that a failure identifies it.
         let due = self
             .quarantined
             .iter()
@@ -127,7 +127,7 @@ impl Renderer {
             .filter(|id| Some(*id) != retried)
             .cloned()
             .collect();
-        let (made, installed) = match self.install(directory, &held).await {
+        let (rendered, installed) = match self.install(directory, &held).await {
             Err(RenderError::Output(error @ OutputError::Check { .. })) => {
                 if !self.bisect(directory, &mut held).await? {
                     return Err(error.into());
@@ -137,8 +137,8 @@ impl Renderer {
             result => result?,
         };
         let is_running = self.has_reloaded || self.workers.as_ref().and_then(Workers::now).is_some();
-        if let Err(error) = self.reload(&made).await {
-            let new = made
+        if let Err(error) = self.reload(&rendered).await {
+            let new = rendered
                 .listeners
                 .iter()
                 .filter(|(_, address)| !listener::is_in(&self.loaded, *address));
@@ -170,7 +170,7 @@ impl Renderer {
     }
 
     /// Renders the directory, with the last accepted labels for the services in `held`.
-    fn make(&mut self, directory: &Value, held: &[String]) -> Result<Made, TemplateError> {
+    fn make(&mut self, directory: &Value, held: &[String]) -> Result<Rendered, TemplateError> {
         let mut directory = directory.clone();
         for id in held {
             let service = &mut directory["services"][id];
@@ -182,21 +182,21 @@ impl Renderer {
         let mut probe = |address| match probes.then(|| listener::probe(address)) {
             Some(Err(error)) if error.kind() != ErrorKind::AddrInUse || !is_own(address) => {
                 awaits_listener = true;
-                Err(format!("this host cannot bind it: {error}"))
+                Err(format!("failed to bind it on this host: {error}"))
             }
             _ => Ok(()),
         };
-        let made = self.template.make_with(&directory, &mut probe)?;
+        let rendered = self.template.make_with(&directory, &mut probe)?;
         self.awaits_listener = awaits_listener;
-        self.left_out.clone_from(&made.left_out);
-        Ok(made)
+        self.left_out.clone_from(&rendered.left_out);
+        Ok(rendered)
     }
 
-    async fn install(&mut self, directory: &Value, held: &[String]) -> Result<(Made, Installed), RenderError> {
-        let made = self.make(directory, held)?;
-        let installed = self.output.install(&made.text).await?;
-        self.owes_reload |= installed == Installed::Changed;
-        Ok((made, installed))
+    async fn install(&mut self, directory: &Value, held: &[String]) -> Result<(Rendered, Installed), RenderError> {
+        let rendered = self.make(directory, held)?;
+        let installed = self.output.install(&rendered.text).await?;
+        self.needs_reload |= installed == Installed::Changed;
+        Ok((rendered, installed))
     }
 
     /// Adds the services whose new labels fail the check to `held`. Returns false if it fails without them, too.
@@ -233,16 +233,16 @@ impl Renderer {
         Ok(true)
     }
 
-    /// What the check prints, if it refuses the text.
+    /// Returns the reason if the check rejects the rendered file.
     async fn refusal(&mut self, directory: &Value, held: &[String]) -> Result<Option<String>, RenderError> {
         let text = match self.make(directory, held) {
-            Ok(made) => made.text,
+            Ok(rendered) => rendered.text,
             // A template may require labels.
             Err(error) => return Ok(Some(error.to_string())),
         };
         match self.output.test(&text).await {
             Ok(()) => Ok(None),
-            Err(OutputError::Check { said, .. }) => Ok(Some(format!("the check refuses them: {said:?}"))),
+            Err(OutputError::Check { output, .. }) => Ok(Some(format!("the check rejected them: {output:?}"))),
             Err(error) => Err(error.into()),
         }
     }
@@ -262,9 +262,9 @@ impl Renderer {
         self.quarantined.insert(id, quarantine);
     }
 
-    /// Reloads the proxy if that is owed, and checks that it starts new workers.
-    async fn reload(&mut self, made: &Made) -> Result<(), RenderError> {
-        if !self.owes_reload {
+    /// Reloads the proxy if needed, and verifies that it starts new workers.
+    async fn reload(&mut self, rendered: &Rendered) -> Result<(), RenderError> {
+        if !self.needs_reload {
             return Ok(());
         }
         let before = self.workers.as_ref().and_then(Workers::now);
@@ -274,8 +274,8 @@ impl Renderer {
         {
             return Err(RenderError::NoNewWorkers(workers.pid_file().to_owned()));
         }
-        (self.owes_reload, self.has_reloaded) = (false, true);
-        self.loaded.clone_from(&made.text);
+        (self.needs_reload, self.has_reloaded) = (false, true);
+        self.loaded.clone_from(&rendered.text);
         Ok(())
     }
 }

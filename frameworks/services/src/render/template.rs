@@ -1,18 +1,18 @@
-//! Templates in the language of Jinja.
+//! Jinja templates for proxy configurations.
 //!
-//! | in a template | is |
+//! | expression | value |
 //! |---|---|
 //! | `services` | the services by id, each with `id`, `labels`, `ports` (names) and `instances`, which have `index`, `task_id`, `agent_id`, `host`, `address`, `ports` (numbers by name), `version`, `state`, `ready` |
-//! | `service.proxy[port]` | what the service's labels get it at a proxy: `listen`, `hosts`, `mode`; see [`claims`](super::claims) |
-//! | `index` | the number of the state |
-//! | `params.NAME` | what was given by the operator |
+//! | `service.proxy[port]` | the granted `listen`, `hosts` and `mode`; see [`claims`](super::claims) |
+//! | `index` | the directory's change index |
+//! | `params.NAME` | a parameter from the operator |
 //! | `endpoint(instance, "http")` | address and port, `10.0.0.1:31000` or `[fd00::1]:31000` |
-//! | `TEXT is listen` | whether it is a port, or an address with one, and nothing else |
-//! | `TEXT is hostname` | whether it is the name of a host, and nothing else |
-//! | `TEXT is address` | whether it is an address: an instance whose host was not found has its name there, which no proxy may find either |
+//! | `TEXT is listen` | true for exactly `PORT` or `ADDRESS:PORT` |
+//! | `TEXT is hostname` | true for exactly one host name |
+//! | `TEXT is address` | true for an IP address. An instance with an unresolved host has the host name there, which the proxy may not resolve either |
 //!
-//! What is not there is an error where it would be printed. The tests are for labels: who may run services is not to write
-//! lines into the configuration of a proxy.
+//! Printing an undefined value is an error. The tests validate labels, so that users who run services cannot inject
+//! lines into a proxy's configuration.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
@@ -26,13 +26,13 @@ use minijinja::{AutoEscape, Environment, Error, ErrorKind, UndefinedBehavior, Va
 use super::claims::{self, ProxyLimits, is_hostname};
 use super::listener;
 
-/// The templates that come with Proffer, by name.
+/// The built-in templates, by name.
 pub const BUILT_IN: [(&str, &str); 2] = [
     ("haproxy", include_str!("../../templates/haproxy.cfg")),
     ("nginx", include_str!("../../templates/nginx.conf")),
 ];
 
-/// A template with the parameters of its operator.
+/// A template and its parameters.
 #[derive(Clone, Debug)]
 pub struct Template {
     name: String,
@@ -40,45 +40,45 @@ pub struct Template {
     params: BTreeMap<String, String>,
 }
 
-/// What was made of a template.
+/// A rendered template.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Made {
+pub struct Rendered {
     /// The text.
     pub text: String,
-    /// What is not in it although somebody asked for it, and why.
+    /// Warnings about skipped claims and instances.
     pub left_out: Vec<String>,
     /// The listeners of services, each with the id of its service.
     pub(super) listeners: Vec<(String, SocketAddr)>,
 }
 
-/// Why there is no text.
+/// A failure to read or render a template.
 #[derive(Debug, thiserror::Error)]
 pub enum TemplateError {
     /// The file cannot be read.
-    #[error("read the template {name}; {} are there without a file", BUILT_IN.map(|(name, _)| name).join(" and "))]
+    #[error("failed to read the template {name} (the built-in templates are {})", BUILT_IN.map(|(name, _)| name).join(" and "))]
     Read {
         /// Its name.
         name: String,
-        /// Why not.
+        /// The cause.
         source: std::io::Error,
     },
     /// The parameter `listen_ports` is invalid.
     #[error("`listen_ports` is {0:?}; accepted: FIRST-LAST, such as 8000-8999")]
     Ports(String),
-    /// It is not understood, or what it wants is not there.
+    /// A syntax error or an undefined value.
     #[error("{name}, line {line}: {text}")]
     Render {
         /// Its name.
         name: String,
-        /// Where; 0 where that is not known.
+        /// The line number; 0 if unknown.
         line: usize,
-        /// What is wrong.
+        /// The error message.
         text: String,
     },
 }
 
 impl Template {
-    /// One of those that come with Proffer, or a file.
+    /// Loads a built-in template or a file.
     pub fn open(name: &str, params: BTreeMap<String, String>) -> Result<Self, TemplateError> {
         let built_in = BUILT_IN.iter().find(|(known, _)| *known == name);
         let source = match built_in {
@@ -95,17 +95,17 @@ impl Template {
         })
     }
 
-    /// Makes a text of an answer to `GET /v1/discovery`.
+    /// Renders a response of `GET /v1/discovery`.
     pub fn render(&self, directory: &serde_json::Value) -> Result<String, TemplateError> {
-        self.make(directory).map(|made| made.text)
+        self.make(directory).map(|rendered| rendered.text)
     }
 
-    /// The same, and says what had to be left out.
-    pub fn make(&self, directory: &serde_json::Value) -> Result<Made, TemplateError> {
+    /// Like [`Self::render`], and also returns warnings.
+    pub fn make(&self, directory: &serde_json::Value) -> Result<Rendered, TemplateError> {
         self.make_with(directory, &mut |_| Ok(()))
     }
 
-    /// Whether listeners are to be probed on this host: the parameter `probe`, which is on for the built-in templates.
+    /// Returns true if listeners are probed on this host: the parameter `probe`, on by default for built-in templates.
     pub(super) fn probes(&self) -> bool {
         self.params
             .get("probe")
@@ -116,12 +116,12 @@ impl Template {
         BUILT_IN.iter().any(|(known, _)| *known == self.name)
     }
 
-    /// The same without the listeners that `probe` refuses.
+    /// Like [`Self::make`], but skips the listeners that `probe` rejects.
     pub(super) fn make_with(
         &self,
         directory: &serde_json::Value,
         probe: &mut dyn FnMut(SocketAddr) -> Result<(), String>,
-    ) -> Result<Made, TemplateError> {
+    ) -> Result<Rendered, TemplateError> {
         let empty = serde_json::Map::new();
         let services = directory["services"].as_object().unwrap_or(&empty);
         let services = services.iter().map(|(id, service)| {
@@ -133,7 +133,7 @@ impl Template {
         let mut services: Vec<_> = services.collect();
         let param = |name: &str| self.params.get(name).map(String::as_str);
         let (host_bytes_max, shared) = match self.name.as_str() {
-            // What one name takes of a bucket beside its own bytes, which are rounded up to eight.
+            // A name needs this overhead in a hash bucket, besides its own length rounded up to eight.
             "nginx" => {
                 let bucket = param("server_names_hash_bucket_size").and_then(|size| size.parse::<usize>().ok());
                 (bucket.unwrap_or(64).saturating_sub(18), "80")
@@ -151,13 +151,13 @@ impl Template {
         };
         let mut left_out = claims::assign_claims(&mut services, rules);
         left_out.extend(services.iter().flat_map(without_address));
-        // Other templates have rules of their own.
+        // Custom templates apply their own rules.
         if !self.is_built_in() {
             left_out.clear();
         }
         let listeners = services.iter().flat_map(listeners).collect();
         self.fill(&services, directory["index"].as_u64())
-            .map(|text| Made {
+            .map(|text| Rendered {
                 text,
                 left_out,
                 listeners,
@@ -176,7 +176,7 @@ impl Template {
         let mut environment = Environment::new();
         environment.set_undefined_behavior(UndefinedBehavior::SemiStrict);
         environment.set_syntax(SyntaxConfig::builder().keep_trailing_newline(true).build()?);
-        // A configuration is no web page, whatever its template's name ends with.
+        // Never escape HTML, whatever the template's file extension.
         environment.set_auto_escape_callback(|_| AutoEscape::None);
         environment.add_test("listen", |text: String| is_listen(&text));
         environment.add_test("hostname", |text: String| is_hostname(&text));
@@ -202,14 +202,14 @@ fn listeners(service: &serde_json::Value) -> impl Iterator<Item = (String, Socke
     })
 }
 
-/// The instances of a service whose hosts have no address.
+/// Warnings for the instances whose hosts did not resolve.
 fn without_address(service: &serde_json::Value) -> Vec<String> {
     let instances = service["instances"].as_array().into_iter().flatten();
     let text = |value: &serde_json::Value| value.as_str().unwrap_or_default().to_owned();
     let lost = instances.filter(|instance| text(&instance["address"]).parse::<IpAddr>().is_err());
     let lost = lost.map(|instance| {
         let (id, index, host) = (text(&service["id"]), &instance["index"], text(&instance["host"]));
-        format!("{id}.{index} is left out: its host {host:?} has no address")
+        format!("skipping {id}.{index}: its host {host:?} has no address")
     });
     lost.collect()
 }
@@ -218,7 +218,7 @@ fn endpoint(instance: Value, port: String) -> Result<String, Error> {
     let address = instance.get_attr("address")?;
     let number = instance.get_attr("ports")?.get_item(&Value::from(port.as_str()))?;
     if address.is_undefined() || number.is_undefined() {
-        let problem = format!("this is no instance with a port {port:?}");
+        let problem = format!("the value is not an instance with a port {port:?}");
         return Err(Error::new(ErrorKind::InvalidOperation, problem));
     }
     let address = address.to_string();

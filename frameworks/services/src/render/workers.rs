@@ -1,7 +1,7 @@
-//! The worker processes of a proxy, by which it shows whether a reload has taken effect.
+//! Reload verification: a proxy that has loaded a new configuration starts new worker processes.
 //!
-//! nginx answers a reload before it has tried the new configuration. Where it cannot use that, as with a port that another program has, it
-//! says so in its log alone and goes on with the old one, by the old workers.
+//! nginx acknowledges a reload before it tries the new configuration. If that fails, for example on a port in use, it
+//! only logs the error and keeps its old workers.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -9,29 +9,29 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-/// How often they are looked for.
+/// The poll interval.
 const INTERVAL: Duration = Duration::from_millis(50);
 
-/// The workers of the process whose id is in a file.
+/// The child processes of the process in a PID file.
 #[derive(Clone, Debug)]
 pub struct Workers {
     pid_file: PathBuf,
 }
 
 impl Workers {
-    /// Those of a proxy with this file.
+    /// Watches the process in `pid_file`.
     pub fn of(pid_file: impl Into<PathBuf>) -> Self {
         Self {
             pid_file: pid_file.into(),
         }
     }
 
-    /// The file.
+    /// The PID file.
     pub fn pid_file(&self) -> &Path {
         &self.pid_file
     }
 
-    /// The workers that there are now; nothing where that is not known, or where the proxy has none and does all by itself.
+    /// The current worker PIDs; `None` if they are unknown or the proxy is a single process.
     pub fn now(&self) -> Option<BTreeSet<u32>> {
         let pid: u32 = std::fs::read_to_string(&self.pid_file).ok()?.trim().parse().ok()?;
         let children = std::fs::read_to_string(format!("/proc/{pid}/task/{pid}/children")).ok()?;
@@ -39,11 +39,11 @@ impl Workers {
         Some(workers).filter(|workers| !workers.is_empty())
     }
 
-    /// Waits until there are others beside these. Tells whether there were some in time.
-    pub async fn renewed(&self, before: &BTreeSet<u32>, patience: Duration) -> bool {
-        let deadline = Instant::now() + patience;
+    /// Waits for a worker that is not in `before`. Returns false on timeout.
+    pub async fn renewed(&self, before: &BTreeSet<u32>, timeout: Duration) -> bool {
+        let deadline = Instant::now() + timeout;
         loop {
-            // A proxy that is started anew has none for a moment.
+            // A restarting proxy briefly has no workers.
             if self.now().is_some_and(|now| now.difference(before).next().is_some()) {
                 return true;
             }

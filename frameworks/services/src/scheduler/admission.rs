@@ -12,13 +12,14 @@ use super::{ChangeError, Message, Services};
 use crate::spec::{AffinityTo, ServiceSpec, marathon};
 use crate::versions::{Change, Versions};
 
-/// The most instances of one top-level role with the roles below it, and of all roles. Each takes memory, even if it never starts.
+/// The instance limit for each top-level role with its descendants, and in total. Each instance uses memory, even if it
+/// never starts.
 const INSTANCES_MAX: Limit = Limit {
     of_team: 200_000,
     of_all: 500_000,
 };
 
-/// The most roles in use.
+/// The limit on roles in use.
 const ROLES_MAX: Limit = Limit {
     of_team: 100,
     of_all: 1_000,
@@ -57,7 +58,7 @@ fn top_level(role: &str) -> &str {
 }
 
 impl Services {
-    /// The role that owns a name: that of the service, also while it stops, or that of the volumes which it has left.
+    /// The role that owns a service id: the service's, even during removal, or else that of its remaining volumes.
     pub(super) fn owner(&self, id: &str) -> Option<&str> {
         let default = self.roles.own();
         let service = self
@@ -109,7 +110,7 @@ impl Services {
             return Ok((change, known));
         }
         self.require_run(asker, id)?;
-        // A change without a target fails later, with the versions that exist.
+        // A rollback without a target fails later, with a list of the available versions.
         if let Some(current) = &known
             && let Some(after) = current.after(change.clone(), u64::MAX, 0)
         {
@@ -151,7 +152,7 @@ impl Services {
         Ok(())
     }
 
-    /// A move needs `run` for both roles, and cannot take volumes along.
+    /// Moving a service to another role needs `run` for both roles, and is impossible with persistent volumes.
     fn check_role(&self, asker: &Asker, spec: &ServiceSpec) -> Result<(), ChangeError> {
         let default = self.roles.own();
         let role = spec.role_or(default);
@@ -172,8 +173,8 @@ impl Services {
         let persistent = spec.volumes.iter().position(|volume| volume.persistent_mib().is_some());
         if let Some(index) = persistent.filter(|_| role == "*") {
             let field = format!("volumes[{index}].persistent");
-            let accepted = "a service with a `role`, or a scheduler that was started with --role and a name";
-            return Err(Rejection::new(field, "needs a role for which disk can be reserved", accepted).into());
+            let accepted = "a service with a `role`, or a scheduler started with `--role NAME`";
+            return Err(Rejection::new(field, "needs a role that can reserve disk, which `*` cannot", accepted).into());
         }
         Ok(())
     }
@@ -199,7 +200,7 @@ impl Services {
         Ok(())
     }
 
-    /// The user as whom the commands without an image would run; `None` if there is nothing to check.
+    /// The user that commands without an image would run as; `None` if there is nothing to check.
     async fn host_user(
         &mut self,
         context: &mut Context<Message>,
@@ -211,7 +212,8 @@ impl Services {
         }
         match spec.user_of(None) {
             Some(user) => Ok(Some(user.to_owned())),
-            // The administrator and the callers of an open cluster may use every user, so the masters need not be asked.
+            // The administrator, and any caller if authentication is not required, may use every user. So skip the
+            // request to the masters.
             None if asker.name().is_none() => Ok(Some(ROOT.to_owned())),
             None => self
                 .roles
@@ -240,7 +242,7 @@ impl Services {
         Ok(())
     }
 
-    /// Checks the limits of the whole scheduler, if the change adds to what they count.
+    /// Checks the scheduler-wide limits if the change increases their usage.
     fn check_totals(&self, spec: &ServiceSpec) -> Result<(), Rejection> {
         let default = self.roles.own();
         let role = spec.role_or(default);
@@ -261,7 +263,7 @@ impl Services {
         )
     }
 
-    /// Refuses a role or a user that the scheduler's own credential lacks.
+    /// Rejects a role or user that the scheduler's own credential lacks.
     async fn check_credential(&mut self, spec: &ServiceSpec) -> Result<(), ChangeError> {
         let role = spec.role_or(self.roles.own()).to_owned();
         let has_command = spec.images().any(|image| image.is_none());

@@ -1,31 +1,30 @@
-//! Changes of what is wanted, by users and by what became of an update: kept first, told to the plan then.
+//! Service changes, from users and from finished or failed updates. Each is stored before the plan sees it.
 
 use proffer_proto::Rejection;
 use proffer_sdk::{Asker, Context};
 
-use super::launching::Answer;
+use super::launching::OfferDecisions;
 use super::{Accepted, ChangeError, Message, Request, Services};
 use crate::plan::volume_sets::VolumeSet;
-use crate::plan::{Input, Launch, Put};
+use crate::plan::{DesiredService, Input, Launch};
 use crate::proxy_labels;
 use crate::spec::{INSTANCES_MAX, OnFailure};
 use crate::store::StoreError;
 use crate::versions::{Change, Version, Versions};
 
-/// What became of an update, and is to be kept.
+/// An effect that needs an asynchronous write.
 #[derive(Debug)]
 pub(super) enum Deferred {
-    /// Another side of a service is to serve.
+    /// A blue-green switch.
     Switch {
         service: String,
         base: u32,
     },
-    /// What is known of persistent volumes.
     VolumeSet(Box<VolumeSet>),
     /// Launches whose agents have changed.
     Launches(Vec<Launch>),
-    /// Persistent volumes are no more.
-    NoHome(String),
+    /// The id of a destroyed volume set.
+    DeleteVolumeSet(String),
     Settled {
         service: String,
         version: u64,
@@ -38,7 +37,7 @@ pub(super) enum Deferred {
 }
 
 impl Services {
-    /// Keeps what the plan has found.
+    /// Carries out the deferred effects.
     pub(super) async fn finish(&mut self, context: &mut Context<Message>) {
         if self.deferred.is_empty() {
             return;
@@ -50,15 +49,15 @@ impl Services {
                 Deferred::Launches(launches) => {
                     if let Err(error) = self.store.replace_launches(&launches).await {
                         let error = &error as &dyn std::error::Error;
-                        tracing::warn!(error, "cannot save the new names of agents");
+                        tracing::warn!(error, "failed to store the new host names and attributes of agents");
                     }
                 }
-                Deferred::NoHome(id) => {
+                Deferred::DeleteVolumeSet(id) => {
                     if let Err(error) = self.store.delete_volume_set(&id).await {
                         tracing::warn!(
-                            volume_set = id,
+                            home = id,
                             error = &error as &dyn std::error::Error,
-                            "cannot save that volumes were destroyed"
+                            "failed to store the destruction of volumes"
                         );
                     }
                 }
@@ -73,35 +72,39 @@ impl Services {
         self.settle(context);
     }
 
-    /// Keeps launches, and first where the volumes of their instances are going to lie.
-    pub(super) async fn keep_launches(&mut self, answer: &Answer, launches: &[Launch]) -> Result<(), StoreError> {
-        for volume_set in answer.placed.iter().filter_map(|placed| placed.residence.as_ref()) {
+    /// Stores launches, after their volume sets.
+    pub(super) async fn save_launches(
+        &mut self,
+        decisions: &OfferDecisions,
+        launches: &[Launch],
+    ) -> Result<(), StoreError> {
+        for volume_set in decisions.placed.iter().filter_map(|placed| placed.volumes.as_ref()) {
             self.store.save_volume_set(&volume_set.0).await?;
         }
         self.store.launching(launches).await
     }
 
-    /// What is lost of this is found out again: that volumes are there, or are to be destroyed.
+    /// A lost write is harmless: the scheduler rediscovers that the volumes exist or are obsolete.
     async fn save_volume_set(&mut self, volume_set: &VolumeSet) {
         if let Err(error) = self.store.save_volume_set(volume_set).await {
             tracing::warn!(
-                volume_set = volume_set.id,
+                home = volume_set.id,
                 error = &error as &dyn std::error::Error,
-                "cannot save where volumes are"
+                "failed to store the location of volumes"
             );
         }
     }
 
-    /// All instances of a new version are ready, beside those of the old one: they serve from now on.
+    /// Stores and applies a blue-green switch.
     async fn switch(&mut self, context: &mut Context<Message>, id: String, base: u32) {
         let Some(versions) = self.versions.get(&id).cloned() else {
             return;
         };
         let before = versions.base;
         let renewed = Versions { base, ..versions };
-        match self.store.keep_service(&renewed).await {
+        match self.store.save_service(&renewed).await {
             Ok(()) => {
-                tracing::info!(service = id, "the new version serves");
+                tracing::info!(service = id, "switched traffic to the new version");
                 self.versions.insert(id.clone(), renewed);
                 self.step(context, Input::Switched { service: id, base });
             }
@@ -110,7 +113,7 @@ impl Services {
                 tracing::error!(
                     service = id,
                     error = &error as &dyn std::error::Error,
-                    "new version does not serve"
+                    "failed to store the switch to the new version; retrying"
                 );
                 let sender = context.sender();
                 tokio::spawn(async move {
@@ -124,13 +127,13 @@ impl Services {
         }
     }
 
-    /// All instances of a service were ready: it may go back to this version.
+    /// Marks a version as stable, and so as a rollback target, after all its instances were ready.
     async fn settled(&mut self, context: &mut Context<Message>, id: &str, version: u64) {
         let Some(versions) = self.versions.get_mut(id) else {
             return;
         };
         tracing::info!(service = id, version, "all instances are ready");
-        // A takeover or a maintenance deploys nothing, and a version without instances has not been tried.
+        // A failover or maintenance is not a deployment, and a version without instances is untested.
         let is_untried = versions.current.spec.instances == 0 && !versions.is_stable();
         if versions.current.version != version || versions.stable == Some(version) || is_untried {
             return;
@@ -138,12 +141,12 @@ impl Services {
         let previous = versions.history.last().map(|past| past.instance_version);
         let deploys = !versions.is_stable() || previous != Some(versions.current.instance_version);
         let renewed = versions.settled();
-        match self.store.keep_service(&renewed).await {
+        match self.store.save_service(&renewed).await {
             Ok(()) => *versions = renewed,
             Err(error) => tracing::warn!(
                 service = id,
                 error = &error as &dyn std::error::Error,
-                "cannot save the version"
+                "failed to store the stable version"
             ),
         }
         if deploys {
@@ -151,7 +154,7 @@ impl Services {
         }
     }
 
-    /// An update made no progress: the version before comes back, where the specification wants that.
+    /// Reports a failed update, and rolls back if the policy says so.
     async fn stuck(&mut self, context: &mut Context<Message>, id: String, reason: String, reverts: bool) {
         tracing::warn!(service = id, reason, "update failed");
         context.report("update-failed", &id, &reason);
@@ -169,26 +172,28 @@ impl Services {
         };
         match self.change(context, request).await {
             Ok(accepted) => {
-                tracing::info!(service = id, version = accepted.version, "update reverted");
-                context.report("reverted", &id, &format!("by version {}", accepted.version));
+                tracing::info!(service = id, version = accepted.version, "update rolled back");
+                context.report("reverted", &id, &format!("as version {}", accepted.version));
             }
             Err(ChangeError::Rejected(reason)) => {
-                tracing::info!(service = id, %reason, "there is no version to go back to")
+                tracing::info!(service = id, %reason, "no version to roll back to")
             }
             Err(error) => tracing::error!(
                 service = id,
                 error = &error as &dyn std::error::Error,
-                "update not reverted"
+                "failed to roll back the update"
             ),
         }
     }
 
-    /// Whether a service has a version to revert to. One that was replaced during its observation does, while an instance of it is ready.
+    /// Returns true if there is a version to roll back to. One that was replaced during its observation period counts
+    /// while it has a ready instance.
     fn has_working_version(&self, id: &str) -> bool {
         let (Some(versions), Some(service)) = (self.versions.get(id), self.plan.services().get(id)) else {
             return false;
         };
-        // Only a failed move is undone. A later update must not put the service into a role that its author may lack.
+        // Only a failed move between roles is undone. A later update must not put the service into a role that its
+        // author may lack.
         let role = |version: Option<&Version>| version.map(|version| version.spec.role_or(self.roles.own()).to_owned());
         let role_of_target = role(versions.revert_target());
         if role_of_target != role(Some(&versions.current)) && role_of_target != role(versions.history.last()) {
@@ -217,8 +222,12 @@ impl Services {
         if let Some(expected) = expected.filter(|expected| *expected != found) {
             return Err(ChangeError::Conflict { id, expected, found });
         }
-        let (version, now) = (self.numbers.get(&id).map_or(1, |last| last + 1), self.clock.now());
-        // What was accepted once is not refused by the stricter rules of a later version, unless they are about what changes.
+        let (version, now) = (
+            self.highest_versions.get(&id).map_or(1, |last| last + 1),
+            self.clock.now(),
+        );
+        // A stored specification is not rejected by a newer release's stricter rules, unless they concern the change
+        // itself.
         let is_checked = match &change {
             Change::Spec(_) => true,
             Change::Scale(instances) if *instances > INSTANCES_MAX => true,
@@ -236,8 +245,8 @@ impl Services {
                 let after = known.after(change, version, now);
                 after.ok_or_else(|| {
                     let numbers: Vec<_> = known.numbers().iter().map(ToString::to_string).collect();
-                    let accepted = format!("one that is remembered: {}", numbers.join(", "));
-                    Rejection::new("version", "is none to go back to", accepted)
+                    let accepted = format!("a version in the history: {}", numbers.join(", "));
+                    Rejection::new("version", "is not available for a rollback", accepted)
                 })?
             }
         };
@@ -249,7 +258,7 @@ impl Services {
         if is_checked {
             versions.current.spec.validate()?;
         }
-        if let Err(error) = self.store.keep_service(&versions).await {
+        if let Err(error) = self.store.save_service(&versions).await {
             self.is_overtaken(context, &error);
             return Err(match error {
                 StoreError::TooLong { bytes, max } => {
@@ -259,7 +268,7 @@ impl Services {
                 error => error.into(),
             });
         }
-        self.numbers.insert(id.clone(), version);
+        self.highest_versions.insert(id.clone(), version);
         let accepted = Accepted {
             version,
             instance_version: versions.current.instance_version,
@@ -272,9 +281,9 @@ impl Services {
             instances = versions.current.spec.instances,
             version,
             instance_version = accepted.instance_version,
-            "service wanted"
+            "service updated"
         );
-        let put = put_of(&versions);
+        let put = desired_service(&versions);
         let role = versions.current.spec.role_or(self.roles.own());
         let has_moved = self.owner(&id).is_some_and(|owner| owner != role);
         if has_moved {
@@ -286,7 +295,7 @@ impl Services {
         self.update_roles(context).await;
         if has_moved {
             // Instances that were missing already need offers for the new role.
-            self.ask(context);
+            self.request_offers(context);
         }
         Ok(accepted)
     }
@@ -298,22 +307,21 @@ impl Services {
         id: String,
     ) -> Result<(), ChangeError> {
         self.require_run(asker, &id)?;
-        if let Err(error) = self.store.drop_service(&id).await {
+        if let Err(error) = self.store.delete_service(&id).await {
             self.is_overtaken(context, &error);
             return Err(error.into());
         }
         self.versions.remove(&id);
-        tracing::info!(service = id, "service not wanted any more");
+        tracing::info!(service = id, "removing service");
         context.report("removed", &id, "");
         self.step(context, Input::Remove(id));
         Ok(())
     }
 }
 
-/// What the plan is told of a service.
-pub(super) fn put_of(versions: &Versions) -> Put {
+pub(super) fn desired_service(versions: &Versions) -> DesiredService {
     let current = &versions.current;
-    Put {
+    DesiredService {
         spec: current.spec.clone(),
         version: current.version,
         instance_version: current.instance_version,

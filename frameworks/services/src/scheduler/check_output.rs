@@ -1,4 +1,5 @@
-//! The output of failed checks. It needs the permission `read`, so it stays out of the plan, whose texts reach events and logs.
+//! The output of failed checks. It requires the `read` permission, so it stays out of the plan, whose texts reach
+//! events and logs.
 
 use std::collections::HashMap;
 
@@ -7,7 +8,7 @@ use proffer_proto::v1::TaskStatus;
 use crate::catalogue::ServiceStatus;
 use crate::plan::{InstanceId, Plan};
 
-/// The most that is kept for one instance.
+/// The size limit for each instance.
 const BYTES_MAX: usize = 1024;
 
 /// The latest output by service and index. It outlives the task, because it often explains why that was killed.
@@ -15,7 +16,7 @@ const BYTES_MAX: usize = 1024;
 pub(super) struct CheckOutputs(HashMap<String, HashMap<u32, String>>);
 
 impl CheckOutputs {
-    /// Keeps the output in an update of an instance's current task, or of one of its sidecars.
+    /// Records the check output from an update of an instance's current task or sidecar.
     pub(super) fn note(&mut self, plan: &Plan, status: &TaskStatus) {
         let Some(data) = status.data.as_ref().filter(|data| !data.is_empty()) else {
             return;

@@ -1,4 +1,4 @@
-//! The time that the plan is told.
+//! A monotonic clock for the plan.
 
 use std::time::Duration;
 
@@ -7,7 +7,7 @@ use tokio::time::Instant;
 
 use crate::plan::Millis;
 
-/// Milliseconds since the epoch that never go back within a process.
+/// Unix time in milliseconds that never goes backwards within a process.
 #[derive(Debug)]
 pub(super) struct Clock {
     begun: Instant,

@@ -9,14 +9,14 @@ use super::{Message, Services};
 use crate::placement;
 
 impl Services {
-    /// Revives the roles that need offers, declares what for, and suppresses the others.
-    pub(super) fn ask(&mut self, context: &mut Context<Message>) {
+    /// Revives the roles that need offers, declares their demand, and suppresses the others.
+    pub(super) fn request_offers(&mut self, context: &mut Context<Message>) {
         let active = self.roles_in_need();
         if active.is_empty() {
             return self.suppress(context);
         }
         let mut missing: BTreeMap<&str, Vec<_>> = BTreeMap::new();
-        // Volumes are on agents of their own, which need not be what new instances want.
+        // Volumes pin a role to particular agents, so it sends no constraints or demand.
         let doomed = self.plan.volume_sets().doomed();
         let mut with_volumes: BTreeSet<&str> = doomed.map(|volume_set| volume_set.role_or(self.roles.own())).collect();
         for (service, indices) in self.missing() {
@@ -32,7 +32,7 @@ impl Services {
                 all.role_constraints.extend(own.role_constraints);
             }
         }
-        // Declared demand holds for the whole framework: a role without any would get no offers.
+        // Declared demand applies to the whole framework: a role without any would get no offers.
         let demand = match missing.len() == active.len() {
             true => placement::demand_by_role(missing),
             false => Vec::new(),
@@ -55,7 +55,7 @@ impl Services {
         context.suppress();
     }
 
-    /// Suppresses the roles that have what they need, while others still wait.
+    /// Suppresses satisfied roles while others still need offers.
     pub(super) fn suppress_idle_roles(&mut self, context: &mut Context<Message>) {
         if self.active_roles.is_empty() || self.roles_in_use().len() == 1 {
             return;

@@ -17,36 +17,36 @@ use crate::plan::{
 use crate::spec::ServiceSpec;
 use crate::template::Facts;
 
-/// So many bytes of tasks are launched on one agent at a time: by default gRPC takes messages of 4 MiB.
+/// The size limit of the tasks in one call for an agent. gRPC's default message limit is 4 MiB.
 const LAUNCH_BYTES_MAX: usize = 3 << 20;
 
-/// What an id of an operation that destroys volumes begins with.
+/// The id prefix of operations that destroy volumes.
 const DESTROY: &str = "destroy.";
 
-/// One instance that is going to be launched.
+/// A placed instance that is ready to launch.
 #[derive(Debug)]
-pub(super) struct Placed {
+pub(super) struct PlacedInstance {
     pub(super) placement: Placement,
     pub(super) task: task::Launchable,
-    /// About how many bytes that takes of a call.
+    /// The approximate encoded size of the task.
     bytes: usize,
     pub(super) launch: Launch,
-    /// Where its persistent volumes lie, and what is to be done first.
-    pub(super) residence: Option<(VolumeSet, Vec<Operation>)>,
+    /// Its persistent volumes, and the operations before the launch.
+    pub(super) volumes: Option<(VolumeSet, Vec<Operation>)>,
 }
 
-/// What is made of some offers.
+/// The decisions for one set of offers.
 #[derive(Debug, Default)]
-pub(super) struct Answer {
-    pub(super) placed: Vec<Placed>,
-    /// Whether there was room for more than one call holds.
+pub(super) struct OfferDecisions {
+    pub(super) placed: Vec<PlacedInstance>,
+    /// True if placements were dropped to respect the call size limit.
     pub(super) more: bool,
-    /// Volumes that are destroyed, with the offers that hold them.
+    /// Offers with the operations that destroy their obsolete volumes.
     pub(super) destroyed: Vec<(Vec<proffer_proto::v1::OfferId>, Vec<Operation>)>,
 }
 
-impl Answer {
-    /// Leaves out what one call for an agent does not hold; one instance always has room.
+impl OfferDecisions {
+    /// Drops placements beyond the call size limit of each agent, but never the first.
     fn fit(mut self) -> Self {
         let mut taken: HashMap<String, usize> = HashMap::new();
         let before = self.placed.len();
@@ -61,14 +61,14 @@ impl Answer {
 }
 
 impl Services {
-    /// Finds places for missing instances, each on the offers to its service's role.
-    pub(super) fn place(&self, offers: &Offers) -> Answer {
+    /// Places missing instances on the offers for their roles.
+    pub(super) fn place(&self, offers: &Offers) -> OfferDecisions {
         let mut by_role: BTreeMap<&str, Vec<&Offer>> = BTreeMap::new();
         for offer in offers.iter() {
             let role = offer.allocation_info.as_ref().and_then(|info| info.role.as_deref());
             by_role.entry(role.unwrap_or(self.roles.own())).or_default().push(offer);
         }
-        let mut answer = Answer::default();
+        let mut answer = OfferDecisions::default();
         let is_one_role = by_role.len() == 1;
         for (role, own) in by_role {
             match is_one_role {
@@ -79,11 +79,11 @@ impl Services {
         answer.fit()
     }
 
-    fn find_places(&self, role: &str, offers: &[Offer], answer: &mut Answer) {
+    fn find_places(&self, role: &str, offers: &[Offer], answer: &mut OfferDecisions) {
         let stateful = self.missing_in(role).any(|(service, _)| service.spec.is_stateful());
-        let leaving = offers.iter().any(|offer| !self.stays(offer));
+        let leaving = offers.iter().any(|offer| !self.is_preferred(offer));
         if !stateful && !leaving && self.plan.volume_sets().doomed().next().is_none() {
-            return self.place_plain(role, offers, answer, false);
+            return self.place_stateless(role, offers, answer, false);
         }
         let mut agents: BTreeMap<&str, Vec<&Offer>> = BTreeMap::new();
         for offer in offers {
@@ -92,20 +92,20 @@ impl Services {
         self.destroy(role, &mut agents, answer);
         self.place_stateful(role, &mut agents, answer);
         let left = agents.into_values().flatten().cloned();
-        let (staying, leaving): (Vec<Offer>, Vec<Offer>) = left.partition(|offer| self.stays(offer));
-        self.place_plain(role, &staying, answer, false);
-        self.place_plain(role, &leaving, answer, true);
+        let (staying, leaving): (Vec<Offer>, Vec<Offer>) = left.partition(|offer| self.is_preferred(offer));
+        self.place_stateless(role, &staying, answer, false);
+        self.place_stateless(role, &leaving, answer, true);
     }
 
-    /// Places instances by rules, wishes and room. In need only those without which there are fewer than wanted, and that found
-    /// no place before: what is offered then is going to be taken away, or was silent a moment ago.
-    fn place_plain(&self, role: &str, offers: &[Offer], answer: &mut Answer, in_need: bool) {
+    /// Places instances without persistent volumes. With `last_resort`, the offers are from draining or recently
+    /// unresponsive agents, and are used only for unplaced instances that are needed to reach the desired count.
+    fn place_stateless(&self, role: &str, offers: &[Offer], answer: &mut OfferDecisions, last_resort: bool) {
         if offers.is_empty() {
             return;
         }
         let mut round = PlacementRound::new(&self.without_failed_ports(offers));
         for (service, mut indices) in self.missing_in(role).filter(|(service, _)| !service.spec.is_stateful()) {
-            if in_need {
+            if last_resort {
                 let placed = answer.placed.iter().map(|placed| &placed.launch.instance);
                 let placed: HashSet<u32> = placed
                     .filter(|instance| instance.service == service.spec.id)
@@ -121,7 +121,7 @@ impl Services {
         }
     }
 
-    /// An instance that ends by itself may have found its ports taken.
+    /// Records the ports of a failed instance, because another program may be using them.
     pub(super) fn note_failure(&mut self, news: &TaskUpdate) {
         let instance = InstanceId::from_group_task_id(&news.task_id).filter(|_| news.state == ObservedState::Ended);
         let Some((instance, main)) = instance else { return };
@@ -137,7 +137,7 @@ impl Services {
         }
     }
 
-    /// Offers without the ports on which instances failed, but for those that are wanted by their numbers.
+    /// Removes failed ports from the offers, except fixed ports that a service needs.
     fn without_failed_ports<'a>(&self, offers: &'a [Offer]) -> Cow<'a, [Offer]> {
         if self.failed_ports.is_empty() {
             return Cow::Borrowed(offers);
@@ -151,7 +151,7 @@ impl Services {
         Cow::Owned(offers.collect())
     }
 
-    /// Whether instances of a service of this role are on an agent.
+    /// Returns a test for whether a service of this role has an instance on an agent.
     fn neighbours(&self, role: &str) -> impl Fn(&str, &AgentMetadata) -> bool {
         move |id, machine| {
             let other = self.plan.services().get(id).filter(|other| self.role_of(other) == role);
@@ -159,7 +159,7 @@ impl Services {
         }
     }
 
-    fn destroy(&self, role: &str, agents: &mut BTreeMap<&str, Vec<&Offer>>, answer: &mut Answer) {
+    fn destroy(&self, role: &str, agents: &mut BTreeMap<&str, Vec<&Offer>>, answer: &mut OfferDecisions) {
         let doomed = self.plan.volume_sets().doomed();
         for volume_set in doomed.filter(|volume_set| volume_set.role_or(self.roles.own()) == role) {
             let Some(offers) = agents.get(volume_set.machine.agent_id.as_str()) else {
@@ -174,8 +174,9 @@ impl Services {
         }
     }
 
-    /// Instances with persistent volumes: where their volumes are, or else where rules, wishes and room are best.
-    fn place_stateful(&self, role: &str, agents: &mut BTreeMap<&str, Vec<&Offer>>, answer: &mut Answer) {
+    /// Places instances with persistent volumes: on the agent of their volumes, or on the best agent if they have none
+    /// yet.
+    fn place_stateful(&self, role: &str, agents: &mut BTreeMap<&str, Vec<&Offer>>, answer: &mut OfferDecisions) {
         for (service, indices) in self.missing_in(role).filter(|(service, _)| service.spec.is_stateful()) {
             let spec = &service.spec;
             let shape = task::shape(spec);
@@ -194,9 +195,9 @@ impl Services {
                     volume_affinity::place_with_volumes(offers, spec, &shape, &instance, Some(volume_set), role)
                 });
                 match resides {
-                    Some(residence) => {
+                    Some(volumes) => {
                         agents.remove(volume_set.machine.agent_id.as_str());
-                        answer.placed.extend(resident(service, index, residence));
+                        answer.placed.extend(launch_with_volumes(service, index, volumes));
                     }
                     None if volume_set.made => {}
                     None => fresh.push(instance),
@@ -206,13 +207,13 @@ impl Services {
         }
     }
 
-    /// Instances that have no volumes yet, each on an agent of its own among the offered ones.
+    /// Places instances that have no volumes yet, at most one on each agent.
     fn place_fresh(
         &self,
         service: &Service,
         fresh: Vec<InstanceId>,
         agents: &mut BTreeMap<&str, Vec<&Offer>>,
-        answer: &mut Answer,
+        answer: &mut OfferDecisions,
     ) {
         let (spec, role) = (&service.spec, self.role_of(service));
         let volumes_mib = spec.volumes.iter().filter_map(|volume| volume.persistent_mib()).sum();
@@ -221,7 +222,8 @@ impl Services {
         let mut here: Vec<AgentMetadata> = machines(service).cloned().collect();
         for instance in fresh {
             let all: Vec<&Offer> = agents.values().flatten().copied().collect();
-            let (staying, leaving): (Vec<&Offer>, Vec<&Offer>) = all.into_iter().partition(|offer| self.stays(offer));
+            let (staying, leaving): (Vec<&Offer>, Vec<&Offer>) =
+                all.into_iter().partition(|offer| self.is_preferred(offer));
             let decision = [staying, leaving].into_iter().find_map(|offers| {
                 let offers = volume_affinity::without_reserved_disk(&offers);
                 let decided =
@@ -236,29 +238,31 @@ impl Services {
                 .get(agent)
                 .and_then(|offers| volume_affinity::place_with_volumes(offers, spec, &shape, &instance, None, role));
             agents.remove(agent);
-            if let Some(residence) = resides {
-                answer.placed.extend(resident(service, instance.index, residence));
+            if let Some(volumes) = resides {
+                answer
+                    .placed
+                    .extend(launch_with_volumes(service, instance.index, volumes));
             }
             here.push(decision.machine);
         }
     }
 
-    /// Answers offers with what was decided.
-    pub(super) fn accept(&mut self, context: &mut Context<Message>, answer: Answer) {
+    /// Accepts offers with the decided operations.
+    pub(super) fn accept(&mut self, context: &mut Context<Message>, answer: OfferDecisions) {
         let again = || {
             Some(Filters {
                 refuse_seconds: Some(0.0),
             })
         };
         for (offers, operations) in answer.destroyed {
-            tracing::info!(agent_offers = offers.len(), "persistent volumes destroyed");
+            tracing::info!(agent_offers = offers.len(), "destroying persistent volumes");
             context.accept(offers, operations, again());
         }
-        for Placed {
+        for PlacedInstance {
             placement,
             task,
             launch,
-            residence,
+            volumes,
             ..
         } in answer.placed
         {
@@ -268,7 +272,7 @@ impl Services {
                 ports = ?placement.ports,
                 "instance launched"
             );
-            match residence {
+            match volumes {
                 None => task.launch(context, placement),
                 Some((_, mut operations)) => {
                     operations.extend(task.at(&placement));
@@ -278,7 +282,7 @@ impl Services {
         }
     }
 
-    /// What became of volumes that were to be destroyed.
+    /// Handles the status of an operation that destroys volumes.
     pub(super) fn destroyed(&mut self, context: &mut Context<Message>, status: &OperationStatus) {
         let id = status.operation_id.as_ref().map(|id| id.value.as_str());
         let Some((volume_set, _)) = id.and_then(|id| id.strip_prefix(DESTROY)?.split_once('.')) else {
@@ -287,10 +291,10 @@ impl Services {
         match status.state() {
             OperationState::OperationFinished => self.step(context, Input::Destroyed(volume_set.to_owned())),
             state => tracing::warn!(
-                volume_set,
+                home = volume_set,
                 state = state.as_str_name(),
                 message = status.message(),
-                "volumes not destroyed"
+                "failed to destroy volumes"
             ),
         }
     }
@@ -302,7 +306,7 @@ impl Services {
         missing.filter(|(_, indices)| !indices.is_empty())
     }
 
-    /// The same for one role.
+    /// The missing instances of one role.
     fn missing_in(&self, role: &str) -> impl Iterator<Item = (&Service, Vec<u32>)> {
         let services = self.plan.services().values();
         let own = services.filter(move |service| self.role_of(service) == role);
@@ -315,26 +319,30 @@ impl Services {
     }
 }
 
-/// Where the instances of a service are.
+/// The agents of a service's instances.
 fn machines(service: &Service) -> impl Iterator<Item = &AgentMetadata> {
     let tasks = service.slots.values().filter_map(|slot| slot.task.as_ref());
     tasks.filter(|task| task.agent_id().is_some()).map(|task| &task.machine)
 }
 
-/// The task of an instance with persistent volumes.
-fn resident(service: &Service, index: u32, residence: volume_affinity::VolumePlacement) -> Option<Placed> {
+/// Builds the task of an instance with persistent volumes.
+fn launch_with_volumes(
+    service: &Service,
+    index: u32,
+    volumes: volume_affinity::VolumePlacement,
+) -> Option<PlacedInstance> {
     let decision = InstancePlacement {
         index,
-        placement: residence.placement,
-        machine: residence.volume_set.machine.clone(),
+        placement: volumes.placement,
+        machine: volumes.volume_set.machine.clone(),
     };
     let mut placed = launches(service, vec![decision]);
     let mut one = placed.pop()?;
-    one.residence = Some((residence.volume_set, residence.operations));
+    one.volumes = Some((volumes.volume_set, volumes.operations));
     Some(one)
 }
 
-/// The specification, with the image that instances of this version have run from: its tag may stand for another one by now.
+/// Pins the image to the digest that instances of this version have used, because the tag may have moved.
 fn pinned(service: &Service) -> Cow<'_, ServiceSpec> {
     let spec = &service.spec;
     let known = { service.slots.values() }.find_map(|slot| slot.image_of(service.instance_version));
@@ -347,8 +355,8 @@ fn pinned(service: &Service) -> Cow<'_, ServiceSpec> {
     }
 }
 
-/// The tasks for what was decided about a service. Those of one round know each other as peers.
-fn launches(service: &Service, decisions: Vec<InstancePlacement>) -> Vec<Placed> {
+/// Builds the tasks for a service's placements. Instances of one round see each other as peers.
+fn launches(service: &Service, decisions: Vec<InstancePlacement>) -> Vec<PlacedInstance> {
     let spec = &*pinned(service);
     let launches: Vec<_> = decisions
         .into_iter()
@@ -381,7 +389,8 @@ fn launches(service: &Service, decisions: Vec<InstancePlacement>) -> Vec<Placed>
         .into_iter()
         .map(|(index, peer)| (index, peer.machine.hostname.as_str(), peer.ports.as_slice()))
         .collect();
-    // Tasks past one call for an agent would be dropped, and could take gigabytes. One of them is built, to show that there are more.
+    // Tasks beyond the call size limit would be dropped, and could take gigabytes. One of them is built, so that `fit`
+    // notices that there are more.
     let mut built: HashMap<&str, (usize, usize)> = HashMap::new();
     let tasks: Vec<_> = launches
         .iter()
@@ -409,12 +418,12 @@ fn launches(service: &Service, decisions: Vec<InstancePlacement>) -> Vec<Placed>
     joined
         .filter_map(|((placement, launch), built)| {
             let (task, bytes) = built?;
-            Some(Placed {
+            Some(PlacedInstance {
                 placement,
                 task,
                 bytes,
                 launch,
-                residence: None,
+                volumes: None,
             })
         })
         .collect()

@@ -98,7 +98,10 @@ fn endpoints(catalogue: &Catalogue) -> Option<Endpoints> {
         let Some(agent) = &instance.agent_id else { continue };
         let known = endpoints.entry(agent.clone()).or_default();
         if known.is_none() && instance.running_since_ms.is_some() {
-            *known = instance.ports.first().map(|port| (instance.reached_at(), port.port));
+            *known = instance
+                .ports
+                .first()
+                .map(|port| (instance.host_for_endpoints(), port.port));
         }
     }
     Some(endpoints)

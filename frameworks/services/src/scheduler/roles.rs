@@ -49,7 +49,7 @@ impl Services {
         let in_use = self.owned_roles_in_use();
         if let Some(description) = self.roles.update(context, in_use).await {
             self.describe(context, description);
-            self.ask(context);
+            self.request_offers(context);
             self.publish(context);
         }
     }

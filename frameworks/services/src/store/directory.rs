@@ -98,25 +98,25 @@ impl Directory {
     }
 
     /// Keeps the id of the framework.
-    pub(super) fn keep_framework_id(&self, id: &str) -> Result<(), StoreError> {
+    pub(super) fn save_framework_id(&self, id: &str) -> Result<(), StoreError> {
         write_atomically(&self.directory.join("framework-id"), id.as_bytes())
     }
 
     /// Keeps the versions of a service.
-    pub(super) fn keep_service(&self, versions: &Versions) -> Result<(), StoreError> {
+    pub(super) fn save_service(&self, versions: &Versions) -> Result<(), StoreError> {
         let path = self.service_path(&versions.current.spec.id);
         let text = serde_json::to_vec_pretty(versions).map_err(|error| failed("encode", &path)(error.into()))?;
         write_atomically(&path, &text)
     }
 
     /// Drops a specification.
-    pub(super) fn drop_service(&self, id: &str) -> Result<(), StoreError> {
+    pub(super) fn delete_service(&self, id: &str) -> Result<(), StoreError> {
         remove(&self.service_path(id))?;
         remove(&self.restarts_path(id))
     }
 
     /// Keeps how often instances of a service were replaced. That comes with each failure, so nobody waits for the disk.
-    pub(super) fn keep_restarts(&self, id: &str, restarts: u64) -> Result<(), StoreError> {
+    pub(super) fn save_restarts(&self, id: &str, restarts: u64) -> Result<(), StoreError> {
         let path = self.restarts_path(id);
         let temporary = path.with_file_name(format!(".{id}"));
         let written = fs::write(&temporary, restarts.to_string()).and_then(|()| modes::set(&temporary, PRIVATE_FILE));
@@ -393,14 +393,14 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let (mut store, empty) = Directory::open(directory.path()).unwrap();
         assert!(empty.framework_id.is_none() && empty.services.is_empty() && empty.launches.is_empty());
-        store.keep_framework_id("f1").unwrap();
-        store.keep_service(&first("web", 7)).unwrap();
-        store.keep_service(&first("old", 8)).unwrap();
-        store.keep_restarts("web", 3).unwrap();
-        store.keep_restarts("web", 4).unwrap();
-        store.keep_restarts("old", 1).unwrap();
-        store.drop_service("old").unwrap();
-        store.drop_service("never").unwrap();
+        store.save_framework_id("f1").unwrap();
+        store.save_service(&first("web", 7)).unwrap();
+        store.save_service(&first("old", 8)).unwrap();
+        store.save_restarts("web", 3).unwrap();
+        store.save_restarts("web", 4).unwrap();
+        store.save_restarts("old", 1).unwrap();
+        store.delete_service("old").unwrap();
+        store.delete_service("never").unwrap();
         store
             .launching(&[launch("web.0.b"), launch("web.1.a"), launch("web.2.c")])
             .unwrap();
@@ -460,8 +460,8 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let path = |name: &str| directory.path().join(name);
         let (store, _) = Directory::open(directory.path()).unwrap();
-        store.keep_service(&first("web", 7)).unwrap();
-        store.keep_restarts("web", 3).unwrap();
+        store.save_service(&first("web", 7)).unwrap();
+        store.save_restarts("web", 3).unwrap();
         drop(store);
         let names = ["", "services", "services/web.json", "restarts/web", "tasks.log", "lock"];
         let found = || names.map(|name| path(name).metadata().unwrap().mode() & 0o777);

@@ -166,7 +166,7 @@ impl Replicated {
         Ok(recovered)
     }
 
-    pub(super) async fn keep_framework_id(&mut self, id: &str) -> Result<(), StoreError> {
+    pub(super) async fn save_framework_id(&mut self, id: &str) -> Result<(), StoreError> {
         let value = id.as_bytes().to_vec();
         let expected = self.written.id_version;
         let set = self.state.compare_and_set(FRAMEWORK_ID, expected, value.clone());
@@ -180,7 +180,7 @@ impl Replicated {
     }
 
     /// Writes over what this process wrote or read last, and over nothing else.
-    pub(super) async fn keep_service(&mut self, versions: &Versions) -> Result<(), StoreError> {
+    pub(super) async fn save_service(&mut self, versions: &Versions) -> Result<(), StoreError> {
         let id = &versions.current.spec.id;
         let key = format!("{SERVICE}{id}");
         let (value, apart) = shortened(versions.clone())?;
@@ -214,7 +214,7 @@ impl Replicated {
         }
     }
 
-    pub(super) async fn drop_service(&mut self, id: &str) -> Result<(), StoreError> {
+    pub(super) async fn delete_service(&mut self, id: &str) -> Result<(), StoreError> {
         let key = format!("{SERVICE}{id}");
         let expected = self.written.services.get(&key).copied().unwrap_or_default();
         let outcome = self.state.compare_and_delete(&key, expected).await;
@@ -259,7 +259,7 @@ impl Replicated {
         self.state.delete(&key).await.map_err(failed("delete", &key))
     }
 
-    pub(super) fn keep_restarts(&mut self, id: &str, restarts: u64) {
+    pub(super) fn save_restarts(&mut self, id: &str, restarts: u64) {
         self.written.restarts.insert(id.to_owned(), restarts);
         self.later.put(format!("{RESTARTS}{id}"), encode(&restarts));
     }

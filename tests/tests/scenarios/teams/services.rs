@@ -62,7 +62,7 @@ async fn one_scheduler_serves_teams_by_their_roles_users_quotas_and_secrets() ->
         .0,
         0
     );
-    prints(&anna, &["service", "show", "shop"], "the quota of the role a").await?;
+    prints(&anna, &["service", "show", "shop"], "the quota of role a").await?;
     let (code, text) = deploy(&teams, &bert, "blog", "instances: 1", &["--wait=120"]).await?;
     assert_eq!(code, 0, "{text}");
     prints(&anna, &["service", "logs", "shop"], "daemon of-team-a").await?;

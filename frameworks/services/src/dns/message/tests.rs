@@ -202,10 +202,10 @@ fn what_is_too_large_for_a_datagram_is_cut_and_whole_on_a_connection() {
 fn answers_come_in_any_order() {
     let view = view(8);
     let query = query("web.default.proffer", Rtype::A);
-    let mut jitter = crate::plan::restart_backoff::Jitter::new(5);
+    let mut jitter = proffer_sdk::restart_backoff::Jitter::new(5);
     let mut firsts = std::collections::BTreeSet::new();
     for _ in 0..200 {
-        let response = respond(&query, Transport::Udp, &zone(), Some(&view), || jitter.next()).unwrap();
+        let response = respond(&query, Transport::Udp, &zone(), Some(&view), || jitter.next_u64()).unwrap();
         let response = Message::from_octets(response).unwrap();
         let addresses: Vec<_> = response
             .answer()

@@ -121,8 +121,8 @@ fn a_server_that_was_told_nonsense_still_answers() {
     socket.connect(server.address()).unwrap();
     let mut jitter = Jitter::new(9);
     for _ in 0..2_000 {
-        let length = jitter.next() % 600;
-        let bytes: Vec<u8> = (0..length).map(|_| jitter.next() as u8).collect();
+        let length = jitter.next_u64() % 600;
+        let bytes: Vec<u8> = (0..length).map(|_| jitter.next_u64() as u8).collect();
         socket.send(&bytes).unwrap();
     }
     let query = b"\x12\x34\x01\x00\0\x01\0\0\0\0\0\0\x03web\x07default\x07proffer\0\0\x01\0\x01";

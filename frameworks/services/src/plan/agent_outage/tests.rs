@@ -33,7 +33,7 @@ impl Bench {
             plan: Plan::new(1),
             now: 0,
         };
-        bench.step(Input::DesiredService(Box::new(DesiredService {
+        bench.step(Input::Put(Box::new(DesiredService {
             spec,
             version: 1,
             instance_version: 1,

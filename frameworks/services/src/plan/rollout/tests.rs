@@ -29,7 +29,7 @@ fn policy(minimum_healthy: Option<f64>, over_capacity: Option<f64>) -> UpdatePol
 fn canary(count: u32, watch_seconds: f64, max_failures: u32) -> UpdatePolicy {
     UpdatePolicy {
         canary: Some(CanaryPolicy {
-            size: CanarySize::InstanceCounts(count),
+            size: CanarySize::Count(count),
             watch_seconds,
             max_failures,
         }),
@@ -172,7 +172,7 @@ impl World {
             base: self.base,
             is_stable: self.stable == Some(self.version),
         };
-        self.step(Input::DesiredService(Box::new(put)));
+        self.step(Input::Put(Box::new(put)));
     }
 
     fn step(&mut self, input: Input) {

@@ -39,7 +39,7 @@ impl Bench {
             base: 0,
             is_stable: true,
         };
-        self.step(now, Input::DesiredService(Box::new(put)));
+        self.step(now, Input::Put(Box::new(put)));
     }
 
     fn step(&mut self, now: Millis, input: Input) {

@@ -31,7 +31,7 @@ impl Replicated {
         let id = self.written.id.clone();
         if !id.is_empty() && stored.is_lost(FRAMEWORK_ID, self.written.id_version) {
             self.written.id_version = stored.get(FRAMEWORK_ID).unwrap_or_default();
-            self.keep_framework_id(&id).await?;
+            self.save_framework_id(&id).await?;
             lost += 1;
         }
         for (id, versions) in known.services {
@@ -40,7 +40,7 @@ impl Replicated {
                 let version = stored.get(&key).unwrap_or_default();
                 self.written.services.insert(key, version);
                 self.written.apart.remove(id);
-                self.keep_service(versions).await?;
+                self.save_service(versions).await?;
                 lost += 1;
             }
         }
@@ -62,7 +62,7 @@ impl Replicated {
         let volume_sets = known.volume_sets.into_iter();
         let volume_sets = volume_sets.map(|volume_set| (format!("{HOME}{}", volume_set.id), encode(volume_set)));
         // What is known of a home may have changed since: where anything was lost all of them are written.
-        let volume_sets = volume_sets.filter(|(key, _)| lost > 0 || stored.get(key).is_none());
+        let volume_sets = volume_sets.filter(|(key, _): &(String, _)| lost > 0 || stored.get(key).is_none());
         let puts = launches.filter(|(key, _)| stored.get(key).is_none()).chain(volume_sets);
         let puts: Vec<_> = puts.map(async |(key, value)| self.put(&key, value).await).collect();
         lost += puts.len();
@@ -150,7 +150,7 @@ mod tests {
     async fn work(store: &mut Replicated, ids: &[&str]) {
         let services = services(ids);
         for versions in services.values() {
-            store.keep_service(versions).await.unwrap();
+            store.save_service(versions).await.unwrap();
         }
         let (volume_sets, launches) = (Vec::new(), Vec::new());
         store.remember(Known {
@@ -170,15 +170,15 @@ mod tests {
         // The backup is from before the last scheduler.
         let (master, backup) = (FakeMaster::start().await, FakeMaster::start().await);
         let (mut before, _) = open(&backup, &"x".to_owned().into()).await;
-        before.keep_framework_id("f1").await.unwrap();
+        before.save_framework_id("f1").await.unwrap();
         work(&mut before, &["old", "web"]).await;
 
         let namespace = Namespace::from("x".to_owned());
         let (mut store, _) = open(&master, &namespace).await;
         for id in ["f0", "f0", "f0", "f0", "f1"] {
-            store.keep_framework_id(id).await.unwrap();
+            store.save_framework_id(id).await.unwrap();
         }
-        store.keep_restarts("web", 7);
+        store.save_restarts("web", 7);
         work(&mut store, &["web", "new"]).await;
         let (mut store, recovered) = open(&backup, &namespace).await;
         assert_eq!(ids(&recovered), ["new", "web"]);
@@ -189,7 +189,7 @@ mod tests {
 
         // What another scheduler has done since is not undone.
         let (mut other, _) = open(&backup, &"x".to_owned().into()).await;
-        other.drop_service("new").await.unwrap();
+        other.delete_service("new").await.unwrap();
         work(&mut other, &["newer"]).await;
         assert_eq!(ids(&open(&backup, &namespace).await.1), ["newer", "web"]);
     }

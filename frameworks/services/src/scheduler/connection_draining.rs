@@ -1,7 +1,7 @@
-//! An instance that takes requests is ended only some time after it was taken out of discovery: whoever found it has left
-//! it by then.
+//! Connection draining: a ready instance is removed from discovery, and killed only after clients have had time to
+//! notice.
 //!
-//! A scheduler that dies meanwhile forgets nothing: the next one finds the same instance to end, and waits anew.
+//! Nothing needs to be stored: after a failover, the next scheduler picks the same instance and waits again.
 
 use std::time::Duration;
 
@@ -10,9 +10,9 @@ use proffer_sdk::Context;
 use super::{Message, Services, kill};
 
 impl Services {
-    /// Ends a task after a time.
+    /// Kills a task after `drain_ms`.
     pub(super) fn drain(&mut self, context: &mut Context<Message>, task_id: String, grace_ms: u64, drain_ms: u64) {
-        tracing::info!(task_id, drain_ms, "instance drains");
+        tracing::info!(task_id, drain_ms, "draining instance");
         self.draining.insert(task_id.clone());
         let sender = context.sender();
         tokio::spawn(async move {
@@ -21,7 +21,7 @@ impl Services {
         });
     }
 
-    /// The time is up; the task may have ended before.
+    /// Kills a task after its drain period, unless it has already terminated.
     pub(super) fn drained(&mut self, context: &mut Context<Message>, task_id: &str, grace_ms: u64) {
         if self.draining.remove(task_id) {
             kill(context, &task_id.into(), grace_ms);

@@ -1,0 +1,117 @@
+//! Agent maintenance: instances are replaced elsewhere before an agent is released.
+//!
+//! An inverse offer announces maintenance. It is declined until shortly before the window, with a filter that makes the
+//! master ask again in time. It is accepted once all instances on the agent are being killed. A drained agent kills its
+//! tasks itself, and their replacements start at the first such update.
+
+use std::collections::HashMap;
+
+use proffer_proto::v1::scheduler::{Call, call};
+use proffer_proto::v1::{Filters, InverseOffer, Offer, OfferId, Unavailability};
+use proffer_sdk::Context;
+
+use super::{Message, Services};
+use crate::plan::{Input, Millis};
+
+/// How long before maintenance instances begin to move.
+const DRAIN_LEAD: Millis = 10 * 60_000;
+
+/// How long before maintenance new instances prefer other agents.
+const AVOID_LEAD: Millis = 60 * 60_000;
+
+/// The unanswered inverse offers, by agent.
+pub(super) type InverseOffers = HashMap<String, Vec<OfferId>>;
+
+impl Services {
+    pub(super) fn handle_inverse_offers(&mut self, context: &mut Context<Message>, offers: Vec<InverseOffer>) {
+        for offer in offers {
+            let Some(agent_id) = offer.agent_id.map(|id| id.value) else {
+                continue;
+            };
+            let left = begins(&offer.unavailability).saturating_sub(self.clock.now());
+            if left > DRAIN_LEAD {
+                let seconds = (left - DRAIN_LEAD) as f64 / 1_000.0;
+                tracing::info!(
+                    agent_id,
+                    seconds,
+                    "agent has scheduled maintenance; moving its instances later"
+                );
+                decline(context, offer.id, seconds);
+                continue;
+            }
+            tracing::info!(agent_id, "agent has scheduled maintenance; moving its instances");
+            self.inverse_offers.entry(agent_id.clone()).or_default().push(offer.id);
+            self.step(context, Input::Drain(agent_id));
+        }
+    }
+
+    /// Stops draining the agents that are offered without imminent maintenance.
+    pub(super) fn undrain_offered_agents(&mut self, context: &mut Context<Message>, offers: &[Offer]) {
+        if self.plan.draining().is_empty() {
+            return;
+        }
+        let now = self.clock.now();
+        let staying = offers.iter().filter(|offer| is_available_for(offer, now, DRAIN_LEAD));
+        let staying: Vec<String> = staying.map(|offer| offer.agent_id.value.clone()).collect();
+        for agent_id in staying {
+            self.inverse_offers.remove(&agent_id);
+            self.step(context, Input::Undrain(agent_id));
+        }
+    }
+
+    /// Accepts the inverse offers of agents that have no instances left.
+    pub(super) fn release_drained_agents(&mut self, context: &mut Context<Message>) {
+        if self.inverse_offers.is_empty() {
+            return;
+        }
+        let left: Vec<String> = self
+            .inverse_offers
+            .keys()
+            .filter(|agent| !self.plan.uses(agent))
+            .cloned()
+            .collect();
+        for agent_id in left {
+            tracing::info!(agent_id, "releasing agent for maintenance");
+            let inverse_offer_ids = self.inverse_offers.remove(&agent_id).unwrap_or_default();
+            context.submit(Call {
+                r#type: Some(call::Type::AcceptInverseOffers.into()),
+                accept_inverse_offers: Some(call::AcceptInverseOffers {
+                    inverse_offer_ids,
+                    filters: None,
+                }),
+                ..Call::default()
+            });
+        }
+    }
+
+    /// Returns true if the agent has no upcoming maintenance and was not recently unresponsive.
+    pub(super) fn is_preferred(&self, offer: &Offer) -> bool {
+        let now = self.clock.now();
+        is_available_for(offer, now, AVOID_LEAD) && !self.plan.is_suspect(now, &offer.agent_id.value)
+    }
+}
+
+/// Declines an inverse offer, so that the master repeats it after `seconds`.
+fn decline(context: &mut Context<Message>, inverse_offer: OfferId, seconds: f64) {
+    context.submit(Call {
+        r#type: Some(call::Type::DeclineInverseOffers.into()),
+        decline_inverse_offers: Some(call::DeclineInverseOffers {
+            inverse_offer_ids: vec![inverse_offer],
+            filters: Some(Filters {
+                refuse_seconds: Some(seconds),
+            }),
+        }),
+        ..Call::default()
+    });
+}
+
+/// Returns true if the agent has no maintenance within `time`.
+fn is_available_for(offer: &Offer, now: Millis, time: Millis) -> bool {
+    let begins = offer.unavailability.as_ref().map(begins);
+    begins.is_none_or(|begins| begins > now.saturating_add(time))
+}
+
+/// The start of a maintenance window.
+fn begins(unavailability: &Unavailability) -> Millis {
+    Millis::try_from(unavailability.start.nanoseconds / 1_000_000).unwrap_or_default()
+}
