@@ -5,9 +5,10 @@ use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::os::unix::fs::PermissionsExt;
 use std::process::ExitCode;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use proffer_errors::with_causes;
 use proffer_files::atomic;
 use proffer_http::guard::Hosts;
@@ -200,7 +201,6 @@ pub async fn run(config: Config, mut stop: mpsc::Receiver<Stop>) -> Result<(), E
         core.step(Clock::start().now(), Input::Prepared(container, digest), &mut first);
     }
     let parallel = std::thread::available_parallelism().map_or(2, usize::from);
-    let launches_max = (parallel * 2).max(4);
     let fetched = layout.fetched();
     let fetcher = Fetcher::open(config.fetch.settings(fetched.clone()));
     let is_private = config.policy.hidden_sandboxes.is_some();
@@ -223,13 +223,12 @@ pub async fn run(config: Config, mut stop: mpsc::Receiver<Stop>) -> Result<(), E
         disk,
         persistent,
         networks,
-        permits: Arc::new(Semaphore::new(launches_max)),
-        launches_max,
+        start_permits: Arc::new(Semaphore::new((parallel * 2).max(4))),
         fetcher: fetcher.map_err(system(format!("open {}", fetched.display())))?,
         images,
         launches: Launches::default(),
-        preparing: Mutex::default(),
-        pods: Mutex::default(),
+        cancellations: Mutex::default(),
+        pod_lock: Mutex::default(),
     });
     let stopping = Arc::clone(&launcher);
     let (events, inbox) = mpsc::channel(EVENTS_MAX);
@@ -275,7 +274,7 @@ pub async fn run(config: Config, mut stop: mpsc::Receiver<Stop>) -> Result<(), E
         }
     });
     let outcome = driver.run(inbox, durable, first).await;
-    stopping.abandon_all();
+    stopping.cancel_all();
     if let Ok(Some(_open)) = &outcome {
         // The link ends when its last messages are out and the master has closed the stream.
         let _ = tokio::time::timeout(FAREWELL, &mut link).await;

@@ -245,7 +245,7 @@ impl Driver {
     /// Stops a launch, whether it has begun or waits for disk space.
     fn abandon(&mut self, container: ContainerId) {
         if !self.full_disk.cancel(&container) {
-            return self.launcher.abandon(&container);
+            return self.launcher.cancel(&container);
         }
         let failure = LaunchFailure {
             kind: FailureKind::Failed,
@@ -336,7 +336,7 @@ impl Driver {
                 }
             }
             Effect::Check(order) => checks::run(&self.launcher, order, &self.events),
-            Effect::Abandon(container) => self.abandon(container),
+            Effect::Abandon(container) => self.cancel(container),
             Effect::Release(container) => {
                 let sandbox = self.sandboxes.remove(&container).map(|sandbox| sandbox.path);
                 self.releases.push(Ended::Container(container), sandbox);

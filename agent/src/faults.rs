@@ -21,8 +21,6 @@ proffer_faults::places! {
     ACKNOWLEDGED = "acknowledged";
     /// The cgroups of a container that ended are removed, and its records are there.
     RELEASE_BEFORE_RECORDS = "release-before-records";
-    /// The records of a container that ended have another name, and are not ready for use.
-    RECORDS_BEFORE_LAID_BY = "records-before-laid-by";
     /// An old sandbox is about to be removed.
     SANDBOX_BEFORE_REMOVAL = "sandbox-before-removal";
     /// An old sandbox is removed, and its parents are there.

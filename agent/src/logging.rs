@@ -3,9 +3,10 @@
 //! Level 0 is what the settings say. Level 1 adds what Proffer's own parts log for developers (`debug`), level 2 all of it (`trace`).
 
 use std::io;
-use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::OnceLock;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tracing_subscriber::EnvFilter;
 
 use crate::config::{Args, LogFormat};
@@ -88,13 +89,9 @@ pub(crate) fn set_level(level: u32, duration: Duration) -> bool {
 }
 
 impl Log {
-    fn level(&self) -> MutexGuard<'_, Level> {
-        self.level.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// The number of the change.
     fn change(&self, now: u32) -> Option<u64> {
-        let mut level = self.level();
+        let mut level = self.level.lock();
         let more = ["", ",proffer=debug", ",proffer=trace"].get(now as usize)?;
         let filter = EnvFilter::new(format!("{}{more}", self.configured));
         (self.reload)(filter).then(|| {

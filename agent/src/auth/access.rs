@@ -5,9 +5,10 @@
 
 use std::io;
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Instant;
 
+use parking_lot::Mutex;
 use proffer_files::atomic::write_private;
 use proffer_identity::{Credential, Inspector, Pass, PassRefusal, Token, server};
 use proffer_proto::compiled::Compiled as _;
@@ -69,13 +70,13 @@ impl Access {
     pub(crate) fn certify(&self, credential: &Credential) {
         if let Some(inspector) = Inspector::new(credential) {
             let settings = server::of_agent(credential);
-            *self.certificate() = Some(Arc::new(Certificate { settings, inspector }));
+            *self.0.certificate.lock() = Some(Arc::new(Certificate { settings, inspector }));
         }
     }
 
     /// The settings of TLS, as soon as there is a certificate.
     pub(crate) fn tls(&self) -> Option<Arc<ServerConfig>> {
-        let certificate = self.certificate().clone();
+        let certificate = self.0.certificate.lock().clone();
         certificate.map(|certificate| Arc::clone(&certificate.settings))
     }
 
@@ -85,7 +86,7 @@ impl Access {
         let removed: Arc<[String]> = std::mem::take(&mut access.removed).into();
         access.now_ms = 0;
         let is_news = {
-            let mut told = self.told();
+            let mut told = self.0.told.lock();
             let is_news = told.access != access;
             told.access = access.clone();
             is_news
@@ -108,12 +109,12 @@ impl Access {
 
     /// The master's time, in milliseconds since 1970.
     pub(crate) fn hear_time(&self, now_ms: i64) {
-        self.told().time = Some((Instant::now(), now_ms));
+        self.0.told.lock().time = Some((Instant::now(), now_ms));
     }
 
     /// Whether every caller needs a credential.
     pub(crate) fn is_closed(&self) -> bool {
-        self.told().access.closed
+        self.0.told.lock().access.closed
     }
 
     /// What a pass allows.
@@ -121,15 +122,15 @@ impl Access {
     /// # Errors
     /// Why it allows nothing.
     pub(crate) fn pass(&self, text: &str) -> Result<Pass, PassRefusal> {
-        let certificate = self.certificate().clone().ok_or(PassRefusal::Unknown)?;
-        let now_ms = self.told().now_ms();
+        let certificate = self.0.certificate.lock().clone().ok_or(PassRefusal::Unknown)?;
+        let now_ms = self.0.told.lock().now_ms();
         certificate.inspector.check(text, now_ms)
     }
 
     /// Whether a token is that of a program which may read figures, and nothing else.
     pub(crate) fn reads_figures(&self, text: &str) -> bool {
         let Ok(token) = text.parse::<Token>() else { return false };
-        let told = self.told();
+        let told = self.0.told.lock();
         let known = told.access.figures.iter().find(|known| known.id == token.id);
         known.is_some_and(|known| {
             let is_over = known.ends_ms.is_some_and(|end| end <= told.now_ms());
@@ -150,15 +151,6 @@ impl Access {
                 }
             }
         }
-    }
-
-    fn certificate(&self) -> MutexGuard<'_, Option<Arc<Certificate>>> {
-        self.0.certificate.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    /// Nothing panics while it holds this lock, so a poisoned one is as good as any.
-    fn told(&self) -> MutexGuard<'_, Told> {
-        self.0.told.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

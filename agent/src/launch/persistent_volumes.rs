@@ -8,8 +8,8 @@ use std::fs::File;
 use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
+use parking_lot::Mutex;
 use proffer_errors::with_causes;
 use rustix::fs::Mode;
 
@@ -62,20 +62,16 @@ impl Persistent {
         &self.disk
     }
 
-    fn changing(&self) -> MutexGuard<'_, ()> {
-        self.changing.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Makes a volume that is not there yet, and gives it its limit.
     fn ensure(&self, path: &Path, bytes: u64) -> io::Result<()> {
-        let _changing = self.changing();
+        let _changing = self.changing.lock();
         let made = path.parent().map_or(Ok(()), std::fs::create_dir_all);
         made.and_then(|()| self.disk.ensure(path, bytes))
     }
 
     /// Reserves what could not be reserved before: an older agent did not, or the disk was full.
     pub(crate) fn reserve_all(&self, layout: &Layout) {
-        let _changing = self.changing();
+        let _changing = self.changing.lock();
         for path in all(&layout.volumes()).unwrap_or_default() {
             if let Err(error) = self.disk.reserve(&path) {
                 tracing::debug!(path = %path.display(), %error, "the room of a volume cannot be reserved");
@@ -94,7 +90,7 @@ impl Persistent {
             })?,
         }
         // Its parents go when nothing else is in them.
-        let _changing = self.changing();
+        let _changing = self.changing.lock();
         for parent in path.ancestors().skip(1).take(2) {
             if std::fs::remove_dir(parent).is_err() {
                 break;
@@ -105,7 +101,7 @@ impl Persistent {
 
     /// The agent has left, and none of its containers is there any more: the data of volumes stays, their mounts need not.
     pub(crate) fn let_go(&self, layout: &Layout) {
-        let _changing = self.changing();
+        let _changing = self.changing.lock();
         for path in all(&layout.volumes()).unwrap_or_default() {
             if let Err(error) = self.disk.let_go(&path) {
                 tracing::warn!(path = %path.display(), %error, "a volume stays mounted");

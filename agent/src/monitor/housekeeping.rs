@@ -2,9 +2,10 @@
 
 use std::collections::{HashMap, HashSet};
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
+use parking_lot::Mutex;
 use proffer_images::Reclaim;
 use tokio::sync::{mpsc, oneshot};
 
@@ -35,7 +36,7 @@ struct Sandboxes {
 impl Sandboxes {
     /// Removes those that are too old for a disk with this share `used`, until `is_enough`. Blocks.
     fn remove(&self, used: f64, is_enough: &dyn Fn() -> bool) -> Option<u64> {
-        let _alone = self.removing.lock().unwrap_or_else(PoisonError::into_inner);
+        let _alone = self.removing.lock();
         let (answer, answered) = oneshot::channel();
         let look = Event::Inspect(Box::new(move |core: &Core| {
             let tasks = core

@@ -4,9 +4,10 @@ mod history;
 
 use std::collections::{BTreeMap, HashMap};
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use parking_lot::Mutex;
 use proffer_proto::link::{RoleUsage, Usage};
 use proffer_proto::v1;
 use proffer_units::unix_time;
@@ -94,7 +95,7 @@ struct Counter {
 impl Meter {
     /// What was measured last. Begins to measure for the next question.
     pub(crate) fn ask(&self, launcher: &Arc<Launcher>, sandboxes: &HashMap<ContainerId, Sandbox>) -> Option<Usage> {
-        let mut state = self.lock();
+        let mut state = self.0.lock();
         if !std::mem::replace(&mut state.is_measuring, true) {
             let (meter, launcher, sandboxes) = (self.clone(), Arc::clone(launcher), sandboxes.clone());
             tokio::task::spawn_blocking(move || meter.measure(&launcher, &sandboxes));
@@ -104,7 +105,7 @@ impl Meter {
 
     /// What was measured over the last half hour.
     pub(crate) fn past(&self) -> Past {
-        self.lock().past.clone()
+        self.0.lock().past.clone()
     }
 
     fn measure(&self, launcher: &Launcher, sandboxes: &HashMap<ContainerId, Sandbox>) {
@@ -121,11 +122,7 @@ impl Meter {
         };
         let counters = sandboxes.iter().map(count).collect();
         let at_ms = unix_time::now().as_millis();
-        self.lock().take(Instant::now(), at_ms as u64, counters, waited());
-    }
-
-    fn lock(&self) -> MutexGuard<'_, State> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock().take(Instant::now(), at_ms as u64, counters, waited());
     }
 }
 

@@ -219,10 +219,9 @@ impl Host {
             self.wait(id.as_str()).await;
             self.containerizer().forget(&id).await.expect("forget");
         }
-        for entry in fs::read_dir(self.config.runtime_dir.join("containers")).expect("records") {
-            let name = entry.expect("a directory").file_name();
-            assert!(name.to_string_lossy().starts_with(".spare-"), "{name:?} is left");
-        }
+        let records = fs::read_dir(self.config.runtime_dir.join("containers")).expect("records");
+        let left: Vec<_> = records.collect();
+        assert!(left.is_empty(), "{left:?} is left");
         self.close();
         for path in self.cgroup_roots() {
             assert!(!path.exists(), "{} is left", path.display());

@@ -128,7 +128,7 @@ async fn campaign(kills: u64) -> anyhow::Result<()> {
     let records = records
         .iter()
         .map(|entry| entry.file_name().to_string_lossy().into_owned());
-    let records: Vec<String> = records.filter(|name| !name.starts_with(".spare-")).collect();
+    let records: Vec<String> = records.collect();
     ensure!(records.is_empty(), "records of containers are left: {records:?}");
     let marks = ["work", "run"].map(|name| agent.path(name).display().to_string());
     until("no process is left", || processes_of(&marks).is_empty().then_some(()))

@@ -203,7 +203,9 @@ impl Api {
             .list_files
             .ok_or_else(|| Status::invalid_argument("list_files: must be set"))?;
         let launcher = self.launcher.clone();
-        let listed = blocking(move || launcher.look(&call.path, |layout| files::list(layout, &call.path))).await?;
+        let listed =
+            blocking(move || launcher.with_sandbox_mounted(&call.path, |layout| files::list(layout, &call.path)))
+                .await?;
         Ok(response::ListFiles {
             file_infos: listed.map_err(super::files::status)?,
         })
@@ -215,7 +217,7 @@ impl Api {
             .ok_or_else(|| Status::invalid_argument("read_file: must be set"))?;
         let launcher = self.launcher.clone();
         let read = blocking(move || {
-            launcher.look(&call.path, |layout| {
+            launcher.with_sandbox_mounted(&call.path, |layout| {
                 files::read(layout, &call.path, call.offset, call.length)
             })
         });

@@ -320,7 +320,7 @@ async fn look<T: Send + 'static>(
     work: impl FnOnce(&Layout, &str) -> Result<T, files::Error> + Send + 'static,
 ) -> Result<T, Response> {
     let launcher = Arc::clone(&api.launcher);
-    let result = blocking(move || launcher.look(&path, |layout| work(layout, &path)))
+    let result = blocking(move || launcher.with_sandbox_mounted(&path, |layout| work(layout, &path)))
         .await
         .and_then(|result| result.map_err(status));
     result.map_err(|status| refusal(&status))

@@ -17,8 +17,9 @@ mod task_input;
 mod wire;
 
 use std::collections::{HashMap, VecDeque};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
+use parking_lot::Mutex;
 use proffer_proto::v1;
 use proffer_proto::v1::agent::{ProcessIo, call};
 use tokio::sync::{Semaphore, mpsc};
@@ -26,7 +27,7 @@ use tonic::Status;
 
 use crate::container::containerizer::{EnteredProgram, Streams};
 use crate::core::Part;
-use crate::launch::launcher::Launcher;
+use crate::launch::launcher::{Launcher, SpecRequest};
 use crate::spec::{ContainerId, ContainerSpec, Exit};
 use channel::Channel;
 
@@ -60,7 +61,10 @@ pub(crate) struct Target {
 impl Target {
     /// What it is made from.
     pub(crate) fn describe(&self, launcher: &Launcher) -> Result<ContainerSpec, Status> {
-        let described = launcher.describe(&self.container, &self.framework, &self.task, self.parts.as_deref());
+        let described = launcher.container_spec(SpecRequest {
+            executor_resources: self.parts.as_deref(),
+            ..SpecRequest::task(&self.container, &self.framework, &self.task)
+        });
         described.map_err(|failure| Status::failed_precondition(failure.message))
     }
 }
@@ -122,7 +126,7 @@ impl Sessions {
     ) -> Result<Outbound, Status> {
         let streams = wire::streams(asked.container.as_ref())?;
         let spec = spec(launcher, &target, asked.command.unwrap_or_default())?;
-        if self.held().sessions.contains_key(&name) {
+        if self.held.lock().sessions.contains_key(&name) {
             return Err(name_in_use());
         }
         let place = Arc::clone(&self.places).try_acquire_owned().map_err(|_| {
@@ -143,7 +147,7 @@ impl Sessions {
             input: Arc::new(tokio::sync::Mutex::new(input)),
         });
         {
-            let mut held = self.held();
+            let mut held = self.held.lock();
             if held.sessions.contains_key(&name) {
                 return Err(name_in_use());
             }
@@ -162,13 +166,13 @@ impl Sessions {
 
     /// The session of that name.
     pub(crate) fn find(&self, name: &NestedName) -> Result<Arc<Session>, Status> {
-        let found = self.held().sessions.get(name).cloned();
+        let found = self.held.lock().sessions.get(name).cloned();
         found.ok_or_else(|| Status::not_found(format!("container_id: no container is named {name}")))
     }
 
     /// Forgets a session that has ended.
     pub(crate) fn remove(&self, name: &NestedName) -> Result<(), Status> {
-        let mut held = self.held();
+        let mut held = self.held.lock();
         if !held.sessions.contains_key(name) {
             return Err(Status::not_found(format!("container_id: no container is named {name}")));
         }
@@ -183,17 +187,13 @@ impl Sessions {
     }
 
     fn ended(&self, name: NestedName) {
-        let mut held = self.held();
+        let mut held = self.held.lock();
         held.ended.push_back(name);
         while held.ended.len() > ENDED_MAX {
             if let Some(oldest) = held.ended.pop_front() {
                 held.sessions.remove(&oldest);
             }
         }
-    }
-
-    fn held(&self) -> MutexGuard<'_, Held> {
-        self.held.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -2,8 +2,9 @@
 
 use std::collections::HashMap;
 use std::io;
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 
+use parking_lot::Mutex;
 use tonic::Status;
 
 use super::channel::Channel;
@@ -32,7 +33,7 @@ impl TaskInputs {
         let failed = |error: io::Error| Status::internal(format!("the task's input: {error}"));
         let channel = Channel::new(console.input.try_clone().map_err(failed)?).map_err(failed)?;
         let slot = {
-            let mut slots = self.slots.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut slots = self.slots.lock();
             slots.retain(|_, slot| slot.strong_count() > 0);
             if slots.contains_key(container) {
                 return Err(Status::aborted("container_id: somebody else is attached to its input"));
@@ -66,13 +67,13 @@ impl TaskInput {
     }
 
     pub(super) fn resize(&self, size: WindowSize) -> io::Result<()> {
-        let console = self.console.lock().unwrap_or_else(PoisonError::into_inner);
+        let console = self.console.lock();
         console.as_ref().map_or(Ok(()), |console| console.resize(size))
     }
 
     /// The supervisor closes its end; ours is closed before.
     pub(super) fn end(&self) {
-        drop(self.console.lock().unwrap_or_else(PoisonError::into_inner).take());
+        drop(self.console.lock().take());
         if let Err(error) = self.containerizer.end_input(&self.container) {
             tracing::debug!(container_id = %self.container, %error, "the input cannot be ended");
         }

@@ -6,9 +6,10 @@
 
 use std::collections::HashMap;
 use std::os::fd::OwnedFd;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
-use std::sync::{Arc, Mutex, PoisonError};
 
+use parking_lot::Mutex;
 use rustix::fs::{Mode, OFlags};
 use rustix::io::Errno;
 use rustix::process::{Resource, getrlimit};
@@ -47,7 +48,7 @@ impl Gauges {
 
     /// Adds the figures of a container; what this kernel does not count is left out.
     pub(super) fn read(&self, container: &ContainerId, usage: &mut Usage) -> Result<(), Error> {
-        let kept = self.open().get(container).cloned();
+        let kept = self.open.lock().get(container).cloned();
         let files = match kept {
             Some(files) => files,
             None => self.keep(container, self.open_files(container)?),
@@ -74,7 +75,7 @@ impl Gauges {
 
     /// Closes the files of a container.
     pub(super) fn forget(&self, container: &ContainerId) {
-        if let Some(files) = self.open().remove(container) {
+        if let Some(files) = self.open.lock().remove(container) {
             self.room.fetch_add(files.len(), Relaxed);
         }
     }
@@ -107,16 +108,12 @@ impl Gauges {
         let (count, files) = (files.len(), Arc::new(files));
         let fits = self.room.fetch_update(Relaxed, Relaxed, |room| room.checked_sub(count));
         if fits.is_ok()
-            && let Some(before) = self.open().insert(container.clone(), Arc::clone(&files))
+            && let Some(before) = self.open.lock().insert(container.clone(), Arc::clone(&files))
         {
             // Somebody else was as quick.
             self.room.fetch_add(before.len(), Relaxed);
         }
         files
-    }
-
-    fn open(&self) -> std::sync::MutexGuard<'_, HashMap<ContainerId, Arc<Vec<Open>>>> {
-        self.open.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -3,8 +3,9 @@
 use std::fs::File;
 use std::io::{self, Read};
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
-use std::sync::{Mutex, OnceLock};
+use std::sync::OnceLock;
 
+use parking_lot::Mutex;
 use proffer_shim::record::{self, Process, State};
 use rustix::event::{PollFd, PollFlags, Timespec};
 use rustix::io::Errno;

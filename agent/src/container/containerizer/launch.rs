@@ -14,83 +14,40 @@ use super::container::Container;
 use super::starter::{hear, wait_for_supervisor};
 use super::{Inner, LaunchError, network};
 use crate::container::cgroups::Version;
-use crate::container::isolators::{self, LaunchPlan, Overlay};
+use crate::container::isolators::{self, LaunchPlan};
 use crate::faults;
-use crate::spec::{ContainerId, ContainerInput, ContainerSpec, ImageRoot, Launched, WindowSize};
+use crate::spec::{ContainerInput, ContainerSpec, ImageRoot, Launched, WindowSize};
 
 /// `CLONE_NEWNS` and `CLONE_NEWUTS` (clone(2)).
 const NEW_MOUNTS: u64 = 0x0002_0000;
 const NEW_HOSTNAME: u64 = 0x0400_0000;
 
-/// A container whose records, cgroups and limits are made, but whose sandbox need not be there yet. Nothing of it is left when it is
-/// dropped.
-#[derive(Debug)]
-pub struct Begun {
-    inner: Arc<Inner>,
-    id: ContainerId,
-    plan: LaunchPlan,
-    is_launched: bool,
-}
-
-impl Begun {
-    pub(super) fn new(inner: &Arc<Inner>, spec: &ContainerSpec) -> Result<Self, LaunchError> {
-        check(spec)
-            .and_then(|()| check_isolators(inner, spec))
-            .map_err(|(field, reason)| refused(spec, field, reason))?;
-        inner.records.create(&spec.id).map_err(|error| match error.kind() {
-            io::ErrorKind::AlreadyExists => refused(spec, "id", "is in use".into()),
-            _ => failed(spec, "create the directory of its records", &error),
-        })?;
-        // From here on it is removed where something fails.
-        let mut begun = Begun {
-            inner: Arc::clone(inner),
-            id: spec.id.clone(),
-            plan: LaunchPlan::default(),
-            is_launched: false,
-        };
-        let system =
-            |error: crate::container::cgroups::Error| isolation_error(spec, "cgroups", isolators::Error::from(error));
-        inner.cgroups.create(&spec.id).map_err(system)?;
-        for isolator in &inner.isolators {
-            isolator
-                .limit(spec, &mut begun.plan)
-                .map_err(|error| isolation_error(spec, isolator.name(), error))?;
+/// Launches a container. `ready` is called when all is prepared; if it returns false, the program is not started. A failed launch
+/// leaves no records or cgroups behind.
+pub(super) fn launch(
+    inner: &Arc<Inner>,
+    spec: &ContainerSpec,
+    ready: impl FnOnce() -> bool,
+) -> Result<Launched, LaunchError> {
+    check(spec)
+        .and_then(|()| check_isolators(inner, spec))
+        .map_err(|(field, reason)| refused(spec, field, reason))?;
+    inner.records.create(&spec.id).map_err(|error| match error.kind() {
+        io::ErrorKind::AlreadyExists => refused(spec, "id", "is in use".into()),
+        _ => failed(spec, "create the directory of its records", &error),
+    })?;
+    let mut plan = LaunchPlan::default();
+    let (container, launched) = start(inner, spec, &mut plan, ready).inspect_err(|_| {
+        let _ = inner.cgroups.kill(&spec.id);
+        if let Err(error) = inner.remove(&spec.id) {
+            tracing::warn!(container_id = %spec.id, %error, "failed to clean up after a failed launch");
         }
-        Ok(begun)
+    })?;
+    inner.insert(container);
+    if plan.pid_namespace {
+        inner.starter.keep_one_waiting();
     }
-
-    /// So much of its root was made meanwhile.
-    pub(crate) fn with_overlay(mut self, overlay: Overlay) -> Self {
-        self.plan.overlay = overlay;
-        self
-    }
-
-    /// Starts the program of the specification that the container was begun with, whose sandbox is there now. `ready` is called when
-    /// all is prepared; nothing is started when it returns false.
-    ///
-    /// # Errors
-    /// The step that failed.
-    pub fn launch(mut self, spec: &ContainerSpec, ready: impl FnOnce() -> bool) -> Result<Launched, LaunchError> {
-        let (container, launched) = start(&self.inner, spec, &mut self.plan, ready)?;
-        self.inner.insert(container);
-        self.is_launched = true;
-        if self.plan.pid_namespace {
-            self.inner.starter.keep_one_waiting();
-        }
-        Ok(launched)
-    }
-}
-
-impl Drop for Begun {
-    fn drop(&mut self) {
-        if self.is_launched {
-            return;
-        }
-        let _ = self.inner.cgroups.kill(&self.id);
-        self.inner.remove(&self.id).unwrap_or_else(|error| {
-            tracing::warn!(container_id = %self.id, %error, "the files of a failed launch cannot be removed");
-        });
-    }
+    Ok(launched)
 }
 
 fn start(
@@ -99,6 +56,12 @@ fn start(
     launch_plan: &mut LaunchPlan,
     ready: impl FnOnce() -> bool,
 ) -> Result<(Container, Launched), LaunchError> {
+    let created = inner.cgroups.create(&spec.id);
+    created.map_err(|error| isolation_error(spec, "cgroups", error.into()))?;
+    for isolator in &inner.isolators {
+        let limited = isolator.limit(spec, launch_plan);
+        limited.map_err(|error| isolation_error(spec, isolator.name(), error))?;
+    }
     if let Some(ids) = spec.ids() {
         let path = inner.users.path(ids);
         let path = path.map_err(|error| failed(spec, "make a user namespace (see --image-uids)", &error))?;
@@ -118,6 +81,7 @@ fn start(
             stage: "wait for the checkpoint".into(),
             reason: "the agent stops".into(),
             errno: 0,
+            is_exec: false,
         });
     }
     let reached = faults::LAUNCH_BEFORE_ORDER.reach();
@@ -130,7 +94,10 @@ fn start(
     if report.errno != 0 {
         wait_for_supervisor(&report);
         let error = io::Error::from_raw_os_error(report.errno);
-        return Err(failed(spec, &stage_text(spec, &bytes, report.stage), &error));
+        return Err(LaunchError {
+            is_exec: matches!(report.stage, Stage::Exec),
+            ..failed(spec, &stage_text(spec, &bytes, report.stage), &error)
+        });
     }
     let container = Container::adopt(&spec.id, (report.shim, report.task), Some(pipe))
         .and_then(|container| container.ok_or_else(|| io::Error::from(io::ErrorKind::NotFound)))
@@ -334,6 +301,7 @@ pub(super) fn refused(spec: &ContainerSpec, field: &str, reason: String) -> Laun
         stage: format!("check {field}"),
         reason,
         errno: 0,
+        is_exec: false,
     }
 }
 
@@ -343,6 +311,7 @@ pub(super) fn failed(spec: &ContainerSpec, stage: &str, error: &io::Error) -> La
         stage: stage.to_owned(),
         reason: error.to_string(),
         errno: error.raw_os_error().unwrap_or(0),
+        is_exec: false,
     }
 }
 
@@ -358,6 +327,7 @@ pub(super) fn isolation_error(spec: &ContainerSpec, isolator: &str, error: isola
                 stage: format!("isolate {isolator}: {error}"),
                 reason,
                 errno,
+                is_exec: false,
             }
         }
     }

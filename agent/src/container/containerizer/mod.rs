@@ -23,9 +23,10 @@ mod users;
 use std::collections::HashMap;
 use std::io;
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use proffer_errors::with_causes;
 use proffer_shim::record;
 
@@ -45,7 +46,6 @@ pub use crate::spec::{
 };
 pub use console::Console;
 pub use enter::{EnteredProgram, Streams};
-pub use launch::Begun;
 
 /// How long a supervisor may take to end after its container.
 const SUPERVISOR_SECONDS: i64 = 10;
@@ -62,6 +62,8 @@ pub struct LaunchError {
     pub reason: String,
     /// The system's error number; zero when the specification was refused.
     pub errno: i32,
+    /// True if the failed step is the `execve` of the program.
+    pub is_exec: bool,
 }
 
 /// Something else failed.
@@ -200,15 +202,7 @@ impl Containerizer {
     /// The same for callers that may block, and need not have checkpointed the specification before `ready` returns, which is called
     /// when all is prepared. Nothing is started when it returns false.
     pub fn launch_blocking(&self, spec: &ContainerSpec, ready: impl FnOnce() -> bool) -> Result<Launched, LaunchError> {
-        self.begin_blocking(spec)?.launch(spec, ready)
-    }
-
-    /// The first half of a launch, for which the sandbox need not be there.
-    ///
-    /// # Errors
-    /// The step that failed.
-    pub fn begin_blocking(&self, spec: &ContainerSpec) -> Result<Begun, LaunchError> {
-        Begun::new(&self.inner, spec)
+        launch::launch(&self.inner, spec, ready)
     }
 
     /// Runs a program in a container that runs: the specification is the container's, but for the program, its environment and the
@@ -301,13 +295,13 @@ impl Containerizer {
     /// The same for callers that may block.
     pub fn update_blocking(&self, id: &ContainerId, resources: &Resources) -> Result<Change, Error> {
         let container = self.inner.container(id)?;
-        let _one_at_a_time = container.updating.lock().unwrap_or_else(PoisonError::into_inner);
+        let _one_at_a_time = container.updating.lock();
         self.inner.set_limits(&container.id, resources)
     }
 
     /// Makes a pod, or changes what all containers in it may use together. They are launched with ids within it.
     pub fn hold_pod_blocking(&self, pod: &ContainerId, resources: &Resources) -> Result<(), Error> {
-        let mut pods = self.inner.pods();
+        let mut pods = self.inner.pods.lock();
         if pods.get(pod) == Some(resources) {
             return Ok(());
         }
@@ -322,7 +316,7 @@ impl Containerizer {
 
     /// Removes a pod whose containers were forgotten. An unknown pod is not an error.
     pub fn forget_pod_blocking(&self, pod: &ContainerId) -> Result<(), Error> {
-        self.inner.pods().remove(pod);
+        self.inner.pods.lock().remove(pod);
         self.inner.remove_cgroups(pod)
     }
 
@@ -359,19 +353,21 @@ impl Containerizer {
         if !ended.map_err(system("look at the supervisor"))? {
             return Err(Error::Running(container.id.clone()));
         }
-        self.inner.retire(&container.id)?;
-        self.inner.containers().remove(&container.id);
+        self.inner.remove_cgroups(&container.id)?;
+        faults::RELEASE_BEFORE_RECORDS.pass();
+        self.inner.remove_records(&container.id)?;
+        self.inner.containers.lock().remove(&container.id);
         Ok(())
     }
 
     /// Whether a container has not been forgotten.
     pub fn knows(&self, id: &ContainerId) -> bool {
-        self.inner.containers().contains_key(id)
+        self.inner.containers.lock().contains_key(id)
     }
 
     /// Whether a container, or one of a pod's, has not been forgotten.
     pub fn holds(&self, id: &ContainerId) -> bool {
-        let containers = self.inner.containers();
+        let containers = self.inner.containers.lock();
         containers.keys().any(|own| own == id || own.pod().as_ref() == Some(id))
     }
 
@@ -390,7 +386,7 @@ impl Containerizer {
 
     /// The containers that have not been forgotten.
     pub fn containers(&self) -> Vec<ContainerId> {
-        self.inner.containers().keys().cloned().collect()
+        self.inner.containers.lock().keys().cloned().collect()
     }
 
     async fn blocking<T: Send + 'static>(
@@ -405,10 +401,6 @@ impl Containerizer {
 }
 
 impl Inner {
-    fn pods(&self) -> MutexGuard<'_, HashMap<ContainerId, Resources>> {
-        self.pods.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Ports and devices come before memory, which may take its time to be given back.
     fn set_limits(&self, id: &ContainerId, resources: &Resources) -> Result<Change, Error> {
         let (mut change, mut errors) = (Change::Whole, Vec::new());
@@ -424,19 +416,16 @@ impl Inner {
         }
     }
 
-    fn containers(&self) -> MutexGuard<'_, HashMap<ContainerId, Arc<Container>>> {
-        self.containers.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     fn container(&self, id: &ContainerId) -> Result<Arc<Container>, Error> {
-        self.containers()
+        self.containers
+            .lock()
             .get(id)
             .cloned()
             .ok_or_else(|| Error::UnknownContainer(id.clone()))
     }
 
     fn insert(&self, container: Container) {
-        self.containers().insert(container.id.clone(), Arc::new(container));
+        self.containers.lock().insert(container.id.clone(), Arc::new(container));
     }
 
     /// Kills what is in the cgroups, where there are any.
@@ -456,18 +445,13 @@ impl Inner {
     /// Removes the cgroups, then the records: what is interrupted is found again by its records.
     fn remove(&self, id: &ContainerId) -> Result<(), Error> {
         self.remove_cgroups(id)?;
+        self.remove_records(id)
+    }
+
+    fn remove_records(&self, id: &ContainerId) -> Result<(), Error> {
         self.records
             .remove(id)
             .map_err(system("remove the records of a container"))
-    }
-
-    /// The same for a container whose supervisor has ended.
-    fn retire(&self, id: &ContainerId) -> Result<(), Error> {
-        self.remove_cgroups(id)?;
-        faults::RELEASE_BEFORE_RECORDS.pass();
-        self.records
-            .retire(id)
-            .map_err(system("lay by the records of a container"))
     }
 
     fn remove_cgroups(&self, id: &ContainerId) -> Result<(), Error> {

@@ -2,44 +2,33 @@
 //!
 //! ```text
 //! <runtime_dir>/               0700
-//!   lock                       held by the agent that lives
-//!   shim-<hash>                the launcher
+//!   lock                       held by the running agent
+//!   shim-<hash>                the shim binary
 //!   containers/<id>/
-//!     state                    written by the launcher before the program is executed, or by an agent that gave the container up
-//!     exit                     written by the launcher when all has ended
-//!     state.tmp, exit.tmp      before they have their names
-//!   networks/                  what containers have of networks of their own: see `proffer_network`
-//!   containers/.spare-<number> a directory that was used, with its two files under their temporary names
+//!     state                    written by the supervisor before the program is executed, or by an agent that aborted the launch
+//!     exit                     written by the supervisor when all processes have exited
+//!     state.tmp, exit.tmp      both files, until they are complete
+//!   networks/                  the network files of containers: see `proffer_network`
 //! ```
-//! Directories and files are used again: to make and remove three inodes a container costs a disk's file system more than all
-//! else of a launch (ext4 without a journal searches past every inode that was removed within the last seconds).
 
 use std::fs::{self, File, OpenOptions};
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use proffer_shim::record::{EXIT_FILE, Exit, STATE_FILE, State};
-use rustix::fs::{CWD, RenameFlags};
 
-use crate::faults;
 use crate::spec::ContainerId;
 use crate::storage::file_lock;
 
-/// Ids of containers do not begin with a dot.
+/// Older agents kept used directories under this prefix. Container IDs never start with a dot.
 const SPARE_PREFIX: &str = ".spare-";
-/// How many used directories are kept.
-const SPARES_MAX: usize = 64;
 /// More than a launcher can disturb: it writes each file once, under two names.
 const REMOVALS_MAX: usize = 8;
-/// Both files, and their names until they are whole.
-const FILES: [(&str, &str); 2] = [(EXIT_FILE, "exit.tmp"), (STATE_FILE, "state.tmp")];
 
 /// The records of all containers.
 #[derive(Debug)]
 pub(super) struct Records {
     containers: PathBuf,
-    spares: Mutex<Spares>,
     /// Locked for as long as it is open.
     _lock: File,
 }
@@ -59,7 +48,6 @@ impl Records {
         }
         let containers = runtime_dir.join("containers");
         fs::create_dir_all(&containers)?;
-        // It may not be ready for use: nobody knows when the process before us ended.
         for entry in fs::read_dir(&containers)? {
             let entry = entry?;
             if entry.file_name().to_string_lossy().starts_with(SPARE_PREFIX) {
@@ -68,7 +56,6 @@ impl Records {
         }
         Ok(Some(Records {
             containers,
-            spares: Mutex::default(),
             _lock: lock,
         }))
     }
@@ -88,54 +75,18 @@ impl Records {
         let names = fs::read_dir(&self.containers)?.map(|entry| entry.map(|entry| entry.file_name().into_string()));
         names
             .filter_map(|name| name.map(Result::ok).transpose())
-            .filter(|name| !name.as_ref().is_ok_and(|name| name.starts_with(SPARE_PREFIX)))
             .map(|name| name.map(ContainerId))
             .collect()
     }
 
     /// Creates the directory; one that exists is an error.
     pub(super) fn create(&self, id: &ContainerId) -> io::Result<()> {
-        let spare = self.spares().ready.pop();
-        if let Some(spare) = spare {
-            let renamed = rustix::fs::renameat_with(CWD, &spare, CWD, self.directory(id), RenameFlags::NOREPLACE);
-            match renamed {
-                Ok(()) => return Ok(()),
-                Err(rustix::io::Errno::EXIST) => {
-                    self.spares().ready.push(spare);
-                    return Err(io::ErrorKind::AlreadyExists.into());
-                }
-                Err(error) => tracing::debug!(spare = %spare.display(), %error, "a used directory is passed over"),
-            }
-        }
         fs::create_dir(self.directory(id))
     }
 
     /// Removes the directory; one that is not there is no error. A launcher that still has it open can leave nothing in it.
     pub(super) fn remove(&self, id: &ContainerId) -> io::Result<()> {
         remove(&self.directory(id))
-    }
-
-    /// Keeps the directory for another container. Only of a container whose supervisor has ended: one that lives could write
-    /// into what belongs to the other by then.
-    pub(super) fn retire(&self, id: &ContainerId) -> io::Result<()> {
-        let directory = self.directory(id);
-        let spare = {
-            let mut spares = self.spares();
-            spares.made += 1;
-            (spares.ready.len() < SPARES_MAX).then(|| self.containers.join(format!("{SPARE_PREFIX}{}", spares.made)))
-        };
-        let directory = match spare {
-            Some(spare) if fs::rename(&directory, &spare).is_ok() => {
-                faults::RECORDS_BEFORE_LAID_BY.pass();
-                if lay_by(&spare).is_ok() {
-                    self.spares().ready.push(spare);
-                    return Ok(());
-                }
-                spare
-            }
-            _ => directory,
-        };
-        remove(&directory)
     }
 
     /// How it ended, if it is written.
@@ -159,10 +110,6 @@ impl Records {
         }
     }
 
-    fn spares(&self) -> MutexGuard<'_, Spares> {
-        self.spares.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     fn read(&self, id: &ContainerId, name: &str) -> io::Result<Option<String>> {
         match fs::read(self.directory(id).join(name)) {
             Ok(bytes) => Ok(Some(String::from_utf8_lossy(&bytes).into_owned())),
@@ -170,13 +117,6 @@ impl Records {
             Err(error) => Err(error),
         }
     }
-}
-
-/// Directories that were used and can be used again.
-#[derive(Debug, Default)]
-struct Spares {
-    ready: Vec<PathBuf>,
-    made: u64,
 }
 
 fn remove(directory: &Path) -> io::Result<()> {
@@ -191,48 +131,41 @@ fn remove(directory: &Path) -> io::Result<()> {
     fs::remove_dir_all(directory)
 }
 
-/// Takes the names from the files of a used directory: nobody may find in it what another container left.
-fn lay_by(directory: &Path) -> io::Result<()> {
-    for (name, temporary) in FILES {
-        match fs::rename(directory.join(name), directory.join(temporary)) {
-            Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
-            _ => {}
-        }
-    }
-    Ok(())
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
 
+    const FILES: [(&str, &str); 2] = [(EXIT_FILE, "exit.tmp"), (STATE_FILE, "state.tmp")];
+
     #[test]
-    fn a_used_directory_shows_nothing_of_its_former_container() {
+    fn records_are_created_once_and_removed_idempotently() {
         let directory = tempfile::tempdir().unwrap();
         let records = Records::open(directory.path()).unwrap().unwrap();
-        let (first, second) = (ContainerId("first".into()), ContainerId("second".into()));
-        records.create(&first).unwrap();
-        assert_eq!(records.create(&first).unwrap_err().kind(), io::ErrorKind::AlreadyExists);
-        for (name, _) in FILES {
-            fs::write(records.directory(&first).join(name), "proffer-exit 1\ncode 0\nend\n").unwrap();
-        }
-        assert!(records.exit(&first).unwrap().is_some());
-        records.retire(&first).unwrap();
+        let id = ContainerId("first".into());
+        records.create(&id).unwrap();
+        assert_eq!(records.create(&id).unwrap_err().kind(), io::ErrorKind::AlreadyExists);
+        assert_eq!(records.containers().unwrap(), std::slice::from_ref(&id));
+        assert!(records.exit(&id).unwrap().is_none() && records.state(&id).unwrap().is_none());
+        assert!(records.give_up(&id).unwrap());
+        fs::write(records.directory(&id).join(EXIT_FILE), "proffer-exit 1\ncode 0\nend\n").unwrap();
+        assert!(records.exit(&id).unwrap().is_some());
+        records.remove(&id).unwrap();
+        records.remove(&id).unwrap();
         assert_eq!(records.containers().unwrap(), []);
-        records.create(&second).unwrap();
-        assert_eq!(records.containers().unwrap(), std::slice::from_ref(&second));
-        assert!(records.directory(&second).join("exit.tmp").exists());
-        assert!(records.exit(&second).unwrap().is_none() && records.state(&second).unwrap().is_none());
-        assert!(records.give_up(&second).unwrap());
-        records.retire(&second).unwrap();
-        records.retire(&second).expect("it is gone");
-        drop(records);
+    }
+
+    #[test]
+    fn spare_directories_of_older_agents_are_removed() {
+        let directory = tempfile::tempdir().unwrap();
+        let spare = directory.path().join("containers/.spare-1");
+        fs::create_dir_all(&spare).unwrap();
+        fs::write(spare.join("exit.tmp"), "").unwrap();
         let records = Records::open(directory.path()).unwrap().unwrap();
         assert_eq!(fs::read_dir(&records.containers).unwrap().count(), 0);
     }
 
     #[test]
-    fn a_launcher_that_still_writes_does_not_keep_its_directory() {
+    fn a_supervisor_that_still_writes_does_not_keep_its_directory() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("container");
         for _ in 0..200 {

@@ -8,10 +8,10 @@ use std::mem::MaybeUninit;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::thread;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use proffer_shim::plan::{CAPABILITIES_ARGUMENT, ORDER_ENTER, ORDER_HOST_PIDS, ORDER_OWN_PIDS, ORDER_WAIT};
 use proffer_shim::record::Report;
 use rustix::io::Errno;
@@ -53,17 +53,13 @@ impl Starter {
 
     /// Has a supervisor wait for the next container with a pid namespace of its own, where none does.
     pub(super) fn keep_one_waiting(&self) {
-        let mut waiting = self.waiting();
+        let mut waiting = self.waiting.lock();
         if waiting.is_none() {
             let ordered = self.order_waiting();
             *waiting = ordered
                 .inspect_err(|error| tracing::debug!(%error, "no supervisor waits for the next container"))
                 .ok();
         }
-    }
-
-    fn waiting(&self) -> MutexGuard<'_, Option<Waiting>> {
-        self.waiting.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn order_waiting(&self) -> io::Result<Waiting> {
@@ -80,7 +76,7 @@ impl Starter {
     /// as long as it lives.
     pub(super) fn order(&self, own_pids: bool, plan: &File) -> io::Result<File> {
         let kind = if own_pids { ORDER_OWN_PIDS } else { ORDER_HOST_PIDS };
-        let waiting = if own_pids { self.waiting().take() } else { None };
+        let waiting = if own_pids { self.waiting.lock().take() } else { None };
         match waiting.and_then(|waiting| waiting.give(plan)) {
             Some(says) => Ok(says),
             None => self.send_order(kind, plan.as_fd(), &[]),
@@ -101,7 +97,7 @@ impl Starter {
     fn send_order(&self, kind: u8, input: BorrowedFd<'_>, more: &[BorrowedFd<'_>]) -> io::Result<File> {
         let (hear, say) = pipe_with(PipeFlags::CLOEXEC)?;
         let files = [&[input, say.as_fd()], more].concat();
-        let mut running = self.running.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut running = self.running.lock();
         match send(running.orders.as_fd(), kind, &files) {
             Err(Errno::PIPE | Errno::CONNRESET) => {
                 tracing::warn!("the launcher was killed; it is started again");

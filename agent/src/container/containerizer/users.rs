@@ -9,8 +9,8 @@ use std::io::{self, Read};
 use std::os::fd::{AsRawFd, OwnedFd};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
-use std::sync::{Mutex, PoisonError};
 
+use parking_lot::Mutex;
 use proffer_images::Ids;
 use proffer_shim::plan::USERS_ARGUMENT;
 
@@ -31,7 +31,7 @@ impl UserNamespaces {
 
     /// Where the launcher finds the namespace: among our open files.
     pub(super) fn path(&self, ids: Ids) -> io::Result<CString> {
-        let mut made = self.made.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut made = self.made.lock();
         let number = match made.iter().find(|(own, _)| *own == ids) {
             Some((_, namespace)) => namespace.as_raw_fd(),
             None => {

@@ -12,9 +12,10 @@ mod user;
 use std::collections::{HashMap, HashSet};
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use proffer_images::{Config, Figures, Ids, Image, Settings, Store};
 use proffer_proto::v1;
 use serde::{Deserialize, Serialize};
@@ -188,7 +189,7 @@ impl Images {
             run,
             image: Some(pulled.image),
         };
-        self.running().insert(container.clone(), Arc::new(running));
+        self.running.lock().insert(container.clone(), Arc::new(running));
         Ok(())
     }
 
@@ -207,7 +208,7 @@ impl Images {
 
     /// How a container is run; none where it has no image.
     pub(crate) fn of(&self, container: &ContainerId) -> Option<Arc<Running>> {
-        self.running().get(container).cloned()
+        self.running.lock().get(container).cloned()
     }
 
     /// The same of one whose image is still on its way: as the root of the image.
@@ -230,7 +231,7 @@ impl Images {
 
     /// A container has ended.
     pub(crate) fn release(&self, container: &ContainerId) {
-        if self.running().remove(container).is_some() {
+        if self.running.lock().remove(container).is_some() {
             let _ = std::fs::remove_file(self.note(container));
         }
     }
@@ -250,7 +251,7 @@ impl Images {
             };
             found.push((container.clone(), run.digest.clone()));
             let image = self.store.find(&run.image);
-            self.running().insert(container, Arc::new(Running { run, image }));
+            self.running.lock().insert(container, Arc::new(Running { run, image }));
         }
         Ok(found)
     }
@@ -310,9 +311,5 @@ impl Images {
 
     fn note(&self, container: &ContainerId) -> PathBuf {
         self.notes.join(format!("{container}.json"))
-    }
-
-    fn running(&self) -> MutexGuard<'_, HashMap<ContainerId, Arc<Running>>> {
-        self.running.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -7,7 +7,6 @@
 
 mod dev;
 mod image;
-mod overlay;
 mod program;
 
 use std::ffi::{CStr, CString};
@@ -19,7 +18,6 @@ use proffer_shim::plan::Step;
 use rustix::fs::{AtFlags, CWD, Mode, StatxAttributes, StatxFlags};
 
 use self::dev::Dev;
-pub(crate) use self::overlay::Overlay;
 use super::{Config, DeviceNode, Error, Isolator, LaunchPlan, kernel_version, text};
 use crate::spec::{ContainerSpec, EnforcementNote};
 

@@ -25,7 +25,6 @@ use std::sync::Arc;
 
 use proffer_shim::plan::Steps;
 
-pub(crate) use self::filesystem::Overlay;
 use crate::container::cgroups::{self, Cgroups, Change};
 use crate::spec::{ContainerId, ContainerSpec, EnforcementNote, Resources, Usage};
 
@@ -86,8 +85,6 @@ pub struct LaunchPlan {
     pub watched: Watched,
     /// The devices that were given to the container, for its `/dev`.
     pub devices: Vec<DeviceNode>,
-    /// What is there of its root, if it has an image.
-    pub(crate) overlay: Overlay,
     /// Takes what is mounted later in hand, while all is where the host has it.
     pub holds: Steps,
     /// Prepares the mounts.

@@ -7,8 +7,9 @@
 use std::collections::HashMap;
 use std::io;
 use std::os::fd::{AsFd, AsRawFd, OwnedFd};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
+use parking_lot::Mutex;
 use proffer_shim::bpf::{self, Hook, map};
 
 use super::{Error, Isolator, LaunchPlan, missed_sockets};
@@ -50,10 +51,6 @@ impl NetworkIsolator {
         })
     }
 
-    fn counters(&self) -> MutexGuard<'_, HashMap<ContainerId, (Arc<OwnedFd>, u64)>> {
-        self.counters.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Those of a container that a former agent launched; none when it was launched without this isolator.
     fn find(&self, container: &ContainerId) -> Result<Option<(Arc<OwnedFd>, u64)>, Error> {
         let directory = self.unified.open(container)?;
@@ -65,7 +62,7 @@ impl NetworkIsolator {
         let map = map::of_program(program.as_fd()).map_err(failed("find the counters of traffic"))?;
         let Some(map) = map else { return Ok(None) };
         let found = (Arc::new(map), cgroup_id(&directory)?);
-        self.counters().insert(container.clone(), found.clone());
+        self.counters.lock().insert(container.clone(), found.clone());
         Ok(Some(found))
     }
 }
@@ -93,12 +90,12 @@ impl Isolator for NetworkIsolator {
                 .map_err(failed("attach the program that counts traffic"))?;
         }
         let counters = (Arc::clone(&self.map), cgroup_id(&directory)?);
-        self.counters().insert(container.id.clone(), counters);
+        self.counters.lock().insert(container.id.clone(), counters);
         Ok(())
     }
 
     fn usage(&self, container: &ContainerId, usage: &mut Usage) -> Result<(), Error> {
-        let known = self.counters().get(container).cloned();
+        let known = self.counters.lock().get(container).cloned();
         let found = match known {
             Some(found) => Some(found),
             None => self.find(container)?,
@@ -114,7 +111,7 @@ impl Isolator for NetworkIsolator {
     }
 
     fn cleanup(&self, container: &ContainerId) {
-        self.counters().remove(container);
+        self.counters.lock().remove(container);
     }
 }
 

@@ -10,8 +10,9 @@ use std::collections::HashMap;
 use std::io;
 use std::ops::RangeInclusive;
 use std::os::fd::{AsFd, OwnedFd};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
+use parking_lot::Mutex;
 use proffer_shim::bpf::{self, Hook};
 use proffer_shim::namespace;
 
@@ -92,10 +93,6 @@ impl PortsIsolator {
             .map(Arc::new)
             .map_err(failed("load the program for ports"))
     }
-
-    fn attached(&self) -> std::sync::MutexGuard<'_, HashMap<ContainerId, Arc<Programs>>> {
-        self.attached.lock().unwrap_or_else(PoisonError::into_inner)
-    }
 }
 
 impl Isolator for PortsIsolator {
@@ -130,14 +127,14 @@ impl Isolator for PortsIsolator {
             bpf::attach(directory.as_fd(), *hook, program.as_fd(), None)
                 .map_err(failed("attach the program for ports"))?;
         }
-        self.attached().insert(container.id.clone(), programs);
+        self.attached.lock().insert(container.id.clone(), programs);
         Ok(())
     }
 
     fn update(&self, container: &ContainerId, resources: &Resources) -> Result<Change, Error> {
         let programs = self.programs(&resources.ports)?;
         let directory = self.unified.open(container)?;
-        let old = self.attached().remove(container);
+        let old = self.attached.lock().remove(container);
         for (index, (hook, program)) in HOOKS.iter().zip(programs.iter()).enumerate() {
             // After a restart of the agent the kernel knows the program.
             let found = match &old {
@@ -149,12 +146,12 @@ impl Isolator for PortsIsolator {
             bpf::attach(directory.as_fd(), *hook, program.as_fd(), old.map(AsFd::as_fd))
                 .map_err(failed("replace the program for ports"))?;
         }
-        self.attached().insert(container.clone(), programs);
+        self.attached.lock().insert(container.clone(), programs);
         Ok(Change::Whole)
     }
 
     fn cleanup(&self, container: &ContainerId) {
-        self.attached().remove(container);
+        self.attached.lock().remove(container);
     }
 }
 

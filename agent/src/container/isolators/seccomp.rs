@@ -9,9 +9,10 @@
 mod filter;
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use libc::c_long;
+use parking_lot::Mutex;
 use proffer_shim::plan::Step;
 use proffer_shim::seccomp;
 
@@ -120,7 +121,7 @@ impl SeccompIsolator {
 
     fn filter(&self, capabilities: u64) -> Arc<Vec<u8>> {
         let counting = DENIED.iter().fold(SYS_ADMIN, |all, (_, some)| all | some);
-        let mut filters = self.filters.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut filters = self.filters.lock();
         let filter = filters.entry(capabilities & counting);
         Arc::clone(filter.or_insert_with(|| Arc::new(filter::encode(&rules(capabilities)))))
     }

@@ -10,11 +10,11 @@ use super::{Output, Result};
 use crate::container::containerizer::Streams;
 use crate::container::shell;
 use crate::core::checks::{CheckOrder, Seen};
-use crate::launch::launcher::Launcher;
+use crate::launch::launcher::{Launcher, SpecRequest};
 use crate::launch::task_environment;
 
 pub(super) async fn ask(launcher: &Launcher, order: &CheckOrder, command: &v1::CommandInfo, output: &Output) -> Result {
-    let described = launcher.describe(&order.container, &order.framework, &order.task, None);
+    let described = launcher.container_spec(SpecRequest::task(&order.container, &order.framework, &order.task));
     let mut container = described.map_err(|failure| failure.message)?;
     task_environment::override_variables(&mut container.environment, command);
     container.argv = shell::argv_in(&container, command)?;

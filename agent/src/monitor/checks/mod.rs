@@ -9,9 +9,10 @@ mod tls;
 
 use std::io;
 use std::net::{IpAddr, SocketAddr};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use proffer_units::format_duration;
 use tokio::net::TcpStream;
 use tokio::sync::{Semaphore, mpsc};
@@ -39,13 +40,13 @@ struct Output(Mutex<Vec<u8>>);
 
 impl Output {
     fn push(&self, bytes: &[u8]) {
-        let mut kept = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut kept = self.0.lock();
         let room = MESSAGE_BYTES_MAX.saturating_sub(kept.len());
         kept.extend_from_slice(&bytes[..bytes.len().min(room)]);
     }
 
     fn into_text(self) -> String {
-        let kept = self.0.into_inner().unwrap_or_else(PoisonError::into_inner);
+        let kept = self.0.into_inner();
         String::from_utf8_lossy(&kept).trim().to_owned()
     }
 }

@@ -16,9 +16,10 @@ pub mod state;
 use std::io;
 use std::path::Path;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, TryLockError, mpsc};
+use std::sync::{Arc, mpsc};
 use std::time::{Duration, Instant};
 
+use parking_lot::Mutex;
 use rustix::fs::IFlags;
 use tokio::sync::mpsc::UnboundedSender;
 use tokio::sync::oneshot;
@@ -202,10 +203,8 @@ impl Checkpoint {
         if batch.need == Need::Durable || self.shared.queued.load(Ordering::Acquire) > 0 {
             return Err(batch);
         }
-        let mut journal = match self.shared.journal.try_lock() {
-            Ok(journal) => journal,
-            Err(TryLockError::Poisoned(poisoned)) => poisoned.into_inner(),
-            Err(TryLockError::WouldBlock) => return Err(batch),
+        let Some(mut journal) = self.shared.journal.try_lock() else {
+            return Err(batch);
         };
         if !journal.has_room(&batch.records) {
             return Err(batch);
@@ -234,15 +233,11 @@ impl Checkpoint {
 }
 
 impl Shared {
-    fn journal(&self) -> MutexGuard<'_, Journal> {
-        self.journal.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Appends records, however long it takes until there is room for them.
     fn append(&self, mut records: Vec<Record>) -> Result<(), journal::Error> {
         let mut tries = 0;
         loop {
-            let appended = self.journal().append(&mut records);
+            let appended = self.journal.lock().append(&mut records);
             match appended {
                 Err(error) if error.is_full() => {
                     if tries % FULL_SAID_EVERY == 0 {
@@ -267,10 +262,10 @@ impl Shared {
 
     /// Makes all that was appended durable. While the disk is at it others may append.
     fn sync(&self) -> Result<(), journal::Error> {
-        let unsynced = self.journal().unsynced();
+        let unsynced = self.journal.lock().unsynced();
         if let Some(unsynced) = unsynced {
             unsynced.sync()?;
-            self.journal().synced(&unsynced)?;
+            self.journal.lock().synced(&unsynced)?;
         }
         Ok(())
     }
@@ -348,14 +343,14 @@ mod tests {
         let layout = Layout::new(directory.path());
         let (tickets, mut durable) = unbounded_channel();
         let (mut checkpoint, _) = Checkpoint::open(&layout, tickets).unwrap();
-        let boot_of = |checkpoint: &Checkpoint| checkpoint.shared.journal().saved().boot.clone();
+        let boot_of = |checkpoint: &Checkpoint| checkpoint.shared.journal.lock().saved().boot.clone();
 
         assert!(checkpoint.append(boot("1"), Need::Written, 1, Vec::new()));
         assert_eq!(boot_of(&checkpoint).as_deref(), Some("1"));
         assert!(checkpoint.flush_at().is_some());
 
         let shared = Arc::clone(&checkpoint.shared);
-        let busy = shared.journal();
+        let busy = shared.journal.lock();
         assert!(!checkpoint.append(boot("2"), Need::Durable, 2, Vec::new()));
         assert!(checkpoint.flush_at().is_none(), "flushed with the second");
         assert!(!checkpoint.append(boot("3"), Need::Written, 3, Vec::new()));
@@ -377,6 +372,6 @@ mod tests {
         assert!(checkpoint.flush_at().is_none());
         assert!(!checkpoint.append(boot("2"), Need::Durable, 2, Vec::new()));
         assert_eq!(durable.blocking_recv().unwrap().unwrap(), 2);
-        assert!(checkpoint.shared.journal().unsynced().is_none());
+        assert!(checkpoint.shared.journal.lock().unsynced().is_none());
     }
 }

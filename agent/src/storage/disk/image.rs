@@ -8,7 +8,6 @@
 //! A file gets its name, that of its sandbox, when the file system in it is whole; until then it is one of the [`stock`].
 
 pub(super) mod file_system;
-mod place;
 mod shape;
 mod stock;
 mod template;
@@ -19,13 +18,13 @@ use std::fs::{File, OpenOptions};
 use std::io;
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, PoisonError};
 
+use parking_lot::Mutex;
 use proffer_images::checksum;
 
 use self::shape::Shape;
 use self::stock::Stock;
-use super::{BackEnd, Limit, Unusable, is_mounted, is_writable, open_directory, unmount};
+use super::{BackEnd, Limit, Unusable, is_mounted, is_writable, make_plain, open_directory, unmount, with_parents};
 use crate::storage::checkpoint::layout::{NAME_BYTES_MAX, SHARED, TASKS};
 
 const BLOCK_BYTES: u64 = 4096;
@@ -98,6 +97,7 @@ impl Images {
                 }
             }
         }
+        // Older agents also kept directories in the pool.
         let remove = |path: &PathBuf| match std::fs::remove_file(path) {
             Err(error) if error.kind() == io::ErrorKind::IsADirectory => std::fs::remove_dir_all(path),
             removed => removed,
@@ -114,7 +114,7 @@ impl Images {
     }
 
     fn forget_shown(&self, sandbox: &Path) {
-        let mut shown = self.shown.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut shown = self.shown.lock();
         shown.retain(|path| path != sandbox);
     }
 }
@@ -151,7 +151,7 @@ impl BackEnd for Images {
         let prepared = self.stock.take(shape)?;
         let image = self.image(sandbox);
         prepared.name(&image)?;
-        let made = prepared.make_directory(sandbox).and_then(|()| {
+        let made = with_parents(sandbox, || make_plain(sandbox)).and_then(|()| {
             let attached = prepared.attach(sandbox);
             if attached.is_err() {
                 let _ = std::fs::remove_dir(sandbox);
@@ -202,7 +202,7 @@ impl BackEnd for Images {
 
     fn show(&self, sandbox: &Path) -> io::Result<()> {
         // One at a time: it must not be mounted twice.
-        let mut shown = self.shown.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut shown = self.shown.lock();
         if let Some(place) = shown.iter().position(|path| path == sandbox) {
             shown.remove(place);
         }
@@ -242,7 +242,7 @@ impl BackEnd for Images {
 /// An agent that ends in order leaves only those mounted whose containers live.
 impl Drop for Images {
     fn drop(&mut self) {
-        let shown = self.shown.get_mut().unwrap_or_else(PoisonError::into_inner);
+        let shown = self.shown.get_mut();
         for sandbox in shown.drain(..) {
             if let Err(error) = unmount(&sandbox) {
                 tracing::debug!(sandbox = %sandbox.display(), %error, "a sandbox that was shown stays mounted");

@@ -15,9 +15,10 @@ use std::fs::{self, DirBuilder, File, OpenOptions};
 use std::io;
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 use std::time::{Duration, SystemTime};
 
+use parking_lot::{Condvar, Mutex, MutexGuard};
 use proffer_images::checksum;
 
 use super::download::{Downloaded, Version};
@@ -123,7 +124,7 @@ impl Cache {
             state: Mutex::new(state),
             changed: Condvar::new(),
         };
-        cache.make_room(&mut cache.lock(), 0);
+        cache.make_room(&mut cache.state.lock(), 0);
         Ok(cache)
     }
 
@@ -137,12 +138,12 @@ impl Cache {
         fill: impl FnOnce(&mut File, Option<&Version>) -> Result<Option<Downloaded>, String>,
     ) -> Result<Arc<Content>, String> {
         let key = key(uri, checksum);
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         while let Some(flight) = state.under_way.get(&key).cloned() {
             if let Some(result) = self.wait(state, &flight, wanted) {
                 return result;
             }
-            state = self.lock();
+            state = self.state.lock();
         }
         // With a checksum it cannot have become another.
         if checksum.is_some()
@@ -161,7 +162,7 @@ impl Cache {
         if result.is_err() {
             let _ = fs::remove_file(&part);
         }
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         let _ = flight.0.set((result.is_ok() || wanted()).then(|| result.clone()));
         state.under_way.remove(&key);
         self.changed.notify_all();
@@ -170,7 +171,7 @@ impl Cache {
 
     /// Throws away what is damaged, or old.
     pub(super) fn discard(&self, content: &Content) {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         let key = state
             .kept
             .iter()
@@ -188,7 +189,7 @@ impl Cache {
 
     /// What is kept.
     pub(super) fn held(&self) -> Held {
-        let state = self.lock();
+        let state = self.state.lock();
         Held {
             entries: state.kept.len() as u64,
             bytes: state.bytes(),
@@ -209,8 +210,7 @@ impl Cache {
             if !wanted() {
                 return Some(Err("is not wanted any more".into()));
             }
-            let waited = self.changed.wait_timeout(state, LOOK_INTERVAL);
-            state = waited.unwrap_or_else(PoisonError::into_inner).0;
+            self.changed.wait_for(&mut state, LOOK_INTERVAL);
         }
     }
 
@@ -232,7 +232,7 @@ impl Cache {
         let downloaded = fill(&mut file, have.map(|have| &have.note.version))?;
         let Some(downloaded) = downloaded else {
             let _ = fs::remove_file(part);
-            let mut state = self.lock();
+            let mut state = self.state.lock();
             return match state.kept.get_mut(key) {
                 Some(kept) => Ok(kept.used()),
                 // Removed meanwhile, but we still hold it.
@@ -247,7 +247,7 @@ impl Cache {
             bytes: downloaded.bytes,
             version: downloaded.version,
         };
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         self.remove(&mut state, key);
         let transient = !self.make_room(&mut state, note.bytes);
         let content = |path: PathBuf| {
@@ -298,10 +298,6 @@ impl Cache {
                 tracing::warn!(path = %path.display(), %error, "a kept download cannot be removed");
             }
         }
-    }
-
-    fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

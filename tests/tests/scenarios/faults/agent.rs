@@ -18,7 +18,6 @@ pub(super) const RUNNING: &[Place] = &[
     EXITED,
     ACKNOWLEDGED,
     RELEASE_BEFORE_RECORDS,
-    RECORDS_BEFORE_LAID_BY,
 ];
 /// Where it comes when it is started.
 pub(super) const STARTING: &[Place] = &[JOURNAL_BEFORE_RENAME, JOURNAL_RENAMED];

@@ -4,8 +4,9 @@ use std::collections::{BTreeMap, HashMap};
 use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
+
+use parking_lot::{Condvar, Mutex};
 
 use crate::container::isolators::Error;
 use crate::spec::{ContainerId, DeviceUnit};
@@ -48,12 +49,12 @@ impl Holdings {
 
     /// The containers that hold something.
     pub(super) fn containers(&self) -> Vec<ContainerId> {
-        self.held().keys().cloned().collect()
+        self.held.lock().keys().cloned().collect()
     }
 
     /// What a container holds.
     pub(super) fn of(&self, container: &ContainerId) -> Vec<DeviceUnit> {
-        self.held().get(container).cloned().unwrap_or_default()
+        self.held.lock().get(container).cloned().unwrap_or_default()
     }
 
     /// Gives a container as many of each as `wanted` says, and keeps of what it has as much as fits. Written down before it returns.
@@ -63,7 +64,7 @@ impl Holdings {
         wanted: &BTreeMap<String, u64>,
     ) -> Result<Vec<DeviceUnit>, Error> {
         let deadline = Instant::now() + PATIENCE;
-        let mut held = self.held();
+        let mut held = self.held.lock();
         let units = loop {
             match choose(&self.units, &held, container, wanted) {
                 Ok(units) => break units,
@@ -75,8 +76,7 @@ impl Holdings {
                             reason,
                         });
                     }
-                    let waited = self.released.wait_timeout(held, deadline - now);
-                    held = waited.unwrap_or_else(PoisonError::into_inner).0;
+                    self.released.wait_until(&mut held, deadline);
                 }
             }
         };
@@ -97,7 +97,7 @@ impl Holdings {
 
     /// Takes all from a container.
     pub(super) fn release(&self, container: &ContainerId) {
-        let mut held = self.held();
+        let mut held = self.held.lock();
         if held.remove(container).is_some() {
             if let Err(error) = fs::remove_file(self.directory.join(container.as_str())) {
                 tracing::warn!(container_id = %container, %error, "the record of its devices cannot be removed");
@@ -111,10 +111,6 @@ impl Holdings {
         let temporary = self.directory.join(format!(".{container}"));
         fs::write(&temporary, lines)?;
         fs::rename(temporary, self.directory.join(container.as_str()))
-    }
-
-    fn held(&self) -> MutexGuard<'_, HashMap<ContainerId, Vec<DeviceUnit>>> {
-        self.held.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

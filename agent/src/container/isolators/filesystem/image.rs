@@ -4,13 +4,12 @@
 //! sandbox. Paths are then resolved within the image, so none of its links leads out.
 
 use std::ffi::CStr;
-use std::os::fd::AsRawFd;
 use std::path::Path;
 
 use proffer_images::NAMES;
 use proffer_shim::plan::{OWN_SLOT, Step};
 
-use super::{NO_SUID, Overlay};
+use super::NO_SUID;
 use crate::container::isolators::{Error, LaunchPlan, text};
 use crate::spec::{ContainerSpec, ImageRoot};
 
@@ -20,12 +19,10 @@ const IN_ROOT: u64 = 0x10;
 
 /// Makes the writable layer, and adds the steps to stand on it.
 pub(super) fn change_root(container: &ContainerSpec, image: &ImageRoot, plan: &mut LaunchPlan) -> Result<(), Error> {
-    if matches!(plan.overlay, Overlay::Nothing) {
-        image.make_upper(&container.sandbox).map_err(|source| Error::System {
-            attempted: "make the writable layer of the image".into(),
-            source,
-        })?;
-    }
+    image.make_upper(&container.sandbox).map_err(|source| Error::System {
+        attempted: "make the writable layer of the image".into(),
+        source,
+    })?;
     let mut attached = vec![("sys", "sys", true)];
     let names = NAMES.into_iter().filter(|name| Path::new("/").join(name).is_file());
     attached.extend(names.map(|name| (name, name, true)));
@@ -43,16 +40,7 @@ pub(super) fn change_root(container: &ContainerSpec, image: &ImageRoot, plan: &m
             resolve: 0,
         });
     }
-    match &plan.overlay {
-        Overlay::Mounted(mount) => {
-            let mount = format!("/proc/{}/fd/{}", std::process::id(), mount.as_raw_fd());
-            plan.mounts.push(&Step::AttachOpen {
-                mount: &text("image", mount)?,
-                path: &root,
-            });
-        }
-        Overlay::Nothing | Overlay::Upper => mount(container, image, &root, plan)?,
-    }
+    mount(container, image, &root, plan)?;
     plan.mounts.push(&Step::ChangeRoot(&root));
     for (slot, (_, to, read_only)) in (OWN_SLOT..).zip(&attached) {
         plan.mounts.push(&Step::AttachBeneath {

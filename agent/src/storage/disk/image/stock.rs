@@ -13,16 +13,15 @@ use std::os::fd::{AsFd, OwnedFd};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, mpsc};
+use std::sync::{Arc, mpsc};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use rustix::fs::CWD;
 use rustix::mount::{MoveMountFlags, move_mount};
 
-use super::super::{make_plain, with_parents};
 use super::file_system::Keeping;
-use super::place::Place;
 use super::shape::Shape;
 use super::template::Template;
 use super::{file_system, shape};
@@ -96,7 +95,7 @@ impl Stock {
 
     /// Has another one made for one that is in use now, whose file has a name elsewhere and loses that of the stock.
     pub(super) fn refill(&self, shape: Shape, used: Prepared) {
-        let mut filler = self.filler.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut filler = self.filler.lock();
         if filler.is_none() {
             let (orders, incoming) = mpsc::channel();
             let shared = Arc::clone(&self.shared);
@@ -124,8 +123,8 @@ impl Stock {
 impl Drop for Stock {
     fn drop(&mut self) {
         // What is on the shelves goes with them.
-        self.shared.shelves().clear();
-        let filler = self.filler.get_mut().unwrap_or_else(PoisonError::into_inner);
+        self.shared.shelves.lock().clear();
+        let filler = self.filler.get_mut();
         if let Some(Filler { orders, thread }) = filler.take() {
             drop(orders);
             let _ = thread.join();
@@ -134,13 +133,9 @@ impl Drop for Stock {
 }
 
 impl Shared {
-    fn shelves(&self) -> MutexGuard<'_, Vec<Shelf>> {
-        self.shelves.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// What is ready, how to make another, and what makes room: to let go of it takes a while.
     fn ask(&self, shape: Shape) -> (Option<Prepared>, Option<Arc<Template>>, Option<Shelf>) {
-        let mut shelves = self.shelves();
+        let mut shelves = self.shelves.lock();
         let mut shelf = match shelves.iter().position(|shelf| shelf.shape == shape) {
             Some(place) => shelves.remove(place),
             None => Shelf {
@@ -160,7 +155,6 @@ impl Shared {
     /// Makes one, and remembers how.
     fn prepare(&self, shape: Shape, template: Option<Arc<Template>>) -> io::Result<Prepared> {
         let number = self.made.fetch_add(1, Ordering::Relaxed);
-        let place = Place::make(self.directory.join(format!("place.{number}")))?;
         let image = Image(self.directory.join(format!("stock.{number}")));
         let file = OpenOptions::new()
             .read(true)
@@ -179,11 +173,11 @@ impl Shared {
         }
         let (mount, device) = file_system::detached(&file, Keeping::Passing)?;
         shape::limit(mount.as_fd(), device, shape.0.bytes)?;
-        Ok(Prepared { mount, image, place })
+        Ok(Prepared { mount, image })
     }
 
     fn remember(&self, shape: Shape, template: Template) {
-        let mut shelves = self.shelves();
+        let mut shelves = self.shelves.lock();
         if let Some(shelf) = shelves.iter_mut().find(|shelf| shelf.shape == shape) {
             shelf.template = Some(Arc::new(template));
         }
@@ -193,7 +187,7 @@ impl Shared {
     fn fill(&self, shape: Shape) {
         loop {
             let template = {
-                let mut shelves = self.shelves();
+                let mut shelves = self.shelves.lock();
                 let shelf = shelves.iter_mut().find(|shelf| shelf.shape == shape);
                 match shelf.filter(|shelf| shelf.ready.len() < shelf.asked) {
                     Some(shelf) => shelf.template.clone(),
@@ -205,7 +199,7 @@ impl Shared {
                 // Whoever needs one hears why there is none.
                 Err(error) => return tracing::debug!(%error, "a file system cannot be made ahead of need"),
             };
-            let mut shelves = self.shelves();
+            let mut shelves = self.shelves.lock();
             match shelves.iter_mut().find(|shelf| shelf.shape == shape) {
                 Some(shelf) => shelf.ready.push(prepared),
                 None => {
@@ -222,21 +216,12 @@ impl Shared {
 pub(super) struct Prepared {
     mount: OwnedFd,
     image: Image,
-    place: Place,
 }
 
 impl Prepared {
     /// Gives its file another name of the same file system, which must not be taken.
     pub(super) fn name(&self, image: &Path) -> io::Result<()> {
         std::fs::hard_link(&self.image.0, image)
-    }
-
-    /// Makes the directory of a sandbox, and what is missing above it.
-    pub(super) fn make_directory(&self, sandbox: &Path) -> io::Result<()> {
-        if self.place.give(sandbox).is_ok() {
-            return Ok(());
-        }
-        with_parents(sandbox, || make_plain(sandbox))
     }
 
     /// Mounts it at a directory.

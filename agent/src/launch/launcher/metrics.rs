@@ -2,9 +2,9 @@
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Mutex, PoisonError};
 use std::time::Instant;
 
+use parking_lot::Mutex;
 use proffer_http::metrics::Histogram;
 
 use crate::spec::ContainerId;
@@ -39,17 +39,13 @@ impl Launches {
 
     /// A container is ordered.
     pub(crate) fn begin(&self, container: &ContainerId) {
-        let mut begun = self.begun.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut begun = self.begun.lock();
         begun.insert(container.clone(), Instant::now());
     }
 
     /// Its program runs, or it could not be launched.
     pub(crate) fn end(&self, container: &ContainerId, runs: bool) {
-        let begun = self
-            .begun
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .remove(container);
+        let begun = self.begun.lock().remove(container);
         match (begun, runs) {
             (Some(begun), true) => self.times.observe(begun.elapsed()),
             (Some(_), false) => drop(self.failures.fetch_add(1, Ordering::Relaxed)),

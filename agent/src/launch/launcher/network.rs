@@ -3,20 +3,15 @@
 use proffer_errors::with_causes;
 use proffer_network::{DEFAULT, Network, Request};
 use proffer_proto::networks::IF_EXPOSED_LABEL;
-use tokio::sync::mpsc;
 
-use super::{Launcher, failed, invalid};
+use super::{Launch, Launcher, failed, invalid};
 use crate::container::images::Images;
 use crate::container::networks;
 use crate::core::{Input, LaunchFailure, LaunchOrder, Start};
-use crate::event::Event;
 use crate::spec::ContainerId;
 
-/// Who is to be connected, and to what. It is empty in the host's network.
-pub(super) type Wanted<'a> = Vec<(&'a ContainerId, Request)>;
-
-/// The image of the task, if it has one, has to be in use already.
-pub(super) fn wanted<'a>(order: &'a LaunchOrder, images: &Images) -> Result<Wanted<'a>, LaunchFailure> {
+/// Returns the network requests of the container and its pod; empty for the host network. The image must be acquired first.
+fn requests<'a>(order: &'a LaunchOrder, images: &Images) -> Result<Vec<(&'a ContainerId, Request)>, LaunchFailure> {
     let mut wanted = Vec::new();
     if let Some(executor) = &order.executor {
         let resources: Vec<_> = executor.size.parts.iter().map(|part| &part.resources[..]).collect();
@@ -51,7 +46,7 @@ fn is_conditional(order: &LaunchOrder) -> bool {
 }
 
 /// Whether programs connect the container or its pod.
-pub(super) fn is_slow(order: &LaunchOrder) -> bool {
+pub(super) fn uses_plugins(order: &LaunchOrder) -> bool {
     let executor = order
         .executor
         .as_ref()
@@ -60,8 +55,8 @@ pub(super) fn is_slow(order: &LaunchOrder) -> bool {
 }
 
 impl Launcher {
-    pub(super) fn join_networks(&self, wanted: Wanted<'_>) -> Result<(), LaunchFailure> {
-        for (container, request) in wanted {
+    pub(super) fn join_networks(&self, order: &LaunchOrder) -> Result<(), LaunchFailure> {
+        for (container, request) in requests(order, &self.images)? {
             let connected = self.networks.connect(container.as_str(), &request);
             let led = connected.and_then(|_| {
                 let default = request.networks.iter().filter(|network| network.name == DEFAULT);
@@ -83,11 +78,11 @@ impl Launcher {
     }
 
     /// The core says in which networks tasks are.
-    pub(super) fn tell_networks(&self, container: &ContainerId, events: &mpsc::Sender<Event>) {
+    pub(super) fn report_networks(&self, launch: &Launch) {
+        let container = &launch.order.container;
         for container in [Some(container.clone()), container.pod()].into_iter().flatten() {
             if let Some(network) = self.networks.of(container.as_str()) {
-                let joined = Input::Joined(container, networks::infos(&network));
-                let _ = events.blocking_send(Event::Input(joined));
+                launch.report(Input::Joined(container, networks::infos(&network)));
             }
         }
     }

@@ -1,0 +1,255 @@
+//! The builder of a [`ContainerSpec`]. It has no side effects, so checks and exec sessions use it for running containers too.
+
+use std::net::IpAddr;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use proffer_network::Network;
+use proffer_proto::{permissions, v1};
+
+use super::{Launcher, invalid};
+use crate::container::images;
+use crate::core::{FailureKind, LaunchFailure, LaunchOrder, Part, Start};
+use crate::launch::{task_confinement, task_environment, task_spec, task_volumes};
+use crate::spec::{ContainerId, ContainerSpec, JoinedNetwork};
+use crate::storage::checkpoint::layout::{BadId, Layout, SHARED};
+
+/// Where executors reach the agent.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Endpoint {
+    /// `ip:port`.
+    pub(crate) address: String,
+    /// The unix socket, where there is one.
+    pub(crate) socket: Option<PathBuf>,
+}
+
+impl Endpoint {
+    /// The address for a container that is not in the host's network.
+    fn within_network(&self, network: &Network, host: IpAddr) -> String {
+        let port = self.address.rsplit_once(':').map_or("", |(_, port)| port);
+        let mut names = network.joined.iter().map(|joined| joined.name.as_str());
+        match names.any(|name| name == proffer_network::DEFAULT) {
+            true => format!("{}:{port}", proffer_network::HOST_ADDRESS),
+            false => format!("{host}:{port}"),
+        }
+    }
+}
+
+/// How long an executor waits at most before it subscribes again.
+const SUBSCRIPTION_BACKOFF_MAX: Duration = Duration::from_secs(2);
+
+/// The input of [`Launcher::container_spec`].
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct SpecRequest<'a> {
+    pub(crate) container: &'a ContainerId,
+    pub(crate) framework: &'a v1::FrameworkInfo,
+    pub(crate) task: &'a v1::TaskInfo,
+    /// For a custom executor: its own resources and those of its tasks.
+    pub(crate) executor_resources: Option<&'a [Part]>,
+    /// For the launch of a custom executor: its info and authentication token, which go into its environment.
+    pub(crate) executor_login: Option<(&'a v1::ExecutorInfo, &'a str)>,
+}
+
+impl<'a> SpecRequest<'a> {
+    /// Creates the request for a container that runs a single task.
+    pub(crate) fn task(container: &'a ContainerId, framework: &'a v1::FrameworkInfo, task: &'a v1::TaskInfo) -> Self {
+        Self {
+            container,
+            framework,
+            task,
+            executor_resources: None,
+            executor_login: None,
+        }
+    }
+}
+
+impl<'a> From<&'a LaunchOrder> for SpecRequest<'a> {
+    fn from(order: &'a LaunchOrder) -> Self {
+        let mut request = Self::task(&order.container, &order.framework, &order.task);
+        if let Some(executor) = &order.executor
+            && let Start::Executor(token) = &executor.start
+        {
+            request.executor_resources = Some(&executor.size.parts);
+            request.executor_login = Some((&executor.info, token));
+        }
+        request
+    }
+}
+
+impl Launcher {
+    /// Builds a container's spec, without its persistent volumes, from the image and the networks that it has so far.
+    pub(crate) fn container_spec(&self, request: SpecRequest<'_>) -> Result<ContainerSpec, LaunchFailure> {
+        let SpecRequest {
+            container,
+            framework,
+            task,
+            executor_resources,
+            executor_login,
+        } = request;
+        let size = executor_resources
+            .map(|parts| self.total_resources(parts))
+            .transpose()
+            .map_err(invalid)?;
+        let variables = executor_login.map_or_else(Vec::new, |(info, token)| {
+            self.executor_variables(container, info, token)
+        });
+        let config = &self.config;
+        let named = task.command.as_ref().and_then(|command| command.user.as_deref());
+        let image = images::is_one(task.container.as_deref()).then(|| {
+            let known = self.images.of(container);
+            known.unwrap_or_else(|| self.images.provisional())
+        });
+        let (named, user) = match &image {
+            Some(image) => (image.run.user_name.as_str(), image.user()),
+            None => {
+                let named = named.unwrap_or(&framework.user);
+                (named, self.host_user(named)?)
+            }
+        };
+        if user.uid == 0 && !config.allow_root_tasks {
+            return Err(LaunchFailure {
+                kind: FailureKind::Unauthorized,
+                message: "user: tasks may not run as root here; name another user, or start the agent with \
+                          --allow-root-tasks"
+                    .into(),
+            });
+        }
+        if user.uid == 0 && framework.not_as_root() {
+            let (named, principal) = (named.escape_debug(), framework.principal());
+            let word = permissions::shell_word(principal);
+            return Err(LaunchFailure {
+                kind: FailureKind::Unauthorized,
+                message: format!(
+                    "user: `{named}` is root on this host, and tasks of {principal} may not run as root; an administrator can run \
+                     \"proffer access grant {word} --user root\""
+                ),
+            });
+        }
+        let confinement = task_confinement::of(task, &config.policy)?;
+        let volumes = task_volumes::of(task, &config.policy, container.pod().is_some())?;
+        let of_executor = task.executor.as_ref().map(|executor| &executor.resources[..]);
+        let resources = match task.resources.is_empty() {
+            true => of_executor.unwrap_or_default(),
+            false => &task.resources,
+        };
+        let role = task_spec::role(resources, framework);
+        let framework = framework.id.clone().unwrap_or_default().value;
+        let path = sandbox_path(&self.layout, &framework, task, container);
+        let path = path.map_err(|error| invalid(error.to_string()))?;
+        let network = self.own_network(container);
+        let mut addresses = network
+            .iter()
+            .flat_map(|network| &network.joined)
+            .flat_map(|joined| &joined.addresses);
+        let host = task_environment::Host {
+            hostname: &config.hostname,
+            address: addresses.next().copied().unwrap_or(config.address),
+            role,
+            sandbox: &path,
+            user: &user,
+            user_name: named,
+            root_allowed: config.allow_root_tasks,
+            confinement: &confinement,
+            devices: &config.policy.devices,
+            executor_id: task.executor.as_ref().map(|executor| executor.executor_id.as_str()),
+            size: size.as_ref(),
+            more: &variables,
+            volumes: &volumes,
+            image: image.as_deref(),
+        };
+        let mut spec = task_spec::container(container, &framework, task, host).map_err(invalid)?;
+        let hostname = task.container.as_ref().and_then(|container| container.hostname.clone());
+        spec.hostname = hostname.or_else(|| network.as_ref().map(|network| network.hostname.clone()));
+        spec.network = network.map(|network| JoinedNetwork {
+            namespace: network.namespace,
+            files: proffer_network::FILES.map(|file| network.files.join(file)).to_vec(),
+        });
+        if let (Some(pod), Some(executor)) = (container.pod(), &task.executor) {
+            let executor = executor.executor_id.as_str();
+            let sandbox = self.layout.sandbox(&framework, executor, pod.as_str());
+            spec.shared = sandbox.ok().map(|sandbox| sandbox.join(SHARED));
+        }
+        Ok(spec)
+    }
+
+    /// What the Mesos executor API tells executors by their environment.
+    fn executor_variables(
+        &self,
+        container: &ContainerId,
+        info: &v1::ExecutorInfo,
+        token: &str,
+    ) -> Vec<(&'static str, String)> {
+        let address = match self.networks.of(container.as_str()) {
+            Some(network) => self.endpoint.within_network(&network, self.config.address),
+            None => self.endpoint.address.clone(),
+        };
+        let timeouts = &self.config.executors;
+        let grace = info.shutdown_grace_period.map_or(timeouts.shutdown_grace, |grace| {
+            Duration::from_nanos(u64::try_from(grace.nanoseconds).unwrap_or(0))
+        });
+        let mut variables = vec![
+            ("MESOS_AGENT_ENDPOINT", address.clone()),
+            ("MESOS_SLAVE_PID", format!("slave(1)@{address}")),
+            // Executors that know two protocols use the v1 API, the only one that there is.
+            ("MESOS_HTTP_COMMAND_EXECUTOR", "1".into()),
+            ("MESOS_CHECKPOINT", "1".into()),
+            ("MESOS_RECOVERY_TIMEOUT", duration(timeouts.recovery)),
+            ("MESOS_SUBSCRIPTION_BACKOFF_MAX", duration(SUBSCRIPTION_BACKOFF_MAX)),
+            ("MESOS_EXECUTOR_SHUTDOWN_GRACE_PERIOD", duration(grace)),
+            ("MESOS_EXECUTOR_AUTHENTICATION_TOKEN", token.into()),
+        ];
+        if let Some(socket) = &self.endpoint.socket {
+            variables.push(("MESOS_DOMAIN_SOCKET", socket.display().to_string()));
+        }
+        variables
+    }
+}
+
+/// The sandbox of a container, which is within that of its pod where it has one.
+pub(crate) fn sandbox_path(
+    layout: &Layout,
+    framework: &str,
+    task: &v1::TaskInfo,
+    container: &ContainerId,
+) -> Result<PathBuf, BadId> {
+    let id = task.task_id.as_str();
+    match (container.pod(), &task.executor) {
+        (Some(pod), Some(executor)) => layout.task_in_pod(framework, executor.executor_id.as_str(), pod.as_str(), id),
+        _ => layout.sandbox(framework, id, container.as_str()),
+    }
+}
+
+/// As Mesos writes durations: `5secs`. The unit is the largest that gives a whole number.
+fn duration(span: Duration) -> String {
+    const UNITS: [(u128, &str); 8] = [
+        (604_800_000_000_000, "weeks"),
+        (86_400_000_000_000, "days"),
+        (3_600_000_000_000, "hrs"),
+        (60_000_000_000, "mins"),
+        (1_000_000_000, "secs"),
+        (1_000_000, "ms"),
+        (1_000, "us"),
+        (1, "ns"),
+    ];
+    let nanoseconds = span.as_nanos();
+    let whole = UNITS
+        .into_iter()
+        .find(|(unit, _)| nanoseconds >= *unit && nanoseconds.is_multiple_of(*unit));
+    let (unit, name) = whole.unwrap_or((1, "ns"));
+    format!("{}{name}", nanoseconds / unit)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn durations_are_written_as_mesos_does() {
+        let written =
+            [0, 200, 5000, 90_000, 900_000, 5_400_000, 604_800_000].map(|ms| duration(Duration::from_millis(ms)));
+        assert_eq!(
+            written,
+            ["0ns", "200ms", "5secs", "90secs", "15mins", "90mins", "1weeks"]
+        );
+    }
+}

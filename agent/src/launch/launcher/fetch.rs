@@ -1,0 +1,93 @@
+//! The download steps of a launch: the image pull and the artifact fetch.
+
+use std::fs::File;
+use std::path::Path;
+use std::time::{Duration, Instant};
+
+use proffer_proto::v1::command_info::Uri;
+
+use super::{Launch, Launcher, failed, invalid};
+use crate::container::images;
+use crate::core::{Input, LaunchFailure, LaunchOrder};
+use crate::spec::ContainerSpec;
+use crate::storage::{fetcher, sandbox};
+
+/// The delay before the framework gets the first progress update of a pull.
+const PROGRESS_DELAY: Duration = Duration::from_secs(5);
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(15);
+
+pub(super) fn uris(order: &LaunchOrder) -> &[Uri] {
+    order.task.command.as_ref().map_or(&[], |command| &command.uris)
+}
+
+/// Hands a sandbox that [`Launcher::pull_image`] created over to the image's user.
+pub(super) fn chown_sandbox(spec: &ContainerSpec) -> Result<(), LaunchFailure> {
+    sandbox::give(&spec.sandbox, Path::new(fetcher::LOG_FILE), &spec.user).map_err(|error| failed(error.to_string()))
+}
+
+impl Launcher {
+    /// Pulls the task's image and returns the fetch log. The log shows the progress, so the sandbox is created first, from a
+    /// provisional spec.
+    pub(super) fn pull_image(&self, launch: &Launch) -> Result<Option<File>, LaunchFailure> {
+        let order = &*launch.order;
+        let provisional = self.container_spec(order.into())?;
+        self.join_pod(order, &provisional)?;
+        self.create_sandbox(order, &provisional)?;
+        let log = fetcher::open_log(&provisional.sandbox, &provisional.user).ok();
+        let mut progress = fetcher::Progress::new(log.as_ref().and_then(|log| log.try_clone().ok()));
+        progress.of("image");
+        let mut next_update = Instant::now() + PROGRESS_DELAY;
+        let mut on_progress = |text: &str| {
+            progress.say(text);
+            if Instant::now() >= next_update {
+                next_update = Instant::now() + PROGRESS_INTERVAL;
+                launch.report(Input::Preparing(order.container.clone(), format!("image: {text}")));
+            }
+        };
+        let wanted = || !*launch.cancelled.borrow();
+        let pulled = self
+            .images
+            .prepare(&order.container, &order.task, &wanted, &mut on_progress);
+        pulled.map_err(|problem| {
+            progress.say(&problem);
+            failed(problem)
+        })?;
+        progress.say("is there");
+        Ok(log)
+    }
+
+    /// Pins the task's cached image for its container. Idempotent; does nothing for a task without an image.
+    pub(super) fn acquire_image(&self, order: &LaunchOrder) -> Result<(), LaunchFailure> {
+        let container = order.task.container.as_deref();
+        if !images::is_one(container) {
+            return Ok(());
+        }
+        images::request(container.unwrap_or(&Default::default())).map_err(invalid)?;
+        let prepared = self
+            .images
+            .prepare(&order.container, &order.task, &|| true, &mut |_| {});
+        prepared.map_err(failed)
+    }
+
+    /// Fetches the task's URIs into its sandbox. `log` is the fetch log, if the image pull has opened it.
+    pub(super) fn fetch_artifacts(
+        &self,
+        launch: &Launch,
+        spec: &ContainerSpec,
+        log: Option<File>,
+    ) -> Result<(), LaunchFailure> {
+        let uris = uris(&launch.order);
+        if uris.is_empty() {
+            return Ok(());
+        }
+        let task = fetcher::Task {
+            uris,
+            sandbox: &spec.sandbox,
+            user: &spec.user,
+            disk_bytes: spec.resources.disk_bytes,
+            cancelled: launch.cancelled.clone(),
+            log,
+        };
+        self.fetcher.fetch(&task, &launch.runtime).map_err(failed)
+    }
+}

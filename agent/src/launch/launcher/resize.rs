@@ -1,0 +1,55 @@
+//! Resizing of a custom executor's container as its tasks start and finish.
+
+use proffer_errors::with_causes;
+
+use super::Launcher;
+use crate::container::cgroups::Change;
+use crate::container::{containerizer, networks};
+use crate::core::ResizeOrder;
+use crate::launch::task_spec;
+use crate::spec::Resources;
+
+impl Launcher {
+    /// Changes what the container of a custom executor may use; all of it, whatever fails.
+    fn resize(&self, order: &ResizeOrder) -> Result<Change, String> {
+        let sum = self.total_resources(&order.parts)?;
+        if let Some(network) = self.networks.of(order.container.as_str()) {
+            let resources: Vec<_> = order.parts.iter().map(|part| &part.resources[..]).collect();
+            let led = self
+                .networks
+                .lead(order.container.as_str(), &networks::further(&network, &resources));
+            led.map_err(|error| with_causes(&error))?;
+        }
+        let limits = match self.containerizer.update_blocking(&order.container, &sum) {
+            Err(containerizer::Error::UnknownContainer(_)) => return Ok(Change::Whole),
+            result => result.map_err(|error| with_causes(&error)),
+        };
+        let disk = self.resize_disk(order, &sum).map_err(|error| format!("disk: {error}"));
+        match (limits, disk) {
+            (Ok(change), Ok(())) => Ok(change),
+            (Err(limits), Err(disk)) => Err(format!("{limits}; {disk}")),
+            (Err(error), Ok(())) | (Ok(_), Err(error)) => Err(error),
+        }
+    }
+
+    /// Carries an order out, and returns it where it is to be tried again.
+    pub(super) fn try_resize(&self, order: ResizeOrder) -> Option<ResizeOrder> {
+        match self.resize(&order) {
+            Ok(Change::Whole) => None,
+            Ok(Change::Partly) => Some(order),
+            Err(error) => {
+                tracing::warn!(container_id = %order.container, error, "an executor's limits cannot be changed");
+                None
+            }
+        }
+    }
+
+    fn resize_disk(&self, order: &ResizeOrder, sum: &Resources) -> Result<(), String> {
+        let (executor, container) = (&order.executor, order.container.as_str());
+        let sandbox = self.layout.sandbox(&executor.framework, &executor.executor, container);
+        let sandbox = sandbox.map_err(|error| error.to_string())?;
+        let bytes = sum.disk_bytes.unwrap_or(task_spec::EXECUTOR_DISK_BYTES_MIN);
+        // With less than it holds it can write again when it has removed something.
+        self.disk.resize(&sandbox, bytes).map_err(|error| error.to_string())
+    }
+}
