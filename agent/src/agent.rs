@@ -97,7 +97,7 @@ pub enum Error {
     },
     /// The resources are less than what is in use.
     #[error("resources: {0}")]
-    Resources(capacity::TooFew),
+    Resources(capacity::InsufficientResources),
     /// The journal failed while running.
     #[error("the journal failed; tasks run on and are taken over when the agent is started again")]
     Journal(#[from] journal::Error),
@@ -146,7 +146,7 @@ pub async fn run(config: Config, mut stop: mpsc::Receiver<Stop>) -> Result<(), E
     let identity = Identity::open(layout.certificate(), config.join_token.as_deref(), access.clone())?;
     let (containerizer, notes) = Containerizer::open(containerizer::Config {
         runtime_dir: config.runtime_dir.clone(),
-        launcher_dir: layout.launcher(),
+        fallback_shim_dir: layout.launcher(),
         cgroup_root: config.cgroup_root.clone(),
         isolation: config.isolation.clone(),
         pids_max_default: config.pids_max,

@@ -17,7 +17,7 @@ use proffer_units::unix_time;
 use tokio::sync::{mpsc, oneshot};
 
 use crate::core::{
-    Core, Effect, ExecutorCall, FailureKind, Ids, Input, LaunchFailure, LaunchOrder, Refusal, Timestamp,
+    Core, Effect, ExecutorCall, FailureKind, IdGenerator, Input, LaunchFailure, LaunchRequest, Rejection, Timestamp,
 };
 use crate::event::{Event, Stream};
 use crate::faults;
@@ -39,7 +39,7 @@ const RELEASE_PATIENCE: Duration = Duration::from_secs(5);
 #[derive(Default)]
 struct Executors {
     numbers: u64,
-    answers: HashMap<u64, oneshot::Sender<Result<(), Refusal>>>,
+    answers: HashMap<u64, oneshot::Sender<Result<(), Rejection>>>,
     streams: HashMap<u64, mpsc::Sender<v1::executor::Event>>,
     /// How many changes of limits were begun, and made.
     resizes: (u64, u64),
@@ -79,7 +79,7 @@ impl Driver {
         clock: Clock,
     ) -> Self {
         let (layout, mut sandboxes) = (&launcher.layout, HashMap::new());
-        let tasks = core.tasks().filter(|(_, task)| task.is_alive() && !task.is_entrusted());
+        let tasks = core.tasks().filter(|(_, task)| task.is_alive() && !task.is_delegated());
         for (name, task) in tasks {
             if let Ok(path) = launcher::sandbox_path(layout, &name.framework, &task.info, &task.container) {
                 sandboxes.insert(task.container.clone(), Sandbox::new(path, &task.info.resources));
@@ -336,7 +336,7 @@ impl Driver {
                 }
             }
             Effect::Check(order) => checks::run(&self.launcher, order, &self.events),
-            Effect::Abandon(container) => self.cancel(container),
+            Effect::CancelLaunch(container) => self.abandon(container),
             Effect::Release(container) => {
                 let sandbox = self.sandboxes.remove(&container).map(|sandbox| sandbox.path);
                 self.releases.push(Ended::Container(container), sandbox);
@@ -349,8 +349,8 @@ impl Driver {
                 self.executors.resizes.0 += 1;
                 self.resizes.push(*order);
             }
-            Effect::LayOut(wanted) => self.layouts.push(wanted),
-            Effect::Answer(request, result) => {
+            Effect::ApplyVolumes(wanted) => self.layouts.push(wanted),
+            Effect::Respond(request, result) => {
                 if result.is_err() {
                     self.executors.streams.remove(&request);
                 }
@@ -358,7 +358,7 @@ impl Driver {
                     let _ = answer.send(result);
                 }
             }
-            Effect::Tell(..) | Effect::CloseExecutor(_) => {
+            Effect::SendToExecutor(..) | Effect::CloseExecutor(_) => {
                 let (begun, made) = self.executors.resizes;
                 match begun == made {
                     true => self.tell(effect),
@@ -379,7 +379,7 @@ impl Driver {
     fn tell(&mut self, effect: Effect) {
         let streams = &mut self.executors.streams;
         match effect {
-            Effect::Tell(stream, event) => {
+            Effect::SendToExecutor(stream, event) => {
                 if let Some(events) = streams.get(&stream)
                     && events.try_send(*event).is_err()
                 {
@@ -393,7 +393,7 @@ impl Driver {
     }
 
     /// Begins a launch, whose program is started when the gate opens.
-    fn launch(&mut self, order: Box<LaunchOrder>, gate: oneshot::Receiver<()>) {
+    fn launch(&mut self, order: Box<LaunchRequest>, gate: oneshot::Receiver<()>) {
         let Some((order, gate)) = self.full_disk.admit((order, gate)) else {
             return;
         };
@@ -453,7 +453,7 @@ impl Driver {
     /// Numbers a call, and the stream that it opens. The end of a stream is an input too.
     fn executor_request(
         &mut self,
-        answer: oneshot::Sender<Result<(), Refusal>>,
+        answer: oneshot::Sender<Result<(), Rejection>>,
         events: Option<mpsc::Sender<v1::executor::Event>>,
     ) -> (u64, Option<u64>) {
         self.executors.numbers += 1;
@@ -511,7 +511,7 @@ impl Clock {
 #[derive(Debug)]
 pub(crate) struct RandomIds;
 
-impl Ids for RandomIds {
+impl IdGenerator for RandomIds {
     fn update(&mut self) -> [u8; 16] {
         uuid::Uuid::new_v4().into_bytes()
     }

@@ -4,7 +4,7 @@ use proffer_proto::link::AgentMessage;
 use proffer_proto::v1;
 use tokio::sync::{mpsc, oneshot};
 
-use crate::core::{Core, Input, Refusal};
+use crate::core::{Core, Input, Rejection};
 use crate::spec::ContainerId;
 
 /// What the loop is told.
@@ -18,7 +18,7 @@ pub(crate) enum Event {
         /// The container whose program calls, if that matters and the kernel knows.
         container: Option<ContainerId>,
         call: Box<v1::executor::Call>,
-        answer: oneshot::Sender<Result<(), Refusal>>,
+        answer: oneshot::Sender<Result<(), Rejection>>,
         events: Option<mpsc::Sender<v1::executor::Event>>,
     },
     /// The oldest change of an executor's limits under way was made.

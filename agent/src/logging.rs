@@ -69,7 +69,7 @@ pub(crate) fn start(args: &Args) {
 
 /// The level now.
 pub(crate) fn level() -> u32 {
-    LOG.get().map_or(0, |log| log.level().now)
+    LOG.get().map_or(0, |log| log.level.lock().now)
 }
 
 /// Sets the level for some time; whether that is the agent's to do.
@@ -80,7 +80,7 @@ pub(crate) fn set_level(level: u32, duration: Duration) -> bool {
     tracing::info!(level, seconds = duration.as_secs_f64(), "the logging level was changed");
     tokio::spawn(async move {
         tokio::time::sleep(duration).await;
-        let is_latest = log.level().changes == change;
+        let is_latest = log.level.lock().changes == change;
         if is_latest && log.change(0).is_some() {
             tracing::info!("the logging level is that of the settings again");
         }

@@ -1,4 +1,4 @@
-//! What a container is made from, and what is heard of it: plain values, checkpointed with serde.
+//! The container spec and related plain data types: resources, volumes, policy, exit status and usage.
 
 pub mod output_labels;
 
@@ -11,17 +11,17 @@ use proffer_images::{Ids, Upper};
 use proffer_proto::v1::capability_info::Capability;
 use serde::{Deserialize, Serialize};
 
-/// The name of a container: 1 to 128 characters of `[A-Za-z0-9._-]`, with no dot at an end or beside another; it names directories
-/// and cgroups. One with a dot is nested: `pod.task` is in the pod `pod`.
+/// A container ID: 1 to 128 characters of `[A-Za-z0-9._-]`, without leading, trailing or consecutive dots. It names
+/// directories and cgroups. A dot marks nesting: `pod.task` is in the pod `pod`.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct ContainerId(pub String);
 
 impl ContainerId {
-    /// The longest name.
+    /// The maximum length.
     pub const LENGTH_MAX: usize = 128;
 
-    /// Whether the name is safe to be used as one component of a path.
+    /// Returns true if the ID is safe to use as a path component.
     pub fn is_valid(&self) -> bool {
         let name = self.0.as_bytes();
         name.len() <= Self::LENGTH_MAX
@@ -31,23 +31,23 @@ impl ContainerId {
                 .all(|byte| byte.is_ascii_alphanumeric() || matches!(byte, b'.' | b'_' | b'-'))
     }
 
-    /// The pod that the container is nested in: what is before the last dot.
+    /// Returns the enclosing pod: the part before the last dot.
     pub fn pod(&self) -> Option<ContainerId> {
         self.0.rsplit_once('.').map(|(pod, _)| ContainerId(pod.to_owned()))
     }
 
-    /// Its cgroup below our own: that of one in a pod is within the pod's.
+    /// Returns its cgroup, relative to the agent's root cgroup. A pod's containers are nested in the pod's cgroup.
     pub(crate) fn cgroup(&self) -> String {
         self.0.replace('.', "/")
     }
 
-    /// The container of a cgroup below our own; none for our own, and for names that no container has.
+    /// The inverse of [`Self::cgroup`]. Returns `None` if the path is not a valid container ID.
     pub(crate) fn from_cgroup(path: &Path) -> Option<ContainerId> {
         let id = ContainerId(path.to_str()?.replace('/', "."));
         id.is_valid().then_some(id)
     }
 
-    /// As the v1 API writes it.
+    /// Converts the ID to its v1 API form.
     pub fn to_wire(&self) -> proffer_proto::v1::ContainerId {
         let (pod, own) = match self.0.rsplit_once('.') {
             Some((pod, own)) => (Some(pod), own),
@@ -59,7 +59,7 @@ impl ContainerId {
         }
     }
 
-    /// The name as text.
+    /// Returns the ID as a string.
     pub fn as_str(&self) -> &str {
         &self.0
     }
@@ -71,7 +71,7 @@ impl fmt::Display for ContainerId {
     }
 }
 
-/// Whom the container's processes run as.
+/// The credentials of a container's processes.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct User {
     /// The user id.
@@ -82,27 +82,27 @@ pub struct User {
     pub groups: Vec<u32>,
 }
 
-/// A revocable CPU weighs so many times less than another; about as much less as with Mesos (10 shares for 1024).
-const REVOCABLE_WEIGHS_LESS: u64 = 100;
+/// A revocable CPU gets this fraction of the normal weight, about as in Mesos (10 shares instead of 1024).
+const REVOCABLE_WEIGHT_DIVISOR: u64 = 100;
 
-/// How far a resource may be used.
+/// The upper limit of a resource.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Limit {
-    /// As much as was requested.
+    /// Equal to the request.
     #[default]
     Requested,
     /// Up to this amount, in the unit of the request.
     At(u64),
-    /// Without a limit of the container's own.
+    /// No limit at the container level.
     Unlimited,
 }
 
-/// What a container may use.
+/// A container's resource requests and limits.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Resources {
     /// CPU in thousandths of one: weight and, unless `cpus_limit` says otherwise, quota.
     pub cpus_thousandths: u64,
-    /// What of that is revocable. It weighs next to nothing: who has it gets what the others leave.
+    /// The revocable part of the CPUs. It has almost no weight, so it gets only idle time.
     #[serde(default)]
     pub cpus_revocable_thousandths: u64,
     /// The quota, in thousandths of a CPU.
@@ -111,122 +111,123 @@ pub struct Resources {
     pub memory_bytes: u64,
     /// The hard limit, in bytes.
     pub memory_limit: Limit,
-    /// How many processes and threads may live at once; none for the agent's default.
+    /// The limit on processes and threads; `None` for the agent's default.
     pub pids_max: Option<u64>,
-    /// How much the sandbox may hold; none for no limit of the container's own.
+    /// The sandbox's disk quota, if any.
     #[serde(default)]
     pub disk_bytes: Option<u64>,
     /// The ports that may be bound, both ends included.
     pub ports: Vec<RangeInclusive<u16>>,
-    /// How many devices of each resource's it is given.
+    /// The number of devices to assign, by resource name.
     #[serde(default)]
     pub devices: BTreeMap<String, u64>,
 }
 
 impl Resources {
-    /// By how much the container weighs among those that compete, in thousandths of a CPU.
+    /// Returns the container's scheduling weight, in thousandths of a CPU.
     pub fn weight_thousandths(&self) -> u64 {
         let firm = self.cpus_thousandths.saturating_sub(self.cpus_revocable_thousandths);
-        firm + self.cpus_revocable_thousandths / REVOCABLE_WEIGHS_LESS
+        firm + self.cpus_revocable_thousandths / REVOCABLE_WEIGHT_DIVISOR
     }
 }
 
-/// What a container's standard input is.
+/// A container's standard input.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ContainerInput {
-    /// Empty.
+    /// `/dev/null`.
     #[default]
     Empty,
-    /// A pipe to which agents can attach.
+    /// A pipe that the agent can attach to.
     Pipe,
-    /// A terminal of this size to which agents can attach; it is the output too, which also goes to the file `stdout`.
+    /// A terminal of this size that the agent can attach to. Its output also goes to the file `stdout`.
     Terminal(WindowSize),
 }
 
-/// How big a terminal is, in characters.
+/// The size of a terminal, in characters.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct WindowSize {
-    /// Lines.
+    /// The height.
     pub rows: u16,
-    /// Characters a line.
+    /// The width.
     pub columns: u16,
 }
 
-/// Everything that is needed to start a container.
+/// The complete description of a container to launch.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ContainerSpec {
-    /// Its name.
+    /// Its ID.
     pub id: ContainerId,
-    /// The program and its arguments, resolved: a shell command is `["/bin/sh", "-c", value]`. A program without a `/` is
-    /// looked for in the `PATH` of `environment`. The first element is both the file and `argv[0]`.
+    /// The program and its arguments; a shell command is `["/bin/sh", "-c", value]`. A program without a `/` is
+    /// searched in the `PATH` of `environment`. The first element is both the file and `argv[0]`.
     pub argv: Vec<String>,
     /// The whole environment; nothing is inherited from the agent.
     pub environment: Vec<(String, String)>,
-    /// Whom it runs as.
+    /// The user to run as.
     pub user: User,
-    /// Whether the operator lets it run as uid 0; a spec with uid 0 and without it is refused.
+    /// True if the operator allows uid 0. Otherwise a spec with uid 0 is rejected.
     pub root_allowed: bool,
-    /// The working directory, absolute; exists and is owned by the user. `stdout` and `stderr` are appended to in it.
+    /// The absolute path of the sandbox. It must exist and belong to the user. `stdout` and `stderr` are appended to
+    /// files in it.
     pub sandbox: PathBuf,
-    /// What it may use. Of a container in a pod, which limits the sum, the ports are the pod's.
+    /// Its requests and limits. In a pod, the pod limits the total and owns the ports.
     pub resources: Resources,
-    /// What of the usual confinement it asks to be otherwise.
+    /// Its requested deviations from the default confinement.
     #[serde(default)]
     pub confinement: Confinement,
     /// Its standard input.
     pub input: ContainerInput,
-    /// Whether its output waits for a reader's acknowledgements.
+    /// True if its output is subject to backpressure from a reader's acknowledgements.
     #[serde(default)]
     pub attached: bool,
     /// The directory that it shares with the other tasks of its pod; none outside a pod.
     #[serde(default)]
     pub shared: Option<PathBuf>,
-    /// What is mounted, in this order.
+    /// The volumes to mount.
     #[serde(default)]
     pub volumes: Vec<Volume>,
-    /// Its name, where it has another than the host.
+    /// Its hostname, if it differs from the host's.
     #[serde(default)]
     pub hostname: Option<String>,
-    /// The network that it joins; none for the host's.
+    /// The network that it joins; `None` for the host network.
     #[serde(default)]
     pub network: Option<JoinedNetwork>,
-    /// The image that it sees in place of the host's files.
+    /// The image to use as its root file system.
     #[serde(default)]
     pub image: Option<ImageRoot>,
 }
 
-/// The files of an image, as the root of a container. What changes in them goes with the sandbox.
+/// An image as a container's root file system. Changes are stored in the sandbox.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ImageRoot {
     /// The directory of the layers.
     pub directory: PathBuf,
-    /// Their names in it, uppermost first.
+    /// The layers' names in that directory, topmost first.
     pub layers: Vec<String>,
-    /// Where the program begins.
+    /// The program's working directory.
     pub working_directory: PathBuf,
-    /// The layers are known to have that, and the usual places to mount something on.
+    /// True if the layers are known to contain the working directory and the standard mount points.
     #[serde(default)]
     pub has_places: bool,
-    /// The host's numbers for its users; none where they are the same.
+    /// The host's ID range for the image's users; `None` without a user namespace.
     pub ids: Option<Ids>,
-    /// Whether the program is process 1 of a pid namespace.
+    /// True if the program is process 1 of a pid namespace.
     #[serde(default)]
     pub is_pid_1: bool,
 }
 
 impl ImageRoot {
-    /// Where the container finds its sandbox.
+    /// The sandbox's path inside the container.
     pub const SANDBOX: &str = "/mnt/mesos/sandbox";
-    /// The directory of the sandbox that holds what changes, and that only root can enter.
+    /// The sandbox directory that holds the writable layer. Only root can enter it.
     pub const OWN: &str = ".image";
 
-    /// The writable layer, in a sandbox.
+    /// Returns the writable layer in a sandbox.
     pub(crate) fn upper(&self, sandbox: &Path) -> Upper {
         let layers = self.layers.iter().map(|name| self.directory.join(name));
         Upper::new(&sandbox.join(Self::OWN), layers, self.ids)
     }
 
-    /// Makes the writable layer, with the places that the image lacks.
+    /// Creates the writable layer, with the mount points that the image lacks.
     pub(crate) fn make_upper(&self, sandbox: &Path) -> std::io::Result<()> {
         let upper = self.upper(sandbox);
         upper.make()?;
@@ -236,7 +237,7 @@ impl ImageRoot {
         }
     }
 
-    /// The number that one of the host's has in the image; the same where it is none of the image's.
+    /// Maps a host ID to the ID inside the image. IDs outside the range are unchanged.
     pub(crate) fn inner_id(&self, id: u32) -> u32 {
         let inner = self
             .ids
@@ -246,7 +247,7 @@ impl ImageRoot {
 }
 
 impl ContainerSpec {
-    /// Where its program finds the sandbox.
+    /// Returns the sandbox's path inside the container.
     pub(crate) fn inner_sandbox(&self) -> &Path {
         match self.image {
             Some(_) => Path::new(ImageRoot::SANDBOX),
@@ -254,66 +255,65 @@ impl ContainerSpec {
         }
     }
 
-    /// Where its program begins.
     pub(crate) fn working_directory(&self) -> &Path {
         self.image
             .as_ref()
             .map_or(&self.sandbox, |image| &image.working_directory)
     }
 
-    /// The host's numbers for its users, where they are others than in the container.
+    /// Returns the host's ID range for the container's user namespace, if it has one.
     pub(crate) fn ids(&self) -> Option<Ids> {
         self.image.as_ref()?.ids
     }
 
-    /// Whether the program starts as root in the user namespace of images, and so can switch users.
+    /// Returns true if the program starts as root in the user namespace of images, and so can switch users.
     pub(crate) fn is_image_root(&self) -> bool {
         self.ids().is_some_and(|ids| ids.first == self.user.uid)
     }
 
-    /// The uid and gid as the program sees them.
+    /// Returns the uid and gid as the program sees them.
     pub(crate) fn inner_owner(&self) -> (u32, u32) {
         let inner = |id: u32| self.image.as_ref().map_or(id, |image| image.inner_id(id));
         (inner(self.user.uid), inner(self.user.gid))
     }
 }
 
-/// A network that is there when a container is started.
+/// An existing network namespace for a container to join.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct JoinedNetwork {
-    /// Where its namespace is found.
+    /// The path of the namespace.
     pub namespace: PathBuf,
-    /// Files that belong over those of the same names in `/etc`.
+    /// Files to mount over their namesakes in `/etc`.
     pub files: Vec<PathBuf>,
 }
 
-/// What is mounted in a container.
+/// A mount in a container.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Volume {
-    /// Where it comes from.
+    /// The source.
     pub source: VolumeSource,
-    /// Where it goes: in the sandbox, where it is made, or an absolute path that is there. Without `.` and `..`.
+    /// The mount point, without `.` or `..`: a path in the sandbox, which is created, or an existing absolute path.
     pub target: PathBuf,
-    /// Whether nothing in it can be changed.
+    /// True for a read-only mount.
     pub read_only: bool,
 }
 
-/// Where a volume comes from.
+/// The source of a volume.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum VolumeSource {
-    /// The host: a path below what the operator allows.
+    /// A host path under a directory that the operator allows.
     Host {
-        /// What the operator allows, absolute.
+        /// The allowed directory, absolute.
         allowed: PathBuf,
         /// The path below it.
         path: PathBuf,
     },
-    /// A directory of the sandbox, made where it is not there.
+    /// A directory in the sandbox, created if missing.
     Sandbox {
         /// The path below the sandbox.
         path: PathBuf,
     },
-    /// A directory of its pod's sandbox, which all tasks of the pod may have.
+    /// A directory in the pod's sandbox, which all its tasks may mount.
     Pod {
         /// The path below the pod's sandbox.
         path: PathBuf,
@@ -327,18 +327,18 @@ pub enum VolumeSource {
     Secret(SecretBytes),
 }
 
-/// Bytes that are not shown.
+/// Bytes that `Debug` redacts.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct SecretBytes(Vec<u8>);
 
 impl SecretBytes {
-    /// Hides them.
+    /// Wraps a secret.
     pub fn new(bytes: Vec<u8>) -> Self {
         SecretBytes(bytes)
     }
 
-    /// For who writes them where they belong.
+    /// Exposes the secret.
     pub fn bytes(&self) -> &[u8] {
         &self.0
     }
@@ -350,20 +350,20 @@ impl fmt::Debug for SecretBytes {
     }
 }
 
-/// What a container asks for of its privileges, and its resource limits.
+/// The privileges and resource limits that a container requests.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Confinement {
-    /// Resource limits other than the agent's own.
+    /// The limits that override the agent's own.
     pub rlimits: Vec<ResourceLimit>,
-    /// The capabilities that the program has, a bit each.
+    /// The mask of effective capabilities.
     pub effective: u64,
-    /// Further ones that programs of it could gain.
+    /// The mask of additional capabilities in the bounding set.
     pub bounding: u64,
-    /// Whether system calls are not filtered.
+    /// True to disable seccomp.
     pub unconfined: bool,
 }
 
-/// A resource limit of a process; `u64::MAX` is none.
+/// A `setrlimit(2)` limit; `u64::MAX` means unlimited.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ResourceLimit {
     /// `RLIMIT_*`.
@@ -374,42 +374,43 @@ pub struct ResourceLimit {
     pub hard: u64,
 }
 
-/// How much of a container's output is kept.
+/// The limits of a container's log rotation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LogLimits {
-    /// What standard output, and standard error, may take altogether, in bytes.
+    /// The total size of each stream's files, in bytes.
     pub bytes_max: u64,
-    /// Into how many files each is divided; the oldest is removed when a new one is begun.
+    /// The number of files per stream. The oldest is removed when a new one starts.
     pub files: u32,
 }
 
-/// What the operator lets containers do.
+/// The operator's security policy for containers.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Policy {
-    /// Whether the operator named the isolators: what cannot be enforced is then refused, and otherwise some of it only warned of.
+    /// True if the operator named the isolators. An unavailable optional isolator is then an error instead of a
+    /// warning.
     pub named: bool,
-    /// The capabilities that containers may ask for, a bit each.
+    /// The mask of capabilities that containers may request.
     pub capabilities: u64,
-    /// Whether containers may ask not to have their system calls filtered.
+    /// True if containers may disable seccomp.
     pub unconfined: bool,
-    /// What containers may change of the host's files, as far as permissions let them.
+    /// Host paths that containers may write to, subject to file permissions.
     pub writable: Vec<PathBuf>,
-    /// What of the host's files containers may mount, with all below it.
+    /// Host directories under which containers may mount volumes.
     pub host_volumes: Vec<PathBuf>,
     /// The parent of all sandboxes, if a container sees only its own sandbox or its pod's there.
     pub hidden_sandboxes: Option<PathBuf>,
-    /// The devices that are handed out.
+    /// The devices to assign to containers.
     pub devices: Vec<DeviceUnit>,
-    /// How much each container may read from and write to devices.
+    /// The I/O rate limits of each container.
     pub io_max: Vec<IoMax>,
 }
 
-/// A device that is given to one container at a time.
+/// A device that is assigned to one container at a time.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct DeviceUnit {
-    /// The resource of which it is one.
+    /// The name of its resource.
     pub resource: String,
-    /// Its nodes; others may have some of them too.
+    /// Its nodes. Several units may share a node.
     pub nodes: Vec<PathBuf>,
 }
 
@@ -421,23 +422,23 @@ impl fmt::Display for DeviceUnit {
     }
 }
 
-/// How much a container may read from and write to a block device, a second.
+/// A container's I/O limits on one block device, per second.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct IoMax {
     /// `major:minor`.
     pub device: String,
-    /// Bytes.
+    /// Bytes read.
     pub read_bytes: Option<u64>,
-    /// Bytes.
+    /// Bytes written.
     pub write_bytes: Option<u64>,
-    /// Operations.
+    /// Read operations.
     pub read_operations: Option<u64>,
-    /// Operations.
+    /// Write operations.
     pub write_operations: Option<u64>,
 }
 
 impl Policy {
-    /// The names of capabilities, for people.
+    /// Formats a capability mask as a list of names.
     pub fn names(capabilities: u64) -> String {
         let present = (0..64).filter(|number| capabilities >> number & 1 == 1);
         let names: Vec<_> = present.map(capability_name).collect();
@@ -456,7 +457,7 @@ fn capability_name(number: i32) -> String {
     }
 }
 
-/// The v1 API counts capabilities from here.
+/// The offset of capability numbers in the v1 API.
 pub(crate) const CAPABILITY_ENUM_BASE: i32 = 1000;
 
 /// A container whose program has been executed.
@@ -471,39 +472,39 @@ pub struct Launched {
 /// An out-of-memory kill inside a container's own limit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Oom {
-    /// The hard limit when the container ended.
+    /// The hard limit at the time of the kill.
     pub limit_bytes: u64,
-    /// The most memory it had used.
+    /// The peak usage.
     pub used_bytes: u64,
 }
 
-/// How a container ended.
+/// The exit status of a container.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Exit {
-    /// The exit code of the main process, when it exited by itself.
+    /// The exit code of the main process, if it exited normally.
     pub code: Option<i32>,
-    /// The signal that ended the main process.
+    /// The signal that terminated the main process.
     pub signal: Option<i32>,
-    /// Set when the kernel killed as this container had reached its memory limit.
+    /// Set if the container was killed for reaching its memory limit.
     pub oom: Option<Oom>,
-    /// Whether the kernel killed in this container for want of memory outside: the host's, or its pod's.
+    /// True if the OOM killer hit this container because the host or the pod ran out of memory.
     #[serde(default)]
     pub is_oom_outside: bool,
-    /// The most memory used, where the kernel says.
+    /// The peak memory usage, if the kernel reports it.
     pub memory_peak_bytes: Option<u64>,
-    /// CPU time used, in microseconds, where the kernel says.
+    /// The CPU time in microseconds, if the kernel reports it.
     pub cpu_usec: Option<u64>,
-    /// Output that was stored; only of an attached container.
+    /// The size of the stored output; only for an attached container.
     pub output_bytes: Option<u64>,
     /// Output that could not be stored, if any.
     pub output_lost_bytes: Option<u64>,
-    /// The supervising shim died before it could say how the container ended; the kernel killed the container with it. Neither
-    /// `code` nor `signal` is set then.
+    /// True if the supervisor died before it reported the exit, which killed the container. `code` and `signal` are
+    /// then unset.
     pub lost: bool,
 }
 
 impl Exit {
-    /// How the main process ended, as `waitpid` tells it; none when nobody knows.
+    /// Returns the status as `waitpid` encodes it, if it is known.
     pub(crate) fn wait_status(&self) -> Option<i32> {
         match (self.code, self.signal) {
             (Some(code), _) => Some(code << 8),
@@ -512,30 +513,30 @@ impl Exit {
     }
 }
 
-/// A container as it was found after a restart of the agent.
+/// The state of a container after an agent restart.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Recovered {
-    /// Still running, and re-adopted.
+    /// It is still running.
     Running {
         /// The main process.
         pid: u32,
     },
-    /// Ended meanwhile.
+    /// It exited while the agent was down.
     Exited(Exit),
-    /// Nothing is known: it was never started (and will not be), or the machine was rebooted.
+    /// It was never started (and will not be), or the machine was rebooted.
     Unknown,
 }
 
-/// What a container uses now. A figure is missing where the host does not count it.
+/// A container's resource usage. A field is `None` if the host does not account it.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Usage {
     /// CPU time in user mode, microseconds.
     pub cpu_user_usec: Option<u64>,
     /// CPU time in the kernel, microseconds.
     pub cpu_system_usec: Option<u64>,
-    /// CPU time altogether, microseconds.
+    /// Total CPU time, microseconds.
     pub cpu_usec: Option<u64>,
-    /// Quota periods that have passed.
+    /// Elapsed quota periods.
     pub cpu_periods: Option<u64>,
     /// Quota periods in which it was throttled.
     pub cpu_periods_throttled: Option<u64>,
@@ -547,7 +548,7 @@ pub struct Usage {
     pub memory_anon_bytes: Option<u64>,
     /// Page cache.
     pub memory_file_bytes: Option<u64>,
-    /// The most memory charged so far.
+    /// The peak of charged memory.
     pub memory_peak_bytes: Option<u64>,
     /// The hard limit.
     pub memory_limit_bytes: Option<u64>,
@@ -559,7 +560,7 @@ pub struct Usage {
     pub memory_swap_bytes: Option<u64>,
     /// Processes.
     pub processes: Option<u64>,
-    /// Threads, of which each process has at least one: what `pids_max` limits.
+    /// Threads, which is what `pids_max` limits.
     pub pids: Option<u64>,
     /// Bytes read from disks.
     pub io_read_bytes: Option<u64>,
@@ -577,35 +578,35 @@ pub struct Usage {
     pub network_sent_bytes: Option<u64>,
     /// Packets sent.
     pub network_sent_packets: Option<u64>,
-    /// Waiting for CPU.
+    /// Stalls on CPU.
     pub cpu_pressure: Option<Pressure>,
-    /// Waiting for memory.
+    /// Stalls on memory.
     pub memory_pressure: Option<Pressure>,
-    /// Waiting for disks.
+    /// Stalls on I/O.
     pub io_pressure: Option<Pressure>,
 }
 
-/// How much of the time processes stood still for want of a resource.
+/// Pressure stall information (PSI): the time that processes waited for a resource.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Pressure {
-    /// Of the last ten seconds, some of them.
+    /// The share of the last ten seconds in which some processes stalled.
     pub some_percent: f64,
-    /// Of the last ten seconds, all of them.
+    /// The share of the last ten seconds in which all processes stalled.
     pub full_percent: f64,
-    /// Since the start, some of them, in microseconds.
+    /// The total time in which some processes stalled, in microseconds.
     pub some_usec: u64,
-    /// Since the start, all of them, in microseconds.
+    /// The total time in which all processes stalled, in microseconds.
     pub full_usec: u64,
 }
 
-/// What enforces one dimension of isolation on this host.
+/// A report on how one isolator is enforced on this host.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct EnforcementNote {
     /// The isolator's name.
     pub isolator: &'static str,
-    /// What enforces it, or what is missing, in a sentence for the operator.
+    /// The mechanism, or what is missing, for the operator.
     pub text: String,
-    /// Whether the dimension is enforced in full. False is a loud warning.
+    /// True if it is fully enforced. Otherwise the agent logs a warning.
     pub enforced: bool,
 }
 

@@ -27,8 +27,8 @@ use tonic::Status;
 use crate::auth::access::Access;
 use crate::auth::caller::Caller;
 use crate::container::containerizer::Containerizer;
-use crate::core::Refusal;
-use crate::core::executors::RefusalKind;
+use crate::core::Rejection;
+use crate::core::executors::RejectionKind;
 use crate::event;
 use crate::spec::ContainerId;
 
@@ -138,7 +138,7 @@ fn with_heartbeats(received: mpsc::Receiver<Event>) -> impl Stream<Item = Event>
 
 /// Why a call is not carried out.
 enum Failure {
-    Refused(Refusal),
+    Refused(Rejection),
     /// The caller is in no container.
     Outside,
     Stopping,
@@ -147,10 +147,10 @@ enum Failure {
 impl From<Failure> for Status {
     fn from(failure: Failure) -> Self {
         match failure {
-            Failure::Refused(Refusal { kind, message }) => match kind {
-                RefusalKind::Unauthenticated => Status::unauthenticated(message),
-                RefusalKind::NotSubscribed => Status::failed_precondition(message),
-                RefusalKind::Invalid => Status::invalid_argument(message),
+            Failure::Refused(Rejection { kind, message }) => match kind {
+                RejectionKind::Unauthenticated => Status::unauthenticated(message),
+                RejectionKind::NotSubscribed => Status::failed_precondition(message),
+                RejectionKind::Invalid => Status::invalid_argument(message),
             },
             Failure::Outside => Status::permission_denied(OUTSIDE),
             Failure::Stopping => Status::unavailable("the agent stops"),
@@ -161,10 +161,10 @@ impl From<Failure> for Status {
 impl IntoResponse for Failure {
     fn into_response(self) -> Response {
         let (status, message) = match self {
-            Failure::Refused(Refusal { kind, message }) => match kind {
-                RefusalKind::Unauthenticated => (StatusCode::UNAUTHORIZED, message),
-                RefusalKind::NotSubscribed => (StatusCode::FORBIDDEN, message),
-                RefusalKind::Invalid => (StatusCode::BAD_REQUEST, message),
+            Failure::Refused(Rejection { kind, message }) => match kind {
+                RejectionKind::Unauthenticated => (StatusCode::UNAUTHORIZED, message),
+                RejectionKind::NotSubscribed => (StatusCode::FORBIDDEN, message),
+                RejectionKind::Invalid => (StatusCode::BAD_REQUEST, message),
             },
             Failure::Outside => (StatusCode::FORBIDDEN, OUTSIDE.into()),
             Failure::Stopping => (StatusCode::SERVICE_UNAVAILABLE, "the agent stops".into()),

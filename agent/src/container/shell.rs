@@ -1,4 +1,4 @@
-//! What a command runs by: itself, or a shell.
+//! The command line of a `CommandInfo`, and the choice of shell.
 
 use std::path::Path;
 
@@ -8,10 +8,10 @@ use crate::container::images;
 use crate::spec::ContainerSpec;
 
 const SHELL: &str = "/bin/sh";
-/// Hands on variables whose names are none of the shell's; dash and others drop them.
+/// Bash passes on variables whose names are not shell identifiers; dash and others drop them.
 const BASH: &str = "/bin/bash";
 
-/// The same for a further program of a container, whose shell is that of its image where it has one.
+/// Builds `argv` for an exec in a container. With an image, the image's shell is used.
 ///
 /// # Errors
 /// As [`argv`].
@@ -22,10 +22,11 @@ pub(crate) fn argv_in(container: &ContainerSpec, command: &v1::CommandInfo) -> R
     }
 }
 
-/// The program and its arguments: through the shell, or the program `value` with `arguments`, of which the first is its own name.
+/// Builds `argv`: a shell command, or the program `value` with `arguments`, the first of which is its own name.
 ///
 /// # Errors
-/// The command sets a variable that no shell of this host hands on. One that is only there is left out.
+/// The command sets a variable that no shell on this host passes on. Such a variable from another source is dropped
+/// silently.
 pub(crate) fn argv(command: &v1::CommandInfo, environment: &[(String, String)]) -> Result<Vec<String>, String> {
     let value = command.value().to_owned();
     if command.shell() {
@@ -34,7 +35,7 @@ pub(crate) fn argv(command: &v1::CommandInfo, environment: &[(String, String)]) 
         }
         let own = command.environment.iter().flat_map(|own| &own.variables);
         let foreign = own.map(|own| own.name.as_str()).find(|name| !is_shell_name(name));
-        return by_any_name(foreign, value, Path::new(SHELL), Path::new(BASH));
+        return bash_argv(foreign, value, Path::new(SHELL), Path::new(BASH));
     }
     if value.is_empty() {
         return Ok(command.arguments.clone());
@@ -44,14 +45,14 @@ pub(crate) fn argv(command: &v1::CommandInfo, environment: &[(String, String)]) 
         .collect())
 }
 
-/// By the shell if it is bash, or else by bash, whose `echo` then does as that of dash.
-fn by_any_name(foreign: Option<&str>, value: String, shell: &Path, bash: &Path) -> Result<Vec<String>, String> {
+/// Runs the command with bash. If `/bin/sh` is not bash, `xpg_echo` makes `echo` behave as in dash.
+fn bash_argv(foreign: Option<&str>, value: String, shell: &Path, bash: &Path) -> Result<Vec<String>, String> {
     let text = |path: &Path| path.to_string_lossy().into_owned();
     let is_there = bash.exists();
     if let (Some(name), false) = (foreign, is_there) {
         return Err(format!(
-            "command.environment: `{}` does not pass through {}, and this host has no {}; accepted: letters, digits and `_`, or a \
-             command with `shell` false (`argv` of a service)",
+            "command.environment: `{}` does not pass through {}, and this host has no {}; use only letters, \
+             digits and `_` in the name, or set `shell` to false (`argv` of a service)",
             name.escape_debug(),
             shell.display(),
             bash.display()
@@ -107,7 +108,7 @@ mod tests {
         let path = |name: &str| directory.path().join(name);
         std::fs::write(path("dash"), "").unwrap();
         std::os::unix::fs::symlink("dash", path("sh")).unwrap();
-        let argv = |foreign| by_any_name(foreign, "x".into(), &path("sh"), &path("bash"));
+        let argv = |foreign| bash_argv(foreign, "x".into(), &path("sh"), &path("bash"));
         let refused = argv(Some("a.b")).unwrap_err();
         assert!(refused.contains("`a.b` does not pass through"), "{refused}");
         assert!(argv(None).unwrap()[0].ends_with("/sh"), "it is not the command's");
@@ -119,7 +120,7 @@ mod tests {
         );
         std::fs::remove_file(path("sh")).unwrap();
         std::os::unix::fs::symlink("bash", path("sh")).unwrap();
-        let argv = by_any_name(Some("a.b"), "x".into(), &path("sh"), &path("bash")).unwrap();
+        let argv = bash_argv(Some("a.b"), "x".into(), &path("sh"), &path("bash")).unwrap();
         assert!(argv[0].ends_with("/sh") && argv[1..] == ["-c", "x"], "{argv:?}");
     }
 }

@@ -1,26 +1,19 @@
-//! Finds the user of a task in the host's user database.
+//! Lookup of a task's user in the host's `/etc/passwd` and `/etc/group`.
 
 use std::path::Path;
 
 use crate::spec::User;
 
-/// A user that cannot be used.
+/// A failed user lookup.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum Error {
-    /// There is none of that name.
     #[error("user `{}` does not exist on this agent's host; create it, or start the agent with --default-user", .0.escape_debug())]
     Unknown(String),
-    /// The user database cannot be read.
-    #[error("cannot read {path}: {source}")]
-    Database {
-        /// The file.
-        path: String,
-        /// Why.
-        source: std::io::Error,
-    },
+    #[error("failed to read {path}: {source}")]
+    Database { path: String, source: std::io::Error },
 }
 
-/// The user of that name with all groups; the default one where the name is empty or unknown and there is a default.
+/// Returns the user with all its groups. Falls back to `default` if the name is empty or unknown.
 ///
 /// # Errors
 /// There is no such user.

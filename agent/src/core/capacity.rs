@@ -1,7 +1,8 @@
-//! What the tasks and executors of an agent hold, which its resources must not fall below.
+//! Startup check that the agent's resources cover its running tasks and executors.
 //!
-//! An agent may be started again with other resources. More is offered as soon as it has registered; less will do as long as all
-//! that runs fits. Otherwise it does not start: the master would count what runs against resources that are not there.
+//! An agent may restart with different resources. An increase is offered once it has registered. A decrease is accepted
+//! if everything that runs still fits. Otherwise the agent does not start, because the master would account tasks
+//! against resources that do not exist.
 
 use std::fmt;
 
@@ -10,31 +11,31 @@ use proffer_proto::v1;
 
 use super::Core;
 
-/// Why an agent cannot have the resources that it is given.
+/// The agent's resources are less than its running tasks use.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct TooFew {
+pub struct InsufficientResources {
     held: Resources,
     total: Resources,
 }
 
-impl fmt::Display for TooFew {
+impl fmt::Display for InsufficientResources {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { held, total } = self;
         write!(
             formatter,
-            "{total} is less than the tasks that run here hold, which is {held}; accepted: at least that. To have less, start the \
-             agent with what it had, and let these tasks end first"
+            "{total} is less than the {held} that running tasks use; restart the agent with its previous \
+             resources and let these tasks finish before you reduce them"
         )
     }
 }
 
-impl std::error::Error for TooFew {}
+impl std::error::Error for InsufficientResources {}
 
-/// Compares what is held with what there is.
+/// Checks that the configured resources cover the resources in use.
 ///
 /// # Errors
-/// There is less.
-pub fn check(core: &Core) -> Result<(), TooFew> {
+/// They do not.
+pub fn check(core: &Core) -> Result<(), InsufficientResources> {
     let tasks = core.tasks.values().filter(|task| task.is_alive());
     let tasks = tasks.map(|task| &task.info.resources);
     let executors = core.executors.values().map(|executor| &executor.info.resources);
@@ -43,17 +44,17 @@ pub fn check(core: &Core) -> Result<(), TooFew> {
     let total = plain(&core.settings.agent.resources);
     match total.contains(&held) {
         true => Ok(()),
-        false => Err(TooFew { held, total }),
+        false => Err(InsufficientResources { held, total }),
     }
 }
 
-/// Raises a `disk` that was detected to what tasks and persistent volumes hold, should it be less.
+/// Raises an auto-detected `disk` to the amount that tasks and persistent volumes use, if it is lower.
 pub fn raise_disk(core: &mut Core) {
     let tasks = core.tasks.values().filter(|task| task.is_alive());
     let tasks = tasks.map(|task| &task.info.resources);
     let executors = core.executors.values().map(|executor| &executor.info.resources);
     let own = tasks.chain(executors).flatten();
-    // Volumes are counted below, also those that nobody uses.
+    // Volumes are counted below, including unused ones.
     let own = own.filter(|resource| resource.name == "disk" && resource.disk.is_none());
     let own: f64 = own.filter_map(|resource| Some(resource.scalar.as_ref()?.value)).sum();
     let volumes = core.volumes.iter().flat_map(|known| &known.volumes);
@@ -67,14 +68,14 @@ pub fn raise_disk(core: &mut Core) {
         tracing::warn!(
             detected = disk.value,
             held,
-            "the disk has less room than tasks and volumes hold"
+            "the detected disk is smaller than tasks and volumes use"
         );
         disk.value = held;
     }
 }
 
-/// Whoever they are reserved for or allocated to, volumes as the disk space that they are made of, but for those that may be taken
-/// back. What makes no sense was refused before.
+/// Drops revocable resources, reservations and allocations, and turns volumes into plain disk. Invalid resources were
+/// rejected earlier.
 fn plain(resources: &[v1::Resource]) -> Resources {
     let resources = Resources::from_wire(resources).unwrap_or_default();
     resources.non_revocable().unallocate().to_plain_disk().to_unreserved()

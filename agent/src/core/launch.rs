@@ -1,11 +1,11 @@
-//! Accepts a task and orders its container, or refuses it with a status that says what would be accepted.
+//! Validation and launch of command tasks. An invalid task gets `TASK_ERROR` with the reason.
 
 use proffer_proto::link;
 use proffer_proto::{secrets, v1};
 
+use super::status_updates::{self, StatusDraft};
 use super::task::Task;
-use super::updates::{self, News};
-use super::{Core, Effect, LaunchOrder, Owner, Phase, TaskName, Timestamp, checks, executors, volumes};
+use super::{Core, Effect, LaunchRequest, Owner, Phase, TaskName, Timestamp, checks, executors, volumes};
 use crate::container::images;
 use crate::container::networks;
 use crate::spec::ContainerId;
@@ -13,7 +13,7 @@ use crate::storage::checkpoint::layout as paths;
 use crate::storage::checkpoint::record::{Fact, Launch};
 use crate::storage::fetcher::Artifact;
 
-/// The master launches tasks of one framework.
+/// Handles a launch message from the master.
 pub(super) fn launch(core: &mut Core, now: Timestamp, launch: link::Launch, effects: &mut Vec<Effect>) {
     let Some(framework_id) = launch.framework.id.clone().map(|id| id.value) else {
         tracing::warn!("ignored a launch without a framework id");
@@ -32,19 +32,15 @@ pub(super) fn launch(core: &mut Core, now: Timestamp, launch: link::Launch, effe
             task: task.task_id.value.clone(),
         };
         if core.tasks.contains_key(&name) {
-            // The master repeats itself: a task id is launched at most once.
-            tracing::warn!(
-                framework_id,
-                task_id = name.task,
-                "ignored a launch: the agent has this task already"
-            );
+            // A duplicate from the master: a task ID is launched at most once.
+            tracing::warn!(framework_id, task_id = name.task, "ignored a duplicate launch");
             continue;
         }
-        one(core, now, name, task, &launch.framework, effects);
+        launch_task(core, now, name, task, &launch.framework, effects);
     }
 }
 
-fn one(
+fn launch_task(
     core: &mut Core,
     now: Timestamp,
     name: TaskName,
@@ -61,17 +57,17 @@ fn one(
     };
     let mut accepted = Task::new(&record);
     let mounts = volumes::mounts(core, &record.task);
-    let refused = refuse(&name, &record.task).or_else(|| mounts.as_ref().err().cloned());
-    let refusal = match (core.leaving, refused) {
+    let refused = validate_task(&name, &record.task).or_else(|| mounts.as_ref().err().cloned());
+    let rejection = match (core.leaving, refused) {
         (true, _) => Some(leaving()),
         (false, Some(message)) => Some(
-            News::of(v1::TaskState::TaskError)
+            StatusDraft::of(v1::TaskState::TaskError)
                 .by_agent(v1::task_status::Reason::TaskInvalid)
-                .saying(message),
+                .with_message(message),
         ),
         (false, None) => None,
     };
-    let order = LaunchOrder {
+    let order = LaunchRequest {
         container: accepted.container.clone(),
         framework: framework.clone(),
         task: record.task.clone(),
@@ -79,38 +75,38 @@ fn one(
         volumes: mounts.unwrap_or_default(),
     };
     effects.push(Effect::Checkpoint(Fact::Launch(record).into()));
-    if refusal.is_some() {
+    if rejection.is_some() {
         accepted.phase = Phase::Ended;
     }
     core.containers
         .insert(ContainerId(order.container.0.clone()), Owner::Task(name.clone()));
     core.tasks.insert(name.clone(), accepted);
-    match refusal {
-        Some(news) => updates::push(core, now, &name, news, effects),
+    match rejection {
+        Some(draft) => status_updates::push(core, now, &name, draft, effects),
         None => effects.push(Effect::Launch(Box::new(order))),
     }
     core.set_timer(&name);
 }
 
-pub(super) fn leaving() -> News {
-    News::of(v1::TaskState::TaskKilled)
+pub(super) fn leaving() -> StatusDraft {
+    StatusDraft::of(v1::TaskState::TaskKilled)
         .by_agent(v1::task_status::Reason::TaskKilledDuringLaunch)
-        .saying("the agent leaves the cluster")
+        .with_message("the agent is leaving the cluster")
 }
 
-/// Why a task of this name cannot be here.
-pub(super) fn refuse_name(name: &TaskName) -> Option<String> {
+/// Returns an error message if the IDs cannot be used as directory names.
+pub(super) fn validate_ids(name: &TaskName) -> Option<String> {
     let framework = paths::component("framework_id", &name.framework);
     let task = framework.and_then(|_| paths::component("task_id", &name.task));
     task.err().map(|error| error.to_string())
 }
 
-/// Why a task cannot run here, if it cannot: nothing that a task asks for is left out silently.
-pub(super) fn refuse(name: &TaskName, task: &v1::TaskInfo) -> Option<String> {
-    if let Some(message) = refuse_name(name) {
+/// Returns the validation error of a task, if any. Unsupported requests are rejected, never ignored.
+pub(super) fn validate_task(name: &TaskName, task: &v1::TaskInfo) -> Option<String> {
+    if let Some(message) = validate_ids(name) {
         return Some(message);
     }
-    if let Some(problem) = checks::refuse(task) {
+    if let Some(problem) = checks::validate(task) {
         return Some(problem);
     }
     if task.max_completion_time.is_some_and(|time| time.nanoseconds < 0) {
@@ -120,15 +116,15 @@ pub(super) fn refuse(name: &TaskName, task: &v1::TaskInfo) -> Option<String> {
         return Some("command: must be set".into());
     };
     let container = task.container.as_deref();
-    refuse_command(command, container)
-        .or_else(|| container.and_then(refuse_container))
+    validate_command(command, container)
+        .or_else(|| container.and_then(validate_container))
         .or_else(|| networks::of_task(container, &task.resources).err())
 }
 
-/// Why a command cannot be run in this container. An image may have one of its own.
-pub(super) fn refuse_command(command: &v1::CommandInfo, container: Option<&v1::ContainerInfo>) -> Option<String> {
+/// Returns the validation error of a command, if any. The command may be empty if the container has an image.
+pub(super) fn validate_command(command: &v1::CommandInfo, container: Option<&v1::ContainerInfo>) -> Option<String> {
     let value = command.value.as_deref().unwrap_or_default();
-    let has_own = images::is_one(container);
+    let has_own = images::has_image(container);
     if command.shell() && value.is_empty() && !has_own {
         return Some("command.value: must be the shell command when `shell` is true".into());
     }
@@ -136,7 +132,7 @@ pub(super) fn refuse_command(command: &v1::CommandInfo, container: Option<&v1::C
         return Some("command.value: must be the program when `shell` is false".into());
     }
     if value.contains('\0') || command.arguments.iter().any(|argument| argument.contains('\0')) {
-        return Some("command: a NUL character cannot be passed to a program".into());
+        return Some("command: must not contain a NUL character".into());
     }
     for variable in command
         .environment
@@ -145,7 +141,7 @@ pub(super) fn refuse_command(command: &v1::CommandInfo, container: Option<&v1::C
     {
         let name = variable.name.escape_debug();
         if variable.name.is_empty() || variable.name.contains(['=', '\0']) {
-            return Some(format!("command.environment: `{name}` is not the name of a variable"));
+            return Some(format!("command.environment: `{name}` is not a valid variable name"));
         }
         if let Err(problem) = secrets::variable(variable) {
             return Some(format!("command.environment: `{name}`{problem}"));
@@ -159,7 +155,7 @@ pub(super) fn refuse_command(command: &v1::CommandInfo, container: Option<&v1::C
     None
 }
 
-pub(super) fn refuse_container(container: &v1::ContainerInfo) -> Option<String> {
+pub(super) fn validate_container(container: &v1::ContainerInfo) -> Option<String> {
     if let Err(problem) = images::request(container) {
         return Some(problem);
     }

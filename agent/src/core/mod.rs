@@ -1,37 +1,37 @@
-//! What the agent decides: about tasks, their updates, and what the master hears.
+//! The agent's state machine for tasks, executors, status updates and registration.
 //!
-//! [`Core::step`] takes the time and one event, and appends what must be done about it. It does no I/O, reads no clock
-//! and draws no random numbers.
+//! [`Core::step`] takes the time and one input, and appends effects. It does no I/O, reads no clock and draws no random
+//! numbers.
 //!
-//! *Durable before visible*: the driver carries out the effects of a step when its checkpoints are on disk, and those
-//! of all steps before. That a task runs is only written, not flushed, because no task outlives the machine.
+//! *Durable before visible*: the driver executes a step's effects only when its checkpoints, and those of all earlier
+//! steps, are on disk. `TASK_RUNNING` is written but not synced, because no task survives a reboot.
 //!
-//! | file | part of a task's life |
+//! | module | subject |
 //! |---|---|
-//! | `launch` | accepts or refuses it |
-//! | `run` | follows its container |
-//! | `checks` | checks it while it runs |
-//! | `end` | ends it |
-//! | `updates` | delivers its states |
-//! | `register` | tells the master about it |
-//! | `recover` | takes it over from a previous process |
-//! | `executors` | tasks of executors, and groups of tasks that share a pod |
+//! | `launch` | validation and launch |
+//! | `container_events` | start and exit of containers |
+//! | `checks` | health checks |
+//! | `terminate` | kills and deadlines |
+//! | `status_updates` | reliable delivery of status updates |
+//! | `register` | registration with the master |
+//! | `recover` | recovery after a restart |
+//! | `executors` | custom executors and pods |
 //!
-//! `TASK_STARTING` is sent only when an image takes seconds to come. Otherwise nothing happens before the program runs
-//! that a framework could act on, and each unacknowledged update delays the next one by a round trip.
+//! `TASK_STARTING` is sent only when an image pull takes seconds. Otherwise a framework has nothing to act on before
+//! the program runs, and each unacknowledged update delays the next by a round trip.
 
 pub mod capacity;
 pub mod checks;
-mod end;
+mod container_events;
 pub mod executors;
 mod launch;
 mod recover;
 mod register;
-mod run;
+mod status_updates;
 mod task;
+mod terminate;
 #[cfg(test)]
 mod tests;
-mod updates;
 mod volumes;
 
 use std::collections::{BTreeMap, BTreeSet, HashSet};
@@ -46,16 +46,16 @@ use crate::storage::checkpoint::record::{self, Cause, Fact, Record};
 use crate::storage::checkpoint::state::has_any;
 
 pub use crate::storage::checkpoint::record::{ExecutorName, TaskName};
-pub use executors::{Executor, ExecutorCall, Refusal, Timeouts};
+pub use executors::{Executor, ExecutorCall, Rejection, Timeouts};
 pub(crate) use register::CAPABILITIES;
 pub use task::{Phase, Task};
 
-/// Nanoseconds since the Unix epoch, by a clock that never goes back while the process lives.
+/// Nanoseconds since the Unix epoch, from a clock that is monotonic within the process.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Timestamp(pub u64);
 
 impl Timestamp {
-    /// This long after.
+    /// Adds a duration, saturating.
     #[must_use]
     pub fn after(self, span: std::time::Duration) -> Self {
         Self(
@@ -64,229 +64,229 @@ impl Timestamp {
         )
     }
 
-    /// Seconds, as the v1 API counts them.
+    /// Returns seconds since the epoch, as in the v1 API.
     pub fn seconds(self) -> f64 {
         self.0 as f64 / 1e9
     }
 }
 
-/// What is fixed while the agent runs.
+/// The core's configuration.
 #[derive(Debug, Clone)]
 pub struct Settings {
-    /// The agent as the master is told; its id is that of the [`Core`].
+    /// The `AgentInfo` to register with. Its ID comes from the [`Core`].
     pub agent: v1::AgentInfo,
     /// The host's address, which its containers share.
     pub address: std::net::IpAddr,
-    /// The boot of the machine.
+    /// The kernel's boot ID.
     pub boot_id: String,
-    /// How long a killed task may take to end by itself, unless its kill policy says otherwise.
+    /// The grace period of a task without a kill policy.
     pub kill_grace: std::time::Duration,
-    /// How long executors may take.
+    /// Executor timeouts.
     pub executors: Timeouts,
 }
 
-/// Makes the identities that the core hands out.
-pub trait Ids: Send {
-    /// A new update id.
+/// The source of random IDs, which tests replace.
+pub trait IdGenerator: Send {
+    /// Returns a new status update UUID.
     fn update(&mut self) -> [u8; 16];
-    /// A new container id.
+    /// Returns a new container ID.
     fn container(&mut self) -> String;
-    /// A new secret.
+    /// Returns a new executor token.
     fn token(&mut self) -> String;
 }
 
-/// Everything that can happen.
+/// An input of the state machine.
 #[derive(Debug)]
 #[allow(clippy::large_enum_variant, reason = "inputs are moved once, and most are messages")]
 pub enum Input {
-    /// A stream to a master stands open; nothing was sent on it.
+    /// A stream to a master was opened.
     Attached(u64),
-    /// The stream is over.
+    /// The stream to the master was closed.
     Detached(u64),
-    /// The cluster of the master that admits the agent, before its message.
+    /// The cluster ID of the master that admits the agent. It precedes that master's message.
     Cluster(String),
-    /// The master said something on the stream of this number.
+    /// A message from the master, on the stream with this number.
     Message(u64, MasterMessage),
-    /// The program of a container runs, with this pid, or could not be started.
+    /// The result of a launch: the program's pid, or the failure.
     Launched(ContainerId, Result<u32, LaunchFailure>),
-    /// What a container needs is on its way, and how far it is.
+    /// A progress message from an image pull.
     Preparing(ContainerId, String),
-    /// The image of a container is there, which has this digest.
+    /// The container's image is available and has this digest.
     Prepared(ContainerId, String),
-    /// All processes of a container have ended.
+    /// All processes of a container have exited.
     Exited(ContainerId, Exit),
-    /// What became of a container of the previous agent process.
+    /// The recovered state of a container from the previous agent process.
     Found(ContainerId, Recovered),
-    /// A container, or the pod that it is in, has networks of its own; before its program runs.
+    /// A container or pod has joined these networks. Arrives before its program starts.
     Joined(ContainerId, Vec<v1::NetworkInfo>),
-    /// The attributes that the agent has now.
+    /// The agent's current attributes.
     Attributes(Vec<v1::Attribute>),
-    /// A check of the task in this container was made.
-    Checked(ContainerId, checks::CheckKind, checks::CheckAnswer),
-    /// The task or executor in this container, or what the tasks of this pod share, holds more than its disk.
+    /// The result of a check of the task in this container.
+    Checked(ContainerId, checks::CheckKind, checks::CheckResult),
+    /// This container, or this pod's shared directory, has exceeded its disk limit.
     DiskExceeded(ContainerId),
-    /// Volumes were made, resized and removed, as far as that was possible.
-    LaidOut(LaidOut),
-    /// An executor called; answered by [`Effect::Answer`].
+    /// The result of [`Effect::ApplyVolumes`].
+    VolumesApplied(VolumesApplied),
+    /// A call from an executor, to be answered by [`Effect::Respond`].
     Executor(ExecutorCall),
-    /// The event stream of an executor is over.
+    /// An executor's event stream was closed.
     ExecutorDetached(u64),
-    /// The time that `wake` named has come.
+    /// The time that [`Core::wake`] returned has come.
     Tick,
-    /// End all tasks and leave the cluster.
+    /// Kill all tasks and leave the cluster.
     Leave,
 }
 
-/// Everything the driver may be asked to do.
+/// An action for the driver to execute.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Effect {
-    /// Make this durable before anything else is done.
+    /// Write and sync this record before any later effect.
     Checkpoint(Record),
-    /// Write this down before anything else is done. It must outlive the agent, but not the machine, whose end makes it void.
+    /// Write this record before any later effect. It must survive an agent crash, but not a reboot.
     Write(Record),
-    /// Write this down; losing it does no harm.
+    /// Write this record eventually; losing it is harmless.
     Note(Record),
-    /// Make the sandbox and start the container.
-    Launch(Box<LaunchOrder>),
-    /// Watch a container that runs already.
+    /// Create the sandbox and start the container.
+    Launch(Box<LaunchRequest>),
+    /// Wait for the exit of a running container.
     Watch(ContainerId),
-    /// Ask the container's processes to end.
+    /// Send the stop signal to the container.
     Terminate(ContainerId),
     /// Kill the container's processes.
     Destroy(ContainerId),
-    /// Make a check and answer by [`Input::Checked`].
-    Check(Box<checks::CheckOrder>),
-    /// Remove what the containerizer keeps of a container that ended.
+    /// Run a check and reply with [`Input::Checked`].
+    Check(Box<checks::CheckRequest>),
+    /// Remove the cgroups and records of an exited container.
     Release(ContainerId),
-    /// The resources of a pod, or of an executor's container, have changed.
-    Resize(Box<ResizeOrder>),
-    /// Remove a pod, whose containers were released before.
+    /// Apply the new resources of a pod or an executor's container.
+    Resize(Box<ResizeRequest>),
+    /// Remove a pod whose containers were released.
     ReleasePod(ContainerId),
-    /// Make, resize and remove volumes, and answer by [`Input::LaidOut`].
-    LayOut(record::Volumes),
-    /// Answer the call of an executor that has this number.
-    Answer(u64, Result<(), Refusal>),
-    /// Send to the executor whose stream has this number.
-    Tell(u64, Box<v1::executor::Event>),
+    /// Create, resize and remove persistent volumes, and reply with [`Input::VolumesApplied`].
+    ApplyVolumes(record::Volumes),
+    /// Respond to the executor call with this request ID.
+    Respond(u64, Result<(), Rejection>),
+    /// Send an event on the executor stream with this number.
+    SendToExecutor(u64, Box<v1::executor::Event>),
     /// Close an executor's stream.
     CloseExecutor(u64),
-    /// Send on the stream of this number, if it is still the current one.
+    /// Send a message on the master stream with this number, if it is still current.
     Send(u64, AgentMessage),
-    /// Close the stream of this number.
+    /// Close the master stream with this number.
     Close(u64),
-    /// Whatever still prepares this container's launch may stop.
-    Abandon(ContainerId),
+    /// Cancel the downloads of this container's launch.
+    CancelLaunch(ContainerId),
     /// The agent has left the cluster: stop the process.
     Stop,
 }
 
-/// A container to start.
+/// A request to launch a container.
 #[derive(Debug, Clone, PartialEq)]
-pub struct LaunchOrder {
+pub struct LaunchRequest {
     /// The container's id.
     pub container: ContainerId,
-    /// The framework, which names the user.
+    /// The framework, which supplies the default user.
     pub framework: v1::FrameworkInfo,
-    /// The task. Of an executor's own container: its command, with the resources of the executor alone.
+    /// The task. For an executor's container, a synthetic task with the executor's command and its own resources.
     pub task: v1::TaskInfo,
-    /// The executor that is started, or to which the task belongs.
-    pub executor: Option<ExecutorOrder>,
+    /// The executor to start, or the one that the task belongs to.
+    pub executor: Option<ExecutorLaunchInfo>,
     /// The persistent volumes that it mounts.
     pub volumes: Vec<VolumeMount>,
 }
 
-pub use volumes::{LaidOut, VolumeMount};
+pub use volumes::{VolumeMount, VolumesApplied};
 
-/// What a launch needs to know of an executor.
+/// The executor-related part of a launch request.
 #[derive(Debug, Clone, PartialEq)]
-pub struct ExecutorOrder {
+pub struct ExecutorLaunchInfo {
     /// The executor.
     pub info: v1::ExecutorInfo,
-    /// What is started.
+    /// Whether to start the executor or a task in its pod.
     pub start: Start,
-    /// What holds the tasks.
-    pub size: ResizeOrder,
+    /// The resources of the executor's container or pod.
+    pub size: ResizeRequest,
 }
 
-/// What is started of an executor.
+/// The process that a launch with an executor starts.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Start {
     /// A task in its pod.
     Task,
-    /// The executor itself, which shows this token when it calls.
+    /// The custom executor, with its authentication token.
     Executor(String),
 }
 
-/// The container of an executor, or its pod, and what it has to hold.
+/// A request to set the resources of an executor's container or a pod.
 #[derive(Debug, Clone, PartialEq)]
-pub struct ResizeOrder {
-    /// Whose it is.
+pub struct ResizeRequest {
+    /// The executor.
     pub executor: ExecutorName,
     /// The container's id.
     pub container: ContainerId,
     /// Resources and limits of the executor and of each of its tasks.
-    pub parts: Vec<Part>,
+    pub parts: Vec<ResourceShare>,
 }
 
-/// What one task, or the executor beside its tasks, may use.
+/// The resources of one task, or of an executor without its tasks.
 #[derive(Debug, Clone, Default, PartialEq)]
-pub struct Part {
+pub struct ResourceShare {
     /// The requests.
     pub resources: Vec<v1::Resource>,
-    /// The limits, where they are others.
+    /// The limits, where they differ from the requests.
     pub limits: BTreeMap<String, v1::value::Scalar>,
 }
 
-/// Why a container could not be started.
+/// The failure of a launch.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LaunchFailure {
-    /// Whose fault it is.
+    /// Determines the task's terminal state.
     pub kind: FailureKind,
-    /// The step and its cause, for people.
+    /// The failed step and its cause.
     pub message: String,
 }
 
-/// Whose fault a failed launch is.
+/// The kind of a launch failure.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum FailureKind {
-    /// The host's, or that of the program.
+    /// The host or the program failed.
     Failed,
-    /// The task asks for what it may not have.
+    /// The task requests something that it is not allowed.
     Unauthorized,
-    /// The task's description is wrong.
+    /// The task's definition is invalid.
     Invalid,
 }
 
 /// The agent's state.
 pub struct Core {
     settings: Settings,
-    ids: Box<dyn Ids>,
+    ids: Box<dyn IdGenerator>,
     /// Set once a master has admitted the agent.
     id: Option<v1::AgentId>,
-    /// The cluster it is of; unset before a master told it.
+    /// The cluster ID; unset until a master has sent it.
     cluster: Option<String>,
     session: Session,
     frameworks: BTreeMap<String, v1::FrameworkInfo>,
     tasks: BTreeMap<TaskName, Task>,
     executors: BTreeMap<ExecutorName, Executor>,
     containers: BTreeMap<ContainerId, Owner>,
-    /// The networks of those containers and pods that have others than the host's.
+    /// The networks of containers and pods that do not use the host network.
     networks: BTreeMap<ContainerId, Vec<v1::NetworkInfo>>,
     timers: BTreeSet<(Timestamp, Owner)>,
-    /// The ends of executors that a master which was told of them in Register has not heard.
-    unsaid: Vec<link::ExecutorExited>,
-    /// The persistent volumes; none before the first.
+    /// Executor exits during registration, to be reported once it completes.
+    unreported: Vec<link::ExecutorExited>,
+    /// The persistent volumes; `None` until the master first sends them.
     volumes: Option<record::Volumes>,
     checks: checks::Checks,
-    /// How many tasks have ended since the process was started, by state.
+    /// The number of tasks terminated since the process started, by state.
     ended: BTreeMap<v1::TaskState, u64>,
-    /// Whether the machine was rebooted since the previous agent process.
+    /// True if the machine rebooted since the previous agent process.
     rebooted: bool,
-    /// Set when the process is to stop after its tasks have ended.
+    /// True if the agent stops once its tasks have terminated.
     leaving: bool,
 }
 
-/// Whose a container or a timer is.
+/// The owner of a container or a timer.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 enum Owner {
     Task(TaskName),
@@ -303,7 +303,7 @@ enum Session {
 }
 
 impl Core {
-    /// Applies one input. What must be done about it is appended to `effects`, in the order in which it must be done.
+    /// Applies one input, and appends the resulting effects in execution order.
     pub fn step(&mut self, now: Timestamp, input: Input, effects: &mut Vec<Effect>) {
         match input {
             Input::Attached(session) => register::attached(self, now, session, effects),
@@ -311,13 +311,13 @@ impl Core {
             Input::Cluster(id) => register::cluster(self, id, effects),
             Input::Message(session, message) => self.message(now, session, message, effects),
             Input::Launched(container, result) => match self.containers.get(&container).cloned() {
-                Some(Owner::Task(name)) => run::launched(self, now, &name, &container, result, effects),
+                Some(Owner::Task(name)) => container_events::launched(self, now, &name, &container, result, effects),
                 Some(Owner::Executor(name)) => executors::launched(self, now, &name, result, effects),
                 None => {}
             },
-            Input::Preparing(container, news) => {
+            Input::Preparing(container, draft) => {
                 if let Some(Owner::Task(name)) = self.containers.get(&container).cloned() {
-                    run::preparing(self, now, &name, news, effects);
+                    container_events::preparing(self, now, &name, draft, effects);
                 }
             }
             Input::Prepared(container, image) => {
@@ -328,7 +328,7 @@ impl Core {
                 }
             }
             Input::Exited(container, exit) => match self.containers.get(&container).cloned() {
-                Some(Owner::Task(name)) => run::exited(self, now, &name, &container, &exit, effects),
+                Some(Owner::Task(name)) => container_events::exited(self, now, &name, &container, &exit, effects),
                 Some(Owner::Executor(name)) => executors::exited(self, now, &name, &exit, effects),
                 None => {}
             },
@@ -340,7 +340,7 @@ impl Core {
             Input::Attributes(attributes) => register::attributes(self, attributes, effects),
             Input::Joined(container, infos) => self.joined(container, infos),
             Input::DiskExceeded(container) => match self.containers.get(&container).cloned() {
-                Some(Owner::Task(name)) => end::disk_exceeded(self, now, &name, effects),
+                Some(Owner::Task(name)) => terminate::disk_exceeded(self, now, &name, effects),
                 Some(Owner::Executor(name)) => executors::disk_exceeded(self, now, &name, effects),
                 None => {}
             },
@@ -349,11 +349,11 @@ impl Core {
                     checks::done(self, now, &name, kind, &answer, effects);
                 }
             }
-            Input::LaidOut(done) => volumes::done(self, done, effects),
+            Input::VolumesApplied(done) => volumes::done(self, done, effects),
             Input::Executor(call) => executors::call(self, now, call, effects),
             Input::ExecutorDetached(stream) => executors::detached(self, now, stream),
             Input::Tick => self.tick(now, effects),
-            Input::Leave => end::leave(self, now, effects),
+            Input::Leave => terminate::leave(self, now, effects),
         }
     }
 
@@ -370,42 +370,45 @@ impl Core {
         self.networks.insert(container, infos);
     }
 
-    /// The networks that a container has for itself, or shares with its pod; none for the host's.
+    /// Returns the networks of a container or its pod; `None` for the host network.
     fn own_networks(&self, container: &ContainerId) -> Option<&[v1::NetworkInfo]> {
         let own = self.networks.get(container);
         let of_pod = || self.networks.get(&container.pod()?);
         own.or_else(of_pod).map(Vec::as_slice)
     }
 
-    /// The networks of a container, with its addresses.
+    /// Returns a container's networks and addresses, including the host network.
     pub(crate) fn networks_of(&self, container: &ContainerId) -> Vec<v1::NetworkInfo> {
         let own = self.own_networks(container);
-        own.map_or_else(|| vec![updates::host_network(self.settings.address)], <[_]>::to_vec)
+        own.map_or_else(
+            || vec![status_updates::host_network(self.settings.address)],
+            <[_]>::to_vec,
+        )
     }
 
-    /// When the next `Tick` is due.
+    /// Returns when the next [`Input::Tick`] is due.
     pub fn wake(&self) -> Option<Timestamp> {
         let timer = self.timers.first().map(|(at, _)| *at);
         timer.into_iter().chain(self.checks.wake()).min()
     }
 
-    /// The agent's id, once it has one.
+    /// Returns the agent ID, once a master has assigned it.
     pub fn agent_id(&self) -> Option<&v1::AgentId> {
         self.id.as_ref()
     }
 
-    /// The id of the cluster it is of, once a master told it.
+    /// Returns the cluster ID, once a master has sent it.
     pub fn cluster(&self) -> Option<&str> {
         self.cluster.as_deref()
     }
 
-    /// Remembers who it is.
+    /// Returns the effect that checkpoints the agent ID and the cluster ID.
     fn identity(&self) -> Effect {
         let (id, cluster) = (self.id.clone(), self.cluster.clone());
         Effect::Checkpoint(Fact::Agent(record::Agent { id, cluster }).into())
     }
 
-    /// The agent as the master knows it.
+    /// Returns the `AgentInfo`, including the agent ID.
     pub fn agent_info(&self) -> v1::AgentInfo {
         v1::AgentInfo {
             id: self.id.clone(),
@@ -413,33 +416,33 @@ impl Core {
         }
     }
 
-    /// Whether a master has the agent in its books now.
+    /// Returns true if the agent is currently registered with a master.
     pub fn is_registered(&self) -> bool {
         matches!(self.session, Session::Registered(_))
     }
 
-    /// The frameworks that have tasks here.
+    /// Returns the frameworks that have tasks on this agent.
     pub fn frameworks(&self) -> impl Iterator<Item = &v1::FrameworkInfo> {
         self.frameworks.values()
     }
 
-    /// The tasks that are not forgotten, by name.
+    /// Returns all tasks, including terminal ones with unacknowledged updates.
     pub fn tasks(&self) -> impl Iterator<Item = (&TaskName, &Task)> {
         self.tasks.iter()
     }
 
-    /// The persistent volumes that a task has.
+    /// Returns the persistent volumes that a task mounts.
     pub(crate) fn volumes_of(&self, task: &v1::TaskInfo) -> Vec<record::Volume> {
         let mounts = volumes::mounts(self, task).unwrap_or_default();
         mounts.into_iter().map(|mount| mount.volume).collect()
     }
 
-    /// How many tasks have ended since the process was started, by state.
+    /// Returns the number of tasks terminated since the process started, by state.
     pub fn ended(&self) -> &BTreeMap<v1::TaskState, u64> {
         &self.ended
     }
 
-    /// The containers that may run, or may be about to.
+    /// Returns the containers that may be running or starting.
     pub(crate) fn containers_alive(&self) -> HashSet<ContainerId> {
         let tasks = self.tasks.values().filter(|task| task.is_alive());
         let tasks = tasks.map(|task| task.container.clone());
@@ -447,7 +450,7 @@ impl Core {
         tasks.chain(executors).collect()
     }
 
-    /// The executors that have not ended, by name.
+    /// Returns the executors that have not terminated.
     pub fn executors(&self) -> impl Iterator<Item = (&ExecutorName, &Executor)> {
         self.executors.iter()
     }
@@ -465,10 +468,10 @@ impl Core {
             Some(Body::Registered(registered)) => register::registered(self, now, session, registered, effects),
             Some(Body::Rejected(rejected)) => register::rejected(self, now, session, &rejected, effects),
             Some(Body::Launch(launch)) => launch::launch(self, now, launch, effects),
-            Some(Body::Kill(kill)) => end::kill(self, now, kill, effects),
-            Some(Body::Acknowledge(acknowledge)) => updates::acknowledge(self, now, acknowledge, effects),
+            Some(Body::Kill(kill)) => terminate::kill(self, now, kill, effects),
+            Some(Body::Acknowledge(acknowledge)) => status_updates::acknowledge(self, now, acknowledge, effects),
             Some(Body::ShutdownFramework(shutdown)) => {
-                end::framework_removed(self, now, &shutdown.framework_id.value, effects);
+                terminate::framework_removed(self, now, &shutdown.framework_id.value, effects);
             }
             Some(Body::UpdateFramework(update)) => register::framework_updated(self, update.framework, effects),
             Some(Body::ShutdownExecutor(shutdown)) => executors::shutdown(self, now, shutdown, effects),
@@ -483,9 +486,9 @@ impl Core {
             Some(Body::FrameworkMessage(message)) => {
                 executors::message(self, message, effects);
             }
-            // The link has dealt with it.
+            // Handled by the link.
             Some(Body::Access(_) | Body::NextKey(_)) => {}
-            None => tracing::debug!("a message of a kind that this version does not know"),
+            None => tracing::debug!("ignored a message of an unknown kind from the master"),
         }
     }
 
@@ -501,8 +504,8 @@ impl Core {
                     if let Some(task) = self.tasks.get_mut(&name) {
                         task.timer = None;
                     }
-                    end::expire(self, now, &name, effects);
-                    updates::retry(self, now, &name, effects);
+                    terminate::expire(self, now, &name, effects);
+                    status_updates::retry(self, now, &name, effects);
                     self.set_timer(&name);
                 }
                 Owner::Executor(name) => executors::expire(self, now, &name, effects),
@@ -526,13 +529,13 @@ impl Core {
         }
     }
 
-    /// Removes a task whose story is over.
+    /// Removes a terminal task.
     fn forget(&mut self, name: &TaskName, effects: &mut Vec<Effect>) {
         if let Some(task) = self.tasks.remove(name) {
             if let Some(at) = task.timer {
                 self.timers.remove(&(at, Owner::Task(name.clone())));
             }
-            if !task.is_entrusted() {
+            if !task.is_delegated() {
                 self.containers.remove(&task.container);
                 self.networks.remove(&task.container);
             }
@@ -542,7 +545,7 @@ impl Core {
         self.forget_framework(&name.framework);
     }
 
-    /// Forgets a framework of which nothing is left.
+    /// Removes a framework that has no tasks or executors left.
     fn forget_framework(&mut self, framework: &str) {
         if !has_any(framework, &self.tasks, &self.executors) {
             self.frameworks.remove(framework);
@@ -564,12 +567,12 @@ fn send(session: u64, body: agent_message::Body) -> Effect {
     Effect::Send(session, AgentMessage { body: Some(body) })
 }
 
-/// What is said of a task that was ended for a cause.
+/// Returns the terminal state, reason and message for a termination cause.
 fn cause_status(cause: Cause) -> (v1::TaskState, Option<v1::task_status::Reason>, &'static str) {
     use v1::TaskState::{TaskFailed, TaskKilled};
     use v1::task_status::Reason;
     match cause {
-        Cause::Killed => (TaskKilled, None, "killed as asked"),
+        Cause::Killed => (TaskKilled, None, "killed on request"),
         Cause::CompletionTime => (
             TaskFailed,
             Some(Reason::MaxCompletionTimeReached),
@@ -585,12 +588,12 @@ fn cause_status(cause: Cause) -> (v1::TaskState, Option<v1::task_status::Reason>
         Cause::Disk => (
             TaskFailed,
             Some(Reason::ContainerLimitationDisk),
-            "it held more than its disk",
+            "it exceeded its disk limit",
         ),
         Cause::AgentLeaves => (
             TaskKilled,
             Some(Reason::AgentRemovedByOperator),
-            "the agent leaves the cluster",
+            "the agent is leaving the cluster",
         ),
         Cause::GroupEnded => (TaskKilled, None, "another task of its group failed or was killed"),
         Cause::ExecutorShutDown => (

@@ -1,7 +1,7 @@
-//! Takes the tasks over from a previous agent process.
+//! Recovery of tasks and executors after an agent restart.
 //!
-//! A task that was accepted but whose container the containerizer does not know was never started, and will not be: the
-//! agent never launches on recovery, so that no crash can launch a task twice.
+//! A journaled task without a container was never started. Recovery does not start it either, so a crash can never
+//! launch a task twice.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -11,18 +11,22 @@ use proffer_proto::v1::framework_info::capability::Type as Capability;
 use proffer_proto::v1::task_status::Reason;
 
 use super::executors::{self, Executor};
-use super::task::{Ending, Given, Kill, Task, is_terminal};
-use super::updates::{self, News};
-use super::{Core, Effect, ExecutorName, Ids, Owner, Phase, Session, Settings, TaskName, Timestamp, checks, run};
+use super::status_updates::{self, StatusDraft};
+use super::task::{Ending, Kill, SentToExecutor, Task, is_terminal};
+use super::{
+    Core, Effect, ExecutorName, IdGenerator, Owner, Phase, Session, Settings, TaskName, Timestamp, checks,
+    container_events,
+};
 use crate::spec::{ContainerId, Recovered};
 use crate::storage::checkpoint::record::{Boot, Fact};
 use crate::storage::checkpoint::state::{SavedState, SavedTask};
 
 impl Core {
-    /// The state that the previous process left, with the containers about which the driver must say `Found`.
+    /// Restores the core from the journal. Also returns the containers for which the driver must send
+    /// [`Input::Found`](super::Input::Found).
     pub fn recover(
         settings: Settings,
-        ids: Box<dyn Ids>,
+        ids: Box<dyn IdGenerator>,
         saved: SavedState,
         effects: &mut Vec<Effect>,
     ) -> (Self, Vec<ContainerId>) {
@@ -49,7 +53,7 @@ impl Core {
             .into_iter()
             .map(|(name, executor)| (name, Executor::restore(executor)))
             .collect();
-        let own = tasks.iter().filter(|(_, task)| !task.is_entrusted());
+        let own = tasks.iter().filter(|(_, task)| !task.is_delegated());
         let own = own.map(|(name, task)| (task.container.clone(), Owner::Task(name.clone())));
         let theirs = executors.iter();
         let theirs = theirs.map(|(name, executor)| (executor.container.clone(), Owner::Executor(name.clone())));
@@ -64,7 +68,7 @@ impl Core {
             networks: BTreeMap::new(),
             tasks,
             executors,
-            unsaid: Vec::new(),
+            unreported: Vec::new(),
             volumes: saved.volumes,
             timers: BTreeSet::new(),
             checks,
@@ -76,9 +80,9 @@ impl Core {
         for name in ended.map(|(name, _)| name.clone()).collect::<Vec<_>>() {
             core.forget(&name, effects);
         }
-        executors::reunite(&mut core, effects);
+        executors::link_tasks(&mut core, effects);
         let tasks = core.tasks.values();
-        let tasks = tasks.filter(|task| task.is_alive() && !task.is_entrusted());
+        let tasks = tasks.filter(|task| task.is_alive() && !task.is_delegated());
         let tasks = tasks.map(|task| task.container.clone());
         let executors = core.executors.values().filter(|executor| !executor.is_pod());
         let executors = executors.map(|executor| executor.container.clone());
@@ -87,7 +91,7 @@ impl Core {
     }
 }
 
-/// What became of a container of the previous process.
+/// Handles the recovered state of a task's container.
 pub(super) fn found(
     core: &mut Core,
     now: Timestamp,
@@ -110,22 +114,22 @@ pub(super) fn found(
                 }
                 None => task.phase = Phase::Running { pid },
             }
-            let unsaid = task.is_unsaid() && ending.is_none();
+            let unreported = task.is_starting() && ending.is_none();
             checks::resume(core, now, name);
-            if unsaid {
-                updates::push(core, now, name, News::of(v1::TaskState::TaskRunning), effects);
+            if unreported {
+                status_updates::push(core, now, name, StatusDraft::of(v1::TaskState::TaskRunning), effects);
             }
         }
         Recovered::Exited(exit) => {
             if let Some(ending) = ending {
                 task.phase = Phase::Ending(ending);
             }
-            run::exited(core, now, name, container, &exit, effects);
+            container_events::exited(core, now, name, container, &exit, effects);
         }
         Recovered::Unknown => {
             task.phase = Phase::Ended;
-            let news = lost(core, name, ending);
-            run::over(core, now, name, container, news, effects);
+            let draft = lost(core, name, ending);
+            container_events::finish(core, now, name, container, draft, effects);
         }
     }
     core.set_timer(name);
@@ -138,9 +142,9 @@ fn restore(saved: SavedTask) -> Task {
     task.muted = saved.muted;
     task.phase = if is_terminal(task.latest) {
         Phase::Ended
-    } else if task.is_entrusted() {
-        Phase::Entrusted {
-            given: Given::Yes,
+    } else if task.is_delegated() {
+        Phase::Delegated {
+            given: SentToExecutor::Yes,
             killed: saved.ending.map(|(_, cause)| Kill {
                 grace: Duration::ZERO,
                 cause,
@@ -157,19 +161,19 @@ fn restore(saved: SavedTask) -> Task {
     task
 }
 
-pub(super) fn lost(core: &Core, name: &TaskName, ending: Option<Ending>) -> News {
-    let ran = core.tasks.get(name).is_some_and(|task| !task.is_unsaid());
+pub(super) fn lost(core: &Core, name: &TaskName, ending: Option<Ending>) -> StatusDraft {
+    let ran = core.tasks.get(name).is_some_and(|task| !task.is_starting());
     if let (Some(ending), false) = (ending, ran) {
         let (state, reason, message) = super::cause_status(ending.cause);
         let reason = reason.unwrap_or(Reason::TaskKilledDuringLaunch);
-        return News::of(state)
+        return StatusDraft::of(state)
             .by_agent(reason)
-            .saying(format!("{message} before it ran"));
+            .with_message(format!("{message} before it ran"));
     }
     let aware = is_partition_aware(core, &name.framework);
-    // That a task runs is not flushed before it is said: after a reboot nobody knows of one that had just been started.
+    // `TASK_RUNNING` is not synced, so after a reboot a task that looks unstarted may have run.
     let (state, what) = match ran || core.rebooted {
-        true => (v1::TaskState::TaskGone, "its container is not there any more"),
+        true => (v1::TaskState::TaskGone, "its container no longer exists"),
         false => (v1::TaskState::TaskDropped, "it had not been started"),
     };
     let message = match core.rebooted {
@@ -177,10 +181,12 @@ pub(super) fn lost(core: &Core, name: &TaskName, ending: Option<Ending>) -> News
         false => format!("the agent was restarted: {what}"),
     };
     let state = if aware { state } else { v1::TaskState::TaskLost };
-    News::of(state).by_agent(Reason::AgentRestarted).saying(message)
+    StatusDraft::of(state)
+        .by_agent(Reason::AgentRestarted)
+        .with_message(message)
 }
 
-/// Whether the framework knows the states of tasks that nobody runs any more.
+/// Returns true if the framework has the `PARTITION_AWARE` capability.
 pub(super) fn is_partition_aware(core: &Core, framework: &str) -> bool {
     core.frameworks.get(framework).is_some_and(|framework| {
         let mut capabilities = framework.capabilities.iter();

@@ -1,18 +1,17 @@
-//! Tells the master the whole truth at the start of every stream.
+//! Registration with the master. Every new stream starts with the agent's full state.
 
-mod fit;
+mod size_limit;
 
 use proffer_proto::link::{Register, Registered, Rejected, agent_message};
 use proffer_proto::v1;
 use proffer_proto::v1::agent_info::{Capability, capability};
 
-use super::{Core, Effect, Session, Timestamp, end, send, updates};
+use super::{Core, Effect, Session, Timestamp, send, status_updates, terminate};
 use crate::storage::checkpoint::record::Fact;
 
-/// The version of the protocol of the stream.
+/// The version of the master-agent protocol.
 const PROTOCOL: u32 = 1;
 
-/// What this agent can do.
 pub(crate) const CAPABILITIES: [capability::Type; 5] = [
     capability::Type::MultiRole,
     capability::Type::HierarchicalRole,
@@ -21,14 +20,14 @@ pub(crate) const CAPABILITIES: [capability::Type; 5] = [
     capability::Type::AgentOperationFeedback,
 ];
 
-/// A stream stands open: say who we are and what runs here.
+/// Sends `Register` on a new stream.
 pub(super) fn attached(core: &mut Core, now: Timestamp, session: u64, effects: &mut Vec<Effect>) {
     core.session = Session::None;
-    core.unsaid.clear();
-    updates::part_with_ended(core, now, effects);
+    core.unreported.clear();
+    status_updates::remove_all_muted(core, now, effects);
     let dying = !core.executors.is_empty() || core.tasks.values().any(|task| task.muted);
     if core.id.is_none() && dying {
-        // What the agent was under its former id still ends; only then are the resources free for a new one.
+        // Tasks from the previous agent ID are still terminating, so their resources are not free yet.
         effects.push(Effect::Close(session));
         return;
     }
@@ -48,7 +47,7 @@ pub(super) fn attached(core: &mut Core, now: Timestamp, session: u64, effects: &
             .map(|(name, task)| {
                 let mut wire = task.wire(name, user(core, &name.framework, &task.info));
                 if wire.statuses.is_empty() {
-                    // What its checks say was acknowledged: a master that is new learns it only here.
+                    // The check results were already acknowledged, so a new master learns them only here.
                     wire.statuses.extend(core.checks.latest(name, &wire));
                 }
                 wire
@@ -58,24 +57,23 @@ pub(super) fn attached(core: &mut Core, now: Timestamp, session: u64, effects: &
         executors: core.executors.values().map(|executor| executor.info.clone()).collect(),
         boot_id: Some(core.settings.boot_id.clone()),
     };
-    fit::fit(&mut register);
+    size_limit::fit(&mut register);
     effects.push(send(session, agent_message::Body::Register(register)));
 }
 
-/// The stream is over.
 pub(super) fn detached(core: &mut Core, now: Timestamp, session: u64, effects: &mut Vec<Effect>) {
     match core.session {
         Session::Registering(current) | Session::Registered(current) if current == session => {
             core.session = Session::None;
-            updates::part_with_ended(core, now, effects);
+            status_updates::remove_all_muted(core, now, effects);
         }
         _ => {}
     }
 }
 
-/// Registers again if the attributes have changed: only a registration carries them.
+/// Registers again if the attributes have changed, because only `Register` carries them.
 pub(super) fn attributes(core: &mut Core, attributes: Vec<v1::Attribute>, effects: &mut Vec<Effect>) {
-    // An agent that awaits its first id would be admitted twice. It gets this input again.
+    // An agent that awaits its first ID would be admitted twice. This input is repeated periodically.
     if core.settings.agent.attributes == attributes || matches!(core.session, Session::Registering(_)) {
         return;
     }
@@ -87,7 +85,7 @@ pub(super) fn attributes(core: &mut Core, attributes: Vec<v1::Attribute>, effect
     }
 }
 
-/// The master has admitted the agent.
+/// Handles the master's acceptance of the registration.
 pub(super) fn registered(
     core: &mut Core,
     now: Timestamp,
@@ -108,15 +106,15 @@ pub(super) fn registered(
         effects.push(core.identity());
     }
     core.session = Session::Registered(session);
-    updates::part_with_ended(core, now, effects);
-    updates::send_all(core, now, effects);
-    for exited in std::mem::take(&mut core.unsaid) {
+    status_updates::remove_all_muted(core, now, effects);
+    status_updates::send_all(core, now, effects);
+    for exited in std::mem::take(&mut core.unreported) {
         effects.push(send(session, agent_message::Body::ExecutorExited(exited)));
     }
-    end::leave_when_over(core, effects);
+    terminate::leave_if_idle(core, effects);
 }
 
-/// A master that admits the agent is of this cluster, and from now on only its masters are listened to.
+/// Checkpoints the cluster ID. From then on, the agent accepts only masters of this cluster.
 pub(super) fn cluster(core: &mut Core, id: String, effects: &mut Vec<Effect>) {
     if core.cluster.as_ref() != Some(&id) {
         core.cluster = Some(id);
@@ -124,7 +122,6 @@ pub(super) fn cluster(core: &mut Core, id: String, effects: &mut Vec<Effect>) {
     }
 }
 
-/// The master does not want the agent.
 pub(super) fn rejected(core: &mut Core, now: Timestamp, session: u64, rejected: &Rejected, effects: &mut Vec<Effect>) {
     tracing::error!(
         message = rejected.message,
@@ -133,12 +130,11 @@ pub(super) fn rejected(core: &mut Core, now: Timestamp, session: u64, rejected: 
     );
     core.session = Session::None;
     if rejected.gone() {
-        end::gone(core, now, effects);
+        terminate::gone(core, now, effects);
     }
     effects.push(Effect::Close(session));
 }
 
-/// The framework's description changed.
 pub(super) fn framework_updated(core: &mut Core, framework: v1::FrameworkInfo, effects: &mut Vec<Effect>) {
     let Some(id) = framework.id.as_ref().map(|id| &id.value) else {
         return;
@@ -149,7 +145,7 @@ pub(super) fn framework_updated(core: &mut Core, framework: v1::FrameworkInfo, e
     }
 }
 
-/// Whom a task runs as.
+/// Returns the user that a task runs as.
 fn user(core: &Core, framework: &str, task: &v1::TaskInfo) -> Option<String> {
     let own = task.command.as_ref().and_then(|command| command.user.clone());
     own.or_else(|| core.frameworks.get(framework).map(|framework| framework.user.clone()))

@@ -1,4 +1,4 @@
-//! One task: its container, its phase, and its queue of updates.
+//! The state of one task: its container, phase and queue of status updates.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -9,46 +9,46 @@ use super::{TaskName, Timestamp};
 use crate::spec::ContainerId;
 use crate::storage::checkpoint::record::{Cause, Launch};
 
-/// A task that the agent has not forgotten.
+/// A task that is running, or has unacknowledged updates.
 #[derive(Debug, Clone)]
 pub struct Task {
     /// The task as the framework described it.
     pub info: v1::TaskInfo,
     /// Its container.
     pub container: ContainerId,
-    /// Where it stands.
+    /// Its life cycle phase.
     pub phase: Phase,
-    /// When it was accepted.
+    /// When the agent accepted it.
     pub launched_at: Timestamp,
-    /// The updates that are not acknowledged, oldest first; the first is in flight.
+    /// The unacknowledged updates, oldest first. The first is in flight.
     pub updates: VecDeque<v1::TaskStatus>,
     /// The newest state, acknowledged or not.
     pub latest: v1::TaskState,
-    /// The digest of its image, once that is there.
+    /// The digest of its image, once resolved.
     pub image: Option<String>,
-    /// The executor that runs it, where it is no command of its own.
+    /// Its executor; `None` for a command task.
     pub executor: Option<String>,
-    /// The first task of its group.
+    /// The ID of the first task of its group.
     pub group: Option<String>,
-    /// The latest updates of its executor that were acknowledged.
+    /// The UUIDs of its executor's recently acknowledged updates, for deduplication.
     pub(super) seen: Vec<Vec<u8>>,
-    /// Whether nobody waits for its updates: none are kept, and it is forgotten when it has ended.
+    /// True if no framework receives its updates. They are dropped, and the task is removed when it terminates.
     pub muted: bool,
     pub(super) delivery: Delivery,
     pub(super) timer: Option<Timestamp>,
 }
 
-/// Where a task stands.
+/// The life cycle phase of a task.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Phase {
-    /// A previous agent process accepted it; its container is being looked for.
+    /// Restored from the journal; its container has not been recovered yet.
     Recovering {
-        /// Set when it was being ended.
+        /// Set if it was being terminated.
         ending: Option<Ending>,
     },
     /// Its container is being started.
     Launching {
-        /// Set when it is not to start after all.
+        /// Set if the launch was cancelled.
         cancelled: Option<Cause>,
     },
     /// Its program runs.
@@ -56,49 +56,49 @@ pub enum Phase {
         /// The main process.
         pid: u32,
     },
-    /// Its program was asked to end.
+    /// It is being terminated.
     Ending(Ending),
-    /// A custom executor runs it, in its own container.
-    Entrusted {
-        /// Whether the executor has it.
-        given: Given,
-        /// Set when it is to end.
+    /// A custom executor runs it, inside the executor's container.
+    Delegated {
+        /// Whether it was sent to the executor.
+        given: SentToExecutor,
+        /// Set if it is being killed.
         killed: Option<Kill>,
     },
-    /// Its container, or the part that an executor plays in its life, has ended.
+    /// Its container has exited, or its executor has reported a terminal state.
     Ended,
 }
 
-/// Whether an executor has a task.
+/// Whether a task was sent to its executor.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Given {
-    /// It waits until the executor subscribes.
+pub enum SentToExecutor {
+    /// It is queued until the executor subscribes.
     No,
-    /// It was sent, or a previous agent process may have sent it. An executor that subscribes says whether it has it.
+    /// It was sent, or a previous agent process may have sent it. A resubscribing executor reports whether it has it.
     Yes,
 }
 
-/// What an executor was asked about the end of a task.
+/// A kill that was forwarded to an executor.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Kill {
-    /// How long it may take.
+    /// The grace period.
     pub grace: Duration,
-    /// Why.
+    /// The cause.
     pub cause: Cause,
 }
 
-/// How a task is being ended.
+/// A termination in progress.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Ending {
     /// The main process.
     pub pid: u32,
-    /// Why.
+    /// The cause.
     pub cause: Cause,
-    /// When its processes are killed; `None` when they were.
+    /// When `SIGKILL` is due; `None` once it was sent.
     pub force_at: Option<Timestamp>,
 }
 
-/// How often the head of the queue was sent, and when it is sent again.
+/// The retry state of the update in flight.
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct Delivery {
     pub(super) attempts: u32,
@@ -124,30 +124,30 @@ impl Task {
         }
     }
 
-    /// The main process, while there is one.
+    /// Returns the pid of the main process, if it runs.
     pub fn pid(&self) -> Option<u32> {
         match self.phase {
             Phase::Running { pid } | Phase::Ending(Ending { pid, .. }) => Some(pid),
-            Phase::Recovering { .. } | Phase::Launching { .. } | Phase::Entrusted { .. } | Phase::Ended => None,
+            Phase::Recovering { .. } | Phase::Launching { .. } | Phase::Delegated { .. } | Phase::Ended => None,
         }
     }
 
-    /// Whether nobody was told that it runs.
-    pub(super) fn is_unsaid(&self) -> bool {
+    /// Returns true if `TASK_RUNNING` has not been reported yet.
+    pub(super) fn is_starting(&self) -> bool {
         matches!(self.latest, v1::TaskState::TaskStaging | v1::TaskState::TaskStarting)
     }
 
-    /// Whether a custom executor runs it; its container is that of the executor then.
-    pub fn is_entrusted(&self) -> bool {
+    /// Returns true if a custom executor runs it. `container` is then the executor's.
+    pub fn is_delegated(&self) -> bool {
         self.executor.is_some() && self.container.pod().is_none()
     }
 
-    /// Whether its container may still have processes.
+    /// Returns true if its container may still have processes.
     pub fn is_alive(&self) -> bool {
         self.phase != Phase::Ended
     }
 
-    /// The task as the v1 API shows it.
+    /// Converts the task to its v1 API form.
     pub fn wire(&self, name: &TaskName, user: Option<String>) -> v1::Task {
         let head = self.updates.front();
         let mut task = v1::Task {
@@ -158,7 +158,7 @@ impl Task {
             },
             executor_id: self.executor.clone().map(|value| v1::ExecutorId { value }),
             agent_id: self.info.agent_id.clone(),
-            // Nobody hears how a muted task fares; what matters is that it still holds its resources.
+            // A muted task reports no states. This one tells the master that it still holds its resources.
             state: if self.muted {
                 v1::TaskState::TaskKilling
             } else {
@@ -181,7 +181,7 @@ impl Task {
         task
     }
 
-    /// When the task may run no longer.
+    /// Returns the deadline from `max_completion_time`.
     pub(super) fn completion_deadline(&self) -> Option<Timestamp> {
         let span = self.info.max_completion_time?.nanoseconds;
         Some(
@@ -190,14 +190,14 @@ impl Task {
         )
     }
 
-    /// The earliest time at which something is to be done about the task.
+    /// Returns the earliest of the task's deadlines.
     pub(super) fn next_deadline(&self, registered: bool) -> Option<Timestamp> {
         let phase = match self.phase {
             Phase::Running { .. } | Phase::Launching { cancelled: None } => self.completion_deadline(),
             Phase::Ending(ending) => ending.force_at,
             Phase::Recovering { .. }
             | Phase::Launching { cancelled: Some(_) }
-            | Phase::Entrusted { .. }
+            | Phase::Delegated { .. }
             | Phase::Ended => None,
         };
         let retry = self.delivery.retry_at.filter(|_| registered);
@@ -205,7 +205,6 @@ impl Task {
     }
 }
 
-/// Whether a task in this state is over.
 pub(super) fn is_terminal(state: v1::TaskState) -> bool {
     state.is_terminal()
 }

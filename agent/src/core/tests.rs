@@ -22,7 +22,7 @@ struct Counter(u8, u8);
 
 mod executors;
 
-impl Ids for Counter {
+impl IdGenerator for Counter {
     fn update(&mut self) -> [u8; 16] {
         self.0 += 1;
         [self.0; 16]
@@ -238,13 +238,13 @@ impl World {
             Effect::Release(container) => format!("release {container}"),
             Effect::Resize(order) => format!("resize {} to {} parts", order.container, order.parts.len()),
             Effect::ReleasePod(pod) => format!("release pod {pod}"),
-            Effect::LayOut(wanted) => format!("lay out {}", wanted.version),
-            Effect::Answer(_, Ok(())) => "answer".into(),
-            Effect::Answer(_, Err(refusal)) => format!("refuse {:?}: {}", refusal.kind, refusal.message),
-            Effect::Tell(stream, event) => format!("tell {stream} {}", executors::show_event(event)),
+            Effect::ApplyVolumes(wanted) => format!("lay out {}", wanted.version),
+            Effect::Respond(_, Ok(())) => "answer".into(),
+            Effect::Respond(_, Err(refusal)) => format!("refuse {:?}: {}", refusal.kind, refusal.message),
+            Effect::SendToExecutor(stream, event) => format!("tell {stream} {}", executors::show_event(event)),
             Effect::CloseExecutor(stream) => format!("close executor {stream}"),
             Effect::Close(session) => format!("close {session}"),
-            Effect::Abandon(container) => format!("abandon {container}"),
+            Effect::CancelLaunch(container) => format!("abandon {container}"),
             Effect::Stop => "stop".into(),
             Effect::Send(_, message) => match message.body.as_ref().unwrap() {
                 agent_message::Body::Register(register) => {
@@ -387,18 +387,18 @@ fn status_check() -> v1::CheckInfo {
 }
 
 fn checked(container: ContainerId, arguments: &[&str]) -> Input {
-    use checks::{CheckAnswer, CheckKind, Seen};
+    use checks::{CheckKind, CheckResult, ProbeOutcome};
     let kind = match arguments[0] {
         "health" => CheckKind::Health,
         _ => CheckKind::Status,
     };
     let (seen, message) = match arguments[2] {
-        "connected" => (Seen::Connected(true), ""),
-        "refused" => (Seen::Connected(false), "refused"),
-        "late" => (Seen::Nothing, "late"),
-        code => (Seen::HttpStatus(code.parse().unwrap()), ""),
+        "connected" => (ProbeOutcome::Connected(true), ""),
+        "refused" => (ProbeOutcome::Connected(false), "refused"),
+        "late" => (ProbeOutcome::Nothing, "late"),
+        code => (ProbeOutcome::HttpStatus(code.parse().unwrap()), ""),
     };
-    let answer = CheckAnswer {
+    let answer = CheckResult {
         number: arguments[1].parse().unwrap(),
         seen,
         message: message.into(),
@@ -649,7 +649,7 @@ fn a_kill_asks_first_and_forces_after_the_grace_period() {
            checkpoint ending t 2003ms
            terminate c1
            write update killing
-           send u2 t killing (killed as asked)
+           send u2 t killing (killed on request)
          > 4 ack t u2
            note acknowledged t
          > 5 kill t 60000
@@ -659,7 +659,7 @@ fn a_kill_asks_first_and_forces_after_the_grace_period() {
          > 2010 exit c1 signal 9
            send freed t
            checkpoint update killed
-           send u3 t killed (killed as asked; ended by signal 9 (SIGKILL))
+           send u3 t killed (killed on request; ended by signal 9 (SIGKILL))
            release c1",
     );
 }
@@ -693,7 +693,7 @@ fn a_task_killed_while_it_is_launched_never_runs_as_far_as_anyone_hears() {
          > 3 exit c1 signal 9
            send freed t
            checkpoint update killed
-           send u1 t killed task_killed_during_launch (killed as asked before it ran)
+           send u1 t killed task_killed_during_launch (killed on request before it ran)
            release c1
          > 4 launch s
            checkpoint launch s
@@ -703,7 +703,7 @@ fn a_task_killed_while_it_is_launched_never_runs_as_far_as_anyone_hears() {
            abandon c2
          > 5 failed c2 no such program
            checkpoint update killed
-           send u2 s killed task_killed_during_launch (killed as asked before it ran)
+           send u2 s killed task_killed_during_launch (killed on request before it ran)
            release c2",
     );
 }
@@ -758,7 +758,7 @@ fn failures_say_what_failed() {
          > 7 launch i image
            checkpoint launch i
            checkpoint update error
-           send u5 i error task_invalid (container.mesos.image.appc: must be set where `type` says so)
+           send u5 i error task_invalid (container.mesos.image.appc: must be set for this `type`)
          > 8 launch s
            checkpoint launch s
            start c5
@@ -916,8 +916,8 @@ fn a_restart_never_starts_a_task() {
          > 4 attach
            send register a1 gone:gone killed:killed never:dropped
          > 5 registered
-           send u102 gone gone agent_restarted (the agent was restarted: its container is not there any more)
-           send u103 killed killed task_killed_during_launch (killed as asked before it ran)
+           send u102 gone gone agent_restarted (the agent was restarted: its container no longer exists)
+           send u103 killed killed task_killed_during_launch (killed on request before it ran)
            send u101 never dropped agent_restarted (the agent was restarted: it had not been started)",
     );
 }
@@ -1222,7 +1222,7 @@ fn a_reboot_is_named_as_the_cause() {
          > 4 attach
            send register a1 t:lost
          > 5 registered
-           send u101 t lost agent_restarted (the agent's machine was rebooted: its container is not there any more)",
+           send u101 t lost agent_restarted (the agent's machine was rebooted: its container no longer exists)",
     );
 }
 

@@ -1,8 +1,8 @@
-//! The persistent volumes that the master wants here: what the journal remembers of them, and who may mount them.
+//! Persistent volumes: the state that the master requests, and the validation of mounts.
 //!
-//! The master says the whole of it, again at every registration. A volume that it still names is the one that is here, unless
-//! it says that that one is destroyed; what it does not name is left alone. So data is removed only where the master says so
-//! of a volume that the journal knows, and never because one of the two has forgotten something.
+//! The master sends the full layout, and again at every registration. A listed volume is the existing one unless the
+//! layout also marks that one as destroyed. Unlisted volumes are left alone. Data is thus removed only when the master
+//! explicitly destroys a journaled volume, never because either side lost state.
 
 use proffer_proto::link::{self, LayoutApplied, agent_message};
 use proffer_proto::v1;
@@ -10,38 +10,38 @@ use proffer_proto::v1;
 use super::{Core, Effect, Session, send};
 use crate::storage::checkpoint::record::{Fact, Volume, VolumeFailure, Volumes};
 
-/// How many failures are remembered.
+/// The number of failures to keep.
 const FAILURES_MAX: usize = 64;
 
-/// What became of a layout.
+/// The result of applying a volume layout.
 #[derive(Debug, Clone, Default, PartialEq)]
-pub struct LaidOut {
-    /// The layout that was asked for.
+pub struct VolumesApplied {
+    /// The requested layout.
     pub wanted: Volumes,
-    /// What could not be done.
+    /// The operations that failed.
     pub failures: Vec<VolumeFailure>,
-    /// Those of `going` whose data is gone.
+    /// The volumes from `going` whose data was removed.
     pub gone: Vec<Volume>,
 }
 
-/// A persistent volume and where a container has it.
+/// A mount of a persistent volume.
 #[derive(Debug, Clone, PartialEq)]
 pub struct VolumeMount {
     /// The volume.
     pub volume: Volume,
-    /// Where, as the task says.
+    /// The path in the container, as the task specifies it.
     pub container_path: String,
-    /// Whether the container may only read it.
+    /// True for a read-only mount.
     pub read_only: bool,
 }
 
-/// The master says which volumes there are to be.
+/// Handles a volume layout from the master.
 pub(super) fn wanted(core: &mut Core, layout: link::Layout, effects: &mut Vec<Effect>) {
     let same = core.volumes.as_ref().filter(|known| known.lineage == layout.lineage);
     if same.is_some_and(|known| known.version > layout.version) {
         tracing::error!(
             version = layout.version,
-            "ignored an old list of volumes from the master"
+            "ignored an outdated volume layout from the master"
         );
         return;
     }
@@ -60,10 +60,10 @@ pub(super) fn wanted(core: &mut Core, layout: link::Layout, effects: &mut Vec<Ef
         effects.push(Effect::Checkpoint(Fact::Volumes(next.clone()).into()));
     }
     core.volumes = Some(next.clone());
-    effects.push(Effect::LayOut(next));
+    effects.push(Effect::ApplyVolumes(next));
 }
 
-/// What there is after a layout.
+/// Merges a layout into the known volumes.
 fn next(known: Volumes, layout: &link::Layout) -> Volumes {
     let same = |volume: &Volume, name: &(String, String)| volume.role == name.0 && volume.id == name.1;
     let mut next = Volumes {
@@ -112,7 +112,7 @@ fn next(known: Volumes, layout: &link::Layout) -> Volumes {
     next
 }
 
-/// The role, the id and the size of a persistent volume.
+/// Returns the role, the ID and the size of a persistent volume.
 fn describe(resource: &v1::Resource) -> Option<((String, String), u64)> {
     let id = &resource.disk.as_ref()?.persistence.as_ref()?.id;
     let role = resource.reservations.last().and_then(|layer| layer.role.clone());
@@ -121,8 +121,8 @@ fn describe(resource: &v1::Resource) -> Option<((String, String), u64)> {
     Some(((role.unwrap_or_default(), id.clone()), bytes))
 }
 
-/// What could be done of a layout is done.
-pub(super) fn done(core: &mut Core, done: LaidOut, effects: &mut Vec<Effect>) {
+/// Journals the result of a layout and reports it to the master.
+pub(super) fn done(core: &mut Core, done: VolumesApplied, effects: &mut Vec<Effect>) {
     let Some(volumes) = core.volumes.as_mut().filter(|own| own.lineage == done.wanted.lineage) else {
         return;
     };
@@ -156,12 +156,12 @@ pub(super) fn done(core: &mut Core, done: LaidOut, effects: &mut Vec<Effect>) {
     }
 }
 
-/// The volumes that the container of a task mounts, or why it cannot have them.
+/// Returns the persistent volume mounts of a task, or a validation error.
 pub(super) fn mounts(core: &Core, task: &v1::TaskInfo) -> Result<Vec<VolumeMount>, String> {
     of(core, &task.resources)
 }
 
-/// The volumes among these resources, or why they cannot be mounted.
+/// Returns the persistent volume mounts among `resources`, or a validation error.
 pub(super) fn of(core: &Core, resources: &[v1::Resource]) -> Result<Vec<VolumeMount>, String> {
     let mut mounts: Vec<VolumeMount> = Vec::new();
     for (index, resource) in resources.iter().enumerate() {
@@ -178,7 +178,7 @@ pub(super) fn of(core: &Core, resources: &[v1::Resource]) -> Result<Vec<VolumeMo
         let place = resource.disk.as_ref().and_then(|disk| disk.volume.as_ref());
         let Some(place) = place else {
             return Err(format!(
-                "resources[{index}].disk.volume: must say where the volume is mounted"
+                "resources[{index}].disk.volume: must be set, with the path at which to mount the volume"
             ));
         };
         if mounts.iter().any(|other| other.container_path == place.container_path) {
@@ -195,8 +195,8 @@ pub(super) fn of(core: &Core, resources: &[v1::Resource]) -> Result<Vec<VolumeMo
     Ok(mounts)
 }
 
-/// Why a task that has no container of its own cannot have a volume.
-pub(super) fn refuse_entrusted(task: &v1::TaskInfo) -> Option<String> {
+/// Rejects persistent volumes for a task of a custom executor.
+pub(super) fn reject_on_delegated_task(task: &v1::TaskInfo) -> Option<String> {
     let index = task
         .resources
         .iter()

@@ -8,7 +8,7 @@ use std::time::Duration;
 use proffer_proto::link::{AgentMessage, Conditions, agent_message};
 use tokio::sync::{mpsc, oneshot};
 
-use crate::core::LaunchOrder;
+use crate::core::LaunchRequest;
 use crate::spec::ContainerId;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -17,7 +17,7 @@ const FREE_BYTES_MIN: u64 = 1 << 20;
 const FREE_INODES_MIN: u64 = 32;
 
 /// A launch, and the gate before its program.
-pub(super) type Launch = (Box<LaunchOrder>, oneshot::Receiver<()>);
+pub(super) type Launch = (Box<LaunchRequest>, oneshot::Receiver<()>);
 
 /// The driver's view of the disk.
 #[derive(Default)]

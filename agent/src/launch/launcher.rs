@@ -24,7 +24,7 @@ use crate::config::Config;
 use crate::container::containerizer::{Containerizer, LaunchError};
 use crate::container::images::Images;
 use crate::container::users;
-use crate::core::{FailureKind, Input, LaunchFailure, LaunchOrder, Part, Start};
+use crate::core::{FailureKind, Input, LaunchFailure, LaunchRequest, ResourceShare, Start};
 use crate::event::Event;
 use crate::faults;
 use crate::launch::persistent_volumes::Persistent;
@@ -72,7 +72,7 @@ enum Stage {
 
 /// A launch in progress.
 struct Launch {
-    order: Box<LaunchOrder>,
+    order: Box<LaunchRequest>,
     events: mpsc::Sender<Event>,
     cancelled: watch::Receiver<bool>,
     runtime: Handle,
@@ -91,7 +91,7 @@ impl Launcher {
     /// when the launch is in the journal. Must be called on the runtime.
     pub(crate) fn launch(
         self: Arc<Self>,
-        order: Box<LaunchOrder>,
+        order: Box<LaunchRequest>,
         gate: oneshot::Receiver<()>,
         events: mpsc::Sender<Event>,
     ) {
@@ -192,7 +192,7 @@ impl Launcher {
     }
 
     fn start(&self, launch: &Launch, spec: &ContainerSpec, gate: oneshot::Receiver<()>) -> Result<u32, LaunchFailure> {
-        self.images.write_note(&spec.id).map_err(failed)?;
+        self.images.checkpoint(&spec.id).map_err(failed)?;
         if spec.image.is_some() {
             sandbox::share(spec).map_err(|error| failed(format!("cannot set the mode of the sandbox: {error}")))?;
         }
@@ -202,7 +202,7 @@ impl Launcher {
             .launch_blocking(spec, || gate.blocking_recv().is_ok());
         let launched = launched.map_err(|error| match self.images.of(&spec.id) {
             Some(image) => failed(format!("image {}: {}", image.run.name, image_failure(spec, &error))),
-            None => failed(format!("{} failed: {}", error.stage, error.reason)),
+            None => failed(format!("failed to {}: {}", error.stage, error.reason)),
         })?;
         faults::LAUNCHED.pass();
         Ok(launched.pid)
@@ -230,7 +230,7 @@ impl Launcher {
     }
 
     /// Creates the task's pod, or grows it by the task's resources. Does nothing for a task outside a pod.
-    fn join_pod(&self, order: &LaunchOrder, spec: &ContainerSpec) -> Result<(), LaunchFailure> {
+    fn join_pod(&self, order: &LaunchRequest, spec: &ContainerSpec) -> Result<(), LaunchFailure> {
         let Some(executor) = order.executor.as_ref().filter(|executor| executor.start == Start::Task) else {
             return Ok(());
         };
@@ -255,11 +255,11 @@ impl Launcher {
         }
         let created = self
             .containerizer
-            .hold_pod_blocking(&executor.size.container, &resources);
+            .upsert_pod_blocking(&executor.size.container, &resources);
         created.map_err(|error| failed(format!("failed to create the pod: {}", with_causes(&error))))
     }
 
-    fn create_sandbox(&self, order: &LaunchOrder, spec: &ContainerSpec) -> Result<(), LaunchFailure> {
+    fn create_sandbox(&self, order: &LaunchRequest, spec: &ContainerSpec) -> Result<(), LaunchFailure> {
         // The sandbox of a custom executor grows with its tasks, up to the agent's whole disk.
         let bytes_max = match order.executor.as_ref().map(|executor| &executor.start) {
             Some(Start::Executor(_)) => task_spec::disk_bytes(&self.config.resources).ok().flatten(),
@@ -287,12 +287,12 @@ impl Launcher {
     }
 
     /// Sums the resources of an executor and its tasks.
-    fn total_resources(&self, parts: &[Part]) -> Result<Resources, String> {
+    fn total_resources(&self, parts: &[ResourceShare]) -> Result<Resources, String> {
         task_spec::sum(parts, self.config.pids_max, &self.config.policy.devices)
     }
 }
 
-fn stage_after_pull(order: &LaunchOrder) -> Stage {
+fn stage_after_pull(order: &LaunchRequest) -> Stage {
     match !fetch::uris(order).is_empty() || network::uses_plugins(order) {
         true => Stage::Fetch,
         false => Stage::Start,
@@ -302,7 +302,7 @@ fn stage_after_pull(order: &LaunchOrder) -> Stage {
 /// Describes why a container with an image failed to start.
 fn image_failure(spec: &ContainerSpec, error: &LaunchError) -> String {
     if !error.is_exec {
-        return format!("{} failed: {}", error.stage, error.reason);
+        return format!("failed to {}: {}", error.stage, error.reason);
     }
     let problem = match rustix::io::Errno::from_raw_os_error(error.errno) {
         rustix::io::Errno::NOENT => "not found in the image",

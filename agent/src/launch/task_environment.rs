@@ -6,7 +6,7 @@ use std::path::Path;
 
 use proffer_proto::{secrets, v1};
 
-use crate::container::images::Running;
+use crate::container::images::ContainerImage;
 use crate::spec::{Confinement, ContainerId, DeviceUnit, ImageRoot, Resources, User, Volume};
 
 const PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
@@ -43,7 +43,7 @@ pub(crate) struct Host<'a> {
     /// What is mounted.
     pub volumes: &'a [Volume],
     /// The image that it runs from.
-    pub image: Option<&'a Running>,
+    pub image: Option<&'a ContainerImage>,
 }
 
 /// All variables; those that the task names itself count more than others.
@@ -112,7 +112,7 @@ pub(crate) fn of_task(
 }
 
 /// Adds the variables of an image before the agent's, which count more, but for where programs are and where their user is at home.
-fn add_image(variables: &mut Vec<(String, String)>, image: &Running) {
+fn add_image(variables: &mut Vec<(String, String)>, image: &ContainerImage) {
     let own: Vec<_> = image.environment().collect();
     let names = |name: &str| own.iter().any(|(own, _)| own == name);
     variables.retain(|(name, _)| !matches!(name.as_str(), "PATH" | "HOME") || !names(name));

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use proffer_proto::v1;
 
 use crate::container::shell;
-use crate::core::Part;
+use crate::core::ResourceShare;
 use crate::launch::task_environment;
 use crate::launch::task_environment::Host;
 use crate::spec::{
@@ -110,7 +110,7 @@ pub(crate) fn role<'a>(resources: &'a [v1::Resource], framework: &'a v1::Framewo
 ///
 /// # Errors
 /// A resource that makes no sense, named.
-pub(crate) fn sum(parts: &[Part], pids_max: u64, devices: &[DeviceUnit]) -> Result<Resources, String> {
+pub(crate) fn sum(parts: &[ResourceShare], pids_max: u64, devices: &[DeviceUnit]) -> Result<Resources, String> {
     let mut sum = Resources::default();
     let mut limits = (Some(0), Some(0));
     for part in parts {
@@ -209,7 +209,7 @@ pub(crate) fn disk_bytes(resources: &[v1::Resource]) -> Result<Option<u64>, Stri
 ///
 /// # Errors
 /// An amount that makes no sense.
-pub(crate) fn disk_bytes_of(parts: &[Part]) -> Result<Option<u64>, String> {
+pub(crate) fn disk_bytes_of(parts: &[ResourceShare]) -> Result<Option<u64>, String> {
     let mut total: Option<u64> = None;
     for part in parts {
         if let Some(bytes) = disk_bytes(&part.resources)? {
@@ -375,7 +375,7 @@ mod tests {
 
     #[test]
     fn an_executor_holds_the_sum_of_its_parts() {
-        let part = |cpus, mem, limits| Part {
+        let part = |cpus, mem, limits| ResourceShare {
             resources: vec![scalar("cpus", cpus), scalar("mem", mem)],
             limits,
         };
@@ -388,7 +388,7 @@ mod tests {
         let unlimited = BTreeMap::from([("mem".to_owned(), Scalar { value: f64::INFINITY })]);
         let both = sum(&[parts[0].clone(), part(0.1, 1.0, unlimited)], 1, &[]).unwrap();
         assert_eq!((both.memory_limit, both.cpus_limit), (Limit::Unlimited, Limit::At(600)));
-        let nothing = sum(&[Part::default()], 1, &[]).unwrap();
+        let nothing = sum(&[ResourceShare::default()], 1, &[]).unwrap();
         assert_eq!(nothing.memory_limit, Limit::At(EXECUTOR_MEMORY_BYTES_MIN));
     }
 

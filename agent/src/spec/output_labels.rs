@@ -2,19 +2,19 @@
 
 use proffer_proto::v1;
 
-/// The label of a task whose output waits for a reader, with the value `true`.
+/// The task label that enables output backpressure, with the value `true`.
 pub const ATTACHED: &str = "output_attached";
-/// The label of an attached task's last status that counts the stored bytes of both streams.
+/// The label of an attached task's terminal status, with the stored bytes of both streams.
 pub const BYTES: &str = "output_bytes";
-/// The label of a task's last status that counts the bytes that could not be stored.
+/// The label of a task's terminal status, with the bytes that could not be stored.
 pub const LOST_BYTES: &str = "output_lost_bytes";
 
-/// The number in a label of a status.
+/// Parses a numeric label of a status.
 pub fn count(status: &v1::TaskStatus, key: &str) -> Option<u64> {
     value(status.labels.as_ref(), key)?.parse().ok()
 }
 
-/// A loss in words.
+/// Describes a loss of output for a status message.
 pub fn describe_loss(bytes: u64) -> String {
     format!("{bytes} bytes of output were lost: the agent's disk is full or failed")
 }

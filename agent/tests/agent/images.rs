@@ -298,7 +298,7 @@ async fn what_is_wrong_with_an_image_is_said() -> anyhow::Result<()> {
         (
             program("none", "", None),
             "plain",
-            "image plain: has no command; give command.value",
+            "image plain: has no command; set command.value",
         ),
         (
             program("absent", "/opt/run", None),

@@ -118,7 +118,7 @@ async fn an_agent_may_have_other_resources_but_not_less_than_its_tasks_hold() ->
     agent.restart()?;
     ensure!(!agent.ended().await?.success(), "it must not start");
     let log = std::fs::read_to_string(agent.path("log"))?;
-    let refusal = "resources: cpus:0.4;disk:1024;mem:1024;ports:[31900-31909] is less than the tasks that run here hold, which is cpus:0.5;mem:64";
+    let refusal = "resources: cpus:0.4;disk:1024;mem:1024;ports:[31900-31909] is less than the cpus:0.5;mem:64";
     ensure!(log.contains(refusal), "{log}");
 
     // What runs fits, though it is less than before.
@@ -237,7 +237,7 @@ async fn the_journal_of_an_older_release_is_taken_over() -> anyhow::Result<()> {
         for id in ["runs", "killed", "checked"] {
             let lost = master.update(id, TaskLost).await?;
             assert!(
-                lost.message().contains("its container is not there any more"),
+                lost.message().contains("its container no longer exists"),
                 "{fixture:?}: {lost:?}"
             );
         }

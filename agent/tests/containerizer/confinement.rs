@@ -72,7 +72,7 @@ fn resource_limits_are_set_and_those_that_cannot_be_are_refused() {
         spec.confinement.rlimits = vec![limit(32, u64::MAX - 1)];
         let refused = host.containerizer().launch(&spec).await.unwrap_err();
         assert!(
-            refused.reason.contains("RLMT_NOFILE: a hard limit of up to"),
+            refused.reason.contains("RLMT_NOFILE: the hard limit must be at most"),
             "{refused}"
         );
         host.finish().await;

@@ -6,14 +6,14 @@ use std::os::fd::OwnedFd;
 use std::time::Duration;
 
 use proffer_agent::container::containerizer::{
-    ContainerId, ContainerSpec, EnteredProgram, Exit, Resources, Streams, WindowSize,
+    ContainerId, ContainerSpec, ExecProcess, Exit, Resources, Streams, WindowSize,
 };
 
 use crate::host::{Host, UID, lives, on_host, until};
 
 const SLEEP: &str = "echo ready; exec sleep 1000";
 
-async fn enter(host: &Host, container: &ContainerSpec, script: &str, streams: Streams) -> EnteredProgram {
+async fn enter(host: &Host, container: &ContainerSpec, script: &str, streams: Streams) -> ExecProcess {
     let spec = ContainerSpec {
         argv: vec!["/bin/sh".into(), "-c".into(), script.into()],
         ..container.clone()
@@ -211,7 +211,7 @@ fn what_entered_ends_with_the_agent_and_a_new_one_can_enter() {
             .await
             .expect_err("there is none");
         assert!(
-            refused.to_string().contains("execute /no/such/program failed"),
+            refused.to_string().contains("failed to execute /no/such/program"),
             "{refused}"
         );
         finish(host, "c").await;
@@ -234,7 +234,10 @@ fn a_container_that_ends_while_it_is_entered_ends() {
                 Ok(program) => {
                     program.wait().await;
                 }
-                Err(error) => assert!(error.to_string().contains("the container ended meanwhile"), "{error}"),
+                Err(error) => assert!(
+                    error.to_string().contains("the container exited in the meantime"),
+                    "{error}"
+                ),
             }
             host.wait(&id).await;
             host.containerizer()

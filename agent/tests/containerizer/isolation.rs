@@ -2,7 +2,7 @@
 
 use std::time::Instant;
 
-use proffer_agent::container::cgroups::Change;
+use proffer_agent::container::cgroups::UpdateOutcome;
 use proffer_agent::container::containerizer::{ContainerId, Limit, Resources};
 
 use crate::host::{Host, UID, on_host, until};
@@ -129,14 +129,14 @@ fn a_limit_below_what_is_used_ends_nobody_and_holds_back_no_other_change() {
             ..spec.resources.clone()
         };
         let changed = host.containerizer().update(&spec.id, &less).await.unwrap();
-        assert_eq!(changed, Change::Partly);
+        assert_eq!(changed, UpdateOutcome::Partial);
         let limit = || host.containerizer().usage(&spec.id).unwrap().memory_limit_bytes;
         assert!(limit() > Some(100 << 20) && limit() <= Some(192 << 20), "{:?}", limit());
         std::fs::write(host.sandbox("c").join("go"), "").unwrap();
         host.output_with("c", &format!("tcp4 {PORT} ok\n")).await;
         // It has given the memory back.
         let changed = host.containerizer().update(&spec.id, &less).await.unwrap();
-        assert_eq!((changed, limit()), (Change::Whole, Some(64 << 20)));
+        assert_eq!((changed, limit()), (UpdateOutcome::Complete, Some(64 << 20)));
         host.containerizer().destroy(&spec.id).unwrap();
         host.finish().await;
     });
@@ -152,7 +152,7 @@ fn a_pod_may_get_less_than_a_container_has_that_is_still_there() {
                 memory_bytes: 256 << 20,
                 ..Resources::default()
             };
-            host.containerizer().hold_pod_blocking(&pod, &resources)
+            host.containerizer().upsert_pod_blocking(&pod, &resources)
         };
         hold(2000).unwrap();
         let spec = host.program("p.c", &["sleep", "1000"]);

@@ -108,11 +108,11 @@ fn what_cannot_be_launched_says_why_and_leaves_nothing() {
         spec = host.shell("c", "true");
         spec.user.uid = 0;
         let error = containerizer.launch(&spec).await.unwrap_err();
-        assert!(error.errno == 0 && error.stage == "check user", "{error}");
+        assert!(error.errno == 0 && error.stage == "validate user", "{error}");
         spec = host.shell("c", "true");
         spec.sandbox = "/dev/shm".into();
         let error = containerizer.launch(&spec).await.unwrap_err();
-        assert!(error.errno == 0 && error.stage == "check sandbox", "{error}");
+        assert!(error.errno == 0 && error.stage == "validate sandbox", "{error}");
         for (id, argv, name) in [
             ("../c", "true", "A"),
             ("c", "", "A"),
@@ -124,7 +124,7 @@ fn what_cannot_be_launched_says_why_and_leaves_nothing() {
             spec.argv = vec![argv.into()];
             spec.environment.push((name.into(), "x".into()));
             let error = containerizer.launch(&spec).await.unwrap_err();
-            assert!(error.errno == 0 && error.stage.starts_with("check "), "{error}");
+            assert!(error.errno == 0 && error.stage.starts_with("validate "), "{error}");
         }
         assert_eq!(containerizer.containers(), []);
         assert_eq!(
@@ -133,7 +133,10 @@ fn what_cannot_be_launched_says_why_and_leaves_nothing() {
             "the name is free again"
         );
         let error = containerizer.launch(&host.shell("c", "true")).await.unwrap_err();
-        assert!(error.stage == "check id" && error.reason.contains("in use"), "{error}");
+        assert!(
+            error.stage == "validate id" && error.reason.contains("in use"),
+            "{error}"
+        );
         host.finish().await;
     });
 }

@@ -196,7 +196,10 @@ fn a_thousand_ranges_are_enforced_and_more_are_refused() {
         ranges.push(5_000..=5_000);
         let refused = host.containerizer().launch(&binder(&host, "more", &[], &ranges)).await;
         let refused = refused.unwrap_err().to_string();
-        assert!(refused.contains("1001 separate ranges are more than 1000"), "{refused}");
+        assert!(
+            refused.contains("1001 separate ranges exceed the limit of 1000"),
+            "{refused}"
+        );
         host.finish().await;
     });
 }

@@ -126,7 +126,7 @@ async fn where_no_kernel_keeps_it_a_task_beyond_its_disk_is_ended() -> anyhow::R
         .await?;
     let failed = master.update("greedy", TaskFailed).await?;
     ensure!(failed.reason() == Reason::ContainerLimitationDisk, "{failed:?}");
-    ensure!(failed.message().contains("more than its disk"), "{failed:?}");
+    ensure!(failed.message().contains("exceeded its disk limit"), "{failed:?}");
     // An executor, too, and then its tasks are over.
     let mut custom = v1::ExecutorInfo {
         executor_id: "custom".into(),

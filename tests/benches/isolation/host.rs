@@ -22,7 +22,7 @@ impl Host {
         let directory = PathBuf::from("/var/tmp").join(&name);
         let config = Config {
             runtime_dir: directory.join("runtime"),
-            launcher_dir: directory.join("launcher"),
+            fallback_shim_dir: directory.join("launcher"),
             cgroup_root: name.clone(),
             isolation: isolation.iter().map(|name| (*name).to_owned()).collect(),
             pids_max_default: 100,

@@ -70,7 +70,7 @@ impl Api {
     /// The containers of tasks and of executors.
     pub(super) async fn running(&self) -> Result<Vec<Listed>, Status> {
         let running = self.inspect(|core| {
-            let alive = core.tasks().filter(|(_, task)| task.is_alive() && !task.is_entrusted());
+            let alive = core.tasks().filter(|(_, task)| task.is_alive() && !task.is_delegated());
             let tasks = alive.map(|(name, task)| Listed::task(core, name, task));
             let custom = core.executors().filter(|(_, executor)| !executor.is_pod());
             let executors = custom.map(|(name, executor)| Listed::executor(core, name, executor));

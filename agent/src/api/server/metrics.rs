@@ -12,7 +12,7 @@ use tonic::Status;
 
 use super::{Api, blocking, refusal};
 use crate::core::executors::Phase;
-use crate::core::{Core, Part};
+use crate::core::{Core, ResourceShare};
 use crate::storage::fetcher;
 use crate::storage::sandbox::gc;
 
@@ -61,9 +61,9 @@ impl Figures {
         let mut held = Vec::new();
         for (_, task) in core.tasks().filter(|(_, task)| task.is_alive()) {
             *tasks.entry(task.latest).or_default() += 1;
-            held.push(Part {
+            held.push(ResourceShare {
                 resources: task.info.resources.clone(),
-                ..Part::default()
+                ..ResourceShare::default()
             });
             if task.executor.is_none() {
                 let place = match task.phase {
@@ -75,9 +75,9 @@ impl Figures {
             }
         }
         for (_, executor) in core.executors() {
-            held.push(Part {
+            held.push(ResourceShare {
                 resources: executor.info.resources.clone(),
-                ..Part::default()
+                ..ResourceShare::default()
             });
             let place = match executor.phase {
                 Phase::Pod => 1,

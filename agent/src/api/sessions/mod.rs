@@ -25,8 +25,8 @@ use proffer_proto::v1::agent::{ProcessIo, call};
 use tokio::sync::{Semaphore, mpsc};
 use tonic::Status;
 
-use crate::container::containerizer::{EnteredProgram, Streams};
-use crate::core::Part;
+use crate::container::containerizer::{ExecProcess, Streams};
+use crate::core::ResourceShare;
 use crate::launch::launcher::{Launcher, SpecRequest};
 use crate::spec::{ContainerId, ContainerSpec, Exit};
 use channel::Channel;
@@ -55,7 +55,7 @@ pub(crate) struct Target {
     /// Its task, or what stands for an executor.
     pub(crate) task: v1::TaskInfo,
     /// What an executor's has to hold.
-    pub(crate) parts: Option<Vec<Part>>,
+    pub(crate) parts: Option<Vec<ResourceShare>>,
 }
 
 impl Target {
@@ -96,7 +96,7 @@ struct Held {
 /// One program in a container.
 #[derive(Debug)]
 pub(crate) struct Session {
-    program: EnteredProgram,
+    program: ExecProcess,
     terminal: bool,
     /// Taken for as long as somebody feeds it; none when it was closed.
     input: Arc<tokio::sync::Mutex<Option<Channel>>>,

@@ -74,7 +74,7 @@ impl TaskInput {
     /// The supervisor closes its end; ours is closed before.
     pub(super) fn end(&self) {
         drop(self.console.lock().take());
-        if let Err(error) = self.containerizer.end_input(&self.container) {
+        if let Err(error) = self.containerizer.close_input(&self.container) {
             tracing::debug!(container_id = %self.container, %error, "the input cannot be ended");
         }
     }

@@ -1,17 +1,17 @@
-//! CPU: a quota over periods of 100 ms, and a weight among containers that compete.
+//! The `cpu` controller: a quota per 100 ms period, and a weight among competing containers.
 
 use std::sync::Arc;
 
 use proffer_shim::record::number;
 use rustix::io::Errno;
 
-use super::gauges::{Gauge, lines};
-use super::{Change, Controller, Error, Hierarchy, Version};
+use super::stat_reader::{StatFile, lines};
+use super::{Controller, Error, Hierarchy, UpdateOutcome, Version};
 use crate::spec::{ContainerId, Limit, Resources, Usage};
 
 /// The kernel's default period.
 const PERIOD_USEC: u64 = 100_000;
-/// The kernel's least quota.
+/// The kernel's minimum quota.
 const QUOTA_USEC_MIN: u64 = 1_000;
 
 /// The `cpu` controller.
@@ -25,17 +25,17 @@ impl Cpu {
         Cpu { hierarchy }
     }
 
-    /// Changes the limits of a container that runs. Version 1 refuses a pod less than one of its containers has, which may have ended
-    /// and only not be removed yet.
-    pub fn change(&self, container: &ContainerId, resources: &Resources) -> Result<Change, Error> {
+    /// Changes the limits of a running container. cgroup v1 rejects a pod quota below that of a child, even one that
+    /// has exited and is not removed yet.
+    pub fn change(&self, container: &ContainerId, resources: &Resources) -> Result<UpdateOutcome, Error> {
         match self.apply(container, resources) {
             Err(Error::File { source, .. })
                 if self.hierarchy.version == Version::V1
                     && source.raw_os_error() == Some(Errno::INVAL.raw_os_error()) =>
             {
-                Ok(Change::Partly)
+                Ok(UpdateOutcome::Partial)
             }
-            result => result.map(|()| Change::Whole),
+            result => result.map(|()| UpdateOutcome::Complete),
         }
     }
 }
@@ -60,16 +60,16 @@ impl Controller for Cpu {
         }
     }
 
-    fn gauges(&self) -> &'static [Gauge] {
+    fn stat_files(&self) -> &'static [StatFile] {
         match self.hierarchy.version {
             Version::V1 => &[("cpu.stat", |text, usage| throttling(text, usage))],
-            // In the unified tree the same file says more.
+            // `Unified` already reads this file.
             Version::V2 => &[],
         }
     }
 }
 
-/// Of `cpu.stat`, in nanoseconds in version 1.
+/// Parses `cpu.stat`. cgroup v1 reports nanoseconds.
 fn throttling(text: &[u8], usage: &mut Usage) {
     for (key, value) in lines(text) {
         let value = number(value);

@@ -1,4 +1,4 @@
-//! One tree of cgroups, seen from our own root in it.
+//! File access within the agent's subtree of one cgroup hierarchy.
 
 use std::io::{self, Read, Write};
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
@@ -13,40 +13,40 @@ use crate::spec::ContainerId;
 
 /// The systemd unit that delegates a cgroup for containers. Its only process keeps it active.
 pub(super) const TASKS_UNIT: &str = "proffer-tasks.service";
-/// What the names of programs begin with that entered a container: they end with it.
+/// The name prefix of the cgroups of exec'd programs, which are removed with their container.
 const ENTERED_PREFIX: &str = "enter-";
-/// How long a directory may stay busy after its last process has ended.
+/// How long a cgroup may stay busy after its last process has exited.
 const REMOVE_WAIT: Duration = Duration::from_secs(5);
 
-/// The version of a hierarchy's interface.
+/// The cgroup version.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Version {
-    /// One tree for each controller.
+    /// One hierarchy per controller.
     V1,
-    /// The unified tree.
+    /// The unified hierarchy.
     V2,
 }
 
-/// A tree, with our own directory in it open.
+/// A cgroup hierarchy, with the agent's root cgroup open.
 #[derive(Debug)]
 pub struct Hierarchy {
-    /// Its interface.
+    /// The cgroup version.
     pub version: Version,
-    /// Where it is mounted.
+    /// The mount point.
     mount: PathBuf,
-    /// Our own directory, below which every container has one.
+    /// The agent's root cgroup, the parent of all container cgroups.
     root: PathBuf,
-    /// What is handed down to containers, and from pods to theirs.
+    /// The controllers to enable for containers, including those in pods.
     controllers: Vec<String>,
     directory: OwnedFd,
 }
 
 impl Hierarchy {
-    /// Creates our own directory, with `controllers` handed down to it in version 2.
+    /// Creates the agent's root cgroup. On cgroup v2, also enables `controllers` down to it.
     pub fn open(version: Version, mount: &Path, root: &str, controllers: &[&str]) -> Result<Self, Error> {
         let path = mount.join(root);
         let failed = |verb: &str| file_error(verb.to_owned(), &path);
-        // Another agent's end may remove a shared parent just now.
+        // Another agent that stops may remove a shared parent concurrently.
         let created = (0..10).find_map(|_| match std::fs::create_dir_all(&path) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => None,
             result => Some(result),
@@ -75,18 +75,18 @@ impl Hierarchy {
         })
     }
 
-    /// The path of a file of a container's, for the launcher.
+    /// Returns the absolute path of a container's cgroup file, for the shim.
     pub fn path(&self, container: &ContainerId, file: &str) -> String {
         format!("{}/{}/{file}", self.root.display(), container.cgroup())
     }
 
-    /// Creates the container's directory; one that exists is an error.
+    /// Creates a container's cgroup. Fails if it exists.
     pub fn create(&self, container: &ContainerId) -> Result<(), Error> {
         rustix::fs::mkdirat(&self.directory, container.cgroup(), Mode::from_raw_mode(0o755))
             .map_err(|errno| self.error("create".into(), container, "", errno.into()))
     }
 
-    /// Creates the directory of a pod, for the containers in it; one that exists is no error.
+    /// Creates a pod's cgroup. Idempotent.
     pub fn create_pod(&self, pod: &ContainerId) -> Result<(), Error> {
         match rustix::fs::mkdirat(&self.directory, pod.cgroup(), Mode::from_raw_mode(0o755)) {
             Ok(()) | Err(rustix::io::Errno::EXIST) => {}
@@ -99,7 +99,7 @@ impl Hierarchy {
         }
     }
 
-    /// Opens the container's directory.
+    /// Opens a container's cgroup directory.
     pub fn open_container(&self, container: &ContainerId) -> Result<OwnedFd, Error> {
         let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::CLOEXEC;
         rustix::fs::openat(&self.directory, container.cgroup(), flags, Mode::empty())
@@ -129,18 +129,18 @@ impl Hierarchy {
         read().map_err(|source| self.error("read".into(), container, file, source))
     }
 
-    /// Whether a container's file exists.
+    /// Returns true if the container's cgroup has this file.
     pub fn has(&self, container: &ContainerId, file: &str) -> bool {
         let name = format!("{}/{file}", container.cgroup());
         rustix::fs::accessat(&self.directory, name, rustix::fs::Access::EXISTS, AtFlags::empty()).is_ok()
     }
 
-    /// Whether our own directory has a file.
+    /// Returns true if the agent's root cgroup has this file.
     pub fn has_own(&self, file: &str) -> bool {
         rustix::fs::accessat(&self.directory, file, rustix::fs::Access::EXISTS, AtFlags::empty()).is_ok()
     }
 
-    /// The pids in a container's directory.
+    /// Returns the pids in a container's cgroup.
     pub fn processes(&self, container: &ContainerId) -> Result<Vec<i32>, Error> {
         let text = self.read(container, "cgroup.procs")?;
         Ok(text
@@ -150,7 +150,7 @@ impl Hierarchy {
             .collect())
     }
 
-    /// The containers that have a directory, pods and those in them.
+    /// Lists the containers and pods that have a cgroup.
     pub fn containers(&self) -> Result<Vec<ContainerId>, Error> {
         let list = |path: &Path| directories(path).map_err(file_error("list".into(), path));
         let mut found = Vec::new();
@@ -163,22 +163,22 @@ impl Hierarchy {
         Ok(found)
     }
 
-    /// Removes the container's directory with all below it, once its processes have ended; one that is not there is no error.
+    /// Removes a container's cgroup and its descendants once their processes have exited. Idempotent.
     pub fn remove(&self, container: &ContainerId) -> Result<(), Error> {
         remove_tree(&self.root.join(container.cgroup()), Instant::now() + REMOVE_WAIT)
     }
 
-    /// The path of our own directory, in which those of the containers are.
+    /// Returns the path of the agent's root cgroup.
     pub fn root(&self) -> &Path {
         &self.root
     }
 
-    /// Where a path lies that the kernel tells of a process.
+    /// Converts a cgroup path from `/proc` to a path under the mount point.
     pub fn mounted(&self, path: &str) -> PathBuf {
         self.mount.join(path.trim_start_matches('/'))
     }
 
-    /// Our own directory.
+    /// Returns the descriptor of the agent's root cgroup.
     pub fn directory(&self) -> BorrowedFd<'_> {
         self.directory.as_fd()
     }
@@ -193,8 +193,8 @@ impl Hierarchy {
 }
 
 impl Drop for Hierarchy {
-    /// Our own directory, and its parents up to the root, go when they are empty; otherwise another agent or the containers that
-    /// outlive us use them.
+    /// Removes the agent's root cgroup and its ancestors if they are empty. Otherwise another agent or a surviving
+    /// container uses them.
     fn drop(&mut self) {
         let mut path = self.root.as_path();
         while path != self.mount && std::fs::remove_dir(path).is_ok() {
@@ -220,8 +220,8 @@ fn file_error(verb: String, path: &Path) -> impl FnOnce(io::Error) -> Error + us
     move |source| Error::File { verb, path, source }
 }
 
-/// Hands controllers down to the children of a version 2 cgroup. Only a cgroup without processes of its own may do so, so the agent
-/// or the process of [`TASKS_UNIT`] moves to a leaf first.
+/// Enables controllers for the children of a v2 cgroup. That requires a cgroup without processes, so the agent or the
+/// process of [`TASKS_UNIT`] moves to a leaf first.
 fn delegate(cgroup: &Path, controllers: &[&str]) -> Result<(), Error> {
     let file = cgroup.join("cgroup.subtree_control");
     let enabled = std::fs::read_to_string(&file).map_err(file_error("read".into(), &file))?;
@@ -248,8 +248,8 @@ fn delegate(cgroup: &Path, controllers: &[&str]) -> Result<(), Error> {
     }
     if busy(&result) {
         let reason = format!(
-            "{} holds processes besides the agent, so its controllers cannot be handed down; start the agent in a cgroup of \
-             its own (systemd: Delegate=yes)",
+            "{} holds processes besides the agent, so its controllers cannot be delegated; start the agent in \
+             a cgroup of its own (systemd: Delegate=yes)",
             cgroup.display()
         );
         return Err(Error::Missing { what: "cgroup", reason });
@@ -257,7 +257,7 @@ fn delegate(cgroup: &Path, controllers: &[&str]) -> Result<(), Error> {
     result.map_err(file_error(format!("write {request} to"), &file))
 }
 
-/// Returns false if the cgroup has processes that are not ours to move.
+/// Returns false if the cgroup has foreign processes.
 fn move_to_leaf(cgroup: &Path) -> io::Result<bool> {
     let own = std::process::id().to_string();
     let processes = std::fs::read_to_string(cgroup.join("cgroup.procs"))?;
@@ -282,7 +282,7 @@ fn remove_tree(path: &Path, deadline: Instant) -> Result<(), Error> {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
             Err(error) => error,
         };
-        // The control files cannot be removed and need not be; directories below must go first.
+        // Only child cgroups block the removal; control files do not.
         for entry in std::fs::read_dir(path).into_iter().flatten().flatten() {
             if entry.file_type().is_ok_and(|kind| kind.is_dir()) {
                 remove_tree(&entry.path(), deadline)?;
@@ -291,7 +291,7 @@ fn remove_tree(path: &Path, deadline: Instant) -> Result<(), Error> {
         if Instant::now() >= deadline {
             return Err(file_error("remove".into(), path)(error));
         }
-        // A process that is gone for its parent may be a moment longer in its cgroup; nothing tells when in version 1.
+        // A reaped process can linger in its cgroup briefly, and cgroup v1 has no notification for that.
         thread::sleep(Duration::from_millis(1));
     }
 }

@@ -1,10 +1,10 @@
-//! Disk input and output: counted, weighed by CPU among those that compete (version 2), and limited where the operator says so.
+//! The `io` controller: accounting, weights proportional to CPU (v2 only), and the operator's rate limits.
 
 use std::sync::Arc;
 
 use rustix::io::Errno;
 
-use super::gauges::{Gauge, lines};
+use super::stat_reader::{StatFile, lines};
 use super::{Controller, Error, Hierarchy, Version};
 use crate::spec::{ContainerId, IoMax, Resources, Usage};
 
@@ -42,7 +42,7 @@ impl Io {
                     }
                 };
                 match written {
-                    // A disk that was taken out since the agent was started.
+                    // The disk was removed after the agent started.
                     Err(Error::File { source, .. }) if source.raw_os_error() == Some(Errno::NODEV.raw_os_error()) => {}
                     written => written?,
                 }
@@ -57,7 +57,7 @@ impl Controller for Io {
         &self.hierarchy
     }
 
-    /// The weight, where something heeds it.
+    /// Sets the weight, if the kernel supports one.
     fn apply(&self, container: &ContainerId, resources: &Resources) -> Result<(), Error> {
         if self.hierarchy.version == Version::V2 && self.hierarchy.has(container, "io.weight") {
             let weight = (resources.weight_thousandths() / 10).clamp(1, 10_000);
@@ -67,7 +67,7 @@ impl Controller for Io {
         Ok(())
     }
 
-    fn gauges(&self) -> &'static [Gauge] {
+    fn stat_files(&self) -> &'static [StatFile] {
         match self.hierarchy.version {
             Version::V1 => &[
                 ("blkio.throttle.io_service_bytes", |text, usage| {
@@ -82,7 +82,7 @@ impl Controller for Io {
     }
 }
 
-/// Of lines `8:0 Read 4096`.
+/// Sums lines such as `8:0 Read 4096`.
 fn sums(text: &[u8]) -> (Option<u64>, Option<u64>) {
     let (mut read, mut written) = (0, 0);
     for (_device, rest) in lines(text) {
@@ -93,7 +93,7 @@ fn sums(text: &[u8]) -> (Option<u64>, Option<u64>) {
     (Some(read), Some(written))
 }
 
-/// Of lines `8:0 rbytes=1 wbytes=2 rios=3 wios=4 dbytes=5 dios=6`.
+/// Sums lines such as `8:0 rbytes=1 wbytes=2 rios=3 wios=4 dbytes=5 dios=6`.
 fn io_stat(text: &[u8], usage: &mut Usage) {
     let mut totals = [0; 4];
     for (_device, rest) in lines(text) {

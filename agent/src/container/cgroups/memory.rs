@@ -1,4 +1,4 @@
-//! Memory: a hard limit, swap included; running out of it kills the whole container.
+//! The `memory` controller: a hard limit that includes swap. An OOM kills the whole container.
 
 use std::sync::Arc;
 
@@ -6,18 +6,19 @@ use proffer_shim::record::number;
 
 use rustix::io::Errno;
 
-use super::gauges::{Gauge, lines};
-use super::{Change, Controller, Error, Hierarchy, Version};
+use super::stat_reader::{StatFile, lines};
+use super::{Controller, Error, Hierarchy, UpdateOutcome, Version};
 use crate::spec::{ContainerId, Limit, Resources, Usage};
 
-/// Below this not even a shell starts.
+/// Even a shell needs this much.
 const LIMIT_BYTES_MIN: u64 = 4 << 20;
 
 /// Version 1.
 const MEMORY_AND_SWAP: &str = "memory.memsw.limit_in_bytes";
 /// Version 2.
 const SWAP: &str = "memory.swap.max";
-/// A limit that is lowered stays above what is used by this many bytes, and an eighth of what is used: the program goes on allocating.
+/// A lowered limit stays above current usage by this margin plus an eighth of the usage, because the program keeps
+/// allocating.
 const MARGIN_BYTES: u64 = 16 << 20;
 
 /// The `memory` controller.
@@ -31,7 +32,7 @@ impl Memory {
         Memory { hierarchy }
     }
 
-    /// Whether this kernel can limit swap: not one that was built or started without accounting for it.
+    /// Returns true if the kernel has swap accounting.
     pub fn limits_swap(&self) -> bool {
         self.hierarchy.has_own(match self.hierarchy.version {
             Version::V1 => MEMORY_AND_SWAP,
@@ -39,9 +40,9 @@ impl Memory {
         })
     }
 
-    /// Changes the limits of a container that runs. The hard limit is never lowered below what is used: version 2 would kill the
-    /// container, and version 1 refuses that (Documentation/admin-guide/cgroup-v2.rst and cgroup-v1/memory.rst).
-    pub fn change(&self, container: &ContainerId, resources: &Resources) -> Result<Change, Error> {
+    /// Changes the limits of a running container. The hard limit is never lowered below current usage: v2 would kill
+    /// the container, and v1 rejects it (Documentation/admin-guide/cgroup-v2.rst and cgroup-v1/memory.rst).
+    pub fn change(&self, container: &ContainerId, resources: &Resources) -> Result<UpdateOutcome, Error> {
         let (limit, used) = match self.hierarchy.version {
             Version::V1 if self.hierarchy.has(container, MEMORY_AND_SWAP) => {
                 ("memory.limit_in_bytes", "memory.memsw.usage_in_bytes")
@@ -49,18 +50,18 @@ impl Memory {
             Version::V1 => ("memory.limit_in_bytes", "memory.usage_in_bytes"),
             Version::V2 => ("memory.max", "memory.current"),
         };
-        // Without a limit the file of version 2 says `max`.
+        // Without a limit, the v2 file contains `max`.
         let read = |file: &str| Ok::<_, Error>(number(self.hierarchy.read(container, file)?.as_bytes()));
         let now = read(limit)?.unwrap_or(u64::MAX);
         let Some(wanted) = limit_bytes(resources).filter(|wanted| *wanted < now) else {
-            return self.apply(container, resources).map(|()| Change::Whole);
+            return self.apply(container, resources).map(|()| UpdateOutcome::Complete);
         };
-        self.keep(container, resources)?;
+        self.set_soft_limit(container, resources)?;
         let mut possible = wanted;
         if self.hierarchy.version == Version::V2 {
             let beyond = with_margin(read(used)?.unwrap_or(0)).saturating_sub(wanted);
             if beyond > 0 {
-                // Caches are given back without harm. Linux 5.19; less than was asked for is an error.
+                // Reclaims page cache (Linux 5.19). A partial reclaim returns an error.
                 let _ = self.hierarchy.write(container, "memory.reclaim", &beyond.to_string());
             }
             possible = wanted.max(with_margin(read(used)?.unwrap_or(0)));
@@ -68,17 +69,17 @@ impl Memory {
         match self.set(container, Some(possible.min(now))) {
             Err(Error::File { source, .. }) if source.raw_os_error() == Some(Errno::BUSY.raw_os_error()) => {
                 possible = wanted.max(with_margin(read(used)?.unwrap_or(0)));
-                // Whatever it has allocated meanwhile: it is tried again.
+                // This fails if usage has grown again; the caller retries.
                 let _ = self.set(container, Some(possible.min(now)));
-                Ok(Change::Partly)
+                Ok(UpdateOutcome::Partial)
             }
-            Ok(()) if possible > wanted => Ok(Change::Partly),
-            result => result.map(|()| Change::Whole),
+            Ok(()) if possible > wanted => Ok(UpdateOutcome::Partial),
+            result => result.map(|()| UpdateOutcome::Complete),
         }
     }
 
-    /// Sets the soft limit, where the container may use more than it asked for.
-    fn keep(&self, container: &ContainerId, resources: &Resources) -> Result<(), Error> {
+    /// Sets the soft limit, if the container may exceed its request.
+    fn set_soft_limit(&self, container: &ContainerId, resources: &Resources) -> Result<(), Error> {
         let file = match self.hierarchy.version {
             Version::V1 => "memory.soft_limit_in_bytes",
             Version::V2 => "memory.low",
@@ -102,14 +103,14 @@ impl Memory {
         }
     }
 
-    /// Version 1 limits memory and the sum of memory and swap, the first never above the second.
+    /// cgroup v1 has limits for memory and for memory plus swap. The first must never exceed the second.
     fn set_v1(&self, container: &ContainerId, limit: &str) -> Result<(), Error> {
         const MEMORY: &str = "memory.limit_in_bytes";
         let write = |file: &str| self.hierarchy.write(container, file, limit);
         if !self.hierarchy.has(container, MEMORY_AND_SWAP) {
             return write(MEMORY);
         }
-        // Lowered in this order, raised in the other.
+        // This order lowers the limits; the reverse raises them.
         match write(MEMORY) {
             Ok(()) => write(MEMORY_AND_SWAP),
             Err(Error::File { source, .. }) if source.raw_os_error() == Some(Errno::INVAL.raw_os_error()) => {
@@ -133,18 +134,18 @@ impl Controller for Memory {
     fn apply(&self, container: &ContainerId, resources: &Resources) -> Result<(), Error> {
         let limit = limit_bytes(resources);
         if self.hierarchy.version == Version::V2 {
-            // Who has a limit has it of memory, and none of it in swap.
+            // A container with a limit gets no swap.
             let swap = limit.map_or("max", |_| "0");
             self.hierarchy.write(container, "memory.oom.group", "1")?;
             if self.hierarchy.has(container, SWAP) {
                 self.hierarchy.write(container, SWAP, swap)?;
             }
         }
-        self.keep(container, resources)?;
+        self.set_soft_limit(container, resources)?;
         self.set(container, limit)
     }
 
-    fn gauges(&self) -> &'static [Gauge] {
+    fn stat_files(&self) -> &'static [StatFile] {
         match self.hierarchy.version {
             Version::V1 => &[
                 ("memory.usage_in_bytes", |text, usage| usage.memory_bytes = number(text)),
@@ -169,7 +170,7 @@ impl Controller for Memory {
     }
 }
 
-/// Of `memory.stat`; the same names mean the same in both versions.
+/// Parses `memory.stat` of either version.
 fn stat(text: &[u8], usage: &mut Usage) {
     for (key, value) in lines(text) {
         let field = match key {
@@ -184,7 +185,7 @@ fn stat(text: &[u8], usage: &mut Usage) {
     }
 }
 
-/// Whether it may use more than it asked for: when the host runs short, what is beyond the request is taken back first.
+/// Returns true if the container may exceed its request. Under host pressure, the excess is reclaimed first.
 fn is_bursting(resources: &Resources) -> bool {
     resources.memory_limit != Limit::Requested
 }
@@ -203,8 +204,8 @@ mod tests {
 
     const MEBIBYTE: u64 = 1 << 20;
 
-    /// Files in the place of a cgroup of version 2.
-    fn change(used: u64, limit: &str, wanted: Limit) -> (Change, u64) {
+    /// Changes the limit of a fake v2 cgroup made of plain files.
+    fn change(used: u64, limit: &str, wanted: Limit) -> (UpdateOutcome, u64) {
         let mount = tempfile::tempdir().unwrap();
         let container = ContainerId("c".into());
         let files = mount.path().join("root/c");
@@ -230,14 +231,23 @@ mod tests {
     fn a_limit_is_never_lowered_below_what_is_used() {
         let limit = (192 * MEBIBYTE).to_string();
         let wanted = Limit::At(128 * MEBIBYTE);
-        assert_eq!(change(20 * MEBIBYTE, &limit, wanted), (Change::Whole, 128 * MEBIBYTE));
+        assert_eq!(
+            change(20 * MEBIBYTE, &limit, wanted),
+            (UpdateOutcome::Complete, 128 * MEBIBYTE)
+        );
         let (changed, now) = change(140 * MEBIBYTE, &limit, wanted);
-        assert_eq!(changed, Change::Partly);
+        assert_eq!(changed, UpdateOutcome::Partial);
         assert!((150 * MEBIBYTE..192 * MEBIBYTE).contains(&now), "{now}");
-        // The margin raises nothing.
-        assert_eq!(change(190 * MEBIBYTE, &limit, wanted), (Change::Partly, 192 * MEBIBYTE));
+        // The margin never raises the limit.
+        assert_eq!(
+            change(190 * MEBIBYTE, &limit, wanted),
+            (UpdateOutcome::Partial, 192 * MEBIBYTE)
+        );
         let raised = Limit::At(256 * MEBIBYTE);
-        assert_eq!(change(190 * MEBIBYTE, &limit, raised), (Change::Whole, 256 * MEBIBYTE));
-        assert_eq!(change(190 * MEBIBYTE, "max      ", wanted).0, Change::Partly);
+        assert_eq!(
+            change(190 * MEBIBYTE, &limit, raised),
+            (UpdateOutcome::Complete, 256 * MEBIBYTE)
+        );
+        assert_eq!(change(190 * MEBIBYTE, "max      ", wanted).0, UpdateOutcome::Partial);
     }
 }

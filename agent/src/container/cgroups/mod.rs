@@ -1,27 +1,25 @@
-//! Control groups of the kernel: version 1, version 2, and both at once (hybrid).
+//! Control groups: cgroup v1, v2, and the hybrid of both.
 //!
-//! Each controller has a file and implements [`Controller`]. It knows the files of both versions. [`Cgroups`] finds the
-//! hierarchies, and makes a directory for each container in every one that is used. The unified tree is used on every
-//! host that has it, also beside controllers of version 1, because `cgroup.kill`, `cpu.stat` and the programs that
-//! guard ports are there.
+//! Each [`Controller`] has its own file and supports both versions. [`Cgroups`] finds the hierarchies and creates a
+//! cgroup per container in each. The unified hierarchy is used wherever it exists, even beside v1 controllers, because
+//! it provides `cgroup.kill`, `cpu.stat` and the BPF hooks for ports.
 
 mod cpu;
-mod gauges;
+mod favor_dynmods;
 mod hierarchy;
 mod io;
 mod memory;
 mod mount_unified;
 mod mounts;
-mod moves;
 mod pids;
 mod root;
+mod stat_reader;
 mod unified;
 
 use std::fmt;
 use std::sync::Arc;
 
 pub use cpu::Cpu;
-pub use gauges::Gauge;
 pub use hierarchy::{Hierarchy, Version};
 pub use io::Io;
 pub use memory::Memory;
@@ -29,25 +27,26 @@ pub(crate) use mount_unified::mount_unified;
 pub use mounts::{Cgroups, Mounted, parse_mounts};
 pub use pids::Pids;
 pub(crate) use root::default_root;
+pub use stat_reader::StatFile;
 pub use unified::Unified;
 pub(crate) use unified::pressure;
 
 use crate::spec::{ContainerId, Resources};
 
-/// Something about a cgroup failed.
+/// A cgroup error.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// A file or directory of a cgroup.
-    #[error("{verb} {path}")]
+    /// An operation on a cgroup file or directory failed.
+    #[error("failed to {verb} {path}")]
     File {
-        /// What was done: `write 1 to`, `create`...
+        /// The operation, such as `write 1 to` or `create`.
         verb: String,
         /// The file.
         path: String,
-        /// Why it failed.
+        /// The cause.
         source: std::io::Error,
     },
-    /// A hierarchy that the host does not have or does not let us use.
+    /// A hierarchy is missing or unusable on this host.
     #[error("{what}: {reason}")]
     Missing {
         /// The controller.
@@ -57,31 +56,31 @@ pub enum Error {
     },
 }
 
-/// How far the limits of a running container were changed.
+/// The result of changing a running container's limits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Change {
-    /// They are what was asked for.
-    Whole,
-    /// Some are still higher, as the container uses more than it is to have. To be tried again later.
-    Partly,
+pub enum UpdateOutcome {
+    /// All limits were applied.
+    Complete,
+    /// Some limits are still higher, because the container uses more than its new limit. Retry later.
+    Partial,
 }
 
-impl Change {
-    /// What two changes come to.
-    pub fn and(self, other: Change) -> Change {
+impl UpdateOutcome {
+    /// Combines two results.
+    pub fn and(self, other: UpdateOutcome) -> UpdateOutcome {
         match self {
-            Change::Whole => other,
-            Change::Partly => self,
+            UpdateOutcome::Complete => other,
+            UpdateOutcome::Partial => self,
         }
     }
 }
 
-/// One resource that a cgroup limits and counts.
+/// A cgroup controller, which limits and accounts one resource.
 pub trait Controller: Send + Sync + fmt::Debug {
-    /// The directory tree that it is bound to.
+    /// Returns the hierarchy that the controller is bound to.
     fn hierarchy(&self) -> &Arc<Hierarchy>;
-    /// Sets the limits of a container whose directory exists; may be repeated while it runs.
+    /// Sets the limits of an existing cgroup. Idempotent.
     fn apply(&self, container: &ContainerId, resources: &Resources) -> Result<(), Error>;
-    /// The files that say what a container uses.
-    fn gauges(&self) -> &'static [Gauge];
+    /// Returns the files with the controller's statistics.
+    fn stat_files(&self) -> &'static [StatFile];
 }

@@ -1,7 +1,7 @@
-//! Gives a host that has version 1 only the unified tree besides.
+//! Mounts the unified hierarchy on a host that has mounted only cgroup v1.
 //!
-//! The tree is there in every kernel, mounted or not, without the controllers that version 1 has; to mount it somewhere changes
-//! nothing for anybody else. It stays mounted: supervisors that outlive the agent use its files.
+//! Every kernel has this hierarchy, without the controllers bound to v1, so mounting it affects no other program. It
+//! stays mounted, because supervisors that outlive the agent use its files.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -10,17 +10,17 @@ use rustix::io::Errno;
 use rustix::mount::{MountFlags, mount};
 
 /// Shared by all agents of a host.
-const PLACE: &str = "/run/proffer/cgroup2";
+const MOUNT_POINT: &str = "/run/proffer/cgroup2";
 
-/// Mounts the unified tree; returns where.
+/// Returns the mount point.
 pub(crate) fn mount_unified() -> io::Result<PathBuf> {
-    std::fs::create_dir_all(PLACE)?;
+    std::fs::create_dir_all(MOUNT_POINT)?;
     let flags = MountFlags::NOSUID | MountFlags::NODEV | MountFlags::NOEXEC;
-    match mount("cgroup2", PLACE, "cgroup2", flags, None) {
-        // Another agent was as quick.
+    match mount("cgroup2", MOUNT_POINT, "cgroup2", flags, None) {
+        // Another agent mounted it concurrently.
         Err(Errno::BUSY) => {}
         result => result?,
     }
-    tracing::info!(place = PLACE, "cgroup2 was mounted nowhere on this host and now is");
-    Ok(Path::new(PLACE).to_owned())
+    tracing::info!(place = MOUNT_POINT, "mounted cgroup2, which this host had not mounted");
+    Ok(Path::new(MOUNT_POINT).to_owned())
 }

@@ -1,10 +1,10 @@
-//! Finds the hierarchies of this host and opens those that are wanted.
+//! Discovery of the host's cgroup hierarchies, and operations across all of them.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use super::gauges::Gauges;
-use super::moves::CheapMoves;
+use super::favor_dynmods::FavorDynMods;
+use super::stat_reader::StatReader;
 use super::{Controller, Cpu, Error, Hierarchy, Io, Memory, Pids, Unified, Version};
 use crate::spec::{ContainerId, Usage};
 
@@ -13,12 +13,12 @@ use crate::spec::{ContainerId, Usage};
 pub struct Mounted {
     /// Version 1: controller and mount point.
     pub v1: Vec<(String, PathBuf)>,
-    /// The unified tree.
+    /// The mount point of the unified hierarchy.
     pub v2: Option<PathBuf>,
 }
 
 impl Mounted {
-    /// Whether the host has a controller, in either version.
+    /// Returns true if the host has the controller in either version.
     pub fn has(&self, controller: &str) -> bool {
         let file = self.v2.as_ref().map(|mount| mount.join("cgroup.controllers"));
         let listed = file
@@ -36,7 +36,7 @@ impl Mounted {
     }
 }
 
-/// Reads `/proc/self/mountinfo` (proc(5)); of several mounts of the same hierarchy the first that shows its root counts.
+/// Parses `/proc/self/mountinfo` (proc(5)). If a hierarchy has several mounts, the first mount of its root is used.
 pub fn parse_mounts(mountinfo: &str) -> Mounted {
     let mut mounted = Mounted::default();
     for line in mountinfo.lines() {
@@ -75,24 +75,24 @@ pub fn parse_mounts(mountinfo: &str) -> Mounted {
 /// The hierarchies that the containers use.
 #[derive(Debug)]
 pub struct Cgroups {
-    /// Quota and weight, when wanted.
+    /// The `cpu` controller, if enabled.
     pub cpu: Option<Arc<Cpu>>,
-    /// The memory limit, when wanted.
+    /// The `memory` controller, if enabled.
     pub memory: Option<Arc<Memory>>,
-    /// The limit of processes, when wanted.
+    /// The `pids` controller, if enabled.
     pub pids: Option<Arc<Pids>>,
-    /// Disk input and output, when wanted.
+    /// The `io` controller, if enabled.
     pub io: Option<Arc<Io>>,
-    /// The unified tree, wherever there is one.
+    /// The unified hierarchy, if the host has one.
     pub unified: Option<Arc<Unified>>,
-    /// Every hierarchy once.
+    /// The distinct hierarchies.
     all: Vec<Arc<Hierarchy>>,
-    gauges: Gauges,
-    _cheap_moves: Option<CheapMoves>,
+    stat_files: StatReader,
+    _favor_dynmods: Option<FavorDynMods>,
 }
 
 impl Cgroups {
-    /// Opens what `wanted` names (of `cpu`, `memory`, `pids`, `io`) below `root`. A controller that the host lacks is an error.
+    /// Opens the `wanted` controllers (`cpu`, `memory`, `pids`, `io`) under `root`. Fails if the host lacks one.
     pub fn open(mounted: &Mounted, root: &str, wanted: &[&'static str]) -> Result<Self, Error> {
         let mut all: Vec<Arc<Hierarchy>> = Vec::new();
         let from_v2: Vec<_> = wanted
@@ -130,9 +130,9 @@ impl Cgroups {
         let memory = controller("memory")?.map(|hierarchy| Arc::new(Memory::new(hierarchy)));
         let pids = controller("pids")?.map(|hierarchy| Arc::new(Pids::new(hierarchy)));
         let io = controller("io")?.map(|hierarchy| Arc::new(Io::new(hierarchy)));
-        let mut gauges = Vec::new();
+        let mut stat_files = Vec::new();
         if let Some(hierarchy) = &unified {
-            gauges.extend(Unified::gauges().iter().map(|gauge| (hierarchy.clone(), *gauge)));
+            stat_files.extend(Unified::stat_files().iter().map(|gauge| (hierarchy.clone(), *gauge)));
         }
         let controllers: [Option<&dyn Controller>; 4] = [
             cpu.as_deref().map(|controller| controller as _),
@@ -141,11 +141,11 @@ impl Cgroups {
             io.as_deref().map(|controller| controller as _),
         ];
         for controller in controllers.into_iter().flatten() {
-            let own = controller.gauges().iter();
-            gauges.extend(own.map(|gauge| (controller.hierarchy().clone(), *gauge)));
+            let own = controller.stat_files().iter();
+            stat_files.extend(own.map(|gauge| (controller.hierarchy().clone(), *gauge)));
         }
         let unified = unified.map(|hierarchy| Arc::new(Unified::new(hierarchy)));
-        let _cheap_moves = cheap_moves(&all);
+        let _favor_dynmods = favor_dynmods(&all);
         Ok(Cgroups {
             cpu,
             memory,
@@ -153,17 +153,17 @@ impl Cgroups {
             io,
             unified,
             all,
-            gauges: Gauges::new(gauges),
-            _cheap_moves,
+            stat_files: StatReader::new(stat_files),
+            _favor_dynmods,
         })
     }
 
-    /// Every hierarchy in use, once.
+    /// Returns the distinct hierarchies in use.
     pub fn hierarchies(&self) -> &[Arc<Hierarchy>] {
         &self.all
     }
 
-    /// Creates the container's directory in each hierarchy; all or none.
+    /// Creates the container's cgroup in every hierarchy, or in none.
     pub fn create(&self, container: &ContainerId) -> Result<(), Error> {
         for (index, hierarchy) in self.all.iter().enumerate() {
             if let Err(error) = hierarchy.create(container) {
@@ -176,20 +176,20 @@ impl Cgroups {
         Ok(())
     }
 
-    /// Adds what a container uses now.
+    /// Adds a container's current statistics to `usage`.
     pub fn usage(&self, container: &ContainerId, usage: &mut Usage) -> Result<(), Error> {
-        self.gauges.read(container, usage)
+        self.stat_files.read(container, usage)
     }
 
-    /// Creates the directories of a pod, for the containers in it; those that exist are no error.
+    /// Creates a pod's cgroups. Idempotent.
     pub fn create_pod(&self, pod: &ContainerId) -> Result<(), Error> {
         self.all.iter().try_for_each(|hierarchy| hierarchy.create_pod(pod))
     }
 
-    /// Removes the container's directories once its processes have ended.
+    /// Removes the container's cgroups once its processes have exited.
     pub fn remove(&self, container: &ContainerId) -> Result<(), Error> {
-        self.gauges.forget(container);
-        // One that cannot be removed keeps no other.
+        self.stat_files.forget(container);
+        // Continues after a failure.
         let removed = self.all.iter().map(|hierarchy| hierarchy.remove(container));
         removed.fold(Ok(()), Result::and)
     }
@@ -211,7 +211,7 @@ impl Cgroups {
         Ok(())
     }
 
-    /// Every container that has a directory somewhere.
+    /// Lists the containers that have a cgroup in any hierarchy.
     pub fn containers(&self) -> Result<Vec<ContainerId>, Error> {
         let mut found = Vec::new();
         for hierarchy in &self.all {
@@ -223,14 +223,14 @@ impl Cgroups {
     }
 }
 
-fn cheap_moves(hierarchies: &[Arc<Hierarchy>]) -> Option<CheapMoves> {
+fn favor_dynmods(hierarchies: &[Arc<Hierarchy>]) -> Option<FavorDynMods> {
     if hierarchies.iter().all(|hierarchy| hierarchy.version == Version::V2) {
         return None;
     }
-    match CheapMoves::new() {
+    match FavorDynMods::new() {
         Ok(moves) => Some(moves),
         Err(error) => {
-            tracing::info!(%error, "the kernel has no favordynmods: a launch after a pause takes some milliseconds more");
+            tracing::info!(%error, "the kernel lacks favordynmods: a launch after an idle period takes a few milliseconds longer");
             None
         }
     }

@@ -1,10 +1,10 @@
-//! How many processes and threads may live at once.
+//! The `pids` controller: a limit on processes and threads.
 
 use std::sync::Arc;
 
 use proffer_shim::record::number;
 
-use super::gauges::Gauge;
+use super::stat_reader::StatFile;
 use super::{Controller, Error, Hierarchy};
 use crate::spec::{ContainerId, Resources};
 
@@ -32,7 +32,7 @@ impl Controller for Pids {
         self.hierarchy.write(container, "pids.max", &limit)
     }
 
-    fn gauges(&self) -> &'static [Gauge] {
+    fn stat_files(&self) -> &'static [StatFile] {
         &[("pids.current", |text, usage| usage.pids = number(text))]
     }
 }

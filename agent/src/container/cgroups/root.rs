@@ -12,7 +12,7 @@ use super::parse_mounts;
 /// The parent of the root on a host without the unit.
 const TOP_LEVEL: &str = "proffer";
 
-/// The cgroup root, relative to each hierarchy, of the agent with this instance name.
+/// Returns the cgroup root, relative to each hierarchy, for the agent with this instance name.
 pub(crate) fn default_root(instance: &str) -> String {
     let read = |path| std::fs::read_to_string(path).unwrap_or_default();
     let mounted = parse_mounts(&read("/proc/self/mountinfo"));
@@ -21,7 +21,8 @@ pub(crate) fn default_root(instance: &str) -> String {
     choose(&mounts, &read("/proc/self/cgroup"), instance)
 }
 
-/// Running containers cannot move: their supervisors and BPF programs refer to their cgroups. So a root that has any stays in use.
+/// Prefers a root that already has containers. They cannot move, because their supervisors and BPF programs refer to
+/// their cgroups.
 fn choose(mounts: &[PathBuf], own_cgroups: &str, instance: &str) -> String {
     let exists = |cgroup: &String| mounts.iter().any(|mount| mount.join(cgroup).is_dir());
     let unit = tasks_unit(own_cgroups).filter(exists);
@@ -45,7 +46,8 @@ fn choose(mounts: &[PathBuf], own_cgroups: &str, instance: &str) -> String {
     root
 }
 
-/// The cgroup that the tasks' unit has if it is in the slice of the agent's service. The text is `/proc/self/cgroup`: cgroups(7).
+/// Returns the cgroup of the tasks unit, assuming it is in the agent's slice. `own_cgroups` is `/proc/self/cgroup`
+/// (cgroups(7)).
 fn tasks_unit(own_cgroups: &str) -> Option<String> {
     let in_hierarchy = |name| own_cgroups.lines().find_map(|line| Some(line.split_once(name)?.1));
     let own = in_hierarchy(":name=systemd:/").or_else(|| in_hierarchy("0::/"))?;

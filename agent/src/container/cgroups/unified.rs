@@ -1,15 +1,15 @@
-//! What only the unified tree has, also beside version 1 controllers.
+//! Features of the unified hierarchy that need no controller, and so also work beside cgroup v1.
 
 use std::os::fd::OwnedFd;
 use std::sync::Arc;
 
 use proffer_shim::record::number;
 
-use super::gauges::{Gauge, lines};
+use super::stat_reader::{StatFile, lines};
 use super::{Error, Hierarchy};
 use crate::spec::{ContainerId, Pressure, Usage};
 
-/// The unified tree.
+/// The unified hierarchy.
 #[derive(Debug)]
 pub struct Unified {
     hierarchy: Arc<Hierarchy>,
@@ -20,17 +20,17 @@ impl Unified {
         Unified { hierarchy }
     }
 
-    /// The directory tree.
+    /// Returns the underlying hierarchy.
     pub fn hierarchy(&self) -> &Arc<Hierarchy> {
         &self.hierarchy
     }
 
-    /// The container's directory, for the programs that are attached to it.
+    /// Opens the container's cgroup, to attach BPF programs to.
     pub fn open(&self, container: &ContainerId) -> Result<OwnedFd, Error> {
         self.hierarchy.open_container(container)
     }
 
-    /// Kills every process of the container at once; false before Linux 5.14, which cannot.
+    /// Kills all processes of the container atomically. Returns false before Linux 5.14, which lacks `cgroup.kill`.
     pub fn kill(&self, container: &ContainerId) -> Result<bool, Error> {
         if !self.hierarchy.has(container, "cgroup.kill") {
             return Ok(false);
@@ -38,8 +38,8 @@ impl Unified {
         self.hierarchy.write(container, "cgroup.kill", "1").map(|()| true)
     }
 
-    /// CPU time, processes and pressure, which the unified tree counts without any controller.
-    pub(super) fn gauges() -> &'static [Gauge] {
+    /// Returns the files for CPU time, processes and pressure.
+    pub(super) fn stat_files() -> &'static [StatFile] {
         &[
             ("cpu.stat", cpu),
             ("cgroup.procs", |text, usage| usage.processes = processes(text)),
@@ -56,7 +56,7 @@ fn cpu(text: &[u8], usage: &mut Usage) {
             b"usage_usec" => &mut usage.cpu_usec,
             b"user_usec" => &mut usage.cpu_user_usec,
             b"system_usec" => &mut usage.cpu_system_usec,
-            // With the controller only.
+            // Present only with the `cpu` controller.
             b"nr_periods" => &mut usage.cpu_periods,
             b"nr_throttled" => &mut usage.cpu_periods_throttled,
             b"throttled_usec" => &mut usage.cpu_throttled_usec,
@@ -66,16 +66,16 @@ fn cpu(text: &[u8], usage: &mut Usage) {
     }
 }
 
-/// A read of `cgroup.procs` gives no more than a page of whole lines, however much is asked for: from here on there may be more.
+/// One read of `cgroup.procs` returns at most a page of whole lines, so a result of this length may be incomplete.
 const PROCESSES_BYTES_MAX: usize = 4000;
 
-/// One a line; not known where there may be more than were read.
+/// Counts the lines; `None` if the list may be incomplete.
 fn processes(text: &[u8]) -> Option<u64> {
     let lines = text.iter().filter(|byte| **byte == b'\n').count();
     (text.len() < PROCESSES_BYTES_MAX).then_some(lines as u64)
 }
 
-/// Of lines `some avg10=0.12 avg60=0.03 avg300=0.01 total=12345` (Documentation/accounting/psi.rst).
+/// Parses lines such as `some avg10=0.12 avg60=0.03 avg300=0.01 total=12345` (Documentation/accounting/psi.rst).
 pub(crate) fn pressure(text: &[u8]) -> Option<Pressure> {
     let mut pressure = Pressure::default();
     for (kind, fields) in lines(text) {
@@ -108,7 +108,7 @@ mod tests {
     #[test]
     fn processes_are_counted_unless_they_are_too_many() {
         assert_eq!((processes(b""), processes(b"1\n22\n")), (Some(0), Some(2)));
-        // As the kernel answers for 1,200 processes.
+        // The kernel's response for 1,200 processes.
         assert_eq!(processes(&b"12345\n".repeat(682)), None);
     }
 

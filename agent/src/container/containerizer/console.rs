@@ -1,4 +1,4 @@
-//! Descriptors that the agent takes from a supervisor: the container's standard input, and the pipe for acknowledgements of output.
+//! Descriptors borrowed from a supervisor: the container's standard input, and the pipe for output acknowledgements.
 
 use std::io;
 use std::os::fd::{AsFd, OwnedFd};
@@ -10,31 +10,31 @@ use rustix::io::Errno;
 use rustix::process::{PidfdGetfdFlags, Signal, pidfd_getfd};
 
 use super::container::Container;
-use super::{Containerizer, Error, enter, system};
+use super::{Containerizer, Error, exec, system};
 use crate::spec::{ContainerId, WindowSize};
 
-/// Our descriptor of it; dropping it leaves the container's input open.
+/// A duplicate of a container's input descriptor. Dropping it leaves the input open.
 #[derive(Debug)]
 pub struct Console {
-    /// Write to it what the container is to read.
+    /// The write end of the container's standard input.
     pub input: OwnedFd,
-    /// Whether it is a terminal.
+    /// True if it is a terminal.
     pub terminal: bool,
 }
 
 impl Console {
-    /// Tells the container that its terminal has another size; nothing without a terminal.
+    /// Resizes the terminal, if there is one.
     pub fn resize(&self, size: WindowSize) -> io::Result<()> {
         match self.terminal {
-            true => enter::resize(&self.input, size),
+            true => exec::resize(&self.input, size),
             false => Ok(()),
         }
     }
 }
 
 impl Containerizer {
-    /// Lets an attached container remove a stream's output before `offset`, and makes it keep the rest for the time of `lease`. It has no
-    /// effect on a container that is not attached, or has ended.
+    /// Lets an attached container discard a stream's output before `offset`, and makes it keep the rest for `lease`.
+    /// Does nothing if the container is not attached or has exited.
     pub fn acknowledge_output(
         &self,
         id: &ContainerId,
@@ -64,7 +64,7 @@ fn acknowledge(container: &Container, acknowledgement: Acknowledgement) -> io::R
     }
 }
 
-/// None when the container was not launched with one, or its pipe was ended.
+/// Returns `None` if the container has no standard input, or it was closed.
 pub(super) fn take(container: &Container) -> io::Result<Option<Console>> {
     Ok(descriptor(container, CONSOLE)?.map(|input| Console {
         terminal: rustix::termios::isatty(input.as_fd()),
@@ -72,7 +72,7 @@ pub(super) fn take(container: &Container) -> io::Result<Option<Console>> {
     }))
 }
 
-/// A copy of a supervisor's descriptor; none when it has no such descriptor, or has ended.
+/// Duplicates a supervisor's descriptor. Returns `None` if the descriptor or the supervisor is gone.
 fn descriptor(container: &Container, number: i32) -> io::Result<Option<OwnedFd>> {
     let Some(supervisor) = container.supervisor() else {
         return Ok(None);
@@ -84,7 +84,7 @@ fn descriptor(container: &Container, number: i32) -> io::Result<Option<OwnedFd>>
     }
 }
 
-/// Lets the container see the end of its input once nobody else holds it.
+/// Makes the supervisor close its copy of the input, so that the container reads EOF once all copies are closed.
 pub(super) fn end(container: &Container) -> io::Result<()> {
     let Some(supervisor) = container.supervisor() else {
         return Ok(());

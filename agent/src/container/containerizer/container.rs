@@ -1,4 +1,4 @@
-//! One launched container: its processes held by pidfd, and its end.
+//! The handle of a launched container: pidfds of its processes, and its exit status.
 
 use std::fs::File;
 use std::io::{self, Read};
@@ -16,39 +16,39 @@ use tokio::sync::OnceCell;
 
 use crate::spec::{ContainerId, Exit};
 
-/// A container that has been launched or re-adopted, and not yet forgotten.
+/// A launched or recovered container that has not been removed yet.
 #[derive(Debug)]
 pub(super) struct Container {
     pub(super) id: ContainerId,
-    /// None when it had ended before it was re-adopted.
+    /// `None` if it had already exited at recovery.
     processes: Option<Processes>,
     pub(super) exit: OnceCell<Exit>,
-    /// One change at a time.
+    /// Serializes resource updates.
     pub(super) updating: Mutex<()>,
-    /// The stop signal in whose place the agent kills the main process: see [`super::stop`].
+    /// The stop signal to report if the agent killed the main process in its place. See [`super::stop`].
     pub(super) killed_for: OnceLock<i32>,
 }
 
 #[derive(Debug)]
 struct Processes {
     shim: OwnedFd,
-    /// None when the main process had ended before it could be held.
+    /// `None` if the main process exited before its pidfd was opened.
     task: Option<OwnedFd>,
     task_pid: u32,
-    /// What the supervisor says to the agent that launched the container. For as long as it is open the supervisor tells of the
-    /// exit through it and leaves it to us to make that durable.
-    says: Option<File>,
+    /// The supervisor's report pipe; only the launching agent has it. While it is open, the supervisor reports the exit
+    /// through it and leaves durability to the agent.
+    reports: Option<File>,
 }
 
 impl Container {
-    /// Holds the processes that a report or a record names; none when the supervisor is gone.
+    /// Opens pidfds of the supervisor and the main process. Returns `None` if the supervisor is gone.
     pub(super) fn adopt(
         id: &ContainerId,
         (shim, task): (Process, Process),
-        says: Option<File>,
+        reports: Option<File>,
     ) -> io::Result<Option<Self>> {
-        let shim = match &says {
-            // Our own child, which keeps its pid until we reap it.
+        let shim = match &reports {
+            // It is our child, so its pid cannot be reused until we reap it.
             Some(_) => open(shim)?,
             None => hold(shim)?,
         };
@@ -57,7 +57,7 @@ impl Container {
             shim,
             task: hold(task)?,
             task_pid: task.pid,
-            says,
+            reports,
         };
         Ok(Some(Container {
             id: id.clone(),
@@ -68,12 +68,12 @@ impl Container {
         }))
     }
 
-    /// Holds the processes of a record.
+    /// Opens the processes named in a state file.
     pub(super) fn adopt_state(id: &ContainerId, state: &State) -> io::Result<Option<Self>> {
         Container::adopt(id, (state.shim, state.task), None)
     }
 
-    /// A container that has ended.
+    /// Creates the handle of a container that has already exited.
     pub(super) fn ended(id: &ContainerId, exit: Exit) -> Self {
         Container {
             id: id.clone(),
@@ -84,22 +84,21 @@ impl Container {
         }
     }
 
-    /// The main process.
     pub(super) fn task_pid(&self) -> u32 {
         self.processes.as_ref().map_or(0, |processes| processes.task_pid)
     }
 
-    /// The supervisor, while it may live.
+    /// Returns the supervisor's pidfd.
     pub(super) fn supervisor(&self) -> Option<&OwnedFd> {
         self.processes.as_ref().map(|processes| &processes.shim)
     }
 
-    /// The main process by a pidfd, whatever became of its number.
+    /// Returns the main process's pidfd.
     pub(super) fn task(&self) -> Option<BorrowedFd<'_>> {
         self.processes.as_ref()?.task.as_ref().map(AsFd::as_fd)
     }
 
-    /// Whether the main process has not ended.
+    /// Returns true if the main process has not exited.
     pub(super) fn runs(&self) -> bool {
         let now = Timespec { tv_sec: 0, tv_nsec: 0 };
         self.task().is_some_and(|task| {
@@ -108,14 +107,14 @@ impl Container {
         })
     }
 
-    /// Returns when all processes of the container but its supervisor have ended: with the exit, where the supervisor said it to
-    /// us; where it did not, it has ended itself, and what it has left to say is in the record.
-    pub(super) async fn ended_with(&self) -> io::Result<Option<record::Exit>> {
+    /// Waits until all processes but the supervisor have exited, and returns the reported exit. `None` means that the
+    /// supervisor has exited too, and the exit file must be read.
+    pub(super) async fn wait_for_exit(&self) -> io::Result<Option<record::Exit>> {
         let Some(processes) = &self.processes else {
             return Ok(None);
         };
-        if let Some(says) = &processes.says
-            && let Some(exit) = hear_exit(says).await?
+        if let Some(reports) = &processes.reports
+            && let Some(exit) = read_exit(reports).await?
         {
             return Ok(Some(exit));
         }
@@ -124,7 +123,7 @@ impl Container {
         Ok(None)
     }
 
-    /// Waits for the supervisor's own end, up to `seconds`; whether it has come.
+    /// Waits up to `seconds` for the supervisor to exit, and returns true if it did.
     pub(super) fn supervisor_ended_within(&self, seconds: i64) -> io::Result<bool> {
         let Some(processes) = &self.processes else {
             return Ok(true);
@@ -146,7 +145,7 @@ impl Container {
         Ok(ended)
     }
 
-    /// The supervisor is a child of the agent that launched it, and of nobody in particular after a restart.
+    /// Reaps the supervisor. After an agent restart it is no longer our child, and this does nothing.
     fn reap(&self) {
         if let Some(processes) = &self.processes {
             reap(&processes.shim);
@@ -164,8 +163,8 @@ impl Container {
         else {
             return Ok(());
         };
-        announce(shim);
-        // An unreaped or living process keeps its pid; one that is gone is not signalled by number.
+        allow_group_exit(shim);
+        // The pidfd prevents signalling a reused pid.
         match proffer_shim::pidfd::signal_group(task.as_fd(), *task_pid, signal) {
             Err(error) if error.raw_os_error() == Some(Errno::SRCH.raw_os_error()) => Ok(()),
             result => result,
@@ -184,13 +183,13 @@ impl Container {
     }
 }
 
-/// Tells a supervisor to let the process group exit after the main process. One of an older agent has the signal blocked.
-pub(super) fn announce(supervisor: &OwnedFd) {
-    // Where it has ended there is nobody left.
+/// Tells a supervisor to let the process group outlive the main process. Supervisors of older agents block this signal.
+pub(super) fn allow_group_exit(supervisor: &OwnedFd) {
+    // Fails only if it has exited.
     let _ = rustix::process::pidfd_send_signal(supervisor, Signal::USR2);
 }
 
-/// Takes note of the end of a process, where it is a child of ours.
+/// Reaps a process if it is our child.
 pub(super) fn reap(process: &OwnedFd) {
     let _ = rustix::process::waitid(
         WaitId::PidFd(process.as_fd()),
@@ -198,25 +197,25 @@ pub(super) fn reap(process: &OwnedFd) {
     );
 }
 
-/// Returns when the process has ended.
+/// Waits for a process to exit.
 pub(super) async fn wait_for(process: &OwnedFd) -> io::Result<()> {
-    // Its successor is unsafe because a descriptor might be closed meanwhile; this one is borrowed from its owner.
+    // The replacement is unsafe because the descriptor might be closed; this one is borrowed from its owner.
     #[allow(deprecated)]
     let process = AsyncFd::with_interest(process.as_fd(), Interest::READABLE)?;
     process.readable().await?.retain_ready();
     Ok(())
 }
 
-/// None when the supervisor ended without a word.
-pub(super) async fn hear_exit(says: &File) -> io::Result<Option<record::Exit>> {
-    rustix::io::ioctl_fionbio(says, true)?;
+/// Reads the exit report. Returns `None` if the supervisor exited without one.
+pub(super) async fn read_exit(reports: &File) -> io::Result<Option<record::Exit>> {
+    rustix::io::ioctl_fionbio(reports, true)?;
     #[allow(deprecated)]
-    let says = AsyncFd::with_interest(says.as_fd(), Interest::READABLE)?;
+    let reports = AsyncFd::with_interest(reports.as_fd(), Interest::READABLE)?;
     let mut message = [0; 1024];
     loop {
-        let mut ready = says.readable().await?;
-        // A message of this size comes whole.
-        match ready.try_io(|says| Ok(rustix::io::read(says.get_ref(), &mut message)?)) {
+        let mut ready = reports.readable().await?;
+        // A pipe write of this size is atomic.
+        match ready.try_io(|reports| Ok(rustix::io::read(reports.get_ref(), &mut message)?)) {
             Ok(length) => {
                 return Ok(std::str::from_utf8(&message[..length?])
                     .ok()
@@ -238,11 +237,11 @@ pub(super) fn open(process: Process) -> io::Result<Option<OwnedFd>> {
     }
 }
 
-/// Opens a pidfd, and looks after that whether it is still the process that was meant.
+/// Opens a pidfd, then compares the start time to rule out pid reuse.
 pub(super) fn hold(process: Process) -> io::Result<Option<OwnedFd>> {
     let Some(pidfd) = open(process)? else { return Ok(None) };
     let mut stat = [0; 1024];
-    // In one read: a file of `/proc` says no length, and whoever asks for all of it reads it in small pieces.
+    // A single read: `/proc` files report no length, so `fs::read` would use many small reads.
     match File::open(format!("/proc/{}/stat", process.pid)).and_then(|mut file| file.read(&mut stat)) {
         Ok(length) if proffer_shim::record::start_time(&stat[..length]) == Some(process.start_time) => Ok(Some(pidfd)),
         Ok(_) => Ok(None),

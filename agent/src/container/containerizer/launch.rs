@@ -1,5 +1,5 @@
-//! Starts one container: checks the specification, lets the isolators prepare, writes the plan, orders the launcher and hears its
-//! report.
+//! The start of one container: validate the spec, run the isolators, send the launch plan to the starter, and read the
+//! supervisor's report.
 
 use std::ffi::CString;
 use std::fs::File;
@@ -11,7 +11,7 @@ use proffer_shim::record::Stage;
 use rustix::fs::MemfdFlags;
 
 use super::container::Container;
-use super::starter::{hear, wait_for_supervisor};
+use super::starter::{read_report, wait_for_supervisor};
 use super::{Inner, LaunchError, network};
 use crate::container::cgroups::Version;
 use crate::container::isolators::{self, LaunchPlan};
@@ -31,10 +31,10 @@ pub(super) fn launch(
 ) -> Result<Launched, LaunchError> {
     check(spec)
         .and_then(|()| check_isolators(inner, spec))
-        .map_err(|(field, reason)| refused(spec, field, reason))?;
+        .map_err(|(field, reason)| rejected(spec, field, reason))?;
     inner.records.create(&spec.id).map_err(|error| match error.kind() {
-        io::ErrorKind::AlreadyExists => refused(spec, "id", "is in use".into()),
-        _ => failed(spec, "create the directory of its records", &error),
+        io::ErrorKind::AlreadyExists => rejected(spec, "id", "is in use".into()),
+        _ => failed(spec, "create the container's state directory", &error),
     })?;
     let mut plan = LaunchPlan::default();
     let (container, launched) = start(inner, spec, &mut plan, ready).inspect_err(|_| {
@@ -45,7 +45,7 @@ pub(super) fn launch(
     })?;
     inner.insert(container);
     if plan.pid_namespace {
-        inner.starter.keep_one_waiting();
+        inner.starter.prefork();
     }
     Ok(launched)
 }
@@ -64,7 +64,7 @@ fn start(
     }
     if let Some(ids) = spec.ids() {
         let path = inner.users.path(ids);
-        let path = path.map_err(|error| failed(spec, "make a user namespace (see --image-uids)", &error))?;
+        let path = path.map_err(|error| failed(spec, "create a user namespace (see --image-uids)", &error))?;
         launch_plan.holds.push(&Step::HoldUsers(&path));
     }
     for isolator in &inner.isolators {
@@ -73,24 +73,24 @@ fn start(
             .and_then(|()| isolator.restrict(spec, launch_plan))
             .map_err(|error| isolation_error(spec, isolator.name(), error))?;
     }
-    let bytes = encode(inner, spec, launch_plan).map_err(|error| failed(spec, "write the plan", &error))?;
-    let plan = write_plan(&bytes).map_err(|error| failed(spec, "write the plan", &error))?;
+    let bytes = encode(inner, spec, launch_plan).map_err(|error| failed(spec, "write the launch plan", &error))?;
+    let plan = write_plan(&bytes).map_err(|error| failed(spec, "write the launch plan", &error))?;
     if !ready() {
         return Err(LaunchError {
             id: spec.id.clone(),
             stage: "wait for the checkpoint".into(),
-            reason: "the agent stops".into(),
+            reason: "the agent is stopping".into(),
             errno: 0,
             is_exec: false,
         });
     }
     let reached = faults::LAUNCH_BEFORE_ORDER.reach();
-    reached.map_err(|error| failed(spec, "order the launcher", &error))?;
+    reached.map_err(|error| failed(spec, "send the request to the starter", &error))?;
     let mut pipe = inner
         .starter
         .order(launch_plan.pid_namespace, &plan)
-        .map_err(|error| failed(spec, "order the launcher", &error))?;
-    let report = hear(&mut pipe).map_err(|error| failed(spec, "hear the launcher's report", &error))?;
+        .map_err(|error| failed(spec, "send the request to the starter", &error))?;
+    let report = read_report(&mut pipe).map_err(|error| failed(spec, "read the supervisor's report", &error))?;
     if report.errno != 0 {
         wait_for_supervisor(&report);
         let error = io::Error::from_raw_os_error(report.errno);
@@ -101,7 +101,7 @@ fn start(
     }
     let container = Container::adopt(&spec.id, (report.shim, report.task), Some(pipe))
         .and_then(|container| container.ok_or_else(|| io::Error::from(io::ErrorKind::NotFound)))
-        .map_err(|error| failed(spec, "hold the supervisor", &error))?;
+        .map_err(|error| failed(spec, "open a pidfd of the supervisor", &error))?;
     Ok((
         container,
         Launched {
@@ -111,7 +111,7 @@ fn start(
     ))
 }
 
-/// The fields that come from outside.
+/// Validates the fields that come from the framework.
 pub(super) fn check(spec: &ContainerSpec) -> Result<(), (&'static str, String)> {
     let refuse = |field, reason: &str| Err((field, reason.to_owned()));
     if !spec.id.is_valid() {
@@ -130,7 +130,7 @@ pub(super) fn check(spec: &ContainerSpec) -> Result<(), (&'static str, String)> 
         if name.is_empty() || name.contains(['=', '\0']) || value.contains('\0') {
             return Err((
                 "environment",
-                format!("{name:?}: a name must not be empty or contain = or NUL, a value no NUL"),
+                format!("{name:?}: a name must not be empty or contain = or NUL, and a value must not contain NUL"),
             ));
         }
     }
@@ -140,7 +140,7 @@ pub(super) fn check(spec: &ContainerSpec) -> Result<(), (&'static str, String)> 
     Ok(())
 }
 
-/// Nothing that is asked for is left out silently.
+/// Rejects a spec that needs a disabled isolator.
 fn check_isolators(inner: &Inner, spec: &ContainerSpec) -> Result<(), (&'static str, String)> {
     let asked = &spec.confinement;
     let needed = [
@@ -173,7 +173,7 @@ fn encode(inner: &Inner, spec: &ContainerSpec, launch_plan: &LaunchPlan) -> io::
     }
     steps.append(&launch_plan.volumes);
     steps.append(&launch_plan.rules);
-    // As root, since the way to the sandbox need not be open to the user; the files then as the user.
+    // As root, because the user may lack access to the sandbox's ancestors. The streams are then opened as the user.
     steps.push(&Step::WorkingDirectory(&CString::new(
         spec.working_directory().as_os_str().as_encoded_bytes(),
     )?));
@@ -213,7 +213,7 @@ fn encode(inner: &Inner, spec: &ContainerSpec, launch_plan: &LaunchPlan) -> io::
         memory_peak: watched.memory_peak.as_bytes(),
         cpu_stat: cpu_stat.as_bytes(),
         logs: match spec.input {
-            // What a terminal shows is one stream, in one file.
+            // A terminal has one output stream, written to one file.
             ContainerInput::Terminal(_) => b"",
             _ => spec.sandbox.as_os_str().as_encoded_bytes(),
         },
@@ -225,7 +225,7 @@ fn encode(inner: &Inner, spec: &ContainerSpec, launch_plan: &LaunchPlan) -> io::
     encode_plan(&settings, spec, &steps)
 }
 
-/// The standard streams: what the task writes goes to the supervisor, which divides it among files.
+/// Adds the steps for the standard streams. Output goes to the supervisor, which rotates the log files.
 fn push_streams(spec: &ContainerSpec, steps: &mut Steps) -> io::Result<()> {
     match spec.input {
         ContainerInput::Empty => steps.push(&Step::Stdio {
@@ -234,7 +234,7 @@ fn push_streams(spec: &ContainerSpec, steps: &mut Steps) -> io::Result<()> {
         }),
         ContainerInput::Pipe => steps.push(&Step::Stream(0)),
         ContainerInput::Terminal(WindowSize { rows, columns }) => {
-            // Without an image the sandbox is the working directory, and its path may be closed to the user.
+            // Without an image, use the working directory: the user may lack access to the sandbox's absolute path.
             let sandbox = spec.image.as_ref().map_or(".", |_| ImageRoot::SANDBOX);
             let log = &CString::new(format!("{sandbox}/stdout"))?;
             steps.push(&Step::Console { rows, columns, log });
@@ -246,7 +246,7 @@ fn push_streams(spec: &ContainerSpec, steps: &mut Steps) -> io::Result<()> {
     Ok(())
 }
 
-/// The steps to join the version 1 cgroups; in the unified tree's a process is created.
+/// Adds the steps that join the v1 cgroups. The process is created directly in its v2 cgroup.
 pub(super) fn join_cgroups(inner: &Inner, spec: &ContainerSpec, steps: &mut Steps) -> io::Result<()> {
     let hierarchies = inner.cgroups.hierarchies().iter();
     for hierarchy in hierarchies.filter(|hierarchy| hierarchy.version == Version::V1) {
@@ -256,7 +256,7 @@ pub(super) fn join_cgroups(inner: &Inner, spec: &ContainerSpec, steps: &mut Step
     Ok(())
 }
 
-/// The plan that runs the program of the specification.
+/// Serializes the launch plan.
 pub(super) fn encode_plan(settings: &Settings<'_>, spec: &ContainerSpec, steps: &Steps) -> io::Result<Vec<u8>> {
     let variables: Vec<String> = spec
         .environment
@@ -272,7 +272,7 @@ pub(super) fn encode_plan(settings: &Settings<'_>, spec: &ContainerSpec, steps: 
     Ok(bytes)
 }
 
-/// The plan as a file without a name.
+/// Writes the plan to a memfd.
 pub(super) fn write_plan(plan: &[u8]) -> io::Result<File> {
     let mut file = File::from(rustix::fs::memfd_create("proffer-plan", MemfdFlags::CLOEXEC)?);
     file.write_all(plan)?;
@@ -281,24 +281,24 @@ pub(super) fn write_plan(plan: &[u8]) -> io::Result<File> {
 
 pub(super) fn stage_text(spec: &ContainerSpec, plan: &[u8], stage: Stage) -> String {
     match stage {
-        Stage::Plan => "read the plan".into(),
-        Stage::StateDirectory => "open the directory of its records".into(),
+        Stage::Plan => "read the launch plan".into(),
+        Stage::StateDirectory => "open the container's state directory".into(),
         Stage::Supervisor => "create the supervisor".into(),
-        Stage::Watch => "prepare to watch".into(),
-        Stage::Logs => format!("make stdout and stderr in {}", spec.sandbox.display()),
-        Stage::Clone => "create its namespaces".into(),
-        Stage::Record => "write the record of its start".into(),
+        Stage::Watch => "set up the supervisor's monitoring".into(),
+        Stage::Logs => format!("create stdout and stderr in {}", spec.sandbox.display()),
+        Stage::Clone => "create the container's namespaces".into(),
+        Stage::Record => "write the container's state file".into(),
         Stage::Exec => format!("execute {}", spec.argv[0]),
         Stage::Step(index) => Plan::parse(plan)
             .and_then(|plan| plan.steps().nth(index as usize).map(|step| step.to_string()))
-            .unwrap_or_else(|| format!("step {index}")),
+            .unwrap_or_else(|| format!("run step {index} of the launch plan")),
     }
 }
 
-pub(super) fn refused(spec: &ContainerSpec, field: &str, reason: String) -> LaunchError {
+pub(super) fn rejected(spec: &ContainerSpec, field: &str, reason: String) -> LaunchError {
     LaunchError {
         id: spec.id.clone(),
-        stage: format!("check {field}"),
+        stage: format!("validate {field}"),
         reason,
         errno: 0,
         is_exec: false,
@@ -318,13 +318,13 @@ pub(super) fn failed(spec: &ContainerSpec, stage: &str, error: &io::Error) -> La
 pub(super) fn isolation_error(spec: &ContainerSpec, isolator: &str, error: isolators::Error) -> LaunchError {
     let errno = error.errno();
     match error {
-        isolators::Error::Rejected { field, reason } => refused(spec, field, reason),
+        isolators::Error::Rejected { field, reason } => rejected(spec, field, reason),
         error => {
             let cause = std::error::Error::source(&error).map(|cause| cause.to_string());
             let reason = cause.unwrap_or_else(|| "not available on this host".into());
             LaunchError {
                 id: spec.id.clone(),
-                stage: format!("isolate {isolator}: {error}"),
+                stage: format!("apply isolator {isolator}: {error}"),
                 reason,
                 errno,
                 is_exec: false,

@@ -1,16 +1,17 @@
-//! Starts, watches and ends containers.
+//! The containerizer, which launches, monitors and destroys containers.
 //!
-//! Each container has a supervisor of its own, a `proffer-shim` that outlives the agent. The life of a container:
+//! Each container has its own supervisor, a `proffer-shim` process that outlives the agent. The life cycle of a
+//! container:
 //!
 //! ```text
 //! launch -> (update, signal, usage)* -> wait returns, by itself or after destroy -> the caller checkpoints the exit -> forget
 //! ```
 //!
-//! After a restart of the agent, `recover` is called once, before anything else.
+//! After an agent restart, `recover` is called once, before anything else.
 
 mod console;
 mod container;
-mod enter;
+mod exec;
 mod launch;
 mod network;
 mod records;
@@ -18,7 +19,7 @@ mod recovery;
 mod shim;
 mod starter;
 mod stop;
-mod users;
+mod user_namespace;
 
 use std::collections::HashMap;
 use std::io;
@@ -33,8 +34,8 @@ use proffer_shim::record;
 use self::container::Container;
 use self::records::Records;
 use self::starter::Starter;
-use self::users::UserNamespaces;
-use crate::container::cgroups::{self, Cgroups, Change, Hierarchy};
+use self::user_namespace::UserNamespaces;
+use crate::container::cgroups::{self, Cgroups, Hierarchy, UpdateOutcome};
 use crate::container::isolators::{self, Isolator};
 use crate::faults;
 
@@ -45,49 +46,49 @@ pub use crate::spec::{
     Usage, User, Volume, VolumeSource, WindowSize,
 };
 pub use console::Console;
-pub use enter::{EnteredProgram, Streams};
+pub use exec::{ExecProcess, Streams};
 
-/// How long a supervisor may take to end after its container.
+/// How long a supervisor may take to exit after its container.
 const SUPERVISOR_SECONDS: i64 = 10;
 
-/// Starting a container failed; nothing of it is left.
+/// A failed launch. Its cgroups and records have been removed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("container {id}: {stage} failed: {reason}")]
+#[error("container {id}: failed to {stage}: {reason}")]
 pub struct LaunchError {
     /// The container.
     pub id: ContainerId,
-    /// The step that failed, with its object, for example `exec /bin/nothing`.
+    /// The failed step as a verb phrase, for example `execute /bin/nothing`.
     pub stage: String,
-    /// Why: the system's text for the error, or what was wrong with the specification.
+    /// The system's error text, or the problem with the spec.
     pub reason: String,
-    /// The system's error number; zero when the specification was refused.
+    /// The system's error number; zero if the spec was rejected.
     pub errno: i32,
     /// True if the failed step is the `execve` of the program.
     pub is_exec: bool,
 }
 
-/// Something else failed.
+/// A containerizer error other than a failed launch.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     /// An unknown name in [`Config::isolation`].
     #[error("isolation: unknown isolator {name:?}, expected one of {ISOLATORS:?}")]
     UnknownIsolator {
-        /// What was asked for.
+        /// The unknown name.
         name: String,
     },
     /// No such container.
-    #[error("container {0} is not known")]
+    #[error("unknown container {0}")]
     UnknownContainer(ContainerId),
-    /// The container has not ended.
-    #[error("container {0} still runs")]
+    /// The container has not exited.
+    #[error("container {0} is still running")]
     Running(ContainerId),
     /// Another process uses the runtime directory.
     #[error("{} is in use by another agent", .0.display())]
     Busy(PathBuf),
-    /// No directory for the shim's binary.
+    /// No directory can hold the shim binary.
     #[error(
-        "{} and {} are on file systems that are mounted noexec; the launcher needs one that allows execution: \
-         give --runtime-dir or --work-dir on one",
+        "{} and {} are on file systems that are mounted noexec; put --runtime-dir or --work-dir on one that \
+         allows execution",
         .0.display(), .1.display()
     )]
     NoExecution(PathBuf, PathBuf),
@@ -97,21 +98,21 @@ pub enum Error {
     /// An isolator or a cgroup failed.
     #[error(transparent)]
     Isolation(isolators::Error),
-    /// Some limits could not be changed; the others were.
+    /// Some limits could not be changed. The others were applied.
     #[error("{}", .0.iter().map(|error| with_causes(error)).collect::<Vec<_>>().join("; "))]
     Limits(Vec<isolators::Error>),
     /// A system call failed.
-    #[error("{attempted}")]
+    #[error("failed to {attempted}")]
     System {
-        /// What was attempted, with its object.
+        /// The operation, as a verb phrase.
         attempted: String,
-        /// Why it failed.
+        /// The cause.
         source: std::io::Error,
     },
 }
 
-/// The handle; cheap to clone, every method may be called from any task of a multi-threaded tokio runtime, and different containers'
-/// calls run in parallel.
+/// A cheaply cloneable handle to the containerizer. Any task may call it, and calls for different containers run in
+/// parallel.
 #[derive(Clone, Debug)]
 pub struct Containerizer {
     inner: Arc<Inner>,
@@ -127,13 +128,13 @@ struct Inner {
     cgroups: Arc<Cgroups>,
     containers: Mutex<HashMap<ContainerId, Arc<Container>>>,
     logs: LogLimits,
-    /// What the pods were last set to hold.
+    /// The last applied resources of each pod.
     pods: Mutex<HashMap<ContainerId, Resources>>,
 }
 
 impl Containerizer {
-    /// Prepares the host: unpacks the shim, finds the cgroup hierarchies, and says what enforces each dimension. What cannot be enforced
-    /// at all is an error that names the isolator.
+    /// Unpacks the shim, opens the cgroup hierarchies and the isolators, and reports how each is enforced. Fails if a
+    /// required isolator cannot be enforced.
     pub fn open(config: Config) -> Result<(Self, Vec<EnforcementNote>), Error> {
         if let Some(name) = config.isolation.iter().find(|name| !ISOLATORS.contains(&name.as_str())) {
             return Err(Error::UnknownIsolator { name: name.clone() });
@@ -142,33 +143,35 @@ impl Containerizer {
         isolators::raise_open_files();
         let records = Records::open(&config.runtime_dir).map_err(system("open the runtime directory"))?;
         let records = records.ok_or_else(|| Error::Busy(config.runtime_dir.clone()))?;
-        let shim = shim::place(&config.runtime_dir, &config.launcher_dir).map_err(system("unpack the launcher"))?;
-        let shim = shim.ok_or_else(|| Error::NoExecution(config.runtime_dir.clone(), config.launcher_dir.clone()))?;
+        let shim = shim::place(&config.runtime_dir, &config.fallback_shim_dir).map_err(system("unpack the shim"))?;
+        let shim =
+            shim.ok_or_else(|| Error::NoExecution(config.runtime_dir.clone(), config.fallback_shim_dir.clone()))?;
         let boot_id = std::fs::read_to_string("/proc/sys/kernel/random/boot_id").map_err(system("read the boot id"))?;
         let mountinfo = std::fs::read_to_string("/proc/self/mountinfo").map_err(system("read the mounts"))?;
         let wanted = |name: &&'static str| config.isolation.iter().any(|isolator| isolator == name);
         let mut mounted = cgroups::parse_mounts(&mountinfo);
         if mounted.v2.is_none() {
             let found = cgroups::mount_unified();
-            let found = found.inspect_err(|error| tracing::warn!(%error, "cgroup2 is not mounted and cannot be"));
+            let found = found.inspect_err(|error| tracing::warn!(%error, "failed to mount cgroup2"));
             mounted.v2 = found.ok();
         }
         let mut controllers: Vec<&'static str> = ["cpu", "memory", "pids"].into_iter().filter(wanted).collect();
         controllers.extend(Some("io").filter(|io| wanted(io) && (config.policy.named || mounted.has(io))));
         let cgroups = Cgroups::open(&mounted, &config.cgroup_root, &controllers).map_err(cgroup_error)?;
         let cgroups = Arc::new(cgroups);
-        let isolators::Opened { isolators, missing } = isolators::open(&config, &cgroups).map_err(Error::Isolation)?;
+        let isolators::OpenedIsolators { isolators, missing } =
+            isolators::open(&config, &cgroups).map_err(Error::Isolation)?;
         let notes = notes(&isolators, &missing);
         let boot_id = boot_id.trim().to_owned();
         let shared_mount = isolators.iter().find_map(|isolator| isolator.shared_mount());
         let shared_mount = shared_mount.map(|mount| mount.try_clone_to_owned()).transpose();
         let users = UserNamespaces::new(&shim);
-        let settings = starter::Settings {
+        let settings = starter::StarterSettings {
             program: shim,
             capabilities: isolators.iter().find_map(|isolator| isolator.bounding_set()),
-            shared_mount: shared_mount.map_err(system("keep the shared mount"))?,
+            shared_mount: shared_mount.map_err(system("duplicate the shared mount's descriptor"))?,
         };
-        let starter = Starter::open(settings).map_err(system("start the launcher"))?;
+        let starter = Starter::open(settings).map_err(system("spawn the starter process"))?;
         let inner = Inner {
             starter,
             users,
@@ -183,15 +186,15 @@ impl Containerizer {
         Ok((Containerizer { inner: Arc::new(inner) }, notes))
     }
 
-    /// Takes stock after a restart: `known` are the containers that the agent's checkpoint holds. Whatever else is found below our own
-    /// directories and cgroups is destroyed. Must be called before `launch`, also with an empty list.
+    /// Recovers the `known` containers from the agent's checkpoint, and destroys all others in the agent's directories
+    /// and cgroups. Must be called before `launch`, even with an empty list.
     pub async fn recover(&self, known: &[ContainerId]) -> Result<Vec<(ContainerId, Recovered)>, Error> {
         let known = known.to_vec();
         self.blocking(move |inner| recovery::recover(inner, &known)).await
     }
 
-    /// Starts a container; returns when its program has been executed. The caller has checkpointed the specification before. A launch
-    /// goes on when the future is dropped.
+    /// Launches a container and returns once its program has been executed. The caller must have checkpointed the
+    /// launch. Dropping the future does not cancel it.
     pub async fn launch(&self, spec: &ContainerSpec) -> Result<Launched, LaunchError> {
         let (spec, this) = (spec.clone(), self.clone());
         tokio::task::spawn_blocking(move || this.launch_blocking(&spec, || true))
@@ -199,39 +202,38 @@ impl Containerizer {
             .unwrap_or_else(|panicked| std::panic::resume_unwind(panicked.into_panic()))
     }
 
-    /// The same for callers that may block, and need not have checkpointed the specification before `ready` returns, which is called
-    /// when all is prepared. Nothing is started when it returns false.
+    /// The blocking form of [`Self::launch`]. `ready` is called when all is prepared and may wait for the checkpoint.
+    /// If it returns false, the program is not started.
     pub fn launch_blocking(&self, spec: &ContainerSpec, ready: impl FnOnce() -> bool) -> Result<Launched, LaunchError> {
         launch::launch(&self.inner, spec, ready)
     }
 
-    /// Runs a program in a container that runs: the specification is the container's, but for the program, its environment and the
-    /// directory that it begins in. Returns when the program has been executed; it ends, with all that it started, when it is
-    /// dropped, and with the container.
-    pub async fn enter(&self, spec: &ContainerSpec, streams: Streams) -> Result<EnteredProgram, LaunchError> {
+    /// Executes a program in a running container. `spec` is the container's spec with a different program, environment
+    /// and working directory. The program and its descendants are killed when the handle is dropped or the container
+    /// exits.
+    pub async fn enter(&self, spec: &ContainerSpec, streams: Streams) -> Result<ExecProcess, LaunchError> {
         let (spec, inner) = (spec.clone(), Arc::clone(&self.inner));
-        let entered = tokio::task::spawn_blocking(move || enter::enter(&inner, &spec, streams)).await;
+        let entered = tokio::task::spawn_blocking(move || exec::enter(&inner, &spec, streams)).await;
         let (program, end) = entered.unwrap_or_else(|panicked| std::panic::resume_unwind(panicked.into_panic()))?;
         tokio::spawn(end.follow(Arc::downgrade(&self.inner)));
         Ok(program)
     }
 
-    /// The standard input of a container that was launched with one; none for any other.
+    /// Returns the container's standard input, if it was launched with one.
     pub fn console(&self, id: &ContainerId) -> Result<Option<Console>, Error> {
-        console::take(&*self.inner.container(id)?).map_err(system("take a container's standard input"))
+        console::take(&*self.inner.container(id)?).map_err(system("open a container's standard input"))
     }
 
-    /// Ends the standard input of a container, where it is a pipe. Whoever holds a [`Console`] drops it first.
-    pub fn end_input(&self, id: &ContainerId) -> Result<(), Error> {
-        console::end(&*self.inner.container(id)?).map_err(system("end a container's standard input"))
+    /// Closes the container's standard input, if it is a pipe. Drop any [`Console`] first.
+    pub fn close_input(&self, id: &ContainerId) -> Result<(), Error> {
+        console::end(&*self.inner.container(id)?).map_err(system("close a container's standard input"))
     }
 
-    /// Waits until the container has ended with all its processes. May be called any number of times, also after the end, until
-    /// `forget`.
+    /// Waits until all of the container's processes have exited. May be called repeatedly until `forget`.
     pub async fn wait(&self, id: &ContainerId) -> Result<Exit, Error> {
         let container = self.inner.container(id)?;
         let ended = container.exit.get_or_try_init(|| async {
-            let heard = container.ended_with().await;
+            let heard = container.wait_for_exit().await;
             if let Some(exit) = heard.map_err(system("wait for the supervisor"))? {
                 return Ok(Exit::from(exit));
             }
@@ -239,7 +241,7 @@ impl Containerizer {
                 .inner
                 .records
                 .exit(id)
-                .map_err(system("read the record of the exit"))?
+                .map_err(system("read the container's exit file"))?
             {
                 return Ok(Exit::from(exit));
             }
@@ -258,13 +260,13 @@ impl Containerizer {
         Ok(exit)
     }
 
-    /// Sends the stop signal: to the main process alone if it is process 1 and handles the signal, otherwise to its process group.
-    /// A container that has ended is not an error. Must be called on the runtime.
+    /// Sends the stop signal: to the main process alone if it is process 1 and handles the signal, otherwise to its
+    /// process group. Succeeds if the container has exited. Must be called on the runtime.
     pub fn signal(&self, id: &ContainerId, signal: i32) -> Result<(), Error> {
         stop::stop(self.inner.container(id)?, signal).map_err(system("signal a container"))
     }
 
-    /// Kills every process of the container at once; `wait` then returns. A container that has ended is not an error.
+    /// Kills all of the container's processes. Succeeds if the container has exited.
     pub fn destroy(&self, id: &ContainerId) -> Result<(), Error> {
         let container = self.inner.container(id)?;
         if container.exit.initialized() {
@@ -283,44 +285,44 @@ impl Containerizer {
         }
     }
 
-    /// Changes what a running container may use, but nothing to less than it uses now.
+    /// Changes a running container's limits, but never below its current usage.
     ///
     /// # Errors
-    /// All that could not be changed; the rest was.
-    pub async fn update(&self, id: &ContainerId, resources: &Resources) -> Result<Change, Error> {
+    /// Lists the limits that failed. The others were applied.
+    pub async fn update(&self, id: &ContainerId, resources: &Resources) -> Result<UpdateOutcome, Error> {
         let (id, resources, this) = (id.clone(), resources.clone(), self.clone());
         self.blocking(move |_| this.update_blocking(&id, &resources)).await
     }
 
-    /// The same for callers that may block.
-    pub fn update_blocking(&self, id: &ContainerId, resources: &Resources) -> Result<Change, Error> {
+    /// The blocking form of [`Self::update`].
+    pub fn update_blocking(&self, id: &ContainerId, resources: &Resources) -> Result<UpdateOutcome, Error> {
         let container = self.inner.container(id)?;
         let _one_at_a_time = container.updating.lock();
         self.inner.set_limits(&container.id, resources)
     }
 
-    /// Makes a pod, or changes what all containers in it may use together. They are launched with ids within it.
-    pub fn hold_pod_blocking(&self, pod: &ContainerId, resources: &Resources) -> Result<(), Error> {
+    /// Creates a pod, or changes the total limits of its containers. Their IDs are nested in the pod's.
+    pub fn upsert_pod_blocking(&self, pod: &ContainerId, resources: &Resources) -> Result<(), Error> {
         let mut pods = self.inner.pods.lock();
         if pods.get(pod) == Some(resources) {
             return Ok(());
         }
         self.inner.cgroups.create_pod(pod).map_err(cgroup_error)?;
         match self.inner.set_limits(pod, resources)? {
-            Change::Whole => pods.insert(pod.clone(), resources.clone()),
-            // The next container in it tries again.
-            Change::Partly => pods.remove(pod),
+            UpdateOutcome::Complete => pods.insert(pod.clone(), resources.clone()),
+            // The next launch in the pod retries.
+            UpdateOutcome::Partial => pods.remove(pod),
         };
         Ok(())
     }
 
-    /// Removes a pod whose containers were forgotten. An unknown pod is not an error.
+    /// Removes a pod whose containers were removed. Idempotent.
     pub fn forget_pod_blocking(&self, pod: &ContainerId) -> Result<(), Error> {
         self.inner.pods.lock().remove(pod);
         self.inner.remove_cgroups(pod)
     }
 
-    /// What a container uses now; a few reads of files that are kept open.
+    /// Returns a container's current usage. Costs a few reads of open files.
     pub fn usage(&self, id: &ContainerId) -> Result<Usage, Error> {
         self.inner.container(id)?;
         let mut usage = Usage::default();
@@ -331,26 +333,25 @@ impl Containerizer {
         Ok(usage)
     }
 
-    /// Removes the state and the cgroups of a container that has ended, after its exit was checkpointed. An unknown container is
-    /// not an error.
+    /// Removes the records and cgroups of an exited container, after its exit was checkpointed. Idempotent.
     pub async fn forget(&self, id: &ContainerId) -> Result<(), Error> {
         let (id, this) = (id.clone(), self.clone());
         self.blocking(move |_| this.forget_blocking(&id)).await
     }
 
-    /// The same for callers that may block.
+    /// The blocking form of [`Self::forget`].
     pub fn forget_blocking(&self, id: &ContainerId) -> Result<(), Error> {
         let Ok(container) = self.inner.container(id) else {
             return Ok(());
         };
-        // Its container's end is told before its own.
+        // The supervisor reports the container's exit shortly before it exits itself.
         let seconds = if container.exit.initialized() {
             SUPERVISOR_SECONDS
         } else {
             0
         };
         let ended = container.supervisor_ended_within(seconds);
-        if !ended.map_err(system("look at the supervisor"))? {
+        if !ended.map_err(system("wait for the supervisor"))? {
             return Err(Error::Running(container.id.clone()));
         }
         self.inner.remove_cgroups(&container.id)?;
@@ -360,31 +361,31 @@ impl Containerizer {
         Ok(())
     }
 
-    /// Whether a container has not been forgotten.
+    /// Returns true if the container has not been removed.
     pub fn knows(&self, id: &ContainerId) -> bool {
         self.inner.containers.lock().contains_key(id)
     }
 
-    /// Whether a container, or one of a pod's, has not been forgotten.
+    /// Returns true if the container, or any container of this pod, has not been removed.
     pub fn holds(&self, id: &ContainerId) -> bool {
         let containers = self.inner.containers.lock();
         containers.keys().any(|own| own == id || own.pod().as_ref() == Some(id))
     }
 
-    /// The unified tree, wherever there is one.
+    /// Returns the unified hierarchy, if the host has one.
     pub fn tree(&self) -> Option<&Hierarchy> {
         let unified = self.inner.cgroups.unified.as_ref()?;
         Some(unified.hierarchy())
     }
 
-    /// Processor time that all containers have used, those that have ended too. None where the kernel does not count it.
+    /// Returns the CPU time of all containers, including exited ones, if the kernel accounts it.
     pub fn cpu_time(&self) -> Option<Duration> {
         let text = std::fs::read_to_string(self.tree()?.root().join("cpu.stat")).ok()?;
         let microseconds = text.lines().find_map(|line| line.strip_prefix("usage_usec "))?;
         microseconds.parse().ok().map(Duration::from_micros)
     }
 
-    /// The containers that have not been forgotten.
+    /// Lists the containers that have not been removed.
     pub fn containers(&self) -> Vec<ContainerId> {
         self.inner.containers.lock().keys().cloned().collect()
     }
@@ -401,9 +402,9 @@ impl Containerizer {
 }
 
 impl Inner {
-    /// Ports and devices come before memory, which may take its time to be given back.
-    fn set_limits(&self, id: &ContainerId, resources: &Resources) -> Result<Change, Error> {
-        let (mut change, mut errors) = (Change::Whole, Vec::new());
+    /// Runs the isolators in reverse, so that ports and devices do not wait for memory reclaim.
+    fn set_limits(&self, id: &ContainerId, resources: &Resources) -> Result<UpdateOutcome, Error> {
+        let (mut change, mut errors) = (UpdateOutcome::Complete, Vec::new());
         for isolator in self.isolators.iter().rev() {
             match isolator.update(id, resources) {
                 Ok(own) => change = change.and(own),
@@ -428,7 +429,7 @@ impl Inner {
         self.containers.lock().insert(container.id.clone(), Arc::new(container));
     }
 
-    /// Kills what is in the cgroups, where there are any.
+    /// Kills the processes in the container's cgroups, if those exist.
     fn kill_left_over(&self, id: &ContainerId) -> Result<(), Error> {
         let exists = self
             .cgroups
@@ -442,7 +443,7 @@ impl Inner {
         }
     }
 
-    /// Removes the cgroups, then the records: what is interrupted is found again by its records.
+    /// Removes the cgroups, then the records, so that recovery finds an interrupted removal.
     fn remove(&self, id: &ContainerId) -> Result<(), Error> {
         self.remove_cgroups(id)?;
         self.remove_records(id)
@@ -451,7 +452,7 @@ impl Inner {
     fn remove_records(&self, id: &ContainerId) -> Result<(), Error> {
         self.records
             .remove(id)
-            .map_err(system("remove the records of a container"))
+            .map_err(system("remove a container's state directory"))
     }
 
     fn remove_cgroups(&self, id: &ContainerId) -> Result<(), Error> {
@@ -480,7 +481,7 @@ impl From<record::Exit> for Exit {
     }
 }
 
-/// What enforces each dimension, and loudly what nobody enforces.
+/// Returns the enforcement note of every isolator, including unavailable and disabled ones.
 fn notes(isolators: &[Box<dyn Isolator>], missing: &[EnforcementNote]) -> Vec<EnforcementNote> {
     let note = |name: &&'static str| {
         if let Some(isolator) = isolators.iter().find(|isolator| isolator.name() == *name) {
@@ -496,7 +497,7 @@ fn notes(isolators: &[Box<dyn Isolator>], missing: &[EnforcementNote]) -> Vec<En
     ISOLATORS.iter().map(note).collect()
 }
 
-/// It names directories, and everything below it is ours to destroy.
+/// Validates the cgroup root. It is used as a path, and recovery destroys unknown cgroups under it.
 fn check_cgroup_root(root: &str) -> Result<(), Error> {
     let name = |part: &str| {
         let plain = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'.' | b'_' | b'-' | b'@' | b':');

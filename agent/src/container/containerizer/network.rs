@@ -1,4 +1,4 @@
-//! The steps by which a container joins a network of its own, with its name and the files that go with it.
+//! Launch plan steps that join a network namespace, set the hostname and mount the network's `/etc` files.
 
 use std::ffi::CString;
 use std::io;
@@ -9,7 +9,7 @@ use proffer_shim::plan::{NETWORK_FILES, NETWORK_SLOT, Step, Steps};
 use super::Inner;
 use crate::spec::ContainerSpec;
 
-/// Joins the network, takes the name, and takes the files in hand, while all is where the host has it.
+/// Joins the network, sets the hostname, and opens the network's files before the mounts change.
 pub(super) fn join(spec: &ContainerSpec, steps: &mut Steps) -> io::Result<()> {
     if let Some(network) = &spec.network {
         steps.push(&Step::JoinNetwork(&text(&network.namespace)?));
@@ -31,13 +31,13 @@ pub(super) fn join(spec: &ContainerSpec, steps: &mut Steps) -> io::Result<()> {
     Ok(())
 }
 
-/// Shows the container its files, and lets go of the networks of others: a copy of their mounts would keep them.
+/// Mounts the network's files, and detaches the namespaces of other containers, which a copied mount would keep alive.
 pub(super) fn show(inner: &Inner, spec: &ContainerSpec, steps: &mut Steps) -> io::Result<()> {
     for (slot, file) in files(spec) {
         steps.push(&Step::AttachBeneath {
             slot,
             root: c"/",
-            path: &text(&place(file))?,
+            path: &text(&mount_point(file))?,
             resolve: 0,
             read_only: true,
             shifted: false,
@@ -50,14 +50,14 @@ pub(super) fn show(inner: &Inner, spec: &ContainerSpec, steps: &mut Steps) -> io
     Ok(())
 }
 
-/// The files that go with the network, but for those that the host does not have: there is no place for them.
+/// Returns the network's files, except those without a mount point in the host's `/etc`.
 fn files(spec: &ContainerSpec) -> impl Iterator<Item = (u32, &Path)> {
     let files = spec.network.iter().flat_map(|network| &network.files);
-    let files = files.map(PathBuf::as_path).filter(|file| place(file).exists());
+    let files = files.map(PathBuf::as_path).filter(|file| mount_point(file).exists());
     (NETWORK_SLOT..NETWORK_SLOT + NETWORK_FILES).zip(files)
 }
 
-fn place(file: &Path) -> PathBuf {
+fn mount_point(file: &Path) -> PathBuf {
     Path::new("/etc").join(file.file_name().unwrap_or_default())
 }
 

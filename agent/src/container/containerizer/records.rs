@@ -1,4 +1,4 @@
-//! The directories of the containers' records.
+//! The runtime directory, with the state and exit files of each container.
 //!
 //! ```text
 //! <runtime_dir>/               0700
@@ -22,19 +22,19 @@ use crate::storage::file_lock;
 
 /// Older agents kept used directories under this prefix. Container IDs never start with a dot.
 const SPARE_PREFIX: &str = ".spare-";
-/// More than a launcher can disturb: it writes each file once, under two names.
+/// Enough to outlast a live supervisor, which writes each of its two files once, under two names.
 const REMOVALS_MAX: usize = 8;
 
 /// The records of all containers.
 #[derive(Debug)]
 pub(super) struct Records {
     containers: PathBuf,
-    /// Locked for as long as it is open.
+    /// Holds the directory's lock.
     _lock: File,
 }
 
 impl Records {
-    /// Opens, and creates, the directories; none when another process has them.
+    /// Creates and locks the directories. Returns `None` if another process holds the lock.
     pub(super) fn open(runtime_dir: &Path) -> io::Result<Option<Self>> {
         use std::os::unix::fs::DirBuilderExt;
         fs::DirBuilder::new().recursive(true).mode(0o700).create(runtime_dir)?;
@@ -60,17 +60,16 @@ impl Records {
         }))
     }
 
-    /// The directory of one container.
     pub(super) fn directory(&self, id: &ContainerId) -> PathBuf {
         self.containers.join(id.as_str())
     }
 
-    /// Where networks are kept that have no process, each by a mount.
+    /// Returns the directory of bind mounts that pin network namespaces without a process.
     pub(super) fn networks(&self) -> PathBuf {
         self.containers.with_file_name("networks")
     }
 
-    /// Every container that has a directory.
+    /// Lists the containers that have a directory.
     pub(super) fn containers(&self) -> io::Result<Vec<ContainerId>> {
         let names = fs::read_dir(&self.containers)?.map(|entry| entry.map(|entry| entry.file_name().into_string()));
         names
@@ -79,29 +78,29 @@ impl Records {
             .collect()
     }
 
-    /// Creates the directory; one that exists is an error.
+    /// Creates a container's directory. Fails if it exists.
     pub(super) fn create(&self, id: &ContainerId) -> io::Result<()> {
         fs::create_dir(self.directory(id))
     }
 
-    /// Removes the directory; one that is not there is no error. A launcher that still has it open can leave nothing in it.
+    /// Removes a container's directory, even while a supervisor writes to it. Idempotent.
     pub(super) fn remove(&self, id: &ContainerId) -> io::Result<()> {
         remove(&self.directory(id))
     }
 
-    /// How it ended, if it is written.
+    /// Reads the exit file, if it exists.
     pub(super) fn exit(&self, id: &ContainerId) -> io::Result<Option<Exit>> {
         Ok(self.read(id, EXIT_FILE)?.and_then(|text| Exit::parse(&text)))
     }
 
-    /// Who runs, if it is written and whole.
+    /// Reads the state file, if it exists and is complete.
     pub(super) fn state(&self, id: &ContainerId) -> io::Result<Option<State>> {
         Ok(self.read(id, STATE_FILE)?.and_then(|text| State::parse(&text)))
     }
 
-    /// Sees to it that a container that has no record of its start will never start: its launcher, should it still come, finds the
-    /// name taken. False when it was there before us.
-    pub(super) fn give_up(&self, id: &ContainerId) -> io::Result<bool> {
+    /// Prevents a container without a state file from ever starting, by creating an empty one that a late supervisor
+    /// cannot replace. Returns false if the file exists.
+    pub(super) fn prevent_start(&self, id: &ContainerId) -> io::Result<bool> {
         let path = self.directory(id).join(STATE_FILE);
         match OpenOptions::new().write(true).create_new(true).open(path) {
             Ok(_) => Ok(true),
@@ -120,7 +119,7 @@ impl Records {
 }
 
 fn remove(directory: &Path) -> io::Result<()> {
-    // A launcher that still lives may write into it between the look at what it holds and its end, but only its few files.
+    // A live supervisor may add a file between the listing and the removal.
     for _ in 0..REMOVALS_MAX {
         match fs::remove_dir_all(directory) {
             Err(error) if error.kind() == io::ErrorKind::DirectoryNotEmpty => {}
@@ -146,7 +145,7 @@ mod tests {
         assert_eq!(records.create(&id).unwrap_err().kind(), io::ErrorKind::AlreadyExists);
         assert_eq!(records.containers().unwrap(), std::slice::from_ref(&id));
         assert!(records.exit(&id).unwrap().is_none() && records.state(&id).unwrap().is_none());
-        assert!(records.give_up(&id).unwrap());
+        assert!(records.prevent_start(&id).unwrap());
         fs::write(records.directory(&id).join(EXIT_FILE), "proffer-exit 1\ncode 0\nend\n").unwrap();
         assert!(records.exit(&id).unwrap().is_some());
         records.remove(&id).unwrap();
@@ -171,7 +170,7 @@ mod tests {
         for _ in 0..200 {
             fs::create_dir(&path).unwrap();
             fs::write(path.join(STATE_FILE), "").unwrap();
-            // As a launcher does it, by the directory it has open.
+            // Like a supervisor, through an open directory descriptor.
             let opened = File::open(&path).unwrap();
             let writes = std::thread::spawn(move || {
                 let flags = rustix::fs::OFlags::CREATE | rustix::fs::OFlags::WRONLY;

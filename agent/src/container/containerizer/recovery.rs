@@ -1,4 +1,4 @@
-//! Takes stock after a restart: finds what runs, what has ended, and destroys what nobody knows.
+//! Container recovery after an agent restart, and the destruction of orphans.
 
 use std::io;
 
@@ -6,10 +6,10 @@ use super::container::Container;
 use super::{Error, Inner, system};
 use crate::spec::{ContainerId, Exit, Recovered};
 
-/// How long an orphan may take to end after it was killed.
+/// How long a killed orphan may take to exit.
 const ORPHAN_SECONDS: i64 = 10;
 
-/// What became of each known container; everything else of ours is destroyed.
+/// Returns the state of each known container, and destroys all others.
 pub(super) fn recover(inner: &Inner, known: &[ContainerId]) -> Result<Vec<(ContainerId, Recovered)>, Error> {
     let mut found = inner.records.containers().map_err(system("list the containers"))?;
     found.extend(inner.cgroups.containers().map_err(super::cgroup_error)?);
@@ -17,9 +17,9 @@ pub(super) fn recover(inner: &Inner, known: &[ContainerId]) -> Result<Vec<(Conta
     found.sort();
     found.dedup();
     let holds_known = |pod: &ContainerId| known.iter().any(|id| id.pod().as_ref() == Some(pod));
-    // Those in pods before the pods.
+    // Nested containers go before their pods.
     for orphan in found.iter().rev().filter(|id| !known.contains(id) && !holds_known(id)) {
-        tracing::warn!(container_id = %orphan, "an unknown container is destroyed");
+        tracing::warn!(container_id = %orphan, "destroying an orphaned container");
         destroy(inner, orphan)?;
     }
     known
@@ -29,18 +29,18 @@ pub(super) fn recover(inner: &Inner, known: &[ContainerId]) -> Result<Vec<(Conta
 }
 
 fn recover_one(inner: &Inner, id: &ContainerId) -> Result<Recovered, Error> {
-    let failed = |error| system("read the records of a container")(error);
+    let failed = |error| system("read a container's state directory")(error);
     let recovered = match find(inner, id).map_err(failed)? {
-        Found::Running(container) => {
+        FoundContainer::Running(container) => {
             let pid = container.task_pid();
             inner.insert(container);
             return Ok(Recovered::Running { pid });
         }
-        Found::Exited(exit) => Recovered::Exited(exit),
-        Found::Unknown => Recovered::Unknown,
+        FoundContainer::Exited(exit) => Recovered::Exited(exit),
+        FoundContainer::Unknown => Recovered::Unknown,
     };
-    // Of a container that is unknown nothing must be left; of one that has ended the supervisor has killed everything, unless it
-    // was killed itself and had no pid namespace.
+    // An unknown container must leave nothing behind. An exited one can have leftover processes if its supervisor was
+    // killed and it had no pid namespace.
     inner.kill_left_over(id)?;
     match &recovered {
         Recovered::Exited(exit) => inner.insert(Container::ended(id, exit.clone())),
@@ -49,32 +49,34 @@ fn recover_one(inner: &Inner, id: &ContainerId) -> Result<Recovered, Error> {
     Ok(recovered)
 }
 
-enum Found {
+enum FoundContainer {
     Running(Container),
     Exited(Exit),
     Unknown,
 }
 
-fn find(inner: &Inner, id: &ContainerId) -> io::Result<Found> {
+fn find(inner: &Inner, id: &ContainerId) -> io::Result<FoundContainer> {
     if !inner.records.directory(id).is_dir() {
-        return Ok(Found::Unknown);
+        return Ok(FoundContainer::Unknown);
     }
     if inner.records.exit(id)?.is_none() {
-        let given_up = inner.records.give_up(id)?;
+        let given_up = inner.records.prevent_start(id)?;
         let state = inner
             .records
             .state(id)?
             .filter(|state| !given_up && state.boot_id == inner.boot_id);
-        let Some(state) = state else { return Ok(Found::Unknown) };
+        let Some(state) = state else {
+            return Ok(FoundContainer::Unknown);
+        };
         if let Some(container) = Container::adopt_state(id, &state)? {
-            return Ok(Found::Running(container));
+            return Ok(FoundContainer::Running(container));
         }
     }
-    // Looked at again: it may have ended between the two looks.
+    // Read again: it may have exited in between.
     Ok(match inner.records.exit(id)? {
-        Some(exit) if exit.failed.is_some() => Found::Unknown,
-        Some(exit) => Found::Exited(exit.into()),
-        None => Found::Exited(Exit {
+        Some(exit) if exit.failed.is_some() => FoundContainer::Unknown,
+        Some(exit) => FoundContainer::Exited(exit.into()),
+        None => FoundContainer::Exited(Exit {
             lost: true,
             ..Exit::default()
         }),
@@ -82,8 +84,8 @@ fn find(inner: &Inner, id: &ContainerId) -> io::Result<Found> {
 }
 
 fn destroy(inner: &Inner, id: &ContainerId) -> Result<(), Error> {
-    let failed = |error| system("destroy an unknown container")(error);
-    if let Found::Running(container) = find(inner, id).map_err(failed)? {
+    let failed = |error| system("destroy an orphaned container")(error);
+    if let FoundContainer::Running(container) = find(inner, id).map_err(failed)? {
         container.terminate().map_err(failed)?;
         inner.kill_left_over(id)?;
         if !container.supervisor_ended_within(ORPHAN_SECONDS).map_err(failed)? {

@@ -1,4 +1,4 @@
-//! The launcher's binary, carried inside the agent and unpacked at start.
+//! The shim binary, embedded in the agent and unpacked at startup.
 
 use std::fs::{self, OpenOptions};
 use std::io::{self, Write};
@@ -13,10 +13,11 @@ const NAME: &str = concat!("shim-", env!("PROFFER_SHIM_HASH"));
 
 const _: () = assert!(
     reads_our_plans(env!("PROFFER_SHIM_FORMAT").as_bytes(), proffer_shim::plan::FORMAT),
-    "the embedded launcher was built from other sources than the agent: they changed during the build; build again"
+    "the embedded shim and the agent were built from different sources, which changed during the build; build \
+     again"
 );
 
-/// Whether these hexadecimal digits are the format.
+/// Returns true if the hexadecimal `digits` equal `format`.
 const fn reads_our_plans(digits: &[u8], format: u64) -> bool {
     let (mut at, mut number) = (0, 0);
     while at < digits.len() {
@@ -30,10 +31,10 @@ const fn reads_our_plans(digits: &[u8], format: u64) -> bool {
     number == format
 }
 
-/// Unpacks the launcher into the first directory whose file system allows execution, which is created where it is missing; none
-/// where neither does.
-pub(super) fn place(runtime_dir: &Path, launcher_dir: &Path) -> io::Result<Option<PathBuf>> {
-    for directory in [runtime_dir, launcher_dir] {
+/// Unpacks the shim into the first directory that allows execution, creating it if necessary. Returns `None` if neither
+/// does.
+pub(super) fn place(runtime_dir: &Path, fallback_shim_dir: &Path) -> io::Result<Option<PathBuf>> {
+    for directory in [runtime_dir, fallback_shim_dir] {
         fs::create_dir_all(directory)?;
         if !statvfs(directory)?.f_flag.contains(StatVfsMountFlags::NOEXEC) {
             return unpack(directory).map(Some);
@@ -42,8 +43,8 @@ pub(super) fn place(runtime_dir: &Path, launcher_dir: &Path) -> io::Result<Optio
     Ok(None)
 }
 
-/// Unpacks the launcher under the name of its content: a binary that other containers run is never written to. Those of former
-/// versions are unlinked, which running ones do not notice.
+/// Unpacks the shim under its content hash, so a running binary is never overwritten. Older versions are unlinked,
+/// which does not affect running supervisors.
 fn unpack(runtime_dir: &Path) -> io::Result<PathBuf> {
     let path = runtime_dir.join(NAME);
     if fs::read(&path).is_ok_and(|present| present == BINARY) {

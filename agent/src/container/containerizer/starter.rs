@@ -1,6 +1,6 @@
-//! The resident launcher process: it creates the supervisor of every container, and ends with the agent.
+//! The starter: a resident shim process that forks the supervisor of every container, and exits with the agent.
 //!
-//! One supervisor waits for the next container, so that a launch need not wait for it.
+//! One supervisor is forked in advance, so that a launch need not wait for it.
 
 use std::fs::File;
 use std::io::{self, IoSlice, Read};
@@ -20,30 +20,30 @@ use rustix::net::{
 };
 use rustix::pipe::{PipeFlags, pipe_with};
 
-/// How the launcher is started.
+/// The starter's arguments.
 #[derive(Debug)]
-pub(super) struct Settings {
-    /// Its binary.
+pub(super) struct StarterSettings {
+    /// The shim binary.
     pub(super) program: PathBuf,
-    /// The capabilities that a plan may leave, where all plans drop the others.
+    /// The capability bounding set shared by all containers.
     pub(super) capabilities: Option<u64>,
-    /// The mount that plans may attach copies of.
+    /// The mount that launch plans may attach copies of.
     pub(super) shared_mount: Option<OwnedFd>,
 }
 
-/// Gives orders to the launcher; starts it again should it have been killed.
+/// Sends requests to the starter process, and respawns it if it was killed.
 #[derive(Debug)]
 pub(super) struct Starter {
-    /// Dropped first: the launcher may still be at it.
-    waiting: Mutex<Option<Waiting>>,
-    settings: Settings,
-    running: Mutex<Running>,
+    /// Dropped first, because the starter may still be forking it.
+    waiting: Mutex<Option<StandbySupervisor>>,
+    settings: StarterSettings,
+    running: Mutex<StarterProcess>,
 }
 
 impl Starter {
-    /// Starts the launcher.
-    pub(super) fn open(settings: Settings) -> io::Result<Self> {
-        let running = Mutex::new(Running::start(&settings)?);
+    /// Spawns the starter process.
+    pub(super) fn open(settings: StarterSettings) -> io::Result<Self> {
+        let running = Mutex::new(StarterProcess::start(&settings)?);
         Ok(Starter {
             waiting: Mutex::default(),
             settings,
@@ -51,99 +51,101 @@ impl Starter {
         })
     }
 
-    /// Has a supervisor wait for the next container with a pid namespace of its own, where none does.
-    pub(super) fn keep_one_waiting(&self) {
+    /// Forks a standby supervisor for the next container with a pid namespace, unless there is one.
+    pub(super) fn prefork(&self) {
         let mut waiting = self.waiting.lock();
         if waiting.is_none() {
             let ordered = self.order_waiting();
             *waiting = ordered
-                .inspect_err(|error| tracing::debug!(%error, "no supervisor waits for the next container"))
+                .inspect_err(|error| tracing::debug!(%error, "failed to fork a standby supervisor"))
                 .ok();
         }
     }
 
-    fn order_waiting(&self) -> io::Result<Waiting> {
+    fn order_waiting(&self) -> io::Result<StandbySupervisor> {
         let kind = SocketType::SEQPACKET;
         let (plans, theirs) = socketpair(AddressFamily::UNIX, kind, SocketFlags::CLOEXEC, None)?;
-        let says = self.send_order(ORDER_WAIT, theirs.as_fd(), &[])?;
-        Ok(Waiting {
+        let reports = self.send_request(ORDER_WAIT, theirs.as_fd(), &[])?;
+        Ok(StandbySupervisor {
             plans: Some(plans),
-            says: Some(says),
+            reports: Some(reports),
         })
     }
 
-    /// Orders a container; what its supervisor says can be read from the pipe that is returned. It keeps the other end open for
-    /// as long as it lives.
+    /// Requests a container and returns its supervisor's report pipe, which stays open while the supervisor lives.
     pub(super) fn order(&self, own_pids: bool, plan: &File) -> io::Result<File> {
         let kind = if own_pids { ORDER_OWN_PIDS } else { ORDER_HOST_PIDS };
         let waiting = if own_pids { self.waiting.lock().take() } else { None };
         match waiting.and_then(|waiting| waiting.give(plan)) {
-            Some(says) => Ok(says),
-            None => self.send_order(kind, plan.as_fd(), &[]),
+            Some(reports) => Ok(reports),
+            None => self.send_request(kind, plan.as_fd(), &[]),
         }
     }
 
-    /// Orders a program in a container that runs, by a pidfd of its main process, with the program's standard streams.
-    pub(super) fn order_entry(
+    /// Requests an exec in the container whose main process has the pidfd `container`.
+    pub(super) fn request_exec(
         &self,
         plan: &File,
         container: BorrowedFd<'_>,
         streams: [BorrowedFd<'_>; 3],
     ) -> io::Result<File> {
         let [input, output, errors] = streams;
-        self.send_order(ORDER_ENTER, plan.as_fd(), &[container, input, output, errors])
+        self.send_request(ORDER_ENTER, plan.as_fd(), &[container, input, output, errors])
     }
 
-    fn send_order(&self, kind: u8, input: BorrowedFd<'_>, more: &[BorrowedFd<'_>]) -> io::Result<File> {
-        let (hear, say) = pipe_with(PipeFlags::CLOEXEC)?;
+    fn send_request(&self, kind: u8, input: BorrowedFd<'_>, more: &[BorrowedFd<'_>]) -> io::Result<File> {
+        let (read_report, say) = pipe_with(PipeFlags::CLOEXEC)?;
         let files = [&[input, say.as_fd()], more].concat();
         let mut running = self.running.lock();
         match send(running.orders.as_fd(), kind, &files) {
             Err(Errno::PIPE | Errno::CONNRESET) => {
-                tracing::warn!("the launcher was killed; it is started again");
-                *running = Running::start(&self.settings)?;
+                tracing::warn!("the starter process was killed; restarting it");
+                *running = StarterProcess::start(&self.settings)?;
                 send(running.orders.as_fd(), kind, &files)?;
             }
             result => result?,
         }
-        Ok(File::from(hear))
+        Ok(File::from(read_report))
     }
 }
 
 /// A supervisor that waits for its plan.
 #[derive(Debug)]
-struct Waiting {
+struct StandbySupervisor {
     plans: Option<OwnedFd>,
-    says: Option<File>,
+    reports: Option<File>,
 }
 
-impl Waiting {
-    /// Gives it the plan; returns what the supervisor says from then on, or none where it has been killed.
+impl StandbySupervisor {
+    /// Sends the plan and returns the report pipe, or `None` if the supervisor was killed.
     fn give(mut self, plan: &File) -> Option<File> {
         send(self.plans.as_ref()?.as_fd(), ORDER_OWN_PIDS, &[plan.as_fd()]).ok()?;
-        let mut says = self.says.take()?;
-        hear(&mut says).ok().filter(|report| report.errno == 0).map(|_| says)
+        let mut reports = self.reports.take()?;
+        read_report(&mut reports)
+            .ok()
+            .filter(|report| report.errno == 0)
+            .map(|_| reports)
     }
 }
 
-/// It ends with the socket; it is a child of this process.
-impl Drop for Waiting {
+/// Closing the socket makes the supervisor exit. It is our child, so it must be reaped.
+impl Drop for StandbySupervisor {
     fn drop(&mut self) {
         self.plans = None;
-        if let Some(report) = self.says.as_mut().and_then(|says| hear(says).ok()) {
+        if let Some(report) = self.reports.as_mut().and_then(|reports| read_report(reports).ok()) {
             wait_for_supervisor(&report);
         }
     }
 }
 
-/// The next report of a supervisor.
-pub(super) fn hear(says: &mut File) -> io::Result<Report> {
+/// Reads a supervisor's next report.
+pub(super) fn read_report(reports: &mut File) -> io::Result<Report> {
     let mut message = [0; Report::BYTES];
-    says.read_exact(&mut message)?;
+    reports.read_exact(&mut message)?;
     Ok(Report::from_bytes(message))
 }
 
-/// A supervisor that has nothing more to do is our child, and about to end.
+/// Reaps a supervisor that is about to exit.
 pub(super) fn wait_for_supervisor(report: &Report) {
     if let Some(pid) = i32::try_from(report.shim.pid)
         .ok()
@@ -154,17 +156,17 @@ pub(super) fn wait_for_supervisor(report: &Report) {
 }
 
 #[derive(Debug)]
-struct Running {
+struct StarterProcess {
     orders: OwnedFd,
-    /// Dropped after the socket, whose closing ends the process.
+    /// Dropped after the socket, whose closing makes the process exit.
     _process: Reaped,
 }
 
-impl Running {
-    fn start(settings: &Settings) -> io::Result<Self> {
+impl StarterProcess {
+    fn start(settings: &StarterSettings) -> io::Result<Self> {
         let kind = SocketType::SEQPACKET;
         let (orders, input) = socketpair(AddressFamily::UNIX, kind, SocketFlags::CLOEXEC, None)?;
-        Ok(Running {
+        Ok(StarterProcess {
             orders,
             _process: Reaped(spawn(settings, &input)?),
         })
@@ -187,8 +189,8 @@ fn send(orders: BorrowedFd<'_>, kind: u8, files: &[BorrowedFd<'_>]) -> Result<()
     sendmsg(orders, &[IoSlice::new(&[kind])], &mut control, SendFlags::NOSIGNAL).map(drop)
 }
 
-fn spawn(settings: &Settings, input: &OwnedFd) -> io::Result<Child> {
-    // A program that another thread is just starting may hold the freshly written launcher open for writing.
+fn spawn(settings: &StarterSettings, input: &OwnedFd) -> io::Result<Child> {
+    // A child that another thread is spawning may briefly hold the freshly written binary open for writing.
     for _ in 0..100 {
         match spawn_once(settings, input) {
             Err(error) if error.kind() == io::ErrorKind::ExecutableFileBusy => {
@@ -200,8 +202,8 @@ fn spawn(settings: &Settings, input: &OwnedFd) -> io::Result<Child> {
     spawn_once(settings, input)
 }
 
-/// Nothing is asked of `Command` for which it would fork: the size of the agent must not matter.
-fn spawn_once(settings: &Settings, input: &OwnedFd) -> io::Result<Child> {
+/// Uses no `Command` option that forces a `fork`, whose cost grows with the agent's memory.
+fn spawn_once(settings: &StarterSettings, input: &OwnedFd) -> io::Result<Child> {
     let shared = settings.shared_mount.as_ref().map(OwnedFd::try_clone).transpose()?;
     let capabilities = settings
         .capabilities

@@ -15,7 +15,7 @@ use proffer_shim::pidfd;
 
 use super::container::Container;
 
-/// How often a process group is checked for members.
+/// The interval for polling a process group for members.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// How a stop signal is delivered.
@@ -46,7 +46,7 @@ pub(super) fn stop(container: Arc<Container>, signal: i32) -> io::Result<()> {
                 while container.runs() && has_live_children(container.task_pid()) {
                     tokio::time::sleep(POLL_INTERVAL).await;
                 }
-                // If this fails, the end of the grace period kills it.
+                // If this fails, the kill after the grace period still follows.
                 let _ = container.terminate();
             });
             Ok(())
@@ -76,7 +76,7 @@ fn delivery(status: &str, syscall: Option<&str>, signal: i32) -> Delivery {
     }
 }
 
-/// Whether process 1 has children in its own process group that are not zombies. True if that cannot be determined.
+/// Returns true if process 1 has live children in its process group, or if that cannot be determined.
 fn has_live_children(pid: u32) -> bool {
     let Ok(threads) = std::fs::read_dir(format!("/proc/{pid}/task")) else {
         return true;

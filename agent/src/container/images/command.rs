@@ -1,21 +1,21 @@
-//! The program of a container of an image: the task's, the image's, or something of both. Pure.
+//! The command line of a container with an image, merged from the task's command and the image's entry point. Pure.
 
 use proffer_images::Config;
 use proffer_proto::v1;
 
 const SHELL: &str = "/bin/sh";
 
-/// The program and its arguments, as Mesos puts them together:
+/// Builds `argv` by the rules of Mesos:
 ///
-/// | command | what runs |
+/// | command | result |
 /// |---|---|
-/// | a `value` with `shell` | the shell of the image with it |
-/// | a `value` | that program with the `arguments`, of which the first is its own name |
-/// | neither, and the image has an entry point | that with the `arguments`, or else with those of the image |
-/// | neither, and it has none | the program of the image with the `arguments`, or else with its own |
+/// | a `value` with `shell` | the image's shell, running `value` |
+/// | a `value` | that program with `arguments`, the first of which is its own name |
+/// | neither, and the image has an entry point | the entry point with `arguments`, or else with the image's command |
+/// | neither, and no entry point | the image's program with `arguments`, or else with its own |
 ///
 /// # Errors
-/// There is no program.
+/// Neither the task nor the image names a program.
 pub(super) fn argv(command: &v1::CommandInfo, config: &Config) -> Result<Vec<String>, String> {
     if let Some(argv) = of_task(command) {
         return Ok(argv);
@@ -29,11 +29,11 @@ pub(super) fn argv(command: &v1::CommandInfo, config: &Config) -> Result<Vec<Str
     };
     match argv.first().is_some_and(|program| !program.is_empty()) {
         true => Ok(argv),
-        false => Err("has no command; give command.value".into()),
+        false => Err("has no command; set command.value".into()),
     }
 }
 
-/// What a command runs by itself; none where it leaves that to the image.
+/// Returns the task's own `argv`, or `None` if the image supplies the program.
 pub(crate) fn of_task(command: &v1::CommandInfo) -> Option<Vec<String>> {
     let value = command.value.clone().filter(|value| !value.is_empty())?;
     Some(match command.shell() {
@@ -44,7 +44,7 @@ pub(crate) fn of_task(command: &v1::CommandInfo) -> Option<Vec<String>> {
     })
 }
 
-/// Whether the task gives a line for the shell.
+/// Returns true if the task's command is a shell command line.
 pub(super) fn is_shell_line(command: &v1::CommandInfo) -> bool {
     command.shell() && !command.value().is_empty()
 }

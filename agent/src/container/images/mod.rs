@@ -1,8 +1,7 @@
-//! Images of containers: which one a task asks for, how it runs, and that it stays as long as a container needs it.
+//! The images of containers: resolves a task's image and user, and pins the image while the container needs it.
 //!
-//! The agent decides once, before it makes the container, what image and task say together. It writes this into `<work
-//! dir>/layers/containers/<container id>.json`. From there the next agent process learns how to enter the container,
-//! and which images are in use.
+//! The merged settings of image and task are checkpointed in `<work dir>/layers/containers/<container id>.json` before
+//! the container starts. A restarted agent reads them to exec into the container and to learn which images are in use.
 
 mod command;
 mod request;
@@ -22,30 +21,30 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::Semaphore;
 
 pub(crate) use self::command::of_task as argv_of_task;
-pub(crate) use self::request::{is_one, of as request};
+pub(crate) use self::request::{has_image, of as request};
 use crate::spec::{ContainerId, ImageRoot, User};
 
-/// How many tasks wait for images at once, each on a thread of its own.
+/// The maximum number of tasks that wait for images at once, each on its own thread.
 const WAITING_MAX: usize = 256;
 
 /// The images of an agent's containers.
 #[derive(Debug)]
 pub(crate) struct Images {
     store: Arc<Store>,
-    notes: PathBuf,
-    running: Mutex<HashMap<ContainerId, Arc<Running>>>,
+    checkpoint_dir: PathBuf,
+    running: Mutex<HashMap<ContainerId, Arc<ContainerImage>>>,
     permits: Arc<Semaphore>,
 }
 
-/// How a container of an image is run.
+/// The checkpointed image settings of a container. The field names are a stored format.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
-pub(crate) struct Run {
-    /// The image as the task names it.
+pub(crate) struct ImageSettings {
+    /// The image name in the task.
     pub(crate) name: String,
-    /// What that stood for.
+    /// The digest that the name resolved to.
     pub(crate) digest: String,
     image: String,
-    /// With the host's numbers.
+    /// The IDs as the host sees them.
     uid: u32,
     gid: u32,
     groups: Vec<u32>,
@@ -55,15 +54,14 @@ pub(crate) struct Run {
     ids: Option<Ids>,
 }
 
-/// The same, with the image.
+/// A container's image settings, and the reference that pins the image.
 #[derive(Debug, Default)]
-pub(crate) struct Running {
-    pub(crate) run: Run,
+pub(crate) struct ContainerImage {
+    pub(crate) run: ImageSettings,
     image: Option<Arc<Image>>,
 }
 
-impl Running {
-    /// Whom it runs as.
+impl ContainerImage {
     pub(crate) fn user(&self) -> User {
         User {
             uid: self.run.uid,
@@ -72,18 +70,17 @@ impl Running {
         }
     }
 
-    /// Whether the image declares a port at which it listens.
+    /// Returns true if the image declares an exposed port.
     pub(crate) fn exposes_ports(&self) -> bool {
         self.run.config.exposes_ports
     }
 
-    /// The program and its arguments.
     pub(crate) fn argv(&self, command: &v1::CommandInfo) -> Result<Vec<String>, String> {
         let argv = command::argv(command, &self.run.config);
         argv.map_err(|problem| format!("image {}: {problem}", self.run.name))
     }
 
-    /// The variables of the image.
+    /// Returns the image's environment variables.
     pub(crate) fn environment(&self) -> impl Iterator<Item = (String, String)> {
         let pairs = self
             .run
@@ -94,7 +91,7 @@ impl Running {
         pairs.map(|(name, value)| (name.to_owned(), value.to_owned()))
     }
 
-    /// The root of the container that runs a command.
+    /// Returns the root file system for a container that runs `command`.
     pub(crate) fn root(&self, command: &v1::CommandInfo) -> ImageRoot {
         let (directory, layers) = match &self.image {
             Some(image) => {
@@ -116,7 +113,7 @@ impl Running {
         }
     }
 
-    /// The image's `STOPSIGNAL`, if it has a valid one.
+    /// Returns the image's `STOPSIGNAL`, if it is valid.
     pub(crate) fn stop_signal(&self) -> Option<i32> {
         signal::parse(self.run.config.stop_signal.as_ref()?)
     }
@@ -125,43 +122,43 @@ impl Running {
 impl Images {
     /// Opens the store.
     pub(crate) fn open(directory: &Path, settings: Settings) -> io::Result<Self> {
-        let notes = directory.join("containers");
+        let checkpoint_dir = directory.join("containers");
         let store = Store::open(settings)?;
-        std::fs::create_dir_all(&notes)?;
+        std::fs::create_dir_all(&checkpoint_dir)?;
         Ok(Images {
             store,
-            notes,
+            checkpoint_dir,
             running: Mutex::default(),
             permits: Arc::new(Semaphore::new(WAITING_MAX)),
         })
     }
 
-    /// The store on disk.
     pub(crate) fn store(&self) -> &Store {
         &self.store
     }
 
-    /// Bounds how many tasks wait for images.
+    /// Returns the semaphore that limits the tasks waiting for images.
     pub(crate) fn permits(&self) -> Arc<Semaphore> {
         Arc::clone(&self.permits)
     }
 
-    /// Whether the image of a task has to be waited for.
+    /// Returns true if the task's image must be pulled.
     pub(crate) fn is_missing(&self, task: &v1::TaskInfo) -> bool {
         let order = task.container.as_deref().map(request::of);
         matches!(order, Some(Ok(Some((order, _)))) if self.store.present(&order).is_none())
     }
 
-    /// Has the image of a task there, for its container. `tell` hears how far it is. Nothing is done for a task without one.
+    /// Pulls the task's image if necessary, and pins it for the container. `on_progress` receives progress messages.
+    /// Does nothing for a task without an image.
     ///
     /// # Errors
-    /// What is wrong, for the user.
+    /// A message for the task's status.
     pub(crate) fn prepare(
         &self,
         container: &ContainerId,
         task: &v1::TaskInfo,
         wanted: &dyn Fn() -> bool,
-        tell: &mut dyn FnMut(&str),
+        on_progress: &mut dyn FnMut(&str),
     ) -> Result<(), String> {
         let Some(info) = task.container.as_deref() else {
             return Ok(());
@@ -173,19 +170,19 @@ impl Images {
             return Ok(());
         }
         let failed = |problem: String| format!("image {name}: {problem}");
-        let pulled = self.store.get(&order, wanted, tell).map_err(failed)?;
+        let pulled = self.store.get(&order, wanted, on_progress).map_err(failed)?;
         let user = task.command.as_ref().and_then(|command| command.user.as_deref());
         let run = self.run(&name, &pulled.digest, &pulled.image, user).map_err(failed)?;
         if run.config.has_health_check {
-            tell("its health check is passed over; a task has its own");
+            on_progress("ignoring the image's health check; define one in the task");
         }
         if let Some(signal) = &run.config.stop_signal
             && signal::parse(signal).is_none()
         {
             tracing::warn!(image = name, signal = ?signal, "unknown STOPSIGNAL; SIGTERM is used");
-            tell(&format!("unknown STOPSIGNAL {signal:?}; SIGTERM is used"));
+            on_progress(&format!("unknown STOPSIGNAL {signal:?}; SIGTERM is used"));
         }
-        let running = Running {
+        let running = ContainerImage {
             run,
             image: Some(pulled.image),
         };
@@ -193,78 +190,85 @@ impl Images {
         Ok(())
     }
 
-    /// Writes down how a container is run, before its program starts. Nothing is done where it has no image.
+    /// Checkpoints a container's image settings before its program starts. Does nothing without an image.
     ///
     /// # Errors
-    /// What is wrong, for the user.
-    pub(crate) fn write_note(&self, container: &ContainerId) -> Result<(), String> {
+    /// A message for the task's status.
+    pub(crate) fn checkpoint(&self, container: &ContainerId) -> Result<(), String> {
         let Some(running) = self.of(container) else {
             return Ok(());
         };
         let note = serde_json::to_vec(&running.run).map_err(|error| error.to_string())?;
         let written = std::fs::write(self.note(container), note);
-        written.map_err(|error| format!("image {}: cannot be noted: {error}", running.run.name))
+        written.map_err(|error| {
+            format!(
+                "image {}: failed to checkpoint the container's image settings: {error}",
+                running.run.name
+            )
+        })
     }
 
-    /// How a container is run; none where it has no image.
-    pub(crate) fn of(&self, container: &ContainerId) -> Option<Arc<Running>> {
+    /// Returns a container's image, if it has one.
+    pub(crate) fn of(&self, container: &ContainerId) -> Option<Arc<ContainerImage>> {
         self.running.lock().get(container).cloned()
     }
 
-    /// The same of one whose image is still on its way: as the root of the image.
-    pub(crate) fn provisional(&self) -> Arc<Running> {
+    /// Returns a placeholder for an image that is still being pulled, with the image's root as the user.
+    pub(crate) fn provisional(&self) -> Arc<ContainerImage> {
         let ids = self.store.ids();
         let root = ids.map_or(0, |ids| ids.first);
-        let run = Run {
+        let run = ImageSettings {
             uid: root,
             gid: root,
             ids,
-            // Nobody runs it.
+            // Never executed.
             config: Config {
-                command: vec!["(that of the image)".into()],
+                command: vec!["(the image's command)".into()],
                 ..Config::default()
             },
-            ..Run::default()
+            ..ImageSettings::default()
         };
-        Arc::new(Running { run, image: None })
+        Arc::new(ContainerImage { run, image: None })
     }
 
-    /// A container has ended.
+    /// Unpins the image of an exited container.
     pub(crate) fn release(&self, container: &ContainerId) {
         if self.running.lock().remove(container).is_some() {
             let _ = std::fs::remove_file(self.note(container));
         }
     }
 
-    /// Takes the images of these containers of a former agent in use, and forgets all others; returns what they are.
+    /// Pins the images of the `alive` containers and returns their digests. Deletes all other checkpoints.
     pub(crate) fn recover(&self, alive: &HashSet<ContainerId>) -> io::Result<Vec<(ContainerId, String)>> {
         let mut found = Vec::new();
-        for entry in std::fs::read_dir(&self.notes)? {
+        for entry in std::fs::read_dir(&self.checkpoint_dir)? {
             let path = entry?.path();
             let container = ContainerId(path.file_stem().unwrap_or_default().to_string_lossy().into_owned());
             let run = std::fs::read(&path)
                 .ok()
-                .and_then(|note| serde_json::from_slice::<Run>(&note).ok());
+                .and_then(|note| serde_json::from_slice::<ImageSettings>(&note).ok());
             let Some(run) = run.filter(|_| alive.contains(&container)) else {
                 std::fs::remove_file(path)?;
                 continue;
             };
             found.push((container.clone(), run.digest.clone()));
             let image = self.store.find(&run.image);
-            self.running.lock().insert(container, Arc::new(Running { run, image }));
+            self.running
+                .lock()
+                .insert(container, Arc::new(ContainerImage { run, image }));
         }
         Ok(found)
     }
 
-    /// Removes the images that were not used for so long.
+    /// Removes the images that have been unused for `age_max`.
     pub(crate) fn remove_old(&self, age_max: Duration) -> io::Result<u64> {
         self.store.sweep(&|age, _| age < age_max)
     }
 
-    /// Removes the images that nobody uses, but for these.
+    /// Removes all unused images except `excluded`.
     ///
     /// # Errors
-    /// The name that is none, or what could not be removed.
+    /// An invalid image name, or a failed removal.
     pub(crate) fn prune(&self, excluded: &[v1::Image]) -> Result<u64, String> {
         let names = excluded.iter().filter_map(|image| image.docker.as_ref());
         let kept = names.map(|docker| request::named(&docker.name, true).map(|order| order.key()));
@@ -275,12 +279,11 @@ impl Images {
         swept.map_err(|error| error.to_string())
     }
 
-    /// Figures for the operator.
     pub(crate) fn figures(&self) -> Figures {
         self.store.figures()
     }
 
-    fn run(&self, name: &str, digest: &str, image: &Image, user: Option<&str>) -> Result<Run, String> {
+    fn run(&self, name: &str, digest: &str, image: &Image, user: Option<&str>) -> Result<ImageSettings, String> {
         let read = |path: &str| match image.read(Path::new(path)) {
             Ok(text) => Ok(String::from_utf8_lossy(&text.unwrap_or_default()).into_owned()),
             Err(error) => Err(format!("{path}: {error}")),
@@ -292,10 +295,10 @@ impl Images {
         let host = |id: u32| match ids {
             Some(ids) => ids
                 .host(id)
-                .ok_or_else(|| format!("its user {wanted:?} is beyond --image-uids")),
+                .ok_or_else(|| format!("the ID of its user {wanted:?} is outside the range of --image-uids")),
             None => Ok(id),
         };
-        Ok(Run {
+        Ok(ImageSettings {
             name: name.to_owned(),
             digest: digest.to_owned(),
             image: image.id().to_owned(),
@@ -310,6 +313,6 @@ impl Images {
     }
 
     fn note(&self, container: &ContainerId) -> PathBuf {
-        self.notes.join(format!("{container}.json"))
+        self.checkpoint_dir.join(format!("{container}.json"))
     }
 }

@@ -1,33 +1,33 @@
-//! Which image a container asks for. Pure.
+//! Parsing of the image request in a `ContainerInfo`. Pure.
 
 use proffer_images::{Order, Source};
 use proffer_proto::v1::container_info::{DockerInfo, Type};
 use proffer_proto::{redact, secrets, v1};
 
-/// The image of a container, as an order and as it is named; none where the container sees the host's files.
+/// Returns the pull request and the display name of a container's image, or `None` without an image.
 ///
 /// # Errors
-/// What makes no sense, or cannot be had.
+/// An invalid or unsupported field.
 pub(crate) fn of(container: &v1::ContainerInfo) -> Result<Option<(Order, String)>, String> {
     let image = container.mesos.as_ref().and_then(|mesos| mesos.image.as_ref());
     match (container.r#type(), &container.docker, image) {
         (Type::Docker, Some(docker), None) => of_docker(docker).map(Some),
-        (Type::Docker, _, Some(_)) => Err("container.mesos: must be unset where `type` is DOCKER".into()),
-        (Type::Docker, None, None) => Err("container.docker: must be set where `type` is DOCKER".into()),
-        (Type::Mesos, Some(_), _) => Err("container.docker: must be unset where `type` is MESOS".into()),
+        (Type::Docker, _, Some(_)) => Err("container.mesos: must be unset when `type` is DOCKER".into()),
+        (Type::Docker, None, None) => Err("container.docker: must be set when `type` is DOCKER".into()),
+        (Type::Mesos, Some(_), _) => Err("container.docker: must be unset when `type` is MESOS".into()),
         (Type::Mesos, None, Some(image)) => of_mesos(image).map(Some),
         (Type::Mesos, None, None) => Ok(None),
     }
 }
 
-/// Whether a container has an image, good or bad.
-pub(crate) fn is_one(container: Option<&v1::ContainerInfo>) -> bool {
+/// Returns true if the container requests an image, valid or not.
+pub(crate) fn has_image(container: Option<&v1::ContainerInfo>) -> bool {
     container.is_some_and(|container| !matches!(of(container), Ok(None)))
 }
 
 fn of_docker(docker: &DockerInfo) -> Result<(Order, String), String> {
     if docker.privileged() {
-        return Err("container.docker.privileged: is not supported; `linux_info` asks for capabilities".into());
+        return Err("container.docker.privileged: is not supported; request capabilities in `linux_info`".into());
     }
     if let Some(parameter) = docker.parameters.first() {
         let key = parameter.key.escape_debug();
@@ -36,14 +36,14 @@ fn of_docker(docker: &DockerInfo) -> Result<(Order, String), String> {
     Ok((named(&docker.image, !docker.force_pull_image())?, docker.image.clone()))
 }
 
-#[allow(deprecated, reason = "what is passed over has to be refused")]
+#[allow(deprecated, reason = "a deprecated field must be rejected, not ignored")]
 fn of_mesos(image: &v1::Image) -> Result<(Order, String), String> {
-    let missing = |field: &str| format!("container.mesos.image.{field}: must be set where `type` says so");
+    let missing = |field: &str| format!("container.mesos.image.{field}: must be set for this `type`");
     match image.r#type() {
         v1::image::Type::Docker => {
             let docker = image.docker.as_ref().ok_or_else(|| missing("docker"))?;
             if docker.credential.is_some() {
-                return Err("container.mesos.image.docker.credential: is not supported; give `config`".into());
+                return Err("container.mesos.image.docker.credential: is not supported; use `config`".into());
             }
             let credentials = docker.config.as_ref().map(secrets::value).transpose();
             let credentials = credentials.map_err(|problem| format!("container.mesos.image.docker.config{problem}"))?;
@@ -70,7 +70,7 @@ fn of_mesos(image: &v1::Image) -> Result<(Order, String), String> {
     }
 }
 
-/// An image of a registry.
+/// Parses the name of an image in a registry.
 pub(super) fn named(name: &str, cached: bool) -> Result<Order, String> {
     let name = name.parse().map_err(|problem| format!("image: {problem}"))?;
     Ok(Order {

@@ -10,7 +10,7 @@ const NAMES: [&str; 31] = [
 const RTMIN: u8 = 34;
 const RTMAX: u8 = 64;
 
-/// The number of a signal.
+/// Returns the signal's number.
 pub(super) fn parse(text: &str) -> Option<i32> {
     let text = text.to_ascii_uppercase();
     let name = match text.strip_prefix("SIG").unwrap_or(&text) {

@@ -1,21 +1,23 @@
-//! Finds the user of a program in the files of its image. Pure.
+//! Resolution of a user in an image's `/etc/passwd` and `/etc/group`. Pure.
 
-/// A user with the numbers of the image.
+/// A user, with the IDs used inside the image.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Found {
+pub(super) struct ImageUser {
     pub(super) uid: u32,
     pub(super) gid: u32,
-    /// With the primary one, if a user is named: without it a program could leave a group that a file is closed to.
+    /// Includes the primary group if a user is named. Otherwise a program could drop a group that a file denies access
+    /// to.
     pub(super) groups: Vec<u32>,
     pub(super) name: String,
     pub(super) home: String,
 }
 
-/// The user of `name`, `uid`, each perhaps with `:group`; root where nothing is said. Without a group those of the user count.
+/// Resolves `name` or `uid`, optionally followed by `:group`. An empty string means root. Without a group, the user's
+/// own groups apply.
 ///
 /// # Errors
 /// The image has no such user or group.
-pub(super) fn find(wanted: &str, passwd: &str, group: &str) -> Result<Found, String> {
+pub(super) fn find(wanted: &str, passwd: &str, group: &str) -> Result<ImageUser, String> {
     let (user, own_group) = match wanted.split_once(':') {
         Some((user, group)) => (user, Some(group).filter(|group| !group.is_empty())),
         None => (wanted, None),
@@ -52,7 +54,7 @@ pub(super) fn find(wanted: &str, passwd: &str, group: &str) -> Result<Found, Str
             groups.extend(id.filter(|id| is_member && *id != gid));
         }
     }
-    Ok(Found {
+    Ok(ImageUser {
         uid,
         gid,
         groups,

@@ -1,11 +1,11 @@
-//! Capabilities: none, unless the operator lets tasks ask for some; and no way to gain one.
+//! The `capabilities` isolator: a task has no capabilities, except those that it requests and the operator allows, and
+//! cannot gain any.
 
 use proffer_shim::plan::Step;
 
 use super::{Config, Error, Isolator, LaunchPlan};
 use crate::spec::{ContainerSpec, EnforcementNote, Policy};
 
-/// Bounds capabilities.
 #[derive(Debug)]
 pub(super) struct CapabilitiesIsolator {
     allowed: u64,
@@ -35,7 +35,7 @@ impl Isolator for CapabilitiesIsolator {
         let text = match self.allowed {
             0 => "no_new_privs, an empty bounding set".into(),
             allowed => format!(
-                "no_new_privs, a bounding set of what a task asks for of {}",
+                "no_new_privs, a bounding set of what a task requests from {}",
                 Policy::names(allowed)
             ),
         };
@@ -55,7 +55,7 @@ impl Isolator for CapabilitiesIsolator {
         let asked = confinement.effective | confinement.bounding;
         if asked & !self.allowed != 0 {
             let reason = format!(
-                "{} is not for tasks of this agent; it allows {}",
+                "{} is not allowed for tasks of this agent; it allows {}",
                 Policy::names(asked & !self.allowed),
                 Policy::names(self.allowed)
             );
@@ -75,33 +75,33 @@ impl Isolator for CapabilitiesIsolator {
     }
 }
 
-/// What the root of an image can do to its own files and processes (capabilities(7)): CHOWN, DAC_OVERRIDE, FOWNER, FSETID, KILL, SETGID,
-/// SETUID, SETPCAP, NET_BIND_SERVICE, SYS_CHROOT, SETFCAP. They count for the users of images only.
-const OF_IMAGE_ROOT: u64 = 0b11 | 0b1_1111 << 3 | 1 << 8 | 1 << 10 | 1 << 18 | 1 << 31;
+/// The capabilities of an image's root (capabilities(7)): CHOWN, DAC_OVERRIDE, FOWNER, FSETID, KILL, SETGID, SETUID,
+/// SETPCAP, NET_BIND_SERVICE, SYS_CHROOT, SETFCAP. They apply only within the user namespace of images.
+const IMAGE_ROOT_CAPABILITIES: u64 = 0b11 | 0b1_1111 << 3 | 1 << 8 | 1 << 10 | 1 << 18 | 1 << 31;
 
-/// The capabilities of a program of an image, in the user namespace of images.
+/// Returns the capabilities of a program in the user namespace of images.
 pub(super) fn of_image(container: &ContainerSpec) -> u64 {
     let is_root = container
         .image
         .as_ref()
         .is_some_and(|image| image.inner_id(container.user.uid) == 0);
-    container.confinement.effective | if is_root { OF_IMAGE_ROOT } else { 0 }
+    container.confinement.effective | if is_root { IMAGE_ROOT_CAPABILITIES } else { 0 }
 }
 
 /// The agent's own capabilities.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) struct Own {
+pub(super) struct AgentCapabilities {
     pub(super) permitted: u64,
     pub(super) bounding: u64,
 }
 
-pub(super) fn own() -> Own {
+pub(super) fn own() -> AgentCapabilities {
     let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
     let set = |name: &str| {
         let line = status.lines().find_map(|line| line.strip_prefix(name))?;
         u64::from_str_radix(line.trim(), 16).ok()
     };
-    Own {
+    AgentCapabilities {
         permitted: set("CapPrm:").unwrap_or_default(),
         bounding: set("CapBnd:").unwrap_or_default(),
     }

@@ -4,23 +4,23 @@ use std::path::PathBuf;
 
 use crate::spec::{LogLimits, Policy};
 
-/// How containers are made on this host.
+/// The configuration of the containerizer and its isolators.
 #[derive(Clone, Debug)]
 pub struct Config {
-    /// Where the shim's binary and the containers' state live; on a local file system, used by one agent only.
+    /// The directory for the shim binary and container state. It must be local, and used by one agent only.
     pub runtime_dir: PathBuf,
-    /// Where the shim's binary lives where the file system of `runtime_dir` allows no execution, as `/run` does on many hosts.
-    pub launcher_dir: PathBuf,
-    /// The path of our own cgroup below the root of each hierarchy, unique on the host, for example `proffer/agent-5051`.
-    /// Whatever is below it and not known to `recover` is destroyed.
+    /// The fallback directory for the shim binary if `runtime_dir` is mounted `noexec`, as `/run` often is.
+    pub fallback_shim_dir: PathBuf,
+    /// The agent's cgroup under the root of each hierarchy, for example `proffer/agent-5051`. It must be unique on the
+    /// host, because `recover` destroys unknown cgroups under it.
     pub cgroup_root: String,
     /// The isolators in use, by name; [`ISOLATORS`] for all.
     pub isolation: Vec<String>,
-    /// The limit of processes and threads for containers that name none.
+    /// The default limit on a container's processes and threads.
     pub pids_max_default: u64,
-    /// What the operator lets containers do.
+    /// The operator's security policy.
     pub policy: Policy,
-    /// How much of a container's output is kept.
+    /// The limits of log rotation.
     pub logs: LogLimits,
 }
 

@@ -1,9 +1,9 @@
-//! CPU time: a hard quota and a weight.
+//! The `cpu` isolator: a hard quota and a weight.
 
 use std::sync::Arc;
 
 use super::{Error, Isolator, LaunchPlan, missing, version_note};
-use crate::container::cgroups::{Cgroups, Change, Controller, Cpu};
+use crate::container::cgroups::{Cgroups, Controller, Cpu, UpdateOutcome};
 use crate::spec::{ContainerId, ContainerSpec, EnforcementNote, Resources};
 
 /// Enforces `cpus`.
@@ -33,7 +33,7 @@ impl Isolator for CpuIsolator {
         Ok(self.cpu.apply(&container.id, &container.resources)?)
     }
 
-    fn update(&self, container: &ContainerId, resources: &Resources) -> Result<Change, Error> {
+    fn update(&self, container: &ContainerId, resources: &Resources) -> Result<UpdateOutcome, Error> {
         Ok(self.cpu.change(container, resources)?)
     }
 }

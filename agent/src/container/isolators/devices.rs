@@ -1,10 +1,11 @@
-//! Devices: those that every program needs, and those that were given to the container, whole, one container each.
+//! The `devices` isolator: allows the standard devices, and assigns whole devices such as GPUs exclusively to
+//! containers.
 //!
-//! A program on the container's cgroup answers every `open` and `mknod` of a device node, wherever the node lies; it lives as long
-//! as the cgroup and is replaced in one step when the container is given more or less. The nodes of what was given are made in the
-//! container's own `/dev`. Linux, Documentation/admin-guide/cgroup-v2.rst, "Device controller".
+//! A BPF program on the container's cgroup checks every `open` and `mknod` of a device node, wherever the node is. It
+//! lives as long as the cgroup, and is replaced atomically when the assignment changes. Nodes of assigned devices are
+//! created in the container's own `/dev`. See Linux, Documentation/admin-guide/cgroup-v2.rst, "Device controller".
 
-mod holdings;
+mod assignments;
 
 use std::collections::HashMap;
 use std::io;
@@ -16,9 +17,9 @@ use std::sync::Arc;
 use proffer_shim::bpf::{self, Hook};
 use rustix::fs::{FileType, Mode, OFlags, ResolveFlags};
 
-use self::holdings::Holdings;
+use self::assignments::DeviceAssignments;
 use super::{Config, DeviceNode, Error, Isolator, LaunchPlan, text};
-use crate::container::cgroups::{Cgroups, Change, Unified};
+use crate::container::cgroups::{Cgroups, Unified, UpdateOutcome};
 use crate::spec::{ContainerId, ContainerSpec, DeviceUnit, EnforcementNote, Resources};
 
 const PROGRAM_NAME: &str = "proffer_devices";
@@ -26,7 +27,7 @@ const PROGRAM_NAME: &str = "proffer_devices";
 const BLOCK: i32 = 1;
 const CHARACTER: i32 = 2;
 
-/// What a program lets pass: the majors, and the minor or any.
+/// An allow-list entry: the device type, a range of majors, and one minor or any.
 type Allowed = (i32, std::ops::RangeInclusive<u32>, Option<u32>);
 /// null, zero, full, random, urandom, tty, ptmx, and the terminals of `/dev/pts`.
 const ALWAYS: [Allowed; 8] = [
@@ -40,14 +41,13 @@ const ALWAYS: [Allowed; 8] = [
     (CHARACTER, 136..=143, None),
 ];
 
-/// Enforces device access, and hands devices out.
 #[derive(Debug)]
 pub(super) struct DevicesIsolator {
     unified: Arc<Unified>,
-    /// Of all containers without devices of their own, which most are.
+    /// The program shared by containers without assigned devices.
     without: OwnedFd,
     nodes: HashMap<DeviceUnit, Vec<DeviceNode>>,
-    holdings: Holdings,
+    assignments: DeviceAssignments,
 }
 
 impl DevicesIsolator {
@@ -60,7 +60,7 @@ impl DevicesIsolator {
         let unified = cgroups.unified.clone().ok_or_else(|| unenforceable(no_tree.into()))?;
         let without = load(&[]).map_err(|error| {
             unenforceable(format!(
-                "a cgroup program cannot be loaded (CAP_BPF or root is needed): {error}"
+                "failed to load a cgroup BPF program (CAP_BPF or root is needed): {error}"
             ))
         })?;
         let mut nodes = HashMap::new();
@@ -69,19 +69,20 @@ impl DevicesIsolator {
             nodes.insert(unit.clone(), found.map_err(unenforceable)?);
         }
         let directory = config.runtime_dir.join("devices");
-        let holdings = Holdings::open(&directory, &config.policy.devices).map_err(|source| Error::System {
-            attempted: format!("read {}", directory.display()),
-            source,
-        })?;
+        let assignments =
+            DeviceAssignments::open(&directory, &config.policy.devices).map_err(|source| Error::System {
+                attempted: format!("read {}", directory.display()),
+                source,
+            })?;
         Ok(DevicesIsolator {
             unified,
             without,
             nodes,
-            holdings,
+            assignments,
         })
     }
 
-    /// The nodes of some units, each once.
+    /// Returns the distinct nodes of the units.
     fn nodes(&self, units: &[DeviceUnit]) -> Vec<DeviceNode> {
         let mut nodes: Vec<DeviceNode> = Vec::new();
         for node in units.iter().filter_map(|unit| self.nodes.get(unit)).flatten() {
@@ -92,12 +93,12 @@ impl DevicesIsolator {
         nodes
     }
 
-    /// The root directory of the container's processes.
+    /// Opens the root directory of the container's processes.
     fn root_of(&self, container: &ContainerId) -> Result<OwnedFd, Error> {
         let flags = OFlags::PATH | OFlags::DIRECTORY | OFlags::CLOEXEC;
         for pid in self.unified.hierarchy().processes(container)? {
             let root = rustix::fs::open(format!("/proc/{pid}/root"), flags, Mode::empty());
-            // Looked at after it was opened: only then was it still the container's.
+            // Checked after the open, to rule out pid reuse.
             if let Ok(root) = root
                 && self.unified.hierarchy().processes(container)?.contains(&pid)
             {
@@ -114,12 +115,12 @@ impl DevicesIsolator {
         let program = if nodes.is_empty() {
             &self.without
         } else {
-            own = load(nodes).map_err(failed("load the program for devices"))?;
+            own = load(nodes).map_err(failed("load the BPF program for devices"))?;
             &own
         };
         let old = if replace {
             let attached = bpf::attached(directory.as_fd(), Hook::Device, PROGRAM_NAME);
-            attached.map_err(failed("find the program for devices"))?
+            attached.map_err(failed("find the BPF program for devices"))?
         } else {
             Vec::new()
         };
@@ -129,7 +130,7 @@ impl DevicesIsolator {
             program.as_fd(),
             old.first().map(AsFd::as_fd),
         )
-        .map_err(failed("attach the program for devices"))
+        .map_err(failed("attach the BPF program for devices"))
     }
 }
 
@@ -140,10 +141,10 @@ impl Isolator for DevicesIsolator {
 
     fn note(&self) -> EnforcementNote {
         let mut text = String::from(
-            "cgroup-BPF: opening other devices than null, zero, full, random, urandom and terminals fails",
+            "cgroup-BPF: opening devices other than null, zero, full, random, urandom and terminals fails",
         );
         if !self.nodes.is_empty() {
-            text.push_str(&format!("; {} devices are handed out whole", self.nodes.len()));
+            text.push_str(&format!("; {} devices are assigned exclusively", self.nodes.len()));
         }
         EnforcementNote {
             isolator: "devices",
@@ -153,44 +154,44 @@ impl Isolator for DevicesIsolator {
     }
 
     fn containers(&self) -> Vec<ContainerId> {
-        self.holdings.containers()
+        self.assignments.containers()
     }
 
     fn limit(&self, container: &ContainerSpec, plan: &mut LaunchPlan) -> Result<(), Error> {
-        let units = self.holdings.set(&container.id, &container.resources.devices)?;
+        let units = self.assignments.set(&container.id, &container.resources.devices)?;
         let nodes = self.nodes(&units);
         self.attach(&container.id, &nodes, false)?;
         plan.devices.extend(nodes);
         Ok(())
     }
 
-    fn update(&self, container: &ContainerId, resources: &Resources) -> Result<Change, Error> {
-        let before = self.holdings.of(container);
-        // Its /dev is the one that all containers without devices share.
+    fn update(&self, container: &ContainerId, resources: &Resources) -> Result<UpdateOutcome, Error> {
+        let before = self.assignments.of(container);
+        // A container without devices uses the shared, read-only /dev.
         if before.is_empty() && resources.devices.values().any(|count| *count > 0) {
             return Err(Error::Rejected {
                 field: "devices",
                 reason: "only a container that was started with devices can be given more".into(),
             });
         }
-        let units = self.holdings.set(container, &resources.devices)?;
+        let units = self.assignments.set(container, &resources.devices)?;
         if units == before {
-            return Ok(Change::Whole);
+            return Ok(UpdateOutcome::Complete);
         }
         let (old, nodes) = (self.nodes(&before), self.nodes(&units));
-        // What it keeps and what it gets passes before there are nodes; what it loses is closed to it in the same moment.
+        // Grants new devices before their nodes exist, and revokes removed ones atomically.
         self.attach(container, &nodes, true)?;
         let added: Vec<_> = nodes.iter().filter(|node| !old.contains(node)).collect();
         if added.is_empty() {
-            return Ok(Change::Whole);
+            return Ok(UpdateOutcome::Complete);
         }
         let root = self.root_of(container)?;
-        make_nodes(&root, &added).map_err(failed("make the nodes of added devices"))?;
-        Ok(Change::Whole)
+        make_nodes(&root, &added).map_err(failed("create the nodes of added devices"))?;
+        Ok(UpdateOutcome::Complete)
     }
 
     fn cleanup(&self, container: &ContainerId) {
-        self.holdings.release(container);
+        self.assignments.release(container);
     }
 }
 
@@ -206,7 +207,7 @@ fn node(path: &Path) -> Result<DeviceNode, String> {
     let metadata = path.metadata().map_err(|error| refused(error.to_string()))?;
     let kind = metadata.file_type();
     if !kind.is_char_device() && !kind.is_block_device() {
-        return Err(refused("is no device".into()));
+        return Err(refused("is not a device".into()));
     }
     let bytes = path.as_os_str().as_encoded_bytes();
     Ok(DeviceNode {
@@ -217,7 +218,7 @@ fn node(path: &Path) -> Result<DeviceNode, String> {
     })
 }
 
-/// In the `/dev` of a container that runs. Nothing on the way may lead out of its root directory.
+/// Creates nodes in the `/dev` of a running container. Paths cannot escape its root directory.
 fn make_nodes(root: &OwnedFd, nodes: &[&DeviceNode]) -> io::Result<()> {
     let flags = OFlags::PATH | OFlags::DIRECTORY | OFlags::CLOEXEC;
     let inside = ResolveFlags::IN_ROOT | ResolveFlags::NO_MAGICLINKS;
@@ -237,7 +238,7 @@ fn make_nodes(root: &OwnedFd, nodes: &[&DeviceNode]) -> io::Result<()> {
             Err(rustix::io::Errno::EXIST) => continue,
             result => result?,
         }
-        // Past the umask; what was just made is no link.
+        // Overrides the umask. The new node cannot be a symlink.
         rustix::fs::chmodat(&parent, name, mode, rustix::fs::AtFlags::empty())?;
     }
     Ok(())
@@ -252,7 +253,7 @@ fn load(nodes: &[DeviceNode]) -> io::Result<OwnedFd> {
     bpf::load(Hook::Device, PROGRAM_NAME, &program(&allowed))
 }
 
-/// The program: reads type, major and minor from the context (`struct bpf_cgroup_dev_ctx`) and compares them with each entry.
+/// Builds the BPF program, which compares the type, major and minor in `struct bpf_cgroup_dev_ctx` with each entry.
 fn program(allowed: &[Allowed]) -> Vec<[u8; 8]> {
     const EXIT: [u8; 8] = [0x95, 0, 0, 0, 0, 0, 0, 0];
     let answer = |value: i32| bpf::instruction(0xb7, 0x00, 0, value);

@@ -1,13 +1,13 @@
-//! The host's file system with a `/tmp` and a `/dev` of the container's own, its own `/proc`, the kernel's control files
-//! read-only, and no sandboxes of other tasks.
+//! The `filesystem` isolator: a mount namespace with a private `/tmp`, `/dev` and `/proc`, read-only kernel control
+//! files, and no sandboxes of other tasks.
 //!
-//! A container of an image has the image's files in place of the host's: see [`image`].
+//! A container with an image gets the image as its root instead of the host's files: see [`image`].
 //!
-//! `/tmp` is the directory `.tmp` of the sandbox: it counts as the sandbox's disk, not as memory, and goes with it.
+//! `/tmp` is the sandbox's `.tmp` directory, so it counts as disk, not memory, and is removed with the sandbox.
 
+mod agent_binary;
 mod dev;
 mod image;
-mod program;
 
 use std::ffi::{CStr, CString};
 use std::io;
@@ -32,11 +32,11 @@ const RECURSIVE: u64 = 1 << 14;
 const SLAVE: u64 = 1 << 19;
 
 const SYS: &str = "/sys";
-/// Where no sandbox can lie.
+/// Directories that cannot contain a sandbox.
 const COVERED: [&str; 3] = ["/dev", "/proc", "/sys"];
 /// The name of the sandbox's directory that serves as `/tmp`.
 const TMP_NAME: &str = ".tmp";
-/// What uid 0 could change in the host's kernel through a `/proc` of its own, even without a capability.
+/// Paths through which uid 0 could reconfigure the host's kernel, even without capabilities.
 const PROC_FOR_ROOT: [&CStr; 5] = [
     c"/proc/sys",
     c"/proc/sysrq-trigger",
@@ -45,16 +45,15 @@ const PROC_FOR_ROOT: [&CStr; 5] = [
     c"/proc/fs",
 ];
 
-/// Separates the mounts.
 #[derive(Debug)]
 pub(super) struct FilesystemIsolator {
     own_proc: bool,
     dev: Dev,
-    /// Those of [`PROC_FOR_ROOT`] that this kernel has.
+    /// The entries of [`PROC_FOR_ROOT`] that exist on this kernel.
     proc_for_root: Vec<&'static CStr>,
-    /// `/sys`, and the cgroup mounts that lie elsewhere.
+    /// `/sys`, and the cgroup mounts outside it.
     read_only: Vec<PathBuf>,
-    /// The agent's program, where the container's `/tmp` would cover it.
+    /// The agent's binary, if the container's `/tmp` would hide it.
     program: Option<PathBuf>,
     /// The parent of all sandboxes, if it is to be hidden and the container's `/tmp` does not cover it.
     sandboxes: Option<PathBuf>,
@@ -67,13 +66,13 @@ impl FilesystemIsolator {
             reason,
         };
         let mounts = std::fs::read_to_string("/proc/self/mountinfo")
-            .map_err(|error| unenforceable(format!("/proc/self/mountinfo cannot be read: {error}")))?;
+            .map_err(|error| unenforceable(format!("failed to read /proc/self/mountinfo: {error}")))?;
         if kernel_version() < Some((5, 12)) {
             return Err(unenforceable(
                 "the kernel lacks mount_setattr; Linux 5.14 or newer is needed".into(),
             ));
         }
-        // A fresh /proc shows the pid namespace that it is mounted from, so it belongs to one.
+        // A new /proc is useful only with a new pid namespace.
         let own_proc = config.isolation.iter().any(|name| name == "namespaces");
         let exists = |path: &&CStr| path.to_str().is_ok_and(|path| Path::new(path).exists());
         let proc_for_root = PROC_FOR_ROOT.into_iter().filter(exists).collect();
@@ -82,7 +81,7 @@ impl FilesystemIsolator {
             dev: Dev::new(),
             proc_for_root,
             read_only: control_mounts(&mounts),
-            program: program::below_tmp(),
+            program: agent_binary::below_tmp(),
             sandboxes: config
                 .policy
                 .hidden_sandboxes
@@ -112,19 +111,22 @@ impl Isolator for FilesystemIsolator {
 
     fn prepare(&self, container: &ContainerSpec, plan: &mut LaunchPlan) -> Result<(), Error> {
         if let Some(covered) = COVERED.iter().find(|path| container.sandbox.starts_with(path)) {
-            let reason = format!("{} lies below {covered}, which is private", container.sandbox.display());
+            let reason = format!(
+                "{} is under {covered}, which each container replaces",
+                container.sandbox.display()
+            );
             return Err(Error::Rejected {
                 field: "sandbox",
                 reason,
             });
         }
         plan.clone_flags |= NEW_MOUNTS;
-        // What the host unmounts later goes here too; nothing goes the other way.
+        // Mount events propagate from the host to the container, but not back.
         plan.mounts.push(&mount((c"", c"/"), c"", SLAVE | RECURSIVE));
         if let Some(image) = &container.image {
             image::change_root(container, image, plan)?;
         }
-        // An image has none.
+        // An image always needs its own /proc.
         if self.own_proc || container.image.is_some() {
             let flags = NO_SUID | NO_DEVICES | NO_EXEC;
             plan.mounts.push(&mount((c"proc", c"/proc"), c"proc", flags));
@@ -151,7 +153,7 @@ impl Isolator for FilesystemIsolator {
             hide_sandboxes(sandboxes, container, plan)?;
         }
         match &self.program {
-            Some(program) => program::show(program, container, plan),
+            Some(program) => agent_binary::show(program, container, plan),
             None => Ok(()),
         }
     }
@@ -167,7 +169,7 @@ fn mount<'a>((source, target): (&'a CStr, &'a CStr), kind: &'a CStr, flags: u64)
     }
 }
 
-/// Whether a control file system is still there: others than `/sys` may be unmounted while the agent runs.
+/// Returns true if a control file system is still mounted. All but `/sys` may be unmounted while the agent runs.
 fn is_mounted(path: &Path) -> bool {
     if path == Path::new(SYS) {
         return true;
@@ -205,13 +207,13 @@ fn hide_sandboxes(sandboxes: &Path, container: &ContainerSpec, plan: &mut Launch
     cover(sandboxes, &empty, own_directory(container), plan)
 }
 
-/// The sandbox, or that of the pod, which encloses it.
+/// Returns the sandbox, or the enclosing sandbox of the pod.
 fn own_directory(container: &ContainerSpec) -> &Path {
     let pod = container.shared.as_deref().and_then(Path::parent);
     pod.unwrap_or(&container.sandbox)
 }
 
-/// Mounts something on `covered`, and attaches `kept`, which lay below it, at its path again.
+/// Mounts over `covered`, then reattaches its descendant `kept` at the original path.
 fn cover(covered: &Path, mount: &Step<'_>, kept: &Path, plan: &mut LaunchPlan) -> Result<(), Error> {
     plan.mounts.push(&Step::Hold(&sandbox_text(kept)?));
     plan.mounts.push(mount);
@@ -230,7 +232,7 @@ fn sandbox_text(path: &Path) -> Result<CString, Error> {
     text("sandbox", path.as_os_str().as_encoded_bytes())
 }
 
-/// Nothing of the container runs yet, but what was fetched into the sandbox may have left anything there.
+/// Rejects anything but a directory: an extracted artifact may have put a symlink at this path.
 fn create_tmp(path: &Path) -> io::Result<()> {
     match std::fs::create_dir(path) {
         Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {
@@ -243,7 +245,7 @@ fn create_tmp(path: &Path) -> io::Result<()> {
     Ok(rustix::fs::chmod(path, Mode::from_raw_mode(0o1777))?)
 }
 
-/// `/sys` and every mounted cgroup hierarchy that is not below it.
+/// Returns `/sys` and every mounted cgroup hierarchy outside it.
 fn control_mounts(mountinfo: &str) -> Vec<PathBuf> {
     let sys = Path::new(SYS);
     let mut found = Vec::new();

@@ -1,12 +1,12 @@
-//! Disk input and output: counted; limited on the devices that the operator names; weighed where the kernel has something to weigh by.
+//! The `io` isolator: disk I/O accounting, rate limits on the devices that the operator names, and weights where the
+//! kernel supports them.
 
 use std::sync::Arc;
 
 use super::{Config, Error, Isolator, LaunchPlan, missing, version_note};
-use crate::container::cgroups::{Cgroups, Change, Controller, Io, Version};
+use crate::container::cgroups::{Cgroups, Controller, Io, UpdateOutcome, Version};
 use crate::spec::{ContainerId, ContainerSpec, EnforcementNote, IoMax, Resources};
 
-/// Counts and limits input and output.
 #[derive(Debug)]
 pub(super) struct IoIsolator {
     io: Arc<Io>,
@@ -29,9 +29,9 @@ impl Isolator for IoIsolator {
 
     fn note(&self) -> EnforcementNote {
         let text = match (self.io.hierarchy().version, self.limits.len()) {
-            (Version::V1, 0) => "counted, as far as it is not buffered writing".into(),
+            (Version::V1, 0) => "counted, except for buffered writes".into(),
             (Version::V1, limits) => {
-                format!("counted, and limited on {limits} devices, as far as it is not buffered writing")
+                format!("counted, and limited on {limits} devices, except for buffered writes")
             }
             (Version::V2, 0) => "counted".into(),
             (Version::V2, limits) => format!("counted, and limited on {limits} devices"),
@@ -44,8 +44,8 @@ impl Isolator for IoIsolator {
         Ok(self.io.limit(&container.id, &self.limits)?)
     }
 
-    fn update(&self, container: &ContainerId, resources: &Resources) -> Result<Change, Error> {
+    fn update(&self, container: &ContainerId, resources: &Resources) -> Result<UpdateOutcome, Error> {
         self.io.apply(container, resources)?;
-        Ok(Change::Whole)
+        Ok(UpdateOutcome::Complete)
     }
 }

@@ -1,8 +1,8 @@
-//! Landlock: a task may change nothing of the host's files but its sandbox, its `/tmp`, its `/dev`, its volumes and what the
-//! operator adds, whatever their permissions say; and it reaches no abstract unix socket from outside.
+//! The `landlock` isolator: regardless of file permissions, a task can write only to its sandbox, `/tmp`, `/dev`, its
+//! volumes and paths that the operator adds. It cannot connect to abstract Unix sockets outside the container.
 //!
-//! Reading is left to permissions. `/proc` stays writable as far as the kernel lets a process write there. The rules are made
-//! in the container, where the mounts are, in some microseconds. From Linux, Documentation/userspace-api/landlock.rst.
+//! Reads are left to file permissions, and `/proc` stays writable as far as the kernel allows. The rules are created
+//! inside the container's mount namespace, in microseconds. See Linux, Documentation/userspace-api/landlock.rst.
 
 use std::ffi::CString;
 
@@ -18,18 +18,18 @@ const REMOVE: u64 = 0b11 << 4;
 /// Directories, files, sockets, fifos, links; not devices.
 const MAKE: u64 = 1 << 7 | 1 << 8 | 1 << 9 | 1 << 10 | 1 << 12;
 const MAKE_DEVICES: u64 = 1 << 6 | 1 << 11;
-/// Renames and links between directories: without it (before Linux 5.19) none is possible, which breaks programs.
+/// Renames and links across directories. Without this right (before Linux 5.19) they always fail, which breaks
+/// programs.
 const REFER: u64 = 1 << 13;
 const TRUNCATE: u64 = 1 << 14;
 const IOCTL_DEVICE: u64 = 1 << 15;
 /// `LANDLOCK_SCOPE_ABSTRACT_UNIX_SOCKET`.
 const ABSTRACT_SOCKETS: u64 = 1;
 
-/// Restricts writing.
 #[derive(Debug)]
 pub(super) struct LandlockIsolator {
     version: u32,
-    /// What the operator adds.
+    /// The operator's additional writable paths.
     writable: Vec<CString>,
 }
 
@@ -74,7 +74,7 @@ impl Isolator for LandlockIsolator {
 
     fn note(&self) -> EnforcementNote {
         let mut text = format!(
-            "landlock {}: files change only in the sandbox, /tmp, /dev, volumes",
+            "landlock {}: files are writable only in the sandbox, /tmp, /dev, volumes",
             self.version
         );
         for path in &self.writable {
@@ -83,7 +83,7 @@ impl Isolator for LandlockIsolator {
         }
         for (since, missing) in [(3, "truncation by path"), (6, "abstract unix sockets")] {
             if self.version < since {
-                text.push_str("; not on this kernel: ");
+                text.push_str("; not restricted on this kernel: ");
                 text.push_str(missing);
             }
         }
@@ -108,7 +108,7 @@ impl Isolator for LandlockIsolator {
         };
         let inside = WRITE_FILE | REMOVE | MAKE | REFER | TRUNCATE;
         if container.image.is_some() {
-            // All that is there is the container's own, or mounted as it may be changed.
+            // The root is the container's own, and read-only mounts protect the rest.
             allow(c"/", inside | IOCTL_DEVICE);
             plan.confinement.push(&Step::NoNewPrivileges);
             plan.confinement.push(&Step::Restrict);
@@ -121,12 +121,12 @@ impl Isolator for LandlockIsolator {
         allow(c"/tmp", inside);
         allow(c"/dev", inside | IOCTL_DEVICE);
         allow(c"/proc", WRITE_FILE | TRUNCATE);
-        // What has gone since the agent was started, as a disk that was unmounted, holds nobody up.
+        // A path that has disappeared, such as an unmounted disk, must not fail the launch.
         let writable = self.writable.iter().filter(|path| is_there(path));
         for path in writable.chain(&plan.writable) {
             allow(path, inside);
         }
-        // Whoever is not privileged may restrict itself only then.
+        // Landlock requires this of unprivileged processes.
         plan.confinement.push(&Step::NoNewPrivileges);
         plan.confinement.push(&Step::Restrict);
         Ok(())

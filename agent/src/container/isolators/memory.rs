@@ -1,9 +1,9 @@
-//! Memory: a hard limit; running out of it ends the whole container, and the exit says so.
+//! The `memory` isolator: a hard limit. An OOM kills the whole container and is reported in its exit.
 
 use std::sync::Arc;
 
 use super::{Error, Isolator, LaunchPlan, missing, version_note};
-use crate::container::cgroups::{Cgroups, Change, Controller, Memory, Version};
+use crate::container::cgroups::{Cgroups, Controller, Memory, UpdateOutcome, Version};
 use crate::spec::{ContainerId, ContainerSpec, EnforcementNote, Resources};
 
 /// Enforces `mem`.
@@ -27,15 +27,16 @@ impl Isolator for MemoryIsolator {
 
     fn note(&self) -> EnforcementNote {
         let killer = match self.memory.hierarchy().version {
-            Version::V1 => "the launcher",
+            Version::V1 => "the supervisor",
             Version::V2 => "the kernel",
         };
         let swap = if self.memory.limits_swap() {
             "swap included"
         } else if swaps() {
-            "but swap is not limited, as this kernel does not count it: boot it with swapaccount=1, or do without swap"
+            "but swap is not limited, because this kernel does not account it: boot with swapaccount=1, or \
+             disable swap"
         } else {
-            "swap would not be, and there is none"
+            "no swap accounting, but the host has no swap"
         };
         let text = format!("hard limit, {swap}; {killer} kills the whole container when it is reached");
         EnforcementNote {
@@ -64,14 +65,14 @@ impl Isolator for MemoryIsolator {
         Ok(())
     }
 
-    fn update(&self, container: &ContainerId, resources: &Resources) -> Result<Change, Error> {
+    fn update(&self, container: &ContainerId, resources: &Resources) -> Result<UpdateOutcome, Error> {
         Ok(self.memory.change(container, resources)?)
     }
 }
 
-/// Whether the host swaps to anything.
+/// Returns true if the host has swap enabled.
 fn swaps() -> bool {
     let swaps = std::fs::read_to_string("/proc/swaps").unwrap_or_default();
-    // The first line names the columns.
+    // The first line is a header.
     swaps.lines().nth(1).is_some()
 }

@@ -1,5 +1,5 @@
-//! Isolators: each enforces one thing about containers, in a file of its own. They do not know each other. Each adds
-//! its steps to the launch plan, in the phase where they belong.
+//! Isolators. Each enforces one aspect of isolation, has its own file, and is independent of the others. Each adds its
+//! steps to the right phase of the [`LaunchPlan`].
 
 mod capabilities;
 mod config;
@@ -25,26 +25,26 @@ use std::sync::Arc;
 
 use proffer_shim::plan::Steps;
 
-use crate::container::cgroups::{self, Cgroups, Change};
+use crate::container::cgroups::{self, Cgroups, UpdateOutcome};
 use crate::spec::{ContainerId, ContainerSpec, EnforcementNote, Resources, Usage};
 
 pub use config::{Config, ISOLATORS};
 
-/// Isolating failed.
+/// An isolator error.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// A cgroup.
+    /// A cgroup operation failed.
     #[error(transparent)]
     Cgroup(#[from] cgroups::Error),
-    /// Something else of the system's.
-    #[error("{attempted}")]
+    /// A system call failed.
+    #[error("failed to {attempted}")]
     System {
-        /// What was attempted, with its object.
+        /// The operation, as a verb phrase.
         attempted: String,
-        /// Why it failed.
+        /// The cause.
         source: std::io::Error,
     },
-    /// The host cannot enforce what was asked for.
+    /// The host cannot enforce the isolator.
     #[error("isolation: {isolator} cannot be enforced on this host: {reason}")]
     Unenforceable {
         /// The isolator.
@@ -52,18 +52,18 @@ pub enum Error {
         /// What is missing.
         reason: String,
     },
-    /// The specification asks for what cannot be.
+    /// The container spec is invalid or not allowed.
     #[error("{field}: {reason}")]
     Rejected {
-        /// The field of the specification.
+        /// The field of the spec.
         field: &'static str,
-        /// What would be accepted.
+        /// The problem, and what would be accepted.
         reason: String,
     },
 }
 
 impl Error {
-    /// The system's error number, zero for a rejection.
+    /// Returns the system's error number, or zero for a rejection.
     pub fn errno(&self) -> i32 {
         match self {
             Error::Cgroup(cgroups::Error::File { source, .. }) | Error::System { source, .. } => {
@@ -74,39 +74,39 @@ impl Error {
     }
 }
 
-/// What happens between the creation of the child and its program, in the order of the fields.
+/// The steps between the creation of the child process and its `execve`. The phases run in field order.
 #[derive(Debug, Default)]
 pub struct LaunchPlan {
-    /// The launcher becomes process 1 of a pid namespace.
+    /// The supervisor becomes process 1 of a new pid namespace.
     pub pid_namespace: bool,
     /// Other `CLONE_NEW*` flags.
     pub clone_flags: u64,
-    /// Files that the launcher watches or reads at the end.
-    pub watched: Watched,
-    /// The devices that were given to the container, for its `/dev`.
+    /// The cgroup files that the supervisor monitors.
+    pub watched: WatchedFiles,
+    /// The devices assigned to the container, for its `/dev`.
     pub devices: Vec<DeviceNode>,
-    /// Takes what is mounted later in hand, while all is where the host has it.
+    /// Opens mount sources while the host's mounts are still visible.
     pub holds: Steps,
-    /// Prepares the mounts.
+    /// Sets up the mounts.
     pub mounts: Steps,
-    /// Attaches what is in hand.
+    /// Attaches the volumes.
     pub volumes: Steps,
-    /// Makes the rules about files, while their paths can still be opened.
+    /// Creates the Landlock rules while their paths can still be opened.
     pub rules: Steps,
-    /// Sets limits and becomes the user.
+    /// Sets resource limits and switches to the user.
     pub privileges: Steps,
-    /// The last before the program, when its standard files are open: gives up what the steps before needed.
+    /// The last phase, after the standard streams are open: drops the privileges that earlier phases needed.
     pub confinement: Steps,
-    /// What the program may change besides its sandbox, `/tmp` and `/dev`, as it sees it: volumes.
+    /// Writable paths inside the container, besides its sandbox, `/tmp` and `/dev`.
     pub writable: Vec<CString>,
 }
 
-/// The node of a device.
+/// A device node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DeviceNode {
-    /// Where it is, on the host and in the container.
+    /// The path, on the host and in the container.
     pub path: CString,
-    /// Whether it is a block device, and not a character device.
+    /// True for a block device, false for a character device.
     pub block: bool,
     /// The major number.
     pub major: u32,
@@ -114,9 +114,9 @@ pub struct DeviceNode {
     pub minor: u32,
 }
 
-/// Files that the launcher watches or reads at the end; empty where there is none.
+/// Paths of cgroup files that the supervisor watches, or reads at exit. Empty if not applicable.
 #[derive(Clone, Debug, Default)]
-pub struct Watched {
+pub struct WatchedFiles {
     /// v1 `memory.oom_control`.
     pub oom_control: String,
     /// v1 `cgroup.event_control`.
@@ -129,73 +129,74 @@ pub struct Watched {
     pub memory_peak: String,
 }
 
-/// One dimension of isolation. Methods may block, run off the event loop, and are safe to repeat after recovery.
+/// One aspect of isolation. Methods may block, run off the event loop, and are idempotent.
 pub trait Isolator: Send + Sync + fmt::Debug {
     /// The name operators write in `--isolation`, for example `ports`.
     fn name(&self) -> &'static str;
 
-    /// What enforces it on this host.
+    /// Describes how it is enforced on this host.
     fn note(&self) -> EnforcementNote;
 
-    /// The mount that the launcher is started with, for [`proffer_shim::plan::Step::AttachShared`]; at most one isolator has one.
+    /// Returns the mount that the starter inherits, for [`proffer_shim::plan::Step::AttachShared`]. At most one
+    /// isolator has one.
     fn shared_mount(&self) -> Option<BorrowedFd<'_>> {
         None
     }
 
-    /// The capabilities that it leaves at most; at most one isolator says so.
+    /// Returns the capability bounding set of all containers. At most one isolator has one.
     fn bounding_set(&self) -> Option<u64> {
         None
     }
 
-    /// The containers of which it keeps something, of a former agent's too.
+    /// Lists the containers for which it keeps state, including those of a previous agent process.
     fn containers(&self) -> Vec<ContainerId> {
         Vec::new()
     }
 
-    /// Sets limits on the container's cgroups, which exist; its sandbox may not. What the steps of others need of it goes to
-    /// `devices` and `watched` of the plan.
+    /// Sets limits on the container's cgroups. Runs for all isolators before any `prepare`, so it may fill `devices`
+    /// and `watched` of the plan for others to use.
     fn limit(&self, container: &ContainerSpec, plan: &mut LaunchPlan) -> Result<(), Error> {
         let _ = (container, plan);
         Ok(())
     }
 
-    /// Prepares what the container sees of the host, its sandbox included, and adds steps to the plan.
+    /// Adds the steps that set up the container's view of the host, including its sandbox.
     fn prepare(&self, container: &ContainerSpec, plan: &mut LaunchPlan) -> Result<(), Error> {
         let _ = (container, plan);
         Ok(())
     }
 
-    /// Adds the steps by which a process of the container gives privileges up, to `rules`, `privileges` and `confinement` of the
-    /// plan, and what is `writable`; also for one that enters it later.
+    /// Adds the steps that drop privileges, to `rules`, `privileges`, `confinement` and `writable` of the plan. Also
+    /// called for an exec.
     fn restrict(&self, container: &ContainerSpec, plan: &mut LaunchPlan) -> Result<(), Error> {
         let _ = (container, plan);
         Ok(())
     }
 
-    /// Changes the limits of a running container, but none to less than it uses.
-    fn update(&self, container: &ContainerId, resources: &Resources) -> Result<Change, Error> {
+    /// Changes the limits of a running container, but never below its current usage.
+    fn update(&self, container: &ContainerId, resources: &Resources) -> Result<UpdateOutcome, Error> {
         let _ = (container, resources);
-        Ok(Change::Whole)
+        Ok(UpdateOutcome::Complete)
     }
 
-    /// Adds its figures.
+    /// Adds its statistics to `usage`.
     fn usage(&self, container: &ContainerId, usage: &mut Usage) -> Result<(), Error> {
         let _ = (container, usage);
         Ok(())
     }
 
-    /// Forgets a container that has ended, or was never known.
+    /// Removes its state for a container. The container may be unknown.
     fn cleanup(&self, container: &ContainerId) {
         let _ = container;
     }
 }
 
-/// The isolators that a host need not have: where the operator does not name them, they are missing with a warning.
+/// Isolators that are skipped with a warning if the host lacks them, unless the operator named them.
 const OPTIONAL: &[&str] = &["network", "io", "landlock", "seccomp"];
 
-/// The isolators that the configuration names, in the order in which they prepare, and what is missing of them.
-pub(crate) fn open(config: &Config, cgroups: &Arc<Cgroups>) -> Result<Opened, Error> {
-    let mut opened = Opened::default();
+/// Opens the configured isolators, in the order of [`ISOLATORS`].
+pub(crate) fn open(config: &Config, cgroups: &Arc<Cgroups>) -> Result<OpenedIsolators, Error> {
+    let mut opened = OpenedIsolators::default();
     let wanted = |name: &&&str| config.isolation.iter().any(|wanted| wanted == **name);
     for name in ISOLATORS.iter().filter(wanted) {
         match open_one(name, config, cgroups) {
@@ -213,14 +214,14 @@ pub(crate) fn open(config: &Config, cgroups: &Arc<Cgroups>) -> Result<Opened, Er
     Ok(opened)
 }
 
-/// Lets the agent itself have as many open files as it may: it needs some for each container.
+/// Raises the agent's open file limit, because it holds several descriptors per container.
 pub(crate) fn raise_open_files() {
     let _before = rlimits::raise_open_files();
 }
 
-/// What [`open`] found.
+/// The usable isolators, and notes on the unavailable ones.
 #[derive(Debug, Default)]
-pub(crate) struct Opened {
+pub(crate) struct OpenedIsolators {
     pub(crate) isolators: Vec<Box<dyn Isolator>>,
     pub(crate) missing: Vec<EnforcementNote>,
 }
@@ -252,7 +253,7 @@ fn missing(isolator: &'static str) -> Error {
     }
 }
 
-/// A path or text for the plan.
+/// Converts a path or string for the launch plan.
 fn text(field: &'static str, text: impl Into<Vec<u8>>) -> Result<CString, Error> {
     CString::new(text).map_err(|_| Error::Rejected {
         field,
@@ -270,15 +271,16 @@ fn kernel_version() -> Option<(u32, u32)> {
     Some((numbers.next()?.parse().ok()?, numbers.next()?.parse().ok()?))
 }
 
-/// Why programs on cgroups may see no sockets on this host. Once anything uses `net_cls` or `net_prio`, as Docker may, Linux before 5.15
-/// counts each new socket to the root of the unified tree ("cgroup: disabling cgroup2 socket matching").
+/// Returns a warning if cgroup BPF programs may miss sockets on this host. Once anything uses `net_cls` or `net_prio`,
+/// as Docker may, Linux before 5.15 assigns new sockets to the root cgroup ("cgroup: disabling cgroup2 socket
+/// matching").
 fn missed_sockets(cgroups: &Cgroups) -> Option<&'static str> {
     let hierarchies = cgroups.hierarchies().iter();
     let is_hybrid = hierarchies
         .map(|hierarchy| hierarchy.version)
         .any(|version| version == cgroups::Version::V1);
     may_miss_sockets(is_hybrid, kernel_version())
-        .then_some("; but not once anything uses net_cls or net_prio, as Docker may: only Linux 5.15 does both")
+        .then_some("; but not once anything uses net_cls or net_prio, as Docker may: that needs Linux 5.15")
 }
 
 fn may_miss_sockets(is_hybrid: bool, kernel: Option<(u32, u32)>) -> bool {

@@ -1,4 +1,4 @@
-//! Process ids and System V/POSIX message queues of the container's own: it neither sees nor signals what it did not start.
+//! The `namespaces` isolator: private pid and IPC namespaces, so a task cannot see or signal other processes.
 //!
 //! The supervisor is process 1 of the container's pid namespace. The program of an image gets a second one inside it, in which it is
 //! process 1 itself.
@@ -10,7 +10,6 @@ use crate::spec::{ContainerSpec, EnforcementNote};
 const NEW_IPC: u64 = 0x0800_0000;
 const NEW_PIDS: u64 = 0x2000_0000;
 
-/// Separates pids and IPC.
 #[derive(Debug)]
 pub(super) struct NamespacesIsolator;
 

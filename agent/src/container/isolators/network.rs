@@ -1,8 +1,8 @@
-//! Network traffic: what the container's sockets receive and send is counted, in bytes of packets with their IP headers and in
-//! packets, the loopback's too.
+//! The `network` isolator: counts the packets and bytes (with IP headers) of a container's sockets, including loopback
+//! traffic.
 //!
-//! Two programs, the same for all containers, add to counters that the kernel keeps for each cgroup that they are attached to. Both
-//! live as long as the cgroup: an agent that was started anew finds the counters by the program.
+//! Two BPF programs, shared by all containers, update per-cgroup counters in the kernel. Programs and counters live as
+//! long as the cgroup, and a restarted agent finds the counters through the attached program.
 
 use std::collections::HashMap;
 use std::io;
@@ -17,10 +17,9 @@ use crate::container::cgroups::{Cgroups, Unified};
 use crate::spec::{ContainerId, ContainerSpec, EnforcementNote, Usage};
 
 const PROGRAM_NAME: &str = "proffer_network";
-/// Each with the index of its two counters.
+/// Each hook, with the index of its two counters.
 const HOOKS: [(Hook, i16); 2] = [(Hook::Ingress, 0), (Hook::Egress, 2)];
 
-/// Counts traffic.
 #[derive(Debug)]
 pub(super) struct NetworkIsolator {
     unified: Arc<Unified>,
@@ -28,7 +27,7 @@ pub(super) struct NetworkIsolator {
     map: Arc<OwnedFd>,
     /// See [`missed_sockets`].
     missed: Option<&'static str>,
-    /// Where each container's counters are: the map, and the id of its cgroup.
+    /// Each container's counter map and cgroup ID.
     counters: Mutex<HashMap<ContainerId, (Arc<OwnedFd>, u64)>>,
 }
 
@@ -41,7 +40,7 @@ impl NetworkIsolator {
         let no_tree = "traffic is not counted: cgroup2 is not mounted";
         let unified = cgroups.unified.clone().ok_or_else(|| unenforceable(no_tree.into()))?;
         let (map, programs) = load()
-            .map_err(|error| unenforceable(format!("traffic is not counted: a program cannot be loaded: {error}")))?;
+            .map_err(|error| unenforceable(format!("traffic is not counted: failed to load a BPF program: {error}")))?;
         Ok(NetworkIsolator {
             unified,
             programs,
@@ -51,15 +50,16 @@ impl NetworkIsolator {
         })
     }
 
-    /// Those of a container that a former agent launched; none when it was launched without this isolator.
+    /// Finds the counters of a container from a previous agent process. Returns `None` if it was launched without this
+    /// isolator.
     fn find(&self, container: &ContainerId) -> Result<Option<(Arc<OwnedFd>, u64)>, Error> {
         let directory = self.unified.open(container)?;
         let program = bpf::attached(directory.as_fd(), Hook::Ingress, PROGRAM_NAME);
-        let program = program.map_err(failed("find the program that counts traffic"))?;
+        let program = program.map_err(failed("find the BPF program that counts traffic"))?;
         let Some(program) = program.first() else {
             return Ok(None);
         };
-        let map = map::of_program(program.as_fd()).map_err(failed("find the counters of traffic"))?;
+        let map = map::of_program(program.as_fd()).map_err(failed("find the traffic counters"))?;
         let Some(map) = map else { return Ok(None) };
         let found = (Arc::new(map), cgroup_id(&directory)?);
         self.counters.lock().insert(container.clone(), found.clone());
@@ -87,7 +87,7 @@ impl Isolator for NetworkIsolator {
         let directory = self.unified.open(&container.id)?;
         for ((hook, _), program) in HOOKS.iter().zip(&self.programs) {
             bpf::attach(directory.as_fd(), *hook, program.as_fd(), None)
-                .map_err(failed("attach the program that counts traffic"))?;
+                .map_err(failed("attach the BPF program that counts traffic"))?;
         }
         let counters = (Arc::clone(&self.map), cgroup_id(&directory)?);
         self.counters.lock().insert(container.id.clone(), counters);
@@ -101,7 +101,7 @@ impl Isolator for NetworkIsolator {
             None => self.find(container)?,
         };
         let Some((map, cgroup)) = found else { return Ok(()) };
-        let counters = map::read(map.as_fd(), cgroup).map_err(failed("read the counters of traffic"))?;
+        let counters = map::read(map.as_fd(), cgroup).map_err(failed("read the traffic counters"))?;
         let [received_bytes, received_packets, sent_bytes, sent_packets] = counters.map(Some);
         usage.network_received_bytes = received_bytes;
         usage.network_received_packets = received_packets;
@@ -122,10 +122,10 @@ fn failed(attempted: &'static str) -> impl Fn(io::Error) -> Error {
     }
 }
 
-/// The number of its directory.
+/// A cgroup's ID is the inode number of its directory.
 fn cgroup_id(directory: &OwnedFd) -> Result<u64, Error> {
     let status = rustix::fs::fstat(directory).map_err(io::Error::from);
-    Ok(status.map_err(failed("look at the cgroup"))?.st_ino)
+    Ok(status.map_err(failed("stat the cgroup"))?.st_ino)
 }
 
 fn load() -> io::Result<(OwnedFd, Vec<OwnedFd>)> {
@@ -137,7 +137,8 @@ fn load() -> io::Result<(OwnedFd, Vec<OwnedFd>)> {
     Ok((map, programs))
 }
 
-/// The program: adds the packet's length (the first field of `struct __sk_buff`) to one counter and 1 to the next.
+/// Builds the BPF program, which adds the packet length (the first field of `struct __sk_buff`) to one counter and 1 to
+/// the next.
 fn program(map: i32, counter: i16) -> [[u8; 8]; 11] {
     /// `bpf_get_local_storage`
     const GET_LOCAL_STORAGE: i32 = 81;

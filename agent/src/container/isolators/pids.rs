@@ -1,9 +1,9 @@
-//! How many processes and threads a container may have, so that a fork bomb stays its own problem.
+//! The `pids` isolator: limits a container's processes and threads, which contains fork bombs.
 
 use std::sync::Arc;
 
 use super::{Error, Isolator, LaunchPlan, missing, version_note};
-use crate::container::cgroups::{Cgroups, Change, Controller, Pids};
+use crate::container::cgroups::{Cgroups, Controller, Pids, UpdateOutcome};
 use crate::spec::{ContainerId, ContainerSpec, EnforcementNote, Resources};
 
 /// Enforces `pids_max`.
@@ -50,7 +50,7 @@ impl Isolator for PidsIsolator {
         self.apply(&container.id, &container.resources)
     }
 
-    fn update(&self, container: &ContainerId, resources: &Resources) -> Result<Change, Error> {
-        self.apply(container, resources).map(|()| Change::Whole)
+    fn update(&self, container: &ContainerId, resources: &Resources) -> Result<UpdateOutcome, Error> {
+        self.apply(container, resources).map(|()| UpdateOutcome::Complete)
     }
 }

@@ -1,10 +1,11 @@
-//! Ports: `bind(2)` outside the allocated ranges fails with `EPERM`, at once, by a program on the container's cgroup.
+//! The `ports` isolator: a cgroup BPF program makes `bind(2)` outside the allocated ranges fail with `EPERM`.
 //!
-//! The program is attached to the unified tree's cgroup before anything runs in it and lives as long as the cgroup, so it needs no
-//! agent. What counts is the cgroup in which a socket is created. Port 0 stays allowed: the kernel then picks from the ephemeral
-//! range, which the configuration keeps apart from the ports that are offered. Raw sockets would bypass it;
-//! the container has no `CAP_NET_RAW`. In a network of its own a container may bind every port: the program lets sockets of other
-//! networks than the agent's be.
+//! The program is attached to the v2 cgroup before any process runs in it, and lives as long as the cgroup,
+//! independently of the agent. It applies to sockets created in that cgroup.
+//!
+//! Port 0 is allowed: the kernel then picks from the ephemeral range, which the configuration keeps apart from the
+//! offered ports. Raw sockets would bypass the check, but containers lack `CAP_NET_RAW`. In its own network namespace,
+//! a container may bind any port.
 
 use std::collections::HashMap;
 use std::io;
@@ -17,14 +18,14 @@ use proffer_shim::bpf::{self, Hook};
 use proffer_shim::namespace;
 
 use super::{Error, Isolator, LaunchPlan, missed_sockets};
-use crate::container::cgroups::{Cgroups, Change, Unified};
+use crate::container::cgroups::{Cgroups, Unified, UpdateOutcome};
 use crate::spec::{ContainerId, ContainerSpec, EnforcementNote, Resources};
 
 const HOOKS: [Hook; 2] = [Hook::Inet4Bind, Hook::Inet6Bind];
 const PROGRAM_NAME: &str = "proffer_ports";
 /// A program may have 4096 instructions on every kernel; a range takes four.
 const RANGES_MAX: usize = 1000;
-/// Allow, and do not ask for `CAP_NET_BIND_SERVICE` (Linux 5.12).
+/// The verdict that allows the bind without `CAP_NET_BIND_SERVICE` (Linux 5.12).
 const ALLOW_PRIVILEGED: i32 = 3;
 const ALLOW: i32 = 1;
 
@@ -32,14 +33,14 @@ const ALLOW: i32 = 1;
 #[derive(Debug)]
 pub(super) struct PortsIsolator {
     unified: Arc<Unified>,
-    /// What a port that is allocated answers: whether the kernel lets it skip the check for ports below 1024.
+    /// The verdict for an allocated port: [`ALLOW_PRIVILEGED`] if the kernel supports it.
     allow: i32,
-    /// The number of the host's network, where the kernel says it.
+    /// The cookie of the host's network namespace, if the kernel reports it.
     host: Option<u64>,
     /// See [`missed_sockets`].
     missed: Option<&'static str>,
-    /// The programs of all containers without ports, which most are: each descriptor that the agent holds is copied and closed
-    /// again at every start of a process.
+    /// The programs shared by containers without ports. Sharing matters because every process spawn copies and closes
+    /// all of the agent's descriptors.
     without: Arc<Programs>,
     attached: Mutex<HashMap<ContainerId, Arc<Programs>>>,
 }
@@ -67,7 +68,7 @@ impl PortsIsolator {
         };
         let (allow, without) = loaded.map_err(|error| {
             unenforceable(format!(
-                "a cgroup program cannot be loaded (CAP_BPF or root is needed): {error}"
+                "failed to load a cgroup BPF program (CAP_BPF or root is needed): {error}"
             ))
         })?;
         Ok(PortsIsolator {
@@ -86,12 +87,12 @@ impl PortsIsolator {
             return Ok(Arc::clone(&self.without));
         }
         if ranges.len() > RANGES_MAX {
-            let reason = format!("{} separate ranges are more than {RANGES_MAX}", ranges.len());
+            let reason = format!("{} separate ranges exceed the limit of {RANGES_MAX}", ranges.len());
             return Err(Error::Rejected { field: "ports", reason });
         }
         load(&ranges, self.allow, self.host)
             .map(Arc::new)
-            .map_err(failed("load the program for ports"))
+            .map_err(failed("load the BPF program for ports"))
     }
 }
 
@@ -118,36 +119,36 @@ impl Isolator for PortsIsolator {
 
     fn limit(&self, container: &ContainerSpec, _plan: &mut LaunchPlan) -> Result<(), Error> {
         if container.id.pod().is_some() {
-            // The pod's programs hold for all in it.
+            // The pod's programs apply to all its containers.
             return Ok(());
         }
         let programs = self.programs(&container.resources.ports)?;
         let directory = self.unified.open(&container.id)?;
         for (hook, program) in HOOKS.iter().zip(programs.iter()) {
             bpf::attach(directory.as_fd(), *hook, program.as_fd(), None)
-                .map_err(failed("attach the program for ports"))?;
+                .map_err(failed("attach the BPF program for ports"))?;
         }
         self.attached.lock().insert(container.id.clone(), programs);
         Ok(())
     }
 
-    fn update(&self, container: &ContainerId, resources: &Resources) -> Result<Change, Error> {
+    fn update(&self, container: &ContainerId, resources: &Resources) -> Result<UpdateOutcome, Error> {
         let programs = self.programs(&resources.ports)?;
         let directory = self.unified.open(container)?;
         let old = self.attached.lock().remove(container);
         for (index, (hook, program)) in HOOKS.iter().zip(programs.iter()).enumerate() {
-            // After a restart of the agent the kernel knows the program.
+            // After an agent restart, query the kernel for the attached program.
             let found = match &old {
                 Some(_) => Vec::new(),
                 None => bpf::attached(directory.as_fd(), *hook, PROGRAM_NAME)
-                    .map_err(failed("find the program for ports"))?,
+                    .map_err(failed("find the BPF program for ports"))?,
             };
             let old = old.as_ref().and_then(|programs| programs.get(index)).or(found.first());
             bpf::attach(directory.as_fd(), *hook, program.as_fd(), old.map(AsFd::as_fd))
-                .map_err(failed("replace the program for ports"))?;
+                .map_err(failed("replace the BPF program for ports"))?;
         }
         self.attached.lock().insert(container.clone(), programs);
-        Ok(Change::Whole)
+        Ok(UpdateOutcome::Complete)
     }
 
     fn cleanup(&self, container: &ContainerId) {
@@ -170,7 +171,7 @@ fn failed(attempted: &'static str) -> impl Fn(io::Error) -> Error {
     }
 }
 
-/// In order, without overlap and without empty ranges; port 0 is not one to allocate.
+/// Sorts and merges the ranges, and drops empty ones and port 0.
 fn normalise(ports: &[RangeInclusive<u16>]) -> Vec<RangeInclusive<u16>> {
     let mut ranges: Vec<_> = ports
         .iter()
@@ -190,8 +191,8 @@ fn normalise(ports: &[RangeInclusive<u16>]) -> Vec<RangeInclusive<u16>> {
     merged
 }
 
-/// The program: allows all in another network than the host's, reads the port from the context (`struct bpf_sock_addr`), and compares
-/// it with each range.
+/// Builds the BPF program. It allows every bind outside the host network, and otherwise compares the port in `struct
+/// bpf_sock_addr` with each range.
 fn program(ranges: &[RangeInclusive<u16>], allow: i32, host: Option<u64>) -> Vec<[u8; 8]> {
     const LOAD_PORT: [u8; 8] = [0x61, 0x12, 24, 0, 0, 0, 0, 0];
     const TO_HOST_ORDER: [u8; 8] = [0xdc, 0x02, 0, 0, 16, 0, 0, 0];
@@ -206,7 +207,7 @@ fn program(ranges: &[RangeInclusive<u16>], allow: i32, host: Option<u64>) -> Vec
             // The context is kept in r6 during the call.
             bpf::instruction(0xbf, 0x16, 0, 0),
             bpf::instruction(0x85, 0x00, 0, GET_NETWORK_COOKIE),
-            // r1 = the host's, in two instructions
+            // r1 = the host's cookie, in two instructions
             bpf::instruction(0x18, 0x01, 0, host as i32),
             bpf::instruction(0x00, 0x00, 0, (host >> 32) as i32),
             bpf::instruction(0x1d, 0x10, 2, 0),

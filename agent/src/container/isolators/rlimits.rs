@@ -1,7 +1,8 @@
-//! The resource limits (`setrlimit(2)`) that a task asks for; those that it does not name are what the agent was started with.
+//! The `rlimits` isolator: applies a task's `setrlimit(2)` limits. The others are those that the agent was started
+//! with.
 //!
-//! The agent itself needs some open files for each container, and so raises its own limit as far as it may. Its tasks do not inherit
-//! that: programs that close every file they could have open, or wait by select(2), do badly with a high one.
+//! The agent raises its own open file limit, because it holds several descriptors per container. Tasks do not inherit
+//! that: a high limit hurts programs that close every possible descriptor or use select(2).
 
 use std::sync::OnceLock;
 
@@ -13,7 +14,7 @@ use crate::spec::{ContainerSpec, EnforcementNote, ResourceLimit};
 
 /// `CAP_SYS_RESOURCE`, which may raise hard limits.
 const SYS_RESOURCE: u64 = 1 << 24;
-/// The most open files that a process may be allowed, whoever asks.
+/// The system-wide ceiling of the open file limit.
 const OPEN_FILES_MAX: &str = "/proc/sys/fs/nr_open";
 
 const RESOURCES: [(&str, Resource); 16] = [
@@ -35,12 +36,11 @@ const RESOURCES: [(&str, Resource); 16] = [
     ("RLMT_STACK", Resource::Stack),
 ];
 
-/// Sets resource limits.
 #[derive(Debug)]
 pub(super) struct RlimitsIsolator {
-    /// Whether hard limits may be raised.
+    /// True if the agent may raise hard limits.
     may_raise: bool,
-    /// Of open files, for tasks that name none.
+    /// The default open file limit of tasks.
     open_files: ResourceLimit,
 }
 
@@ -57,7 +57,7 @@ impl RlimitsIsolator {
             .iter()
             .find(|(_, resource)| *resource as u32 == limit.resource)
         else {
-            return Err(format!("{} is no resource", limit.resource));
+            return Err(format!("{} is not a known resource limit", limit.resource));
         };
         if limit.soft > limit.hard {
             return Err(format!("{name}: the soft limit must not be above the hard one"));
@@ -71,9 +71,7 @@ impl RlimitsIsolator {
             (false, resource) => getrlimit(resource).maximum.unwrap_or(u64::MAX),
         };
         if limit.hard > most {
-            return Err(format!(
-                "{name}: a hard limit of up to {most} is possible on this agent"
-            ));
+            return Err(format!("{name}: the hard limit must be at most {most} on this agent"));
         }
         Ok(())
     }
@@ -86,8 +84,8 @@ impl Isolator for RlimitsIsolator {
 
     fn note(&self) -> EnforcementNote {
         let text = match self.may_raise {
-            true => "setrlimit: what a task asks for; else what the agent was started with",
-            false => "setrlimit: what a task asks for, up to the agent's own hard limits (it lacks CAP_SYS_RESOURCE)",
+            true => "setrlimit: the task's limits, or else those that the agent was started with",
+            false => "setrlimit: the task's limits, up to the agent's own hard limits (it lacks CAP_SYS_RESOURCE)",
         };
         EnforcementNote {
             isolator: "rlimits",
@@ -116,7 +114,7 @@ impl Isolator for RlimitsIsolator {
     }
 }
 
-/// Lets the agent have as many open files as it may, whatever isolators it uses; returns the limit that it was started with.
+/// Raises the agent's open file limit to the hard limit, once, and returns the original limit.
 pub(super) fn raise_open_files() -> ResourceLimit {
     static BEFORE: OnceLock<ResourceLimit> = OnceLock::new();
     *BEFORE.get_or_init(|| {
@@ -126,7 +124,7 @@ pub(super) fn raise_open_files() -> ResourceLimit {
             maximum: before.maximum,
         };
         if let Err(error) = setrlimit(Resource::Nofile, raised) {
-            tracing::warn!(%error, "the limit of the agent's open files cannot be raised");
+            tracing::warn!(%error, "failed to raise the agent's open file limit");
         }
         ResourceLimit {
             resource: Resource::Nofile as u32,

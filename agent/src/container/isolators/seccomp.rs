@@ -1,10 +1,12 @@
-//! Seccomp: system calls that no ordinary program needs answer `EPERM`, so that a fault in the kernel's rarely used parts is
-//! out of a task's reach.
+//! The `seccomp` isolator: system calls that ordinary programs do not need fail with `EPERM`, which shrinks the
+//! kernel's attack surface.
 //!
-//! What belongs to a capability is left to those that were given the capability. New namespaces are refused too: in a user
-//! namespace of its own a program has every capability. `clone3`, whose arguments no filter can read, answers `ENOSYS`, and
-//! programs fall back to `clone`. Sockets are unix, internet and netlink ones; SCTP ones, which do not heed the ports, are none
-//! of them. No program takes its files out of the sandbox's disk limit. Programs of another architecture (32-bit ones) do not run.
+//! - A call that requires a capability is allowed if the task has that capability.
+//! - New namespaces are denied, because a user namespace grants every capability.
+//! - `clone3`, whose arguments a filter cannot read, fails with `ENOSYS`, so programs fall back to `clone`.
+//! - Sockets are limited to Unix, internet and netlink ones. SCTP is denied because it bypasses the port check.
+//! - `ioctl`s that would take files out of the sandbox's disk quota are denied.
+//! - 32-bit programs do not run.
 
 mod filter;
 
@@ -16,11 +18,11 @@ use parking_lot::Mutex;
 use proffer_shim::plan::Step;
 use proffer_shim::seccomp;
 
-use self::filter::Answer;
+use self::filter::Action;
 use super::{Config, Error, Isolator, LaunchPlan};
 use crate::spec::{ContainerSpec, EnforcementNote};
 
-/// Numbers of capabilities (capabilities(7)).
+/// Capability masks (capabilities(7)).
 const NONE: u64 = 0;
 const SYS_MODULE: u64 = 1 << 16;
 const SYS_RAWIO: u64 = 1 << 17;
@@ -36,7 +38,7 @@ const BPF: u64 = 1 << 39;
 /// The libc crate lacks this number for arm64 with musl. Other architectures use that of `asm-generic/unistd.h`.
 const KEXEC_FILE_LOAD: c_long = if cfg!(target_arch = "x86_64") { 320 } else { 294 };
 
-/// The system calls, and the capabilities of which one lets them pass.
+/// The denied system calls, each with the capabilities that allow it.
 ///
 /// `adjtimex` and `clock_adjtime` are not listed: programs read the clock's state with them, and the kernel guards changes.
 const DENIED: &[(c_long, u64)] = &[
@@ -99,11 +101,10 @@ const DENIED: &[(c_long, u64)] = &[
     (libc::SYS_ustat, NONE),
 ];
 
-/// Filters system calls.
 #[derive(Debug)]
 pub(super) struct SeccompIsolator {
     unconfined_allowed: bool,
-    /// By the capabilities that count in it.
+    /// A cache of filters, keyed by the relevant capabilities.
     filters: Mutex<HashMap<u64, Arc<Vec<u8>>>>,
 }
 
@@ -111,7 +112,7 @@ impl SeccompIsolator {
     pub(super) fn new(config: &Config) -> Result<Self, Error> {
         seccomp::available().map_err(|error| Error::Unenforceable {
             isolator: "seccomp",
-            reason: format!("the kernel filters no system calls (CONFIG_SECCOMP_FILTER): {error}"),
+            reason: format!("the kernel lacks seccomp filters (CONFIG_SECCOMP_FILTER): {error}"),
         })?;
         Ok(SeccompIsolator {
             unconfined_allowed: config.policy.unconfined,
@@ -134,7 +135,7 @@ impl Isolator for SeccompIsolator {
 
     fn note(&self) -> EnforcementNote {
         let count = rules(NONE).len();
-        let mut text = format!("seccomp: {count} system calls of no use to ordinary programs answer EPERM");
+        let mut text = format!("seccomp: {count} system calls that ordinary programs do not need fail with EPERM");
         if self.unconfined_allowed {
             text.push_str(", unless a task asks to be unconfined");
         }
@@ -155,7 +156,7 @@ impl Isolator for SeccompIsolator {
             }
             return Ok(());
         }
-        // Whoever is not privileged may filter itself only then.
+        // Seccomp requires this of unprivileged processes.
         plan.confinement.push(&Step::NoNewPrivileges);
         let filter = self.filter(container.confinement.effective);
         plan.confinement.push(&Step::FilterCalls(&filter));
@@ -163,16 +164,16 @@ impl Isolator for SeccompIsolator {
     }
 }
 
-/// The system calls that do not simply pass, in order.
-fn rules(capabilities: u64) -> Vec<(u32, Answer)> {
+/// Returns the system calls that are not simply allowed, sorted by number.
+fn rules(capabilities: u64) -> Vec<(u32, Action)> {
     let denied = DENIED.iter().filter(|(_, lifting)| capabilities & lifting == 0);
-    let mut rules: Vec<_> = denied.map(|(number, _)| (*number as u32, Answer::Denied)).collect();
-    rules.push((libc::SYS_socket as u32, Answer::Socket));
+    let mut rules: Vec<_> = denied.map(|(number, _)| (*number as u32, Action::Denied)).collect();
+    rules.push((libc::SYS_socket as u32, Action::Socket));
     if capabilities & SYS_ADMIN == 0 {
-        rules.push((libc::SYS_ioctl as u32, Answer::Control));
-        rules.push((libc::SYS_clone as u32, Answer::NoNamespaces));
-        rules.push((libc::SYS_unshare as u32, Answer::NoNamespaces));
-        rules.push((libc::SYS_clone3 as u32, Answer::Missing));
+        rules.push((libc::SYS_ioctl as u32, Action::Control));
+        rules.push((libc::SYS_clone as u32, Action::NoNamespaces));
+        rules.push((libc::SYS_unshare as u32, Action::NoNamespaces));
+        rules.push((libc::SYS_clone3 as u32, Action::Missing));
     }
     rules.sort_by_key(|(number, _)| *number);
     rules

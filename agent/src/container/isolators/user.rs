@@ -1,14 +1,13 @@
-//! The user that the container runs as.
+//! The `user` isolator: switches to the task's user and groups.
 
 use proffer_shim::plan::Step;
 
 use super::{Error, Isolator, LaunchPlan, capabilities};
 use crate::spec::{ContainerSpec, EnforcementNote};
 
-/// What Linux takes (`NGROUPS_MAX`).
+/// `NGROUPS_MAX` of Linux.
 const GROUPS_MAX: usize = 65_536;
 
-/// Switches the user.
 #[derive(Debug)]
 pub(super) struct UserIsolator;
 
@@ -34,17 +33,17 @@ impl Isolator for UserIsolator {
                 "root is not allowed to run tasks on this agent; name another user".into(),
             );
         }
-        // All ones stands for "unchanged" in the system calls.
+        // The system calls treat -1 as "unchanged".
         if user.uid == u32::MAX || user.gid == u32::MAX || user.groups.contains(&u32::MAX) {
             return rejected("user", format!("{} is not a user or group id", u32::MAX));
         }
         if user.groups.len() > GROUPS_MAX {
             return rejected(
                 "user",
-                format!("{} groups are more than {GROUPS_MAX}", user.groups.len()),
+                format!("{} groups exceed the limit of {GROUPS_MAX}", user.groups.len()),
             );
         }
-        // What the numbers are in the namespace that is joined.
+        // Maps host IDs to those in the joined user namespace.
         let inner = |id: u32| container.image.as_ref().map_or(id, |image| image.inner_id(id));
         let groups: Vec<u8> = user
             .groups

@@ -1,7 +1,7 @@
-//! Volumes: directories and files of the host, of the sandbox, and secrets, at a place that the task names.
+//! The `volumes` isolator: mounts host paths, sandbox directories, persistent volumes and secrets into a container.
 //!
-//! What a volume is taken from is held before anything is mounted, and attached when all else is. Secrets are files below the
-//! runtime directory, which only root can enter; they go with the container.
+//! Sources are opened before any mount changes, and attached after all other mounts. Secrets are files in the runtime
+//! directory, which only root can enter, and are removed with the container.
 
 use std::ffi::CString;
 use std::fs::File;
@@ -25,7 +25,6 @@ const NO_LINKS: u64 = 0x04;
 const BENEATH: u64 = 0x08;
 const IN_ROOT: u64 = 0x10;
 
-/// Mounts volumes.
 #[derive(Debug)]
 pub(super) struct VolumesIsolator {
     secrets: PathBuf,
@@ -36,19 +35,20 @@ impl VolumesIsolator {
         let secrets = config.runtime_dir.join("secrets");
         let made = std::fs::DirBuilder::new().mode(0o700).recursive(true).create(&secrets);
         made.map_err(|source| Error::System {
-            attempted: format!("make {}", secrets.display()),
+            attempted: format!("create {}", secrets.display()),
             source,
         })?;
         Ok(VolumesIsolator { secrets })
     }
 
-    /// Where a volume comes from: a trusted directory, the path below it, and how that is resolved. What is not there yet is made.
+    /// Returns a volume's source as a trusted directory, a path under it, and `RESOLVE_*` flags. Creates the source if
+    /// necessary.
     fn source(&self, spec: &ContainerSpec, slot: usize, volume: &Volume) -> io::Result<(PathBuf, PathBuf, u64)> {
         Ok(match &volume.source {
             VolumeSource::Host { allowed, path } => {
                 let allowed = allowed.canonicalize()?;
                 let path = resolve_on_host(&allowed, path)?;
-                // A link that takes the place of a part of the checked path fails the launch.
+                // If a component of the checked path is swapped for a symlink, the launch fails.
                 (allowed, path, BENEATH | NO_LINKS)
             }
             VolumeSource::Sandbox { path } => {
@@ -94,7 +94,7 @@ impl VolumesIsolator {
     }
 }
 
-/// The path below `allowed`, without links, at which the source of a host volume is.
+/// Resolves the source of a host volume to a path without symlinks, relative to `allowed`.
 fn resolve_on_host(allowed: &Path, path: &Path) -> io::Result<PathBuf> {
     if path.as_os_str().is_empty() {
         return Ok(PathBuf::new());
@@ -128,12 +128,12 @@ fn share_in_pod(shared: &Path, path: &Path) -> io::Result<()> {
     Ok(())
 }
 
-/// The absolute path of a volume in the container.
+/// Returns the absolute path of a volume in the container.
 fn inner_path(spec: &ContainerSpec, volume: &Volume) -> PathBuf {
     spec.inner_sandbox().join(&volume.target)
 }
 
-/// Where a volume goes: a trusted directory, the path below it, and how that is resolved.
+/// Returns a volume's target as a trusted directory, a path under it, and `RESOLVE_*` flags.
 fn target(spec: &ContainerSpec, volume: &Volume) -> (PathBuf, PathBuf, u64) {
     match volume.target.strip_prefix("/") {
         Ok(path) => (PathBuf::from("/"), path.to_owned(), IN_ROOT | NO_MAGIC_LINKS),
@@ -145,7 +145,8 @@ fn target(spec: &ContainerSpec, volume: &Volume) -> (PathBuf, PathBuf, u64) {
     }
 }
 
-/// Creates the mount point of a volume in what encloses it: another volume, the sandbox or the image. On the host it has to exist.
+/// Creates a volume's mount point in the enclosing volume, the sandbox or the image. A mount point on the host must
+/// already exist.
 fn create_mount_point(spec: &ContainerSpec, volume: &Volume, is_directory: bool) -> io::Result<()> {
     let path = inner_path(spec, volume);
     let own = spec
@@ -201,7 +202,7 @@ impl Isolator for VolumesIsolator {
     fn note(&self) -> EnforcementNote {
         EnforcementNote {
             isolator: "volumes",
-            text: "mounts without devices and privileged programs; links lead nowhere else".into(),
+            text: "nodev and nosuid mounts; symlinks cannot escape".into(),
             enforced: true,
         }
     }
@@ -227,7 +228,7 @@ impl Isolator for VolumesIsolator {
             };
             let action = match &volume.source {
                 VolumeSource::Host { allowed, path } => format!("find {} for", allowed.join(path).display()),
-                _ => "make the source of".to_owned(),
+                _ => "create the source of".to_owned(),
             };
             let (root, path, resolve) = self.source(spec, slot, volume).map_err(failed(&action))?;
             let is_directory = match &volume.source {
@@ -235,7 +236,7 @@ impl Isolator for VolumesIsolator {
                 VolumeSource::Sandbox { .. } | VolumeSource::Pod { .. } | VolumeSource::Persistent { .. } => true,
                 VolumeSource::Host { .. } => std::fs::metadata(root.join(&path)).map_err(failed(&action))?.is_dir(),
             };
-            create_mount_point(spec, volume, is_directory).map_err(failed("make a place for"))?;
+            create_mount_point(spec, volume, is_directory).map_err(failed("create a mount point for"))?;
             let (target_root, target, target_resolve) = target(spec, volume);
             let slot = slot as u32;
             plan.holds.push(&Step::HoldBeneath {
@@ -250,7 +251,8 @@ impl Isolator for VolumesIsolator {
                 path: &path_text(&target)?,
                 resolve: target_resolve,
                 read_only: volume.read_only,
-                // On the disk are the numbers that the program sees, with an image and without.
+                // An ID-mapped mount keeps the IDs on disk equal to those that the program sees, with or without an
+                // image.
                 shifted: spec.ids().is_some() && matches!(volume.source, VolumeSource::Persistent { .. }),
             });
         }
@@ -258,7 +260,7 @@ impl Isolator for VolumesIsolator {
     }
 
     fn restrict(&self, spec: &ContainerSpec, plan: &mut LaunchPlan) -> Result<(), Error> {
-        // What lies in the sandbox may be changed as the sandbox may.
+        // Volumes inside the sandbox are covered by the sandbox's rule.
         let outside = spec.volumes.iter().filter(|volume| volume.target.is_absolute());
         for volume in outside.filter(|volume| !volume.read_only) {
             plan.writable.push(path_text(&volume.target)?);
@@ -270,7 +272,7 @@ impl Isolator for VolumesIsolator {
         let directory = self.secrets.join(container.as_str());
         match std::fs::remove_dir_all(&directory) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => {
-                tracing::warn!(container_id = %container, %error, "the secrets of a container cannot be removed");
+                tracing::warn!(container_id = %container, %error, "failed to remove the container's secrets");
             }
             _ => {}
         }
@@ -278,7 +280,6 @@ impl Isolator for VolumesIsolator {
 }
 
 fn path_text(path: &Path) -> Result<CString, Error> {
-    // Beneath a root the root itself is `.`.
     let path = if path.as_os_str().is_empty() {
         Path::new(".")
     } else {

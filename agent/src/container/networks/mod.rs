@@ -1,4 +1,4 @@
-//! Networks as tasks ask for them and are told of them; `proffer_network` makes them.
+//! Conversion between the networks of the v1 API and those of `proffer_network`.
 
 mod request;
 mod status;
@@ -8,10 +8,10 @@ use proffer_proto::networks::{ATTRIBUTE, DEFAULT_FAILED_ATTRIBUTE, NO_DEFAULT_AT
 use proffer_proto::v1;
 use proffer_proto::v1::value::Type;
 
-pub(crate) use request::{further, hostname, is_slow, of_group, of_task};
+pub(crate) use request::{hostname, needs_plugins, of_group, of_task, task_port_mappings};
 pub(crate) use status::{infos, with_labels};
 
-/// The operator's attributes, and those that say which networks the agent has now. Blocks while the host is inspected.
+/// Returns the operator's attributes, plus those that list the available networks. Blocks while it inspects the host.
 pub(crate) fn attributes(named: &[v1::Attribute], networks: &Networks) -> Vec<v1::Attribute> {
     let available = networks.availability();
     let mut attributes = named.to_vec();

@@ -1,4 +1,4 @@
-//! Reads which networks a container asks for.
+//! Parsing and validation of a container's network request.
 
 use std::collections::BTreeSet;
 
@@ -9,34 +9,40 @@ use serde_json::{Value, json};
 
 const NETWORKS_MAX: usize = 8;
 const MAPPINGS_MAX: usize = 64;
-/// How many ports lead to a container that names no mappings.
+/// The maximum number of ports that are mapped implicitly.
 const PORTS_MAX: usize = 1000;
-/// As long as a label of a domain name.
+/// The maximum length of a DNS label.
 const HOSTNAME_BYTES_MAX: usize = 63;
 
-/// What a container asks for; none for the host's network.
-pub(crate) type Asked = Option<Request>;
+/// `None` stands for the host network.
+pub(crate) type OptionalRequest = Option<Request>;
 
-/// The networks of a container with these resources.
+/// Returns the network request of a task with these resources.
 ///
 /// # Errors
-/// What cannot be, with its field.
-pub(crate) fn of_task(container: Option<&v1::ContainerInfo>, resources: &[v1::Resource]) -> Result<Asked, String> {
+/// A message that names the invalid field.
+pub(crate) fn of_task(
+    container: Option<&v1::ContainerInfo>,
+    resources: &[v1::Resource],
+) -> Result<OptionalRequest, String> {
     of_group(container, &[resources])
 }
 
-/// The networks of an executor's container, to which the ports of its tasks lead too.
+/// Returns the network request of an executor or pod, which also maps the ports of its tasks.
 ///
 /// # Errors
 /// As [`of_task`].
-pub(crate) fn of_group(container: Option<&v1::ContainerInfo>, resources: &[&[v1::Resource]]) -> Result<Asked, String> {
+pub(crate) fn of_group(
+    container: Option<&v1::ContainerInfo>,
+    resources: &[&[v1::Resource]],
+) -> Result<OptionalRequest, String> {
     let Some(container) = container else { return Ok(None) };
     let Some(mut networks) = networks(container)? else {
         return Ok(None);
     };
     if networks.len() > NETWORKS_MAX {
         return Err(format!(
-            "container.network_infos: {} are more than {NETWORKS_MAX}",
+            "container.network_infos: {} networks exceed the limit of {NETWORKS_MAX}",
             networks.len()
         ));
     }
@@ -52,12 +58,12 @@ pub(crate) fn of_group(container: Option<&v1::ContainerInfo>, resources: &[&[v1:
     {
         if allocated.len() > PORTS_MAX {
             return Err(format!(
-                "container.network_infos: {} ports are more than the {PORTS_MAX} that lead to a container by themselves; \
-                 name those that it needs as `port_mappings`",
+                "container.network_infos: {} ports exceed the limit of {PORTS_MAX} for implicit mappings; list \
+                 the needed ports in `port_mappings`",
                 allocated.len()
             ));
         }
-        default.ports = same(allocated);
+        default.ports = identity_mappings(allocated);
     }
     Ok(Some(Request {
         networks,
@@ -66,17 +72,18 @@ pub(crate) fn of_group(container: Option<&v1::ContainerInfo>, resources: &[&[v1:
     }))
 }
 
-/// What leads to an executor that is given tasks with these resources: all of their ports, unless it has named its own.
-pub(crate) fn further(network: &Network, resources: &[&[v1::Resource]]) -> Vec<PortMapping> {
+/// Returns the port mappings for an executor whose tasks have these resources: all their ports, unless it has explicit
+/// mappings.
+pub(crate) fn task_port_mappings(network: &Network, resources: &[&[v1::Resource]]) -> Vec<PortMapping> {
     let mut led = network.joined.iter().flat_map(|joined| &joined.ports);
     match led.all(|port| port.host == port.container) {
-        true => same(ports(resources)),
+        true => identity_mappings(ports(resources)),
         false => Vec::new(),
     }
 }
 
-/// Each port leads to the one of its number: a program finds its port where its variables say.
-fn same(ports: impl IntoIterator<Item = u16>) -> Vec<PortMapping> {
+/// Maps each port to itself, so that a program can bind the ports in its environment.
+fn identity_mappings(ports: impl IntoIterator<Item = u16>) -> Vec<PortMapping> {
     let both = |port| {
         [Protocol::Tcp, Protocol::Udp].map(|protocol| PortMapping {
             protocol,
@@ -105,7 +112,10 @@ fn check(networks: &[Wanted], allocated: &BTreeSet<u16>) -> Result<(), String> {
     for (index, network) in networks.iter().enumerate() {
         let field = format!("container.network_infos[{index}].port_mappings");
         if network.ports.len() > MAPPINGS_MAX {
-            return Err(format!("{field}: {} are more than {MAPPINGS_MAX}", network.ports.len()));
+            return Err(format!(
+                "{field}: {} mappings exceed the limit of {MAPPINGS_MAX}",
+                network.ports.len()
+            ));
         }
         for (at, port) in network.ports.iter().enumerate() {
             let host = port.host;
@@ -113,19 +123,17 @@ fn check(networks: &[Wanted], allocated: &BTreeSet<u16>) -> Result<(), String> {
                 return Err(format!("{field}[{at}]: host port {host} is not among the task's ports"));
             }
             if !taken.insert((host, port.protocol.to_string())) {
-                return Err(format!(
-                    "{field}[{at}]: host port {host} leads to the container already"
-                ));
+                return Err(format!("{field}[{at}]: host port {host} is mapped twice"));
             }
         }
     }
     Ok(())
 }
 
-/// None for the host's.
+/// Returns `None` for the host network.
 fn networks(container: &v1::ContainerInfo) -> Result<Option<Vec<Wanted>>, String> {
     let infos = container.network_infos.iter().enumerate();
-    // As with Mesos, one that says nothing is the host's.
+    // As in Mesos, an empty entry means the host network.
     let infos = infos.filter(|(_, info)| !info.name().is_empty() || !info.port_mappings.is_empty());
     let mut named = infos
         .map(|(index, info)| wanted(index, info))
@@ -161,7 +169,7 @@ fn networks(container: &v1::ContainerInfo) -> Result<Option<Vec<Wanted>>, String
 fn wanted(index: usize, info: &v1::NetworkInfo) -> Result<Wanted, String> {
     let field = format!("container.network_infos[{index}]");
     if !info.groups.is_empty() {
-        return Err(format!("{field}.groups: are not supported; leave them empty"));
+        return Err(format!("{field}.groups: not supported; leave it empty"));
     }
     let ports = info.port_mappings.iter().enumerate().map(|(at, port)| {
         let field = format!("{field}.port_mappings[{at}]");
@@ -173,7 +181,7 @@ fn wanted(index: usize, info: &v1::NetworkInfo) -> Result<Wanted, String> {
         .filter_map(|address| address.ip_address.as_deref());
     let addresses = addresses.map(|address| {
         let parsed = address.parse();
-        parsed.map_err(|_| format!("{field}.ip_addresses: {address:?} is no IP address"))
+        parsed.map_err(|_| format!("{field}.ip_addresses: {address:?} is not an IP address"))
     });
     Ok(Wanted {
         name: match info.name() {
@@ -189,20 +197,20 @@ fn wanted(index: usize, info: &v1::NetworkInfo) -> Result<Wanted, String> {
 fn mapping(field: &str, host: u32, container: u32, protocol: &str) -> Result<PortMapping, String> {
     let port = |name: &str, port: u32| match u16::try_from(port) {
         Ok(port @ 1..) => Ok(port),
-        _ => Err(format!("{field}.{name}: {port} is not from 1 to 65535")),
+        _ => Err(format!("{field}.{name}: {port} is not between 1 and 65535")),
     };
     let protocol = match protocol {
         "" => Some(Protocol::Tcp),
         protocol => Protocol::parse(protocol),
     };
     Ok(PortMapping {
-        protocol: protocol.ok_or_else(|| format!("{field}.protocol: tcp and udp are accepted"))?,
+        protocol: protocol.ok_or_else(|| format!("{field}.protocol: must be tcp or udp"))?,
         host: port("host_port", host)?,
         container: port("container_port", container)?,
     })
 }
 
-/// What plugins are told: the labels, and all that is said for those made for Mesos.
+/// Returns the arguments for CNI plugins: the labels, and the whole `NetworkInfo` for plugins written for Mesos.
 fn arguments(info: &v1::NetworkInfo) -> Value {
     let labels = info.labels.iter().flat_map(|labels| &labels.labels);
     let labels: Vec<Value> = labels
@@ -212,8 +220,8 @@ fn arguments(info: &v1::NetworkInfo) -> Value {
     json!({ "cni": { "labels": labels }, "org.apache.mesos": { "network_info": info } })
 }
 
-/// Whether plugins connect the container, which may take their time.
-pub(crate) fn is_slow(container: Option<&v1::ContainerInfo>) -> bool {
+/// Returns true if the container needs CNI plugins, which can be slow.
+pub(crate) fn needs_plugins(container: Option<&v1::ContainerInfo>) -> bool {
     let mut names = container
         .into_iter()
         .flat_map(|container| &container.network_infos)
@@ -221,10 +229,10 @@ pub(crate) fn is_slow(container: Option<&v1::ContainerInfo>) -> bool {
     names.any(|name| !name.is_empty() && name != DEFAULT)
 }
 
-/// The name that a container asks to have.
+/// Returns the requested hostname, if any.
 ///
 /// # Errors
-/// It cannot be one.
+/// The hostname is invalid.
 pub(crate) fn hostname(container: &v1::ContainerInfo) -> Result<Option<&str>, String> {
     let Some(name) = container.hostname.as_deref() else {
         return Ok(None);
@@ -237,7 +245,7 @@ pub(crate) fn hostname(container: &v1::ContainerInfo) -> Result<Option<&str>, St
     match is_name {
         true => Ok(Some(name)),
         false => Err(format!(
-            "container.hostname: 1 to {HOSTNAME_BYTES_MAX} letters, digits, `-` and `.` are accepted"
+            "container.hostname: must be 1 to {HOSTNAME_BYTES_MAX} letters, digits, `-` and `.`"
         )),
     }
 }
@@ -281,7 +289,7 @@ mod tests {
         }
     }
 
-    fn ask(infos: Vec<v1::NetworkInfo>) -> Result<Asked, String> {
+    fn ask(infos: Vec<v1::NetworkInfo>) -> Result<OptionalRequest, String> {
         of_task(Some(&container(infos)), &resources(31000, 31001))
     }
 
@@ -302,9 +310,9 @@ mod tests {
         let of = |port: &PortMapping| (port.protocol, port.host, port.container);
         let wanted = [(Protocol::Tcp, 31000, 80), (Protocol::Udp, 31000, 53)];
         assert_eq!(named.iter().map(of).collect::<Vec<_>>(), wanted);
-        let same = ports(vec![info("default", vec![])]);
-        assert_eq!(same.len(), 4);
-        assert!(same.iter().all(|port| port.host == port.container));
+        let identity_mappings = ports(vec![info("default", vec![])]);
+        assert_eq!(identity_mappings.len(), 4);
+        assert!(identity_mappings.iter().all(|port| port.host == port.container));
         assert!(
             ports(vec![info("web", vec![])]).is_empty(),
             "others have addresses that are reached"
@@ -323,8 +331,8 @@ mod tests {
             "",
             vec![mapped(31000, 80, None), mapped(31000, 81, Some("TCP"))],
         )]);
-        assert!(twice.ends_with("leads to the container already"), "{twice}");
-        assert!(problem(vec![info("", vec![mapped(31000, 80, Some("sctp"))])]).contains("tcp and udp are accepted"));
+        assert!(twice.ends_with("is mapped twice"), "{twice}");
+        assert!(problem(vec![info("", vec![mapped(31000, 80, Some("sctp"))])]).contains("must be tcp or udp"));
         assert!(problem(vec![info("", vec![mapped(31000, 0, None)])]).contains("container_port: 0 is not from 1"));
         assert!(problem(vec![info("web", vec![]), info("web", vec![])]).contains("twice"));
         let mut grouped = info("web", vec![]);

@@ -1,4 +1,4 @@
-//! Says which networks a container is in.
+//! The `NetworkInfo`s that report a container's networks and addresses.
 
 use std::net::IpAddr;
 
@@ -6,7 +6,6 @@ use proffer_network::{Joined, Network};
 use proffer_proto::v1;
 use proffer_proto::v1::network_info::{IpAddress, PortMapping, Protocol};
 
-/// As the v1 API writes them.
 pub(crate) fn infos(network: &Network) -> Vec<v1::NetworkInfo> {
     network.joined.iter().map(info).collect()
 }
@@ -35,7 +34,7 @@ fn info(joined: &Joined) -> v1::NetworkInfo {
     }
 }
 
-/// Adds the labels that the container asked for its networks with.
+/// Copies the labels from the container's network request.
 pub(crate) fn with_labels(mut infos: Vec<v1::NetworkInfo>, asked: Option<&v1::ContainerInfo>) -> Vec<v1::NetworkInfo> {
     for info in &mut infos {
         let mut asked = asked.into_iter().flat_map(|container| &container.network_infos);

@@ -1,14 +1,14 @@
-//! Checks of running tasks: when they are made, and what follows from the results.
+//! Scheduling of health checks and general checks, and the handling of their results.
 //!
-//! A task has at most one health check, which kills it after repeated failures, and one check, which only reports. The
-//! driver makes them ([`super::Effect::Check`]), never twice at once: the next one is due an interval after the answer.
-//! Until the first success a program counts as starting, and is asked more often. Checks stop when the task is being
-//! ended.
+//! A task has at most one health check, which kills it after repeated failures, and one general check, which only
+//! reports. The driver runs them ([`super::Effect::Check`]). Runs never overlap: the next is due one interval after the
+//! result. Until its first success, a task counts as starting and is checked more often. Checks stop when the task is
+//! being killed.
 //!
-//! Frameworks hear of changes as `TASK_RUNNING`. The journal has the last result and the time at which the task began
-//! to run. So the next agent process neither withdraws a result nor repeats the grace period.
+//! Changes reach the framework as `TASK_RUNNING` updates. The journal holds the last result and the task's start time,
+//! so a restarted agent neither withdraws a result nor repeats the grace period.
 
-mod plan;
+mod definition;
 #[cfg(test)]
 mod tests;
 
@@ -18,23 +18,24 @@ use std::time::Duration;
 use proffer_proto::v1;
 use proffer_proto::v1::task_status::Reason;
 
-use super::updates::{self, News};
-use super::{Core, Effect, Phase, TaskName, Timestamp, end};
+use super::status_updates::{self, StatusDraft};
+use super::{Core, Effect, Phase, TaskName, Timestamp, terminate};
 use crate::spec::ContainerId;
 use crate::storage::checkpoint::record::{Checked, Fact, Launch};
 
-use plan::Plan;
-pub use plan::Probe;
+use definition::CheckDefinition;
+pub use definition::Probe;
 
-/// How many updates of a task may wait for acknowledgement before a change of its checks is held back.
+/// A changed check result is held back while a task has this many unacknowledged updates.
 const UPDATES_WAITING_MAX: usize = 8;
 
-/// How soon a program is asked again that is starting.
+/// The check interval of a task that is starting.
 const STARTING_INTERVAL: Duration = Duration::from_secs(1);
-/// How long a program is taken to be starting by a check, which knows no grace period; that of a health check by default.
+/// How long a general check, which has no grace period, treats a task as starting. Equals the default grace period of
+/// health checks.
 const STARTING_MAX: Duration = Duration::from_secs(10);
 
-/// Which of a task's checks.
+/// The kind of a check.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum CheckKind {
     /// `TaskInfo.health_check`.
@@ -43,85 +44,85 @@ pub enum CheckKind {
     Status,
 }
 
-/// A check to make.
+/// A request to run a check.
 #[derive(Debug, Clone, PartialEq)]
-pub struct CheckOrder {
+pub struct CheckRequest {
     /// The task's container.
     pub container: ContainerId,
-    /// The task's framework, which names the user.
+    /// The task's framework, which supplies the default user.
     pub framework: v1::FrameworkInfo,
     /// The task.
     pub task: v1::TaskInfo,
-    /// Which check.
+    /// The kind of check.
     pub kind: CheckKind,
-    /// Given back with the answer.
+    /// The sequence number, returned with the result.
     pub number: u64,
-    /// What is done.
+    /// The probe to run.
     pub probe: Probe,
-    /// How long it may take.
+    /// The probe's timeout.
     pub timeout: Duration,
 }
 
-/// What came out of a check.
+/// The result of a check.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct CheckAnswer {
-    /// The order's.
+pub struct CheckResult {
+    /// The sequence number of the request.
     pub number: u64,
-    /// What was seen.
-    pub seen: Seen,
-    /// The result in words. Callers with `list` see it.
+    /// The probe's outcome.
+    pub seen: ProbeOutcome,
+    /// A description of the outcome, visible to callers with the `list` permission.
     pub message: String,
-    /// What the check printed. It goes to `TaskStatus.data`, which needs `read`, and is never logged.
+    /// The check's output. It goes to `TaskStatus.data`, which needs the `read` permission, and is never logged.
     pub output: String,
 }
 
-/// What a check saw.
+/// The outcome of a probe.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Seen {
+pub enum ProbeOutcome {
     /// The command exited with this code.
     ExitCode(i32),
-    /// This HTTP status.
+    /// The server responded with this HTTP status.
     HttpStatus(u16),
-    /// Whether the port takes connections.
+    /// True if the port accepted the connection.
     Connected(bool),
-    /// Whether the service says that it serves.
+    /// True if the gRPC service reported `SERVING`.
     Serving(bool),
-    /// It could not be done, or not in time.
+    /// The probe could not run, or timed out.
     Nothing,
 }
 
 /// The checks of all tasks.
 #[derive(Debug, Default)]
 pub(super) struct Checks {
-    tasks: BTreeMap<TaskName, Task>,
+    tasks: BTreeMap<TaskName, TaskChecks>,
     timers: BTreeSet<(Timestamp, TaskName, CheckKind)>,
     number: u64,
 }
 
 /// The checks of one task.
 #[derive(Debug)]
-struct Task {
+struct TaskChecks {
     started_at: Timestamp,
     health: Option<Check>,
     status: Option<Check>,
-    /// Failures in a row.
+    /// Consecutive failures.
     failures: u32,
-    now: Verdict,
-    /// What the framework was told last.
-    told: Verdict,
+    now: CheckState,
+    /// The state last reported to the framework.
+    reported: CheckState,
 }
 
 #[derive(Debug)]
 struct Check {
-    plan: Plan,
-    /// The number of the one that is under way.
+    plan: CheckDefinition,
+    /// The sequence number of the run in progress.
     running: Option<u64>,
-    /// Whether an answer was good since this process knows the task.
+    /// True if the check has passed since this agent process started.
     has_passed: bool,
 }
 
 impl Check {
-    /// How long after a bad or good answer at `now` it is asked again.
+    /// Returns the delay before the next run, after a result at `now`.
     fn interval(&self, kind: CheckKind, started_at: Timestamp, now: Timestamp) -> Duration {
         let starting = match kind {
             CheckKind::Health => self.plan.grace,
@@ -134,20 +135,20 @@ impl Check {
     }
 }
 
-/// What is known of a task by its checks.
+/// The latest results of a task's checks.
 #[derive(Debug, Clone, Default, PartialEq)]
-struct Verdict {
+struct CheckState {
     healthy: Option<bool>,
     status: Option<v1::CheckStatusInfo>,
 }
 
 impl Checks {
-    /// When the next check is due.
+    /// Returns when the next check is due.
     pub(super) fn wake(&self) -> Option<Timestamp> {
         self.timers.first().map(|(at, ..)| *at)
     }
 
-    /// Adds what is known to a status of the task.
+    /// Adds the latest check results to a task status.
     pub(super) fn describe(&self, name: &TaskName, status: &mut v1::TaskStatus) {
         if let Some(task) = self.tasks.get(name) {
             status.healthy = task.now.healthy;
@@ -155,10 +156,10 @@ impl Checks {
         }
     }
 
-    /// A status of a task that says what is known by its checks, where something is.
+    /// Returns a status with the last reported check results, if there are any.
     pub(super) fn latest(&self, name: &TaskName, task: &v1::Task) -> Option<v1::TaskStatus> {
-        let verdict = &self.tasks.get(name)?.told;
-        (verdict != &Verdict::default()).then(|| v1::TaskStatus {
+        let verdict = &self.tasks.get(name)?.reported;
+        (verdict != &CheckState::default()).then(|| v1::TaskStatus {
             task_id: task.task_id.clone(),
             state: task.state,
             agent_id: Some(task.agent_id.clone()),
@@ -169,31 +170,30 @@ impl Checks {
         })
     }
 
-    /// The task is over.
     pub(super) fn forget(&mut self, name: &TaskName) {
         if self.tasks.remove(name).is_some() {
             self.timers.retain(|(_, other, _)| other != name);
         }
     }
 
-    /// What the previous process knew. One that did not see the task run knew when it was accepted.
+    /// Restores the state from the journal. Without a checkpointed start time, the launch time is used.
     pub(super) fn restore(&mut self, name: &TaskName, launch: &Launch, checked: Option<Checked>) {
         let (started_at, verdict) = match checked {
             Some(checked) => {
-                let verdict = Verdict {
+                let verdict = CheckState {
                     healthy: checked.healthy,
                     status: checked.status,
                 };
                 (checked.started_at, verdict)
             }
-            None => (launch.at, Verdict::first(&launch.task)),
+            None => (launch.at, CheckState::first(&launch.task)),
         };
         self.add(name, &launch.task, Timestamp(started_at), verdict);
     }
 
-    fn add(&mut self, name: &TaskName, info: &v1::TaskInfo, started_at: Timestamp, verdict: Verdict) {
-        // One that was accepted by another version of the agent and is not understood is not made.
-        let check = |plan: Option<Result<Plan, String>>| {
+    fn add(&mut self, name: &TaskName, info: &v1::TaskInfo, started_at: Timestamp, verdict: CheckState) {
+        // Skips a check that another agent version accepted and this one cannot parse.
+        let check = |plan: Option<Result<CheckDefinition, String>>| {
             let plan = plan?.ok()?;
             Some(Check {
                 plan,
@@ -201,13 +201,13 @@ impl Checks {
                 has_passed: false,
             })
         };
-        let task = Task {
+        let task = TaskChecks {
             started_at,
-            health: check(info.health_check.as_deref().map(Plan::of_health_check)),
-            status: check(info.check.as_deref().map(Plan::of_check)),
+            health: check(info.health_check.as_deref().map(CheckDefinition::from_health_check)),
+            status: check(info.check.as_deref().map(CheckDefinition::from_check)),
             failures: 0,
             now: verdict.clone(),
-            told: verdict,
+            reported: verdict,
         };
         if task.health.is_some() || task.status.is_some() {
             self.tasks.insert(name.clone(), task);
@@ -219,17 +219,17 @@ impl Checks {
     }
 }
 
-impl Verdict {
-    /// Before the first check.
+impl CheckState {
+    /// Returns the state before the first check.
     fn first(info: &v1::TaskInfo) -> Self {
-        Verdict {
+        CheckState {
             healthy: None,
-            status: info.check.as_deref().map(plan::nothing_seen),
+            status: info.check.as_deref().map(definition::empty_status),
         }
     }
 }
 
-impl Task {
+impl TaskChecks {
     fn check(&mut self, kind: CheckKind) -> Option<&mut Check> {
         match kind {
             CheckKind::Health => self.health.as_mut(),
@@ -238,20 +238,20 @@ impl Task {
     }
 }
 
-/// Why the task's checks are not understood, if they are not.
-pub(super) fn refuse(info: &v1::TaskInfo) -> Option<String> {
-    let health = info.health_check.as_deref().map(Plan::of_health_check);
+/// Returns the validation error of the task's checks, if any.
+pub(super) fn validate(info: &v1::TaskInfo) -> Option<String> {
+    let health = info.health_check.as_deref().map(CheckDefinition::from_health_check);
     let health = health
         .and_then(Result::err)
         .map(|problem| format!("health_check.{problem}"));
-    let status = info.check.as_deref().map(Plan::of_check);
+    let status = info.check.as_deref().map(CheckDefinition::from_check);
     health.or_else(|| status.and_then(Result::err).map(|problem| format!("check.{problem}")))
 }
 
-/// The task's program runs from now on. To be called before that is said: the first update says what will be checked.
+/// Starts a task's checks. Call this before sending `TASK_RUNNING`, because that update announces the checks.
 pub(super) fn begin(core: &mut Core, now: Timestamp, name: &TaskName, effects: &mut Vec<Effect>) {
     let Some(task) = core.tasks.get(name) else { return };
-    core.checks.add(name, &task.info, now, Verdict::first(&task.info));
+    core.checks.add(name, &task.info, now, CheckState::first(&task.info));
     let Some(task) = core.checks.tasks.get(name) else {
         return;
     };
@@ -262,7 +262,7 @@ pub(super) fn begin(core: &mut Core, now: Timestamp, name: &TaskName, effects: &
     }
 }
 
-/// The task was found running by a new agent process: goes on with its checks, not all tasks' at once.
+/// Resumes the checks of a recovered task, with jitter so that not all tasks are checked at once.
 pub(super) fn resume(core: &mut Core, now: Timestamp, name: &TaskName) {
     let Some(container) = core.tasks.get(name).map(|task| task.container.clone()) else {
         return;
@@ -287,7 +287,7 @@ pub(super) fn resume(core: &mut Core, now: Timestamp, name: &TaskName) {
     }
 }
 
-/// Makes the checks that are due.
+/// Runs the checks that are due.
 pub(super) fn tick(core: &mut Core, now: Timestamp, effects: &mut Vec<Effect>) {
     while let Some((at, ..)) = core.checks.timers.first()
         && *at <= now
@@ -311,7 +311,7 @@ fn order(core: &mut Core, name: &TaskName, kind: CheckKind, effects: &mut Vec<Ef
     };
     core.checks.number += 1;
     check.running = Some(core.checks.number);
-    effects.push(Effect::Check(Box::new(CheckOrder {
+    effects.push(Effect::Check(Box::new(CheckRequest {
         container: task.container.clone(),
         framework: framework.clone(),
         task: task.info.clone(),
@@ -322,13 +322,13 @@ fn order(core: &mut Core, name: &TaskName, kind: CheckKind, effects: &mut Vec<Ef
     })));
 }
 
-/// A check was made.
+/// Handles the result of a check.
 pub(super) fn done(
     core: &mut Core,
     now: Timestamp,
     name: &TaskName,
     kind: CheckKind,
-    answer: &CheckAnswer,
+    answer: &CheckResult,
     effects: &mut Vec<Effect>,
 ) {
     let runs = core
@@ -355,7 +355,7 @@ pub(super) fn done(
     match kind {
         CheckKind::Status => {
             let asked = core.tasks.get(name).and_then(|task| task.info.check.as_ref());
-            task.now.status = asked.map(|check| plan::seen(check, answer.seen));
+            task.now.status = asked.map(|check| definition::seen(check, answer.seen));
         }
         CheckKind::Health if passes => {
             task.failures = 0;
@@ -374,54 +374,54 @@ pub(super) fn done(
             kill = task.failures >= failures_max;
         }
     }
-    tell(core, now, name, kind, answer, effects);
+    report_change(core, now, name, kind, answer, effects);
     if kill {
-        end::unhealthy(core, now, name, effects);
+        terminate::unhealthy(core, now, name, effects);
     }
 }
 
-/// Says what has changed. What is held back is said after a later check, when updates were acknowledged.
-fn tell(
+/// Sends an update if the results have changed. An update that is held back is sent after a later check.
+fn report_change(
     core: &mut Core,
     now: Timestamp,
     name: &TaskName,
     kind: CheckKind,
-    answer: &CheckAnswer,
+    answer: &CheckResult,
     effects: &mut Vec<Effect>,
 ) {
     let waiting = core.tasks.get(name).map_or(0, |task| task.updates.len());
     let Some(task) = core.checks.tasks.get_mut(name) else {
         return;
     };
-    if task.now == task.told || waiting >= UPDATES_WAITING_MAX {
+    if task.now == task.reported || waiting >= UPDATES_WAITING_MAX {
         return;
     }
-    task.told = task.now.clone();
+    task.reported = task.now.clone();
     effects.push(record(name, task));
-    let mut news = News::of(v1::TaskState::TaskRunning);
-    news.reason = Some(match kind {
+    let mut draft = StatusDraft::of(v1::TaskState::TaskRunning);
+    draft.reason = Some(match kind {
         CheckKind::Health => Reason::TaskHealthCheckStatusUpdated,
         CheckKind::Status => Reason::TaskCheckStatusUpdated,
     });
     if !answer.message.is_empty() {
-        news = news.saying(&answer.message);
+        draft = draft.with_message(&answer.message);
     }
-    news.data = (!answer.output.is_empty()).then(|| answer.output.clone().into_bytes());
-    updates::push(core, now, name, news, effects);
+    draft.data = (!answer.output.is_empty()).then(|| answer.output.clone().into_bytes());
+    status_updates::push(core, now, name, draft, effects);
 }
 
-fn delays(task: &Task) -> impl Iterator<Item = (CheckKind, Duration)> {
+fn delays(task: &TaskChecks) -> impl Iterator<Item = (CheckKind, Duration)> {
     let health = task.health.as_ref().map(|check| (CheckKind::Health, check.plan.delay));
     let status = task.status.as_ref().map(|check| (CheckKind::Status, check.plan.delay));
     health.into_iter().chain(status)
 }
 
-fn record(name: &TaskName, task: &Task) -> Effect {
+fn record(name: &TaskName, task: &TaskChecks) -> Effect {
     let checked = Checked {
         task: name.clone(),
         started_at: task.started_at.0,
-        healthy: task.told.healthy,
-        status: task.told.status,
+        healthy: task.reported.healthy,
+        status: task.reported.status,
     };
     Effect::Write(Fact::Checked(checked).into())
 }

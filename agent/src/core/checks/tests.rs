@@ -2,8 +2,8 @@
 
 use proffer_proto::v1;
 
-use super::plan::Plan;
-use super::{Probe, Seen};
+use super::definition::CheckDefinition;
+use super::{Probe, ProbeOutcome};
 use crate::core::tests::{check, run};
 
 #[test]
@@ -282,13 +282,13 @@ fn what_is_wrong_with_a_check_is_named() {
         port: 80,
         ..Default::default()
     };
-    let plan = Plan::of_health_check(&http(plain.clone())).unwrap();
+    let plan = CheckDefinition::from_health_check(&http(plain.clone())).unwrap();
     let expected = [(199, false), (200, true), (399, true), (404, false)];
     for (status, passes) in expected {
-        assert_eq!(plan.probe.passes(Seen::HttpStatus(status)), passes, "{status}");
+        assert_eq!(plan.probe.passes(ProbeOutcome::HttpStatus(status)), passes, "{status}");
     }
-    assert!(!plan.probe.passes(Seen::Nothing));
-    let chosen = Plan::of_health_check(&http(HttpCheckInfo {
+    assert!(!plan.probe.passes(ProbeOutcome::Nothing));
+    let chosen = CheckDefinition::from_health_check(&http(HttpCheckInfo {
         statuses: vec![404],
         path: Some("/a?b".into()),
         scheme: Some("https".into()),
@@ -298,7 +298,7 @@ fn what_is_wrong_with_a_check_is_named() {
         panic!("{chosen:?}")
     };
     assert_eq!(path, "/a?b");
-    assert!(chosen.unwrap().probe.passes(Seen::HttpStatus(404)));
+    assert!(chosen.unwrap().probe.passes(ProbeOutcome::HttpStatus(404)));
 
     let cases = [
         (v1::HealthCheck::default(), "type:"),
@@ -360,7 +360,7 @@ fn what_is_wrong_with_a_check_is_named() {
         ),
     ];
     for (check, problem) in cases {
-        let said = Plan::of_health_check(&check).unwrap_err();
+        let said = CheckDefinition::from_health_check(&check).unwrap_err();
         assert!(said.starts_with(problem), "{said}");
     }
 }

@@ -1,4 +1,4 @@
-//! Hears executors, and speaks to them.
+//! The executor protocol: calls from executors and events to them.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -9,62 +9,69 @@ use proffer_proto::v1::executor::{Call, Event, call, event};
 use proffer_proto::{abridge, v1};
 use prost::Message as _;
 
-use super::super::task::{Given, Kill, is_terminal};
-use super::super::{Core, Effect, ExecutorName, Phase as TaskPhase, Session, TaskName, Timestamp, run, send, updates};
-use super::{Executor, Member, Phase, end, task_name};
+use super::super::task::{Kill, SentToExecutor, is_terminal};
+use super::super::{
+    Core, Effect, ExecutorName, Phase as TaskPhase, Session, TaskName, Timestamp, container_events, send,
+    status_updates,
+};
+use super::{Executor, Member, Phase, task_name, terminate};
 use crate::spec::ContainerId;
 use crate::storage::checkpoint::record::Cause;
 
-/// How many bytes the uuid of an update has.
 const UUID_BYTES: usize = 16;
-/// The updates of one task that wait for their acknowledgement. Small and terminal ones are accepted beyond this.
+/// The limit for one task's unacknowledged updates. Small and terminal updates are exempt.
 const PENDING_BYTES_MAX: usize = 16 << 20;
 
-/// A call that came over the wire.
+/// A call from an executor.
 #[derive(Debug, Clone)]
 pub struct ExecutorCall {
-    /// To be answered.
+    /// The request ID, for the response.
     pub request: u64,
     /// The event stream that a SUBSCRIBE opens.
     pub stream: Option<u64>,
-    /// What the caller shows as its secret; empty for none.
+    /// The caller's bearer token; empty if it sent none.
     pub token: String,
-    /// The container whose program calls, if the kernel knows.
+    /// The caller's container, if the kernel reports it.
     pub container: Option<ContainerId>,
     /// The call.
     pub call: Call,
 }
 
-/// Why a call is refused.
+/// The rejection of an executor call.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Refusal {
-    /// The kind, on which the status code depends.
-    pub kind: RefusalKind,
+pub struct Rejection {
+    /// Determines the status code.
+    pub kind: RejectionKind,
     /// What is wrong, and what would be accepted.
     pub message: String,
 }
 
-/// The kinds of refusals.
+/// The kind of a rejection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum RefusalKind {
-    /// The caller does not show the token of the executor. HTTP 401.
+pub enum RejectionKind {
+    /// The caller lacks the executor's token. HTTP 401.
     Unauthenticated,
     /// The executor is not subscribed. HTTP 403.
     NotSubscribed,
-    /// The call is wrong. HTTP 400.
+    /// The call is invalid. HTTP 400.
     Invalid,
 }
 
-/// An executor called.
+/// Handles a call from an executor.
 pub(in crate::core) fn call(core: &mut Core, now: Timestamp, incoming: ExecutorCall, effects: &mut Vec<Effect>) {
     let request = incoming.request;
-    if let Err(refusal) = dispatch(core, now, incoming, effects) {
-        effects.push(Effect::Answer(request, Err(refusal)));
+    if let Err(rejection) = dispatch(core, now, incoming, effects) {
+        effects.push(Effect::Respond(request, Err(rejection)));
     }
 }
 
-/// Answers by itself, except where this returns an error.
-fn dispatch(core: &mut Core, now: Timestamp, incoming: ExecutorCall, effects: &mut Vec<Effect>) -> Result<(), Refusal> {
+/// Emits the response on success. The caller emits the response to an error.
+fn dispatch(
+    core: &mut Core,
+    now: Timestamp,
+    incoming: ExecutorCall,
+    effects: &mut Vec<Effect>,
+) -> Result<(), Rejection> {
     use call::Type;
     let ExecutorCall {
         request,
@@ -81,39 +88,35 @@ fn dispatch(core: &mut Core, now: Timestamp, incoming: ExecutorCall, effects: &m
     let executor = core
         .executors
         .get(&name)
-        .filter(|executor| speaks_for(&token, container.as_ref(), executor));
+        .filter(|executor| authenticate(&token, container.as_ref(), executor));
     let Some(executor) = executor else {
-        let message = "`authorization` does not hold the token of this executor; accepted: `Bearer` and the value of \
-                       MESOS_EXECUTOR_AUTHENTICATION_TOKEN, while the executor lives. Callers in the executor's own container \
-                       need none, if the kernel tells the agent where they are";
-        return Err(refusal(RefusalKind::Unauthenticated, message));
+        let message = "`authorization` does not hold the token of this executor; send `Bearer` and the value of \
+         MESOS_EXECUTOR_AUTHENTICATION_TOKEN, which is valid while the executor runs. Callers in the \
+         executor's own container need no token if the kernel reports their cgroup";
+        return Err(rejection(RejectionKind::Unauthenticated, message));
     };
     if kind != Type::Subscribe && !executor.is_subscribed() {
-        let message = "the executor is not subscribed: it must SUBSCRIBE before it calls";
-        return Err(refusal(RefusalKind::NotSubscribed, message));
+        let message = "the executor is not subscribed; send SUBSCRIBE first";
+        return Err(rejection(RejectionKind::NotSubscribed, message));
     }
-    let missing = |field: &str| {
-        invalid(format!(
-            "`{field}` is missing; accepted: a value; the field is required"
-        ))
-    };
+    let missing = |field: &str| invalid(format!("`{field}` is missing; the field is required"));
     match kind {
         Type::Subscribe => {
             let Some(stream) = stream else {
-                return Err(invalid("`type` is SUBSCRIBE, which opens a stream of its own".into()));
+                return Err(invalid("`type` is SUBSCRIBE, which needs its own stream".into()));
             };
             let subscribe = call.subscribe.unwrap_or_default();
-            effects.push(Effect::Answer(request, Ok(())));
+            effects.push(Effect::Respond(request, Ok(())));
             subscribed(core, now, &name, stream, subscribe, effects);
         }
         Type::Update => {
             let update = call.update.ok_or_else(|| missing("update"))?;
-            take(core, now, &name, update.status, effects)?;
-            effects.push(Effect::Answer(request, Ok(())));
+            handle_update(core, now, &name, update.status, effects)?;
+            effects.push(Effect::Respond(request, Ok(())));
         }
         Type::Message => {
             let message = call.message.ok_or_else(|| missing("message"))?;
-            effects.push(Effect::Answer(request, Ok(())));
+            effects.push(Effect::Respond(request, Ok(())));
             if let Session::Registered(session) = core.session {
                 let message = ExecutorMessage {
                     framework_id: name.framework.into(),
@@ -123,7 +126,7 @@ fn dispatch(core: &mut Core, now: Timestamp, incoming: ExecutorCall, effects: &m
                 effects.push(send(session, agent_message::Body::ExecutorMessage(message)));
             }
         }
-        Type::Heartbeat => effects.push(Effect::Answer(request, Ok(()))),
+        Type::Heartbeat => effects.push(Effect::Respond(request, Ok(()))),
         Type::Unknown => {
             let message = "`type` is missing, or UNKNOWN; accepted: SUBSCRIBE, UPDATE, MESSAGE or HEARTBEAT";
             return Err(invalid(message.into()));
@@ -132,24 +135,27 @@ fn dispatch(core: &mut Core, now: Timestamp, incoming: ExecutorCall, effects: &m
     Ok(())
 }
 
-/// Whether a caller may speak for an executor: it shows the executor's token and is not known to be in another container, or shows none and
-/// is in the executor's container. Nobody speaks for a pod.
-fn speaks_for(token: &str, container: Option<&ContainerId>, executor: &Executor) -> bool {
+/// Authenticates a caller as an executor. It must either present the token and not be in another container, or present
+/// none and be in the executor's container. No caller can authenticate as a pod.
+fn authenticate(token: &str, container: Option<&ContainerId>, executor: &Executor) -> bool {
     let is_own = match token {
         "" => container == Some(&executor.container),
-        token => is_equal(token, &executor.token) && container.is_none_or(|container| *container == executor.container),
+        token => {
+            constant_time_eq(token, &executor.token)
+                && container.is_none_or(|container| *container == executor.container)
+        }
     };
     is_own && !executor.is_pod()
 }
 
-/// Takes the same time for every wrong token.
-fn is_equal(token: &str, own: &str) -> bool {
+/// Compares in constant time.
+fn constant_time_eq(token: &str, own: &str) -> bool {
     let pairs = token.bytes().zip(own.bytes());
     let differ = pairs.fold(0, |differ, (shown, own)| differ | (shown ^ own));
     token.len() == own.len() && differ == 0
 }
 
-/// The executor is here, again or for the first time: it hears what it has missed.
+/// Handles a first or repeated subscription, and replays the events that the executor missed.
 fn subscribed(
     core: &mut Core,
     now: Timestamp,
@@ -178,22 +184,22 @@ fn subscribed(
         agent_info,
         container_id: Some(executor.container.to_wire()),
     };
-    effects.push(tell(
+    effects.push(send_event(
         stream,
         Event {
             subscribed: Some(subscribed),
-            ..of(event::Type::Subscribed)
+            ..event_of(event::Type::Subscribed)
         },
     ));
     for update in subscribe.unacknowledged_updates {
         let status = update.status;
         let (task_id, uuid) = (status.task_id.clone(), status.uuid.clone());
         let known = core.tasks.contains_key(&task_name(name, &task_id.value));
-        if let Err(refusal) = take(core, now, name, status, effects) {
-            tracing::warn!(executor_id = name.executor, %task_id, message = refusal.message, "ignored an update");
+        if let Err(rejection) = handle_update(core, now, name, status, effects) {
+            tracing::warn!(executor_id = name.executor, %task_id, message = rejection.message, "ignored an invalid update from a resubscribing executor");
             if let (false, Some(uuid)) = (known, uuid) {
-                // The task was forgotten, and only after its last update was acknowledged.
-                effects.push(tell(stream, acknowledged(task_id, uuid)));
+                // A task is forgotten only after its last update was acknowledged.
+                effects.push(send_event(stream, acknowledged(task_id, uuid)));
             }
         }
     }
@@ -202,17 +208,18 @@ fn subscribed(
         .into_iter()
         .map(|task| task.task_id.value)
         .collect();
-    settle(core, now, name, &has, effects);
+    reconcile_tasks(core, now, name, &has, effects);
     core.set_executor_timer(name);
     deliver(core, name, effects);
     repeat_kills(core, name, stream, effects);
     if let Some(Phase::Ending(_)) = core.executors.get(name).map(|executor| executor.phase) {
-        effects.push(tell(stream, of(event::Type::Shutdown)));
+        effects.push(send_event(stream, event_of(event::Type::Shutdown)));
     }
 }
 
-/// Finds out which of the tasks that were sent to the executor it `has`. A task may have been lost with a stream, or with an agent process.
-fn settle(core: &mut Core, now: Timestamp, name: &ExecutorName, has: &[String], effects: &mut Vec<Effect>) {
+/// Reconciles the tasks sent to the executor with those that it `has`. A broken stream or an agent restart can lose a
+/// task.
+fn reconcile_tasks(core: &mut Core, now: Timestamp, name: &ExecutorName, has: &[String], effects: &mut Vec<Effect>) {
     let mut queue = Vec::new();
     let mut killed = Vec::new();
     let Some(executor) = core.executors.get_mut(name) else {
@@ -223,34 +230,38 @@ fn settle(core: &mut Core, now: Timestamp, name: &ExecutorName, has: &[String], 
         let Some(task) = core.tasks.get_mut(&task_name) else {
             continue;
         };
-        let TaskPhase::Entrusted { given, killed: kill } = &mut task.phase else {
+        let TaskPhase::Delegated { given, killed: kill } = &mut task.phase else {
             continue;
         };
-        // An update of the executor has shown that it has the others.
-        if *given == Given::No || task.latest != v1::TaskState::TaskStaging {
+        // An update from the executor proves that it received the task.
+        if *given == SentToExecutor::No || task.latest != v1::TaskState::TaskStaging {
             continue;
         }
-        *given = if has.contains(id) { Given::Yes } else { Given::No };
+        *given = if has.contains(id) {
+            SentToExecutor::Yes
+        } else {
+            SentToExecutor::No
+        };
         match (*given, kill) {
-            (Given::Yes, _) => {}
+            (SentToExecutor::Yes, _) => {}
             (_, Some(kill)) => killed.push((task_name, kill.cause)),
             (_, None) => queue.push((task.launched_at, id.clone())),
         }
     }
     queue.sort();
-    // They are older than those that were never sent.
+    // They are older than the tasks that were never sent.
     executor.queue.splice(..0, queue.into_iter().map(|(_, id)| id));
     let less = !killed.is_empty();
     for (name, cause) in killed {
-        let news = run::cancelled_news(cause);
-        end::entrusted_over(core, now, &name, news, effects);
+        let draft = container_events::cancelled_status(cause);
+        terminate::finish_delegated_task(core, now, &name, draft, effects);
     }
     if less {
-        end::resize(core, name, effects);
+        terminate::resize(core, name, effects);
     }
 }
 
-/// Gives a subscribed executor the tasks that wait for it, groups together.
+/// Sends the queued tasks to a subscribed executor, each task group in one event.
 pub(super) fn deliver(core: &mut Core, name: &ExecutorName, effects: &mut Vec<Effect>) {
     let Some(executor) = core.executors.get_mut(name) else {
         return;
@@ -261,21 +272,21 @@ pub(super) fn deliver(core: &mut Core, name: &ExecutorName, effects: &mut Vec<Ef
         let Some(task) = core.tasks.get_mut(&task_name(name, &id)) else {
             continue;
         };
-        let TaskPhase::Entrusted { given, .. } = &mut task.phase else {
+        let TaskPhase::Delegated { given, .. } = &mut task.phase else {
             continue;
         };
-        *given = Given::Yes;
+        *given = SentToExecutor::Yes;
         if group.as_ref().map(|(name, _)| name) != task.group.as_ref() {
             launch_group(stream, group.take(), effects);
         }
         match (&task.group, &mut group) {
-            (None, _) => effects.push(tell(
+            (None, _) => effects.push(send_event(
                 stream,
                 Event {
                     launch: Some(event::Launch {
                         task: task.info.clone(),
                     }),
-                    ..of(event::Type::Launch)
+                    ..event_of(event::Type::Launch)
                 },
             )),
             (Some(_), Some((_, tasks))) => tasks.push(task.info.clone()),
@@ -287,19 +298,19 @@ pub(super) fn deliver(core: &mut Core, name: &ExecutorName, effects: &mut Vec<Ef
 
 fn launch_group(stream: u64, group: Option<(String, Vec<v1::TaskInfo>)>, effects: &mut Vec<Effect>) {
     if let Some((_, tasks)) = group {
-        effects.push(tell(
+        effects.push(send_event(
             stream,
             Event {
                 launch_group: Some(event::LaunchGroup {
                     task_group: v1::TaskGroupInfo { tasks },
                 }),
-                ..of(event::Type::LaunchGroup)
+                ..event_of(event::Type::LaunchGroup)
             },
         ));
     }
 }
 
-/// It may have missed that tasks of its are to end.
+/// Resends the kills that the executor may have missed.
 fn repeat_kills(core: &Core, name: &ExecutorName, stream: u64, effects: &mut Vec<Effect>) {
     let tasks = core
         .executors
@@ -307,7 +318,7 @@ fn repeat_kills(core: &Core, name: &ExecutorName, stream: u64, effects: &mut Vec
         .into_iter()
         .flat_map(|executor| &executor.tasks);
     for task in tasks {
-        if let Some(TaskPhase::Entrusted {
+        if let Some(TaskPhase::Delegated {
             killed: Some(Kill { grace, .. }),
             ..
         }) = core.tasks.get(&task_name(name, task)).map(|task| task.phase)
@@ -317,14 +328,14 @@ fn repeat_kills(core: &Core, name: &ExecutorName, stream: u64, effects: &mut Vec
     }
 }
 
-/// An executor says what became of a task.
-fn take(
+/// Handles a status update from an executor.
+fn handle_update(
     core: &mut Core,
     now: Timestamp,
     name: &ExecutorName,
     status: v1::TaskStatus,
     effects: &mut Vec<Effect>,
-) -> Result<(), Refusal> {
+) -> Result<(), Rejection> {
     let task_name = task_name(name, &status.task_id.value);
     let uuid = check(&status)?;
     let Some(task) = core
@@ -333,7 +344,7 @@ fn take(
         .filter(|task| task.executor.as_ref() == Some(&name.executor))
     else {
         return Err(invalid(format!(
-            "`update.status.task_id` is {:?}, which names no task of this executor; accepted: the id of a task that it was given",
+            "`update.status.task_id` is {:?}, which is not a task of this executor",
             task_name.task
         )));
     };
@@ -341,18 +352,18 @@ fn take(
     let stream = core.executors.get(name).and_then(|executor| executor.stream);
     let waits = task.updates.iter().any(|update| update.uuid.as_ref() == Some(&uuid));
     if waits || task.seen.contains(&uuid) {
-        // It did not hear that it was acknowledged.
-        effects.extend(stream.map(|stream| tell(stream, acknowledged(task_id, uuid))));
+        // A duplicate: the executor missed the acknowledgement.
+        effects.extend(stream.map(|stream| send_event(stream, acknowledged(task_id, uuid))));
         return Ok(());
     }
     check_update_size(&status, &task.updates)?;
-    let TaskPhase::Entrusted { given, .. } = &mut task.phase else {
+    let TaskPhase::Delegated { given, .. } = &mut task.phase else {
         return Err(invalid(format!(
-            "`update.status.state` is {}, but the task has ended; accepted: no update after a terminal one",
+            "`update.status.state` is {}, but the task has already reached a terminal state",
             status.state().as_str_name()
         )));
     };
-    *given = Given::Yes;
+    *given = SentToExecutor::Yes;
     let state = status.state();
     let member = Member::of(core, &task_name);
     let status = complete(core, now, &task_name, name, status);
@@ -361,17 +372,17 @@ fn take(
     {
         task.phase = TaskPhase::Ended;
     }
-    if !updates::hush(core, now, &task_name, state, effects) {
-        updates::push_status(core, now, &task_name, status, effects);
+    if !status_updates::record_state(core, now, &task_name, state, effects) {
+        status_updates::push_status(core, now, &task_name, status, effects);
     }
-    effects.extend(stream.map(|stream| tell(stream, acknowledged(task_id, uuid))));
+    effects.extend(stream.map(|stream| send_event(stream, acknowledged(task_id, uuid))));
     if let (true, Some(member)) = (is_terminal(state), member) {
-        end::task_ended(core, now, &member, true, effects);
+        terminate::task_ended(core, now, &member, true, effects);
     }
     Ok(())
 }
 
-fn check_update_size(status: &v1::TaskStatus, pending: &VecDeque<v1::TaskStatus>) -> Result<(), Refusal> {
+fn check_update_size(status: &v1::TaskStatus, pending: &VecDeque<v1::TaskStatus>) -> Result<(), Rejection> {
     let bytes = check_size(status, "a status", DESCRIPTION_BYTES_MAX);
     let bytes = bytes.map_err(|rejection| invalid(rejection.within("update.status").to_string()))?;
     if bytes <= abridge::STATUS_BYTES_MAX || is_terminal(status.state()) {
@@ -382,14 +393,14 @@ fn check_update_size(status: &v1::TaskStatus, pending: &VecDeque<v1::TaskStatus>
         return Ok(());
     }
     Err(invalid(format!(
-        "`update.status` has {bytes} bytes, and {waiting} bytes of the task's updates are not acknowledged by its scheduler; accepted: \
-         at most {} MiB together",
+        "`update.status` has {bytes} bytes, and {waiting} bytes of the task's updates are not acknowledged by \
+         its scheduler; the limit is {} MiB in total",
         PENDING_BYTES_MAX >> 20
     )))
 }
 
-/// The update's uuid.
-fn check(status: &v1::TaskStatus) -> Result<Vec<u8>, Refusal> {
+/// Validates an update and returns its UUID.
+fn check(status: &v1::TaskStatus) -> Result<Vec<u8>, Rejection> {
     use v1::TaskState::{
         TaskError, TaskFailed, TaskFinished, TaskGone, TaskKilled, TaskKilling, TaskLost, TaskRunning, TaskStarting,
     };
@@ -413,14 +424,13 @@ fn check(status: &v1::TaskStatus) -> Result<Vec<u8>, Refusal> {
     match &status.uuid {
         Some(uuid) if uuid.len() == UUID_BYTES => Ok(uuid.clone()),
         _ => {
-            let message =
-                "`update.status.uuid` is missing, or of another length; accepted: 16 bytes that no other update has";
+            let message = "`update.status.uuid` is missing or has the wrong length; it must be 16 bytes and unique";
             Err(invalid(message.into()))
         }
     }
 }
 
-/// Adds what the agent knows.
+/// Fills in the fields that the agent knows.
 fn complete(
     core: &Core,
     now: Timestamp,
@@ -431,7 +441,7 @@ fn complete(
     let Some(task) = core.tasks.get(name) else {
         return status;
     };
-    let known = updates::container_status(core.networks_of(&task.container), task);
+    let known = status_updates::container_status(core.networks_of(&task.container), task);
     let told = status.container_status.clone().unwrap_or_default();
     let network_infos = match told.network_infos.is_empty() {
         true => known.network_infos,
@@ -443,7 +453,7 @@ fn complete(
         executor_pid: told.executor_pid.or(known.executor_pid),
         ..told
     };
-    let drained = status.state() == v1::TaskState::TaskKilled && end::killed(task) == Some(Cause::Drained);
+    let drained = status.state() == v1::TaskState::TaskKilled && terminate::killed(task) == Some(Cause::Drained);
     let drained = drained.then(|| v1::task_status::Reason::AgentDraining.into());
     v1::TaskStatus {
         reason: status.reason.or(drained),
@@ -456,7 +466,7 @@ fn complete(
     }
 }
 
-/// A stream of an executor is over. It may come again.
+/// Handles a closed event stream. The executor may subscribe again.
 pub(in crate::core) fn detached(core: &mut Core, now: Timestamp, stream: u64) {
     let found = core
         .executors
@@ -469,7 +479,7 @@ pub(in crate::core) fn detached(core: &mut Core, now: Timestamp, stream: u64) {
     core.set_executor_timer(&name);
 }
 
-/// A framework's message to its executor; at most once.
+/// Forwards a framework message to its executor, at most once.
 pub(in crate::core) fn message(core: &Core, message: FrameworkMessage, effects: &mut Vec<Effect>) {
     let name = ExecutorName {
         framework: message.framework_id.value,
@@ -478,26 +488,26 @@ pub(in crate::core) fn message(core: &Core, message: FrameworkMessage, effects: 
     let Some(stream) = core.executors.get(&name).and_then(|executor| executor.stream) else {
         tracing::debug!(
             executor_id = name.executor,
-            "message for an executor that is not subscribed"
+            "dropped a message for an executor that is not subscribed"
         );
         return;
     };
-    effects.push(tell(
+    effects.push(send_event(
         stream,
         Event {
             message: Some(event::Message { data: message.data }),
-            ..of(event::Type::Message)
+            ..event_of(event::Type::Message)
         },
     ));
 }
 
 pub(super) fn shut_down(stream: u64) -> Effect {
-    tell(stream, of(event::Type::Shutdown))
+    send_event(stream, event_of(event::Type::Shutdown))
 }
 
 pub(super) fn kill(stream: u64, task: &str, grace: Duration) -> Effect {
     let nanoseconds = i64::try_from(grace.as_nanos()).unwrap_or(i64::MAX);
-    tell(
+    send_event(
         stream,
         Event {
             kill: Some(event::Kill {
@@ -506,7 +516,7 @@ pub(super) fn kill(stream: u64, task: &str, grace: Duration) -> Effect {
                     grace_period: Some(v1::DurationInfo { nanoseconds }),
                 }),
             }),
-            ..of(event::Type::Kill)
+            ..event_of(event::Type::Kill)
         },
     )
 }
@@ -514,27 +524,27 @@ pub(super) fn kill(stream: u64, task: &str, grace: Duration) -> Effect {
 fn acknowledged(task_id: v1::TaskId, uuid: Vec<u8>) -> Event {
     Event {
         acknowledged: Some(event::Acknowledged { task_id, uuid }),
-        ..of(event::Type::Acknowledged)
+        ..event_of(event::Type::Acknowledged)
     }
 }
 
-fn of(kind: event::Type) -> Event {
+fn event_of(kind: event::Type) -> Event {
     Event {
         r#type: Some(kind.into()),
         ..Event::default()
     }
 }
 
-fn tell(stream: u64, event: Event) -> Effect {
-    Effect::Tell(stream, Box::new(event))
+fn send_event(stream: u64, event: Event) -> Effect {
+    Effect::SendToExecutor(stream, Box::new(event))
 }
 
-fn invalid(message: String) -> Refusal {
-    refusal(RefusalKind::Invalid, message)
+fn invalid(message: String) -> Rejection {
+    rejection(RejectionKind::Invalid, message)
 }
 
-fn refusal(kind: RefusalKind, message: impl Into<String>) -> Refusal {
-    Refusal {
+fn rejection(kind: RejectionKind, message: impl Into<String>) -> Rejection {
+    Rejection {
         kind,
         message: message.into(),
     }
@@ -555,14 +565,14 @@ mod tests {
     #[test]
     fn updates_are_limited_alone_and_together() {
         use v1::TaskState::{TaskFinished, TaskRunning};
-        let refusal = check_update_size(&status(TaskFinished, 5 << 20), &VecDeque::new()).unwrap_err();
+        let rejection = check_update_size(&status(TaskFinished, 5 << 20), &VecDeque::new()).unwrap_err();
         assert!(
-            refusal.message.starts_with("`update.status.data` is the largest"),
-            "{refusal:?}"
+            rejection.message.starts_with("`update.status.data` is the largest"),
+            "{rejection:?}"
         );
         let pending = VecDeque::from(vec![status(TaskRunning, 3 << 20); 5]);
-        let refusal = check_update_size(&status(TaskRunning, 3 << 20), &pending).unwrap_err();
-        assert!(refusal.message.ends_with("at most 16 MiB together"), "{refusal:?}");
+        let rejection = check_update_size(&status(TaskRunning, 3 << 20), &pending).unwrap_err();
+        assert!(rejection.message.ends_with("at most 16 MiB together"), "{rejection:?}");
         assert_eq!(check_update_size(&status(TaskFinished, 3 << 20), &pending), Ok(()));
         assert_eq!(check_update_size(&status(TaskRunning, 100_000), &pending), Ok(()));
     }

@@ -1,20 +1,20 @@
-//! Takes tasks for an executor: starts it where it is new, gives them to it, or refuses them with a status that says why.
+//! Launch of tasks on an executor: validation, start of a new executor, and delivery of the tasks.
 
 use proffer_proto::v1::task_status::Reason;
 use proffer_proto::{link, v1};
 
-use super::super::launch::{leaving, refuse, refuse_command, refuse_container, refuse_name};
+use super::super::launch::{leaving, validate_command, validate_container, validate_ids, validate_task};
 use super::super::recover;
-use super::super::task::{Given, Task};
-use super::super::updates::{self, News};
+use super::super::status_updates::{self, StatusDraft};
+use super::super::task::{SentToExecutor, Task};
 use super::super::volumes;
-use super::super::{Core, Effect, ExecutorName, ExecutorOrder, LaunchOrder, Owner, Start, TaskName, Timestamp};
-use super::{Executor, Phase, call, end, task_name};
+use super::super::{Core, Effect, ExecutorLaunchInfo, ExecutorName, LaunchRequest, Owner, Start, TaskName, Timestamp};
+use super::{Executor, Phase, call, task_name, terminate};
 use crate::container::networks;
 use crate::storage::checkpoint::layout;
 use crate::storage::checkpoint::record::{ExecutorLaunch, Fact, Launch};
 
-/// The master launches tasks of one framework on an executor.
+/// Handles a launch with an executor.
 pub(in crate::core) fn launch(
     core: &mut Core,
     now: Timestamp,
@@ -32,16 +32,12 @@ pub(in crate::core) fn launch(
     let is_new = |task: &v1::TaskInfo| !core.tasks.contains_key(&task_name(&name, &task.task_id.value));
     let tasks: Vec<v1::TaskInfo> = launch.tasks.into_iter().filter(is_new).collect();
     if tasks.is_empty() || (group && tasks.len() < named) {
-        // The master repeats itself: a task id is launched at most once.
-        tracing::warn!(
-            framework_id,
-            executor_id = name.executor,
-            "ignored a launch: the agent has these tasks already"
-        );
+        // A duplicate from the master: a task ID is launched at most once.
+        tracing::warn!(framework_id, executor_id = name.executor, "ignored a duplicate launch");
         return;
     }
     let group = group.then(|| tasks[0].task_id.value.clone());
-    let refusals = judge(core, &name, &info, start, &tasks, group.is_some());
+    let rejections = validate_tasks(core, &name, &info, start, &tasks, group.is_some());
     let exists = core.executors.contains_key(&name);
     let (container, pod) = match core.executors.get(&name) {
         Some(executor) => (executor.container.0.clone(), executor.is_pod()),
@@ -50,12 +46,12 @@ pub(in crate::core) fn launch(
             (container, info.r#type() == v1::executor_info::Type::Default)
         }
     };
-    if !exists && refusals.iter().any(Option::is_none) {
+    if !exists && rejections.iter().any(Option::is_none) {
         add_executor(core, now, &name, v1::ExecutorInfo::clone(&info), &container, effects);
     }
     let mut accepted = Vec::new();
-    for (mut task, refusal) in tasks.into_iter().zip(refusals) {
-        // Whoever has the task finds its pod.
+    for (mut task, rejection) in tasks.into_iter().zip(rejections) {
+        // Lets any holder of the `TaskInfo` find the task's pod.
         task.executor.get_or_insert_with(|| info.clone());
         let container = match pod {
             true => format!("{container}.{}", core.ids.container()),
@@ -70,11 +66,11 @@ pub(in crate::core) fn launch(
             group: group.clone(),
             ..Launch::default()
         };
-        accepted.extend(add_task(core, now, &name, record, refusal, effects));
+        accepted.extend(add_task(core, now, &name, record, rejection, effects));
     }
     match (accepted.is_empty(), exists) {
         (true, true) => {}
-        (true, false) if start => end::say_exited(core, &name, 0, effects),
+        (true, false) if start => terminate::report_exit(core, &name, 0, effects),
         (true, false) => core.forget_framework(framework_id),
         (false, _) => begin(core, &name, &accepted, exists, effects),
     }
@@ -82,21 +78,25 @@ pub(in crate::core) fn launch(
     call::deliver(core, &name, effects);
 }
 
-/// Why each task is refused, if it is; of a group all are or none.
-fn judge(
+/// Validates the tasks and returns the rejection of each, if any. A task group is rejected as a whole.
+fn validate_tasks(
     core: &Core,
     name: &ExecutorName,
     info: &v1::ExecutorInfo,
     start: bool,
     tasks: &[v1::TaskInfo],
     group: bool,
-) -> Vec<Option<News>> {
+) -> Vec<Option<StatusDraft>> {
     let reason = if group {
         Reason::TaskGroupInvalid
     } else {
         Reason::TaskInvalid
     };
-    let error = |message: String| News::of(v1::TaskState::TaskError).by_agent(reason).saying(message);
+    let error = |message: String| {
+        StatusDraft::of(v1::TaskState::TaskError)
+            .by_agent(reason)
+            .with_message(message)
+    };
     let here = core.executors.get(name);
     let pod = here.map_or(info.r#type() == v1::executor_info::Type::Default, Executor::is_pod);
     let all = match here {
@@ -104,7 +104,7 @@ fn judge(
         Some(executor) if executor.is_ending() => Some(terminated(core, name)),
         None if !start => Some(terminated(core, name)),
         None => {
-            let refused = refuse_executor(core, name, info).or_else(|| refuse_networks(info, tasks));
+            let refused = validate_executor(core, name, info).or_else(|| validate_networks(info, tasks));
             refused.map(|message| error(format!("executor.{message}")))
         }
         Some(_) => None,
@@ -115,8 +115,8 @@ fn judge(
     let each = tasks.iter().map(|task| {
         let name = task_name(name, &task.task_id.value);
         match pod {
-            true => refuse(&name, task).or_else(|| volumes::mounts(core, task).err()),
-            false => refuse_name(&name).or_else(|| volumes::refuse_entrusted(task)),
+            true => validate_task(&name, task).or_else(|| volumes::mounts(core, task).err()),
+            false => validate_ids(&name).or_else(|| volumes::reject_on_delegated_task(task)),
         }
     });
     let each: Vec<Option<String>> = each.collect();
@@ -126,36 +126,36 @@ fn judge(
     let first = each.iter().enumerate().find_map(|(index, message)| {
         let message = message.as_ref()?;
         Some(error(format!(
-            "the task group is refused: task_group.tasks[{index}].{message}"
+            "invalid task group: task_group.tasks[{index}].{message}"
         )))
     });
     vec![first; tasks.len()]
 }
 
-/// The executor has ended, and the master did not know that.
-fn terminated(core: &Core, name: &ExecutorName) -> News {
+/// Returns the status of a task that the master sent to an executor that has terminated.
+fn terminated(core: &Core, name: &ExecutorName) -> StatusDraft {
     let state = match recover::is_partition_aware(core, &name.framework) {
         true => v1::TaskState::TaskDropped,
         false => v1::TaskState::TaskLost,
     };
-    News::of(state)
+    StatusDraft::of(state)
         .by_agent(Reason::ExecutorTerminated)
-        .saying("its executor has ended, or is about to")
+        .with_message("its executor has terminated or is shutting down")
 }
 
-fn refuse_executor(core: &Core, name: &ExecutorName, info: &v1::ExecutorInfo) -> Option<String> {
+fn validate_executor(core: &Core, name: &ExecutorName, info: &v1::ExecutorInfo) -> Option<String> {
     if let Err(error) = layout::component("executor_id", &name.executor) {
         return Some(error.to_string());
     }
     info.command
         .as_ref()
-        .and_then(|command| refuse_command(command, info.container.as_deref()))
-        .or_else(|| info.container.as_deref().and_then(refuse_container))
+        .and_then(|command| validate_command(command, info.container.as_deref()))
+        .or_else(|| info.container.as_deref().and_then(validate_container))
         .or_else(|| volumes::of(core, &info.resources).err())
 }
 
-/// Ports of the first tasks may lead to the executor, or to their pod.
-fn refuse_networks(info: &v1::ExecutorInfo, tasks: &[v1::TaskInfo]) -> Option<String> {
+/// Validates the networks of an executor or pod. Port mappings may use the ports of the first tasks.
+fn validate_networks(info: &v1::ExecutorInfo, tasks: &[v1::TaskInfo]) -> Option<String> {
     let of_tasks = tasks.iter().map(|task| &task.resources[..]);
     let resources: Vec<_> = of_tasks.chain([&info.resources[..]]).collect();
     networks::of_group(info.container.as_deref(), &resources).err()
@@ -183,22 +183,22 @@ fn add_executor(
     effects.push(Effect::Checkpoint(Fact::Executor(record).into()));
 }
 
-/// Adds a task, which has ended already where it is refused; its name where it is not.
+/// Adds a task and returns its name. A rejected task is added as terminal, and `None` is returned.
 fn add_task(
     core: &mut Core,
     now: Timestamp,
     executor: &ExecutorName,
     record: Launch,
-    refusal: Option<News>,
+    rejection: Option<StatusDraft>,
     effects: &mut Vec<Effect>,
 ) -> Option<TaskName> {
     let name = task_name(executor, &record.task.task_id.value);
     let mut task = Task::new(&record);
     effects.push(Effect::Checkpoint(Fact::Launch(record).into()));
-    if let Some(news) = refusal {
+    if let Some(draft) = rejection {
         task.phase = super::super::Phase::Ended;
         core.tasks.insert(name.clone(), task);
-        updates::push(core, now, &name, news, effects);
+        status_updates::push(core, now, &name, draft, effects);
         return None;
     }
     let executor = core.executors.get_mut(executor)?;
@@ -208,8 +208,8 @@ fn add_task(
             .insert(task.container.clone(), Owner::Task(name.clone()));
     } else {
         executor.queue.push(name.task.clone());
-        task.phase = super::super::Phase::Entrusted {
-            given: Given::No,
+        task.phase = super::super::Phase::Delegated {
+            given: SentToExecutor::No,
             killed: None,
         };
     }
@@ -218,13 +218,13 @@ fn add_task(
     Some(name)
 }
 
-/// Orders the containers of what was added.
+/// Emits the launch or resize effects for the accepted tasks.
 fn begin(core: &mut Core, name: &ExecutorName, accepted: &[TaskName], exists: bool, effects: &mut Vec<Effect>) {
     let (Some(executor), Some(size)) = (core.executors.get(name), core.size(name)) else {
         return;
     };
     let framework = core.frameworks.get(&name.framework).cloned().unwrap_or_default();
-    let order = |start: Start| ExecutorOrder {
+    let order = |start: Start| ExecutorLaunchInfo {
         info: executor.info.clone(),
         start,
         size: size.clone(),
@@ -232,7 +232,7 @@ fn begin(core: &mut Core, name: &ExecutorName, accepted: &[TaskName], exists: bo
     match executor.phase {
         Phase::Pod => {
             for task in accepted.iter().filter_map(|name| core.tasks.get(name)) {
-                effects.push(Effect::Launch(Box::new(LaunchOrder {
+                effects.push(Effect::Launch(Box::new(LaunchRequest {
                     container: task.container.clone(),
                     framework: framework.clone(),
                     task: task.info.clone(),
@@ -242,10 +242,10 @@ fn begin(core: &mut Core, name: &ExecutorName, accepted: &[TaskName], exists: bo
             }
         }
         _ if exists => effects.push(Effect::Resize(Box::new(size))),
-        _ => effects.push(Effect::Launch(Box::new(LaunchOrder {
+        _ => effects.push(Effect::Launch(Box::new(LaunchRequest {
             container: executor.container.clone(),
             framework,
-            task: core.stand_in(name, executor),
+            task: core.synthetic_task(name, executor),
             executor: Some(order(Start::Executor(executor.token.clone()))),
             volumes: volumes::of(core, &executor.info.resources).unwrap_or_default(),
         }))),

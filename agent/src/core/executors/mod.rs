@@ -1,9 +1,9 @@
-//! Executors run the tasks that are not just a command.
+//! Custom executors and pods.
 //!
-//! A *custom executor* is a program of the framework in a container of its own. It subscribes at the agent, gets tasks
-//! and reports their states. The agent acknowledges a report when it is in the journal. The *default executor* is the
-//! agent itself: the tasks of a group have containers of their own within one *pod*, which lasts as long as they do.
-//! When one of them fails or is killed, the others of its group are killed.
+//! A *custom executor* is a framework's program in its own container. It subscribes to the agent, receives tasks and
+//! reports their states. The agent acknowledges an update once it is in the journal. The *default executor* is built
+//! into the agent: each task of a group has its own container in one *pod*, which exists as long as they do. If one
+//! task fails or is killed, the rest of its group is killed.
 //!
 //! ```text
 //! custom:   Launching --started--> Running --SHUTDOWN, deadline--> Ending --container ended--> (forgotten)
@@ -11,13 +11,12 @@
 //! default:  Pod --last task ended--> (forgotten)
 //! ```
 //!
-//! Subscriptions are independent of this: a stream may end and return at any time. `launch` takes tasks, `call` hears
-//! executors, `run` follows their containers, and `end` ends them and the groups.
+//! Subscriptions are independent of these phases: a stream may close and reopen at any time.
 
 mod call;
-mod end;
+mod container_events;
 mod launch;
-mod run;
+mod terminate;
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -26,28 +25,28 @@ use proffer_proto::v1;
 use proffer_proto::v1::executor_info::Type;
 
 use super::task::Ending;
-use super::{Core, ExecutorName, Owner, Part, ResizeOrder, TaskName, Timestamp};
+use super::{Core, ExecutorName, Owner, ResizeRequest, ResourceShare, TaskName, Timestamp};
 use crate::spec::ContainerId;
 use crate::storage::checkpoint::record::Cause;
 use crate::storage::checkpoint::state::SavedExecutor;
 
-pub use call::{ExecutorCall, Refusal, RefusalKind};
+pub use call::{ExecutorCall, Rejection, RejectionKind};
 
 pub(super) use call::{call, detached, message};
-pub(super) use end::{disk_exceeded, end_group, end_task, expire, shut_all_down, shutdown, task_ended};
+pub(super) use container_events::{exited, found, launched};
 pub(super) use launch::launch;
-pub(super) use run::{exited, found, launched};
+pub(super) use terminate::{disk_exceeded, end_group, end_task, expire, shut_all_down, shutdown, task_ended};
 
-/// How long executors may take.
+/// Executor timeouts.
 #[derive(Debug, Clone, Copy)]
 pub struct Timeouts {
-    /// To subscribe after they were started.
+    /// The time to subscribe after the launch.
     pub registration: Duration,
-    /// To subscribe again after the agent was restarted.
+    /// The time to resubscribe after an agent restart.
     pub reregistration: Duration,
-    /// To subscribe again after their stream broke; they give up after the same time.
+    /// The time to resubscribe after a broken stream. Executors give up after the same time.
     pub recovery: Duration,
-    /// To end after they were asked to, unless they say otherwise.
+    /// The default grace period of a shutdown.
     pub shutdown_grace: Duration,
 }
 
@@ -62,43 +61,43 @@ impl Default for Timeouts {
     }
 }
 
-/// An executor that has not ended.
+/// An executor that has not terminated.
 #[derive(Debug, Clone)]
 pub struct Executor {
     /// The executor as the framework described it.
     pub info: v1::ExecutorInfo,
     /// Its container, or its pod.
     pub container: ContainerId,
-    /// Where it stands.
+    /// Its life cycle phase.
     pub phase: Phase,
-    /// Its tasks that have not ended.
+    /// Its non-terminal tasks.
     pub tasks: BTreeSet<String>,
-    /// Those of them that it is to be given when it subscribes, oldest first.
+    /// The tasks to send when it subscribes, oldest first.
     queue: Vec<String>,
-    /// The secret by which it shows that it is the one.
+    /// Its authentication token.
     token: String,
     /// The event stream, while it is subscribed.
     stream: Option<u64>,
-    /// Whether it ever was.
+    /// True if it has ever subscribed.
     subscribed: bool,
-    /// When it is too late to subscribe.
+    /// The deadline for subscribing.
     subscribe_by: Option<Timestamp>,
     timer: Option<Timestamp>,
 }
 
-/// Where an executor stands.
+/// The life cycle phase of an executor.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Phase {
-    /// It is the agent's own, without a process.
+    /// The default executor, which has no process.
     Pod,
-    /// A previous agent process accepted it; its container is being looked for.
+    /// Restored from the journal; its container has not been recovered yet.
     Recovering {
-        /// Set when it was being ended.
+        /// Set if it was being terminated.
         ending: Option<Ending>,
     },
     /// Its container is being started.
     Launching {
-        /// Set when it is not to start after all.
+        /// Set if the launch was cancelled.
         cancelled: Option<Cause>,
     },
     /// Its program runs.
@@ -106,7 +105,7 @@ pub enum Phase {
         /// The main process.
         pid: u32,
     },
-    /// Its program was asked to end.
+    /// It is being terminated.
     Ending(Ending),
 }
 
@@ -144,17 +143,17 @@ impl Executor {
         executor
     }
 
-    /// Whether it is the agent's own.
+    /// Returns true for the default executor.
     pub fn is_pod(&self) -> bool {
         self.phase == Phase::Pod
     }
 
-    /// Whether it may speak, and is listened to.
+    /// Returns true if it has an open event stream.
     pub fn is_subscribed(&self) -> bool {
         self.stream.is_some()
     }
 
-    /// The main process, while there is one.
+    /// Returns the pid of the main process, if it runs.
     pub fn pid(&self) -> Option<u32> {
         match self.phase {
             Phase::Running { pid } | Phase::Ending(Ending { pid, .. }) => Some(pid),
@@ -162,7 +161,7 @@ impl Executor {
         }
     }
 
-    /// Whether no task can be launched on it any more.
+    /// Returns true if it accepts no more tasks.
     fn is_ending(&self) -> bool {
         matches!(
             self.phase,
@@ -179,7 +178,7 @@ impl Executor {
     }
 }
 
-/// A task's place among those of its executor.
+/// A task's membership in an executor and a task group.
 #[derive(Debug, Clone)]
 pub(super) struct Member {
     executor: ExecutorName,
@@ -188,7 +187,7 @@ pub(super) struct Member {
 }
 
 impl Member {
-    /// None for a command of its own.
+    /// Returns `None` for a command task.
     pub(super) fn of(core: &Core, name: &TaskName) -> Option<Self> {
         let task = core.tasks.get(name)?;
         Some(Self {
@@ -202,8 +201,8 @@ impl Member {
     }
 }
 
-/// Brings recovered tasks and their executors together.
-pub(super) fn reunite(core: &mut Core, effects: &mut Vec<super::Effect>) {
+/// Links recovered tasks to their executors, and removes empty pods.
+pub(super) fn link_tasks(core: &mut Core, effects: &mut Vec<super::Effect>) {
     for (name, task) in &core.tasks {
         let Some(executor) = task.executor.clone().filter(|_| task.is_alive()) else {
             continue;
@@ -219,7 +218,7 @@ pub(super) fn reunite(core: &mut Core, effects: &mut Vec<super::Effect>) {
     let empty = core.executors.iter();
     let empty = empty.filter(|(_, executor)| executor.is_pod() && executor.tasks.is_empty());
     for name in empty.map(|(name, _)| name.clone()).collect::<Vec<_>>() {
-        end::forget(core, &name, effects);
+        terminate::forget(core, &name, effects);
     }
 }
 
@@ -241,18 +240,19 @@ impl Core {
         executor.timer = next;
     }
 
-    /// The custom executor whose program runs in a container, with a task that stands for it and what its container has to hold.
-    pub fn executor_of(&self, container: &ContainerId) -> Option<(&ExecutorName, v1::TaskInfo, Vec<Part>)> {
+    /// Returns the custom executor that runs in a container, with its synthetic task and the resources of the
+    /// container.
+    pub fn executor_of(&self, container: &ContainerId) -> Option<(&ExecutorName, v1::TaskInfo, Vec<ResourceShare>)> {
         let Some(Owner::Executor(name)) = self.containers.get(container) else {
             return None;
         };
         let (name, executor) = self.executors.get_key_value(name)?;
         executor.pid()?;
-        Some((name, self.stand_in(name, executor), self.size(name)?.parts))
+        Some((name, self.synthetic_task(name, executor), self.size(name)?.parts))
     }
 
-    /// A task that is what an executor's program needs.
-    fn stand_in(&self, name: &ExecutorName, executor: &Executor) -> v1::TaskInfo {
+    /// Describes an executor's program as a `TaskInfo`, so that it can be launched like a task.
+    fn synthetic_task(&self, name: &ExecutorName, executor: &Executor) -> v1::TaskInfo {
         v1::TaskInfo {
             name: executor.info.name.clone().unwrap_or_else(|| name.executor.clone()),
             task_id: name.executor.as_str().into(),
@@ -264,22 +264,22 @@ impl Core {
         }
     }
 
-    /// What an executor's container or pod has to hold.
-    pub(crate) fn size(&self, name: &ExecutorName) -> Option<ResizeOrder> {
+    /// Returns the resources of an executor's container or pod.
+    pub(crate) fn size(&self, name: &ExecutorName) -> Option<ResizeRequest> {
         let executor = self.executors.get(name)?;
-        let mut parts = vec![Part {
+        let mut parts = vec![ResourceShare {
             resources: executor.info.resources.clone(),
-            ..Part::default()
+            ..ResourceShare::default()
         }];
         for task in &executor.tasks {
             if let Some(task) = self.tasks.get(&task_name(name, task)) {
-                parts.push(Part {
+                parts.push(ResourceShare {
                     resources: task.info.resources.clone(),
                     limits: task.info.limits.clone(),
                 });
             }
         }
-        Some(ResizeOrder {
+        Some(ResizeRequest {
             executor: name.clone(),
             container: executor.container.clone(),
             parts,

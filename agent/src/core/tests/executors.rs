@@ -262,7 +262,7 @@ fn to_kill_one_task_of_a_group_is_to_kill_the_group_also_before_it_runs() {
           destroy c1.c3
         > 5 exit c1.c3 signal 9
           checkpoint update killed
-          send u2 t2 killed task_killed_during_launch (killed as asked before it ran)
+          send u2 t2 killed task_killed_during_launch (killed on request before it ran)
           release c1.c3");
 }
 
@@ -272,15 +272,15 @@ fn a_group_with_a_bad_task_is_refused_whole_and_its_pod_given_back() {
           checkpoint framework f
           checkpoint launch t1
           checkpoint update error
-          send u1 t1 error task_group_invalid (the task group is refused: task_group.tasks[1].max_completion_time: must not be negative)
+          send u1 t1 error task_group_invalid (invalid task group: task_group.tasks[1].max_completion_time: must not be negative)
           checkpoint launch bad
           checkpoint update error
-          send u2 bad error task_group_invalid (the task group is refused: task_group.tasks[1].max_completion_time: must not be negative)
+          send u2 bad error task_group_invalid (invalid task group: task_group.tasks[1].max_completion_time: must not be negative)
           send exited p 0
         > 2 group q old t3
           checkpoint launch t3
           checkpoint update lost
-          send u3 t3 lost executor_terminated (its executor has ended, or is about to)");
+          send u3 t3 lost executor_terminated (its executor has terminated or is shutting down)");
 }
 
 #[test]
@@ -329,7 +329,7 @@ fn a_custom_executor_is_given_its_tasks_and_says_what_becomes_of_them() {
         > 2 started c1 42
           watch c1
         > 3 update e t1 running 9
-          refuse NotSubscribed: the executor is not subscribed: it must SUBSCRIBE before it calls
+          refuse NotSubscribed: the executor is not subscribed; send SUBSCRIBE first
         > 4 subscribe e 7
           answer
           tell 7 SUBSCRIBED
@@ -396,13 +396,13 @@ fn what_an_executor_may_not_say_is_refused() {
           tell 7 SUBSCRIBED
           tell 7 LAUNCH_GROUP t1 t2
         > 4 update e t1 running 9 wrong
-          refuse Unauthenticated: `authorization` does not hold the token of this executor; accepted: `Bearer` and the value of MESOS_EXECUTOR_AUTHENTICATION_TOKEN, while the executor lives. Callers in the executor's own container need none, if the kernel tells the agent where they are
+          refuse Unauthenticated: `authorization` does not hold the token of this executor; send `Bearer` and the value of MESOS_EXECUTOR_AUTHENTICATION_TOKEN, which is valid while the executor runs. Callers in the executor's own container need no token if the kernel reports their cgroup
         > 4 update e t9 running 9 in:c2
-          refuse Unauthenticated: `authorization` does not hold the token of this executor; accepted: `Bearer` and the value of MESOS_EXECUTOR_AUTHENTICATION_TOKEN, while the executor lives. Callers in the executor's own container need none, if the kernel tells the agent where they are
+          refuse Unauthenticated: `authorization` does not hold the token of this executor; send `Bearer` and the value of MESOS_EXECUTOR_AUTHENTICATION_TOKEN, which is valid while the executor runs. Callers in the executor's own container need no token if the kernel reports their cgroup
         > 4 update e t9 running 9 in:c1
-          refuse Invalid: `update.status.task_id` is \"t9\", which names no task of this executor; accepted: the id of a task that it was given
+          refuse Invalid: `update.status.task_id` is \"t9\", which is not a task of this executor
         > 4 update e t9 running 9
-          refuse Invalid: `update.status.task_id` is \"t9\", which names no task of this executor; accepted: the id of a task that it was given
+          refuse Invalid: `update.status.task_id` is \"t9\", which is not a task of this executor
         > 4 update e t1 staging 9
           refuse Invalid: `update.status.state` is TASK_STAGING; accepted: TASK_STARTING, TASK_RUNNING, TASK_KILLING, TASK_FINISHED, TASK_FAILED, TASK_KILLED, TASK_ERROR, TASK_LOST, TASK_GONE
         > 5 update e t1 finished 9
@@ -412,14 +412,14 @@ fn what_an_executor_may_not_say_is_refused() {
           resize c1 to 2 parts
           answer
         > 6 update e t1 running 10
-          refuse Invalid: `update.status.state` is TASK_RUNNING, but the task has ended; accepted: no update after a terminal one
+          refuse Invalid: `update.status.state` is TASK_RUNNING, but the task has already reached a terminal state
         > 7 shutdown e
           checkpoint ending executor e 5007ms
           tell 7 SHUTDOWN
         > 8 custom e old t3
           checkpoint launch t3
           checkpoint update lost
-          send u1 t3 lost executor_terminated (its executor has ended, or is about to)
+          send u1 t3 lost executor_terminated (its executor has terminated or is shutting down)
         > 5007 tick
           destroy c1
         > 5008 exit c1 signal 9
@@ -465,7 +465,7 @@ fn an_executor_beyond_its_disk_is_killed_and_so_are_the_tasks_of_a_pod() {
           destroy c1
         > 4 exit c1 signal 9
           checkpoint update failed
-          send u1 t1 failed container_limitation_disk (it held more than its disk; ended by signal 9 (SIGKILL))
+          send u1 t1 failed container_limitation_disk (it exceeded its disk limit; ended by signal 9 (SIGKILL))
           release c1
           note forgotten executor e
           send exited e -9");
@@ -498,7 +498,7 @@ fn an_executor_without_tasks_is_not_kept_waiting() {
           watch c1
         > 3 kill t1
           checkpoint update killed
-          send u1 t1 killed task_killed_during_launch (killed as asked before it ran)
+          send u1 t1 killed task_killed_during_launch (killed on request before it ran)
           checkpoint ending executor e 5003ms
           terminate c1");
 }
@@ -543,11 +543,11 @@ fn executors_subscribe_again_and_nothing_is_lost_nor_done_twice() {
           tell 8 SUBSCRIBED
           tell 8 ACKNOWLEDGED t1 u9
           checkpoint update killed
-          send u101 t3 killed task_killed_during_launch (killed as asked before it ran)
+          send u101 t3 killed task_killed_during_launch (killed on request before it ran)
           resize c1 to 3 parts
         > 12 lost 8
         > 900012 tick
-          send u101 t3 killed task_killed_during_launch (killed as asked before it ran)
+          send u101 t3 killed task_killed_during_launch (killed on request before it ran)
           checkpoint ending executor e 900012ms
           destroy c1");
 }

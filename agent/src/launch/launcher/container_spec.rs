@@ -9,7 +9,7 @@ use proffer_proto::{permissions, v1};
 
 use super::{Launcher, invalid};
 use crate::container::images;
-use crate::core::{FailureKind, LaunchFailure, LaunchOrder, Part, Start};
+use crate::core::{FailureKind, LaunchFailure, LaunchRequest, ResourceShare, Start};
 use crate::launch::{task_confinement, task_environment, task_spec, task_volumes};
 use crate::spec::{ContainerId, ContainerSpec, JoinedNetwork};
 use crate::storage::checkpoint::layout::{BadId, Layout, SHARED};
@@ -45,7 +45,7 @@ pub(crate) struct SpecRequest<'a> {
     pub(crate) framework: &'a v1::FrameworkInfo,
     pub(crate) task: &'a v1::TaskInfo,
     /// For a custom executor: its own resources and those of its tasks.
-    pub(crate) executor_resources: Option<&'a [Part]>,
+    pub(crate) executor_resources: Option<&'a [ResourceShare]>,
     /// For the launch of a custom executor: its info and authentication token, which go into its environment.
     pub(crate) executor_login: Option<(&'a v1::ExecutorInfo, &'a str)>,
 }
@@ -63,8 +63,8 @@ impl<'a> SpecRequest<'a> {
     }
 }
 
-impl<'a> From<&'a LaunchOrder> for SpecRequest<'a> {
-    fn from(order: &'a LaunchOrder) -> Self {
+impl<'a> From<&'a LaunchRequest> for SpecRequest<'a> {
+    fn from(order: &'a LaunchRequest) -> Self {
         let mut request = Self::task(&order.container, &order.framework, &order.task);
         if let Some(executor) = &order.executor
             && let Start::Executor(token) = &executor.start
@@ -95,7 +95,7 @@ impl Launcher {
         });
         let config = &self.config;
         let named = task.command.as_ref().and_then(|command| command.user.as_deref());
-        let image = images::is_one(task.container.as_deref()).then(|| {
+        let image = images::has_image(task.container.as_deref()).then(|| {
             let known = self.images.of(container);
             known.unwrap_or_else(|| self.images.provisional())
         });

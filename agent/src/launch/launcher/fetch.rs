@@ -8,7 +8,7 @@ use proffer_proto::v1::command_info::Uri;
 
 use super::{Launch, Launcher, failed, invalid};
 use crate::container::images;
-use crate::core::{Input, LaunchFailure, LaunchOrder};
+use crate::core::{Input, LaunchFailure, LaunchRequest};
 use crate::spec::ContainerSpec;
 use crate::storage::{fetcher, sandbox};
 
@@ -16,7 +16,7 @@ use crate::storage::{fetcher, sandbox};
 const PROGRESS_DELAY: Duration = Duration::from_secs(5);
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(15);
 
-pub(super) fn uris(order: &LaunchOrder) -> &[Uri] {
+pub(super) fn uris(order: &LaunchRequest) -> &[Uri] {
     order.task.command.as_ref().map_or(&[], |command| &command.uris)
 }
 
@@ -57,9 +57,9 @@ impl Launcher {
     }
 
     /// Pins the task's cached image for its container. Idempotent; does nothing for a task without an image.
-    pub(super) fn acquire_image(&self, order: &LaunchOrder) -> Result<(), LaunchFailure> {
+    pub(super) fn acquire_image(&self, order: &LaunchRequest) -> Result<(), LaunchFailure> {
         let container = order.task.container.as_deref();
-        if !images::is_one(container) {
+        if !images::has_image(container) {
             return Ok(());
         }
         images::request(container.unwrap_or(&Default::default())).map_err(invalid)?;

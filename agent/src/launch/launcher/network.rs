@@ -7,11 +7,11 @@ use proffer_proto::networks::IF_EXPOSED_LABEL;
 use super::{Launch, Launcher, failed, invalid};
 use crate::container::images::Images;
 use crate::container::networks;
-use crate::core::{Input, LaunchFailure, LaunchOrder, Start};
+use crate::core::{Input, LaunchFailure, LaunchRequest, Start};
 use crate::spec::ContainerId;
 
 /// Returns the network requests of the container and its pod; empty for the host network. The image must be acquired first.
-fn requests<'a>(order: &'a LaunchOrder, images: &Images) -> Result<Vec<(&'a ContainerId, Request)>, LaunchFailure> {
+fn requests<'a>(order: &'a LaunchRequest, images: &Images) -> Result<Vec<(&'a ContainerId, Request)>, LaunchFailure> {
     let mut wanted = Vec::new();
     if let Some(executor) = &order.executor {
         let resources: Vec<_> = executor.size.parts.iter().map(|part| &part.resources[..]).collect();
@@ -35,7 +35,7 @@ fn requests<'a>(order: &'a LaunchOrder, images: &Images) -> Result<Vec<(&'a Cont
     Ok(wanted)
 }
 
-fn is_conditional(order: &LaunchOrder) -> bool {
+fn is_conditional(order: &LaunchRequest) -> bool {
     let infos = order
         .task
         .container
@@ -46,16 +46,16 @@ fn is_conditional(order: &LaunchOrder) -> bool {
 }
 
 /// Whether programs connect the container or its pod.
-pub(super) fn uses_plugins(order: &LaunchOrder) -> bool {
+pub(super) fn uses_plugins(order: &LaunchRequest) -> bool {
     let executor = order
         .executor
         .as_ref()
         .and_then(|executor| executor.info.container.as_deref());
-    networks::is_slow(order.task.container.as_deref()) || networks::is_slow(executor)
+    networks::needs_plugins(order.task.container.as_deref()) || networks::needs_plugins(executor)
 }
 
 impl Launcher {
-    pub(super) fn join_networks(&self, order: &LaunchOrder) -> Result<(), LaunchFailure> {
+    pub(super) fn join_networks(&self, order: &LaunchRequest) -> Result<(), LaunchFailure> {
         for (container, request) in requests(order, &self.images)? {
             let connected = self.networks.connect(container.as_str(), &request);
             let led = connected.and_then(|_| {

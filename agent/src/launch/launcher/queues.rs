@@ -8,7 +8,7 @@ use std::time::Duration;
 use tokio::sync::{mpsc, oneshot};
 
 use super::Launcher;
-use crate::core::{Input, LaidOut, ResizeOrder};
+use crate::core::{Input, ResizeRequest, VolumesApplied};
 use crate::event::Event;
 use crate::spec::ContainerId;
 use crate::storage::checkpoint::layout::SHARED;
@@ -20,15 +20,15 @@ const RESIZE_PAUSES: (Duration, Duration) = (Duration::from_secs(5), Duration::f
 
 /// Changes what executors' containers may use, one after the other on a thread of its own.
 #[derive(Debug)]
-pub(crate) struct Resizes(threads::Sender<ResizeOrder>);
+pub(crate) struct Resizes(threads::Sender<ResizeRequest>);
 
 impl Resizes {
     /// Starts the thread, which ends with the sender, and tells the driver of each order that it was tried.
     pub(crate) fn start(launcher: Arc<Launcher>, events: mpsc::Sender<Event>) -> Self {
-        let (orders, incoming) = threads::channel::<ResizeOrder>();
+        let (orders, incoming) = threads::channel::<ResizeRequest>();
         tokio::task::spawn_blocking(move || {
             // The newest order of each container that uses more than it is to have.
-            let mut unfinished: Vec<ResizeOrder> = Vec::new();
+            let mut unfinished: Vec<ResizeRequest> = Vec::new();
             let mut pause = RESIZE_PAUSES.0;
             loop {
                 let patience = if unfinished.is_empty() { Duration::MAX } else { pause };
@@ -54,7 +54,7 @@ impl Resizes {
     }
 
     /// Adds one.
-    pub(crate) fn push(&self, order: ResizeOrder) {
+    pub(crate) fn push(&self, order: ResizeRequest) {
         let _ = self.0.send(order);
     }
 }
@@ -142,8 +142,8 @@ impl Layouts {
         tokio::task::spawn_blocking(move || {
             for (wanted, mut failures) in to_remove {
                 let gone = launcher.persistent.remove_all(&launcher.layout, &wanted, &mut failures);
-                let done = LaidOut { wanted, failures, gone };
-                if events.blocking_send(Event::Input(Input::LaidOut(done))).is_err() {
+                let done = VolumesApplied { wanted, failures, gone };
+                if events.blocking_send(Event::Input(Input::VolumesApplied(done))).is_err() {
                     return;
                 }
             }

@@ -3,25 +3,26 @@
 use proffer_errors::with_causes;
 
 use super::Launcher;
-use crate::container::cgroups::Change;
+use crate::container::cgroups::UpdateOutcome;
 use crate::container::{containerizer, networks};
-use crate::core::ResizeOrder;
+use crate::core::ResizeRequest;
 use crate::launch::task_spec;
 use crate::spec::Resources;
 
 impl Launcher {
     /// Changes what the container of a custom executor may use; all of it, whatever fails.
-    fn resize(&self, order: &ResizeOrder) -> Result<Change, String> {
+    fn resize(&self, order: &ResizeRequest) -> Result<UpdateOutcome, String> {
         let sum = self.total_resources(&order.parts)?;
         if let Some(network) = self.networks.of(order.container.as_str()) {
             let resources: Vec<_> = order.parts.iter().map(|part| &part.resources[..]).collect();
-            let led = self
-                .networks
-                .lead(order.container.as_str(), &networks::further(&network, &resources));
+            let led = self.networks.lead(
+                order.container.as_str(),
+                &networks::task_port_mappings(&network, &resources),
+            );
             led.map_err(|error| with_causes(&error))?;
         }
         let limits = match self.containerizer.update_blocking(&order.container, &sum) {
-            Err(containerizer::Error::UnknownContainer(_)) => return Ok(Change::Whole),
+            Err(containerizer::Error::UnknownContainer(_)) => return Ok(UpdateOutcome::Complete),
             result => result.map_err(|error| with_causes(&error)),
         };
         let disk = self.resize_disk(order, &sum).map_err(|error| format!("disk: {error}"));
@@ -33,10 +34,10 @@ impl Launcher {
     }
 
     /// Carries an order out, and returns it where it is to be tried again.
-    pub(super) fn try_resize(&self, order: ResizeOrder) -> Option<ResizeOrder> {
+    pub(super) fn try_resize(&self, order: ResizeRequest) -> Option<ResizeRequest> {
         match self.resize(&order) {
-            Ok(Change::Whole) => None,
-            Ok(Change::Partly) => Some(order),
+            Ok(UpdateOutcome::Complete) => None,
+            Ok(UpdateOutcome::Partial) => Some(order),
             Err(error) => {
                 tracing::warn!(container_id = %order.container, error, "an executor's limits cannot be changed");
                 None
@@ -44,7 +45,7 @@ impl Launcher {
         }
     }
 
-    fn resize_disk(&self, order: &ResizeOrder, sum: &Resources) -> Result<(), String> {
+    fn resize_disk(&self, order: &ResizeRequest, sum: &Resources) -> Result<(), String> {
         let (executor, container) = (&order.executor, order.container.as_str());
         let sandbox = self.layout.sandbox(&executor.framework, &executor.executor, container);
         let sandbox = sandbox.map_err(|error| error.to_string())?;

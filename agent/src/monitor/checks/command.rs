@@ -9,11 +9,16 @@ use tokio::io::unix::AsyncFd;
 use super::{Output, Result};
 use crate::container::containerizer::Streams;
 use crate::container::shell;
-use crate::core::checks::{CheckOrder, Seen};
+use crate::core::checks::{CheckRequest, ProbeOutcome};
 use crate::launch::launcher::{Launcher, SpecRequest};
 use crate::launch::task_environment;
 
-pub(super) async fn ask(launcher: &Launcher, order: &CheckOrder, command: &v1::CommandInfo, output: &Output) -> Result {
+pub(super) async fn ask(
+    launcher: &Launcher,
+    order: &CheckRequest,
+    command: &v1::CommandInfo,
+    output: &Output,
+) -> Result {
     let described = launcher.container_spec(SpecRequest::task(&order.container, &order.framework, &order.task));
     let mut container = described.map_err(|failure| failure.message)?;
     task_environment::override_variables(&mut container.environment, command);
@@ -25,8 +30,8 @@ pub(super) async fn ask(launcher: &Launcher, order: &CheckOrder, command: &v1::C
     let [stdout, stderr] = [program.output.take(), program.errors.take()].map(|stream| read(stream, output));
     let exit = tokio::join!(stdout, stderr, program.wait()).2;
     match (exit.code, exit.signal) {
-        (Some(0), _) => Ok((Seen::ExitCode(0), String::new())),
-        (Some(code), _) => Ok((Seen::ExitCode(code), format!("exited with code {code}"))),
+        (Some(0), _) => Ok((ProbeOutcome::ExitCode(0), String::new())),
+        (Some(code), _) => Ok((ProbeOutcome::ExitCode(code), format!("exited with code {code}"))),
         (None, Some(signal)) => Err(format!("ended by signal {signal}")),
         (None, None) => Err("ended with its container".into()),
     }

@@ -11,7 +11,7 @@ use tonic_prost::ProstCodec;
 
 use super::{Output, Result, connect};
 use crate::container::cgroups::Hierarchy;
-use crate::core::checks::Seen;
+use crate::core::checks::ProbeOutcome;
 
 /// `grpc.health.v1.HealthCheckRequest`.
 #[derive(Clone, PartialEq, prost::Message)]
@@ -59,12 +59,13 @@ pub(super) async fn ask(address: (IpAddr, u16), service: &str, tree: Option<&Hie
             } else {
                 format!("not SERVING: status {status}")
             };
-            Ok((Seen::Serving(serves), message))
+            Ok((ProbeOutcome::Serving(serves), message))
         }
         // What the protocol answers for a service that it does not know.
-        Err(status) if status.code() == Code::NotFound => {
-            Ok((Seen::Serving(false), format!("service {service:?} is not known")))
-        }
+        Err(status) if status.code() == Code::NotFound => Ok((
+            ProbeOutcome::Serving(false),
+            format!("service {service:?} is not known"),
+        )),
         Err(status) => {
             output.push(status.message().as_bytes());
             Err(format!("{address}: {}", status.code()))

@@ -20,7 +20,7 @@ use tokio::sync::{Semaphore, mpsc};
 use crate::auth::caller::is_outside;
 use crate::container::cgroups::Hierarchy;
 use crate::core::Input;
-use crate::core::checks::{CheckAnswer, CheckOrder, Probe, Seen};
+use crate::core::checks::{CheckRequest, CheckResult, Probe, ProbeOutcome};
 use crate::event::Event;
 use crate::launch::launcher::Launcher;
 
@@ -32,7 +32,7 @@ static QUESTIONS: Semaphore = Semaphore::const_new(256);
 const MESSAGE_BYTES_MAX: usize = 1024;
 
 /// The result, and a message that holds nothing of the task's output.
-type Result = std::result::Result<(Seen, String), String>;
+type Result = std::result::Result<(ProbeOutcome, String), String>;
 
 /// The beginning of what a check printed, or of a server's error text. It outlasts a timeout.
 #[derive(Debug, Default)]
@@ -52,7 +52,7 @@ impl Output {
 }
 
 /// Makes a check and tells the driver.
-pub(crate) fn run(launcher: &Arc<Launcher>, order: Box<CheckOrder>, events: &mpsc::Sender<Event>) {
+pub(crate) fn run(launcher: &Arc<Launcher>, order: Box<CheckRequest>, events: &mpsc::Sender<Event>) {
     let (launcher, events) = (Arc::clone(launcher), events.clone());
     tokio::spawn(async move {
         let output = Output::default();
@@ -61,7 +61,7 @@ pub(crate) fn run(launcher: &Arc<Launcher>, order: Box<CheckOrder>, events: &mps
             .rev()
             .find(|at| message.is_char_boundary(*at));
         message.truncate(end.unwrap_or(0));
-        let answer = CheckAnswer {
+        let answer = CheckResult {
             number: order.number,
             seen,
             message,
@@ -72,7 +72,7 @@ pub(crate) fn run(launcher: &Arc<Launcher>, order: Box<CheckOrder>, events: &mps
     });
 }
 
-async fn make(launcher: &Launcher, order: &CheckOrder, output: &Output) -> (Seen, String) {
+async fn make(launcher: &Launcher, order: &CheckRequest, output: &Output) -> (ProbeOutcome, String) {
     let permits = match order.probe {
         Probe::Command(_) => &COMMANDS,
         _ => &QUESTIONS,
@@ -84,26 +84,29 @@ async fn make(launcher: &Launcher, order: &CheckOrder, output: &Output) -> (Seen
             Probe::Command(command) => command::ask(launcher, order, command, output).await,
             Probe::Http { tls, address, path, .. } => http::ask(*tls, *address, path, tree).await,
             Probe::Tcp { address } => match connect(*address, tree).await {
-                Ok(_connected) => Ok((Seen::Connected(true), String::new())),
-                Err(problem) => Ok((Seen::Connected(false), problem)),
+                Ok(_connected) => Ok((ProbeOutcome::Connected(true), String::new())),
+                Err(problem) => Ok((ProbeOutcome::Connected(false), problem)),
             },
             Probe::Grpc { address, service } => grpc::ask(*address, service, tree, output).await,
         }
     };
     let (seen, message) = within(order.timeout, ask).await;
     match (seen, &order.probe) {
-        (Seen::Nothing, Probe::Tcp { .. }) => (Seen::Connected(false), message),
+        (ProbeOutcome::Nothing, Probe::Tcp { .. }) => (ProbeOutcome::Connected(false), message),
         (seen, _) => (seen, message),
     }
 }
 
 /// What a question gives within its time, from the connection to the answer. Nothing of it goes on afterwards.
 /// A pause of the agent does not fail a check.
-async fn within(limit: Duration, ask: impl Future<Output = Result>) -> (Seen, String) {
+async fn within(limit: Duration, ask: impl Future<Output = Result>) -> (ProbeOutcome, String) {
     match proffer_http::timeout(limit, ask).await {
         Ok(Ok(seen)) => seen,
-        Ok(Err(problem)) => (Seen::Nothing, problem),
-        Err(_) => (Seen::Nothing, format!("no answer within {}", format_duration(limit))),
+        Ok(Err(problem)) => (ProbeOutcome::Nothing, problem),
+        Err(_) => (
+            ProbeOutcome::Nothing,
+            format!("no answer within {}", format_duration(limit)),
+        ),
     }
 }
 

@@ -16,7 +16,7 @@ use tonic_prost::ProstCodec;
 
 use super::grpc::{HealthCheckRequest, HealthCheckResponse};
 use super::{Output, connect, grpc, http, within};
-use crate::core::checks::Seen;
+use crate::core::checks::ProbeOutcome;
 
 const HOST: IpAddr = IpAddr::V4(Ipv4Addr::LOCALHOST);
 
@@ -41,7 +41,7 @@ async fn a_web_server_is_asked_for_its_status() {
     let port = serve(router).await;
     for (path, status) in [("/good?a=b", 200), ("/bad", 503), ("/none", 404)] {
         let (seen, message) = http::ask(false, (HOST, port), path, None).await.unwrap();
-        assert_eq!(seen, Seen::HttpStatus(status), "{message}");
+        assert_eq!(seen, ProbeOutcome::HttpStatus(status), "{message}");
         let shown = path.trim_end_matches("?a=b");
         assert!(message.ends_with(&format!("{shown}: status {status}")), "{message}");
     }
@@ -108,7 +108,7 @@ async fn a_certificate_that_nobody_knows_is_good_enough() {
         }
     });
     let (seen, message) = http::ask(true, (HOST, port), "/x", None).await.unwrap();
-    assert_eq!(seen, Seen::HttpStatus(200), "{message}");
+    assert_eq!(seen, ProbeOutcome::HttpStatus(200), "{message}");
     assert!(message.starts_with("GET https://127.0.0.1:"), "{message}");
     let plain = nobody().await;
     assert!(http::ask(true, (HOST, plain), "/", None).await.is_err());
@@ -139,7 +139,7 @@ async fn a_grpc_service_is_asked_whether_it_serves() {
     tokio::spawn(async move { axum::serve(listener, router).await });
     assert_eq!(
         grpc::ask((HOST, port), "", None, &Output::default()).await.unwrap().0,
-        Seen::Serving(true)
+        ProbeOutcome::Serving(true)
     );
     assert_eq!(connections.load(Ordering::SeqCst), 1);
     let (seen, message) = grpc::ask((HOST, port), "tired", None, &Output::default())
@@ -147,14 +147,14 @@ async fn a_grpc_service_is_asked_whether_it_serves() {
         .unwrap();
     assert_eq!(
         (seen, message.as_str()),
-        (Seen::Serving(false), "not SERVING: status 2")
+        (ProbeOutcome::Serving(false), "not SERVING: status 2")
     );
     assert_eq!(
         grpc::ask((HOST, port), "unheard", None, &Output::default())
             .await
             .unwrap()
             .0,
-        Seen::Serving(false)
+        ProbeOutcome::Serving(false)
     );
     let output = Output::default();
     let message = grpc::ask((HOST, port), "closed", None, &output).await.unwrap_err();
@@ -185,7 +185,10 @@ async fn a_question_that_nobody_answers_ends_with_its_time_and_its_connection_wi
     });
     let limit = Duration::from_millis(50);
     let (seen, message) = within(limit, grpc::ask((HOST, port), "", None, &Output::default())).await;
-    assert_eq!((seen, message.as_str()), (Seen::Nothing, "no answer within 50 ms"));
+    assert_eq!(
+        (seen, message.as_str()),
+        (ProbeOutcome::Nothing, "no answer within 50 ms")
+    );
     tokio::time::timeout(Duration::from_secs(20), left)
         .await
         .unwrap()
@@ -201,7 +204,7 @@ async fn a_pause_of_the_agent_does_not_fail_a_check() {
         std::thread::sleep(2 * limit);
         tokio::time::sleep(Duration::from_millis(1)).await;
         tokio::task::yield_now().await;
-        let _ = answer.send(Ok((Seen::Connected(true), String::new())));
+        let _ = answer.send(Ok((ProbeOutcome::Connected(true), String::new())));
     });
-    assert_eq!(seen.0, Seen::Connected(true));
+    assert_eq!(seen.0, ProbeOutcome::Connected(true));
 }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use proffer_agent::core::LaunchOrder;
+use proffer_agent::core::LaunchRequest;
 use proffer_agent::spec::{ContainerId, Exit, Recovered};
 use proffer_proto::v1::{FrameworkId, TaskId};
 
@@ -19,7 +19,7 @@ pub(super) struct Containers {
 
 #[derive(Debug)]
 pub(super) struct Container {
-    pub(super) order: Box<LaunchOrder>,
+    pub(super) order: Box<LaunchRequest>,
     phase: Phase,
     /// True if the agent is notified when it exits.
     is_watched: bool,
@@ -66,7 +66,7 @@ impl Container {
 }
 
 impl Containers {
-    pub(super) fn prepare(&mut self, order: Box<LaunchOrder>) {
+    pub(super) fn prepare(&mut self, order: Box<LaunchRequest>) {
         let container = Container {
             phase: Phase::Preparing {
                 is_prepared: false,

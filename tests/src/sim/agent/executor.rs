@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use proffer_agent::core::{ExecutorCall, LaunchOrder, Start};
+use proffer_agent::core::{ExecutorCall, LaunchRequest, Start};
 use proffer_agent::spec::ContainerId;
 use proffer_proto::v1::executor::{Call, Event, call, event};
 use proffer_proto::v1::{ExecutorId, FrameworkId, TaskId, TaskInfo, TaskState, TaskStatus};
@@ -30,7 +30,7 @@ pub(super) struct Executor {
 
 impl Executor {
     /// Creates the executor of this launch, if it has one.
-    pub(super) fn of(order: &LaunchOrder, rng: &mut Rng) -> Option<Self> {
+    pub(super) fn of(order: &LaunchRequest, rng: &mut Rng) -> Option<Self> {
         let executor = order.executor.as_ref()?;
         let Start::Executor(token) = &executor.start else {
             return None;

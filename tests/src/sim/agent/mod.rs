@@ -9,7 +9,7 @@ use std::time::Duration;
 
 pub(crate) use proffer_agent::core::Input as AgentInput;
 use proffer_agent::core::{
-    Core, Effect, FailureKind, Ids, LaidOut, LaunchFailure, LaunchOrder, Settings, Timeouts, Timestamp,
+    Core, Effect, FailureKind, IdGenerator, LaunchFailure, LaunchRequest, Settings, Timeouts, Timestamp, VolumesApplied,
 };
 use proffer_agent::spec::{ContainerId, Exit};
 use proffer_agent::storage::checkpoint::Need;
@@ -82,7 +82,7 @@ pub(crate) enum ProcessEvent {
     Launched(ContainerId),
     NotLaunched(ContainerId),
     Exited(ContainerId),
-    LayOut(Volumes),
+    ApplyVolumes(Volumes),
 }
 
 /// An agent and its machine.
@@ -140,7 +140,7 @@ impl Counter {
     }
 }
 
-impl Ids for Counter {
+impl IdGenerator for Counter {
     fn update(&mut self) -> [u8; 16] {
         self.made += 1;
         let process = (self.agent as u64) << 32 | self.incarnation;
@@ -348,20 +348,20 @@ impl Agent {
                 Some(exit) => AgentInput::Exited(container, exit),
                 None => return,
             },
-            ProcessEvent::LayOut(wanted) => AgentInput::LaidOut(self.lay_out(wanted, actions)),
+            ProcessEvent::ApplyVolumes(wanted) => AgentInput::VolumesApplied(self.lay_out(wanted, actions)),
         };
         self.step(now, input, rng, actions);
     }
 
     /// Creates and removes volume data.
-    fn lay_out(&mut self, wanted: Volumes, actions: &mut Vec<AgentAction>) -> LaidOut {
+    fn lay_out(&mut self, wanted: Volumes, actions: &mut Vec<AgentAction>) -> VolumesApplied {
         self.volumes.extend(wanted.volumes.iter().map(place));
         for going in &wanted.going {
             if self.volumes.remove(&place(going)) {
                 actions.push(AgentAction::Removed(going.id.clone()));
             }
         }
-        LaidOut {
+        VolumesApplied {
             gone: wanted.going.clone(),
             failures: Vec::new(),
             wanted,
@@ -492,23 +492,23 @@ impl Agent {
                     let ends = AgentEvent::Ends(container, containers::signalled(true));
                     actions.push(AgentAction::After(rng.range(0, 20), ends));
                 }
-                Effect::Abandon(container) => {
+                Effect::CancelLaunch(container) => {
                     if rng.one_in(2) {
                         self.soon(0, ProcessEvent::NotLaunched(container), actions);
                     }
                 }
                 Effect::Release(container) => self.containers.release(&container),
-                Effect::LayOut(wanted) => {
+                Effect::ApplyVolumes(wanted) => {
                     let Some(process) = &mut self.process else { return };
                     process.laid_out_at = process.laid_out_at.max(now) + rng.range(0, 10);
                     let delay = process.laid_out_at - now;
-                    self.soon(delay, ProcessEvent::LayOut(wanted), actions);
+                    self.soon(delay, ProcessEvent::ApplyVolumes(wanted), actions);
                 }
                 Effect::Checkpoint(_) | Effect::Write(_) | Effect::Note(_) | Effect::Launch(_) => {
                     unreachable!("taken out of the step before")
                 }
                 Effect::Check(_) => unreachable!("no task has checks"),
-                Effect::Tell(stream, event) => {
+                Effect::SendToExecutor(stream, event) => {
                     if let Some(executor) = self.executor_at(stream) {
                         executor.unread.push(*event);
                     }
@@ -518,7 +518,7 @@ impl Agent {
                         executor.lose_stream();
                     }
                 }
-                Effect::Answer(_, answer) => {
+                Effect::Respond(_, answer) => {
                     assert_eq!(answer, Ok(()), "an executor that keeps to the protocol is refused")
                 }
                 Effect::Resize(_) | Effect::ReleasePod(_) => {}
@@ -544,7 +544,7 @@ impl Agent {
     }
 
     /// The program of a container has started.
-    fn started(&mut self, order: &LaunchOrder, rng: &mut Rng, actions: &mut Vec<AgentAction>) {
+    fn started(&mut self, order: &LaunchRequest, rng: &mut Rng, actions: &mut Vec<AgentAction>) {
         let launched = ProcessEvent::Launched(order.container.clone());
         self.soon(rng.range(0, 3), launched, actions);
         if let Some(executor) = Executor::of(order, rng) {
@@ -599,7 +599,7 @@ impl Agent {
 fn prepare(
     containers: &mut Containers,
     incarnation: u64,
-    order: Box<LaunchOrder>,
+    order: Box<LaunchRequest>,
     rng: &mut Rng,
     actions: &mut Vec<AgentAction>,
 ) {

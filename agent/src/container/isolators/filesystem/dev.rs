@@ -1,6 +1,7 @@
-//! A `/dev` of the container's own: the harmless devices, and its own terminals, shared memory and message queues.
+//! The container's `/dev`: the standard devices, and private terminals, shared memory and message queues.
 //!
-//! A container of an image, of root, or with devices gets a tmpfs of its own, in which its root can create files such as `/dev/log`.
+//! A container with an image, with devices, or running as root gets its own tmpfs, in which root can create files such
+//! as `/dev/log`.
 //!
 //! Other containers cannot write to `/dev` anyway. They get a read-only copy of one detached mount, which costs two system calls
 //! instead of fifteen and a file system. Before Linux 6.15, which cannot copy a detached mount, they get their own tmpfs too.
@@ -46,11 +47,11 @@ const SIZE: &CStr = c"64k";
 /// The group `tty`.
 const TTY_GID: u32 = 5;
 
-/// What goes into the plans.
+/// Builds the launch plan steps for `/dev`.
 #[derive(Debug)]
 pub(super) struct Dev {
     shared: Option<OwnedFd>,
-    /// Whether the kernel has POSIX message queues.
+    /// True if the kernel has POSIX message queues.
     mqueue: bool,
 }
 
@@ -58,7 +59,7 @@ impl Dev {
     pub(super) fn new() -> Self {
         let kinds = std::fs::read_to_string("/proc/filesystems").unwrap_or_default();
         let shared = share().inspect_err(|error| {
-            tracing::info!(%error, "the kernel copies no mount that is mounted nowhere: a launch takes 0.2 ms more");
+            tracing::info!(%error, "the kernel cannot clone a detached mount: a launch takes 0.2 ms longer");
         });
         Dev {
             shared: shared.ok(),
@@ -66,12 +67,12 @@ impl Dev {
         }
     }
 
-    /// The mount that the launcher is started with.
+    /// Returns the shared `/dev` mount, which the starter inherits.
     pub(super) fn shared(&self) -> Option<BorrowedFd<'_>> {
         self.shared.as_ref().map(AsFd::as_fd)
     }
 
-    /// Adds the steps. `devices` are the container's own.
+    /// Adds the steps. `devices` are those assigned to the container.
     pub(super) fn prepare(&self, container: &ContainerSpec, steps: &mut Steps, devices: &[DeviceNode]) {
         let on_host = |id: u32| container.ids().and_then(|ids| ids.host(id)).unwrap_or(id);
         let options = |text: String| CString::new(text).expect("numbers contain no NUL");
@@ -95,7 +96,7 @@ impl Dev {
     }
 }
 
-/// The steps that make what is otherwise shared.
+/// Adds the steps that build a private `/dev`.
 fn make(steps: &mut Steps, options: &CStr) {
     steps.push(&mount(c"tmpfs", c"/dev", NO_SUID | NO_EXEC, options));
     for (path, major, minor) in DEVICES {
@@ -114,7 +115,7 @@ fn make(steps: &mut Steps, options: &CStr) {
     }
 }
 
-/// With the directories that it lies in.
+/// Adds the steps for a device node and its parent directories.
 fn make_device(steps: &mut Steps, device: &DeviceNode) {
     let path = Path::new(OsStr::from_bytes(device.path.to_bytes()));
     let mut directories: Vec<_> = path
@@ -144,7 +145,7 @@ fn make_device(steps: &mut Steps, device: &DeviceNode) {
     });
 }
 
-/// Makes the file system that all containers share, where the kernel can.
+/// Creates the shared `/dev` as a detached mount. Fails if the kernel cannot clone it.
 fn share() -> Result<OwnedFd, Errno> {
     let context = fsopen("tmpfs", FsOpenFlags::FSOPEN_CLOEXEC)?;
     fsconfig_set_string(&context, "mode", "755")?;
@@ -161,7 +162,7 @@ fn share() -> Result<OwnedFd, Errno> {
             mode,
             makedev(major, minor),
         )?;
-        // Past the umask.
+        // Overrides the umask.
         chmodat(&root, name(path), mode, AtFlags::empty())?;
     }
     for (text, path) in LINKS {
@@ -171,13 +172,13 @@ fn share() -> Result<OwnedFd, Errno> {
         mkdirat(&root, name(path), Mode::from_raw_mode(0o755))?;
         chmodat(&root, name(path), Mode::from_raw_mode(0o755), AtFlags::empty())?;
     }
-    // As each child will.
+    // Probes the clone that every launch will make.
     let flags = OpenTreeFlags::OPEN_TREE_CLONE | OpenTreeFlags::OPEN_TREE_CLOEXEC | OpenTreeFlags::AT_EMPTY_PATH;
     open_tree(&root, "", flags)?;
     Ok(root)
 }
 
-/// Below `/dev`.
+/// Strips the `/dev/` prefix.
 fn name(path: &CStr) -> &[u8] {
     path.to_bytes().strip_prefix(b"/dev/").unwrap_or(path.to_bytes())
 }

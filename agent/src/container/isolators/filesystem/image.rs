@@ -1,7 +1,8 @@
-//! The files of an image in place of the host's: an overlay with a writable layer in the sandbox becomes the root.
+//! The root file system of a container with an image: an overlay of the image's layers and a writable layer in the
+//! sandbox.
 //!
-//! What the container has of the host is taken in hand before, and attached after: `/sys` and the host's names read-only, and the
-//! sandbox. Paths are then resolved within the image, so none of its links leads out.
+//! `/sys`, the host's name resolution files (both read-only) and the sandbox are opened before the root changes and
+//! attached afterwards. Their mount points are resolved within the image, so its symlinks cannot escape.
 
 use std::ffi::CStr;
 use std::path::Path;
@@ -17,10 +18,10 @@ use crate::spec::{ContainerSpec, ImageRoot};
 const NO_MAGIC_LINKS: u64 = 0x02;
 const IN_ROOT: u64 = 0x10;
 
-/// Makes the writable layer, and adds the steps to stand on it.
+/// Creates the writable layer, and adds the steps that make the overlay the root.
 pub(super) fn change_root(container: &ContainerSpec, image: &ImageRoot, plan: &mut LaunchPlan) -> Result<(), Error> {
     image.make_upper(&container.sandbox).map_err(|source| Error::System {
-        attempted: "make the writable layer of the image".into(),
+        attempted: "create the writable layer of the image".into(),
         source,
     })?;
     let mut attached = vec![("sys", "sys", true)];
@@ -29,7 +30,7 @@ pub(super) fn change_root(container: &ContainerSpec, image: &ImageRoot, plan: &m
     let sandbox = container.sandbox.display().to_string();
     attached.push((&sandbox, &ImageRoot::SANDBOX[1..], false));
 
-    // The overlay covers the directory of its own parts: one more to make would cost a start time.
+    // The overlay is mounted over its own work directory, which saves creating a mount point.
     let root = container.sandbox.join(ImageRoot::OWN);
     let root = text("sandbox", root.as_os_str().as_encoded_bytes())?;
     for (slot, (from, _, _)) in (OWN_SLOT..).zip(&attached) {
@@ -55,17 +56,17 @@ pub(super) fn change_root(container: &ContainerSpec, image: &ImageRoot, plan: &m
     Ok(())
 }
 
-/// Adds the steps by which the container mounts the overlay itself.
+/// Adds the steps that mount the overlay.
 fn mount(container: &ContainerSpec, image: &ImageRoot, root: &CStr, plan: &mut LaunchPlan) -> Result<(), Error> {
     let own = |name: &str| escaped(&container.sandbox.join(ImageRoot::OWN).join(name));
-    // Nothing of it has to be on the disk when it is unmounted, as nobody mounts it again.
+    // `volatile` skips the sync at unmount; the overlay is never mounted again.
     let options = format!(
         "lowerdir={},upperdir={},workdir={},volatile",
         image.layers.join(":"),
         own("upper"),
         own("work")
     );
-    // The names of layers are short, and relative to it.
+    // Relative layer names keep the options short.
     let layers = text("image", image.directory.as_os_str().as_encoded_bytes())?;
     plan.mounts.push(&Step::WorkingDirectory(&layers));
     plan.mounts.push(&Step::Mount {
@@ -78,7 +79,7 @@ fn mount(container: &ContainerSpec, image: &ImageRoot, root: &CStr, plan: &mut L
     Ok(())
 }
 
-/// Commas divide options.
+/// Escapes commas, which separate mount options.
 fn escaped(path: &Path) -> String {
     path.display().to_string().replace('\\', "\\\\").replace(',', "\\,")
 }

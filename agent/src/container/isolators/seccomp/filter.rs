@@ -1,13 +1,13 @@
-//! Compiles a list of system calls into a filter for the kernel's classic BPF machine.
+//! The compiler from a list of system call rules to a classic BPF seccomp filter.
 //!
-//! A search tree by number: when a filter is installed the kernel tries it with every number there is, and remembers those that
-//! always pass, for which it then costs nothing. Linux, Documentation/userspace-api/seccomp_filter.rst.
+//! The filter is a binary search tree on the call number. On installation, the kernel runs it for every number and
+//! caches those that are always allowed, which then cost nothing. See Linux,
+//! Documentation/userspace-api/seccomp_filter.rst.
 
-/// What a system call is answered with where it does not simply pass.
+/// The filter's action for a system call.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Answer {
-    /// It passes.
-    Passes,
+pub(super) enum Action {
+    Allow,
     /// `EPERM`.
     Denied,
     /// `ENOSYS`.
@@ -16,7 +16,7 @@ pub(super) enum Answer {
     NoNamespaces,
     /// `EPERM` when its command, the second argument, would take files out of the sandbox's disk limit.
     Control,
-    /// `EPERM` unless its family, the first argument, is an ordinary one, and its protocol, the third, not SCTP.
+    /// `EPERM` for an unusual family (the first argument) or for SCTP (the third).
     Socket,
 }
 
@@ -26,7 +26,7 @@ const ARCHITECTURE: u32 = 0xc000_003e;
 const ARCHITECTURE: u32 = 0xc000_00b7;
 #[cfg(target_arch = "riscv64")]
 const ARCHITECTURE: u32 = 0xc000_00f3;
-/// From here on the numbers of x86-64 mean those of its 32-bit variant.
+/// On x86-64, numbers from here on belong to the x32 ABI.
 const NUMBERS_END: u32 = 0x4000_0000;
 
 /// Offsets in `struct seccomp_data`.
@@ -44,11 +44,12 @@ const RETURN: u16 = 0x06;
 const PASS: u32 = 0x7fff_0000;
 const FAIL: u32 = 0x0005_0000;
 
-/// All `CLONE_NEW*` but the one of time, which shares its bit with something else in `clone`.
+/// All `CLONE_NEW*` flags except `CLONE_NEWTIME`, whose bit has another meaning in `clone`.
 const NEW_NAMESPACES: u32 = 0x7e02_0000;
-/// `FS_IOC_FSSETXATTR` and `FS_IOC_SETFLAGS`, which change the project of a file or what inherits it; the creation of subvolumes of
-/// btrfs (`SNAP_CREATE`, `SUBVOL_CREATE` and their second versions), which have no limit. A file's owner may do all that.
-const LIMITS_LIFTED: [u32; 6] = [
+/// `ioctl`s with which a file's owner could escape the disk quota. `FS_IOC_FSSETXATTR` and `FS_IOC_SETFLAGS` change a
+/// file's project or its inheritance. `SNAP_CREATE`, `SUBVOL_CREATE` and their V2 forms create btrfs subvolumes, which
+/// have no limit.
+const QUOTA_ESCAPES: [u32; 6] = [
     0x401c_5820,
     0x4008_6602,
     0x5000_9401,
@@ -58,7 +59,7 @@ const LIMITS_LIFTED: [u32; 6] = [
 ];
 const UNIX: u32 = 1;
 const INTERNET: [u32; 2] = [2, 10];
-/// Netlink, and packets, for which a capability is asked.
+/// Netlink and packet sockets. The kernel requires a capability for the latter.
 const OTHERS: [u32; 2] = [16, 17];
 const SCTP: u32 = 132;
 
@@ -70,8 +71,8 @@ struct Instruction {
     value: u32,
 }
 
-/// The filter as the kernel reads it. The rules are sorted, each number is there once.
-pub(super) fn encode(rules: &[(u32, Answer)]) -> Vec<u8> {
+/// Encodes the filter for the kernel. The rules must be sorted and have distinct numbers.
+pub(super) fn encode(rules: &[(u32, Action)]) -> Vec<u8> {
     let bytes = |instruction: &Instruction| {
         let [code, value] = [
             instruction.code.to_le_bytes().to_vec(),
@@ -82,7 +83,7 @@ pub(super) fn encode(rules: &[(u32, Answer)]) -> Vec<u8> {
     program(rules).iter().flat_map(bytes).collect()
 }
 
-fn program(rules: &[(u32, Answer)]) -> Vec<Instruction> {
+fn program(rules: &[(u32, Action)]) -> Vec<Instruction> {
     let mut program = vec![
         plain(LOAD, ARCHITECTURE_AT),
         branch(IF_EQUAL, ARCHITECTURE, 1, 0),
@@ -93,30 +94,30 @@ fn program(rules: &[(u32, Answer)]) -> Vec<Instruction> {
     program
 }
 
-/// Where each answer begins, up to the next.
-fn intervals(rules: &[(u32, Answer)]) -> Vec<(u32, Answer)> {
-    let mut intervals = vec![(0, Answer::Passes)];
+/// Converts rules to intervals, each given by its first number.
+fn intervals(rules: &[(u32, Action)]) -> Vec<(u32, Action)> {
+    let mut intervals = vec![(0, Action::Allow)];
     for (number, answer) in rules {
-        let mut begin = |number: u32, answer: Answer| match intervals.last_mut() {
+        let mut begin = |number: u32, answer: Action| match intervals.last_mut() {
             Some(last) if last.0 == number => last.1 = answer,
-            Some(last) if last.1 == answer && answer == Answer::Denied => {}
+            Some(last) if last.1 == answer && answer == Action::Denied => {}
             _ => intervals.push((number, answer)),
         };
         begin(*number, *answer);
-        begin(number + 1, Answer::Passes);
+        begin(number + 1, Action::Allow);
     }
-    // Numbers in a row with the same answer are one interval.
-    let mut merged: Vec<(u32, Answer)> = Vec::new();
+    // Merges adjacent intervals with the same action.
+    let mut merged: Vec<(u32, Action)> = Vec::new();
     for (number, answer) in intervals {
         if merged.last().is_none_or(|last| last.1 != answer) {
             merged.push((number, answer));
         }
     }
-    merged.push((NUMBERS_END, Answer::Denied));
+    merged.push((NUMBERS_END, Action::Denied));
     merged
 }
 
-fn tree(intervals: &[(u32, Answer)]) -> Vec<Instruction> {
+fn tree(intervals: &[(u32, Action)]) -> Vec<Instruction> {
     let [first, rest @ ..] = intervals else {
         return Vec::new();
     };
@@ -135,22 +136,22 @@ fn tree(intervals: &[(u32, Answer)]) -> Vec<Instruction> {
     program
 }
 
-fn leaf(answer: Answer) -> Vec<Instruction> {
+fn leaf(answer: Action) -> Vec<Instruction> {
     let (pass, deny) = (plain(RETURN, PASS), fail(libc::EPERM));
     match answer {
-        Answer::Passes => vec![pass],
-        Answer::Denied => vec![deny],
-        Answer::Missing => vec![fail(libc::ENOSYS)],
-        Answer::NoNamespaces => vec![argument(0), branch(IF_ANY_BIT, NEW_NAMESPACES, 1, 0), pass, deny],
-        Answer::Control => {
+        Action::Allow => vec![pass],
+        Action::Denied => vec![deny],
+        Action::Missing => vec![fail(libc::ENOSYS)],
+        Action::NoNamespaces => vec![argument(0), branch(IF_ANY_BIT, NEW_NAMESPACES, 1, 0), pass, deny],
+        Action::Control => {
             let mut program = vec![argument(1)];
-            for (left, command) in (1..).zip(LIMITS_LIFTED.iter().rev()) {
+            for (left, command) in (1..).zip(QUOTA_ESCAPES.iter().rev()) {
                 program.insert(1, branch(IF_EQUAL, *command, left, 0));
             }
             program.extend([pass, deny]);
             program
         }
-        Answer::Socket => vec![
+        Action::Socket => vec![
             argument(0),
             branch(IF_EQUAL, UNIX, 7, 0),
             branch(IF_EQUAL, OTHERS[0], 6, 0),
@@ -165,7 +166,7 @@ fn leaf(answer: Answer) -> Vec<Instruction> {
     }
 }
 
-/// The lower half of an argument, which is all that these calls read.
+/// Loads the lower 32 bits of an argument, which is all that these calls use.
 fn argument(index: u32) -> Instruction {
     plain(LOAD, ARGUMENTS + 8 * index)
 }
@@ -232,9 +233,9 @@ mod tests {
         for number in 0..600 {
             let rule = rules.iter().find(|(own, _)| *own == number).map(|(_, answer)| *answer);
             let expected = match rule {
-                None | Some(Answer::Passes | Answer::NoNamespaces | Answer::Control) => PASS,
-                Some(Answer::Denied | Answer::Socket) => denied,
-                Some(Answer::Missing) => missing,
+                None | Some(Action::Allow | Action::NoNamespaces | Action::Control) => PASS,
+                Some(Action::Denied | Action::Socket) => denied,
+                Some(Action::Missing) => missing,
             };
             assert_eq!(ask(number, [0; 3]), expected, "{number}");
         }
@@ -242,7 +243,7 @@ mod tests {
         assert_eq!(ask(libc::SYS_clone as u32, [0x003d_0f00, 0, 0]), PASS);
         let control = |command| ask(libc::SYS_ioctl as u32, [7, command, 0]);
         assert_eq!((control(0x5413), control(0x801c_581f)), (PASS, PASS));
-        assert!(LIMITS_LIFTED.iter().all(|command| control(*command) == denied));
+        assert!(QUOTA_ESCAPES.iter().all(|command| control(*command) == denied));
         let socket = |family, protocol| ask(libc::SYS_socket as u32, [family, 1, protocol]);
         for family in [1, 2, 10, 16, 17] {
             assert_eq!(socket(family, 0), PASS, "{family}");

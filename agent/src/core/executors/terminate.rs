@@ -1,18 +1,19 @@
-//! Ends executors, and the tasks that depend on them or on each other.
+//! Executor shutdown, and the termination of tasks that depend on an executor or a task group.
 
 use std::time::Duration;
 
 use proffer_proto::link::{ExecutorExited, ShutdownExecutor, agent_message};
 
-use super::super::task::{Ending, Given, Kill, Task};
-use super::super::updates::{self, News};
+use super::super::status_updates::{self, StatusDraft};
+use super::super::task::{Ending, Kill, SentToExecutor, Task};
 use super::super::{
-    Core, Effect, ExecutorName, Owner, Phase as TaskPhase, Session, TaskName, Timestamp, end as tasks, run, send,
+    Core, Effect, ExecutorName, Owner, Phase as TaskPhase, Session, TaskName, Timestamp, container_events, send,
+    terminate as tasks,
 };
 use super::{Member, Phase, call, task_name};
 use crate::storage::checkpoint::record::{Cause, ExecutorEnding, Fact};
 
-/// The framework shuts an executor down. That of a command task is the task.
+/// Handles a shutdown request from the framework. For a command task, it kills the task.
 pub(in crate::core) fn shutdown(
     core: &mut Core,
     now: Timestamp,
@@ -33,7 +34,7 @@ pub(in crate::core) fn shutdown(
     }
 }
 
-/// Shuts the executors of a framework down, or all.
+/// Shuts down the executors of one framework, or of all if `framework` is `None`.
 pub(in crate::core) fn shut_all_down(
     core: &mut Core,
     now: Timestamp,
@@ -48,7 +49,7 @@ pub(in crate::core) fn shut_all_down(
     }
 }
 
-/// Asks an executor to end, and sees to it that it does.
+/// Shuts an executor down gracefully, and by force after its grace period.
 fn shut_down(core: &mut Core, now: Timestamp, name: &ExecutorName, cause: Cause, effects: &mut Vec<Effect>) {
     let Some(executor) = core.executors.get_mut(name) else {
         return;
@@ -71,7 +72,7 @@ fn shut_down(core: &mut Core, now: Timestamp, name: &ExecutorName, cause: Cause,
         Phase::Launching { cancelled } => {
             cancelled.get_or_insert(cause);
             effects.push(checkpoint(name, cause, now));
-            effects.push(Effect::Abandon(executor.container.clone()));
+            effects.push(Effect::CancelLaunch(executor.container.clone()));
         }
         Phase::Recovering { ending } => {
             ending.get_or_insert(Ending {
@@ -98,7 +99,7 @@ fn shut_down(core: &mut Core, now: Timestamp, name: &ExecutorName, cause: Cause,
     core.set_executor_timer(name);
 }
 
-/// The executor holds more than its disk, or the tasks of a pod share more: nobody gets time to write more.
+/// Kills an executor, or a pod's tasks, for exceeding the disk limit. There is no grace period in which to write more.
 pub(in crate::core) fn disk_exceeded(core: &mut Core, now: Timestamp, name: &ExecutorName, effects: &mut Vec<Effect>) {
     let Some(executor) = core.executors.get_mut(name) else {
         return;
@@ -115,7 +116,7 @@ pub(in crate::core) fn disk_exceeded(core: &mut Core, now: Timestamp, name: &Exe
     }
 }
 
-/// Ends the container of an executor at once.
+/// Kills the executor's container immediately.
 fn destroy(core: &mut Core, now: Timestamp, name: &ExecutorName, pid: u32, cause: Cause, effects: &mut Vec<Effect>) {
     let Some(executor) = core.executors.get_mut(name) else {
         return;
@@ -131,7 +132,7 @@ fn destroy(core: &mut Core, now: Timestamp, name: &ExecutorName, pid: u32, cause
     core.set_executor_timer(name);
 }
 
-/// A deadline of the executor may have come.
+/// Handles the executor's kill and subscription deadlines, if they have passed.
 pub(in crate::core) fn expire(core: &mut Core, now: Timestamp, name: &ExecutorName, effects: &mut Vec<Effect>) {
     let Some(executor) = core.executors.get_mut(name) else {
         return;
@@ -168,12 +169,12 @@ pub(in crate::core) fn expire(core: &mut Core, now: Timestamp, name: &ExecutorNa
     core.set_executor_timer(name);
 }
 
-/// A task of an executor has ended, `well` or not.
+/// Handles the termination of an executor's task. `succeeded` is true if it succeeded.
 pub(in crate::core) fn task_ended(
     core: &mut Core,
     now: Timestamp,
     member: &Member,
-    well: bool,
+    succeeded: bool,
     effects: &mut Vec<Effect>,
 ) {
     let name = &member.executor;
@@ -186,25 +187,25 @@ pub(in crate::core) fn task_ended(
     let idle_from_the_start = idle && !executor.subscribed;
     if !pod {
         if idle_from_the_start {
-            // It was started for tasks that are gone before it had them.
+            // All its tasks were killed before it subscribed.
             shut_down(core, now, name, Cause::ExecutorShutDown, effects);
         } else {
             resize(core, name, effects);
         }
         return;
     }
-    if !well {
+    if !succeeded {
         end_group(core, now, member, Cause::GroupEnded, Duration::MAX, effects);
     }
     if idle {
         effects.push(Effect::ReleasePod(container));
         forget(core, name, effects);
-        say_exited(core, name, 0, effects);
-        tasks::leave_when_over(core, effects);
+        report_exit(core, name, 0, effects);
+        tasks::leave_if_idle(core, effects);
     }
 }
 
-/// Ends the other tasks of a group in a pod, within `longest`.
+/// Kills the other tasks of a group in a pod, with a grace period of at most `longest`.
 pub(in crate::core) fn end_group(
     core: &mut Core,
     now: Timestamp,
@@ -231,7 +232,8 @@ pub(in crate::core) fn end_group(
     }
 }
 
-/// Asks a custom executor to end a task; one that it was not given ends at once. What ends the executor ends the others.
+/// Asks a custom executor to kill a task. A task that was not sent yet terminates at once. Causes other than a kill or
+/// a drain terminate the executor itself.
 pub(in crate::core) fn end_task(
     core: &mut Core,
     now: Timestamp,
@@ -246,12 +248,12 @@ pub(in crate::core) fn end_task(
         .get(&member.executor)
         .and_then(|executor| executor.stream);
     let Some(task) = core.tasks.get_mut(name) else { return };
-    let TaskPhase::Entrusted { given, killed } = &mut task.phase else {
+    let TaskPhase::Delegated { given, killed } = &mut task.phase else {
         return;
     };
-    if *given == Given::No {
-        let news = run::cancelled_news(cause);
-        entrusted_over(core, now, name, news, effects);
+    if *given == SentToExecutor::No {
+        let draft = container_events::cancelled_status(cause);
+        finish_delegated_task(core, now, name, draft, effects);
         return resize(core, &member.executor, effects);
     }
     if !matches!(cause, Cause::Killed | Cause::Drained) {
@@ -262,21 +264,27 @@ pub(in crate::core) fn end_task(
     effects.extend(stream.map(|stream| call::kill(stream, &name.task, grace)));
 }
 
-/// Why an executor was asked to end a task, if it was.
+/// Returns the cause of a pending kill of a custom executor's task.
 pub(super) fn killed(task: &Task) -> Option<Cause> {
     match task.phase {
-        TaskPhase::Entrusted { killed, .. } => killed.map(|kill| kill.cause),
+        TaskPhase::Delegated { killed, .. } => killed.map(|kill| kill.cause),
         _ => None,
     }
 }
 
-/// Ends a task of a custom executor by the agent's word.
-pub(super) fn entrusted_over(core: &mut Core, now: Timestamp, name: &TaskName, news: News, effects: &mut Vec<Effect>) {
+/// Terminates a custom executor's task with a status that the agent generates.
+pub(super) fn finish_delegated_task(
+    core: &mut Core,
+    now: Timestamp,
+    name: &TaskName,
+    draft: StatusDraft,
+    effects: &mut Vec<Effect>,
+) {
     let member = Member::of(core, name);
     if let Some(task) = core.tasks.get_mut(name) {
         task.phase = TaskPhase::Ended;
     }
-    updates::push(core, now, name, news, effects);
+    status_updates::push(core, now, name, draft, effects);
     core.set_timer(name);
     if let Some(member) = member
         && let Some(executor) = core.executors.get_mut(&member.executor)
@@ -289,7 +297,7 @@ pub(super) fn entrusted_over(core: &mut Core, now: Timestamp, name: &TaskName, n
     }
 }
 
-/// Takes from a custom executor what the tasks had that are over.
+/// Shrinks a custom executor's container to its remaining tasks.
 pub(super) fn resize(core: &Core, name: &ExecutorName, effects: &mut Vec<Effect>) {
     let lives = core.executors.get(name).is_some_and(|executor| !executor.is_ending());
     if let Some(size) = core.size(name).filter(|_| lives) {
@@ -297,7 +305,7 @@ pub(super) fn resize(core: &Core, name: &ExecutorName, effects: &mut Vec<Effect>
     }
 }
 
-/// Removes an executor whose story is over.
+/// Removes a terminated executor.
 pub(super) fn forget(core: &mut Core, name: &ExecutorName, effects: &mut Vec<Effect>) {
     let Some(executor) = core.executors.remove(name) else {
         return;
@@ -312,8 +320,8 @@ pub(super) fn forget(core: &mut Core, name: &ExecutorName, effects: &mut Vec<Eff
     core.forget_framework(&name.framework);
 }
 
-/// Tells the master that an executor has ended: at once, or when it has heard that the executor was here.
-pub(super) fn say_exited(core: &mut Core, name: &ExecutorName, status: i32, effects: &mut Vec<Effect>) {
+/// Reports an executor's exit to the master. During registration, the report is deferred.
+pub(super) fn report_exit(core: &mut Core, name: &ExecutorName, status: i32, effects: &mut Vec<Effect>) {
     let exited = ExecutorExited {
         framework_id: name.framework.as_str().into(),
         executor_id: name.executor.as_str().into(),
@@ -321,7 +329,7 @@ pub(super) fn say_exited(core: &mut Core, name: &ExecutorName, status: i32, effe
     };
     match core.session {
         Session::Registered(session) => effects.push(send(session, agent_message::Body::ExecutorExited(exited))),
-        Session::Registering(_) => core.unsaid.push(exited),
+        Session::Registering(_) => core.unreported.push(exited),
         Session::None => {}
     }
 }

@@ -1,7 +1,7 @@
-//! The user namespace in which the users of images are: their root is nobody on the host.
+//! The user namespace of containers with images, whose root is an unprivileged user on the host.
 //!
-//! It is made once, when the first container needs it, and joined by each, which takes some microseconds. It lives for as long as this
-//! process holds it, or a container is in it.
+//! It is created when the first container needs it. Joining it takes microseconds. It exists while the agent holds it
+//! or a container is in it.
 
 use std::ffi::CString;
 use std::fs::File;
@@ -14,22 +14,22 @@ use parking_lot::Mutex;
 use proffer_images::Ids;
 use proffer_shim::plan::USERS_ARGUMENT;
 
-/// The namespaces by their numbers, of which an agent has one.
+/// A cache of user namespaces by ID range. An agent normally has one.
 #[derive(Debug)]
 pub(super) struct UserNamespaces {
-    launcher: PathBuf,
+    shim: PathBuf,
     made: Mutex<Vec<(Ids, OwnedFd)>>,
 }
 
 impl UserNamespaces {
-    pub(super) fn new(launcher: &Path) -> Self {
+    pub(super) fn new(shim: &Path) -> Self {
         UserNamespaces {
-            launcher: launcher.to_owned(),
+            shim: shim.to_owned(),
             made: Mutex::default(),
         }
     }
 
-    /// Where the launcher finds the namespace: among our open files.
+    /// Returns the path through which the shim opens the namespace: one of the agent's descriptors in `/proc`.
     pub(super) fn path(&self, ids: Ids) -> io::Result<CString> {
         let mut made = self.made.lock();
         let number = match made.iter().find(|(own, _)| *own == ids) {
@@ -45,7 +45,7 @@ impl UserNamespaces {
     }
 
     fn make(&self, ids: Ids) -> io::Result<File> {
-        let mut child = Command::new(&self.launcher)
+        let mut child = Command::new(&self.shim)
             .arg(USERS_ARGUMENT)
             .env_clear()
             .stdin(Stdio::piped())
@@ -53,7 +53,7 @@ impl UserNamespaces {
             .stderr(Stdio::null())
             .spawn()?;
         let made = map(&mut child, ids);
-        // Its end.
+        // EOF makes the child exit.
         drop(child.stdin.take());
         child.wait()?;
         made

@@ -1,15 +1,15 @@
-//! Follows the container of a custom executor: started or not, found again or not, and how it ended.
+//! Container events of a custom executor: launch, recovery and exit.
 
 use proffer_proto::v1;
 use proffer_proto::v1::task_status::Reason;
 
+use super::super::status_updates::StatusDraft;
 use super::super::task::Ending;
-use super::super::updates::News;
-use super::super::{Core, Effect, ExecutorName, LaunchFailure, Timestamp, recover, run};
-use super::{Phase, end, task_name};
+use super::super::{Core, Effect, ExecutorName, LaunchFailure, Timestamp, container_events, recover};
+use super::{Phase, task_name, terminate};
 use crate::spec::{Exit, Recovered};
 
-/// The executor runs, or could not be started.
+/// Handles the result of the executor's launch.
 pub(in crate::core) fn launched(
     core: &mut Core,
     now: Timestamp,
@@ -39,22 +39,22 @@ pub(in crate::core) fn launched(
             effects.push(Effect::Destroy(container));
         }
         (Err(failure), cancelled) => {
-            let mut news = match cancelled {
-                Some(cause) => run::cancelled_news(cause),
-                None => run::failure_news(failure),
+            let mut draft = match cancelled {
+                Some(cause) => container_events::cancelled_status(cause),
+                None => container_events::failure_status(failure),
             };
             if cancelled.is_none() {
-                news.message = news
+                draft.message = draft
                     .message
-                    .map(|message| format!("its executor could not be started: {message}"));
+                    .map(|message| format!("its executor failed to start: {message}"));
             }
-            over(core, now, name, -1, |_, _| news.clone(), effects);
+            finish(core, now, name, -1, |_, _| draft.clone(), effects);
         }
     }
     core.set_executor_timer(name);
 }
 
-/// What became of an executor of the previous agent process.
+/// Handles the recovered state of the executor's container.
 pub(in crate::core) fn found(
     core: &mut Core,
     now: Timestamp,
@@ -78,8 +78,8 @@ pub(in crate::core) fn found(
                 executor.phase = Phase::Ending(Ending { pid, ..ending });
                 effects.push(Effect::Terminate(executor.container.clone()));
             }
-            // The previous process may have ended before it did so.
-            end::resize(core, name, effects);
+            // The previous agent process may have stopped before it applied a resize.
+            terminate::resize(core, name, effects);
             core.set_executor_timer(name);
         }
         Recovered::Exited(exit) => {
@@ -88,7 +88,7 @@ pub(in crate::core) fn found(
             }
             exited(core, now, name, &exit, effects);
         }
-        Recovered::Unknown => over(
+        Recovered::Unknown => finish(
             core,
             now,
             name,
@@ -99,7 +99,7 @@ pub(in crate::core) fn found(
     }
 }
 
-/// The executor has ended, and with it whatever ran in its container.
+/// Handles the exit of the executor's container.
 pub(in crate::core) fn exited(
     core: &mut Core,
     now: Timestamp,
@@ -115,46 +115,46 @@ pub(in crate::core) fn exited(
         _ => None,
     };
     let status = exit.code.unwrap_or_else(|| -exit.signal.unwrap_or(1));
-    let news = |core: &Core, task: &super::TaskName| match cause.or_else(|| end::killed(core.tasks.get(task)?)) {
-        Some(cause) => run::ended_news(cause, exit),
-        None => exit_news(exit),
+    let draft = |core: &Core, task: &super::TaskName| match cause.or_else(|| terminate::killed(core.tasks.get(task)?)) {
+        Some(cause) => container_events::killed_status(cause, exit),
+        None => exit_status(exit),
     };
-    over(core, now, name, status, news, effects);
+    finish(core, now, name, status, draft, effects);
 }
 
-fn exit_news(exit: &Exit) -> News {
-    let of_task = run::exit_news(exit);
+fn exit_status(exit: &Exit) -> StatusDraft {
+    let of_task = container_events::exit_status(exit);
     if exit.oom.is_some() {
         return of_task;
     }
     let how = of_task.message.unwrap_or_else(|| "exited with code 0".into());
-    News::of(v1::TaskState::TaskFailed)
+    StatusDraft::of(v1::TaskState::TaskFailed)
         .by_agent(Reason::ExecutorTerminated)
-        .saying(format!("its executor {how}"))
+        .with_message(format!("its executor {how}"))
 }
 
-/// Ends the tasks that are left, and lets go of the container.
-fn over(
+/// Terminates the remaining tasks and releases the container.
+fn finish(
     core: &mut Core,
     now: Timestamp,
     name: &ExecutorName,
     status: i32,
-    news: impl Fn(&Core, &super::TaskName) -> News,
+    draft: impl Fn(&Core, &super::TaskName) -> StatusDraft,
     effects: &mut Vec<Effect>,
 ) {
     let Some(executor) = core.executors.get_mut(name) else {
         return;
     };
-    // It is over already: nothing need end it when its last task goes.
+    // Prevents a shutdown of the exited executor when its last task is removed.
     executor.subscribed = true;
     let (container, tasks) = (executor.container.clone(), executor.tasks.clone());
     for task in tasks {
         let task = task_name(name, &task);
-        let news = news(core, &task);
-        end::entrusted_over(core, now, &task, news, effects);
+        let draft = draft(core, &task);
+        terminate::finish_delegated_task(core, now, &task, draft, effects);
     }
     effects.push(Effect::Release(container));
-    end::forget(core, name, effects);
-    end::say_exited(core, name, status, effects);
-    super::super::end::leave_when_over(core, effects);
+    terminate::forget(core, name, effects);
+    terminate::report_exit(core, name, status, effects);
+    super::super::terminate::leave_if_idle(core, effects);
 }

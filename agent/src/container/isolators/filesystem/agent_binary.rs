@@ -1,6 +1,6 @@
-//! The agent's own program, which tasks find where the host has it even below `/tmp`.
+//! Keeps the agent's binary visible to tasks when it is under `/tmp`, which containers replace.
 //!
-//! Streaming workers and the examples run it, and whoever tries a cluster out may have built it anywhere.
+//! Streaming workers and the examples run this binary, and a trial build may be anywhere.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -16,20 +16,20 @@ use crate::storage::confined_path::Destination;
 const NO_LINKS: u64 = 0x04;
 const BENEATH: u64 = 0x08;
 
-/// Where the program lies below `/tmp`, if it does.
+/// Returns the binary's path relative to `/tmp`, if it is there.
 pub(super) fn below_tmp() -> Option<PathBuf> {
     let program = std::env::current_exe().ok()?;
     program.strip_prefix("/tmp").ok().map(Path::to_owned)
 }
 
-/// Mounts it in the container's `/tmp`, which the plan has mounted before.
+/// Mounts the binary into the container's `/tmp`, which an earlier step has mounted.
 pub(super) fn show(program: &Path, container: &ContainerSpec, plan: &mut LaunchPlan) -> Result<(), Error> {
-    // It may have been removed, or be just built anew.
+    // It may have been deleted, or be in the middle of a rebuild.
     if !Path::new("/tmp").join(program).is_file() {
         return Ok(());
     }
-    make_place(program, container).map_err(|source| Error::System {
-        attempted: format!("make a place for {} in the sandbox", program.display()),
+    create_mount_point(program, container).map_err(|source| Error::System {
+        attempted: format!("create a mount point for {} in the sandbox", program.display()),
         source,
     })?;
     let path = text("program", program.as_os_str().as_encoded_bytes())?;
@@ -51,7 +51,7 @@ pub(super) fn show(program: &Path, container: &ContainerSpec, plan: &mut LaunchP
     Ok(())
 }
 
-fn make_place(program: &Path, container: &ContainerSpec) -> io::Result<()> {
+fn create_mount_point(program: &Path, container: &ContainerSpec) -> io::Result<()> {
     let sandbox = Destination::open(&container.sandbox, &container.user)?;
     match sandbox.create(&Path::new(TMP_NAME).join(program)) {
         Err(error) if error.kind() != io::ErrorKind::AlreadyExists => Err(error),

@@ -1,4 +1,4 @@
-//! Delivers a task's states: in order, at least once, one in flight, until acknowledged.
+//! Reliable delivery of status updates: in order, at least once, one in flight per task, retried with backoff.
 
 use std::net::IpAddr;
 use std::time::Duration;
@@ -11,14 +11,14 @@ use super::{Core, Effect, Session, TaskName, Timestamp, send};
 use crate::storage::checkpoint::record::{Fact, Update};
 use crate::storage::checkpoint::state::remember;
 
-/// The label of a status that names the digest of the task's image.
+/// The status label that holds the digest of the task's image.
 const IMAGE_LABEL: &str = "image_digest";
 const RETRY_MIN: Duration = Duration::from_secs(10);
 const RETRY_MAX: Duration = Duration::from_secs(60);
 
-/// What is to be said about a task.
+/// The contents of a status update, before IDs and the timestamp are added.
 #[derive(Clone)]
-pub(super) struct News {
+pub(super) struct StatusDraft {
     pub(super) state: v1::TaskState,
     pub(super) source: v1::task_status::Source,
     pub(super) reason: Option<v1::task_status::Reason>,
@@ -26,12 +26,12 @@ pub(super) struct News {
     /// The output of a check.
     pub(super) data: Option<Vec<u8>>,
     pub(super) limitation: Option<v1::TaskResourceLimitation>,
-    /// How the program ended, as `waitpid` tells it.
+    /// The exit status, encoded as by `waitpid`.
     pub(super) exit_status: Option<i32>,
     pub(super) labels: Vec<v1::Label>,
 }
 
-impl News {
+impl StatusDraft {
     pub(super) fn of(state: v1::TaskState) -> Self {
         let source = v1::task_status::Source::Executor;
         Self {
@@ -52,13 +52,13 @@ impl News {
         self
     }
 
-    pub(super) fn saying(mut self, message: impl Into<String>) -> Self {
+    pub(super) fn with_message(mut self, message: impl Into<String>) -> Self {
         self.message = Some(message.into());
         self
     }
 
     /// Adds a label, if there is a value.
-    pub(super) fn labelled(mut self, key: &str, value: Option<impl ToString>) -> Self {
+    pub(super) fn with_label(mut self, key: &str, value: Option<impl ToString>) -> Self {
         self.labels.extend(value.map(|value| v1::Label {
             key: key.into(),
             value: Some(value.to_string()),
@@ -67,19 +67,19 @@ impl News {
     }
 }
 
-/// Appends an update to the task's queue. A terminal one of a task for which nobody waits forgets the task.
-pub(super) fn push(core: &mut Core, now: Timestamp, name: &TaskName, news: News, effects: &mut Vec<Effect>) {
-    if hush(core, now, name, news.state, effects) {
+/// Queues a status update. For a muted task the update is dropped, and a terminal one removes the task.
+pub(super) fn push(core: &mut Core, now: Timestamp, name: &TaskName, draft: StatusDraft, effects: &mut Vec<Effect>) {
+    if record_state(core, now, name, draft.state, effects) {
         return;
     }
     let Some(task) = core.tasks.get(name) else { return };
     let networks = core.networks_of(&task.container);
-    let mut status = status(task, name, news, now, core.ids.update(), networks);
+    let mut status = status(task, name, draft, now, core.ids.update(), networks);
     core.checks.describe(name, &mut status);
     push_status(core, now, name, status, effects);
 }
 
-/// Says that a task's container is gone, which does not depend on what is on disk.
+/// Reports that a task's resources are free. This need not wait for the journal.
 pub(super) fn freed(core: &Core, name: &TaskName, effects: &mut Vec<Effect>) {
     let Session::Registered(session) = core.session else {
         return;
@@ -95,8 +95,8 @@ pub(super) fn freed(core: &Core, name: &TaskName, effects: &mut Vec<Effect>) {
     effects.push(send(session, agent_message::Body::Freed(freed)));
 }
 
-/// Whether nobody waits for the task's updates; its end forgets it.
-pub(super) fn hush(
+/// Records the new state and returns true if the task is muted. A muted task is removed when it terminates.
+pub(super) fn record_state(
     core: &mut Core,
     now: Timestamp,
     name: &TaskName,
@@ -112,12 +112,12 @@ pub(super) fn hush(
         *core.ended.entry(state).or_default() += 1;
     }
     if muted && is_terminal(state) {
-        part(core, now, name, effects);
+        remove_muted(core, now, name, effects);
     }
     muted
 }
 
-/// Appends an update that is complete.
+/// Journals and queues a complete status.
 pub(super) fn push_status(
     core: &mut Core,
     now: Timestamp,
@@ -129,7 +129,7 @@ pub(super) fn push_status(
     let state = status.state();
     tracing::info!(
         framework_id = name.framework, task_id = name.task, container_id = %task.container,
-        state = state.as_str_name(), message = status.message.as_deref().map(redact::text), "task changed"
+        state = state.as_str_name(), message = status.message.as_deref().map(redact::text), "task state changed"
     );
     let update = Update {
         framework: name.framework.clone(),
@@ -141,7 +141,7 @@ pub(super) fn push_status(
         false => Effect::Write(record),
     });
     task.updates.push_back(status);
-    // A terminal state frees the task's resources at the master: it rides on the head that is in flight.
+    // A terminal state frees resources at the master, so resend the update in flight with it as `latest_state`.
     if task.updates.len() == 1 || is_terminal(state) {
         task.delivery = Delivery::default();
         send_head(core, now, name, effects);
@@ -149,41 +149,40 @@ pub(super) fn push_status(
     core.set_timer(name);
 }
 
-/// Parts with a muted task whose container is gone. A master that has the task in its books, because it sent the end of the
-/// framework or heard of the task in Register, is told so once, without waiting for an acknowledgement: until then it keeps
-/// the task's resources back. While it has not answered Register the task is kept for [`part_with_ended`].
-pub(super) fn part(core: &mut Core, now: Timestamp, name: &TaskName, effects: &mut Vec<Effect>) {
+/// Removes a muted task whose container is gone. A registered master still accounts for its resources, so it gets one
+/// update that needs no acknowledgement. During registration, the task is kept for [`remove_all_muted`].
+pub(super) fn remove_muted(core: &mut Core, now: Timestamp, name: &TaskName, effects: &mut Vec<Effect>) {
     let session = match core.session {
         Session::Registering(_) => return,
         Session::Registered(session) => Some(session),
         Session::None => None,
     };
     if let (Some(session), Some(task)) = (session, core.tasks.get(name)) {
-        let news = News::of(v1::TaskState::TaskKilled)
+        let draft = StatusDraft::of(v1::TaskState::TaskKilled)
             .by_agent(v1::task_status::Reason::FrameworkRemoved)
-            .saying("framework removed");
+            .with_message("framework removed");
         let networks = core.networks_of(&task.container);
         let update = StatusUpdate {
             framework_id: v1::FrameworkId {
                 value: name.framework.clone(),
             },
-            latest_state: news.state.into(),
-            status: status(task, name, news, now, core.ids.update(), networks),
+            latest_state: draft.state.into(),
+            status: status(task, name, draft, now, core.ids.update(), networks),
         };
         effects.push(send(session, agent_message::Body::StatusUpdate(update)));
     }
     core.forget(name, effects);
 }
 
-/// Parts with the muted tasks that ended while a master had not answered Register.
-pub(super) fn part_with_ended(core: &mut Core, now: Timestamp, effects: &mut Vec<Effect>) {
+/// Removes the muted tasks that terminated during registration.
+pub(super) fn remove_all_muted(core: &mut Core, now: Timestamp, effects: &mut Vec<Effect>) {
     let ended = core.tasks.iter().filter(|(_, task)| task.muted && !task.is_alive());
     for name in ended.map(|(name, _)| name.clone()).collect::<Vec<_>>() {
-        part(core, now, &name, effects);
+        remove_muted(core, now, &name, effects);
     }
 }
 
-/// The head of the queue was acknowledged: forget it, send the next, forget a task that is over.
+/// Handles an acknowledgement: sends the next update, or removes the task after its terminal update.
 pub(super) fn acknowledge(core: &mut Core, now: Timestamp, acknowledge: Acknowledge, effects: &mut Vec<Effect>) {
     let name = TaskName {
         framework: acknowledge.framework_id.value,
@@ -195,7 +194,7 @@ pub(super) fn acknowledge(core: &mut Core, now: Timestamp, acknowledge: Acknowle
         tracing::debug!(
             framework_id = name.framework,
             task_id = name.task,
-            "acknowledgement of another update"
+            "ignored an acknowledgement of an update that is not in flight"
         );
         return;
     }
@@ -214,7 +213,7 @@ pub(super) fn acknowledge(core: &mut Core, now: Timestamp, acknowledge: Acknowle
     core.set_timer(&name);
 }
 
-/// Sends the head again when it is due.
+/// Resends the update in flight if its retry is due.
 pub(super) fn retry(core: &mut Core, now: Timestamp, name: &TaskName, effects: &mut Vec<Effect>) {
     let due = |task: &super::Task| task.delivery.retry_at.is_some_and(|at| at <= now);
     if core.tasks.get(name).is_some_and(due) {
@@ -222,7 +221,7 @@ pub(super) fn retry(core: &mut Core, now: Timestamp, name: &TaskName, effects: &
     }
 }
 
-/// Sends every head: the agent has just registered.
+/// Sends every task's first pending update, after registration.
 pub(super) fn send_all(core: &mut Core, now: Timestamp, effects: &mut Vec<Effect>) {
     let names: Vec<TaskName> = core.tasks.keys().cloned().collect();
     for name in names {
@@ -260,34 +259,33 @@ fn send_head(core: &mut Core, now: Timestamp, name: &TaskName, effects: &mut Vec
 fn status(
     task: &super::Task,
     name: &TaskName,
-    news: News,
+    draft: StatusDraft,
     now: Timestamp,
     id: [u8; 16],
     networks: Vec<v1::NetworkInfo>,
 ) -> v1::TaskStatus {
-    let news = news.labelled(IMAGE_LABEL, task.image.as_ref());
+    let draft = draft.with_label(IMAGE_LABEL, task.image.as_ref());
     v1::TaskStatus {
         task_id: task.info.task_id.clone(),
-        state: news.state.into(),
-        message: news.message.as_deref().map(redact::text),
-        data: news.data,
+        state: draft.state.into(),
+        message: draft.message.as_deref().map(redact::text),
+        data: draft.data,
         agent_id: Some(task.info.agent_id.clone()),
         timestamp: Some(now.seconds()),
         executor_id: Some(v1::ExecutorId {
             value: task.executor.clone().unwrap_or_else(|| name.task.clone()),
         }),
-        source: Some(news.source.into()),
-        reason: news.reason.map(Into::into),
+        source: Some(draft.source.into()),
+        reason: draft.reason.map(Into::into),
         uuid: Some(id.to_vec()),
         container_status: Some(container_status(networks, task)),
-        limitation: news.limitation,
-        exit_status: news.exit_status,
-        labels: (!news.labels.is_empty()).then_some(v1::Labels { labels: news.labels }),
+        limitation: draft.limitation,
+        exit_status: draft.exit_status,
+        labels: (!draft.labels.is_empty()).then_some(v1::Labels { labels: draft.labels }),
         ..v1::TaskStatus::default()
     }
 }
 
-/// What is known of a task's container, which is in these networks.
 pub(super) fn container_status(networks: Vec<v1::NetworkInfo>, task: &super::Task) -> v1::ContainerStatus {
     v1::ContainerStatus {
         network_infos: networks,
@@ -297,7 +295,7 @@ pub(super) fn container_status(networks: Vec<v1::NetworkInfo>, task: &super::Tas
     }
 }
 
-/// The network of a host with this address.
+/// Returns the `NetworkInfo` of the host network.
 pub(super) fn host_network(address: IpAddr) -> v1::NetworkInfo {
     let address = v1::network_info::IpAddress {
         ip_address: Some(address.to_string()),

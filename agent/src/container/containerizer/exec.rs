@@ -1,7 +1,8 @@
-//! Runs one more program in a container that runs.
+//! Exec: runs an additional program in a running container.
 //!
-//! It joins the container's cgroups and namespaces and gives the same privileges up. A cgroup of its own below the container's, in
-//! the unified tree where there is one, holds what it starts. There is no record of it: with the agent's process it ends.
+//! The program joins the container's cgroups and namespaces and drops the same privileges. Its descendants are tracked
+//! in a child cgroup of the container's, if the unified hierarchy exists. It is not checkpointed and terminates with
+//! the agent.
 
 use std::ffi::CString;
 use std::fs::File;
@@ -18,33 +19,34 @@ use rustix::pty::OpenptFlags;
 use tokio::sync::watch;
 
 use super::container::{self, Container};
-use super::starter::{hear, wait_for_supervisor};
+use super::starter::{read_report, wait_for_supervisor};
 use super::{Inner, LaunchError, launch};
 use crate::container::isolators::LaunchPlan;
 use crate::spec::{ContainerId, ContainerSpec, Exit, WindowSize};
 
-/// `CLONE_NEW*` (clone(2)) of mounts, cgroups, host name, IPC and network; its supervisor is in the pid namespace.
+/// The `CLONE_NEW*` flags (clone(2)) for mounts, cgroups, UTS, IPC and network. The supervisor is already in the pid
+/// namespace.
 const NAMESPACES: u64 = 0x0002_0000 | 0x0200_0000 | 0x0400_0000 | 0x0800_0000 | 0x4000_0000;
 /// The device number of `/dev/ptmx`.
 const PTMX: (u32, u32) = (5, 2);
 
-/// What the program's standard streams are.
+/// The standard streams of an exec'd program.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Streams {
-    /// A pipe each.
+    /// One pipe per stream.
     Pipes,
-    /// One terminal of the container's, of this size.
+    /// A terminal of this size, from the container's `/dev/pts`.
     Terminal(WindowSize),
 }
 
-/// A program that entered a container. Dropping it ends it with all that it started.
+/// An exec'd program. Dropping it kills the program and its descendants.
 #[derive(Debug)]
-pub struct EnteredProgram {
-    /// Our ends of its streams; whoever takes one out closes it by dropping it.
+pub struct ExecProcess {
+    /// Standard input. Take a stream and drop it to close it.
     pub input: Option<OwnedFd>,
     /// Standard output, or both output streams of a terminal.
     pub output: Option<OwnedFd>,
-    /// Standard error; none with a terminal.
+    /// Standard error; `None` with a terminal.
     pub errors: Option<OwnedFd>,
     terminal: Option<OwnedFd>,
     supervisor: Arc<OwnedFd>,
@@ -53,8 +55,8 @@ pub struct EnteredProgram {
     end: watch::Receiver<Option<Exit>>,
 }
 
-impl EnteredProgram {
-    /// Waits until it has ended with all that it started.
+impl ExecProcess {
+    /// Waits until the program and its descendants have exited.
     pub async fn wait(&self) -> Exit {
         let mut end = self.end.clone();
         match end.wait_for(Option::is_some).await {
@@ -66,7 +68,7 @@ impl EnteredProgram {
         }
     }
 
-    /// Sends a signal to the program's process group; SIGKILL to all that it started. One that has ended is not an error.
+    /// Signals the program's process group. `SIGKILL` reaches all descendants. Succeeds if the program has exited.
     pub fn signal(&self, signal: i32) -> io::Result<()> {
         if signal == Signal::KILL.as_raw() {
             terminate(&self.supervisor);
@@ -76,7 +78,7 @@ impl EnteredProgram {
             return Ok(());
         };
         if signal == libc::SIGTERM {
-            container::announce(&self.supervisor);
+            container::allow_group_exit(&self.supervisor);
         }
         match proffer_shim::pidfd::signal_group(main.as_fd(), self.main_pid, signal) {
             Err(error) if error.raw_os_error() == Some(rustix::io::Errno::SRCH.raw_os_error()) => Ok(()),
@@ -84,7 +86,7 @@ impl EnteredProgram {
         }
     }
 
-    /// Tells the program that its terminal has another size; nothing without a terminal.
+    /// Resizes the terminal, if there is one.
     pub fn resize(&self, size: WindowSize) -> io::Result<()> {
         match &self.terminal {
             Some(terminal) => resize(terminal, size),
@@ -93,7 +95,7 @@ impl EnteredProgram {
     }
 }
 
-impl Drop for EnteredProgram {
+impl Drop for ExecProcess {
     fn drop(&mut self) {
         if self.end.borrow().is_none() {
             terminate(&self.supervisor);
@@ -101,18 +103,18 @@ impl Drop for EnteredProgram {
     }
 }
 
-/// Waits for the end of a program.
-pub(super) struct End {
-    says: File,
+/// Waits for the exit of an exec'd program.
+pub(super) struct ExitWatcher {
+    reports: File,
     supervisor: Arc<OwnedFd>,
     cgroup: Option<ContainerId>,
-    told: watch::Sender<Option<Exit>>,
+    exit_sender: watch::Sender<Option<Exit>>,
 }
 
-impl End {
-    /// Tells of the end, and removes what is left.
+impl ExitWatcher {
+    /// Waits for the exit, removes the cgroup, and publishes the result.
     pub(super) async fn follow(self, inner: Weak<Inner>) {
-        let exit = container::hear_exit(&self.says).await.ok().flatten();
+        let exit = container::read_exit(&self.reports).await.ok().flatten();
         let exit = exit.map_or_else(
             || Exit {
                 lost: true,
@@ -124,28 +126,28 @@ impl End {
         container::reap(&self.supervisor);
         if let Some(cgroup) = self.cgroup {
             let removed = tokio::task::spawn_blocking(move || {
-                // The containerizer that comes after this one removes it with the container's.
+                // The next containerizer removes it with the container's cgroup.
                 let Some(inner) = inner.upgrade() else { return Ok(()) };
-                // A supervisor that was killed leaves what it watched.
+                // A killed supervisor leaves its processes behind.
                 inner.kill_left_over(&cgroup)?;
                 remove_cgroup(&inner, &cgroup)
             });
             if let Ok(Err(error)) = removed.await {
-                tracing::warn!(%error, "the cgroup of a program in a container cannot be removed");
+                tracing::warn!(%error, "failed to remove the cgroup of an exec'd program");
             }
         }
-        let _ = self.told.send(Some(exit));
+        let _ = self.exit_sender.send(Some(exit));
     }
 }
 
-/// Runs the program of the specification in the container of that id.
+/// Runs the spec's program in the running container with the spec's ID.
 pub(super) fn enter(
     inner: &Inner,
     spec: &ContainerSpec,
     streams: Streams,
-) -> Result<(EnteredProgram, End), LaunchError> {
-    launch::check(spec).map_err(|(field, reason)| launch::refused(spec, field, reason))?;
-    let gone = || launch::refused(spec, "container_id", "the container does not run".into());
+) -> Result<(ExecProcess, ExitWatcher), LaunchError> {
+    launch::check(spec).map_err(|(field, reason)| launch::rejected(spec, field, reason))?;
+    let gone = || launch::rejected(spec, "container_id", "the container is not running".into());
     let target = inner.container(&spec.id).map_err(|_| gone())?;
     if target.exit.initialized() || target.task().is_none() {
         return Err(gone());
@@ -161,12 +163,12 @@ pub(super) fn enter(
         .map_err(|error| launch::isolation_error(spec, "cgroups", crate::container::isolators::Error::from(error)))?;
     let entered = order(inner, spec, &target, &launch_plan, ends, cgroup.as_ref());
     match entered {
-        Ok((program, says, told)) => {
-            let end = End {
-                says,
+        Ok((program, reports, exit_sender)) => {
+            let end = ExitWatcher {
+                reports,
                 supervisor: Arc::clone(&program.supervisor),
                 cgroup,
-                told,
+                exit_sender,
             };
             Ok((program, end))
         }
@@ -180,29 +182,29 @@ pub(super) fn enter(
     }
 }
 
-type Ordered = (EnteredProgram, File, watch::Sender<Option<Exit>>);
+type Ordered = (ExecProcess, File, watch::Sender<Option<Exit>>);
 
 fn order(
     inner: &Inner,
     spec: &ContainerSpec,
     target: &Container,
     launch_plan: &LaunchPlan,
-    ends: Ends,
+    ends: StreamPairs,
     cgroup: Option<&ContainerId>,
 ) -> Result<Ordered, LaunchError> {
     let failed = |stage: &'static str| move |error: io::Error| launch::failed(spec, stage, &error);
     let plan = encode(inner, spec, launch_plan, ends.ours.terminal.is_some(), cgroup);
-    let bytes = plan.map_err(failed("write the plan"))?;
-    let plan = launch::write_plan(&bytes).map_err(failed("write the plan"))?;
+    let bytes = plan.map_err(failed("write the launch plan"))?;
+    let plan = launch::write_plan(&bytes).map_err(failed("write the launch plan"))?;
     let main = target.task().ok_or_else(|| io::Error::from(io::ErrorKind::NotFound));
     let main = main.map_err(failed("find the container"))?;
     let theirs = ends.theirs.each_ref().map(AsFd::as_fd);
-    let mut says = inner
+    let mut reports = inner
         .starter
-        .order_entry(&plan, main, theirs)
-        .map_err(failed("order the launcher"))?;
+        .request_exec(&plan, main, theirs)
+        .map_err(failed("send the request to the starter"))?;
     drop(ends.theirs);
-    let report = hear_twice(&mut says).map_err(failed("hear the launcher's report"))?;
+    let report = read_both_reports(&mut reports).map_err(failed("read the supervisor's report"))?;
     if report.errno != 0 {
         wait_for_supervisor(&report);
         let error = io::Error::from_raw_os_error(report.errno);
@@ -213,10 +215,10 @@ fn order(
         };
         return Err(launch::failed(spec, &stage, &error));
     }
-    let held = hold(report.shim, report.task).map_err(failed("hold the supervisor"))?;
+    let held = hold(report.shim, report.task).map_err(failed("open a pidfd of the supervisor"))?;
     let (supervisor, main) = held;
-    let (told, end) = watch::channel(None);
-    let program = EnteredProgram {
+    let (exit_sender, end) = watch::channel(None);
+    let program = ExecProcess {
         input: ends.ours.input,
         output: ends.ours.output,
         errors: ends.ours.errors,
@@ -226,25 +228,26 @@ fn order(
         main_pid: report.task.pid,
         end,
     };
-    Ok((program, says, told))
+    Ok((program, reports, exit_sender))
 }
 
-/// First it is said who the supervisor is, then how far it came. One that says nothing has ended with the container.
-fn hear_twice(says: &mut File) -> io::Result<Report> {
-    let made = hear(says)?;
+/// Reads two reports: the supervisor's identity, then its result. EOF after the first means that the container has
+/// exited.
+fn read_both_reports(reports: &mut File) -> io::Result<Report> {
+    let made = read_report(reports)?;
     if made.stage != Stage::Supervisor || made.errno != 0 {
         return Ok(made);
     }
-    match hear(says) {
+    match read_report(reports) {
         Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => {
             wait_for_supervisor(&made);
-            Err(io::Error::new(error.kind(), "the container ended meanwhile"))
+            Err(io::Error::new(error.kind(), "the container exited in the meantime"))
         }
         report => report,
     }
 }
 
-/// The supervisor is our child, which keeps its pid until we reap it; the program may have ended.
+/// Opens both pidfds. The supervisor is our unreaped child, so its pid is stable; the program may have exited.
 fn hold(supervisor: Process, main: Process) -> io::Result<(OwnedFd, Option<OwnedFd>)> {
     let supervisor = container::open(supervisor)?.ok_or(io::ErrorKind::NotFound)?;
     Ok((supervisor, container::hold(main)?))
@@ -288,7 +291,7 @@ fn encode(
     launch::encode_plan(&settings, spec, &steps)
 }
 
-/// Below the container's, so that all of the container's limits hold for it.
+/// Creates a child of the container's cgroup, so that the container's limits apply.
 fn create_cgroup(
     inner: &Inner,
     container: &ContainerId,
@@ -309,31 +312,31 @@ fn remove_cgroup(inner: &Inner, cgroup: &ContainerId) -> Result<(), super::Error
 }
 
 /// Both ends of the standard streams.
-struct Ends {
-    ours: Ours,
+struct StreamPairs {
+    ours: AgentStreams,
     theirs: [OwnedFd; 3],
 }
 
-struct Ours {
+struct AgentStreams {
     input: Option<OwnedFd>,
     output: Option<OwnedFd>,
     errors: Option<OwnedFd>,
     terminal: Option<OwnedFd>,
 }
 
-fn open_streams(target: &Container, uid: u32, streams: Streams) -> io::Result<Ends> {
+fn open_streams(target: &Container, uid: u32, streams: Streams) -> io::Result<StreamPairs> {
     let size = match streams {
         Streams::Terminal(size) => size,
         Streams::Pipes => {
             let pipe = || pipe_with(PipeFlags::CLOEXEC);
             let ((read, write), (output, say), (errors, complain)) = (pipe()?, pipe()?, pipe()?);
-            let ours = Ours {
+            let ours = AgentStreams {
                 input: Some(write),
                 output: Some(output),
                 errors: Some(errors),
                 terminal: None,
             };
-            return Ok(Ends {
+            return Ok(StreamPairs {
                 ours,
                 theirs: [read, say, complain],
             });
@@ -341,22 +344,22 @@ fn open_streams(target: &Container, uid: u32, streams: Streams) -> io::Result<En
     };
     let (terminal, program) = open_terminal(target, uid)?;
     resize(&terminal, size)?;
-    let ours = Ours {
+    let ours = AgentStreams {
         input: Some(terminal.try_clone()?),
         output: Some(terminal.try_clone()?),
         errors: None,
         terminal: Some(terminal),
     };
     let theirs = [program.try_clone()?, program.try_clone()?, program];
-    Ok(Ends { ours, theirs })
+    Ok(StreamPairs { ours, theirs })
 }
 
-/// A terminal of the container's own `/dev/pts`: our side, and the program's. The way there is the container's, so that nothing on
-/// it leads out.
+/// Opens a terminal in the container's `/dev/pts` and returns the agent's end and the program's. The path is resolved
+/// within the container's root, so no symlink can escape.
 fn open_terminal(target: &Container, uid: u32) -> io::Result<(OwnedFd, OwnedFd)> {
     let flags = OFlags::PATH | OFlags::DIRECTORY | OFlags::CLOEXEC;
     let root = rustix::fs::open(format!("/proc/{}/root", target.task_pid()), flags, Mode::empty())?;
-    // Looked at after it was opened: only then was it still the container's.
+    // Checked after the open, to rule out pid reuse.
     if !target.runs() {
         return Err(io::ErrorKind::NotFound.into());
     }
@@ -385,6 +388,6 @@ pub(super) fn resize(terminal: &OwnedFd, size: WindowSize) -> io::Result<()> {
 }
 
 fn terminate(supervisor: &OwnedFd) {
-    // One that has ended is not signalled.
+    // Fails harmlessly if it has exited.
     let _ = rustix::process::pidfd_send_signal(supervisor, Signal::TERM);
 }

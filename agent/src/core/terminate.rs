@@ -1,4 +1,4 @@
-//! Ends tasks: asked by the framework, by a deadline, with the framework, or with the agent.
+//! Task termination: kills, deadlines, framework removal and agent shutdown.
 
 use std::time::Duration;
 
@@ -7,12 +7,12 @@ use proffer_proto::v1;
 use proffer_proto::v1::framework_info::capability::Type as Capability;
 
 use super::executors::{self, Member};
+use super::status_updates::{self, StatusDraft};
 use super::task::Ending;
-use super::updates::{self, News};
 use super::{Core, Effect, Phase, Session, TaskName, Timestamp, cause_status, send};
 use crate::storage::checkpoint::record::{self, Cause, Fact};
 
-/// The framework kills a task, or an operator, or the agent is drained.
+/// Handles a kill from the framework, an operator or a drain.
 pub(super) fn kill(core: &mut Core, now: Timestamp, kill: Kill, effects: &mut Vec<Effect>) {
     let name = TaskName {
         framework: kill.framework_id.value,
@@ -22,7 +22,7 @@ pub(super) fn kill(core: &mut Core, now: Timestamp, kill: Kill, effects: &mut Ve
         tracing::debug!(
             framework_id = name.framework,
             task_id = name.task,
-            "a kill of a task that is not here"
+            "ignored a kill of an unknown task"
         );
         return;
     };
@@ -44,7 +44,7 @@ pub(super) fn kill(core: &mut Core, now: Timestamp, kill: Kill, effects: &mut Ve
     }
 }
 
-/// The framework was removed: end its tasks and forget their updates. The master hears when each is really gone.
+/// Kills the tasks of a removed framework and drops their updates. The master is notified when each container is gone.
 pub(super) fn framework_removed(core: &mut Core, now: Timestamp, framework: &str, effects: &mut Vec<Effect>) {
     let names: Vec<TaskName> = core
         .tasks
@@ -58,7 +58,7 @@ pub(super) fn framework_removed(core: &mut Core, now: Timestamp, framework: &str
     executors::shut_all_down(core, now, Some(framework), Cause::FrameworkRemoved, effects);
 }
 
-/// The agent may never register again under its id: nobody waits for its tasks.
+/// Kills all tasks without updates, because the master has marked this agent ID as gone.
 pub(super) fn gone(core: &mut Core, now: Timestamp, effects: &mut Vec<Effect>) {
     core.id = None;
     effects.push(core.identity());
@@ -69,7 +69,7 @@ pub(super) fn gone(core: &mut Core, now: Timestamp, effects: &mut Vec<Effect>) {
     executors::shut_all_down(core, now, None, Cause::AgentLeaves, effects);
 }
 
-/// End all tasks, then leave.
+/// Kills all tasks, then leaves the cluster.
 pub(super) fn leave(core: &mut Core, now: Timestamp, effects: &mut Vec<Effect>) {
     core.leaving = true;
     let names: Vec<TaskName> = core.tasks.keys().cloned().collect();
@@ -79,11 +79,11 @@ pub(super) fn leave(core: &mut Core, now: Timestamp, effects: &mut Vec<Effect>) 
         end(core, now, &name, Cause::AgentLeaves, grace, effects);
     }
     executors::shut_all_down(core, now, None, Cause::AgentLeaves, effects);
-    leave_when_over(core, effects);
+    leave_if_idle(core, effects);
 }
 
-/// Leaves the cluster once nothing runs any more.
-pub(super) fn leave_when_over(core: &mut Core, effects: &mut Vec<Effect>) {
+/// Leaves the cluster if a shutdown is in progress and nothing runs any more.
+pub(super) fn leave_if_idle(core: &mut Core, effects: &mut Vec<Effect>) {
     if !core.leaving || !core.executors.is_empty() || core.tasks.values().any(super::Task::is_alive) {
         return;
     }
@@ -93,7 +93,7 @@ pub(super) fn leave_when_over(core: &mut Core, effects: &mut Vec<Effect>) {
     effects.push(Effect::Stop);
 }
 
-/// A deadline of the task may have come.
+/// Handles the task's kill and completion deadlines, if they have passed.
 pub(super) fn expire(core: &mut Core, now: Timestamp, name: &TaskName, effects: &mut Vec<Effect>) {
     let Some(task) = core.tasks.get_mut(name) else { return };
     let overdue = task.completion_deadline().is_some_and(|at| at <= now);
@@ -110,14 +110,14 @@ pub(super) fn expire(core: &mut Core, now: Timestamp, name: &TaskName, effects: 
     }
 }
 
-/// The task's health check failed once too often.
+/// Kills a task whose health check has reached its failure limit.
 pub(super) fn unhealthy(core: &mut Core, now: Timestamp, name: &TaskName, effects: &mut Vec<Effect>) {
     let policy = core.tasks.get(name).and_then(|task| task.info.kill_policy);
     let grace = grace(policy, core.settings.kill_grace);
     end(core, now, name, Cause::Unhealthy, grace, effects);
 }
 
-/// The task holds more than its disk: it gets no time to write more.
+/// Kills a task that exceeded its disk limit, without a grace period in which it could write more.
 pub(super) fn disk_exceeded(core: &mut Core, now: Timestamp, name: &TaskName, effects: &mut Vec<Effect>) {
     end(core, now, name, Cause::Disk, Duration::ZERO, effects);
 }
@@ -128,7 +128,7 @@ fn mute(core: &mut Core, now: Timestamp, name: &TaskName, cause: Cause, effects:
     task.updates.clear();
     task.delivery = Default::default();
     if task.phase == Phase::Ended {
-        updates::part(core, now, name, effects);
+        status_updates::remove_muted(core, now, name, effects);
         return;
     }
     effects.push(Effect::Checkpoint(Fact::Muted(name.clone()).into()));
@@ -136,7 +136,8 @@ fn mute(core: &mut Core, now: Timestamp, name: &TaskName, cause: Cause, effects:
     end(core, now, name, cause, grace, effects);
 }
 
-/// Asks a task to end, and sees to it that it does. A second request can shorten the grace period, not lengthen it.
+/// Terminates a task gracefully, and by force after `grace`. A second request can shorten the grace period but not
+/// extend it.
 pub(super) fn end(
     core: &mut Core,
     now: Timestamp,
@@ -151,7 +152,7 @@ pub(super) fn end(
         Phase::Launching { cancelled } => {
             cancelled.get_or_insert(cause);
             effects.push(checkpoint(name, cause, now));
-            effects.push(Effect::Abandon(task.container.clone()));
+            effects.push(Effect::CancelLaunch(task.container.clone()));
         }
         Phase::Running { pid } => {
             task.phase = Phase::Ending(Ending {
@@ -180,13 +181,13 @@ pub(super) fn end(
             });
             effects.push(checkpoint(name, cause, force_at));
         }
-        Phase::Entrusted { .. } => executors::end_task(core, now, name, cause, grace, effects),
+        Phase::Delegated { .. } => executors::end_task(core, now, name, cause, grace, effects),
         Phase::Ending(_) | Phase::Ended => {}
     }
     core.set_timer(name);
 }
 
-/// Says TASK_KILLING to a framework that understands it.
+/// Sends `TASK_KILLING` if the framework has that capability.
 fn announce(core: &mut Core, now: Timestamp, name: &TaskName, cause: Cause, effects: &mut Vec<Effect>) {
     let Some(framework) = core.frameworks.get(&name.framework) else {
         return;
@@ -197,9 +198,9 @@ fn announce(core: &mut Core, now: Timestamp, name: &TaskName, cause: Cause, effe
         .any(|capability| capability.r#type() == Capability::TaskKillingState)
     {
         let (_, reason, message) = cause_status(cause);
-        let mut news = News::of(v1::TaskState::TaskKilling).saying(message);
-        news.reason = reason;
-        updates::push(core, now, name, news, effects);
+        let mut draft = StatusDraft::of(v1::TaskState::TaskKilling).with_message(message);
+        draft.reason = reason;
+        status_updates::push(core, now, name, draft, effects);
     }
 }
 

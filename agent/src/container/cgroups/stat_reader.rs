@@ -1,8 +1,7 @@
-//! Reads what a container's cgroups count, cheaply: the files stay open, each is read at once into the same buffer, and its text is
-//! gone through once.
+//! Fast reading of cgroup statistics: files stay open, and each is read with one system call and parsed in one pass.
 //!
-//! To open a file costs several times as much as to read it. A host that allows too few open files to keep those of all containers
-//! open opens them each time.
+//! Opening a file costs several times as much as reading it. If the open file limit is too low for all containers, the
+//! remaining files are reopened on every read.
 
 use std::collections::HashMap;
 use std::os::fd::OwnedFd;
@@ -17,36 +16,36 @@ use rustix::process::{Resource, getrlimit};
 use super::{Error, Hierarchy};
 use crate::spec::{ContainerId, Usage};
 
-/// A file of a cgroup, and how its text goes into the figures.
-pub type Gauge = (&'static str, fn(&[u8], &mut Usage));
+/// The name of a cgroup file, and its parser.
+pub type StatFile = (&'static str, fn(&[u8], &mut Usage));
 
-/// Longer texts are cut; `memory.stat` of version 2 has about two thousand bytes.
+/// Longer files are truncated. The v2 `memory.stat` has about 2 kB.
 const TEXT_BYTES_MAX: usize = 8192;
 
-/// The gauges of all containers.
+/// Reads the statistics of all containers.
 #[derive(Debug)]
-pub(super) struct Gauges {
-    gauges: Vec<(Arc<Hierarchy>, Gauge)>,
-    open: Mutex<HashMap<ContainerId, Arc<Vec<Open>>>>,
-    /// How many more files may be kept open.
-    room: AtomicUsize,
+pub(super) struct StatReader {
+    stat_files: Vec<(Arc<Hierarchy>, StatFile)>,
+    open: Mutex<HashMap<ContainerId, Arc<Vec<OpenStatFile>>>>,
+    /// The number of further files that may stay open.
+    open_budget: AtomicUsize,
 }
 
-/// An open file, and how its text goes into the figures.
-type Open = (OwnedFd, fn(&[u8], &mut Usage));
+/// An open file, and its parser.
+type OpenStatFile = (OwnedFd, fn(&[u8], &mut Usage));
 
-impl Gauges {
-    pub(super) fn new(gauges: Vec<(Arc<Hierarchy>, Gauge)>) -> Self {
+impl StatReader {
+    pub(super) fn new(stat_files: Vec<(Arc<Hierarchy>, StatFile)>) -> Self {
         let limit = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX);
-        Gauges {
-            gauges,
+        StatReader {
+            stat_files,
             open: Mutex::default(),
-            // The rest is for all else that the agent holds.
-            room: AtomicUsize::new(usize::try_from(limit / 4 * 3).unwrap_or(usize::MAX)),
+            // Leaves a quarter of the limit for the agent's other files.
+            open_budget: AtomicUsize::new(usize::try_from(limit / 4 * 3).unwrap_or(usize::MAX)),
         }
     }
 
-    /// Adds the figures of a container; what this kernel does not count is left out.
+    /// Adds a container's statistics to `usage`. Those that this kernel lacks are omitted.
     pub(super) fn read(&self, container: &ContainerId, usage: &mut Usage) -> Result<(), Error> {
         let kept = self.open.lock().get(container).cloned();
         let files = match kept {
@@ -57,14 +56,14 @@ impl Gauges {
         for (file, parse) in files.iter() {
             match rustix::io::pread(file, &mut buffer, 0) {
                 Ok(length) => parse(&buffer[..length], usage),
-                // Pressure that the kernel was told not to watch.
+                // Pressure stall information is disabled.
                 Err(Errno::OPNOTSUPP) => {}
                 // The cgroup was removed meanwhile.
                 Err(Errno::NODEV) => {}
                 Err(errno) => {
                     return Err(Error::File {
                         verb: "read".into(),
-                        path: format!("a figure of {container}"),
+                        path: format!("the cgroup statistics of container {container}"),
                         source: errno.into(),
                     });
                 }
@@ -76,13 +75,13 @@ impl Gauges {
     /// Closes the files of a container.
     pub(super) fn forget(&self, container: &ContainerId) {
         if let Some(files) = self.open.lock().remove(container) {
-            self.room.fetch_add(files.len(), Relaxed);
+            self.open_budget.fetch_add(files.len(), Relaxed);
         }
     }
 
-    fn open_files(&self, container: &ContainerId) -> Result<Vec<Open>, Error> {
-        let mut files = Vec::with_capacity(self.gauges.len());
-        for (hierarchy, (name, parse)) in &self.gauges {
+    fn open_files(&self, container: &ContainerId) -> Result<Vec<OpenStatFile>, Error> {
+        let mut files = Vec::with_capacity(self.stat_files.len());
+        for (hierarchy, (name, parse)) in &self.stat_files {
             let path = format!("{}/{name}", container.cgroup());
             match rustix::fs::openat(
                 hierarchy.directory(),
@@ -104,20 +103,22 @@ impl Gauges {
         Ok(files)
     }
 
-    fn keep(&self, container: &ContainerId, files: Vec<Open>) -> Arc<Vec<Open>> {
+    fn keep(&self, container: &ContainerId, files: Vec<OpenStatFile>) -> Arc<Vec<OpenStatFile>> {
         let (count, files) = (files.len(), Arc::new(files));
-        let fits = self.room.fetch_update(Relaxed, Relaxed, |room| room.checked_sub(count));
+        let fits = self
+            .open_budget
+            .fetch_update(Relaxed, Relaxed, |open_budget| open_budget.checked_sub(count));
         if fits.is_ok()
             && let Some(before) = self.open.lock().insert(container.clone(), Arc::clone(&files))
         {
-            // Somebody else was as quick.
-            self.room.fetch_add(before.len(), Relaxed);
+            // Another thread opened them concurrently.
+            self.open_budget.fetch_add(before.len(), Relaxed);
         }
         files
     }
 }
 
-/// The lines of a text, each split at its first blank.
+/// Splits each line at its first space.
 pub(super) fn lines(text: &[u8]) -> impl Iterator<Item = (&[u8], &[u8])> {
     text.split(|byte| *byte == b'\n').filter_map(|line| {
         let blank = line.iter().position(|byte| *byte == b' ')?;

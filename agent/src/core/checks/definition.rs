@@ -1,4 +1,4 @@
-//! What a task's description says about a check, understood once.
+//! Parsed and validated check definitions.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::time::Duration;
@@ -7,16 +7,16 @@ use proffer_proto::v1;
 use proffer_proto::v1::check_status_info::{Command, Grpc, Http, Tcp};
 use proffer_proto::v1::{check_info, health_check};
 
-use super::Seen;
+use super::ProbeOutcome;
 
-/// A check that is due again at once would do nothing but check.
+/// Keeps a check from running in a busy loop.
 const INTERVAL_MIN: Duration = Duration::from_millis(100);
-/// In the place of no limit.
+/// Also applies to checks without a timeout.
 const TIMEOUT_MAX: Duration = Duration::from_secs(3600);
 
-/// One check.
+/// A parsed check definition.
 #[derive(Debug, Clone, PartialEq)]
-pub(super) struct Plan {
+pub(super) struct CheckDefinition {
     pub(super) probe: Probe,
     pub(super) delay: Duration,
     pub(super) interval: Duration,
@@ -25,30 +25,30 @@ pub(super) struct Plan {
     pub(super) failures_max: u32,
 }
 
-/// What is done to check.
+/// The action of a check.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Probe {
     /// Runs a command in the container.
     Command(Box<v1::CommandInfo>),
-    /// Asks a web server.
+    /// Sends an HTTP request.
     Http {
-        /// Whether over TLS; certificates are not verified.
+        /// Use TLS. Certificates are not verified.
         tls: bool,
-        /// Where.
+        /// The target.
         address: (IpAddr, u16),
         /// The path, with its query.
         path: String,
-        /// What is good; from 200 to 399 where it is empty.
+        /// The status codes that pass; 200 to 399 if empty.
         statuses: Vec<u16>,
     },
     /// Connects to a port.
     Tcp {
-        /// Where.
+        /// The target.
         address: (IpAddr, u16),
     },
-    /// Asks by the gRPC health checking protocol.
+    /// Calls the gRPC health checking service.
     Grpc {
-        /// Where.
+        /// The target.
         address: (IpAddr, u16),
         /// Empty for the server as a whole.
         service: String,
@@ -56,8 +56,8 @@ pub enum Probe {
 }
 
 impl Probe {
-    /// The same for a container that is in these networks, and not in the host's: at its first address. A host port that leads to it
-    /// stands for the port where it leads.
+    /// Redirects the probe to the container's first address, if it has its own network. A mapped host port is
+    /// translated to the container port.
     pub(super) fn in_networks(mut self, networks: &[v1::NetworkInfo]) -> Self {
         let address = match &mut self {
             Probe::Http { address, .. } | Probe::Tcp { address } | Probe::Grpc { address, .. } => address,
@@ -76,22 +76,24 @@ impl Probe {
         self
     }
 
-    /// Whether what was seen is good.
-    pub(super) fn passes(&self, seen: Seen) -> bool {
+    /// Returns true if the outcome counts as success.
+    pub(super) fn passes(&self, seen: ProbeOutcome) -> bool {
         match (self, seen) {
-            (Probe::Command(_), Seen::ExitCode(code)) => code == 0,
-            (Probe::Http { statuses, .. }, Seen::HttpStatus(status)) if statuses.is_empty() => {
+            (Probe::Command(_), ProbeOutcome::ExitCode(code)) => code == 0,
+            (Probe::Http { statuses, .. }, ProbeOutcome::HttpStatus(status)) if statuses.is_empty() => {
                 (200..400).contains(&status)
             }
-            (Probe::Http { statuses, .. }, Seen::HttpStatus(status)) => statuses.contains(&status),
-            (Probe::Tcp { .. }, Seen::Connected(good)) | (Probe::Grpc { .. }, Seen::Serving(good)) => good,
+            (Probe::Http { statuses, .. }, ProbeOutcome::HttpStatus(status)) => statuses.contains(&status),
+            (Probe::Tcp { .. }, ProbeOutcome::Connected(good)) | (Probe::Grpc { .. }, ProbeOutcome::Serving(good)) => {
+                good
+            }
             _ => false,
         }
     }
 }
 
-impl Plan {
-    pub(super) fn of_health_check(check: &v1::HealthCheck) -> Result<Self, String> {
+impl CheckDefinition {
+    pub(super) fn from_health_check(check: &v1::HealthCheck) -> Result<Self, String> {
         let probe = match check.r#type() {
             health_check::Type::Command => command(check.command.as_ref(), "command")?,
             health_check::Type::Http => {
@@ -99,11 +101,11 @@ impl Plan {
                 let tls = match http.scheme.as_deref() {
                     None | Some("" | "http") => false,
                     Some("https") => true,
-                    Some(other) => return Err(format!("http.scheme: {other:?} is not http or https")),
+                    Some(other) => return Err(format!("http.scheme: must be http or https, not {other:?}")),
                 };
                 let status = |status: &u32| match u16::try_from(*status) {
                     Ok(status @ 100..=599) => Ok(status),
-                    _ => Err(format!("http.statuses: {status} is not from 100 to 599")),
+                    _ => Err(format!("http.statuses: {status} is not between 100 and 599")),
                 };
                 Probe::Http {
                     tls,
@@ -127,7 +129,7 @@ impl Plan {
             }
             health_check::Type::Unknown => return Err("type: must be COMMAND, HTTP, TCP or GRPC".into()),
         };
-        Ok(Plan {
+        Ok(CheckDefinition {
             probe,
             delay: seconds(check.delay_seconds(), "delay_seconds")?,
             interval: seconds(check.interval_seconds(), "interval_seconds")?.max(INTERVAL_MIN),
@@ -137,7 +139,7 @@ impl Plan {
         })
     }
 
-    pub(super) fn of_check(check: &v1::CheckInfo) -> Result<Self, String> {
+    pub(super) fn from_check(check: &v1::CheckInfo) -> Result<Self, String> {
         let host = IpAddr::from(Ipv4Addr::LOCALHOST);
         let probe = match check.r#type() {
             check_info::Type::Command => {
@@ -167,7 +169,7 @@ impl Plan {
             }
             check_info::Type::Unknown => return Err("type: must be COMMAND, HTTP, TCP or GRPC".into()),
         };
-        Ok(Plan {
+        Ok(CheckDefinition {
             probe,
             delay: seconds(check.delay_seconds(), "delay_seconds")?,
             interval: seconds(check.interval_seconds(), "interval_seconds")?.max(INTERVAL_MIN),
@@ -178,13 +180,13 @@ impl Plan {
     }
 }
 
-/// What is said of a check of which nothing was seen.
-pub(super) fn nothing_seen(check: &v1::CheckInfo) -> v1::CheckStatusInfo {
-    seen(check, Seen::Nothing)
+/// Returns the status of a check that has no result.
+pub(super) fn empty_status(check: &v1::CheckInfo) -> v1::CheckStatusInfo {
+    seen(check, ProbeOutcome::Nothing)
 }
 
-/// What is said of what was seen.
-pub(super) fn seen(check: &v1::CheckInfo, seen: Seen) -> v1::CheckStatusInfo {
+/// Converts an outcome to a check status.
+pub(super) fn seen(check: &v1::CheckInfo, seen: ProbeOutcome) -> v1::CheckStatusInfo {
     let mut status = v1::CheckStatusInfo {
         r#type: check.r#type,
         ..Default::default()
@@ -192,28 +194,28 @@ pub(super) fn seen(check: &v1::CheckInfo, seen: Seen) -> v1::CheckStatusInfo {
     match check.r#type() {
         check_info::Type::Command => {
             let exit_code = match seen {
-                Seen::ExitCode(code) => Some(code),
+                ProbeOutcome::ExitCode(code) => Some(code),
                 _ => None,
             };
             status.command = Some(Command { exit_code });
         }
         check_info::Type::Http => {
             let status_code = match seen {
-                Seen::HttpStatus(code) => Some(code.into()),
+                ProbeOutcome::HttpStatus(code) => Some(code.into()),
                 _ => None,
             };
             status.http = Some(Http { status_code });
         }
         check_info::Type::Tcp => {
             let succeeded = match seen {
-                Seen::Connected(succeeded) => Some(succeeded),
+                ProbeOutcome::Connected(succeeded) => Some(succeeded),
                 _ => None,
             };
             status.tcp = Some(Tcp { succeeded });
         }
         check_info::Type::Grpc => {
             let serving = match seen {
-                Seen::Serving(serving) => Some(serving),
+                ProbeOutcome::Serving(serving) => Some(serving),
                 _ => None,
             };
             status.grpc = Some(Grpc { serving });
@@ -231,7 +233,7 @@ fn command(command: Option<&v1::CommandInfo>, field: &str) -> Result<Probe, Stri
     }
     if command.user.is_some() || !command.uris.is_empty() {
         return Err(format!(
-            "{field}: `user` and `uris` are the task's own; leave them unset"
+            "{field}: `user` and `uris` must not be set; the task's values apply"
         ));
     }
     Ok(Probe::Command(Box::new(command.clone())))
@@ -247,7 +249,7 @@ fn local(protocol: v1::network_info::Protocol) -> IpAddr {
 fn port(port: u32, field: &str) -> Result<u16, String> {
     match u16::try_from(port) {
         Ok(port @ 1..) => Ok(port),
-        _ => Err(format!("{field}: {port} is not from 1 to 65535")),
+        _ => Err(format!("{field}: {port} is not between 1 and 65535")),
     }
 }
 
@@ -256,7 +258,7 @@ fn path(path: Option<&str>, field: &str) -> Result<String, String> {
         None | Some("") => Ok("/".to_owned()),
         Some(path) if path.starts_with('/') && path.bytes().all(|byte| byte.is_ascii_graphic()) => Ok(path.to_owned()),
         Some(path) => Err(format!(
-            "{field}: {:?} is not visible ASCII text that begins with `/`",
+            "{field}: {:?} must start with `/` and contain only visible ASCII characters",
             proffer_proto::redact::uri(path)
         )),
     }
@@ -264,7 +266,7 @@ fn path(path: Option<&str>, field: &str) -> Result<String, String> {
 
 fn timeout(value: f64) -> Result<Duration, String> {
     let timeout = seconds(value, "timeout_seconds")?;
-    // The API's word for no limit.
+    // In the API, zero means no timeout.
     Ok(if timeout.is_zero() {
         TIMEOUT_MAX
     } else {
@@ -273,5 +275,5 @@ fn timeout(value: f64) -> Result<Duration, String> {
 }
 
 fn seconds(value: f64, field: &str) -> Result<Duration, String> {
-    Duration::try_from_secs_f64(value).map_err(|_| format!("{field}: {value} is not a number of seconds, zero or more"))
+    Duration::try_from_secs_f64(value).map_err(|_| format!("{field}: {value} is not a non-negative number of seconds"))
 }

@@ -1,16 +1,16 @@
-//! Follows a container: started or not, and how it ended.
+//! Container events of a task: launch progress, launch result and exit.
 
 use proffer_proto::v1;
 use proffer_proto::v1::task_status::Reason;
 
 use super::executors::{self, Member};
+use super::status_updates::{self, StatusDraft};
 use super::task::Ending;
-use super::updates::{self, News};
-use super::{Core, Effect, FailureKind, LaunchFailure, Phase, TaskName, Timestamp, cause_status, checks, end};
+use super::{Core, Effect, FailureKind, LaunchFailure, Phase, TaskName, Timestamp, cause_status, checks, terminate};
 use crate::spec::{ContainerId, Exit, Oom, output_labels};
 use crate::storage::checkpoint::record::Cause;
 
-/// The program of a container runs, or could not be started.
+/// Handles the result of a launch.
 pub(super) fn launched(
     core: &mut Core,
     now: Timestamp,
@@ -28,7 +28,7 @@ pub(super) fn launched(
             task.phase = Phase::Running { pid };
             effects.push(Effect::Watch(container.clone()));
             checks::begin(core, now, name, effects);
-            updates::push(core, now, name, News::of(v1::TaskState::TaskRunning), effects);
+            status_updates::push(core, now, name, StatusDraft::of(v1::TaskState::TaskRunning), effects);
         }
         (Ok(pid), Some(cause)) => {
             task.phase = Phase::Ending(Ending {
@@ -41,27 +41,27 @@ pub(super) fn launched(
         }
         (Err(failure), cancelled) => {
             task.phase = Phase::Ended;
-            let news = match cancelled {
-                Some(cause) => cancelled_news(cause),
-                None => failure_news(failure),
+            let draft = match cancelled {
+                Some(cause) => cancelled_status(cause),
+                None => failure_status(failure),
             };
-            over(core, now, name, container, news, effects);
+            finish(core, now, name, container, draft, effects);
         }
     }
     core.set_timer(name);
 }
 
-/// What a container needs takes its time.
-pub(super) fn preparing(core: &mut Core, now: Timestamp, name: &TaskName, news: String, effects: &mut Vec<Effect>) {
+/// Reports the progress of an image pull as `TASK_STARTING`.
+pub(super) fn preparing(core: &mut Core, now: Timestamp, name: &TaskName, draft: String, effects: &mut Vec<Effect>) {
     let is_waiting = |task: &super::Task| task.phase == Phase::Launching { cancelled: None };
     if core.tasks.get(name).is_some_and(is_waiting) {
-        let mut news = News::of(v1::TaskState::TaskStarting).saying(news);
-        news.source = v1::task_status::Source::Agent;
-        updates::push(core, now, name, news, effects);
+        let mut draft = StatusDraft::of(v1::TaskState::TaskStarting).with_message(draft);
+        draft.source = v1::task_status::Source::Agent;
+        status_updates::push(core, now, name, draft, effects);
     }
 }
 
-/// All processes of a container have ended.
+/// Handles the exit of a task's container.
 pub(super) fn exited(
     core: &mut Core,
     now: Timestamp,
@@ -75,101 +75,102 @@ pub(super) fn exited(
         return;
     }
     if task.executor.is_none() && !task.muted {
-        updates::freed(core, name, effects);
+        status_updates::freed(core, name, effects);
     }
     let Some(task) = core.tasks.get_mut(name) else { return };
-    let never_ran = task.is_unsaid();
-    let mut news = match task.phase {
+    let never_ran = task.is_starting();
+    let mut draft = match task.phase {
         Phase::Ending(Ending {
             cause, force_at: None, ..
-        }) if never_ran => cancelled_news(cause),
-        Phase::Ending(ending) => ended_news(ending.cause, exit),
-        _ => exit_news(exit),
+        }) if never_ran => cancelled_status(cause),
+        Phase::Ending(ending) => killed_status(ending.cause, exit),
+        _ => exit_status(exit),
     };
-    news.exit_status = exit.wait_status();
+    draft.exit_status = exit.wait_status();
     task.phase = Phase::Ended;
-    over(core, now, name, container, with_output(news, exit), effects);
+    finish(core, now, name, container, with_output(draft, exit), effects);
 }
 
-/// Reports the output's byte counts in the status, since a full disk cannot hold the report.
-fn with_output(mut news: News, exit: &Exit) -> News {
+/// Adds the output's byte counts to the status, because a full disk could not store them.
+fn with_output(mut draft: StatusDraft, exit: &Exit) -> StatusDraft {
     if let Some(loss) = exit.output_lost_bytes.map(output_labels::describe_loss) {
-        news.message = Some(match news.message {
+        draft.message = Some(match draft.message {
             Some(message) => format!("{message}; {loss}"),
             None => loss,
         });
     }
-    news.labelled(output_labels::BYTES, exit.output_bytes)
-        .labelled(output_labels::LOST_BYTES, exit.output_lost_bytes)
+    draft
+        .with_label(output_labels::BYTES, exit.output_bytes)
+        .with_label(output_labels::LOST_BYTES, exit.output_lost_bytes)
 }
 
-/// Reports the last state and lets go of the container.
-pub(super) fn over(
+/// Sends the terminal update and releases the container.
+pub(super) fn finish(
     core: &mut Core,
     now: Timestamp,
     name: &TaskName,
     container: &ContainerId,
-    news: News,
+    draft: StatusDraft,
     effects: &mut Vec<Effect>,
 ) {
     let member = Member::of(core, name);
-    let well = news.state == v1::TaskState::TaskFinished;
-    updates::push(core, now, name, news, effects);
+    let succeeded = draft.state == v1::TaskState::TaskFinished;
+    status_updates::push(core, now, name, draft, effects);
     effects.push(Effect::Release(container.clone()));
     core.set_timer(name);
     if let Some(member) = member {
-        executors::task_ended(core, now, &member, well, effects);
+        executors::task_ended(core, now, &member, succeeded, effects);
     }
-    end::leave_when_over(core, effects);
+    terminate::leave_if_idle(core, effects);
 }
 
-pub(super) fn cancelled_news(cause: Cause) -> News {
+pub(super) fn cancelled_status(cause: Cause) -> StatusDraft {
     let (state, reason, message) = cause_status(cause);
     let reason = match cause {
         Cause::Killed => Reason::TaskKilledDuringLaunch,
         _ => reason.unwrap_or(Reason::TaskKilledDuringLaunch),
     };
-    News::of(state)
+    StatusDraft::of(state)
         .by_agent(reason)
-        .saying(format!("{message} before it ran"))
+        .with_message(format!("{message} before it ran"))
 }
 
-pub(super) fn ended_news(cause: Cause, exit: &Exit) -> News {
+pub(super) fn killed_status(cause: Cause, exit: &Exit) -> StatusDraft {
     let (state, reason, message) = cause_status(cause);
-    let mut news = News::of(state).saying(format!("{message}; {}", describe(exit)));
-    news.reason = reason;
-    news
+    let mut draft = StatusDraft::of(state).with_message(format!("{message}; {}", describe(exit)));
+    draft.reason = reason;
+    draft
 }
 
-pub(super) fn failure_news(failure: LaunchFailure) -> News {
+pub(super) fn failure_status(failure: LaunchFailure) -> StatusDraft {
     let (state, reason) = match failure.kind {
         FailureKind::Failed => (v1::TaskState::TaskFailed, Reason::ContainerLaunchFailed),
         FailureKind::Unauthorized => (v1::TaskState::TaskError, Reason::TaskUnauthorized),
         FailureKind::Invalid => (v1::TaskState::TaskError, Reason::TaskInvalid),
     };
-    News::of(state).by_agent(reason).saying(failure.message)
+    StatusDraft::of(state).by_agent(reason).with_message(failure.message)
 }
 
-pub(super) fn exit_news(exit: &Exit) -> News {
+pub(super) fn exit_status(exit: &Exit) -> StatusDraft {
     if exit.code == Some(0) {
-        return News::of(v1::TaskState::TaskFinished);
+        return StatusDraft::of(v1::TaskState::TaskFinished);
     }
     if let Some(oom) = exit.oom {
-        return oom_news(oom, exit);
+        return oom_status(oom, exit);
     }
     let mut how = describe(exit);
     if exit.is_oom_outside {
         how = format!("{how}; the host ran out of memory, not the task: its own limit was not reached");
     }
-    let mut news = News::of(v1::TaskState::TaskFailed).saying(how);
+    let mut draft = StatusDraft::of(v1::TaskState::TaskFailed).with_message(how);
     if exit.lost {
-        return news.by_agent(Reason::ExecutorTerminated);
+        return draft.by_agent(Reason::ExecutorTerminated);
     }
-    news.reason = Some(Reason::CommandExecutorFailed);
-    news
+    draft.reason = Some(Reason::CommandExecutorFailed);
+    draft
 }
 
-fn oom_news(oom: Oom, exit: &Exit) -> News {
+fn oom_status(oom: Oom, exit: &Exit) -> StatusDraft {
     let mebibytes = |bytes: u64| bytes as f64 / f64::from(1 << 20);
     let message = format!(
         "out of memory: the limit is {:.1} MiB and {:.1} MiB were used; {}",
@@ -177,9 +178,9 @@ fn oom_news(oom: Oom, exit: &Exit) -> News {
         mebibytes(oom.used_bytes),
         describe(exit)
     );
-    let mut news = News::of(v1::TaskState::TaskFailed)
+    let mut draft = StatusDraft::of(v1::TaskState::TaskFailed)
         .by_agent(Reason::ContainerLimitationMemory)
-        .saying(message);
+        .with_message(message);
     let used = v1::Resource {
         name: "mem".into(),
         r#type: v1::value::Type::Scalar.into(),
@@ -188,15 +189,16 @@ fn oom_news(oom: Oom, exit: &Exit) -> News {
         }),
         ..v1::Resource::default()
     };
-    news.limitation = Some(v1::TaskResourceLimitation { resources: vec![used] });
-    news
+    draft.limitation = Some(v1::TaskResourceLimitation { resources: vec![used] });
+    draft
 }
 
+/// The streaming scheduler parses `exited with code`, `by signal` and `its supervisor died` from this text.
 fn describe(exit: &Exit) -> String {
     match (exit.code, exit.signal) {
         (Some(code), _) => format!("exited with code {code}"),
         (None, Some(signal)) => format!("ended by signal {}", signal_name(signal)),
-        (None, None) => "ended when its supervisor died; the exit code is not known".into(),
+        (None, None) => "terminated when its supervisor died; the exit code is unknown".into(),
     }
 }
 

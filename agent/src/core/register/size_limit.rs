@@ -1,8 +1,8 @@
-//! Keeps a registration within the limits of a master, whatever the agent holds.
+//! Size limit of the `Register` message.
 //!
-//! The master limits large tasks when they are launched, but statuses, many small tasks, or tasks of an earlier version can still add up.
-//! The largest descriptions are then abridged in the registration. Every task and executor is still listed with its state and resources,
-//! and pending updates are sent whole afterwards.
+//! The master limits large tasks at launch, but statuses, many small tasks, or tasks from an older version can still
+//! add up. The largest entries are then abridged. Every task and executor is still listed with its state and resources,
+//! and pending updates are sent in full afterwards.
 
 use proffer_proto::limits::{INTERNAL_DECODED_BYTES_MAX, LINK_MESSAGE_BYTES_MAX};
 use proffer_proto::link::Register;
@@ -11,7 +11,7 @@ use prost::Message as _;
 
 /// Room for the enclosing message.
 const MARGIN_BYTES: usize = 1 << 10;
-/// Descriptions above each of these sizes are abridged in turn, until the registration fits.
+/// Entries above each of these sizes are abridged in turn, until the registration fits.
 const THRESHOLDS: [usize; 4] = [1 << 20, 64 << 10, 4 << 10, 0];
 
 /// Abridges a registration as far as is necessary.
@@ -41,7 +41,7 @@ pub(super) fn fit(register: &mut Register) {
         bytes = register.encoded_len(),
         limit = LINK_MESSAGE_BYTES_MAX,
         tasks,
-        "the registration is too large even without metadata: the agent cannot register until tasks have ended"
+        "the registration is too large even without metadata: the agent cannot register until tasks finish"
     );
 }
 

@@ -1,4 +1,5 @@
-//! Who holds which device, in memory and in a file a container: it must outlive the agent, but not the machine.
+//! The assignment of devices to containers, kept in memory and in one file per container. It must survive an agent
+//! restart, but not a reboot.
 
 use std::collections::{BTreeMap, HashMap};
 use std::fs;
@@ -11,20 +12,19 @@ use parking_lot::{Condvar, Mutex};
 use crate::container::isolators::Error;
 use crate::spec::{ContainerId, DeviceUnit};
 
-/// How long a launch waits for the devices of a container that has just ended: its end is told before its traces are removed.
-const PATIENCE: Duration = Duration::from_secs(10);
+/// How long a launch waits for the devices of an exited container. An exit is reported before its devices are released.
+const RELEASE_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The devices, and who holds them.
 #[derive(Debug)]
-pub(super) struct Holdings {
+pub(super) struct DeviceAssignments {
     directory: PathBuf,
     units: Vec<DeviceUnit>,
     held: Mutex<HashMap<ContainerId, Vec<DeviceUnit>>>,
     released: Condvar,
 }
 
-impl Holdings {
-    /// Reads what containers of a former agent hold.
+impl DeviceAssignments {
+    /// Loads the assignments of a previous agent process.
     pub(super) fn open(directory: &Path, units: &[DeviceUnit]) -> io::Result<Self> {
         fs::create_dir_all(directory)?;
         let mut held = HashMap::new();
@@ -39,7 +39,7 @@ impl Holdings {
             let lines = fs::read_to_string(entry.path())?;
             held.insert(ContainerId(name), lines.lines().filter_map(parse).collect());
         }
-        Ok(Holdings {
+        Ok(DeviceAssignments {
             directory: directory.to_owned(),
             units: units.to_vec(),
             held: Mutex::new(held),
@@ -47,23 +47,24 @@ impl Holdings {
         })
     }
 
-    /// The containers that hold something.
+    /// Lists the containers that have devices.
     pub(super) fn containers(&self) -> Vec<ContainerId> {
         self.held.lock().keys().cloned().collect()
     }
 
-    /// What a container holds.
+    /// Returns a container's devices.
     pub(super) fn of(&self, container: &ContainerId) -> Vec<DeviceUnit> {
         self.held.lock().get(container).cloned().unwrap_or_default()
     }
 
-    /// Gives a container as many of each as `wanted` says, and keeps of what it has as much as fits. Written down before it returns.
+    /// Assigns the `wanted` number of each device resource, keeping the container's current devices where possible. The
+    /// assignment is on disk when this returns.
     pub(super) fn set(
         &self,
         container: &ContainerId,
         wanted: &BTreeMap<String, u64>,
     ) -> Result<Vec<DeviceUnit>, Error> {
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + RELEASE_TIMEOUT;
         let mut held = self.held.lock();
         let units = loop {
             match choose(&self.units, &held, container, wanted) {
@@ -87,7 +88,7 @@ impl Holdings {
             return Ok(units);
         }
         self.write(container, &units).map_err(|source| Error::System {
-            attempted: "write down who holds which device".into(),
+            attempted: "checkpoint the device assignment".into(),
             source,
         })?;
         held.insert(container.clone(), units.clone());
@@ -95,12 +96,12 @@ impl Holdings {
         Ok(units)
     }
 
-    /// Takes all from a container.
+    /// Releases all devices of a container.
     pub(super) fn release(&self, container: &ContainerId) {
         let mut held = self.held.lock();
         if held.remove(container).is_some() {
             if let Err(error) = fs::remove_file(self.directory.join(container.as_str())) {
-                tracing::warn!(container_id = %container, %error, "the record of its devices cannot be removed");
+                tracing::warn!(container_id = %container, %error, "failed to remove the container's device assignment file");
             }
             self.released.notify_all();
         }
@@ -108,6 +109,7 @@ impl Holdings {
 
     fn write(&self, container: &ContainerId, units: &[DeviceUnit]) -> io::Result<()> {
         let lines: String = units.iter().map(|unit| format!("{unit}\n")).collect();
+        // `open` skips names that start with a dot, so a partial file is never read.
         let temporary = self.directory.join(format!(".{container}"));
         fs::write(&temporary, lines)?;
         fs::rename(temporary, self.directory.join(container.as_str()))
@@ -171,39 +173,39 @@ mod tests {
             unit("gpus", "/dev/c"),
         ];
         let (first, second) = (ContainerId("first".into()), ContainerId("second".into()));
-        let holdings = Holdings::open(directory.path(), &units).unwrap();
-        assert_eq!(holdings.set(&first, &BTreeMap::new()).unwrap(), []);
+        let assignments = DeviceAssignments::open(directory.path(), &units).unwrap();
+        assert_eq!(assignments.set(&first, &BTreeMap::new()).unwrap(), []);
         assert_eq!(fs::read_dir(directory.path()).unwrap().count(), 0, "most hold nothing");
         assert_eq!(
-            holdings.set(&first, &wanted(2)).unwrap(),
+            assignments.set(&first, &wanted(2)).unwrap(),
             [units[0].clone(), units[2].clone()]
         );
-        assert_eq!(holdings.set(&second, &wanted(1)).unwrap(), [units[3].clone()]);
-        let holdings = Holdings::open(directory.path(), &units).unwrap();
-        assert_eq!(holdings.of(&first), [units[0].clone(), units[2].clone()]);
+        assert_eq!(assignments.set(&second, &wanted(1)).unwrap(), [units[3].clone()]);
+        let assignments = DeviceAssignments::open(directory.path(), &units).unwrap();
+        assert_eq!(assignments.of(&first), [units[0].clone(), units[2].clone()]);
         assert_eq!(
-            holdings.set(&first, &wanted(1)).unwrap(),
+            assignments.set(&first, &wanted(1)).unwrap(),
             [units[0].clone()],
             "it keeps what it has"
         );
         assert_eq!(
-            holdings.set(&second, &wanted(2)).unwrap(),
+            assignments.set(&second, &wanted(2)).unwrap(),
             [units[3].clone(), units[2].clone()]
         );
-        holdings.release(&first);
-        assert_eq!(holdings.containers(), [second]);
+        assignments.release(&first);
+        assert_eq!(assignments.containers(), [second]);
         assert_eq!(fs::read_dir(directory.path()).unwrap().count(), 1);
     }
 
     #[test]
     fn a_launch_waits_for_devices_that_are_being_released() {
         let directory = tempfile::tempdir().unwrap();
-        let holdings = Holdings::open(directory.path(), &[unit("gpus", "/dev/a")]).unwrap();
+        let assignments = DeviceAssignments::open(directory.path(), &[unit("gpus", "/dev/a")]).unwrap();
         let (first, second) = (ContainerId("first".into()), ContainerId("second".into()));
-        holdings.set(&first, &wanted(1)).unwrap();
+        assignments.set(&first, &wanted(1)).unwrap();
         std::thread::scope(|scope| {
-            let waiting = scope.spawn(|| holdings.set(&second, &wanted(1)).map(|units| units.len()));
-            holdings.release(&first);
+            let waiting = scope.spawn(|| assignments.set(&second, &wanted(1)).map(|units| units.len()));
+            assignments.release(&first);
             assert_eq!(waiting.join().unwrap().unwrap(), 1);
         });
     }
