@@ -331,7 +331,7 @@ fn handle(leading: &mut LeaderState, step: &mut Step<'_>, input: Input) {
         Input::Behind { stream } => frameworks::set_behind(leading, stream, true),
         Input::Continue { stream } => {
             frameworks::set_behind(leading, stream, false);
-            update_replay::go_on(leading, step, stream);
+            update_replay::resume(leading, step, stream);
         }
         Input::Operator { request, caller, call } => operator::call(leading, step, request, &caller, *call),
         Input::OperatorSubscribe {

@@ -9,7 +9,7 @@ use crate::allocation::{Allocation, task_resources};
 use crate::state::config::PlantedBug;
 use crate::state::slots::{AgentSlot, FrameworkRoleSlot, FrameworkSlot};
 use crate::state::step::Step;
-use crate::state::task::Lent;
+use crate::state::task::BackfillState;
 use crate::state::time::Timestamp;
 
 /// The state of one ACCEPT on one agent: the framework, and the resources that remain of its offers.
@@ -96,7 +96,7 @@ impl Launcher {
             limits: info.limits.clone(),
             ..v1::Task::default()
         };
-        let lent = self.backfill.map(|_| Lent::Out);
+        let lent = self.backfill.map(|_| BackfillState::Running);
         task_resources::launch(
             allocation,
             self.framework,

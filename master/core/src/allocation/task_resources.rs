@@ -6,7 +6,7 @@ use proffer_proto::{secrets, v1};
 use crate::allocation::{Allocation, agent_usage, demand, evacuation, offer_preferences};
 use crate::state::change_tracking::TrackedChange;
 use crate::state::slots::{AgentSlot, FrameworkRoleSlot, FrameworkSlot, TaskSlot};
-use crate::state::task::{Lent, Task};
+use crate::state::task::{BackfillState, Task};
 use crate::state::task_record::Record;
 
 /// Records a launched task, and allocates its resources, which have no allocation role here.
@@ -16,7 +16,7 @@ pub(crate) fn launch(
     agent: AgentSlot,
     framework_role: FrameworkRoleSlot,
     (wire, resources): (v1::Task, Resources),
-    lent: Option<Lent>,
+    lent: Option<BackfillState>,
 ) {
     demand::met(allocation, framework_role, agent, &resources);
     let task = insert(allocation, slot, agent, framework_role, resources, wire, false);

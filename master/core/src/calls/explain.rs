@@ -232,14 +232,18 @@ fn held(leader: &LeaderState, slot: FrameworkRoleSlot, at: AgentSlot, reason: &R
         .take(usize::from(!behind.is_empty()))
         .collect();
     let mut with_offers = None;
-    for (kind, holders) in [(Kind::Held, holders), (Kind::Gang, of_gangs), (Kind::Lent, lent)] {
+    for (kind, holders) in [
+        (Kind::Held, holders),
+        (Kind::Gang, of_gangs),
+        (Kind::BackfillState, lent),
+    ] {
         let mut with_them = detail.resources.clone();
         for holder in &holders {
             with_them += holder.resources.available_to(role);
         }
         if !holders.is_empty() && leader.allocator().suffices(slot, &with_them) {
             detail.resources = with_them;
-            detail.until = loans.until.filter(|_| kind == Kind::Lent);
+            detail.until = loans.until.filter(|_| kind == Kind::BackfillState);
             detail.holders = holders;
             return kind;
         }

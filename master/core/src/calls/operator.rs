@@ -90,21 +90,36 @@ fn dispatch(
         Type::UpdateMaintenanceSchedule => {
             let payload = call.update_maintenance_schedule;
             let payload = payload.ok_or_else(|| Rejection::missing("update_maintenance_schedule"))?;
-            maintenance::order(leader, step, maintenance::Order::Update(payload.schedule), request);
+            maintenance::order(
+                leader,
+                step,
+                maintenance::MaintenanceRequest::Update(payload.schedule),
+                request,
+            );
             return Ok(());
         }
         Type::StartMaintenance => {
             let payload = call
                 .start_maintenance
                 .ok_or_else(|| Rejection::missing("start_maintenance"))?;
-            maintenance::order(leader, step, maintenance::Order::Start(payload.machines), request);
+            maintenance::order(
+                leader,
+                step,
+                maintenance::MaintenanceRequest::Start(payload.machines),
+                request,
+            );
             return Ok(());
         }
         Type::StopMaintenance => {
             let payload = call
                 .stop_maintenance
                 .ok_or_else(|| Rejection::missing("stop_maintenance"))?;
-            maintenance::order(leader, step, maintenance::Order::Stop(payload.machines), request);
+            maintenance::order(
+                leader,
+                step,
+                maintenance::MaintenanceRequest::Stop(payload.machines),
+                request,
+            );
             return Ok(());
         }
         _ => {}

@@ -89,7 +89,7 @@ pub(crate) fn go_on(leader: &mut LeaderState, step: &mut Step<'_>) {
             leader.agents[slot].in_flight = false;
         }
         match continuation {
-            Continuation::Accept(parked, acceptance) => operations::resume(leader, step, parked, acceptance),
+            Continuation::Accept(parked, pending_accept) => operations::resume(leader, step, parked, pending_accept),
             Continuation::Convert(order) => order.give(leader, step, &id),
         }
         if let Some(slot) = slot.filter(|slot| leader.agents.get(*slot).is_some_and(|agent| !agent.in_flight)) {

@@ -7,7 +7,7 @@ use proffer_proto::v1::offer::Operation;
 
 use crate::cluster::agents::Registration;
 use crate::cluster::drain;
-use crate::cluster::pending_accept::Acceptance;
+use crate::cluster::pending_accept::PendingAccept;
 use crate::state::input::{ConnectionId, RequestId};
 use crate::state::sequence_numbers::ParkedNumber;
 
@@ -28,7 +28,7 @@ pub(crate) enum Deferred {
 #[derive(Debug)]
 pub(crate) enum Continuation {
     /// The rest of an ACCEPT, whose resources are parked.
-    Accept(ParkedNumber, Box<Acceptance>),
+    Accept(ParkedNumber, Box<PendingAccept>),
     Convert(Box<OperatorOperation>),
 }
 

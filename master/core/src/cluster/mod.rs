@@ -33,13 +33,13 @@ use drain::Draining;
 use frameworks::StreamState;
 use maintenance::Maintenance;
 use proposals::Proposal;
-use update_replay::Resending;
+use update_replay::UpdateReplay;
 
 /// The time that a live agent or scheduler needs to find a leader again.
 const RECONNECT: Duration = Duration::from_secs(10);
 
-/// Who comes and goes, and what of that is on its way to the registry. It stands on the market, which it lends to whoever has the
-/// cluster.
+/// The life cycle state of agents and frameworks, with their pending registry changes. It contains the [`Allocation`]
+/// and dereferences to it.
 #[derive(Debug)]
 pub(crate) struct Cluster {
     pub(crate) allocation: Allocation,
@@ -47,19 +47,19 @@ pub(crate) struct Cluster {
     admitting: BTreeSet<v1::AgentId>,
     pub(crate) streams: BTreeMap<StreamId, StreamState>,
     pub(crate) proposals: BTreeMap<ProposalId, Proposal>,
-    /// What waits until the change of an agent is settled...
+    /// Work that waits for an agent's pending change.
     pub(crate) agent_queues: Queues<AgentSlot, Deferred>,
-    /// ...and what of that the calls go on with now.
+    /// Deferred work that the calls layer must resume now.
     pub(crate) due: VecDeque<(v1::AgentId, Continuation)>,
-    /// What waits until the change of a framework is settled.
+    /// Work that waits for a framework's pending change.
     framework_queues: Queues<FrameworkSlot, frameworks::Deferred>,
-    /// What frameworks are to be told of their tasks when they have read what they were told before.
-    resending: BTreeMap<FrameworkSlot, Resending>,
-    /// Agents whose tasks are to end and have not all ended, and those that are then to be gone.
+    /// Task statuses that are waiting to be sent, subject to backpressure.
+    replays: BTreeMap<FrameworkSlot, UpdateReplay>,
+    /// Agents that are draining, or are drained and about to be marked gone.
     draining: BTreeMap<AgentSlot, Draining>,
     maintenance: Maintenance,
     reregistration: ReregistrationCount,
-    /// No agent or framework times out before then, because this master itself was paused.
+    /// No agent or framework times out before this time, because the master itself was paused.
     timeouts_resume: Timestamp,
 }
 
@@ -87,7 +87,7 @@ impl Cluster {
             agent_queues: Queues::default(),
             due: VecDeque::new(),
             framework_queues: Queues::default(),
-            resending: BTreeMap::new(),
+            replays: BTreeMap::new(),
             draining: BTreeMap::new(),
             maintenance: Maintenance::default(),
             reregistration: ReregistrationCount::default(),
@@ -95,7 +95,7 @@ impl Cluster {
         }
     }
 
-    /// This master runs again after a pause, in which nobody could reach it.
+    /// Suspends timeouts after the master was paused and so could not be reached.
     pub(crate) fn resumed(&mut self, now: Timestamp) {
         self.timeouts_resume = now.plus(RECONNECT);
     }

@@ -1,9 +1,9 @@
-//! What became of operations: told with a uuid until it is acknowledged, and whenever a framework asks.
+//! Operation feedback: status updates for operations, their acknowledgement and reconciliation.
 //!
-//! An operation with an id that is in the registry is PENDING until its agent has said that it applied the layout that the
-//! operation made, then FINISHED, or FAILED where the agent could not do its part. What was refused (ERROR) or got lost
-//! before it was in the registry (DROPPED) has changed nothing, and is told once, without a uuid: who misses it asks, and
-//! hears UNKNOWN.
+//! A committed operation with an id is PENDING until its agent has applied the resulting layout. It is then FINISHED,
+//! or FAILED if the agent could not apply it. That final status has a uuid and is resent until it is acknowledged. An
+//! operation that was rejected (ERROR) or lost before the commit (DROPPED) changed nothing. Its status is sent once,
+//! without a uuid, and reconciliation later returns UNKNOWN.
 
 use proffer_proto::v1::offer::Operation;
 use proffer_proto::v1::scheduler::call::{AcknowledgeOperationStatus, ReconcileOperations};
@@ -21,11 +21,10 @@ use crate::state::slots::{AgentSlot, FrameworkSlot};
 use crate::state::step::Step;
 use crate::state::{scheduler_events, send};
 
-/// How many bytes a uuid has.
 const UUID_BYTES: usize = 16;
 
-/// An operation was not carried out, and changed nothing. Who gave it no id hears nothing.
-pub(crate) fn undone(
+/// Reports an operation that was not applied. Operations without an id get no status.
+pub(crate) fn report_not_applied(
     cluster: &Cluster,
     step: &mut Step<'_>,
     framework: FrameworkSlot,
@@ -43,7 +42,7 @@ pub(crate) fn undone(
     send::event(cluster, step, framework, scheduler_events::operation(status));
 }
 
-/// Names the final status of an operation: the same on every leader, and another one for every operation.
+/// Derives the uuid of an operation's final status. It is unique per operation, and the same on every leader.
 pub(crate) fn uuid(framework: &v1::FrameworkId, agent: &v1::AgentId, id: &v1::OperationId, version: u64) -> Vec<u8> {
     let hash = |seed: u64| {
         let version = version.to_be_bytes();
@@ -72,7 +71,7 @@ fn of(id: &v1::OperationId, state: OperationState, agent_id: Option<v1::AgentId>
     }
 }
 
-/// How an operation of the registry stands.
+/// Returns the current status of a committed operation.
 fn status(agent: &Agent, operation: &wire::Operation) -> OperationStatus {
     let id = operation.info.id.clone().unwrap_or_default();
     let status = |state| of(&id, state, Some(agent.id.clone()));
@@ -111,7 +110,7 @@ fn is_final(agent: &Agent, operation: &wire::Operation) -> bool {
     operation.version <= agent.applied
 }
 
-/// The volumes that an operation is about.
+/// Returns the role and id of each volume in an operation.
 fn volumes(operation: &Operation) -> Vec<(String, String)> {
     let mut list: Vec<v1::Resource> = Vec::new();
     list.extend(operation.create.iter().flat_map(|part| part.volumes.iter().cloned()));
@@ -122,7 +121,7 @@ fn volumes(operation: &Operation) -> Vec<(String, String)> {
     resources.iter().filter_map(resource_layout::volume_name).collect()
 }
 
-/// An agent has done with a layout what it could.
+/// Handles an agent's report that it has applied a layout.
 pub(crate) fn applied(cluster: &mut Cluster, step: &mut Step<'_>, slot: AgentSlot, applied: link::LayoutApplied) {
     let agent = &mut cluster.agents[slot];
     if applied.lineage != agent.lineage || applied.version > agent.layout.version {
@@ -134,40 +133,40 @@ pub(crate) fn applied(cluster: &mut Cluster, step: &mut Step<'_>, slot: AgentSlo
     let agent = &cluster.agents[slot];
     for operation in &agent.layout.operations {
         if operation.version > before && is_final(agent, operation) {
-            tell(cluster, step, operation, status(agent, operation));
+            send_status(cluster, step, operation, status(agent, operation));
         }
     }
 }
 
-fn tell(cluster: &Cluster, step: &mut Step<'_>, operation: &wire::Operation, status: OperationStatus) {
+fn send_status(cluster: &Cluster, step: &mut Step<'_>, operation: &wire::Operation, status: OperationStatus) {
     if let Some(framework) = cluster.framework_ids.get(&operation.framework_id) {
         send::event(cluster, step, *framework, scheduler_events::operation(status));
     }
 }
 
-/// Sends the final statuses again that are not acknowledged: the scheduler is new, or may have missed them.
+/// Resends unacknowledged final statuses to a scheduler that has subscribed.
 pub(crate) fn send_pending(cluster: &Cluster, step: &mut Step<'_>, framework: FrameworkSlot) {
     let id = &cluster.frameworks[framework].id;
     for (_, agent) in cluster.agents.iter() {
         for operation in &agent.layout.operations {
             if operation.framework_id == *id && is_final(agent, operation) {
-                tell(cluster, step, operation, status(agent, operation));
+                send_status(cluster, step, operation, status(agent, operation));
             }
         }
     }
 }
 
-/// An agent is gone for good, and all that operations made of it.
+/// Reports all operations on a removed agent as gone.
 pub(crate) fn agent_gone(cluster: &Cluster, step: &mut Step<'_>, slot: AgentSlot) {
     let agent = &cluster.agents[slot];
     for operation in &agent.layout.operations {
         let id = operation.info.id.clone().unwrap_or_default();
         let status = of(&id, OperationState::OperationGoneByOperator, Some(agent.id.clone()));
-        tell(cluster, step, operation, status);
+        send_status(cluster, step, operation, status);
     }
 }
 
-/// A scheduler's ACKNOWLEDGE_OPERATION_STATUS. What is not known is acknowledged already.
+/// Handles ACKNOWLEDGE_OPERATION_STATUS. An unknown status counts as already acknowledged.
 pub(crate) fn acknowledge(
     cluster: &mut Cluster,
     step: &mut Step<'_>,
@@ -197,7 +196,7 @@ pub(crate) fn acknowledge(
     Ok(())
 }
 
-/// The final status of an operation is acknowledged.
+/// Proposes to remove an operation whose final status was acknowledged.
 pub(crate) fn forget(cluster: &mut Cluster, step: &mut Step<'_>, slot: AgentSlot, uuid: Vec<u8>) {
     let agent = &mut cluster.agents[slot];
     if agent.in_flight {
@@ -212,13 +211,13 @@ pub(crate) fn forget(cluster: &mut Cluster, step: &mut Step<'_>, slot: AgentSlot
     }
 }
 
-/// The registry has forgotten an operation.
+/// Handles the committed removal of an operation.
 pub(crate) fn forgotten(cluster: &mut Cluster, step: &mut Step<'_>, slot: AgentSlot) {
     resource_layout::take(cluster, step, slot);
     agents::run_deferred(cluster, step, slot);
 }
 
-/// A scheduler's RECONCILE_OPERATIONS: about the operations that it names, or about all.
+/// Handles RECONCILE_OPERATIONS for the named operations, or for all if none is named.
 pub(crate) fn reconcile(cluster: &Cluster, step: &mut Step<'_>, framework: FrameworkSlot, call: &ReconcileOperations) {
     let id = &cluster.frameworks[framework].id;
     let known = |agent: &Agent, wanted: Option<&v1::OperationId>| -> Vec<OperationStatus> {
@@ -271,7 +270,7 @@ pub(crate) fn reconcile(cluster: &Cluster, step: &mut Step<'_>, framework: Frame
     }
 }
 
-/// Whether an id is in use by an operation that is not acknowledged.
+/// Returns true if an unacknowledged operation has this id.
 pub(crate) fn is_used(cluster: &Cluster, framework: FrameworkSlot, id: &v1::OperationId) -> bool {
     let own = &cluster.frameworks[framework].id;
     cluster.agents.iter().any(|(_, agent)| {
@@ -280,7 +279,7 @@ pub(crate) fn is_used(cluster: &Cluster, framework: FrameworkSlot, id: &v1::Oper
     })
 }
 
-/// All operations, for operators.
+/// Returns all operations, for the operator API.
 pub(crate) fn list(allocation: &Allocation) -> Vec<v1::Operation> {
     let of_agent = |agent: &Agent| -> Vec<v1::Operation> {
         let operations = agent.layout.operations.iter();

@@ -1,10 +1,10 @@
-//! Orphans: what tasks still hold on an agent although no framework has them there any more.
+//! Orphaned tasks: tasks that still use an agent's resources but belong to no framework there.
 //!
-//! A task is killed with its framework, but it keeps its ports and memory until its container is gone. Until then its
-//! resources are in use on its agent, and nobody's. The same holds of a task that a returning agent lists although it is
-//! known on another agent, or was launched when the agent had another id.
+//! When a framework is removed, its tasks are killed, but they keep their ports and memory until their containers are
+//! gone. Meanwhile the resources are in use and charged to no framework. The same applies to a task that a
+//! reregistering agent reports although it is known on another agent, or was launched under the agent's former id.
 //!
-//! A orphan ends with the terminal update of its task, with the agent's next list of tasks, and with the agent.
+//! An orphan is removed by its terminal update, by the agent's next reregistration, or with the agent.
 
 use proffer_proto::link::{self, master_message};
 use proffer_proto::resources::Resources;
@@ -16,7 +16,7 @@ use crate::state::slots::AgentSlot;
 use crate::state::step::Step;
 use crate::state::task::{Orphan, Task};
 
-/// The framework of a task is removed. What the task held on its agent stays in use.
+/// Turns a task of a removed framework into an orphan.
 pub(crate) fn leave(cluster: &mut Cluster, task: Task) {
     if !task.held {
         return;
@@ -31,7 +31,7 @@ pub(crate) fn leave(cluster: &mut Cluster, task: Task) {
     cluster.agents[task.agent].orphans.insert(key, orphan);
 }
 
-/// An agent listed a task that no framework has there.
+/// Adds an orphan that an agent reported.
 pub(crate) fn list(cluster: &mut Cluster, agent: AgentSlot, task: v1::Task) {
     if task.state().is_terminal() {
         return;
@@ -47,15 +47,15 @@ pub(crate) fn list(cluster: &mut Cluster, agent: AgentSlot, task: v1::Task) {
     cluster.agents[agent].orphans.insert(key, Orphan { resources, role });
 }
 
-/// Forgets the orphans of an agent: it lists its tasks anew, or is not counted on any more.
+/// Removes all orphans of an agent that is reregistering or lost.
 pub(crate) fn forget(cluster: &mut Cluster, agent: AgentSlot) {
     for orphan in std::mem::take(&mut cluster.agents[agent].orphans).into_values() {
         agent_usage::release(cluster, agent, &orphan.resources);
     }
 }
 
-/// Takes an update if it is of a orphan: `None` then. Nobody but the master could acknowledge it; where the framework is
-/// removed, the agent expects no acknowledgement.
+/// Consumes a status update if it belongs to an orphan, and otherwise returns it. The master acknowledges it itself,
+/// except that the agent expects no acknowledgement for a removed framework.
 pub(crate) fn update(
     cluster: &mut Cluster,
     step: &mut Step<'_>,

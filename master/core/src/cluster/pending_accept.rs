@@ -1,4 +1,4 @@
-//! ACCEPT calls that are not carried out to the end yet.
+//! ACCEPT calls in progress, which wait for an operation to be committed.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::time::Duration;
@@ -17,21 +17,21 @@ use crate::state::slots::{AgentSlot, FrameworkSlot};
 use crate::state::step::Step;
 use crate::state::{scheduler_events, send};
 
-/// An ACCEPT that is being carried out.
+/// An ACCEPT in progress.
 #[derive(Debug)]
-pub(crate) struct Acceptance {
+pub(crate) struct PendingAccept {
     pub(crate) launcher: Launcher,
-    /// For how long what is left over is refused.
+    /// The filter duration for unused resources.
     pub(crate) refusal: Duration,
-    /// What is left to do, each with its place in the call.
+    /// The remaining operations, with their indices in the call.
     pub(crate) operations: VecDeque<(usize, Operation)>,
-    /// What was offered, where operations make something else of it: that is not refused with what is left over, as the scheduler
-    /// waits for it.
+    /// The original offer, if operations convert it. Converted resources are not filtered, because the scheduler is
+    /// waiting for them.
     pub(crate) offered: Option<Resources>,
 }
 
-impl Acceptance {
-    /// The tasks that are left to launch, those together that are launched together or not at all.
+impl PendingAccept {
+    /// Returns the remaining tasks, in groups that are launched atomically.
     pub(crate) fn waiting(&self) -> Vec<Vec<v1::TaskId>> {
         let mut waiting = Vec::new();
         for (_, operation) in &self.operations {
@@ -44,7 +44,7 @@ impl Acceptance {
         waiting
     }
 
-    /// Some of its tasks were killed before they were launched.
+    /// Removes tasks that were killed before their launch.
     pub(crate) fn forget(&mut self, killed: &BTreeSet<v1::TaskId>) {
         for (_, operation) in &mut self.operations {
             if let Some(launch) = &mut operation.launch {
@@ -57,23 +57,23 @@ impl Acceptance {
         });
     }
 
-    /// The ids of the operations that are left to do.
+    /// Returns the ids of the remaining operations.
     pub(crate) fn ids(&self) -> Vec<v1::OperationId> {
         self.operations.iter().filter_map(|(_, next)| next.id.clone()).collect()
     }
 }
 
-/// What is left of an ACCEPT will not be done.
-pub(crate) fn abandon(cluster: &Cluster, step: &mut Step<'_>, acceptance: &Acceptance, message: &str) {
-    let (slot, agent) = (acceptance.launcher.framework, acceptance.launcher.agent);
-    for (_, operation) in &acceptance.operations {
+/// Drops the remaining tasks and operations of an ACCEPT.
+pub(crate) fn abandon(cluster: &Cluster, step: &mut Step<'_>, pending_accept: &PendingAccept, message: &str) {
+    let (slot, agent) = (pending_accept.launcher.framework, pending_accept.launcher.agent);
+    for (_, operation) in &pending_accept.operations {
         let (reason, state) = (Reason::AgentDisconnected, OperationState::OperationDropped);
         drop_tasks(cluster, step, slot, std::slice::from_ref(operation), reason, message);
-        operation_status::undone(cluster, step, slot, Some(agent), operation, state, message.to_owned());
+        operation_status::report_not_applied(cluster, step, slot, Some(agent), operation, state, message.to_owned());
     }
 }
 
-/// The tasks that an operation is to launch.
+/// Returns the tasks that an operation launches.
 pub(crate) fn tasks_of(operation: &Operation) -> &[v1::TaskInfo] {
     match (&operation.launch, &operation.launch_group) {
         (Some(launch), _) => &launch.task_infos,
@@ -82,7 +82,7 @@ pub(crate) fn tasks_of(operation: &Operation) -> &[v1::TaskInfo] {
     }
 }
 
-/// Nothing of it was launched.
+/// Sends TASK_DROPPED for all tasks in these operations.
 pub(crate) fn drop_tasks(
     cluster: &Cluster,
     step: &mut Step<'_>,
@@ -99,23 +99,28 @@ pub(crate) fn drop_tasks(
     }
 }
 
-/// What was held for an ACCEPT is free; its tasks that were killed meanwhile are not launched any more. Says whether its framework
-/// is still there.
-pub(crate) fn release(cluster: &mut Cluster, parked: ParkedNumber, acceptance: &mut Acceptance) -> bool {
+/// Frees the parked resources of an ACCEPT, and removes the tasks that were killed meanwhile. Returns false if the
+/// framework was removed.
+pub(crate) fn release(cluster: &mut Cluster, parked: ParkedNumber, pending_accept: &mut PendingAccept) -> bool {
     let Some(parked) = parked_resources::unpark(cluster, parked) else {
         return false;
     };
-    acceptance.forget(&parked.killed);
+    pending_accept.forget(&parked.killed);
     parked.owner.is_some()
 }
 
-/// An agent is away, and so is what waits in its queue to be accepted.
-pub(crate) fn give_up_waiting(cluster: &mut Cluster, step: &mut Step<'_>, slot: AgentSlot) {
+/// Abandons the queued ACCEPT calls of a disconnected agent.
+pub(crate) fn abandon_queued(cluster: &mut Cluster, step: &mut Step<'_>, slot: AgentSlot) {
     for deferred in cluster.agent_queues.take(slot) {
         match deferred {
-            Deferred::Continue(Continuation::Accept(parked, mut acceptance)) => {
-                if release(cluster, parked, &mut acceptance) {
-                    abandon(cluster, step, &acceptance, "the agent has gone away meanwhile");
+            Deferred::Continue(Continuation::Accept(parked, mut pending_accept)) => {
+                if release(cluster, parked, &mut pending_accept) {
+                    abandon(
+                        cluster,
+                        step,
+                        &pending_accept,
+                        "the agent disconnected while the call was waiting",
+                    );
                 }
             }
             other => cluster.agent_queues.push(slot, other),

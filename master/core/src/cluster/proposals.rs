@@ -1,8 +1,7 @@
-//! Registry changes on their way: what waits for each, and what happens when it is committed or dropped.
+//! Pending registry proposals, and their handling on commit or drop.
 //!
-//! At most one change of an agent, and one of a framework, is on its way at a time (two where one follows from the
-//! other); what comes meanwhile waits in a queue beside it. So a handler never has to reckon with a registry that is
-//! about to change under it.
+//! Each agent and each framework has at most one pending change (two if one follows from the other). Further requests
+//! wait in its queue, so a handler never sees a registry entry that is about to change.
 
 use std::time::Duration;
 
@@ -18,49 +17,49 @@ use crate::state::input::RequestId;
 use crate::state::slots::{AgentSlot, FrameworkSlot};
 use crate::state::step::Step;
 
-/// When something that could not be proposed is proposed again.
+/// The delay before a dropped proposal is retried.
 pub(crate) const RETRY: Duration = Duration::from_secs(1);
 
-/// What a proposed change is for.
+/// The purpose of a pending proposal.
 #[derive(Debug)]
 pub(crate) enum Proposal {
     /// A new agent.
     Admit(Box<Registration>, v1::AgentInfo),
-    /// A known agent that was unreachable or has changed.
+    /// A reregistering agent that was unreachable or has changed.
     Return(AgentSlot, Box<Registration>),
-    /// An attached agent has other resources.
+    /// An attached agent's total has changed.
     Resize(AgentSlot),
     Unreachable(AgentSlot),
-    /// An operator says that the agent is gone.
+    /// The agent is marked gone.
     Gone(AgentSlot, Option<RequestId>),
-    /// An operator drains, deactivates or reactivates the agent, or it is drained.
+    /// The agent is drained, deactivated or reactivated, or has finished draining.
     SetStanding(AgentSlot, Option<RequestId>),
-    /// The status of an operation is acknowledged.
+    /// An acknowledged operation is removed.
     Forget(AgentSlot),
-    /// The agent leaves in order.
+    /// The agent shuts down gracefully.
     Leave(AgentSlot),
     /// A new framework.
     RegisterFramework(Box<Subscription>, v1::FrameworkInfo),
     /// A known framework subscribes again.
     Resubscribe(FrameworkSlot, Box<Subscription>),
     UpdateFramework(FrameworkSlot, Box<Update>),
-    /// A framework's stream broke.
+    /// The failover deadline of a disconnected framework.
     Deadline(FrameworkSlot),
     Remove(FrameworkSlot, Removal),
-    /// An operator changes the plan of maintenance.
+    /// An operator changes the maintenance schedule.
     Maintain(RequestId),
-    /// Nothing waits for it.
-    Alone,
+    /// No follow-up is needed.
+    NoFollowUp,
 }
 
-/// Why a framework is removed.
+/// The reason for a framework's removal.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Removal {
-    /// Its scheduler asked.
+    /// The scheduler called TEARDOWN.
     Teardown(RequestId),
-    /// An operator asked.
+    /// An operator called TEARDOWN.
     Operator(RequestId),
-    /// It did not come back in time.
+    /// The failover timeout expired.
     Timeout,
 }
 
@@ -80,14 +79,14 @@ pub(crate) fn propose(cluster: &mut Cluster, step: &mut Step<'_>, body: Body, pr
     cluster.proposals.insert(id, proposal);
 }
 
-/// Proposes an event of something that changes nothing in the registry.
+/// Proposes an event without a registry change.
 pub(crate) fn note(cluster: &mut Cluster, step: &mut Step<'_>, event: wire::Event) {
     let nothing = Body::ForgetCompleted(wire::ForgetCompleted::default());
     let id = step.propose(nothing, Some(Box::new(event)));
-    cluster.proposals.insert(id, Proposal::Alone);
+    cluster.proposals.insert(id, Proposal::NoFollowUp);
 }
 
-/// The change is in the registry.
+/// Continues after a proposal was committed.
 pub(crate) fn committed(cluster: &mut Cluster, step: &mut Step<'_>, proposal: Proposal) {
     match proposal {
         Proposal::Admit(registration, info) => agents::admitted(cluster, step, *registration, info),
@@ -106,11 +105,11 @@ pub(crate) fn committed(cluster: &mut Cluster, step: &mut Step<'_>, proposal: Pr
         Proposal::Deadline(framework) => frameworks::deadline_set(cluster, step, framework),
         Proposal::Remove(framework, removal) => frameworks::removed(cluster, step, framework, removal),
         Proposal::Maintain(request) => maintenance::committed(cluster, step, request),
-        Proposal::Alone => {}
+        Proposal::NoFollowUp => {}
     }
 }
 
-/// The change will not be committed, although this master still leads: whoever waits is told to try again.
+/// Handles a proposal that was dropped although this master still leads. Waiting callers are asked to retry.
 pub(crate) fn dropped(cluster: &mut Cluster, step: &mut Step<'_>, proposal: Proposal) {
     if let Some(request) = proposal.request() {
         step.effects.answer(request, Answer::NotLeader);
@@ -147,7 +146,7 @@ pub(crate) fn dropped(cluster: &mut Cluster, step: &mut Step<'_>, proposal: Prop
             frameworks::retry(cluster, step, framework);
         }
         Proposal::Maintain(_) => maintenance::dropped(cluster, step),
-        Proposal::Alone => {}
+        Proposal::NoFollowUp => {}
     }
 }
 
@@ -166,7 +165,7 @@ impl Proposal {
     }
 }
 
-/// Every request that waits for a change.
+/// Returns all requests that wait for a registry change.
 pub(crate) fn waiting(cluster: &Cluster) -> impl Iterator<Item = RequestId> {
     let proposed = cluster.proposals.values().filter_map(Proposal::request);
     proposed
@@ -180,12 +179,12 @@ pub(crate) fn waiting(cluster: &Cluster) -> impl Iterator<Item = RequestId> {
         .chain(cluster.maintenance.waiting())
 }
 
-/// Proposes to forget the oldest remembered ids beyond the bounds.
+/// Proposes to evict the oldest completed frameworks and gone agents beyond the limits.
 pub(crate) fn forget_excess(cluster: &mut Cluster, step: &mut Step<'_>) {
     let excess = step
         .registry
         .excess(step.config.completed_frameworks_max, step.config.gone_agents_max);
     if let Some(excess) = excess {
-        propose(cluster, step, Body::ForgetCompleted(excess), Proposal::Alone);
+        propose(cluster, step, Body::ForgetCompleted(excess), Proposal::NoFollowUp);
     }
 }

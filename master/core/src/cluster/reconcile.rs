@@ -1,19 +1,19 @@
-//! RECONCILE: a framework asks what the master knows of its tasks.
+//! Task reconciliation (RECONCILE): reports the master's view of a framework's tasks.
 //!
-//! | task | agent | answer |
+//! | task | agent | response |
 //! |---|---|---|
 //! | known | | its latest state |
-//! | waits for an operation to be launched | | TASK_STAGING |
-//! | waits in a gang | | TASK_STAGING |
-//! | unknown | known from the registry, not back since the election | silence: the framework asks again |
-//! | unknown | not named, and some agent is not back | silence |
+//! | waiting for an operation | | TASK_STAGING |
+//! | waiting in a gang | | TASK_STAGING |
+//! | unknown | not reregistered since the election | none: the framework retries |
+//! | unknown | not named, and some agent has not reregistered | none |
 //! | unknown | registered | TASK_GONE |
 //! | unknown | unreachable | TASK_UNREACHABLE |
 //! | unknown | gone | TASK_GONE_BY_OPERATOR |
 //! | unknown | unknown, or not named | TASK_UNKNOWN |
 //!
-//! A framework that is not PARTITION_AWARE hears TASK_LOST for each of the last four. How many are told at once, see
-//! [`crate::cluster::update_replay`].
+//! A framework that is not PARTITION_AWARE gets TASK_LOST for the last four. [`crate::cluster::update_replay`] paces
+//! the responses.
 
 use proffer_proto::v1::scheduler::call::Reconcile;
 use proffer_proto::v1::task_status::Reason;
@@ -30,7 +30,7 @@ use crate::state::task::Task;
 use crate::state::task_record::{self, Record};
 use crate::state::{scheduler_events, send};
 
-/// A scheduler's RECONCILE: of the tasks it names, or of all that have not ended.
+/// Handles RECONCILE for the named tasks, or for all non-terminal ones if none is named.
 pub(crate) fn reconcile(
     cluster: &mut Cluster,
     step: &mut Step<'_>,
@@ -53,10 +53,10 @@ pub(crate) fn reconcile(
     }
 }
 
-/// Tells a framework the state of a task if it has not ended.
+/// Sends the status of a task unless it is terminal.
 pub(crate) fn open(cluster: &Cluster, step: &mut Step<'_>, slot: FrameworkSlot, task: TaskSlot) {
     let state = cluster.tasks[task].state();
-    // To others an unreachable task is lost, and what is lost has ended.
+    // For a framework that is not partition-aware, an unreachable task is lost, which is terminal.
     let aware = cluster.frameworks[slot].partition_aware();
     if !state.is_terminal() && (aware || state != TaskState::TaskUnreachable) {
         let status = known(cluster, step, task);
@@ -72,7 +72,7 @@ fn waiting(cluster: &Cluster, step: &Step<'_>, task: &v1::TaskId, agent: AgentSl
     }
 }
 
-/// Tells a framework what is known of one task.
+/// Sends the status of one task.
 pub(crate) fn one(
     cluster: &Cluster,
     step: &mut Step<'_>,
@@ -83,7 +83,7 @@ pub(crate) fn one(
     named(cluster, step, slot, task_id, agent_id, &mut None);
 }
 
-/// As [`one`]; `recovering` remembers whether some agent is not back since the election, for many tasks in one step.
+/// Like [`one`]. `recovering` caches, across a batch, whether some agent has not reregistered since the election.
 pub(crate) fn named(
     cluster: &Cluster,
     step: &mut Step<'_>,
@@ -119,7 +119,7 @@ fn known(cluster: &Cluster, step: &Step<'_>, slot: TaskSlot) -> TaskStatus {
             ..tasks::unreachable_status(cluster, step.now, slot, since)
         };
     }
-    // What the framework was told last, so that it never hears of states in another order than the task went through.
+    // Use the state that was last sent, so that the framework never sees states out of order.
     of_record(step, &task.record, task.record.told().unwrap_or(task.state()))
 }
 

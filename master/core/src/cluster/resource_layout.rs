@@ -1,8 +1,8 @@
-//! What operations have made of an agent's resources: how much of the agent there is, and the next layout.
+//! An agent's resource layout: its dynamic reservations and persistent volumes.
 //!
-//! The layout holds what is reserved dynamically and the persistent volumes, whole; the agent declares the rest. So an agent
-//! that comes back with other resources changes nothing here: what it has too little of for the layout is not there for
-//! the time being, and is again when the agent has it again.
+//! The registry stores the whole layout, and the agent declares its other resources. So an agent that reregisters with
+//! different resources does not change the layout. Any part that no longer fits is unavailable until the agent has
+//! enough again.
 
 use proffer_proto::link::{self, master_message};
 use proffer_proto::registry::change::Body;
@@ -16,13 +16,13 @@ use crate::state::config::PlantedBug;
 use crate::state::slots::AgentSlot;
 use crate::state::step::Step;
 
-/// What there is of an agent that declares so much, with what operations made of it.
+/// Returns an agent's total: its declared resources with the layout applied.
 pub(crate) fn total(declared: &Resources, converted: &Resources) -> Resources {
     if let Some(rest) = declared.checked_sub(&converted.clone().to_declared()) {
         return rest + converted;
     }
     let (mut rest, mut made) = (declared.clone(), Resources::new());
-    // Data counts more than claims.
+    // Volumes hold data, so they take precedence over plain reservations.
     let volumes = converted.iter().filter(|entry| entry.key().volume_id().is_some());
     let others = converted.iter().filter(|entry| entry.key().volume_id().is_none());
     for entry in volumes.chain(others) {
@@ -44,7 +44,7 @@ pub(crate) fn total(declared: &Resources, converted: &Resources) -> Resources {
     rest + made
 }
 
-/// The layout after these conversions, which are of the agent's resources.
+/// Returns the agent's layout after these conversions.
 pub(crate) fn after(agent: &Agent, step: &Step<'_>, conversions: &[&Conversion]) -> Option<wire::Layout> {
     let mut converted = agent.converted.clone();
     let version = agent.layout.version + 1;
@@ -70,13 +70,13 @@ pub(crate) fn after(agent: &Agent, step: &Step<'_>, conversions: &[&Conversion])
     })
 }
 
-/// The operations of frameworks that may still acknowledge them.
+/// Returns the operations whose frameworks still exist, and so may acknowledge them.
 fn open<'a>(agent: &'a Agent, step: &'a Step<'_>) -> impl Iterator<Item = &'a wire::Operation> {
     let operations = agent.layout.operations.iter();
     operations.filter(|operation| step.registry.frameworks.contains_key(&operation.framework_id))
 }
 
-/// The layout without an operation whose final status is acknowledged.
+/// Returns the layout without an acknowledged operation.
 pub(crate) fn without(agent: &Agent, step: &Step<'_>, uuid: &[u8]) -> wire::Layout {
     wire::Layout {
         operations: open(agent, step)
@@ -87,7 +87,7 @@ pub(crate) fn without(agent: &Agent, step: &Step<'_>, uuid: &[u8]) -> wire::Layo
     }
 }
 
-/// Takes the layout over that the registry has.
+/// Applies the committed layout from the registry.
 pub(crate) fn take(cluster: &mut Cluster, step: &mut Step<'_>, slot: AgentSlot) {
     let agent = &mut cluster.agents[slot];
     let known = step.registry.agents.get(&agent.id);
@@ -100,42 +100,42 @@ pub(crate) fn take(cluster: &mut Cluster, step: &mut Step<'_>, slot: AgentSlot) 
 }
 
 impl Agent {
-    /// Takes a layout over, and counts what there is of the agent.
+    /// Sets the layout and recomputes the total.
     pub(crate) fn set_layout(&mut self, layout: Option<&wire::Layout>) {
         self.layout = layout.cloned().unwrap_or_default();
         self.converted = Resources::from_wire(&self.layout.resources).unwrap_or_default();
         self.count_total();
     }
 
-    /// Counts what there is of the agent.
+    /// Recomputes the total from the declared resources and the layout.
     pub(crate) fn count_total(&mut self) {
         let declared = Resources::from_wire(&self.info.resources).unwrap_or_default();
         self.total = total(&declared.unallocate(), &self.converted);
     }
 
-    /// Whether it can make volumes, and says what became of them.
+    /// Returns true if the agent can create volumes and report the result.
     pub(crate) fn follows_layouts(&self) -> bool {
         let wanted = v1::agent_info::capability::Type::AgentOperationFeedback as i32;
         self.capabilities.iter().any(|own| own.r#type == Some(wanted))
     }
 }
 
-/// Resources that become others. The amounts stay: both sides are the same where all reservations are left out.
+/// A conversion of resources, such as a reservation. Both sides are equal when reservations are ignored.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Conversion {
     pub(crate) consumed: Resources,
     pub(crate) produced: Resources,
-    /// The volumes among what is consumed whose data is to go.
+    /// The consumed volumes whose data must be deleted.
     pub(crate) destroyed: Resources,
 }
 
-/// The role and id of a volume.
+/// Returns the role and id of a volume.
 pub(crate) fn volume_name(entry: &Entry) -> Option<(String, String)> {
     let role = entry.key().reservation_role().unwrap_or(roles::ANY);
     Some((role.to_owned(), entry.key().volume_id()?.to_owned()))
 }
 
-/// A layout of an agent of which no change is on its way, to be proposed.
+/// Builds the change for a new layout, and marks the agent as having a pending change.
 pub(crate) fn change(cluster: &mut Cluster, slot: AgentSlot, layout: wire::Layout) -> Body {
     let agent = &mut cluster.agents[slot];
     agent.in_flight = true;
@@ -143,7 +143,7 @@ pub(crate) fn change(cluster: &mut Cluster, slot: AgentSlot, layout: wire::Layou
     Body::SetLayout(wire::SetLayout { agent_id, layout })
 }
 
-/// Tells an attached agent what is reserved and which volumes there are.
+/// Sends the layout to an attached agent.
 pub(crate) fn send(cluster: &Cluster, step: &mut Step<'_>, slot: AgentSlot) {
     let agent = &cluster.agents[slot];
     let Some(connection) = agent.connection() else { return };

@@ -1,8 +1,8 @@
-//! What agents tell of tasks, and what the master tells of them by itself.
+//! Task status updates and their acknowledgements.
 //!
-//! An update of an agent carries a uuid and comes again until it is acknowledged; the master passes both on. It keeps a repeat from a
-//! scheduler that has acknowledged the update. Updates that the master makes have no uuid and are sent once: who misses
-//! one asks by RECONCILE.
+//! An agent's update has a uuid and is retried until it is acknowledged. The master forwards both, but answers a retry
+//! itself if the scheduler has already acknowledged it. Updates that the master generates have no uuid and are sent
+//! once; a scheduler that misses one must reconcile.
 
 use proffer_proto::Rejection;
 use proffer_proto::link::{self, master_message};
@@ -18,19 +18,18 @@ use crate::state::effect::Answer;
 use crate::state::input::RequestId;
 use crate::state::slots::{AgentSlot, FrameworkSlot};
 use crate::state::step::Step;
-use crate::state::task::Lent;
+use crate::state::task::BackfillState;
 use crate::state::{scheduler_events, send};
 
-/// How many bytes a uuid has.
 const UUID_BYTES: usize = 16;
 
-/// The head of a task's queue of updates.
+/// Handles a status update, which is the head of the task's queue on the agent.
 pub(crate) fn status_update(cluster: &mut Cluster, step: &mut Step<'_>, agent: AgentSlot, update: link::StatusUpdate) {
     let Some(update) = orphans::update(cluster, step, agent, update) else {
         return;
     };
     let Some(&framework) = cluster.framework_ids.get(&update.framework_id) else {
-        // Removed, or never here: the agent has missed that.
+        // The framework was removed or never existed, and the agent has missed that.
         return send::shut_down_framework(cluster, step, agent, &update.framework_id);
     };
     let latest = update.latest_state();
@@ -44,20 +43,20 @@ pub(crate) fn status_update(cluster: &mut Cluster, step: &mut Step<'_>, agent: A
     let task = &mut cluster.tasks[slot];
     task.reported = true;
     task.advance(latest);
-    let called_back = task.preempted || task.lent == Some(Lent::Preempting);
-    if called_back && status.state() == TaskState::TaskKilled {
-        // The agent does not know why.
+    let preempted = task.preempted || task.lent == Some(BackfillState::Preempting);
+    if preempted && status.state() == TaskState::TaskKilled {
+        // The agent does not know that the kill was a preemption.
         status.reason = Some(Reason::ContainerPreempted as i32);
     }
-    // An end is always passed on: only its acknowledgement completes the task.
+    // Always forward a terminal update: only its acknowledgement completes the task.
     let passed = status.uuid.as_ref().filter(|_| !status.state().is_terminal());
     let is_due = match passed.filter(|uuid| task.is_acknowledged(uuid)) {
-        // The acknowledgement is on its way to the agent, or was lost there.
+        // The acknowledgement is in flight to the agent, or was lost.
         Some(uuid) => {
             if task.record.unacknowledged() == Some(uuid) {
                 task.record.acknowledge();
             }
-            tell_acknowledged(cluster, step, framework, agent, status.task_id.clone(), uuid.clone());
+            send_acknowledgement(cluster, step, framework, agent, status.task_id.clone(), uuid.clone());
             false
         }
         None => {
@@ -76,7 +75,7 @@ pub(crate) fn status_update(cluster: &mut Cluster, step: &mut Step<'_>, agent: A
     gangs::task_state_changed(cluster, step, slot);
 }
 
-fn tell_acknowledged(
+fn send_acknowledgement(
     cluster: &Cluster,
     step: &mut Step<'_>,
     framework: FrameworkSlot,
@@ -96,7 +95,7 @@ fn tell_acknowledged(
     }
 }
 
-/// The container of a task has gone; its last state follows.
+/// Frees a task's resources when its container is gone, ahead of the terminal update.
 pub(crate) fn freed(cluster: &mut Cluster, agent: AgentSlot, freed: &link::Freed) {
     let framework = cluster.framework_ids.get(&freed.framework_id);
     let task = framework.and_then(|slot| cluster.frameworks[*slot].tasks.get(&freed.task_id));
@@ -105,8 +104,8 @@ pub(crate) fn freed(cluster: &mut Cluster, agent: AgentSlot, freed: &link::Freed
     }
 }
 
-/// An update of a task that is forgotten, or that is known on another agent. What was forgotten was acknowledged, so the
-/// acknowledgement did not reach the agent; of what was never known the framework decides.
+/// Handles an update for a task that is not active on this agent. For a completed task, the acknowledgement was lost,
+/// so it is resent. Any other update goes to the framework.
 fn unknown_task(
     cluster: &Cluster,
     step: &mut Step<'_>,
@@ -116,14 +115,14 @@ fn unknown_task(
 ) {
     if cluster.frameworks[framework].completed.contains(&status.task_id) {
         if let Some(uuid) = status.uuid {
-            tell_acknowledged(cluster, step, framework, agent, status.task_id, uuid);
+            send_acknowledgement(cluster, step, framework, agent, status.task_id, uuid);
         }
         return;
     }
     send::event(cluster, step, framework, scheduler_events::update(status));
 }
 
-/// A scheduler's ACKNOWLEDGE.
+/// Handles ACKNOWLEDGE.
 pub(crate) fn acknowledge(
     cluster: &mut Cluster,
     step: &mut Step<'_>,
@@ -143,14 +142,14 @@ pub(crate) fn acknowledge(
         && task.is_acknowledged(&call.uuid)
         && task.record.unacknowledged() != Some(&call.uuid)
     {
-        // The agent was told, and has not sent the update again since.
+        // The acknowledgement was forwarded, and the agent has not retried the update since.
         return;
     }
     if cluster.agents[agent].connection().is_none() {
-        // The agent will send the update again when it is back.
+        // The agent will resend the update when it reconnects.
         return;
     }
-    tell_acknowledged(cluster, step, framework, agent, call.task_id, call.uuid.clone());
+    send_acknowledgement(cluster, step, framework, agent, call.task_id, call.uuid.clone());
     let Some(task) = task else { return };
     let state = &mut cluster.tasks[task];
     let ended = state.record.told().is_some_and(TaskState::is_terminal);
@@ -162,7 +161,8 @@ pub(crate) fn acknowledge(
     }
 }
 
-/// A task that is not known, or an agent that is not here, is no fault of the caller: the master may be new.
+/// Validates ACKNOWLEDGE. An unknown task or a disconnected agent is not an error, because this master may be newly
+/// elected.
 fn check_acknowledge(
     cluster: &Cluster,
     framework: FrameworkSlot,
@@ -185,8 +185,8 @@ fn check_acknowledge(
     }
     let known = task.record.unacknowledged() == Some(&call.uuid) || task.is_acknowledged(&call.uuid);
     if !known && agent.connection().is_some() && task.reported {
-        let accepted = "the `status.uuid` of the task's update that was sent last";
-        let rejection = Rejection::new("uuid", "names no update that waits", accepted);
+        let accepted = "the `status.uuid` of the task's latest update";
+        let rejection = Rejection::new("uuid", "does not match an unacknowledged update", accepted);
         return Err(CallError::NoEffect(rejection));
     }
     Ok(())

@@ -1,8 +1,8 @@
-//! Tasks: what the master knows of each, and when its resources are free again.
+//! The life cycle of tasks on the master.
 //!
-//! Agents are the truth about tasks. A task is known from its launch, or from an agent that lists it, until its terminal
-//! update is acknowledged; then it is remembered for people, up to a bound. Its resources are free with the first
-//! terminal state that is heard of, also where its framework is removed before.
+//! Agents are the source of truth for tasks. A task is tracked from its launch, or from an agent's report, until its
+//! terminal update is acknowledged. It then moves to a bounded history. Its resources are freed at the first terminal
+//! state, even if its framework was removed earlier.
 
 use std::collections::BTreeSet;
 
@@ -19,16 +19,16 @@ use crate::state::step::Step;
 use crate::state::time::Timestamp;
 use crate::state::{scheduler_events, send, task_record};
 
-/// How tasks end that no agent will tell of.
+/// The terminal status that the master generates for a task whose agent cannot report one.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct End {
-    /// For frameworks that are PARTITION_AWARE; others hear TASK_LOST.
+pub(crate) struct Termination {
+    /// For PARTITION_AWARE frameworks. Others get TASK_LOST.
     pub(crate) state: TaskState,
     pub(crate) reason: Reason,
     pub(crate) message: &'static str,
 }
 
-/// Forgets a task; it is remembered for people among the ended ones.
+/// Moves a task to its framework's completed tasks.
 pub(crate) fn complete(cluster: &mut Cluster, step: &Step<'_>, slot: TaskSlot) {
     task_resources::release(cluster, slot);
     let Some(task) = cluster.tasks.remove(slot) else { return };
@@ -42,7 +42,7 @@ pub(crate) fn complete(cluster: &mut Cluster, step: &Step<'_>, slot: TaskSlot) {
         .push(id, task.record, step.config.completed_tasks_max);
 }
 
-/// Forgets all tasks of a framework that is removed. What they hold stays in use until they have ended.
+/// Turns the tasks of a removed framework into orphans, which keep their resources until they terminate.
 pub(crate) fn forget_framework(cluster: &mut Cluster, framework: FrameworkSlot) {
     for slot in std::mem::take(&mut cluster.frameworks[framework].tasks).iter() {
         if let Some(task) = cluster.tasks.remove(slot) {
@@ -52,8 +52,8 @@ pub(crate) fn forget_framework(cluster: &mut Cluster, framework: FrameworkSlot) 
     }
 }
 
-/// Ends a task that no agent will tell of, and says so.
-fn end(cluster: &mut Cluster, step: &mut Step<'_>, slot: TaskSlot, end: End) {
+/// Terminates a task on the master's authority, and notifies the framework.
+fn end(cluster: &mut Cluster, step: &mut Step<'_>, slot: TaskSlot, end: Termination) {
     let base = &mut cluster.base;
     let task = &mut base.tasks[slot];
     let (framework, agent) = (task.framework, task.agent);
@@ -71,14 +71,14 @@ fn end(cluster: &mut Cluster, step: &mut Step<'_>, slot: TaskSlot, end: End) {
     complete(cluster, step, slot);
 }
 
-/// Ends all tasks of an agent that is removed.
-pub(crate) fn end_all(cluster: &mut Cluster, step: &mut Step<'_>, agent: AgentSlot, how: End) {
+/// Terminates all tasks of a removed agent.
+pub(crate) fn end_all(cluster: &mut Cluster, step: &mut Step<'_>, agent: AgentSlot, how: Termination) {
     for slot in cluster.agents[agent].tasks.clone() {
         end(cluster, step, slot, how);
     }
 }
 
-/// The registry knows that an agent is unreachable: its tasks are, and hold nothing.
+/// Marks the tasks of an unreachable agent as unreachable, and frees their resources.
 pub(crate) fn agent_unreachable(cluster: &mut Cluster, step: &mut Step<'_>, agent: AgentSlot, since: Timestamp) {
     for slot in cluster.agents[agent].tasks.clone() {
         task_resources::release(cluster, slot);
@@ -96,7 +96,7 @@ pub(crate) fn agent_unreachable(cluster: &mut Cluster, step: &mut Step<'_>, agen
     }
 }
 
-/// What a framework hears of a task on an unreachable agent.
+/// Builds the status of a task on an unreachable agent.
 pub(crate) fn unreachable_status(cluster: &Cluster, now: Timestamp, slot: TaskSlot, since: Timestamp) -> TaskStatus {
     let task = &cluster.tasks[slot];
     let state = cluster.frameworks[task.framework].compatible_state(TaskState::TaskUnreachable);
@@ -111,9 +111,9 @@ pub(crate) fn unreachable_status(cluster: &Cluster, now: Timestamp, slot: TaskSl
     status
 }
 
-/// An agent listed its tasks: the whole truth about them. Frameworks may take tasks for unreachable that this master does
-/// not know, where the agent was unreachable before an election. The frameworks of `shut_down` are not known, but have
-/// executors there.
+/// Reconciles the master's tasks with the authoritative list from a registering agent. If the agent was unreachable
+/// before an election, frameworks may consider tasks unreachable that this master does not know. `shut_down` holds
+/// unknown frameworks that have executors on the agent.
 pub(crate) fn reconcile_reported(
     cluster: &mut Cluster,
     step: &mut Step<'_>,
@@ -131,7 +131,7 @@ pub(crate) fn reconcile_reported(
             orphans::list(cluster, agent, wire);
             continue;
         };
-        // Launched when the agent had another id, which was given up with all that was on it.
+        // The task was launched under the agent's former id, whose tasks were all given up.
         let former = !wire.agent_id.value.is_empty() && wire.agent_id != cluster.agents[agent].id;
         match cluster.frameworks[framework].tasks.get(&wire.task_id) {
             Some(slot) if cluster.tasks[slot].agent == agent => {
@@ -142,7 +142,7 @@ pub(crate) fn reconcile_reported(
             None if !former => {
                 let slot = adopt(cluster, framework, agent, wire);
                 if was_unreachable && !cluster.tasks[slot].state().is_terminal() {
-                    tell_back(cluster, step, slot, v1::TaskStatus::default());
+                    report_reachable(cluster, step, slot, v1::TaskStatus::default());
                 }
                 held.push(slot);
             }
@@ -162,7 +162,7 @@ pub(crate) fn reconcile_reported(
         } else {
             TaskState::TaskDropped
         };
-        let how = End {
+        let how = Termination {
             state,
             reason: Reason::Reconciliation,
             message: "the agent does not know the task",
@@ -172,7 +172,7 @@ pub(crate) fn reconcile_reported(
     send_kills(cluster, step, agent);
 }
 
-/// The agent listed a task that is known.
+/// Updates a known task from the agent's report.
 fn resume(cluster: &mut Cluster, step: &mut Step<'_>, slot: TaskSlot, mut wire: v1::Task) {
     let task = &mut cluster.tasks[slot];
     let was_unreachable = task.state() == TaskState::TaskUnreachable;
@@ -185,17 +185,22 @@ fn resume(cluster: &mut Cluster, step: &mut Step<'_>, slot: TaskSlot, mut wire: 
         return;
     }
     if was_unreachable {
-        tell_back(cluster, step, slot, wire.statuses.pop().unwrap_or_default());
+        report_reachable(cluster, step, slot, wire.statuses.pop().unwrap_or_default());
     }
 }
 
-/// Tells a framework that a task's agent is back, with what the agent listed of the task.
-fn tell_back(cluster: &mut Cluster, step: &mut Step<'_>, slot: TaskSlot, listed: TaskStatus) {
+/// Notifies a framework that an unreachable task is back, with the status from the agent's report.
+fn report_reachable(cluster: &mut Cluster, step: &mut Step<'_>, slot: TaskSlot, listed: TaskStatus) {
     let base = &mut cluster.base;
     let task = &mut base.tasks[slot];
     let reason = Some(Reason::AgentReregistered);
-    let mut status =
-        scheduler_events::by_master(step.now, &task.record.id(), task.state(), reason, "the agent is back");
+    let mut status = scheduler_events::by_master(
+        step.now,
+        &task.record.id(),
+        task.state(),
+        reason,
+        "the agent has reregistered",
+    );
     status.agent_id = Some(base.agents[task.agent].id.clone());
     task_record::complete(&mut status, listed);
     task.record.describe(&mut status);
@@ -204,7 +209,7 @@ fn tell_back(cluster: &mut Cluster, step: &mut Step<'_>, slot: TaskSlot, listed:
     send::event(cluster, step, framework, scheduler_events::update(status));
 }
 
-/// The agent listed a task that this master did not know: it is a new leader.
+/// Adds a reported task that this newly elected master does not know.
 fn adopt(cluster: &mut Cluster, framework: FrameworkSlot, agent: AgentSlot, mut wire: v1::Task) -> TaskSlot {
     let resources = Resources::from_wire(&wire.resources).unwrap_or_default();
     let role = task_resources::role_of(cluster, framework, task_resources::allocation_role(&resources));
@@ -221,7 +226,7 @@ fn adopt(cluster: &mut Cluster, framework: FrameworkSlot, agent: AgentSlot, mut 
     )
 }
 
-/// The same task id is known on another agent, or ended with the agent's former id: what is listed here has to go.
+/// Kills a reported task whose id is in use on another agent, or that belongs to the agent's former id.
 fn kill_orphan(cluster: &Cluster, step: &mut Step<'_>, agent: AgentSlot, wire: &v1::Task) {
     if let Some(connection) = cluster.agents[agent].connection() {
         let kill = link::Kill {
@@ -235,7 +240,7 @@ fn kill_orphan(cluster: &Cluster, step: &mut Step<'_>, agent: AgentSlot, wire: &
     }
 }
 
-/// Kills what was to be killed while the agent was away.
+/// Sends the kills that were requested while the agent was disconnected.
 fn send_kills(cluster: &mut Cluster, step: &mut Step<'_>, agent: AgentSlot) {
     let base = &mut cluster.base;
     let Some(connection) = base.agents[agent].connection() else {
@@ -256,11 +261,11 @@ fn send_kills(cluster: &mut Cluster, step: &mut Step<'_>, agent: AgentSlot) {
     }
 }
 
-/// Sends the update that waits for its acknowledgement again: the scheduler is new, or may have missed it.
+/// Resends a task's unacknowledged update to a scheduler that has subscribed.
 pub(crate) fn send_pending(cluster: &Cluster, step: &mut Step<'_>, slot: TaskSlot) {
     let task = &cluster.tasks[slot];
     if let Some(status) = &task.pending {
-        let status = TaskStatus::decode(&status[..]).expect("what was encoded here can be decoded");
+        let status = TaskStatus::decode(&status[..]).expect("the pending status was encoded by this master");
         send::event(cluster, step, task.framework, scheduler_events::update(status));
     }
 }

@@ -1,10 +1,8 @@
-//! What a framework is told of many of its tasks: by RECONCILE, and of updates that wait for their acknowledgement when it
-//! subscribes.
+//! Paced sending of many task statuses: reconciliation responses, and unacknowledged updates after a subscription.
 //!
-//! It is told in portions, so that a step stays short however many tasks there are, and the next portion waits until its
-//! scheduler has read most of the last: a framework cannot flood itself, and it holds up nobody else. What is told is what
-//! is known when it is told. A framework that asks for all its tasks while it is told of them is told once more from the
-//! beginning, however often it asks.
+//! Statuses are sent in batches to keep steps short. The next batch waits until the scheduler has read most of the
+//! last, so a framework cannot flood itself or delay others. Each status reflects the state at the time it is sent.
+//! Implicit reconciliations that arrive during a pass are coalesced into one more pass.
 
 use std::collections::VecDeque;
 
@@ -17,39 +15,39 @@ use crate::state::input::StreamId;
 use crate::state::slots::{FrameworkSlot, TaskSlot};
 use crate::state::step::Step;
 
-/// So many tasks that were named wait to be told of, and those of one call.
+/// The limit for queued explicit reconciliations. A single call may exceed it.
 const NAMED_MAX: usize = 100_000;
 
-/// What is still to be told.
+/// The statuses that remain to be sent to one framework.
 #[derive(Debug, Default)]
-pub(crate) struct Resending {
-    /// Updates that wait for their acknowledgement.
-    pending: Option<Round>,
-    /// Tasks that were asked after by name.
+pub(crate) struct UpdateReplay {
+    /// The pass over unacknowledged updates.
+    pending: Option<TaskCursor>,
+    /// Tasks from explicit reconciliation.
     named: VecDeque<Task>,
-    /// All tasks that have not ended.
-    open: Option<Round>,
-    /// And then all of them again.
+    /// The pass over all non-terminal tasks, for implicit reconciliation.
+    open: Option<TaskCursor>,
+    /// True if another such pass must follow.
     again: bool,
-    /// The driver will say when there is room.
+    /// True while waiting for `Input::Continue`.
     waits: bool,
 }
 
-/// A walk over the tasks of a framework.
+/// A resumable pass over a framework's tasks.
 #[derive(Debug, Default)]
-struct Round {
-    /// The last that it came to.
+struct TaskCursor {
+    /// The last task visited.
     last: Option<TaskSlot>,
 }
 
-impl Resending {
+impl UpdateReplay {
     fn is_over(&self) -> bool {
         self.pending.is_none() && self.named.is_empty() && self.open.is_none()
     }
 }
 
-impl Round {
-    /// The next tasks, at most as many as `left` says, which is told how many there were. Over where there are no more.
+impl TaskCursor {
+    /// Returns up to `left` tasks and subtracts their number from it. The flag is true if the pass is complete.
     fn next(&mut self, cluster: &Cluster, slot: FrameworkSlot, left: &mut usize) -> (Vec<TaskSlot>, bool) {
         let all = cluster.frameworks[slot].tasks.after(self.last);
         let found: Vec<TaskSlot> = all.take(*left).collect();
@@ -60,102 +58,100 @@ impl Round {
     }
 }
 
-/// A framework has subscribed: the scheduler is new, or may have missed updates.
+/// Starts resending unacknowledged updates to a scheduler that has subscribed.
 pub(crate) fn begin(cluster: &mut Cluster, step: &mut Step<'_>, slot: FrameworkSlot) {
-    let resending = Resending {
-        pending: Some(Round::default()),
-        ..Resending::default()
+    let replay = UpdateReplay {
+        pending: Some(TaskCursor::default()),
+        ..UpdateReplay::default()
     };
-    cluster.resending.insert(slot, resending);
-    tell(cluster, step, slot);
+    cluster.replays.insert(slot, replay);
+    send_batch(cluster, step, slot);
 }
 
-/// A framework wants to be told of all its tasks that have not ended.
+/// Starts an implicit reconciliation.
 pub(crate) fn all(cluster: &mut Cluster, step: &mut Step<'_>, slot: FrameworkSlot) {
-    let resending = cluster.resending.entry(slot).or_default();
-    if resending.open.is_some() {
-        resending.again = true;
+    let replay = cluster.replays.entry(slot).or_default();
+    if replay.open.is_some() {
+        replay.again = true;
     } else {
-        resending.open = Some(Round::default());
+        replay.open = Some(TaskCursor::default());
     }
-    tell(cluster, step, slot);
+    send_batch(cluster, step, slot);
 }
 
-/// Whether there is room for so many more names.
+/// Checks that the queue has room for this many more tasks.
 pub(crate) fn has_room(cluster: &Cluster, slot: FrameworkSlot, names: usize) -> Result<(), String> {
-    let waiting = cluster
-        .resending
-        .get(&slot)
-        .map_or(0, |resending| resending.named.len());
+    let waiting = cluster.replays.get(&slot).map_or(0, |replay| replay.named.len());
     if waiting == 0 || waiting + names <= NAMED_MAX {
         return Ok(());
     }
     Err(format!(
-        "{waiting} tasks of earlier RECONCILE calls wait until their updates are read, and at most {NAMED_MAX} may"
+        "{waiting} tasks from earlier RECONCILE calls are still queued, and the limit is {NAMED_MAX}: read the \
+         pending events, then retry"
     ))
 }
 
-/// A framework wants to be told of these tasks.
+/// Queues an explicit reconciliation.
 pub(crate) fn named(cluster: &mut Cluster, step: &mut Step<'_>, slot: FrameworkSlot, tasks: Vec<Task>) {
-    cluster.resending.entry(slot).or_default().named.extend(tasks);
-    tell(cluster, step, slot);
+    cluster.replays.entry(slot).or_default().named.extend(tasks);
+    send_batch(cluster, step, slot);
 }
 
-/// The reader of a stream has taken most of what it was sent.
-pub(crate) fn go_on(cluster: &mut Cluster, step: &mut Step<'_>, stream: StreamId) {
+/// Continues after the scheduler has read most of the last batch.
+pub(crate) fn resume(cluster: &mut Cluster, step: &mut Step<'_>, stream: StreamId) {
     let Some(StreamState::Open(slot)) = cluster.streams.get(&stream).copied() else {
         return;
     };
-    if let Some(resending) = cluster.resending.get_mut(&slot) {
-        resending.waits = false;
-        tell(cluster, step, slot);
+    if let Some(replay) = cluster.replays.get_mut(&slot) {
+        replay.waits = false;
+        send_batch(cluster, step, slot);
     }
 }
 
-/// Tells the next portion, unless the one before is not read yet.
-fn tell(cluster: &mut Cluster, step: &mut Step<'_>, slot: FrameworkSlot) {
+/// Sends the next batch, unless the previous one is still unread.
+fn send_batch(cluster: &mut Cluster, step: &mut Step<'_>, slot: FrameworkSlot) {
     let Some(stream) = cluster.frameworks[slot].stream() else {
         return;
     };
-    let Some(mut resending) = cluster.resending.remove(&slot) else {
+    let Some(mut replay) = cluster.replays.remove(&slot) else {
         return;
     };
-    if resending.waits {
-        cluster.resending.insert(slot, resending);
+    if replay.waits {
+        cluster.replays.insert(slot, replay);
         return;
     }
     let mut left = step.config.statuses_per_step_max.max(1);
-    if let Some(round) = &mut resending.pending {
+    if let Some(round) = &mut replay.pending {
         let (found, is_over) = round.next(cluster, slot, &mut left);
         for task in found {
             tasks::send_pending(cluster, step, task);
         }
         if is_over {
-            resending.pending = None;
+            replay.pending = None;
         }
     }
     let mut recovering = None;
     while left > 0
-        && let Some(task) = resending.named.pop_front()
+        && let Some(task) = replay.named.pop_front()
     {
         left -= 1;
         let agent_id = task.agent_id.as_ref();
         reconcile::named(cluster, step, slot, &task.task_id, agent_id, &mut recovering);
     }
     if left > 0
-        && let Some(round) = &mut resending.open
+        && let Some(round) = &mut replay.open
     {
         let (found, is_over) = round.next(cluster, slot, &mut left);
         for task in found {
             reconcile::open(cluster, step, slot, task);
         }
         if is_over {
-            resending.open = std::mem::take(&mut resending.again).then(Round::default);
+            replay.open = std::mem::take(&mut replay.again).then(TaskCursor::default);
         }
     }
-    if !resending.is_over() {
-        resending.waits = true;
+    if !replay.is_over() {
+        replay.waits = true;
         step.effects.push(Effect::Continue { stream });
-        cluster.resending.insert(slot, resending);
+        cluster.replays.insert(slot, replay);
     }
 }

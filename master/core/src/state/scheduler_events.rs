@@ -1,4 +1,4 @@
-//! The events of a scheduler's stream, built.
+//! Constructors for scheduler events.
 
 use proffer_proto::v1::scheduler::{Event, event};
 use proffer_proto::v1::task_status::{Reason, Source};
@@ -109,7 +109,7 @@ pub(crate) fn heartbeat() -> Event {
     of(event::Type::Heartbeat)
 }
 
-/// A status of a task that the master makes.
+/// Builds a task status whose source is the master.
 pub(crate) fn by_master(
     now: Timestamp,
     task_id: &v1::TaskId,

@@ -1,4 +1,4 @@
-//! Messages to schedulers and agents, as far as they are there to hear them.
+//! Helpers that send messages to connected schedulers and agents.
 
 use proffer_proto::link::{self, master_message};
 use proffer_proto::v1::{self, KillPolicy, scheduler};
@@ -23,7 +23,7 @@ pub(crate) fn event_to_all(base: &BaseState, step: &mut Step<'_>, event: &schedu
     }
 }
 
-/// Tells an agent to kill a task, now or when it is back.
+/// Sends a kill to the task's agent, or stores it until the agent reconnects.
 pub(crate) fn kill(base: &mut BaseState, step: &mut Step<'_>, slot: TaskSlot, kill_policy: Option<KillPolicy>) {
     let task = &mut base.tasks[slot];
     let Some(connection) = base.agents[task.agent].connection() else {
@@ -39,7 +39,7 @@ pub(crate) fn kill(base: &mut BaseState, step: &mut Step<'_>, slot: TaskSlot, ki
     step.effects.send_agent(connection, master_message::Body::Kill(kill));
 }
 
-/// Tells an agent to kill all tasks of a framework.
+/// Asks an agent to kill all tasks of a framework.
 pub(crate) fn shut_down_framework(base: &BaseState, step: &mut Step<'_>, agent: AgentSlot, id: &v1::FrameworkId) {
     if let Some(connection) = base.agents[agent].connection() {
         let shutdown = link::ShutdownFramework {

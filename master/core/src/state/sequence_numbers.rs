@@ -1,13 +1,13 @@
-//! The numbers of what a leader makes, counted anew in each incarnation.
+//! Sequence numbers, which restart in each incarnation of a leader.
 
-/// Numbers offers, and what is shown of them to others.
+/// Identifies an offer, or a copy of an optimistic offer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct OfferNumber(pub(crate) u64);
 
-/// Numbers what is parked.
+/// Identifies parked resources.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct ParkedNumber(pub(crate) u64);
 
-/// Numbers gangs, in the order in which they came.
+/// Identifies a gang. Numbers follow the order of submission.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct GangNumber(pub(crate) u64);

@@ -1,9 +1,9 @@
-//! Dense storage: what lives is kept in an array and named by its index.
+//! Slot arenas: dense storage with typed indices and copy-on-write snapshots.
 //!
-//! An index is used again after its entry is removed, so whoever removes an entry removes every index of it too.
+//! An index is reused after its entry is removed, so code that removes an entry must also remove every reference to it.
 //!
-//! A picture of the whole is made at once, because it shares the entries: as long as it is there, an entry is copied before it
-//! changes for the first time. Nothing is copied while there is none.
+//! A snapshot shares the entries, so it is cheap. While a snapshot exists, an entry is copied on its first write.
+//! Otherwise nothing is copied.
 
 use std::fmt;
 use std::marker::PhantomData;
@@ -12,9 +12,9 @@ use std::sync::Arc;
 
 /// A typed index.
 pub trait Slot: Copy + Ord + fmt::Debug {
-    /// The slot of an index.
+    /// Creates a slot from its index.
     fn from_index(index: u32) -> Self;
-    /// Its index.
+    /// Returns the index.
     fn index(self) -> usize;
 }
 
@@ -45,18 +45,18 @@ slot!(
     pub(crate) FrameworkSlot
 );
 slot!(
-    /// One role of one framework: what is offered to.
+    /// One role of one framework: the recipient of offers.
     pub FrameworkRoleSlot
 );
 slot!(
-    /// A task that is not yet forgotten.
+    /// A task that has not completed.
     pub(crate) TaskSlot
 );
 
-/// So many neighbours share a counter of who uses them.
+/// The number of entries that share one reference count.
 const CHUNK: usize = 32;
 
-/// Entries by small numbers.
+/// A chunked copy-on-write array.
 struct Rows<T>(Vec<Arc<[Option<Arc<T>>; CHUNK]>>);
 
 impl<T> Default for Rows<T> {
@@ -90,7 +90,7 @@ impl<T: Clone> Rows<T> {
         Arc::make_mut(chunk)[index % CHUNK].as_mut().map(Arc::make_mut)
     }
 
-    /// Puts an entry in the place of another, or of none, and gives that back.
+    /// Replaces an entry and returns the previous one.
     fn replace(&mut self, index: usize, row: Option<T>) -> Option<T> {
         while self.0.len() <= index / CHUNK {
             self.0.push(Arc::new([const { None }; CHUNK]));
@@ -100,10 +100,10 @@ impl<T: Clone> Rows<T> {
     }
 }
 
-/// An array of what lives.
+/// An arena that reuses the indices of removed entries.
 pub(crate) struct Slots<K, T> {
     rows: Rows<T>,
-    /// No index was used that is as large.
+    /// The lowest index that was never used.
     end: u32,
     free: Vec<u32>,
     key: PhantomData<K>,
@@ -132,7 +132,7 @@ impl<K: Slot, T> Slots<K, T> {
         self.rows.get(key.index())
     }
 
-    /// In the order of the indices.
+    /// Iterates in index order.
     pub(crate) fn iter(&self) -> impl Iterator<Item = (K, &T)> {
         self.rows.iter().map(|(index, row)| (K::from_index(index as u32), row))
     }
@@ -141,7 +141,7 @@ impl<K: Slot, T> Slots<K, T> {
         self.iter().map(|(key, _)| key).collect()
     }
 
-    /// As it is now, for who only reads.
+    /// Returns a read-only snapshot.
     pub(crate) fn snapshot(&self) -> Self {
         Slots {
             rows: self.rows.clone(),
@@ -151,13 +151,14 @@ impl<K: Slot, T> Slots<K, T> {
 }
 
 impl<K: Slot, T: Clone> Slots<K, T> {
-    /// As it is now, for who only reads, of entries that are costly to share: of each this is there instead.
+    /// Returns a read-only snapshot in which each entry is replaced by `snapshot(entry)`, for entries that are costly
+    /// to share.
     pub(crate) fn snapshot_with(&self, snapshot: impl Fn(&T) -> T) -> Self {
-        let mut pictures = Slots::default();
+        let mut snapshots = Slots::default();
         for (key, entry) in self.iter() {
-            pictures.rows.replace(key.index(), Some(snapshot(entry)));
+            snapshots.rows.replace(key.index(), Some(snapshot(entry)));
         }
-        pictures
+        snapshots
     }
 
     pub(crate) fn insert(&mut self, entry: T) -> K {
@@ -178,7 +179,7 @@ impl<K: Slot, T: Clone> Slots<K, T> {
         self.get(key)?;
         let entry = self.rows.replace(key.index(), None);
         self.free
-            .push(u32::try_from(key.index()).expect("it was made from a u32"));
+            .push(u32::try_from(key.index()).expect("a slot index fits in u32"));
         entry
     }
 }
@@ -188,18 +189,18 @@ impl<K: Slot, T> Index<K> for Slots<K, T> {
 
     #[inline]
     fn index(&self, key: K) -> &T {
-        self.get(key).expect("the indices of an entry go with the entry")
+        self.get(key).expect("no slot outlives its entry")
     }
 }
 
 impl<K: Slot, T: Clone> IndexMut<K> for Slots<K, T> {
     #[inline]
     fn index_mut(&mut self, key: K) -> &mut T {
-        self.get_mut(key).expect("the indices of an entry go with the entry")
+        self.get_mut(key).expect("no slot outlives its entry")
     }
 }
 
-/// What another part knows of the entries of [`Slots`], by the same indices.
+/// Additional data for the entries of a [`Slots`], under the same indices.
 pub(crate) struct SideTable<K, T> {
     rows: Rows<T>,
     key: PhantomData<K>,
@@ -221,7 +222,7 @@ impl<K: Slot, T: fmt::Debug> fmt::Debug for SideTable<K, T> {
 }
 
 impl<K: Slot, T> SideTable<K, T> {
-    /// As it is now, for who only reads.
+    /// Returns a read-only snapshot.
     pub(crate) fn snapshot(&self) -> Self {
         SideTable {
             rows: self.rows.clone(),
@@ -231,7 +232,7 @@ impl<K: Slot, T> SideTable<K, T> {
 }
 
 impl<K: Slot, T: Clone + Default> SideTable<K, T> {
-    /// The entry of this index is new, or removed: nothing is known of it. Gives back what was.
+    /// Resets the data of an added or removed entry, and returns the previous value.
     pub(crate) fn reset(&mut self, key: K) -> T {
         self.rows.replace(key.index(), Some(T::default())).unwrap_or_default()
     }
@@ -243,7 +244,7 @@ impl<K: Slot, T> Index<K> for SideTable<K, T> {
     #[inline]
     fn index(&self, key: K) -> &T {
         let row = self.rows.get(key.index());
-        row.expect("it is reset when its entry is new")
+        row.expect("the side table is reset when an entry is added")
     }
 }
 
@@ -251,7 +252,7 @@ impl<K: Slot, T: Clone> IndexMut<K> for SideTable<K, T> {
     #[inline]
     fn index_mut(&mut self, key: K) -> &mut T {
         let row = self.rows.get_mut(key.index());
-        row.expect("it is reset when its entry is new")
+        row.expect("the side table is reset when an entry is added")
     }
 }
 

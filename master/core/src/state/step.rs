@@ -1,4 +1,4 @@
-//! What handlers have in hand beside what the leader knows.
+//! The context of one step, which is passed to every handler.
 
 use proffer_proto::registry::change::Body;
 use proffer_proto::registry::{Change, Event};
@@ -10,7 +10,7 @@ use crate::state::input::ProposalId;
 use crate::state::registry::Registry;
 use crate::state::time::Timestamp;
 
-/// The registry and the settings, the time, and where effects go.
+/// The configuration, the registry, the current time and the effect buffer.
 pub(crate) struct Step<'a> {
     pub(crate) config: &'a Config,
     pub(crate) registry: &'a Registry,
@@ -22,7 +22,7 @@ pub(crate) struct Step<'a> {
 }
 
 impl Step<'_> {
-    /// Proposes a change of the registry, with what operators are to hear of it.
+    /// Proposes a registry change, with an optional event for the history.
     pub(crate) fn propose(&mut self, body: Body, event: Option<Box<Event>>) -> ProposalId {
         *self.proposed += 1;
         let id = ProposalId(*self.proposed);

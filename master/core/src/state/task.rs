@@ -1,4 +1,4 @@
-//! What is known of a task, and of what is left of one.
+//! The leader's records of tasks and orphans.
 
 use std::collections::BTreeMap;
 
@@ -9,40 +9,40 @@ use crate::state::sequence_numbers::GangNumber;
 use crate::state::slots::{AgentSlot, FrameworkRoleSlot, FrameworkSlot};
 use crate::state::task_record::Record;
 
-/// A task that is not forgotten.
+/// A task that has not completed.
 #[derive(Debug, Clone)]
 pub(crate) struct Task {
     pub(crate) framework: FrameworkSlot,
     pub(crate) agent: AgentSlot,
     pub(crate) framework_role: FrameworkRoleSlot,
-    /// Without allocation role.
+    /// The resources, without an allocation role.
     pub(crate) resources: Resources,
-    /// The resources are counted as in use.
+    /// True while the resources count as in use.
     pub(crate) held: bool,
-    /// Its state is UNREACHABLE while its agent is, whatever the framework is told.
+    /// The state is UNREACHABLE while the agent is, even if the framework is sent TASK_LOST.
     pub(crate) record: Record,
-    /// The agent has told of it.
+    /// True once the agent has reported the task.
     pub(crate) reported: bool,
-    /// The update that waits for its acknowledgement, encoded: one allocation instead of one for each text.
+    /// The unacknowledged update. It is stored encoded, which takes one allocation instead of one per string.
     pub(crate) pending: Option<Box<[u8]>>,
-    /// The uuid that was acknowledged last.
+    /// The uuid of the last acknowledged update.
     pub(crate) acknowledged: Option<[u8; 16]>,
-    /// It was to be killed while its agent was away.
+    /// A kill that was requested while the agent was disconnected.
     pub(crate) kill: Option<Box<Option<KillPolicy>>>,
-    /// What it uses is lent by a gang.
-    pub(crate) lent: Option<Lent>,
-    /// It was killed because what it uses was lent and is wanted back.
+    /// Set if the task runs on backfill.
+    pub(crate) lent: Option<BackfillState>,
+    /// True if the task was killed to preempt its revocable resources.
     pub(crate) preempted: bool,
-    /// It is to run together with the others of this gang.
+    /// The gang with `together` that the task belongs to.
     pub(crate) gang: Option<GangNumber>,
 }
 
-/// How it stands with a task on what a gang lends.
+/// The state of a backfill task.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Lent {
-    /// The gang has what it needs but for this: the task is being killed.
+pub(crate) enum BackfillState {
+    /// The gang needs the resources, so the task is being killed.
     Preempting,
-    Out,
+    Running,
 }
 
 impl Task {
@@ -50,25 +50,25 @@ impl Task {
         self.record.state()
     }
 
-    /// Takes a newer state over. Nothing follows a terminal state.
+    /// Sets a newer state, unless the current one is terminal.
     pub(crate) fn advance(&mut self, state: TaskState) {
         if !self.state().is_terminal() {
             self.record.set_state(state);
         }
     }
 
-    /// Whether this uuid was acknowledged last.
+    /// Returns true if this uuid was the last to be acknowledged.
     pub(crate) fn is_acknowledged(&self, uuid: &[u8]) -> bool {
         self.acknowledged.as_ref().is_some_and(|own| own == uuid)
     }
 }
 
-/// What one task still holds.
+/// The resources of an orphaned task.
 #[derive(Debug, Clone)]
 pub(crate) struct Orphan {
-    /// Without allocation role; empty once the task has ended.
+    /// Without an allocation role. Empty once the task has terminated.
     pub(crate) resources: Resources,
-    /// Which role it was allocated to.
+    /// The role that the resources were allocated to.
     pub(crate) role: String,
 }
 

@@ -1,4 +1,4 @@
-//! The tasks of a framework, found by their ids.
+//! The index of a framework's tasks by id.
 
 use std::ops::Bound;
 
@@ -8,7 +8,7 @@ use crate::state::lookup::Lookup;
 use crate::state::registry::SharedMap;
 use crate::state::slots::TaskSlot;
 
-/// Looked into several times for each update. Who goes through it does so in the order of the slots.
+/// Maps task ids to slots. Lookups are hashed, because every update needs several. Iteration is in slot order.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct TaskIndex {
     ids: Lookup<TaskId, TaskSlot>,
@@ -45,13 +45,14 @@ impl TaskIndex {
         self.slots.iter().map(|(slot, ())| *slot)
     }
 
-    /// Those behind one: a task that stays is met once by who goes on from the last that it met, whatever comes and goes meanwhile.
+    /// Iterates over the tasks after `last`. A pass that resumes this way visits each surviving task exactly once,
+    /// despite concurrent changes.
     pub(crate) fn after(&self, last: Option<TaskSlot>) -> impl Iterator<Item = TaskSlot> {
         let begin = last.as_ref().map_or(Bound::Unbounded, Bound::Excluded);
         self.slots.range(begin).map(|(slot, ())| *slot)
     }
 
-    /// As it is now, to go through; nothing is found by its id there.
+    /// Returns a copy for iteration only, without the index by id.
     pub(crate) fn snapshot(&self) -> Self {
         TaskIndex {
             ids: Lookup::default(),

@@ -120,7 +120,7 @@ fn a_broken_stream_rescinds_at_once_and_is_unreachable_only_after_the_timeout() 
          > 80000ms a1 registers tasks=f1/t1:RUNNING:cpus,1;mem,32:#1
            propose reachable a1
            a1 <- registered as m1-A0001
-           f1 <- update t1 RUNNING on a1 (agent_reregistered): the agent is back
+           f1 <- update t1 RUNNING on a1 (agent_reregistered): the agent has reregistered
            f2 <- update t2 LOST on a1 (reconciliation): the agent does not know the task
            f2 <- offers o4 a1 cpus:3;mem:992",
     );

@@ -92,7 +92,7 @@ fn an_agent_that_was_unreachable_before_the_election_still_is() {
          > 80003ms a1 registers tasks=f1/t1:RUNNING:cpus,1;mem,32
            propose reachable a1
            a1 <- registered as m1-A0001
-           f1 <- update t1 RUNNING on a1 (agent_reregistered): the agent is back
+           f1 <- update t1 RUNNING on a1 (agent_reregistered): the agent has reregistered
            f1 <- offers o1 a1 cpus:3;mem:32",
     );
 }
@@ -235,7 +235,7 @@ fn an_agent_that_was_unreachable_is_back_even_if_its_first_stream_breaks() {
          > 80005ms a1 registers tasks=f1/t1:RUNNING:cpus,1;mem,32
          > 80006ms commit
            a1 <- registered as m1-A0001
-           f1 <- update t1 RUNNING on a1 (agent_reregistered): the agent is back
+           f1 <- update t1 RUNNING on a1 (agent_reregistered): the agent has reregistered
            f1 <- offers o1 a1 cpus:3;mem:32",
     );
 }

@@ -102,7 +102,7 @@ fn a_machine_that_is_down_has_no_agent_until_its_maintenance_ends() {
          > 7ms operator gets GET_MAINTENANCE_STATUS
            answer GET_MAINTENANCE_STATUS; a1 down; a2 down
          > 8ms operator schedules a2
-           answer rejected: `update_maintenance_schedule.schedule` lacks a1, which is down; accepted: every machine that is down; STOP_MAINTENANCE ends its maintenance
+           answer rejected: `update_maintenance_schedule.schedule` omits a1, which is down; accepted: a schedule with every machine that is down; use STOP_MAINTENANCE to remove one
          > 9ms operator brings-up a1 a2
            propose maintain []
            answer accepted

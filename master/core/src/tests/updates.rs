@@ -158,7 +158,7 @@ fn a_wrong_acknowledgement_is_rejected() {
          > 2ms a1 updates f1/t1 RUNNING #1
            f1 <- update t1 RUNNING on a1 #1
          > 3ms f1 acknowledges a1 t1 #9
-           answer pointless: `acknowledge.uuid` names no update that waits; accepted: the `status.uuid` of the task's update that was sent last
+           answer pointless: `acknowledge.uuid` does not match an unacknowledged update; accepted: the `status.uuid` of the task's latest update
          > 4ms f1 acknowledges a2 t1 #1
            answer pointless: `acknowledge.agent_id` is \"m1-A0002\", but the task is on another agent; accepted: \"m1-A0001\"
          > 5ms f1 acknowledges a1 t9 #1
@@ -409,7 +409,7 @@ fn what_the_master_says_of_a_task_has_what_the_agent_said() {
          > 75006ms a1 registers tasks=f1/t1:RUNNING:cpus,4;mem,1024
            propose reachable a1
            a1 <- registered as m1-A0001
-           f1 <- update t1 RUNNING healthy on a1 (agent_reregistered): the agent is back
+           f1 <- update t1 RUNNING healthy on a1 (agent_reregistered): the agent has reregistered
          > 75007ms f1 reconciles t1
            answer accepted
            f1 <- update t1 RUNNING healthy on a1 (reconciliation): the latest state of the task
@@ -422,7 +422,7 @@ fn what_the_master_says_of_a_task_has_what_the_agent_said() {
          > 150009ms a1 registers tasks=f1/t1:RUNNING:cpus,4;mem,1024:unhealthy
            propose reachable a1
            a1 <- registered as m1-A0001
-           f1 <- update t1 RUNNING unhealthy on a1 (agent_reregistered): the agent is back
+           f1 <- update t1 RUNNING unhealthy on a1 (agent_reregistered): the agent has reregistered
          > 150010ms operator gone a1
            propose gone a1
            answer accepted
@@ -459,6 +459,6 @@ fn a_new_leader_says_what_the_agent_listed() {
          > 75004ms a1 registers tasks=f1/t1:RUNNING:cpus,4;mem,1024:healthy
            propose reachable a1
            a1 <- registered as m1-A0001
-           f1 <- update t1 RUNNING healthy on a1 (agent_reregistered): the agent is back",
+           f1 <- update t1 RUNNING healthy on a1 (agent_reregistered): the agent has reregistered",
     );
 }

@@ -244,7 +244,7 @@ async fn each_team_has_its_own_secrets_logs_and_sessions_in_a_shared_scheduler()
         proffer_tests::TestFramework::subscribe(caller.masters(), info).await
     };
     let refusal = format!("{:#}", take_over(anna, "a").await.err().context("anna is refused")?);
-    ensure!(refusal.contains("names no framework"), "{refusal}");
+    ensure!(refusal.contains("is not a framework"), "{refusal}");
     let refusal = format!("{:#}", take_over(bert, "b").await.err().context("bert is refused")?);
     let command = refusal.split('"').nth(1).context("a command")?;
     admin.succeed(&command.split(' ').skip(1).collect::<Vec<_>>()).await?;

@@ -19,7 +19,7 @@ use crate::allocation::{Allocation, offers};
 use crate::state::sequence_numbers::OfferNumber;
 use crate::state::slots::{AgentSlot, FrameworkRoleSlot, TaskSlot};
 use crate::state::step::Step;
-use crate::state::task::Lent;
+use crate::state::task::BackfillState;
 use crate::state::time::Timestamp;
 use crate::state::{scheduler_events, send};
 
@@ -217,7 +217,7 @@ fn preempt_on(allocation: &mut Allocation, step: &mut Step<'_>, agent: AgentSlot
         .copied()
         .collect();
     let tasks = allocation.agents[agent].tasks.iter().copied();
-    let mut tasks: Vec<(Lent, TaskSlot)> = tasks
+    let mut tasks: Vec<(BackfillState, TaskSlot)> = tasks
         .filter_map(|slot| {
             Some((
                 allocation.tasks[slot].lent.filter(|_| allocation.tasks[slot].held)?,
@@ -239,11 +239,11 @@ fn preempt_on(allocation: &mut Allocation, step: &mut Step<'_>, agent: AgentSlot
             continue;
         }
         missing = without(missing, &task.resources);
-        if lent == Lent::Out {
+        if lent == BackfillState::Running {
             let own = task.record.task().kill_policy.and_then(|policy| policy.grace_period);
             let most = GRACE_MAX.as_nanos() as i64;
             let grace = own.map_or(most, |own| own.nanoseconds.clamp(0, most));
-            allocation.tasks[slot].lent = Some(Lent::Preempting);
+            allocation.tasks[slot].lent = Some(BackfillState::Preempting);
             let policy = KillPolicy {
                 grace_period: Some(v1::DurationInfo { nanoseconds: grace }),
             };

@@ -30,7 +30,7 @@ use crate::allocation::offers::{self, Offer, OfferLookup};
 use crate::allocation::{offer_hoarding, optimistic, revocable};
 use crate::calls::{LeaderState, decline, operations};
 use crate::cluster::operation_status;
-use crate::cluster::pending_accept::{self, Acceptance};
+use crate::cluster::pending_accept::{self, PendingAccept};
 use crate::state::call_error::CallError;
 use crate::state::effect::Answer;
 use crate::state::input::RequestId;
@@ -94,7 +94,7 @@ pub(crate) fn accept(
         pending_accept::drop_tasks(leader, step, slot, &call.operations, reason, &stale);
         for operation in &call.operations {
             let state = OperationState::OperationDropped;
-            operation_status::undone(leader, step, slot, None, operation, state, stale.clone());
+            operation_status::report_not_applied(leader, step, slot, None, operation, state, stale.clone());
         }
         let until = step.now.plus(checked.refusal);
         // Who lost is offered what there is at once.
@@ -107,7 +107,7 @@ pub(crate) fn accept(
     let left: Resources = taken.iter().map(|offer| &offer.resources).sum();
     let converts = call.operations.iter().any(operations::is_conversion);
     let offered = converts.then(|| left.clone());
-    let acceptance = Acceptance {
+    let pending_accept = PendingAccept {
         launcher: Launcher {
             backfill: first.backfill.map(|backfill| (backfill, step.now)),
             ..Launcher::new(leader, slot, first.agent, first.framework_role, left)
@@ -116,33 +116,33 @@ pub(crate) fn accept(
         operations: call.operations.into_iter().enumerate().collect(),
         offered,
     };
-    go_on(leader, step, Box::new(acceptance));
+    go_on(leader, step, Box::new(pending_accept));
 }
 
 /// Carries out what is left of an ACCEPT, whose resources are free, up to what has to wait.
-pub(crate) fn go_on(leader: &mut LeaderState, step: &mut Step<'_>, mut acceptance: Box<Acceptance>) {
-    if leader.agents[acceptance.launcher.agent].connection().is_none() {
-        return pending_accept::abandon(leader, step, &acceptance, "the agent has gone away meanwhile");
+pub(crate) fn go_on(leader: &mut LeaderState, step: &mut Step<'_>, mut pending_accept: Box<PendingAccept>) {
+    if leader.agents[pending_accept.launcher.agent].connection().is_none() {
+        return pending_accept::abandon(leader, step, &pending_accept, "the agent has gone away meanwhile");
     }
-    while let Some((index, operation)) = acceptance.operations.pop_front() {
+    while let Some((index, operation)) = pending_accept.operations.pop_front() {
         if operations::is_conversion(&operation) {
-            acceptance.operations.push_front((index, operation));
-            match operations::begin(leader, step, acceptance) {
-                Some(back) => acceptance = back,
+            pending_accept.operations.push_front((index, operation));
+            match operations::begin(leader, step, pending_accept) {
+                Some(back) => pending_accept = back,
                 None => return,
             }
         } else if let Some(launch) = operation.launch {
-            acceptance.launcher.launch(leader, step, index, launch);
+            pending_accept.launcher.launch(leader, step, index, launch);
         } else if let Some(group) = operation.launch_group {
-            acceptance.launcher.launch_group(leader, step, index, *group);
+            pending_accept.launcher.launch_group(leader, step, index, *group);
         }
     }
-    let Acceptance {
+    let PendingAccept {
         launcher,
         refusal,
         offered,
         ..
-    } = *acceptance;
+    } = *pending_accept;
     revocable::answered(leader, step, launcher.framework_role, launcher.agent, launcher.launched);
     // Who launched nothing has declined, and is not asked again at once.
     let refusal = if launcher.launched {
@@ -172,7 +172,7 @@ fn drop_malformed(leader: &LeaderState, step: &mut Step<'_>, slot: FrameworkSlot
         let reason = Reason::TaskInvalid;
         pending_accept::drop_tasks(leader, step, slot, std::slice::from_ref(operation), reason, &message);
         let state = OperationState::OperationError;
-        operation_status::undone(leader, step, slot, None, operation, state, message);
+        operation_status::report_not_applied(leader, step, slot, None, operation, state, message);
         false
     });
 }

@@ -27,7 +27,7 @@ use crate::allocation::parked_resources::{self, ParkedResources};
 use crate::calls::pending_calls::{Pending, propose};
 use crate::calls::{LeaderState, accept};
 use crate::cluster::deferred::{Continuation, Deferred};
-use crate::cluster::pending_accept::{self, Acceptance};
+use crate::cluster::pending_accept::{self, PendingAccept};
 use crate::cluster::resource_layout::{self, Conversion};
 use crate::cluster::{agents, operation_status};
 use crate::state::agent::Agent;
@@ -46,7 +46,7 @@ const LEVEL: u32 = 3;
 pub(crate) enum Converting {
     Accept {
         parked: ParkedNumber,
-        acceptance: Box<Acceptance>,
+        pending_accept: Box<PendingAccept>,
         /// The operations that are proposed, by their places in the call.
         run: Vec<Operation>,
         /// What is left of the offers then.
@@ -67,7 +67,7 @@ impl Converting {
     }
 }
 
-impl Acceptance {
+impl PendingAccept {
     /// The operation that is next, where it makes other resources.
     fn next_conversion(&mut self) -> Option<(usize, Operation)> {
         let (_, next) = self.operations.front()?;
@@ -79,21 +79,21 @@ impl Acceptance {
 pub(crate) fn begin(
     leader: &mut LeaderState,
     step: &mut Step<'_>,
-    mut acceptance: Box<Acceptance>,
-) -> Option<Box<Acceptance>> {
-    let slot = acceptance.launcher.agent;
+    mut pending_accept: Box<PendingAccept>,
+) -> Option<Box<PendingAccept>> {
+    let slot = pending_accept.launcher.agent;
     if leader.agents[slot].in_flight {
-        let operations = acceptance.ids();
-        let parked = park(leader, &acceptance, operations);
-        let continuation = Continuation::Accept(parked, acceptance);
+        let operations = pending_accept.ids();
+        let parked = park(leader, &pending_accept, operations);
+        let continuation = Continuation::Accept(parked, pending_accept);
         leader.agent_queues.push(slot, Deferred::Continue(continuation));
         return None;
     }
-    let mut left = acceptance.launcher.left.clone();
+    let mut left = pending_accept.launcher.left.clone();
     let (mut run, mut conversions) = (Vec::new(), Vec::new());
     let mut volumes = volumes(&leader.agents[slot]);
-    while let Some((index, operation)) = acceptance.next_conversion() {
-        match check(leader, step, &acceptance, &operation, &run, &left, &volumes) {
+    while let Some((index, operation)) = pending_accept.next_conversion() {
+        match check(leader, step, &pending_accept, &operation, &run, &left, &volumes) {
             Ok((conversion, rest)) => {
                 left = rest;
                 note(&mut volumes, &conversion);
@@ -102,8 +102,8 @@ pub(crate) fn begin(
             }
             Err(rejection) => {
                 let message = rejection.within(format!("accept.operations[{index}]")).to_string();
-                let (framework, state) = (acceptance.launcher.framework, OperationState::OperationError);
-                operation_status::undone(leader, step, framework, Some(slot), &operation, state, message);
+                let (framework, state) = (pending_accept.launcher.framework, OperationState::OperationError);
+                operation_status::report_not_applied(leader, step, framework, Some(slot), &operation, state, message);
             }
         }
     }
@@ -111,12 +111,12 @@ pub(crate) fn begin(
     let Some(mut layout) = resource_layout::after(&leader.agents[slot], step, &all).filter(|_| !run.is_empty()) else {
         for operation in &run {
             let message = "the books of the agent do not hold what the operation is about".to_owned();
-            let (framework, state) = (acceptance.launcher.framework, OperationState::OperationDropped);
-            operation_status::undone(leader, step, framework, Some(slot), operation, state, message);
+            let (framework, state) = (pending_accept.launcher.framework, OperationState::OperationDropped);
+            operation_status::report_not_applied(leader, step, framework, Some(slot), operation, state, message);
         }
-        return Some(acceptance);
+        return Some(pending_accept);
     };
-    let framework = &leader.frameworks[acceptance.launcher.framework].id;
+    let framework = &leader.frameworks[pending_accept.launcher.framework].id;
     for (operation, conversion) in run.iter().zip(&conversions) {
         if let Some(id) = &operation.id {
             layout.operations.push(wire::Operation {
@@ -129,10 +129,10 @@ pub(crate) fn begin(
         }
     }
     let ids = run.iter().filter_map(|operation| operation.id.clone()).collect();
-    let parked = park(leader, &acceptance, ids);
+    let parked = park(leader, &pending_accept, ids);
     let converting = Converting::Accept {
         parked,
-        acceptance,
+        pending_accept,
         run,
         left,
     };
@@ -141,14 +141,14 @@ pub(crate) fn begin(
     None
 }
 
-fn park(leader: &mut LeaderState, acceptance: &Acceptance, operations: Vec<v1::OperationId>) -> ParkedNumber {
-    let launcher = &acceptance.launcher;
+fn park(leader: &mut LeaderState, pending_accept: &PendingAccept, operations: Vec<v1::OperationId>) -> ParkedNumber {
+    let launcher = &pending_accept.launcher;
     let parked = ParkedResources {
         agent: launcher.agent,
         owner: Some((launcher.framework, launcher.framework_role)),
         resources: launcher.left.clone(),
         operations,
-        waiting: acceptance.waiting(),
+        waiting: pending_accept.waiting(),
         killed: BTreeSet::new(),
         is_for_gang: false,
     };
@@ -159,13 +159,13 @@ fn park(leader: &mut LeaderState, acceptance: &Acceptance, operations: Vec<v1::O
 fn check(
     leader: &LeaderState,
     step: &Step<'_>,
-    acceptance: &Acceptance,
+    pending_accept: &PendingAccept,
     operation: &Operation,
     before: &[Operation],
     left: &Resources,
     volumes: &BTreeSet<(String, String)>,
 ) -> Result<(Conversion, Resources), Rejection> {
-    let launcher = &acceptance.launcher;
+    let launcher = &pending_accept.launcher;
     let agent = &leader.agents[launcher.agent];
     if let Err(why) = able(agent, step) {
         let problem = format!("cannot be done: {why}");
@@ -233,17 +233,17 @@ pub(crate) fn committed(leader: &mut LeaderState, step: &mut Step<'_>, slot: Age
     match converting {
         Converting::Accept {
             parked,
-            mut acceptance,
+            mut pending_accept,
             left,
             ..
         } => {
-            let is_there = pending_accept::release(leader, parked, &mut acceptance);
+            let is_there = pending_accept::release(leader, parked, &mut pending_accept);
             resource_layout::take(leader, step, slot);
             resource_layout::send(leader, step, slot);
             if is_there {
-                acceptance.launcher.left = left;
-                acceptance.launcher.launched = true;
-                accept::go_on(leader, step, acceptance);
+                pending_accept.launcher.left = left;
+                pending_accept.launcher.launched = true;
+                accept::go_on(leader, step, pending_accept);
             }
         }
         Converting::Operator { parked, request } => {
@@ -263,15 +263,15 @@ pub(crate) fn dropped(leader: &mut LeaderState, step: &mut Step<'_>, slot: Agent
     match converting {
         Converting::Accept {
             parked,
-            mut acceptance,
+            mut pending_accept,
             run,
             ..
         } => {
-            if pending_accept::release(leader, parked, &mut acceptance) {
+            if pending_accept::release(leader, parked, &mut pending_accept) {
                 let message = "the masters could not agree on the operation";
                 for operation in &run {
-                    let (framework, state) = (acceptance.launcher.framework, OperationState::OperationDropped);
-                    operation_status::undone(
+                    let (framework, state) = (pending_accept.launcher.framework, OperationState::OperationDropped);
+                    operation_status::report_not_applied(
                         leader,
                         step,
                         framework,
@@ -281,7 +281,7 @@ pub(crate) fn dropped(leader: &mut LeaderState, step: &mut Step<'_>, slot: Agent
                         message.to_owned(),
                     );
                 }
-                pending_accept::abandon(leader, step, &acceptance, message);
+                pending_accept::abandon(leader, step, &pending_accept, message);
             }
         }
         Converting::Operator { parked, .. } => {
@@ -295,9 +295,9 @@ pub(crate) fn resume(
     leader: &mut LeaderState,
     step: &mut Step<'_>,
     parked: ParkedNumber,
-    mut acceptance: Box<Acceptance>,
+    mut pending_accept: Box<PendingAccept>,
 ) {
-    if pending_accept::release(leader, parked, &mut acceptance) {
-        accept::go_on(leader, step, acceptance);
+    if pending_accept::release(leader, parked, &mut pending_accept) {
+        accept::go_on(leader, step, pending_accept);
     }
 }

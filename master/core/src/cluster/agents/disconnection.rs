@@ -42,9 +42,9 @@ pub(super) fn detach(cluster: &mut Cluster, step: &mut Step<'_>, slot: AgentSlot
     cluster.timers.cancel(Timer::Ping(slot));
     await_return(cluster, step, slot);
     allocation::agent_left(cluster, step, slot);
-    pending_accept::give_up_waiting(cluster, step, slot);
+    pending_accept::abandon_queued(cluster, step, slot);
     if step.config.plants(PlantedBug::WrittenOffAtOnce) {
-        let end = tasks::End {
+        let end = tasks::Termination {
             state: TaskState::TaskGone,
             reason: Reason::AgentDisconnected,
             message: "the agent disconnected",

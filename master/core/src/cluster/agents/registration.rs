@@ -98,14 +98,11 @@ fn check(register: &link::Register) -> Result<(), Rejection> {
 
 /// Validates the resources that an agent declares.
 pub(super) fn check_declared_resources(resources: &[v1::Resource]) -> Result<(), Rejection> {
-    let check_declared_resources = Resources::from_wire(resources)?;
-    if check_declared_resources.converted().is_empty() {
+    let declared = Resources::from_wire(resources)?;
+    if declared.converted().is_empty() {
         return Ok(());
     }
-    let problem = format!(
-        "contain {}, which only operations can create",
-        check_declared_resources.converted()
-    );
+    let problem = format!("contain {}, which only operations can create", declared.converted());
     let accepted = "resources without dynamic reservations or persistent volumes, which the masters track themselves";
     Err(Rejection::new("", problem, accepted))
 }

@@ -63,7 +63,7 @@ pub(crate) fn gone(cluster: &mut Cluster, step: &mut Step<'_>, slot: AgentSlot, 
         registration::refuse(cluster, step, connection, message, true);
     }
     operation_status::agent_gone(cluster, step, slot);
-    let end = tasks::End {
+    let end = tasks::Termination {
         state: TaskState::TaskGoneByOperator,
         reason: Reason::AgentRemovedByOperator,
         message: "the agent was marked gone by an operator",
@@ -97,7 +97,7 @@ pub(crate) fn left(cluster: &mut Cluster, step: &mut Step<'_>, slot: AgentSlot) 
         registration::close(cluster, step, connection);
     }
     operation_status::agent_gone(cluster, step, slot);
-    let end = tasks::End {
+    let end = tasks::Termination {
         state: TaskState::TaskGone,
         reason: Reason::AgentRemoved,
         message: "the agent has left",
@@ -106,9 +106,9 @@ pub(crate) fn left(cluster: &mut Cluster, step: &mut Step<'_>, slot: AgentSlot) 
 }
 
 /// Removes an agent that is no longer in the registry, and everything on it.
-fn remove(cluster: &mut Cluster, step: &mut Step<'_>, slot: AgentSlot, end: tasks::End) {
+fn remove(cluster: &mut Cluster, step: &mut Step<'_>, slot: AgentSlot, end: tasks::Termination) {
     allocation::agent_left(cluster, step, slot);
-    pending_accept::give_up_waiting(cluster, step, slot);
+    pending_accept::abandon_queued(cluster, step, slot);
     evacuation::forget_agent(cluster, step, slot);
     inverse_offers::rescind_agent(cluster, step, slot, Cause::Preemption);
     tasks::end_all(cluster, step, slot, end);

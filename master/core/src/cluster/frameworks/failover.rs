@@ -33,7 +33,7 @@ pub(crate) fn disconnected(cluster: &mut Cluster, step: &mut Step<'_>, stream: S
     cluster.frameworks[slot].is_behind = false;
     cluster.frameworks[slot].left = step.now;
     cluster.frameworks[slot].absence_recorded = true;
-    cluster.resending.remove(&slot);
+    cluster.replays.remove(&slot);
     cluster.timers.cancel(Timer::Heartbeat(slot));
     allocation::framework_left(cluster, step, slot);
     framework_roles::refresh(cluster, slot);

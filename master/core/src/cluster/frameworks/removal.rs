@@ -68,7 +68,7 @@ pub(crate) fn removed(cluster: &mut Cluster, step: &mut Step<'_>, slot: Framewor
     cluster.timers.cancel(Timer::Heartbeat(slot));
     cluster.timers.cancel(Timer::FrameworkAway(slot));
     cluster.timers.cancel(Timer::Workloads(slot));
-    cluster.resending.remove(&slot);
+    cluster.replays.remove(&slot);
     let queue = cluster.framework_queues.take(slot);
     let Some(framework) = allocation::remove_framework(cluster, slot) else {
         return;

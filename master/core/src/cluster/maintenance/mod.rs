@@ -17,7 +17,7 @@ use std::collections::VecDeque;
 use proffer_proto::registry as wire;
 
 pub(crate) use machines::show;
-pub(crate) use schedule::{Order, committed, dropped, order, status};
+pub(crate) use schedule::{MaintenanceRequest, committed, dropped, order, status};
 
 use crate::allocation::evacuation;
 use crate::cluster::{Cluster, agents};
@@ -30,7 +30,7 @@ use crate::state::step::Step;
 pub(crate) struct Maintenance {
     /// True while a change of the schedule is pending. Further requests wait in `queue`.
     in_flight: bool,
-    queue: VecDeque<(Order, RequestId)>,
+    queue: VecDeque<(MaintenanceRequest, RequestId)>,
 }
 
 impl Maintenance {

@@ -1,4 +1,4 @@
-//! The plan of maintenance: what operators ask, what the registry then holds, and what they are told of it.
+//! The maintenance schedule: validation, updates and status.
 
 use proffer_proto::registry::change::Body;
 use proffer_proto::v1::maintenance::cluster_status::DrainingMachine;
@@ -17,9 +17,9 @@ use crate::state::input::RequestId;
 use crate::state::slots::AgentSlot;
 use crate::state::step::Step;
 
-/// What an operator asks for.
+/// An operator's maintenance request.
 #[derive(Debug, Clone)]
-pub(crate) enum Order {
+pub(crate) enum MaintenanceRequest {
     /// Replaces the whole schedule.
     Update(Schedule),
     /// Takes machines of the schedule down.
@@ -28,15 +28,15 @@ pub(crate) enum Order {
     Stop(Vec<MachineId>),
 }
 
-/// An operator's order.
-pub(crate) fn order(cluster: &mut Cluster, step: &mut Step<'_>, order: Order, request: RequestId) {
+/// Validates and proposes a request.
+pub(crate) fn order(cluster: &mut Cluster, step: &mut Step<'_>, order: MaintenanceRequest, request: RequestId) {
     if let Err(why) = feature_level::check(step, "scheduling maintenance") {
         return step.effects.answer(request, Answer::Refused(why));
     }
     if cluster.maintenance.in_flight {
         return cluster.maintenance.queue.push_back((order, request));
     }
-    match carry_out(&step.registry.maintenance, order) {
+    match apply_request(&step.registry.maintenance, order) {
         Ok(plan) if plan == step.registry.maintenance => step.effects.answer(request, Answer::Accepted),
         Ok(maintenance) => {
             cluster.maintenance.in_flight = true;
@@ -47,21 +47,21 @@ pub(crate) fn order(cluster: &mut Cluster, step: &mut Step<'_>, order: Order, re
     }
 }
 
-/// The plan after an order.
-fn carry_out(plan: &wire::Maintenance, order: Order) -> Result<wire::Maintenance, Rejection> {
+/// Returns the maintenance state after a request.
+fn apply_request(plan: &wire::Maintenance, order: MaintenanceRequest) -> Result<wire::Maintenance, Rejection> {
     let mut plan = plan.clone();
     match order {
-        Order::Update(schedule) => {
+        MaintenanceRequest::Update(schedule) => {
             check(&schedule).map_err(|rejection| rejection.within("update_maintenance_schedule.schedule"))?;
             if let Some(down) = plan.down.iter().find(|down| !holds(&schedule, down)) {
-                let problem = format!("lacks {}, which is down", machines::show(down));
-                let accepted = "every machine that is down; STOP_MAINTENANCE ends its maintenance";
+                let problem = format!("omits {}, which is down", machines::show(down));
+                let accepted = "a schedule with every machine that is down; use STOP_MAINTENANCE to remove one";
                 let field = "update_maintenance_schedule.schedule";
                 return Err(Rejection::new(field, problem, accepted));
             }
             plan.schedule = (!schedule.windows.is_empty()).then_some(schedule);
         }
-        Order::Start(list) => {
+        MaintenanceRequest::Start(list) => {
             for_each(&list, "start_maintenance.machines", |machine, field| {
                 let scheduled = plan.schedule.as_ref().is_some_and(|schedule| holds(schedule, machine));
                 if !scheduled {
@@ -76,7 +76,7 @@ fn carry_out(plan: &wire::Maintenance, order: Order) -> Result<wire::Maintenance
                 }
             }
         }
-        Order::Stop(list) => {
+        MaintenanceRequest::Stop(list) => {
             for_each(&list, "stop_maintenance.machines", |machine, field| {
                 if !plan.down.contains(machine) {
                     let problem = format!("is {}, which is not down", machines::show(machine));
@@ -150,7 +150,7 @@ fn check_window<'a>(window: &'a Window, seen: &mut Vec<&'a MachineId>) -> Result
     Ok(())
 }
 
-/// When an agent's machine will not be available.
+/// Returns the maintenance window of an agent's machine.
 pub(super) fn window_of(plan: &wire::Maintenance, hostname: &str, address: &str) -> Option<v1::Unavailability> {
     let mut windows = plan.schedule.as_ref()?.windows.iter();
     let window = windows.find(|window| {
@@ -160,7 +160,7 @@ pub(super) fn window_of(plan: &wire::Maintenance, hostname: &str, address: &str)
     window.map(|window| window.unavailability)
 }
 
-/// The registry has the new plan.
+/// Applies the committed schedule.
 pub(crate) fn committed(cluster: &mut Cluster, step: &mut Step<'_>, request: RequestId) {
     step.effects.answer(request, Answer::Accepted);
     cluster.maintenance.in_flight = false;
@@ -168,7 +168,7 @@ pub(crate) fn committed(cluster: &mut Cluster, step: &mut Step<'_>, request: Req
     next(cluster, step);
 }
 
-/// The log refused the new plan.
+/// Handles a dropped proposal.
 pub(crate) fn dropped(cluster: &mut Cluster, step: &mut Step<'_>) {
     cluster.maintenance.in_flight = false;
     next(cluster, step);
@@ -182,7 +182,7 @@ fn next(cluster: &mut Cluster, step: &mut Step<'_>) {
     }
 }
 
-/// How far the machines of the plan are left, and by whom.
+/// Returns the status of the scheduled machines: the remaining tasks and the frameworks' responses.
 pub(crate) fn status(allocation: &Allocation, plan: &wire::Maintenance) -> ClusterStatus {
     let windows = plan.schedule.iter().flat_map(|schedule| &schedule.windows);
     let draining = windows

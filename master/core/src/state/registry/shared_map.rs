@@ -1,7 +1,6 @@
-//! An ordered map whose copies share what they have in common, so that a copy of a large one is made at once.
+//! A copy-on-write ordered map that is cheap to clone.
 //!
-//! Entries are kept in chunks of neighbours. A copy shares all chunks; whichever of the two is changed first copies the one
-//! chunk that the change is in.
+//! Entries are stored in sorted chunks. Clones share all chunks, and a write copies only the chunk that it changes.
 
 use std::borrow::Borrow;
 use std::ops::Bound;
@@ -10,11 +9,11 @@ use std::sync::Arc;
 /// A chunk that grows beyond this is split.
 const CHUNK_MAX: usize = 64;
 
-/// The map. No chunk is empty.
+/// A copy-on-write ordered map. No chunk is empty.
 #[derive(Debug, Clone)]
 pub(crate) struct SharedMap<K, V> {
     chunks: Vec<Arc<Vec<(K, V)>>>,
-    /// For each chunk behind the first: none of its keys is less, and all earlier ones are. A search reads no chunk but its own.
+    /// The separator key of every chunk after the first, so that a search reads only one chunk.
     bounds: Vec<K>,
     len: usize,
 }
@@ -38,7 +37,7 @@ impl<K: Ord + Clone, V: Clone> SharedMap<K, V> {
         self.len == 0
     }
 
-    /// The chunk that a key belongs to.
+    /// Returns the index of the chunk for a key.
     fn chunk<Q: Ord + ?Sized>(&self, key: &Q) -> usize
     where
         K: Borrow<Q>,
@@ -46,7 +45,7 @@ impl<K: Ord + Clone, V: Clone> SharedMap<K, V> {
         self.bounds.partition_point(|bound| bound.borrow() <= key)
     }
 
-    fn place<Q: Ord + ?Sized>(chunk: &[(K, V)], key: &Q) -> Result<usize, usize>
+    fn search<Q: Ord + ?Sized>(chunk: &[(K, V)], key: &Q) -> Result<usize, usize>
     where
         K: Borrow<Q>,
     {
@@ -58,7 +57,7 @@ impl<K: Ord + Clone, V: Clone> SharedMap<K, V> {
         K: Borrow<Q>,
     {
         let chunk = self.chunks.get(self.chunk(key))?;
-        let at = Self::place(chunk, key).ok()?;
+        let at = Self::search(chunk, key).ok()?;
         Some(&chunk[at].1)
     }
 
@@ -69,18 +68,17 @@ impl<K: Ord + Clone, V: Clone> SharedMap<K, V> {
         self.get(key).is_some()
     }
 
-    /// An entry to be changed.
     pub(crate) fn get_mut<Q: Ord + ?Sized>(&mut self, key: &Q) -> Option<&mut V>
     where
         K: Borrow<Q>,
     {
         let at = self.chunk(key);
         let chunk = self.chunks.get_mut(at)?;
-        let at = Self::place(chunk, key).ok()?;
+        let at = Self::search(chunk, key).ok()?;
         Some(&mut Arc::make_mut(chunk)[at].1)
     }
 
-    /// Puts an entry in the place of the one with its key, which is returned.
+    /// Inserts an entry and returns the previous value.
     pub(crate) fn insert(&mut self, key: K, value: V) -> Option<V> {
         let index = self.chunk(&key);
         let Some(chunk) = self.chunks.get_mut(index) else {
@@ -88,16 +86,16 @@ impl<K: Ord + Clone, V: Clone> SharedMap<K, V> {
             self.len = 1;
             return None;
         };
-        let place = Self::place(chunk, &key);
+        let search = Self::search(chunk, &key);
         let entries = Arc::make_mut(chunk);
-        match place {
+        match search {
             Ok(at) => return Some(std::mem::replace(&mut entries[at].1, value)),
             Err(at) => entries.insert(at, (key, value)),
         }
         self.len += 1;
         if entries.len() > CHUNK_MAX {
-            // Keys that come in order fill the chunk that they end.
-            let at = if place == Err(entries.len() - 1) {
+            // When keys arrive in order, leave the chunk full instead of half empty.
+            let at = if search == Err(entries.len() - 1) {
                 entries.len() - 1
             } else {
                 entries.len() / 2
@@ -115,7 +113,7 @@ impl<K: Ord + Clone, V: Clone> SharedMap<K, V> {
     {
         let index = self.chunk(key);
         let chunk = self.chunks.get_mut(index)?;
-        let at = Self::place(chunk, key).ok()?;
+        let at = Self::search(chunk, key).ok()?;
         self.len -= 1;
         if chunk.len() == 1 {
             let chunk = self.chunks.remove(index);
@@ -127,7 +125,7 @@ impl<K: Ord + Clone, V: Clone> SharedMap<K, V> {
         Some(Arc::make_mut(chunk).remove(at).1)
     }
 
-    /// In the order of the keys.
+    /// Iterates in key order.
     pub(crate) fn iter(&self) -> impl Iterator<Item = (&K, &V)> {
         let entries = self.chunks.iter().flat_map(|chunk| chunk.iter());
         entries.map(|(key, value)| (key, value))
@@ -137,7 +135,7 @@ impl<K: Ord + Clone, V: Clone> SharedMap<K, V> {
         self.iter().map(|(_, value)| value)
     }
 
-    /// From a key on, in order.
+    /// Iterates in key order, starting at a bound.
     pub(crate) fn range<'a, Q: Ord + ?Sized>(
         &'a self,
         from: Bound<&Q>,
@@ -149,7 +147,7 @@ impl<K: Ord + Clone, V: Clone> SharedMap<K, V> {
             Bound::Unbounded => (0, 0),
             Bound::Included(key) | Bound::Excluded(key) => {
                 let index = self.chunk(key);
-                let at = self.chunks.get(index).map(|chunk| Self::place(chunk, key));
+                let at = self.chunks.get(index).map(|chunk| Self::search(chunk, key));
                 let at = match (at, from) {
                     (Some(Ok(at)), Bound::Excluded(_)) => at + 1,
                     (Some(Ok(at) | Err(at)), _) => at,
@@ -170,7 +168,7 @@ mod tests {
 
     use super::*;
 
-    /// A small generator of repeatable numbers.
+    /// A small deterministic random number generator.
     fn below(random: &mut u64, bound: u64) -> u64 {
         *random ^= *random << 13;
         *random ^= *random >> 7;

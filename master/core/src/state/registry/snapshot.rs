@@ -1,7 +1,7 @@
-//! The registry as it was at one moment.
+//! Point-in-time snapshots of the registry.
 //!
-//! Making one costs next to nothing, however large the registry is, because it shares everything with it. To encode it takes
-//! its time, and is done by whoever has it: the master goes on meanwhile.
+//! A snapshot shares its data with the registry, so taking one is cheap at any size. Encoding is slow, and can happen
+//! on another thread while the master continues.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -11,7 +11,7 @@ use proffer_proto::v1;
 
 use super::{Access, KeyValueStore, Members, Roles, SharedMap};
 
-/// The registry as it was at one moment.
+/// A point-in-time copy of the registry.
 #[derive(Debug, Clone)]
 pub struct RegistrySnapshot {
     pub(super) agents: SharedMap<v1::AgentId, Arc<wire::Agent>>,
@@ -27,12 +27,12 @@ pub struct RegistrySnapshot {
 }
 
 impl RegistrySnapshot {
-    /// The id of an agent's certificate, if it has one.
+    /// Returns the id of an agent's certificate, if it has one.
     pub(crate) fn credential(&self, agent: &v1::AgentId) -> Option<&str> {
         self.agents.get(agent)?.credential.as_deref()
     }
 
-    /// As a message.
+    /// Converts the snapshot to its protobuf message.
     pub fn to_wire(&self) -> wire::Registry {
         wire::Registry {
             agents: self.agents.values().map(|agent| (**agent).clone()).collect(),
@@ -49,8 +49,8 @@ impl RegistrySnapshot {
         }
     }
 
-    /// The message in pieces of one entry each, so that it is never in memory as a whole. Encoded one after the other they are
-    /// the encoded message.
+    /// Returns the message in pieces of one entry each, so that it is never in memory as a whole. The concatenated
+    /// encodings equal the encoded message.
     pub fn pieces(&self) -> impl Iterator<Item = wire::Registry> {
         let agents = self.agents.values().map(|agent| wire::Registry {
             agents: vec![(**agent).clone()],
@@ -95,17 +95,17 @@ impl RegistrySnapshot {
         &self.roles
     }
 
-    /// Which machines are to go, or have gone.
+    /// Returns the maintenance schedule and the machines that are down.
     pub(crate) fn maintenance(&self) -> wire::Maintenance {
         self.maintenance.clone().unwrap_or_default()
     }
 
-    /// About as many bytes as the frameworks' state has when it is encoded.
+    /// Returns the approximate encoded size of the framework state.
     pub fn state_bytes(&self) -> u64 {
         self.state.bytes()
     }
 
-    /// What never is large.
+    /// Returns the fields that are always small.
     fn small(&self) -> wire::Registry {
         wire::Registry {
             completed_frameworks: self.completed.iter().cloned().collect(),
