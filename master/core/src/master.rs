@@ -42,7 +42,7 @@ pub struct Master {
     /// How often this core has asked whether it leads.
     asked: u64,
     /// Everything that only a leader knows; `None` on followers.
-    pub(crate) leading: Option<Box<LeaderState>>,
+    pub(crate) leader: Option<Box<LeaderState>>,
 }
 
 impl Master {
@@ -56,7 +56,7 @@ impl Master {
             now: Timestamp::default(),
             proposed: 0,
             asked: 0,
-            leading: None,
+            leader: None,
         }
     }
 
@@ -69,7 +69,7 @@ impl Master {
     pub fn restore(&mut self, registry: wire::Registry) {
         self.registry = Registry::from_wire(registry);
         self.applied = 0;
-        self.leading = None;
+        self.leader = None;
     }
 
     /// Takes over what operators are told of a change that the registry has already.
@@ -115,9 +115,9 @@ impl Master {
 
     /// Who subscribed as a framework, the last time that somebody did.
     pub fn caller_of(&self, framework: &FrameworkId) -> Option<&Caller> {
-        let leading = self.leading.as_deref()?;
-        let slot = leading.framework_ids.get(framework)?;
-        leading.frameworks[*slot].caller.as_ref()
+        let leader = self.leader.as_deref()?;
+        let slot = leader.framework_ids.get(framework)?;
+        leader.frameworks[*slot].caller.as_ref()
     }
 
     /// The registry's level: what a later level introduced must not be proposed.
@@ -127,25 +127,25 @@ impl Master {
 
     /// True while this master leads.
     pub fn is_leader(&self) -> bool {
-        self.leading.is_some()
+        self.leader.is_some()
     }
 
     /// The pause before the next `Input::Probe`; none while no offer has to age.
     pub fn next_probe(&self) -> Option<Duration> {
-        let leading = self.leading.as_deref().filter(|leading| !leading.offers.is_empty())?;
-        leading.offer_clock.next_probe(&self.config)
+        let leader = self.leader.as_deref().filter(|leading| !leader.offers.is_empty())?;
+        leader.offer_clock.next_probe(&self.config)
     }
 
     /// The cluster as it is now; none while this master does not lead. Costs next to nothing, however large the cluster is.
     pub fn view(&self) -> Option<View> {
-        let leading = self.leading.as_deref()?;
+        let leader = self.leader.as_deref()?;
         let known = Known {
             config: &self.config,
             registry: &self.registry,
             history: &self.history,
             now: self.now,
         };
-        Some(View::new(leading, &known))
+        Some(View::new(leader, &known))
     }
 
     /// Applies one input. What must be done about it is appended to `effects`, in the order in which it must be done.
@@ -165,23 +165,23 @@ impl Master {
             Input::LostLeadership => self.lost_leadership(effects),
             Input::ClockSet => self.start_over(effects),
             input => match self.parts(effects) {
-                Some((leading, mut step)) => handle(leading, &mut step, input),
+                Some((leader, mut step)) => handle(leader, &mut step, input),
                 None => refuse(&self.registry, input, effects),
             },
         }
-        if let Some((leading, mut step)) = self.parts(effects) {
-            pending_calls::go_on(leading, &mut step);
-            request_forwarding::review(leading, &mut step);
-            drain::review(leading, &mut step);
-            allocation::review(leading, &mut step);
-            operator_events::tell(leading, &mut step);
-            arm(leading, &mut step);
+        if let Some((leader, mut step)) = self.parts(effects) {
+            pending_calls::go_on(leader, &mut step);
+            request_forwarding::review(leader, &mut step);
+            drain::review(leader, &mut step);
+            allocation::review(leader, &mut step);
+            operator_events::tell(leader, &mut step);
+            arm(leader, &mut step);
         }
     }
 
     /// The parts that handlers work on; `None` on followers.
     fn parts<'a>(&'a mut self, effects: &'a mut Effects) -> Option<(&'a mut LeaderState, Step<'a>)> {
-        let leading = self.leading.as_deref_mut()?;
+        let leader = self.leader.as_deref_mut()?;
         let step = Step {
             config: &self.config,
             registry: &self.registry,
@@ -191,7 +191,7 @@ impl Master {
             now: self.now,
             effects,
         };
-        Some((leading, step))
+        Some((leader, step))
     }
 
     fn committed(&mut self, index: u64, proposal: Option<ProposalId>, change: &wire::Change, effects: &mut Effects) {
@@ -200,24 +200,24 @@ impl Master {
         }
         self.applied = index;
         let is_away = matches!(change.body, Some(Body::FrameworkDisconnected(_)));
-        if is_away && self.leading.is_none() && self.config.plants(PlantedBug::FollowersPassOver) {
+        if is_away && self.leader.is_none() && self.config.plants(PlantedBug::FollowersPassOver) {
             return;
         }
         let applied = self.registry.apply(index, change);
         self.history.add(index, change);
-        let Some((leading, mut step)) = self.parts(effects) else {
+        let Some((leader, mut step)) = self.parts(effects) else {
             return;
         };
-        framework_state::applied(leading, &mut step, index, change, &applied);
+        framework_state::applied(leader, &mut step, index, change, &applied);
         match &change.body {
-            Some(Body::SetAccess(_)) => credential_revocation::review(leading, &mut step, &[]),
-            Some(Body::SetPrincipals(set)) => credential_revocation::review(leading, &mut step, &set.removed),
+            Some(Body::SetAccess(_)) => credential_revocation::review(leader, &mut step, &[]),
+            Some(Body::SetPrincipals(set)) => credential_revocation::review(leader, &mut step, &set.removed),
             _ => {}
         }
-        if let Some(pending) = proposal.and_then(|id| leading.pending.remove(&id)) {
-            pending_calls::committed(leading, &mut step, pending, (index, &applied));
-        } else if let Some(proposal) = proposal.and_then(|id| leading.proposals.remove(&id)) {
-            proposals::committed(leading, &mut step, proposal);
+        if let Some(pending) = proposal.and_then(|id| leader.pending.remove(&id)) {
+            pending_calls::committed(leader, &mut step, pending, (index, &applied));
+        } else if let Some(proposal) = proposal.and_then(|id| leader.proposals.remove(&id)) {
+            proposals::committed(leader, &mut step, proposal);
         } else if !framework_state::is_apart(change) {
             self.start_over(effects);
         }
@@ -226,8 +226,8 @@ impl Master {
     /// The registry changed behind the leader's back (a change that it took for dropped, or one of an earlier term), or its clock
     /// was set: what it knows beside the registry may be wrong, so it lets everyone come anew.
     fn start_over(&mut self, effects: &mut Effects) {
-        let Some(leading) = &mut self.leading else { return };
-        let (incarnation, made) = (leading.incarnation.clone(), std::mem::take(&mut leading.made));
+        let Some(leader) = &mut self.leader else { return };
+        let (incarnation, made) = (leader.incarnation.clone(), std::mem::take(&mut leader.made));
         self.become_leader(incarnation, made, effects);
     }
 
@@ -235,73 +235,73 @@ impl Master {
     fn become_leader(&mut self, incarnation: String, made: Counters, effects: &mut Effects) {
         self.lost_leadership(effects);
         let allocation = Allocation::new(BaseState::new(incarnation, made, self.now), &self.config);
-        self.leading = Some(Box::new(LeaderState::new(Cluster::new(allocation))));
-        if let Some((leading, mut step)) = self.parts(effects) {
-            agents::recover(leading, &mut step);
-            quota::recover(leading, &mut step);
-            frameworks::recover(leading, &mut step);
-            maintenance::replan(leading, &mut step);
+        self.leader = Some(Box::new(LeaderState::new(Cluster::new(allocation))));
+        if let Some((leader, mut step)) = self.parts(effects) {
+            agents::recover(leader, &mut step);
+            quota::recover(leader, &mut step);
+            frameworks::recover(leader, &mut step);
+            maintenance::replan(leader, &mut step);
         }
     }
 
     /// Forgets what only a leader knows, and sends everyone to the new one.
     fn lost_leadership(&mut self, effects: &mut Effects) {
-        let Some(leading) = self.leading.take() else { return };
-        for request in pending_calls::waiting(&leading) {
+        let Some(leader) = self.leader.take() else { return };
+        for request in pending_calls::waiting(&leader) {
             effects.answer(request, Answer::NotLeader);
         }
-        for connection in leading.connections.sorted().into_keys().copied() {
+        for connection in leader.connections.sorted().into_keys().copied() {
             effects.push(Effect::CloseAgent { connection });
         }
-        for (stream, state) in &leading.streams {
+        for (stream, state) in &leader.streams {
             if let StreamState::Open(_) = state {
                 effects.push(Effect::CloseStream { stream: *stream });
             }
         }
-        leading.state.close(effects);
-        leading.subscribers.close(effects);
+        leader.state.close(effects);
+        leader.subscribers.close(effects);
     }
 }
 
 /// Sets the driver's timer if something is due before it.
-fn arm(leading: &mut LeaderState, step: &mut Step<'_>) {
-    allocation::set_timers(leading, step);
-    if let Some(at) = leading.timers.arm() {
+fn arm(leader: &mut LeaderState, step: &mut Step<'_>) {
+    allocation::set_timers(leader, step);
+    if let Some(at) = leader.timers.arm() {
         step.effects.push(Effect::Wake { at });
     }
 }
 
 /// Does all that is due.
-fn tick(leading: &mut LeaderState, step: &mut Step<'_>) {
-    leading.timers.tick(step.now);
-    while let Some(timer) = leading.timers.pop_due(step.now) {
+fn tick(leader: &mut LeaderState, step: &mut Step<'_>) {
+    leader.timers.tick(step.now);
+    while let Some(timer) = leader.timers.pop_due(step.now) {
         match timer {
-            Timer::Ping(agent) => agents::ping(leading, step, agent),
-            Timer::AgentAway(agent) => agents::check_timeout(leading, step, agent),
-            Timer::Drain(agent) => drain::retry(leading, agent),
-            Timer::Heartbeat(framework) => frameworks::heartbeat(leading, step, framework),
-            Timer::FrameworkAway(framework) => frameworks::check_timeout(leading, step, framework),
-            Timer::Offers => offers::expire(leading, step),
-            Timer::Trust(framework) => offer_hoarding::start_trial(leading, step, framework),
-            Timer::Gang(gang) => gangs::deadline(leading, step, gang),
-            Timer::GangScan => gangs::request_full_scan(leading),
-            Timer::Revocable => revocable::request_scan(leading),
-            Timer::Recall(agent) => revocable::due(leading, step, agent),
-            Timer::InverseOffer(agent, framework) => evacuation::expired(leading, agent, framework),
-            Timer::Filters => offers::expire_filters(leading, step.now),
-            Timer::Workloads(framework) => publish::expire(leading, step, framework),
-            Timer::Asks => request_forwarding::expire(leading, step),
+            Timer::Ping(agent) => agents::ping(leader, step, agent),
+            Timer::AgentAway(agent) => agents::check_timeout(leader, step, agent),
+            Timer::Drain(agent) => drain::retry(leader, agent),
+            Timer::Heartbeat(framework) => frameworks::heartbeat(leader, step, framework),
+            Timer::FrameworkAway(framework) => frameworks::check_timeout(leader, step, framework),
+            Timer::Offers => offers::expire(leader, step),
+            Timer::Trust(framework) => offer_hoarding::start_trial(leader, step, framework),
+            Timer::Gang(gang) => gangs::deadline(leader, step, gang),
+            Timer::GangScan => gangs::request_full_scan(leader),
+            Timer::Revocable => revocable::request_scan(leader),
+            Timer::Preemption(agent) => revocable::due(leader, step, agent),
+            Timer::InverseOffer(agent, framework) => evacuation::expired(leader, agent, framework),
+            Timer::Filters => offers::expire_filters(leader, step.now),
+            Timer::Workloads(framework) => publish::expire(leader, step, framework),
+            Timer::Asks => request_forwarding::expire(leader, step),
         }
     }
 }
 
-fn handle(leading: &mut LeaderState, step: &mut Step<'_>, input: Input) {
+fn handle(leader: &mut LeaderState, step: &mut Step<'_>, input: Input) {
     match input {
         Input::ProposalDropped { proposal } => {
-            if let Some(pending) = leading.pending.remove(&proposal) {
-                pending_calls::dropped(leading, step, pending);
-            } else if let Some(proposal) = leading.proposals.remove(&proposal) {
-                proposals::dropped(leading, step, proposal);
+            if let Some(pending) = leader.pending.remove(&proposal) {
+                pending_calls::dropped(leader, step, pending);
+            } else if let Some(proposal) = leader.proposals.remove(&proposal) {
+                proposals::dropped(leader, step, proposal);
             }
         }
         Input::AgentRegister {
@@ -311,49 +311,49 @@ fn handle(leading: &mut LeaderState, step: &mut Step<'_>, input: Input) {
             credential,
         } => {
             let from = agents::Origin { address, credential };
-            agents::register(leading, step, connection, *register, from);
+            agents::register(leader, step, connection, *register, from);
         }
-        Input::AgentMessage { connection, message } => agent_messages::message(leading, step, connection, *message),
-        Input::AgentDisconnected { connection } => agents::disconnected(leading, step, connection),
+        Input::AgentMessage { connection, message } => agent_messages::message(leader, step, connection, *message),
+        Input::AgentDisconnected { connection } => agents::disconnected(leader, step, connection),
         Input::Subscribe {
             request,
             stream,
             dialect,
             caller,
             mut call,
-        } => match authorization::subscribe(leading, step, &caller, &mut call) {
-            Ok(()) => frameworks::subscribe(leading, step, request, (stream, dialect, caller), *call),
+        } => match authorization::subscribe(leader, step, &caller, &mut call) {
+            Ok(()) => frameworks::subscribe(leader, step, request, (stream, dialect, caller), *call),
             Err(refusal) => step.effects.answer(request, refusal),
         },
-        Input::SchedulerCall { request, stream, call } => scheduler::call(leading, step, request, stream, *call),
-        Input::SchedulerDisconnected { stream } => frameworks::disconnected(leading, step, stream),
+        Input::SchedulerCall { request, stream, call } => scheduler::call(leader, step, request, stream, *call),
+        Input::SchedulerDisconnected { stream } => frameworks::disconnected(leader, step, stream),
         Input::Behind { .. } if step.config.plants(PlantedBug::SlowReadersFlooded) => {}
-        Input::Behind { stream } => frameworks::set_behind(leading, stream, true),
+        Input::Behind { stream } => frameworks::set_behind(leader, stream, true),
         Input::Continue { stream } => {
-            frameworks::set_behind(leading, stream, false);
-            update_replay::resume(leading, step, stream);
+            frameworks::set_behind(leader, stream, false);
+            update_replay::resume(leader, step, stream);
         }
-        Input::Operator { request, caller, call } => operator::call(leading, step, request, &caller, *call),
+        Input::Operator { request, caller, call } => operator::call(leader, step, request, &caller, *call),
         Input::OperatorSubscribe {
             request,
             caller,
             stream,
-        } => operator_events::subscribe(leading, step, request, &caller, stream),
-        Input::OperatorLeft { stream } => operator_events::left(leading, stream),
-        Input::Access { request, caller, call } => authorization::call(leading, step, request, &caller, *call),
-        Input::State { request, caller, call } => framework_state::call(leading, step, request, &caller, *call),
+        } => operator_events::subscribe(leader, step, request, &caller, stream),
+        Input::OperatorLeft { stream } => operator_events::left(leader, stream),
+        Input::Access { request, caller, call } => authorization::call(leader, step, request, &caller, *call),
+        Input::State { request, caller, call } => framework_state::call(leader, step, request, &caller, *call),
         Input::Watch {
             request,
             caller,
             stream,
             watch,
-        } => framework_state::watch(leading, step, request, (&caller, stream), *watch),
-        Input::Resumed => leading.resumed(step.now),
-        Input::WatchEnded { stream } => framework_state::ended(leading, stream),
-        Input::Readable { read } => framework_state::readable(leading, step, read),
-        Input::Unreadable { read } => framework_state::unreadable(leading, step, read),
-        Input::Probe => leading.offer_clock.advance(step.config),
-        Input::Tick => tick(leading, step),
+        } => framework_state::watch(leader, step, request, (&caller, stream), *watch),
+        Input::Resumed => leader.resumed(step.now),
+        Input::WatchEnded { stream } => framework_state::ended(leader, stream),
+        Input::Readable { read } => framework_state::readable(leader, step, read),
+        Input::Unreadable { read } => framework_state::unreadable(leader, step, read),
+        Input::Probe => leader.offer_clock.advance(step.config),
+        Input::Tick => tick(leader, step),
         Input::Committed { .. } | Input::BecameLeader { .. } | Input::LostLeadership | Input::ClockSet => {}
     }
 }

@@ -63,7 +63,7 @@ struct OfferCopy {
     resources: Resources,
 }
 
-#[derive(Debug, Clone, OfferCopy)]
+#[derive(Debug, Clone, Copy)]
 struct LostOffer {
     framework_role: FrameworkRoleSlot,
     agent: AgentSlot,

@@ -41,7 +41,7 @@ pub(crate) fn explain(
         framework_role
     };
     Ok(response::Explain {
-        framework_roles: framework_roles.into_iter().map(explained).collect(),
+        claims: framework_roles.into_iter().map(explained).collect(),
         omitted,
     })
 }
@@ -98,7 +98,7 @@ fn named(
     Ok(framework_roles)
 }
 
-fn framework_role_of(leader: &LeaderState, slot: FrameworkRoleSlot, now: Timestamp) -> explain::FrameworkRole {
+fn framework_role_of(leader: &LeaderState, slot: FrameworkRoleSlot, now: Timestamp) -> explain::Claim {
     let framework_role = &leader.framework_roles[slot];
     let framework = &leader.frameworks[framework_role.framework];
     let (mut allocated, mut offered) = (Resources::new(), Resources::new());
@@ -131,7 +131,7 @@ fn framework_role_of(leader: &LeaderState, slot: FrameworkRoleSlot, now: Timesta
         let (key, detail) = judge(leader, slot, agent);
         reasons.entry(key).or_default().count(leader, agent, detail, now);
     }
-    explain::FrameworkRole {
+    explain::Claim {
         framework_id: framework.id.clone(),
         framework_name: framework.info.name.clone(),
         role: framework_role.role.clone(),
@@ -232,18 +232,14 @@ fn held(leader: &LeaderState, slot: FrameworkRoleSlot, at: AgentSlot, reason: &R
         .take(usize::from(!behind.is_empty()))
         .collect();
     let mut with_offers = None;
-    for (kind, holders) in [
-        (Kind::Held, holders),
-        (Kind::Gang, of_gangs),
-        (Kind::BackfillState, lent),
-    ] {
+    for (kind, holders) in [(Kind::Held, holders), (Kind::Gang, of_gangs), (Kind::Lent, lent)] {
         let mut with_them = detail.resources.clone();
         for holder in &holders {
             with_them += holder.resources.available_to(role);
         }
         if !holders.is_empty() && leader.allocator().suffices(slot, &with_them) {
             detail.resources = with_them;
-            detail.until = loans.until.filter(|_| kind == Kind::BackfillState);
+            detail.until = loans.until.filter(|_| kind == Kind::Lent);
             detail.holders = holders;
             return kind;
         }
@@ -257,7 +253,7 @@ fn held(leader: &LeaderState, slot: FrameworkRoleSlot, at: AgentSlot, reason: &R
         return Kind::TooSmall;
     }
     match reason {
-        Reason::NothingFree => Kind::AgentUsage,
+        Reason::NothingFree => Kind::InUse,
         Reason::Reserved => Kind::Reserved,
         Reason::NoShapeFits if leader.allocator().is_demand_met(slot) => Kind::DemandMet,
         Reason::NoShapeFits => Kind::Demand,

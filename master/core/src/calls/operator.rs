@@ -6,7 +6,7 @@ use proffer_proto::v1::master::{Call, Response, response};
 
 use crate::calls::view::{self, Filter, Known, View, Visibility};
 use crate::calls::{LeaderState, authorization, explain, kill, operations, request_forwarding, roles};
-use crate::cluster::drain::{self, Order};
+use crate::cluster::drain::{self, DrainRequest};
 use crate::cluster::proposals::Removal;
 use crate::cluster::{agents, frameworks, maintenance};
 use crate::state::caller::Caller;
@@ -60,21 +60,21 @@ fn dispatch(
         Type::DrainAgent => {
             let payload = call.drain_agent.ok_or_else(|| Rejection::missing("drain_agent"))?;
             let config = drain::config(&payload).map_err(|rejection| rejection.within("drain_agent"))?;
-            drain::order(leader, step, &payload.agent_id, Order::Drain(config), request);
+            drain::order(leader, step, &payload.agent_id, DrainRequest::Drain(config), request);
             return Ok(());
         }
         Type::DeactivateAgent => {
             let payload = call
                 .deactivate_agent
                 .ok_or_else(|| Rejection::missing("deactivate_agent"))?;
-            drain::order(leader, step, &payload.agent_id, Order::Deactivate, request);
+            drain::order(leader, step, &payload.agent_id, DrainRequest::Deactivate, request);
             return Ok(());
         }
         Type::ReactivateAgent => {
             let payload = call
                 .reactivate_agent
                 .ok_or_else(|| Rejection::missing("reactivate_agent"))?;
-            drain::order(leader, step, &payload.agent_id, Order::Reactivate, request);
+            drain::order(leader, step, &payload.agent_id, DrainRequest::Reactivate, request);
             return Ok(());
         }
         Type::KillTask => {
@@ -168,7 +168,7 @@ fn dispatch(
 
 /// The calls that set quotas and weights.
 #[allow(deprecated)]
-fn order_about_roles(kind: Type, call: &Call) -> Result<Option<roles::Order>, Rejection> {
+fn order_about_roles(kind: Type, call: &Call) -> Result<Option<roles::DrainRequest>, Rejection> {
     let missing = |field: &str| Rejection::missing(field);
     let order = match kind {
         Type::UpdateQuota => {

@@ -1,6 +1,6 @@
 //! Calls that wait: for a change of the registry that they proposed, or until no other change of their agent is on its way.
 
-use proffer_proto::authorization::answer;
+use proffer_proto::access::answer;
 use proffer_proto::registry::Event;
 use proffer_proto::registry::change::Body;
 
@@ -73,7 +73,7 @@ pub(crate) fn dropped(leader: &mut LeaderState, step: &mut Step<'_>, pending: Pe
     match pending {
         Pending::Convert(agent, converting) => {
             operations::dropped(leader, step, agent, *converting);
-            agents::try_again(leader, step, agent);
+            agents::retry(leader, step, agent);
         }
         Pending::Roles(..) => roles::run_deferred(leader, step),
         Pending::Write(write) => framework_state::dropped(leader, &write),

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use proffer_proto::Rejection;
-use proffer_proto::authorization::Right;
+use proffer_proto::access::Right;
 use proffer_proto::v1::scheduler::Subject;
 use proffer_proto::v1::scheduler::call::Publish;
 use prost::Message as _;

@@ -18,7 +18,7 @@ pub(crate) enum Deferred {
     Resize(ConnectionId, Vec<v1::Resource>),
     Leave(ConnectionId),
     Gone(Option<RequestId>),
-    Order(drain::DrainRequest, RequestId),
+    Drain(drain::DrainRequest, RequestId),
     /// Removes an operation whose status was acknowledged.
     Forget(Vec<u8>),
     Continue(Continuation),
@@ -45,7 +45,7 @@ impl Deferred {
     pub(crate) fn request(&self) -> Option<RequestId> {
         match self {
             Deferred::Gone(request) => *request,
-            Deferred::Order(_, request) => Some(*request),
+            Deferred::Drain(_, request) => Some(*request),
             Deferred::Continue(Continuation::Convert(order)) => Some(order.request),
             _ => None,
         }

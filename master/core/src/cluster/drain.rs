@@ -77,7 +77,7 @@ pub(crate) fn order(
     };
     let agent = &mut cluster.agents[slot];
     if agent.in_flight {
-        return cluster.agent_queues.push(slot, Deferred::DrainRequest(order, request));
+        return cluster.agent_queues.push(slot, Deferred::Drain(order, request));
     }
     let known = &agent.standing;
     let wanted = match order {

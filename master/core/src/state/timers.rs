@@ -30,7 +30,7 @@ pub(crate) enum Timer {
     /// What is lent is looked at again.
     Revocable,
     /// What was lent on an agent is taken back by force.
-    Recall(AgentSlot),
+    Preemption(AgentSlot),
     /// A framework that declined an inverse offer is asked again.
     InverseOffer(AgentSlot, FrameworkSlot),
     /// A refusal of an offer ends.

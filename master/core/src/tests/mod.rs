@@ -305,7 +305,7 @@ impl World {
 
     /// Whether the master leads.
     pub(crate) fn leads(&self) -> bool {
-        self.master.leading.is_some()
+        self.master.leader.is_some()
     }
 
     pub(crate) fn is_attached(&self, agent: &str) -> bool {
@@ -314,7 +314,7 @@ impl World {
 
     /// The open offers to a framework, with their agents.
     pub(crate) fn open_offers(&self, framework: &str) -> Vec<(String, String)> {
-        let Some(leading) = &self.master.leading else {
+        let Some(leading) = &self.master.leader else {
             return Vec::new();
         };
         let id = self.id(framework);
@@ -332,7 +332,7 @@ impl World {
 
     /// The role that an open offer is made to.
     pub(crate) fn offered_role(&self, offer: &str) -> Option<&str> {
-        let leading = self.master.leading.as_ref()?;
+        let leading = self.master.leader.as_ref()?;
         let number: u64 = offer.strip_prefix('o')?.parse().ok()?;
         let mut offers = leading.offers.iter();
         let (_, offer) = offers.find(|(known, _)| known.0 == number)?;
@@ -341,7 +341,7 @@ impl World {
 
     /// A persistent volume that an open offer holds, and its size.
     pub(crate) fn offered_volume(&self, offer: &str) -> Option<(String, u64)> {
-        let leading = self.master.leading.as_ref()?;
+        let leading = self.master.leader.as_ref()?;
         let number: u64 = offer.strip_prefix('o')?.parse().ok()?;
         let mut offers = leading.offers.iter();
         let (_, offer) = offers.find(|(known, _)| known.0 == number)?;
@@ -351,7 +351,7 @@ impl World {
 
     /// The tasks of a framework and what is left of them, with their agents.
     pub(crate) fn tasks(&self, framework: &str) -> Vec<(String, String)> {
-        let Some(leading) = &self.master.leading else {
+        let Some(leading) = &self.master.leader else {
             return Vec::new();
         };
         let id = self.id(framework);
@@ -376,7 +376,7 @@ impl World {
 
     /// The tasks on an agent and what is left there, with their frameworks.
     pub(crate) fn tasks_on(&self, agent: &str) -> Vec<String> {
-        let Some(leading) = &self.master.leading else {
+        let Some(leading) = &self.master.leader else {
             return Vec::new();
         };
         let id = self.id(agent);

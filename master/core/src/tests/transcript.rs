@@ -241,7 +241,7 @@ impl World {
             Body::Access(access) => {
                 let mode = if access.closed { "closed" } else { "open" };
                 let metrics = access
-                    .metrics
+                    .figures
                     .iter()
                     .map(|token| format!(" figures for {}", token.principal));
                 let removed = access.removed.iter().map(|name| format!(" without {name}"));
@@ -434,9 +434,8 @@ impl World {
                 let task = loan.task_id.as_ref().map_or("offered".to_owned(), ToString::to_string);
                 format!("{} {task} {}", loan.framework_name, resources_text(&loan.resources))
             };
-            let wanted = |wanted: &get_loans::RequestedShape| {
-                format!("{} {}", wanted.framework_name, resources_text(&wanted.resources))
-            };
+            let wanted =
+                |wanted: &get_loans::Wanted| format!("{} {}", wanted.framework_name, resources_text(&wanted.resources));
             let recall = agent.recall.as_ref().map(|recall| {
                 let wanted: Vec<_> = recall.wanted.iter().map(wanted).collect();
                 let killed = if recall.killed { " killed" } else { "" };
@@ -587,7 +586,7 @@ impl World {
                 amounts_text(&usage.reserved),
             ));
         }
-        for framework_role in response.explain.clone().unwrap_or_default().framework_roles {
+        for framework_role in response.explain.clone().unwrap_or_default().claims {
             let reasons: Vec<String> = framework_role
                 .reasons
                 .iter()

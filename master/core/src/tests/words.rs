@@ -191,7 +191,7 @@ impl World {
     /// What an agent answers that has applied its layout, all but the volumes of `fail=web/v1+...`.
     pub(super) fn applied(&self, agent: &str, failed: &[String]) -> proffer_proto::link::LayoutApplied {
         let id = v1::AgentId::from(self.id(agent));
-        let leading = self.master.leading.as_ref().expect("a leader");
+        let leading = self.master.leader.as_ref().expect("a leader");
         let agent = leading.agent_ids.get(&id).map(|slot| &leading.agents[*slot]);
         let (lineage, version) = agent.map_or((0, 0), |agent| (agent.lineage, agent.layout.version));
         let failures = failed.iter().map(|volume| {
@@ -212,7 +212,7 @@ impl World {
 
     /// The uuid of the final status of an operation.
     pub(super) fn operation_uuid(&self, id: &str) -> Option<Vec<u8>> {
-        let leading = self.master.leading.as_ref()?;
+        let leading = self.master.leader.as_ref()?;
         let mut operations = leading.agents.iter().flat_map(|(_, agent)| &agent.layout.operations);
         let found = operations.find(|operation| operation.info.id.as_ref().is_some_and(|own| own.value == id));
         found.map(|operation| operation.uuid.to_vec())

@@ -7,8 +7,8 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use proffer_proto::Rejection;
 use proffer_proto::access::{
-    self as wire, AddPrincipal, ApplyGrants, ChangeGrants, ChangeTracker, Done, Grants, Principal, RenewToken,
-    SwitchMode, Token, UnknownCaller, answer, call,
+    self as wire, AddPrincipal, ApplyGrants, ChangeGrants, Changes, Done, Grants, Principal, RenewToken, SwitchMode,
+    Token, UnknownCaller, answer, call,
 };
 use proffer_proto::registry::change::Body;
 use proffer_proto::registry::{SetAccess, SetPrincipals};
@@ -336,9 +336,9 @@ fn applied(known: &Access, apply: &ApplyGrants, now_ms: i64) -> Result<Outcome, 
     }
     let names: BTreeSet<&String> = known.principals().map(|principal| &principal.name).collect();
     let gone = names.into_iter().filter(|name| !wanted.contains_key(*name));
-    let mut changes = ChangeTracker {
+    let mut changes = Changes {
         removed: gone.cloned().collect(),
-        ..ChangeTracker::default()
+        ..Changes::default()
     };
     let mut principals = Vec::new();
     for (name, grants) in wanted {
@@ -361,9 +361,9 @@ fn applied(known: &Access, apply: &ApplyGrants, now_ms: i64) -> Result<Outcome, 
             ..present.cloned().unwrap_or_else(fresh)
         });
     }
-    let is_same = changes == ChangeTracker::default();
+    let is_same = changes == Changes::default();
     let removed = changes.removed.clone();
-    let answer = answer::Body::ChangeTracker(changes);
+    let answer = answer::Body::Changes(changes);
     if is_same || apply.dry_run() {
         return Ok(Outcome::Answer(answer));
     }

@@ -3,8 +3,8 @@
 // Deprecated calls need rights, too.
 #![allow(deprecated)]
 
+use proffer_proto::access::{Right, call as access};
 use proffer_proto::agent_rights::right_for;
-use proffer_proto::authorization::{Right, call as access};
 use proffer_proto::state::call as state;
 use proffer_proto::v1::{agent, executor, master, scheduler};
 
@@ -152,20 +152,18 @@ pub(super) fn state(body: &state::Body) -> RequiredPermission {
 }
 
 /// What a call about callers needs.
-pub(super) fn access(body: &authorization::Body) -> RequiredPermission {
+pub(super) fn access(body: &access::Body) -> RequiredPermission {
     match body {
         // What a pass is for is looked at where it is issued.
-        authorization::Body::Whoami(_) | authorization::Body::Pass(_) | authorization::Body::Page(_) => {
-            RequiredPermission::Known
-        }
-        authorization::Body::Task(_) => RequiredPermission::Run,
-        authorization::Body::Show(_)
-        | authorization::Body::Add(_)
-        | authorization::Body::Remove(_)
-        | authorization::Body::Change(_)
-        | authorization::Body::Renew(_)
-        | authorization::Body::Apply(_)
-        | authorization::Body::Switch(_) => RequiredPermission::Cluster(Right::Admin),
+        access::Body::Whoami(_) | access::Body::Pass(_) | access::Body::Page(_) => RequiredPermission::Known,
+        access::Body::Task(_) => RequiredPermission::Run,
+        access::Body::Show(_)
+        | access::Body::Add(_)
+        | access::Body::Remove(_)
+        | access::Body::Change(_)
+        | access::Body::Renew(_)
+        | access::Body::Apply(_)
+        | access::Body::Switch(_) => RequiredPermission::Cluster(Right::Admin),
     }
 }
 

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use proffer_proto::authorization::{Grant, Grants, Right};
+use proffer_proto::access::{Grant, Grants, Right};
 use proffer_proto::{Rejection, roles};
 
 use super::permissions::{ALL, covers};

@@ -1,6 +1,6 @@
 //! What the grants of a caller allow.
 
-use proffer_proto::authorization::{Principal, Right};
+use proffer_proto::access::{Principal, Right};
 use proffer_proto::permissions::framework_roles;
 pub use proffer_proto::permissions::{ALL, covers};
 use proffer_proto::v1::FrameworkInfo;
@@ -94,7 +94,7 @@ impl<'a> Permissions<'a> {
 
 #[cfg(test)]
 mod tests {
-    use proffer_proto::authorization::{Grant, Grants};
+    use proffer_proto::access::{Grant, Grants};
 
     use super::*;
 

@@ -1,6 +1,6 @@
 //! Applies a [`Visibility`] to messages. Hidden objects are missing. Resources of hidden roles count, without a name.
 
-use proffer_proto::authorization::Right;
+use proffer_proto::access::Right;
 use proffer_proto::permissions::is_shared;
 use proffer_proto::resources::Resources;
 use proffer_proto::v1::master::response::{self, explain, get_agents, get_frameworks, get_subjects};
@@ -229,7 +229,7 @@ impl<'a> Filter<'a> {
     }
 
     /// Removes other roles and frameworks from the explanation of a visible claim.
-    pub(crate) fn explanation(&self, framework_role: &mut explain::FrameworkRole) {
+    pub(crate) fn explanation(&self, framework_role: &mut explain::Claim) {
         for reason in &mut framework_role.reasons {
             self.anonymize(&mut reason.largest);
             if let Some(role) = reason.role.as_mut().filter(|role| !self.visibility.knows(role)) {

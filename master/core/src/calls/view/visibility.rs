@@ -2,7 +2,7 @@
 
 use std::hash::{Hash, Hasher};
 
-use proffer_proto::authorization::{Grant, Grants, Right};
+use proffer_proto::access::{Grant, Grants, Right};
 use proffer_proto::permissions::{ALL, covers};
 use proffer_proto::v1::FrameworkInfo;
 

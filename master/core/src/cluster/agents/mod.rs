@@ -156,7 +156,7 @@ pub(crate) fn run_deferred(cluster: &mut Cluster, step: &mut Step<'_>, slot: Age
             Deferred::Resize(connection, resources) => resize(cluster, step, slot, connection, resources),
             Deferred::Leave(connection) => removal::leave(cluster, step, slot, connection),
             Deferred::Gone(request) => removal::mark_gone(cluster, step, &id, request),
-            Deferred::Order(order, request) => drain::order(cluster, step, &id, order, request),
+            Deferred::Drain(order, request) => drain::order(cluster, step, &id, order, request),
             Deferred::Forget(uuid) => operation_status::forget(cluster, step, slot, uuid),
             Deferred::Continue(continuation) => {
                 // Keep the order: the agent stays blocked until the calls layer has run the continuation.

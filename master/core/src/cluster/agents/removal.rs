@@ -131,7 +131,7 @@ fn remove(cluster: &mut Cluster, step: &mut Step<'_>, slot: AgentSlot, end: task
         match deferred {
             Deferred::Register(registration) => registration::dispatch(cluster, step, registration),
             Deferred::Gone(request) => mark_gone(cluster, step, &agent.id, request),
-            Deferred::Order(order, request) => drain::order(cluster, step, &agent.id, order, request),
+            Deferred::Drain(order, request) => drain::order(cluster, step, &agent.id, order, request),
             Deferred::Continue(continuation) => cluster.due.push_back((agent.id.clone(), continuation)),
             Deferred::Resize(..) | Deferred::Leave(_) | Deferred::Forget(_) => {}
         }

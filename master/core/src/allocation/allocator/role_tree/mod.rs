@@ -15,8 +15,8 @@ use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::Policy;
-use super::amounts::ResourceVector;
-use super::bits::BitSet;
+use super::bitset::BitSet;
+use super::resource_vector::ResourceVector;
 use crate::state::slots::{FrameworkRoleSlot, Slot, Slots};
 use quota::QuotaState;
 

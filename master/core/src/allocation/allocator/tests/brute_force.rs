@@ -7,7 +7,7 @@ use proffer_proto::resources::{Entry, Kind, Resources};
 use proffer_proto::roles::is_below;
 use proffer_proto::v1;
 
-use super::super::decide::Stage;
+use super::super::eligibility::Stage;
 use super::super::{AgentDescription, OfferPreferences, Policy, Quota};
 use super::agent;
 use crate::state::time::Timestamp;

@@ -1,9 +1,9 @@
 //! The parts of the allocator by themselves.
 
-use super::super::amounts::{ResourceKinds, ResourceVector};
-use super::super::bits::BitSet;
-use super::super::filters::OfferFilters;
-use super::super::roles::RoleTree;
+use super::super::bitset::BitSet;
+use super::super::offer_filters::OfferFilters;
+use super::super::resource_vector::{ResourceKinds, ResourceVector};
+use super::super::role_tree::RoleTree;
 use super::super::{HierarchicalAllocator, Policy, Slot};
 use super::{agent, framework_role, preferences, put_agent, resources};
 use crate::state::time::Timestamp;

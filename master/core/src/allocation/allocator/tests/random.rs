@@ -7,7 +7,7 @@ use proffer_proto::resources::{Resources, Scalar};
 use proffer_proto::v1;
 use proptest::prelude::*;
 
-use super::super::decide::Stage;
+use super::super::eligibility::Stage;
 use super::super::{
     AgentOrder, Constraints, Decision, HierarchicalAllocator, OfferPreferences, OfferPriority, Policy, Shape, Slot,
 };
