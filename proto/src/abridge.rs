@@ -1,13 +1,13 @@
-//! Short forms of large descriptions, for lists that must stay bounded.
+//! Truncation of large tasks, executors and statuses, for lists whose size must stay bounded.
 //!
-//! Ids, states and resources are always kept. What is removed is only ever shown.
+//! Ids, states and resources are always kept. The removed fields are used only for display.
 
 use prost::Message as _;
 
 use crate::rejection::shorten;
 use crate::v1::{ExecutorInfo, Task, TaskStatus};
 
-/// The largest status that is listed whole.
+/// The largest status that is listed without truncation.
 pub const STATUS_BYTES_MAX: usize = 16 << 10;
 
 /// Removes `data` and shortens `message`. If the status is still too large, it also loses its labels and its container's status.

@@ -1,9 +1,10 @@
-//! Which right a caller needs at an agent. The SDK asks the masters for a pass with it, and the agent looks for it in the pass.
+//! The permission that each call of the agent's operator API requires. The SDK requests a scoped token with it, and the
+//! agent checks the token for it.
 
 use crate::access::Right;
 use crate::v1::agent::call::Type;
 
-/// The right that a call of the operator API needs; none where any caller of the cluster may make it.
+/// Returns the permission that a call requires, or `None` if any authenticated caller may make it.
 #[allow(deprecated, reason = "some calls have two names")]
 pub fn right_for(call: Type) -> Option<Right> {
     match call {

@@ -1,4 +1,4 @@
-//! The gRPC codecs: prost's, and before decoding the checks of required fields and of [expansion](crate::expansion).
+//! gRPC codecs that check required fields and [memory expansion](crate::expansion) before prost decodes a message.
 
 use std::fmt;
 use std::marker::PhantomData;
@@ -64,7 +64,7 @@ impl<T: Compiled> Encoder for CompiledEncoder<T> {
     type Error = Status;
 
     fn encode(&mut self, message: T, buffer: &mut EncodeBuf<'_>) -> Result<(), Status> {
-        // Tonic's buffer would copy each byte of a tag or a number with a call of its own.
+        // Encode to a `Vec` first, because tonic's buffer would need a call for each byte of a tag or varint.
         buffer.put_slice(&message.encoded());
         Ok(())
     }
@@ -74,7 +74,7 @@ impl<T: Compiled> Encoder for CompiledEncoder<T> {
     }
 }
 
-/// A codec for messages whose required fields have to be there.
+/// A codec that rejects messages with missing required fields.
 pub struct CheckedCodec<T, U>(PhantomData<(T, U)>);
 
 impl<T, U> Default for CheckedCodec<T, U> {
@@ -114,7 +114,7 @@ where
     }
 }
 
-/// Decodes a message, or answers `InvalidArgument` naming the field that is missing.
+/// Decodes a message, or returns `InvalidArgument` with the name of the missing field.
 #[derive(Debug)]
 pub struct CheckedDecoder<U> {
     required: Option<Required>,
@@ -135,7 +135,7 @@ impl<U: Message + Default + Name> Decoder for CheckedDecoder<U> {
     type Error = Status;
 
     fn decode(&mut self, source: &mut DecodeBuf<'_>) -> Result<Option<U>, Status> {
-        // The buffer is one piece.
+        // The buffer is contiguous.
         let decoded = required::checked(self.required, source.chunk(), self.decode);
         source.advance(source.remaining());
         decoded
@@ -148,7 +148,7 @@ impl<U: Message + Default + Name> Decoder for CheckedDecoder<U> {
     }
 }
 
-/// Buffers begin small and grow: a master has two for each agent, and most agents say little.
+/// Buffers start small and grow, because a master has two for each agent and most agents send little.
 fn buffers() -> BufferSettings {
     BufferSettings::new(512, 32 << 10)
 }

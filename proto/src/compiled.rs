@@ -1,4 +1,5 @@
-//! Messages whose encoding and decoding is compiled here, and not once more in each crate that uses them.
+//! Non-generic encoding and decoding of common messages, so that this code is instantiated once and not in every
+//! dependent crate.
 
 use prost::{DecodeError, Message, Name};
 
@@ -7,32 +8,32 @@ use crate::{Rejection, json};
 
 /// A message of the gRPC services, of the registry, or of a long list of the operator API.
 pub trait Compiled: Message + Name + Default {
-    /// As [`Message::encode_to_vec`].
+    /// See [`Message::encode_to_vec`].
     fn encoded(&self) -> Vec<u8>;
 
-    /// As [`Message::decode`].
+    /// See [`Message::decode`].
     ///
     /// # Errors
-    /// The bytes are no such message.
+    /// The bytes are not a valid message of this type.
     fn decode_from(bytes: &[u8]) -> Result<Self, DecodeError>;
 
-    /// As [`required::decode`].
+    /// See [`required::decode`].
     ///
     /// # Errors
-    /// A required field is missing, or the bytes are no such message.
+    /// A required field is missing, or the bytes are not a valid message of this type.
     fn decode_checked(bytes: &[u8]) -> Result<Self, Rejection> {
         required::checked(Required::of::<Self>(), bytes, Self::decode_from)
     }
 
-    /// As [`json::encode`].
+    /// See [`json::encode`].
     fn encoded_as_json(&self) -> Vec<u8> {
         json::Form::of::<Self>().to_vec(&self.encoded())
     }
 
-    /// As [`json::decode`].
+    /// See [`json::decode`].
     ///
     /// # Errors
-    /// The text is no such message.
+    /// The text is not a valid message of this type.
     fn decode_json(text: &[u8]) -> Result<Self, Rejection> {
         json::decode_by(text, |encoded| Self::decode_from(&encoded))
     }

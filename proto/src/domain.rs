@@ -1,14 +1,14 @@
-//! Fault domains as operators write them: `region/zone`.
+//! Parsing and formatting of fault domains as `region/zone`.
 
 use crate::Rejection;
 use crate::v1::DomainInfo;
 use crate::v1::domain_info::FaultDomain;
 use crate::v1::domain_info::fault_domain::{RegionInfo, ZoneInfo};
 
-/// Reads `region/zone`.
+/// Parses `region/zone`.
 ///
 /// # Errors
-/// Not two names, or one that is empty or holds white space or a control character.
+/// The text is not two names, or a name is empty, too long, or contains white space or a control character.
 pub fn parse(text: &str) -> Result<DomainInfo, Rejection> {
     let is_name = |name: &&str| {
         let bad = |c: char| c == '/' || c.is_whitespace() || c.is_control();
@@ -30,17 +30,17 @@ pub fn parse(text: &str) -> Result<DomainInfo, Rejection> {
     })
 }
 
-/// The region, where there is one.
+/// Returns the region, if set.
 pub fn region(domain: &DomainInfo) -> Option<&str> {
     Some(&domain.fault_domain.as_ref()?.region.name)
 }
 
-/// The zone, where there is one.
+/// Returns the zone, if set.
 pub fn zone(domain: &DomainInfo) -> Option<&str> {
     Some(&domain.fault_domain.as_ref()?.zone.name)
 }
 
-/// As operators write it.
+/// Formats a domain as `region/zone`, or as an empty string if it is unset.
 pub fn show(domain: &DomainInfo) -> String {
     match (region(domain), zone(domain)) {
         (Some(region), Some(zone)) => format!("{region}/{zone}"),

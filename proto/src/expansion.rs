@@ -16,7 +16,7 @@ use crate::required::{DEPTH_MAX, malformed, next_field, occurrences};
 const UNSCANNED_BYTES_MAX: usize = 16 << 10;
 /// The allocator's overhead for one allocation.
 const ALLOCATION_BYTES: usize = 16;
-/// A `Vec` begins with room for this many entries.
+/// The initial capacity of a `Vec`.
 const FIRST_CAPACITY: usize = 4;
 /// The cost of another occurrence of a singular field. The check of required fields keeps a list of these.
 const MERGE_BYTES: usize = 128;
@@ -24,7 +24,7 @@ const MERGE_BYTES: usize = 128;
 /// The fields of a message that allocate memory.
 struct Layout {
     name: &'static str,
-    /// Whether a gRPC method takes it.
+    /// True if it is the input of a gRPC method.
     is_request: bool,
     /// Sorted by number.
     fields: &'static [Field],
@@ -39,7 +39,7 @@ struct Field {
 
 #[derive(Clone, Copy)]
 enum Kind {
-    /// Packed or not.
+    /// Repeated numbers, packed or not.
     Numbers,
     /// A string or bytes.
     Text,
@@ -131,7 +131,7 @@ impl Field {
 /// Checks that an encoded `T` stays within its memory limit when it is decoded. Types that are not requests have no limit.
 ///
 /// # Errors
-/// The field at which the limit is passed, or that the bytes are malformed.
+/// The field at which the limit is exceeded, or that the bytes are malformed.
 #[inline]
 pub fn check<T: Name>(encoded: &[u8]) -> Result<(), Rejection> {
     match encoded.len() <= UNSCANNED_BYTES_MAX {
@@ -147,7 +147,7 @@ fn check_named(name: &str, encoded: &[u8]) -> Result<(), Rejection> {
     }
 }
 
-/// The memory that an encoded part of a request takes when it is decoded, with its slot in a list left out.
+/// Estimates the decoded size of a part of a request, excluding its slot in a list.
 ///
 /// Returns `None` for malformed bytes, and for a type that no request holds.
 pub fn decoded_bytes<T: Name>(encoded: &[u8]) -> Option<usize> {
@@ -222,7 +222,7 @@ fn too_large(limit: usize) -> Rejection {
         "a message that takes at most {} MiB when decoded; send fewer entries at a time",
         limit >> 20
     );
-    Rejection::new("", "is past the memory limit", accepted)
+    Rejection::new("", "exceeds the memory limit", accepted)
 }
 
 /// Checks that JSON text stays within the memory limit of a request when it is parsed into a [`serde_json::Value`].

@@ -1,4 +1,4 @@
-//! The ids of the wire: conversions, text form, order, and the check of ids that frameworks choose.
+//! Helpers for id types: conversions, `Display`, and validation of ids that frameworks choose.
 //!
 //! The types themselves are generated from the .proto files and can be keys of ordered and hashed maps.
 
@@ -7,7 +7,7 @@ use std::fmt;
 use crate::Rejection;
 use crate::v1::{AgentId, ContainerId, ExecutorId, FrameworkId, OfferId, OperationId, TaskId};
 
-/// The longest id that a framework may choose, in bytes: one name of a directory entry.
+/// Maximum length in bytes of an id that a framework chooses, which is that of a file name.
 pub const CHOSEN_ID_BYTES_MAX: usize = 255;
 
 macro_rules! id {
@@ -49,7 +49,7 @@ macro_rules! display_value {
     )*};
 }
 
-// A container id holds its parent too, which the text form shows.
+// `ContainerId` also has a parent field, which the other ids lack.
 #[allow(clippy::needless_update)]
 mod conversions {
     use super::*;
@@ -70,7 +70,7 @@ display_value!(AgentId, ExecutorId, FrameworkId, OfferId, OperationId, TaskId);
 impl fmt::Display for ContainerId {
     /// Outermost first: `parent.child`.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        // A list, not recursion: the depth comes from outside.
+        // Iterate instead of recursing, because the depth is untrusted.
         let mut chain = vec![self.value.as_str()];
         let mut container = self;
         while let Some(parent) = &container.parent {
@@ -82,7 +82,7 @@ impl fmt::Display for ContainerId {
     }
 }
 
-/// Checks an id that a framework chose: such ids become directory names.
+/// Validates an id that a framework chose. Such ids become directory names.
 ///
 /// # Errors
 /// Empty, longer than [`CHOSEN_ID_BYTES_MAX`], `.` or `..`, or with a slash, backslash or control character.
@@ -94,7 +94,7 @@ pub fn check_chosen(value: &str, field: &str) -> Result<(), Rejection> {
     } else if value == "." || value == ".." {
         format!("is {value:?}")
     } else if let Some(found) = value.chars().find(|c| matches!(c, '/' | '\\') || c.is_control()) {
-        format!("holds {found:?}")
+        format!("contains {found:?}")
     } else {
         return Ok(());
     };

@@ -1,4 +1,4 @@
-//! Limits on input that several programs share. `docs/limits.md` lists all limits.
+//! Input limits that several programs share. `docs/limits.md` lists all limits.
 
 use prost::{Message, Name};
 
@@ -12,7 +12,8 @@ pub const INTERNAL_DECODED_BYTES_MAX: usize = 512 << 20;
 pub const LINK_MESSAGE_BYTES_MAX: usize = 64 << 20;
 /// The largest encoded task, executor or status.
 pub const DESCRIPTION_BYTES_MAX: usize = 4 << 20;
-/// A task or an executor with at most this much metadata is never refused for the total of its agent, and is kept whole when it ends.
+/// A task or executor with at most this much metadata is exempt from its agent's total limit, and is not truncated when
+/// it ends.
 pub const SMALL_METADATA_BYTES_MAX: usize = 64 << 10;
 
 /// The paths of the gRPC methods whose request is a stream. Their bodies have no timeout.

@@ -1,6 +1,6 @@
-//! Names of the metadata of calls and answers that are Proffer's own.
+//! Names of Proffer's own gRPC metadata keys.
 
-/// Callers and masters name the cluster that they are of.
+/// The cluster that a caller or master belongs to.
 pub const CLUSTER: &str = "proffer-cluster";
-/// In the refusal of a master that does not lead: where the leader is, `host:port`.
+/// The leader's `host:port`, in the rejection by a master that is not the leader.
 pub const LEADER: &str = "proffer-leader";

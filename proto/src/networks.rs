@@ -1,4 +1,4 @@
-//! The attributes in which an agent reports its networks, and the label with which a task joins one conditionally.
+//! Agent attributes that report container networks, and the task label for joining one conditionally.
 
 use crate::v1::Attribute;
 
@@ -6,13 +6,14 @@ use crate::v1::Attribute;
 pub const ATTRIBUTE: &str = "networks";
 /// The attribute that says why an agent has no default network.
 pub const NO_DEFAULT_ATTRIBUTE: &str = "no-default-network";
-/// The attribute that is set beside [`NO_DEFAULT_ATTRIBUTE`] if tasks have used the default network: a failure, and not just a
-/// missing feature.
+/// Set together with [`NO_DEFAULT_ATTRIBUTE`] if tasks have used the default network, which makes its absence a failure
+/// rather than a missing feature.
 pub const DEFAULT_FAILED_ATTRIBUTE: &str = "default-network-failed";
 /// A label of a task's `NetworkInfo`: the task stays in the host's network unless its image exposes a port.
 pub const IF_EXPOSED_LABEL: &str = "proffer.if-exposed";
 
-/// Returns whether an agent with these attributes has a network. `None` if the agent lists no networks, as older agents do.
+/// Returns true if an agent with these attributes has the network, or `None` if it lists no networks, as older agents
+/// do.
 pub fn has_network(attributes: &[Attribute], network: &str) -> Option<bool> {
     let attribute = attributes.iter().find(|attribute| attribute.name == ATTRIBUTE)?;
     Some(attribute.set.as_ref()?.item.iter().any(|name| name == network))

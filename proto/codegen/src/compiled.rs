@@ -1,4 +1,4 @@
-//! The messages whose encoding `proffer-proto` compiles for other crates.
+//! Generates the list of messages whose protobuf code is instantiated once, in `proffer-proto`.
 
 use std::collections::BTreeSet;
 use std::fmt::Write as _;
@@ -7,7 +7,7 @@ use prost_types::FileDescriptorSet;
 
 use crate::names::rust_path;
 
-/// Beside those that gRPC services take and give.
+/// Messages to include besides the requests and responses of gRPC services.
 const OTHERS: [&str; 17] = [
     ".mesos.v1.AgentInfo",
     ".mesos.v1.Resource",
@@ -28,7 +28,7 @@ const OTHERS: [&str; 17] = [
     ".proffer.registry.v1.Weight",
 ];
 
-/// The call of the macro that lists them.
+/// Returns the `compiled!` invocation that lists the messages.
 pub(crate) fn types(descriptors: &FileDescriptorSet) -> String {
     let services = descriptors.file.iter().flat_map(|file| &file.service);
     let methods = services.flat_map(|service| &service.method);
@@ -38,7 +38,7 @@ pub(crate) fn types(descriptors: &FileDescriptorSet) -> String {
         .collect();
     let mut text = String::from("compiled! {\n");
     for name in names {
-        // The package of the services is only compiled with this feature.
+        // The services' package is compiled only with this feature.
         if name.starts_with(".proffer.api.") {
             text.push_str("    #[cfg(feature = \"grpc\")]\n");
         }

@@ -1,4 +1,4 @@
-//! The table of memory costs by which requests are measured before they are decoded (`src/expansion.rs`).
+//! Generates the table of memory costs that limits requests before they are decoded (`src/expansion.rs`).
 
 use std::collections::BTreeSet;
 use std::fmt::Write as _;
@@ -11,7 +11,7 @@ use crate::{BOXED, required};
 
 type Messages<'a> = [(String, &'a DescriptorProto)];
 
-/// Every message that a request can hold, with the fields that allocate memory.
+/// Returns the layout of every message that a request can contain, with the fields that allocate memory.
 pub(crate) fn table(descriptors: &FileDescriptorSet) -> String {
     let services = descriptors.file.iter().flat_map(|file| &file.service);
     let methods = services.flat_map(|service| &service.method);
@@ -50,10 +50,10 @@ fn reachable(messages: &Messages<'_>, roots: &BTreeSet<&str>) -> BTreeSet<String
 
 fn index_of(messages: &Messages<'_>, name: &str) -> usize {
     let index = messages.iter().position(|(other, _)| other == name);
-    index.unwrap_or_else(|| panic!("{name} is no message"))
+    index.unwrap_or_else(|| panic!("{name} is not a message"))
 }
 
-/// The row of a field; none for a single number, which takes no memory of its own.
+/// Returns the table row of a field, or `None` for a singular number, which allocates nothing.
 fn row(owner: &str, field: &FieldDescriptorProto, messages: &Messages<'_>) -> Option<String> {
     let is_repeated = field.label() == Label::Repeated;
     let kind = match field.r#type() {

@@ -1,4 +1,4 @@
-//! The table by which messages of the v1 API are written as JSON and read from it (`src/json`).
+//! Generates the schema tables of the JSON mapping (`src/json`).
 
 use std::fmt::Write as _;
 
@@ -11,7 +11,7 @@ use crate::required;
 /// The package whose messages have a JSON form.
 const PACKAGE: &str = ".mesos.v1.";
 
-/// The types that prost makes of oneofs have a JSON form of their own.
+/// Adds serde attributes to the enums that prost generates for oneofs.
 pub(crate) fn attributes(descriptors: &FileDescriptorSet, config: &mut tonic_prost_build::Config) {
     for (name, message) in with_json(descriptors) {
         for (index, oneof) in message.oneof_decl.iter().enumerate() {
@@ -31,7 +31,7 @@ pub(crate) fn attributes(descriptors: &FileDescriptorSet, config: &mut tonic_pro
     }
 }
 
-/// The tables of messages and enums.
+/// Returns the tables of messages and enums.
 pub(crate) fn table(descriptors: &FileDescriptorSet) -> String {
     let messages = with_json(descriptors);
     let enums = enums(descriptors);
@@ -64,7 +64,7 @@ pub(crate) fn table(descriptors: &FileDescriptorSet) -> String {
     text
 }
 
-/// What ties the Rust types to the tables.
+/// Returns the macro invocations that bind the Rust types to the tables.
 pub(crate) fn types(descriptors: &FileDescriptorSet) -> String {
     let mut text = String::from("messages! {\n");
     for (index, (name, message)) in with_json(descriptors).iter().enumerate() {
@@ -121,7 +121,7 @@ fn kind(
         Type::Message if field.type_name() == ".google.protobuf.Duration" => "Duration".to_owned(),
         Type::Message => {
             let index = messages.iter().position(|(name, _)| name == field.type_name());
-            let index = index.unwrap_or_else(|| panic!("{} is no message of the v1 API", field.type_name()));
+            let index = index.unwrap_or_else(|| panic!("{} is not a message of the v1 API", field.type_name()));
             let is_entry = messages[index]
                 .1
                 .options
@@ -141,7 +141,10 @@ fn kind(
         Type::Double => "Double".to_owned(),
         Type::String => "Text".to_owned(),
         Type::Bytes => "Bytes".to_owned(),
-        other => panic!("no field of the v1 API is a {other:?}, as {} is", field.name()),
+        other => panic!(
+            "the JSON mapping does not support the type {other:?} of field {}",
+            field.name()
+        ),
     }
 }
 
@@ -157,7 +160,7 @@ fn label(field: &FieldDescriptorProto) -> String {
                 Type::Double => format!("Value::Double({default}f64)"),
                 Type::Int32 | Type::Int64 | Type::Uint32 | Type::Uint64 => format!("Value::Integer({default})"),
                 other => panic!(
-                    "no default of the v1 API is a {other:?}, as that of {} is",
+                    "the JSON mapping does not support a default of type {other:?} in field {}",
                     field.name()
                 ),
             };

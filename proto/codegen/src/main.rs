@@ -1,6 +1,6 @@
-//! Writes `proto/src/generated`, the Rust code of the .proto files: `cargo run -p proffer-codegen`.
+//! Code generator for `proto/src/generated`. Run it with `cargo run -p proffer-codegen`.
 //!
-//! The code is kept in the repository, so that who builds Proffer need not build a compiler for .proto files first.
+//! The generated code is checked in, so that building Proffer does not require building a protobuf compiler.
 
 mod compiled;
 mod expansion;
@@ -15,7 +15,7 @@ use std::path::{Path, PathBuf};
 use prost::Message as _;
 use prost_types::FileDescriptorSet;
 
-/// The messages of `mesos.v1` that are ids or points in time: they have an order, so that they can be keys.
+/// The id and time messages of `mesos.v1`, which derive `Ord` so that they can be map keys.
 const ORDERED: &[&str] = &[
     "FrameworkID",
     "OfferID",
@@ -29,10 +29,10 @@ const ORDERED: &[&str] = &[
     "DurationInfo",
 ];
 
-/// The packages whose byte fields are shared, not copied, by whoever holds a message.
+/// The packages whose byte fields are reference-counted `Bytes`, so that cloning a message does not copy them.
 const SHARED_BYTES: &[&str] = &[".proffer.registry.v1", ".proffer.state.v1"];
 
-/// Fields that are large and seldom set: they are kept apart, so that messages that are many are small.
+/// Large, rarely set fields, which are boxed to keep frequent messages small.
 const BOXED: &[&str] = &[
     ".mesos.v1.Resource.disk",
     ".mesos.v1.Resource.reservation",
@@ -82,20 +82,20 @@ const FILES: &[&str] = &[
 
 fn main() -> Result<(), Box<dyn std::error::Error>> {
     let fresh = fresh()?;
-    let kept = kept();
-    fs::remove_dir_all(&kept)?;
-    fs::create_dir(&kept)?;
+    let checked_in_directory = checked_in_directory();
+    fs::remove_dir_all(&checked_in_directory)?;
+    fs::create_dir(&checked_in_directory)?;
     for (name, content) in &fresh {
-        fs::write(kept.join(name), content)?;
+        fs::write(checked_in_directory.join(name), content)?;
     }
     Ok(())
 }
 
-fn kept() -> PathBuf {
+fn checked_in_directory() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../src/generated")
 }
 
-/// The files as they should be.
+/// Generates the files and returns their contents by name.
 fn fresh() -> Result<BTreeMap<String, Vec<u8>>, Box<dyn std::error::Error>> {
     let directory = tempfile::tempdir()?;
     generate(
@@ -128,7 +128,7 @@ fn generate(root: &Path, out: &Path) -> Result<(), Box<dyn std::error::Error>> {
     for id in ORDERED {
         config.message_attribute(format!(".mesos.v1.{id}"), "#[derive(PartialOrd, Ord)]");
     }
-    // prost does not see that a recursive message can have these.
+    // prost does not derive these for a recursive message.
     config.message_attribute(".mesos.v1.ContainerID", "#[derive(Eq, Hash)]");
     json::attributes(&descriptors, &mut config);
     fs::write(out.join("json_table.rs"), json::table(&descriptors))?;
@@ -147,7 +147,7 @@ fn generate(root: &Path, out: &Path) -> Result<(), Box<dyn std::error::Error>> {
     Ok(())
 }
 
-/// The descriptors without comments and places in the text.
+/// Strips comments and source locations from the descriptors.
 fn without_sources(descriptors: &FileDescriptorSet) -> FileDescriptorSet {
     let mut descriptors = descriptors.clone();
     for file in &mut descriptors.file {
@@ -158,13 +158,15 @@ fn without_sources(descriptors: &FileDescriptorSet) -> FileDescriptorSet {
 
 #[cfg(test)]
 mod tests {
-    use super::{fresh, kept, read};
+    use super::{checked_in_directory, fresh, read};
 
     #[test]
     fn the_code_is_that_of_the_proto_files() {
-        let (fresh, kept) = (fresh().unwrap(), read(&kept()).unwrap());
-        let names = fresh.keys().chain(kept.keys());
-        let changed: Vec<_> = names.filter(|name| fresh.get(*name) != kept.get(*name)).collect();
+        let (fresh, checked_in_directory) = (fresh().unwrap(), read(&checked_in_directory()).unwrap());
+        let names = fresh.keys().chain(checked_in_directory.keys());
+        let changed: Vec<_> = names
+            .filter(|name| fresh.get(*name) != checked_in_directory.get(*name))
+            .collect();
         assert!(
             changed.is_empty(),
             "{changed:?} differ: `cargo run -p proffer-codegen` writes them anew"

@@ -1,4 +1,4 @@
-//! The names that prost gives to Rust types.
+//! Conversion of protobuf names to the Rust paths that prost generates.
 
 use std::fmt::Write as _;
 

@@ -1,4 +1,4 @@
-//! The table of required fields by which decoded bytes are checked (`src/required.rs`).
+//! Generates the table of required fields (`src/required.rs`).
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -6,7 +6,7 @@ use std::fmt::Write as _;
 use prost_types::field_descriptor_proto::{Label, Type};
 use prost_types::{DescriptorProto, FileDescriptorSet};
 
-/// Every message with its required fields and the fields below which there are required ones.
+/// Returns a rule for every message: its required fields, and the fields that contain required ones.
 pub(crate) fn table(descriptors: &FileDescriptorSet) -> String {
     let messages = messages(descriptors);
     let constrained = constrained(&messages);
@@ -40,7 +40,7 @@ pub(crate) fn table(descriptors: &FileDescriptorSet) -> String {
     text
 }
 
-/// All messages with their full names, by these.
+/// Returns all messages, sorted by their full names.
 pub(crate) fn messages(descriptors: &FileDescriptorSet) -> Vec<(String, &DescriptorProto)> {
     let mut messages = Vec::new();
     for file in &descriptors.file {
@@ -60,7 +60,7 @@ fn flatten<'a>(prefix: &str, message: &'a DescriptorProto, messages: &mut Vec<(S
     messages.push((name, message));
 }
 
-/// Which messages have a required field at any depth.
+/// Returns for each message whether it has a required field at any depth.
 fn constrained(messages: &[(String, &DescriptorProto)]) -> Vec<bool> {
     let index_of: BTreeMap<&str, usize> = messages.iter().map(|(name, _)| name.as_str()).zip(0..).collect();
     let mut constrained = vec![false; messages.len()];

@@ -1,10 +1,10 @@
-//! JSON whose text is ASCII: every client reads it, whatever encoding it takes the bytes for.
+//! A JSON formatter with pure ASCII output, which clients can read under any encoding.
 
 use std::io::{self, Write};
 
 use serde_json::ser::Formatter;
 
-/// Writes without white space, and escapes all characters that are not ASCII.
+/// Writes compact JSON and escapes all non-ASCII characters.
 pub(super) struct Ascii;
 
 impl Formatter for Ascii {

@@ -7,8 +7,8 @@
 //! field that has a default and is not deprecated is written with its default. The names of Mesos 0.x, such as `slave_id`, are
 //! read as their successors.
 //!
-//! One reader serves all messages, and so do the writers. They turn JSON into protobuf and back, guided by a table that is generated
-//! from the .proto files, so that a program does not contain them once for each type.
+//! One reader and the writers serve all messages. They transcode between JSON and protobuf with a table that is
+//! generated from the .proto files, which avoids code for each type.
 
 mod ascii;
 mod read;
@@ -31,41 +31,42 @@ use text::Escape;
 pub use wire::{Part, parts};
 use write::Encoded;
 
-/// JSON has about so many times the bytes of protobuf.
+/// The approximate ratio of a message's JSON size to its protobuf size.
 pub const GROWTH: usize = 3;
 
-/// An enum that goes by name in JSON.
+/// An enum that is represented by name in JSON.
 pub trait NamedEnum: Copy + Into<i32> + TryFrom<i32> {
     /// The name as in the .proto file.
     fn name(self) -> &'static str;
-    /// The value of that name, if there is one.
+    /// Returns the value with this name, if any.
     fn from_name(name: &str) -> Option<Self>;
 }
 
-/// Decodes a v1 message from JSON. Other types that hold such messages are read by [`from_slice`].
+/// Decodes a v1 message from JSON. For other types that contain such messages, use [`from_slice`].
 ///
 /// # Errors
-/// As [`from_slice`], and a request that is too large ([`expansion::check`]).
+/// See [`from_slice`]. Also a request that is too large ([`expansion::check`]).
 pub fn decode<T: Message + Name + Default>(text: &[u8]) -> Result<T, Rejection> {
     decode_by(text, |encoded| T::decode(bytes::Bytes::from(encoded)))
 }
 
-/// Turns JSON into protobuf, and that into a message by `decode`.
+/// Transcodes JSON to protobuf, and decodes that with `decode`.
 pub(crate) fn decode_by<T: Name>(
     text: &[u8],
     decode: impl FnOnce(Vec<u8>) -> Result<T, DecodeError>,
 ) -> Result<T, Rejection> {
     let encoded = to_protobuf(&T::full_name(), text)?;
     expansion::check::<T>(&encoded)?;
-    decode(encoded).map_err(|error| Rejection::new("", format!("is wrong: {error}"), "JSON as the v1 API describes it"))
+    decode(encoded)
+        .map_err(|error| Rejection::new("", format!("is invalid: {error}"), "JSON as the v1 API describes it"))
 }
 
-/// Encodes a v1 message as JSON. Other types that hold such messages are written by [`to_vec`].
+/// Encodes a v1 message as JSON. For other types that contain such messages, use [`to_vec`].
 pub fn encode<T: Message + Name>(message: &T) -> Vec<u8> {
     Form::of::<T>().to_vec(&message.encode_to_vec())
 }
 
-/// How messages of one type are written as JSON: what [`encode`] looks up for each.
+/// The JSON schema of one message type. Keep it to avoid the lookup that [`encode`] does for each call.
 #[derive(Clone, Copy)]
 pub struct Form(&'static table::Message);
 
@@ -76,19 +77,19 @@ impl std::fmt::Debug for Form {
 }
 
 impl Form {
-    /// Of a message of the v1 API.
+    /// Looks up the schema of a message of the v1 API.
     ///
     /// # Panics
-    /// It is none.
+    /// If `T` is not a message of the v1 API.
     pub fn of<T: Name>() -> Self {
         let name = T::full_name();
         match table::named(&name) {
             Some(message) => Self(message),
-            None => panic!("{name} has no JSON form: it is no message of the v1 API"),
+            None => panic!("{name} has no JSON form, because it is not a message of the v1 API"),
         }
     }
 
-    /// Appends a message, of which `encoded` is what prost makes of it.
+    /// Appends the JSON of a message that prost has encoded.
     pub fn write(self, encoded: &[u8], out: &mut Vec<u8>) {
         self.write_all(&[encoded], out);
     }
@@ -99,7 +100,7 @@ impl Form {
         out
     }
 
-    /// Appends several, with commas between them. What neighbours have in common costs less so.
+    /// Appends several messages, separated by commas. This is faster than separate calls if neighbours share fields.
     pub fn write_all(self, encoded: &[&[u8]], out: &mut Vec<u8>) {
         text::write(self.0, encoded, Escape::Necessary, out);
     }
@@ -108,7 +109,7 @@ impl Form {
 /// Writes a v1 message as JSON in ASCII, without white space. `encoded` is the message as prost encodes it.
 ///
 /// # Panics
-/// The bytes are no such message.
+/// If the bytes are not a valid message of this type.
 pub fn write_ascii<T: Message + Name>(encoded: &[u8], out: &mut Vec<u8>) {
     text::write(Form::of::<T>().0, &[encoded], Escape::NotAscii, out);
 }
@@ -119,16 +120,21 @@ pub fn write_text(text: Part<'_>, out: &mut Vec<u8>) {
 }
 
 fn to_protobuf(name: &str, text: &[u8]) -> Result<Vec<u8>, Rejection> {
-    let message = table::named(name)
-        .ok_or_else(|| Rejection::new("", format!("is no JSON: {name} has no such form"), "protobuf"))?;
+    let message = table::named(name).ok_or_else(|| {
+        Rejection::new(
+            "",
+            format!("cannot be JSON, because {name} has no JSON form"),
+            "protobuf",
+        )
+    })?;
     from_slice_by(Reader(message), text)
 }
 
-/// Decodes from JSON what is or holds messages.
+/// Deserializes JSON into a message, or a type that contains messages.
 ///
 /// # Errors
-/// Text that is no JSON, a value of the wrong type, an unknown enum name or a missing required field; by its path as far
-/// as that is known, and with the line and column.
+/// Invalid JSON, a value of the wrong type, an unknown enum name or a missing required field. The rejection has the
+/// field's path, if known, and the line and column.
 pub fn from_slice<T: DeserializeOwned>(text: &[u8]) -> Result<T, Rejection> {
     from_slice_by(PhantomData, text)
 }
@@ -140,13 +146,13 @@ fn from_slice_by<'de, S: DeserializeSeed<'de> + Copy>(seed: S, text: &'de [u8]) 
     {
         return Ok(value);
     }
-    // The path costs time, so it is looked for only where there is something to say.
+    // Tracking the path is slow, so parse again only after an error.
     let mut deserializer = serde_json::Deserializer::from_slice(text);
     let mut track = serde_path_to_error::Track::new();
     let value = seed.deserialize(serde_path_to_error::Deserializer::new(&mut deserializer, &mut track));
     let value = value.map_err(|error| rejection(&track.path().to_string(), &error))?;
     let end = deserializer.end();
-    end.map_err(|error| Rejection::new("", format!("is followed by something else: {error}"), "one JSON object"))?;
+    end.map_err(|error| Rejection::new("", format!("has trailing data: {error}"), "one JSON object"))?;
     Ok(value)
 }
 
@@ -159,16 +165,16 @@ fn rejection(path: &str, error: &serde_json::Error) -> Rejection {
     match missing {
         Some(field) if path.is_empty() => Rejection::missing(field),
         Some(field) => Rejection::missing(field).within(path),
-        None => Rejection::new(path, format!("is wrong: {text}"), "JSON as the v1 API describes it"),
+        None => Rejection::new(path, format!("is invalid: {text}"), "JSON as the v1 API describes it"),
     }
 }
 
-/// Encodes as JSON what is or holds messages.
+/// Serializes a message, or a type that contains messages, as JSON.
 pub fn to_vec<T: Serialize>(message: &T) -> Vec<u8> {
     serde_json::to_vec(message).expect("v1 messages have string keys and serialize without failing")
 }
 
-/// Appends as JSON what is or holds messages.
+/// Like [`to_vec`], but appends to `out`.
 pub fn append<T: Serialize>(message: &T, out: &mut Vec<u8>) {
     serde_json::to_writer(out, message).expect("v1 messages have string keys and serialize without failing");
 }
@@ -184,7 +190,7 @@ fn deserialize<'de, T: Message + Default, D: Deserializer<'de>>(index: usize, de
     T::decode(bytes::Bytes::from(encoded)).map_err(de::Error::custom)
 }
 
-/// An enum within one of prost's types for oneofs, which have a JSON form of their own.
+/// Serde adapter for an enum field in a prost oneof.
 pub(crate) struct Enum<T>(PhantomData<T>);
 
 impl<T: NamedEnum> Enum<T> {

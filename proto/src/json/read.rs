@@ -1,4 +1,4 @@
-//! Reads JSON into encoded messages.
+//! Transcoding of JSON to encoded protobuf.
 
 use std::fmt;
 
@@ -11,13 +11,13 @@ use serde::de::{DeserializeSeed, Deserializer, Error, IgnoredAny, MapAccess, Seq
 
 use super::table::{ENUMS, Field, Kind, Label, MESSAGES, Message};
 
-/// Some programs leave the padding out.
+/// Accepts base64 with or without padding.
 const BASE64: GeneralPurpose = GeneralPurpose::new(
     &STANDARD,
     GeneralPurposeConfig::new().with_decode_padding_mode(DecodePaddingMode::Indifferent),
 );
 
-/// Reads a message, and gives it encoded.
+/// Deserializes a message into its protobuf encoding.
 #[derive(Clone, Copy)]
 pub(super) struct Reader(pub(super) &'static Message);
 
@@ -34,7 +34,7 @@ impl<'de> DeserializeSeed<'de> for Reader {
     }
 }
 
-/// Reads an object, and appends the fields of its message.
+/// Deserializes an object, and appends the encoded fields of its message.
 struct Fields<'a> {
     message: &'static Message,
     out: &'a mut Vec<u8>,
@@ -52,28 +52,28 @@ impl<'de> Visitor<'de> for Fields<'_> {
         let mut seen = 0_u64;
         let mut seen_by_older_name = 0_u64;
         let mut after = 0;
-        while let Some(found) = object.next_key_seed(Place { fields, after })? {
-            let Some(Found { place, by_older_name }) = found else {
+        while let Some(found) = object.next_key_seed(FieldLookup { fields, after })? {
+            let Some(FieldMatch { index, by_older_name }) = found else {
                 object.next_value::<IgnoredAny>()?;
                 continue;
             };
-            let (field, bit) = (&fields[place], 1 << place);
+            let (field, bit) = (&fields[index], 1 << index);
             if seen & bit != 0 {
-                // Programs that speak to old and new masters send both names, with one meaning.
+                // Clients that support old and new masters send the field under both names.
                 if by_older_name || seen_by_older_name & bit != 0 {
                     object.next_value::<IgnoredAny>()?;
                     continue;
                 }
                 return Err(A::Error::duplicate_field(field.name));
             }
-            if object.next_value_seed(Values { field, out: self.out })? {
+            if object.next_value_seed(FieldValue { field, out: self.out })? {
                 seen |= bit;
                 seen_by_older_name |= if by_older_name { bit } else { 0 };
             }
-            after = place + 1;
+            after = index + 1;
         }
         let missing =
-            |(place, field): &(usize, &Field)| matches!(field.label, Label::Required) && seen & (1 << place) == 0;
+            |(index, field): &(usize, &Field)| matches!(field.label, Label::Required) && seen & (1 << index) == 0;
         match fields.iter().enumerate().find(missing) {
             Some((_, field)) => Err(A::Error::missing_field(field.name)),
             None => Ok(()),
@@ -81,66 +81,66 @@ impl<'de> Visitor<'de> for Fields<'_> {
     }
 }
 
-/// Finds a field by its name; looks first at the one behind the last.
-struct Place {
+/// Looks up a field by name, starting after the previous field.
+struct FieldLookup {
     fields: &'static [Field],
     after: usize,
 }
 
-/// Where a field is among those of its message.
-struct Found {
-    place: usize,
+/// The index of a field in its message.
+struct FieldMatch {
+    index: usize,
     by_older_name: bool,
 }
 
-impl<'de> DeserializeSeed<'de> for Place {
-    type Value = Option<Found>;
+impl<'de> DeserializeSeed<'de> for FieldLookup {
+    type Value = Option<FieldMatch>;
 
-    fn deserialize<D: Deserializer<'de>>(self, deserializer: D) -> Result<Option<Found>, D::Error> {
+    fn deserialize<D: Deserializer<'de>>(self, deserializer: D) -> Result<Option<FieldMatch>, D::Error> {
         deserializer.deserialize_identifier(self)
     }
 }
 
-impl Visitor<'_> for Place {
-    type Value = Option<Found>;
+impl Visitor<'_> for FieldLookup {
+    type Value = Option<FieldMatch>;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("the name of a field")
     }
 
-    fn visit_str<E: Error>(self, name: &str) -> Result<Option<Found>, E> {
+    fn visit_str<E: Error>(self, name: &str) -> Result<Option<FieldMatch>, E> {
         let (before, behind) = self.fields.split_at(self.after);
         let find = |fields: &[Field]| fields.iter().position(|field| field.name == name);
-        let place = find(behind).map(|place| place + self.after).or_else(|| find(before));
-        let by_older_name = place.is_none();
-        let place = place.or_else(|| {
-            // Mesos 0.x called agents so.
+        let index = find(behind).map(|index| index + self.after).or_else(|| find(before));
+        let by_older_name = index.is_none();
+        let index = index.or_else(|| {
+            // The Mesos 0.x name for agents.
             let rest = name.strip_prefix("slave")?;
             let is_successor = |field: &Field| field.name.strip_prefix("agent") == Some(rest);
             self.fields.iter().position(is_successor)
         });
-        Ok(place.map(|place| Found { place, by_older_name }))
+        Ok(index.map(|index| FieldMatch { index, by_older_name }))
     }
 }
 
-/// Reads what a field has, and says whether it has anything: `null` is nothing.
-struct Values<'a> {
+/// Deserializes a field's value, and returns false if it is `null`.
+struct FieldValue<'a> {
     field: &'static Field,
     out: &'a mut Vec<u8>,
 }
 
-impl<'de> DeserializeSeed<'de> for Values<'_> {
+impl<'de> DeserializeSeed<'de> for FieldValue<'_> {
     type Value = bool;
 
     fn deserialize<D: Deserializer<'de>>(self, deserializer: D) -> Result<bool, D::Error> {
         match self.field.label {
-            Label::Required => One(self).deserialize(deserializer).map(|()| true),
+            Label::Required => SingleValue(self).deserialize(deserializer).map(|()| true),
             _ => deserializer.deserialize_option(self),
         }
     }
 }
 
-impl<'de> Visitor<'de> for Values<'_> {
+impl<'de> Visitor<'de> for FieldValue<'_> {
     type Value = bool;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -163,40 +163,43 @@ impl<'de> Visitor<'de> for Values<'_> {
         match (self.field.kind, &self.field.label) {
             (Kind::Map(_), _) => deserializer.deserialize_map(self),
             (_, Label::Repeated) => deserializer.deserialize_seq(self),
-            _ => One(self).deserialize(deserializer).map(|()| true),
+            _ => SingleValue(self).deserialize(deserializer).map(|()| true),
         }
     }
 
     fn visit_seq<A: SeqAccess<'de>>(self, mut list: A) -> Result<bool, A::Error> {
-        let Values { field, out } = self;
-        while list.next_element_seed(One(Values { field, out }))?.is_some() {}
+        let FieldValue { field, out } = self;
+        while list
+            .next_element_seed(SingleValue(FieldValue { field, out }))?
+            .is_some()
+        {}
         Ok(true)
     }
 
     fn visit_map<A: MapAccess<'de>>(self, mut object: A) -> Result<bool, A::Error> {
-        let Values { field, out } = self;
+        let FieldValue { field, out } = self;
         let Kind::Map(entry) = field.kind else {
-            return Err(A::Error::invalid_type(Unexpected::Map, &Values { field, out }));
+            return Err(A::Error::invalid_type(Unexpected::Map, &FieldValue { field, out }));
         };
         let value = &MESSAGES[usize::from(entry)].fields[1];
         while let Some(key) = object.next_key::<String>()? {
             let start = begin(field.number, out);
             put_bytes(1, key.as_bytes(), out);
-            object.next_value_seed(One(Values { field: value, out }))?;
+            object.next_value_seed(SingleValue(FieldValue { field: value, out }))?;
             end(start, out);
         }
         Ok(true)
     }
 }
 
-/// Reads one value.
-struct One<'a>(Values<'a>);
+/// Deserializes one value, or one element of a list.
+struct SingleValue<'a>(FieldValue<'a>);
 
-impl<'de> DeserializeSeed<'de> for One<'_> {
+impl<'de> DeserializeSeed<'de> for SingleValue<'_> {
     type Value = ();
 
     fn deserialize<D: Deserializer<'de>>(self, deserializer: D) -> Result<(), D::Error> {
-        let One(Values { field, out }) = self;
+        let SingleValue(FieldValue { field, out }) = self;
         match field.kind {
             Kind::Message(message) => {
                 let message = &MESSAGES[usize::from(message)];
@@ -205,14 +208,16 @@ impl<'de> DeserializeSeed<'de> for One<'_> {
                 end(start, out);
                 Ok(())
             }
-            Kind::Bool => deserializer.deserialize_bool(One(Values { field, out })),
-            Kind::Text | Kind::Bytes | Kind::Duration => deserializer.deserialize_str(One(Values { field, out })),
-            _ => deserializer.deserialize_any(One(Values { field, out })),
+            Kind::Bool => deserializer.deserialize_bool(SingleValue(FieldValue { field, out })),
+            Kind::Text | Kind::Bytes | Kind::Duration => {
+                deserializer.deserialize_str(SingleValue(FieldValue { field, out }))
+            }
+            _ => deserializer.deserialize_any(SingleValue(FieldValue { field, out })),
         }
     }
 }
 
-impl Visitor<'_> for One<'_> {
+impl Visitor<'_> for SingleValue<'_> {
     type Value = ();
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -252,7 +257,7 @@ impl Visitor<'_> for One<'_> {
     fn visit_f64<E: Error>(self, value: f64) -> Result<(), E> {
         match self.0.field.kind {
             Kind::Double => self.put_double(value),
-            // Programs whose only number is a double write 5.0 for 5.
+            // Languages whose only number type is a double write 5.0 for 5.
             Kind::Int32 | Kind::Int64 | Kind::Uint32 | Kind::Uint64
                 if value.fract() == 0.0 && value.abs() < 9_007_199_254_740_992.0 =>
             {
@@ -303,7 +308,7 @@ impl Visitor<'_> for One<'_> {
     }
 }
 
-impl One<'_> {
+impl SingleValue<'_> {
     fn put(self, value: u64) {
         encode_varint(u64::from(self.0.field.number) << 3, self.0.out);
         encode_varint(value, self.0.out);
@@ -318,10 +323,10 @@ impl One<'_> {
 fn expected(kind: Kind, f: &mut fmt::Formatter<'_>) -> fmt::Result {
     let text = match kind {
         Kind::Bool => "true or false",
-        Kind::Int32 => "an integer of 32 bits, or a string that holds one",
-        Kind::Int64 => "an integer of 64 bits, or a string that holds one",
-        Kind::Uint32 => "an integer of 32 bits without a sign, or a string that holds one",
-        Kind::Uint64 => "an integer of 64 bits without a sign, or a string that holds one",
+        Kind::Int32 => "a 32-bit integer, as a number or a string",
+        Kind::Int64 => "a 64-bit integer, as a number or a string",
+        Kind::Uint32 => "an unsigned 32-bit integer, as a number or a string",
+        Kind::Uint64 => "an unsigned 64-bit integer, as a number or a string",
         Kind::Double => "a number, \"Infinity\", \"-Infinity\" or \"NaN\"",
         Kind::Text => "a string",
         Kind::Bytes => "base64 text",
@@ -338,14 +343,14 @@ fn put_bytes(number: u32, bytes: &[u8], out: &mut Vec<u8>) {
     out.extend_from_slice(bytes);
 }
 
-/// Begins a field whose length is known at its end.
+/// Starts a length-delimited field whose length is not known yet, and returns the payload's offset.
 fn begin(number: u32, out: &mut Vec<u8>) -> usize {
     encode_varint(u64::from(number) << 3 | 2, out);
     out.push(0);
     out.len()
 }
 
-/// Ends what was begun: puts its length in front of it.
+/// Finishes a field from [`begin`] by inserting its length.
 fn end(start: usize, out: &mut Vec<u8>) {
     let length = out.len() - start;
     if length < 0x80 {

@@ -1,4 +1,4 @@
-//! JSON Schemas of messages, for descriptions of HTTP APIs.
+//! JSON Schemas of messages, for OpenAPI documents.
 
 use std::collections::BTreeMap;
 
@@ -6,11 +6,11 @@ use serde_json::{Value, json};
 
 use super::table::{self, ENUMS, Field, Kind, Label, MESSAGES, Message};
 
-/// Where an OpenAPI document has its schemas.
+/// The prefix of schema references in an OpenAPI document.
 const COMPONENTS: &str = "#/components/schemas/";
 
-/// The schemas of these messages and of all that they hold, by their full names, as `components.schemas` of an OpenAPI document has
-/// them. Names without a JSON form are left out.
+/// Returns the schemas of these messages and all messages that they contain, by full name, for `components.schemas` of
+/// an OpenAPI document. Names without a JSON form are skipped.
 pub fn schemas(names: &[&str]) -> BTreeMap<&'static str, Value> {
     let mut schemas = BTreeMap::new();
     let mut missing: Vec<&'static Message> = names.iter().filter_map(|name| table::named(name)).collect();
@@ -37,7 +37,7 @@ pub fn schema_of(name: &str) -> Value {
     json!({ "$ref": format!("{COMPONENTS}{name}") })
 }
 
-/// The value in the entries of a map.
+/// Returns the value field of a map entry.
 fn value_of(entry: u16) -> Option<&'static Field> {
     let entry = &MESSAGES[usize::from(entry)];
     entry.fields.iter().find(|field| field.number == 2)
@@ -108,7 +108,7 @@ mod tests {
             quota["additionalProperties"]["$ref"],
             "#/components/schemas/mesos.v1.Value.Scalar"
         );
-        // Whatever is named is there.
+        // Every referenced schema is defined.
         let text = serde_json::to_string(&schemas).unwrap();
         let named = text.split(COMPONENTS).skip(1).filter_map(|rest| rest.split('"').next());
         for name in named {

@@ -1,10 +1,10 @@
-//! What the .proto files say of the messages that have a JSON form.
+//! Generated schema tables of the messages that have a JSON form.
 
 /// A message.
 pub(super) struct Message {
-    /// With its package.
+    /// The full name, including the package.
     pub(super) name: &'static str,
-    /// By their numbers.
+    /// Sorted by number.
     pub(super) fields: &'static [Field],
 }
 
@@ -29,24 +29,24 @@ pub(super) enum Kind {
     Bytes,
     /// `google.protobuf.Duration`, as text: `"3.5s"`.
     Duration,
-    /// One of [`ENUMS`].
+    /// An index into [`ENUMS`].
     Enum(u16),
-    /// One of [`MESSAGES`].
+    /// An index into [`MESSAGES`].
     Message(u16),
-    /// The entry, whose key is text: one of [`MESSAGES`].
+    /// A map with string keys: the index of its entry type in [`MESSAGES`].
     Map(u16),
 }
 
-/// How often a field may be there.
+/// The cardinality of a field.
 pub(super) enum Label {
     Required,
     Optional,
-    /// Written though it is unset.
+    /// Optional, and written with this default if unset.
     Default(Value),
     Repeated,
 }
 
-/// A default.
+/// A default value.
 pub(super) enum Value {
     Bool(bool),
     Integer(i64),
@@ -63,13 +63,13 @@ const fn field(number: u32, name: &'static str, kind: Kind, label: Label) -> Fie
     }
 }
 
-/// The message of that name, if it has a JSON form.
+/// Looks up a message by its full name.
 pub(super) fn named(name: &str) -> Option<&'static Message> {
     let index = MESSAGES.binary_search_by(|message| message.name.cmp(name)).ok()?;
     Some(&MESSAGES[index])
 }
 
-/// The name of an enum's value; none where it has none.
+/// Returns the name of an enum value, or `None` for an unknown number.
 pub(super) fn name_of(names: u16, number: i32) -> Option<&'static str> {
     let names = ENUMS[usize::from(names)];
     // Most enums count from 0.

@@ -1,8 +1,9 @@
-//! Writes encoded messages as JSON text without white space: byte for byte what serde_json makes of them, in a fraction of the time.
+//! Fast transcoding of encoded protobuf to compact JSON, with the same bytes as serde_json would write.
 //!
-//! The state of a large cluster has some ten million fields, and offers are written for every scheduler. Nearly all of their text
-//! stands in JSON as it is, so it is looked at eight bytes at a time and copied. Numbers, and text with characters to be escaped, are
-//! serde_json's to write. Neighbours in a list are much alike, so a field that is as it was the last time is copied from there.
+//! The state of a large cluster has about ten million fields, and offers are written for every scheduler. Most strings
+//! need no escaping, so they are scanned eight bytes at a time and copied. Numbers and other strings are left to
+//! serde_json. Neighbours in a list are similar, so a field that equals its previous value is copied from the earlier
+//! output.
 
 use std::ptr;
 
@@ -13,24 +14,24 @@ use serde::Serialize;
 
 use super::ascii::Ascii;
 use super::table::{Field, Kind, MESSAGES, Message, Value, name_of};
-use super::wire::{Given, Part, Wire, fields};
+use super::wire::{FieldContent, Part, Wire, fields};
 use super::write::not_finite;
 
 /// Which characters are escaped.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Escape {
-    /// Those that must be.
+    /// Only those that JSON requires.
     Necessary,
-    /// Also those that are not ASCII.
+    /// Also all non-ASCII characters.
     NotAscii,
 }
 
-/// So many fields are remembered as they were written last.
-const REMEMBERED: usize = 64;
+/// Number of slots in the cache of recently written fields.
+const CACHE_SLOTS: usize = 64;
 
 /// Appends messages that prost has encoded, with commas between them.
 pub(super) fn write(message: &'static Message, all: &[&[u8]], escape: Escape, out: &mut Vec<u8>) {
-    let last = [None; REMEMBERED];
+    let last = [None; CACHE_SLOTS];
     let mut writer = Writer { out, escape, last };
     for (index, bytes) in all.iter().enumerate() {
         if index > 0 {
@@ -43,13 +44,13 @@ pub(super) fn write(message: &'static Message, all: &[&[u8]], escape: Escape, ou
 struct Writer<'a> {
     out: &'a mut Vec<u8>,
     escape: Escape,
-    /// Fields that hold messages, by their places in the table.
-    last: [Option<Written<'a>>; REMEMBERED],
+    /// The most recent output of message fields, hashed by the field's address in the table.
+    last: [Option<CachedField<'a>>; CACHE_SLOTS],
 }
 
-/// A field, what it held, and where that stands in the text.
+/// A field, its encoded value, and the range of its JSON in the output.
 #[derive(Clone, Copy)]
-struct Written<'a> {
+struct CachedField<'a> {
     field: &'static Field,
     encoded: &'a [u8],
     begin: usize,
@@ -61,8 +62,8 @@ impl<'a> Writer<'a> {
         self.out.push(b'{');
         for (field, given) in fields(message, bytes) {
             match (field.kind, &given) {
-                (Kind::Message(_), Given::One(value)) => self.field_of_messages(field, value.bytes(), given),
-                (Kind::Message(_), Given::All(all)) => self.field_of_messages(field, all.bytes(), given),
+                (Kind::Message(_), FieldContent::One(value)) => self.field_of_messages(field, value.bytes(), given),
+                (Kind::Message(_), FieldContent::All(all)) => self.field_of_messages(field, all.bytes(), given),
                 _ => self.field(field, given),
             }
             self.out.push(b',');
@@ -70,8 +71,8 @@ impl<'a> Writer<'a> {
         self.close(b'}');
     }
 
-    fn field_of_messages(&mut self, field: &'static Field, encoded: &'a [u8], given: Given<'a>) {
-        let place = ptr::from_ref(field).addr() / size_of::<Field>() % REMEMBERED;
+    fn field_of_messages(&mut self, field: &'static Field, encoded: &'a [u8], given: FieldContent<'a>) {
+        let place = ptr::from_ref(field).addr() / size_of::<Field>() % CACHE_SLOTS;
         if let Some(last) = &self.last[place]
             && ptr::eq(last.field, field)
             && last.encoded == encoded
@@ -82,7 +83,7 @@ impl<'a> Writer<'a> {
         let begin = self.out.len();
         self.field(field, given);
         let end = self.out.len();
-        self.last[place] = Some(Written {
+        self.last[place] = Some(CachedField {
             field,
             encoded,
             begin,
@@ -91,14 +92,14 @@ impl<'a> Writer<'a> {
     }
 
     #[inline(always)]
-    fn field(&mut self, field: &'static Field, given: Given<'a>) {
+    fn field(&mut self, field: &'static Field, given: FieldContent<'a>) {
         self.out.push(b'"');
         self.out.extend_from_slice(field.name.as_bytes());
         self.out.extend_from_slice(b"\":");
         match given {
-            Given::Default(value) => self.default(value),
-            Given::One(value) => self.value(field.kind, value),
-            Given::All(all) => self.all(field, all),
+            FieldContent::Default(value) => self.default(value),
+            FieldContent::One(value) => self.value(field.kind, value),
+            FieldContent::All(all) => self.all(field, all),
         }
     }
 
@@ -124,7 +125,7 @@ impl<'a> Writer<'a> {
         self.close(b']');
     }
 
-    /// Ends an object or a list, each of whose members is followed by a comma.
+    /// Closes an object or a list, replacing the trailing comma.
     fn close(&mut self, end: u8) {
         match self.out.last_mut() {
             Some(last) if *last == b',' => *last = end,
@@ -165,7 +166,7 @@ impl<'a> Writer<'a> {
         }
     }
 
-    /// Text in which nothing is to be escaped.
+    /// Writes a string that needs no escaping.
     fn quoted(&mut self, text: &str) {
         self.out.push(b'"');
         self.out.extend_from_slice(text.as_bytes());
@@ -177,13 +178,13 @@ impl<'a> Writer<'a> {
         let begin = self.out.len();
         self.out.resize(begin + bytes.len().div_ceil(3) * 4, 0);
         let written = STANDARD.encode_slice(bytes, &mut self.out[begin..]);
-        written.expect("there is room for four characters for each three bytes");
+        written.expect("the buffer has four characters for every three bytes");
         self.out.push(b'"');
     }
 
     fn serde<T: Serialize + ?Sized>(&mut self, value: &T) {
         let written = serde_json::to_writer(&mut *self.out, value);
-        written.expect("numbers and text are written to a vector without failing");
+        written.expect("writing to a Vec cannot fail");
     }
 }
 
@@ -200,26 +201,29 @@ pub(super) fn text(value: Part<'_>, escape: Escape, out: &mut Vec<u8>) {
             .text()
             .serialize(&mut serde_json::Serializer::with_formatter(out, Ascii)),
     };
-    written.expect("text is written to a vector without failing");
+    written.expect("writing to a Vec cannot fail");
 }
 
 /// Each byte of a word is 1.
 const ONES: u64 = u64::MAX / 255;
 
-/// Whether text stands in JSON as it is: it has only ASCII characters, and none to be escaped.
+/// Returns true if the text is ASCII and needs no escaping.
 fn is_plain(text: &[u8]) -> bool {
     let Some(last) = text.last_chunk() else {
         let is_plain = |byte: &u8| matches!(byte, b' '..=0x7f) && !matches!(byte, b'"' | b'\\');
         return text.iter().all(is_plain);
     };
     let (words, _) = text.as_chunks();
-    words.iter().fold(odd(last), |found, word| found | odd(word)) == 0
+    words
+        .iter()
+        .fold(needs_escape(last), |found, word| found | needs_escape(word))
+        == 0
 }
 
-/// Not 0 if one of eight characters does not stand in JSON as it is.
-fn odd(word: &[u8; 8]) -> u64 {
+/// Returns non-zero if any of the eight bytes is non-ASCII or needs escaping.
+fn needs_escape(word: &[u8; 8]) -> u64 {
     let word = u64::from_le_bytes(*word);
-    // The highest bit of a byte is set if a byte is less than the bound; what may be wrong are bytes after such a one.
+    // Sets the high bit of each byte below the bound. Only bytes after such a byte can be false positives.
     let below = |word: u64, bound: u8| word.wrapping_sub(ONES * u64::from(bound)) & !word;
     let is = |character: u8| below(word ^ (ONES * u64::from(character)), 1);
     (word | below(word, b' ') | is(b'"') | is(b'\\')) & (ONES << 7)

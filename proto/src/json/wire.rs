@@ -1,10 +1,10 @@
-//! Reads encoded messages field by field, as JSON has them.
+//! A field-by-field reader of encoded protobuf, for the JSON writers.
 
 use super::table::{Field, Kind, Label, Message, Value};
 
-/// What a message says of one of its fields.
-pub(super) enum Given<'a> {
-    /// Nothing, and the field is written with its default.
+/// The content of one field in an encoded message.
+pub(super) enum FieldContent<'a> {
+    /// The field is unset, and is written with its default.
     Default(&'static Value),
     /// One value.
     One(Part<'a>),
@@ -12,19 +12,19 @@ pub(super) enum Given<'a> {
     All(Wire<'a>),
 }
 
-/// The fields that are written of an encoded message, in the order of their numbers, which is prost's too.
+/// Iterates over the fields to write, in order of their numbers, which is also prost's order.
 pub(super) fn fields<'a>(
     message: &'static Message,
     bytes: &'a [u8],
-) -> impl Iterator<Item = (&'static Field, Given<'a>)> {
+) -> impl Iterator<Item = (&'static Field, FieldContent<'a>)> {
     let mut rest = Wire(bytes);
     let mut next = rest.peek();
     message.fields.iter().filter_map(move |field| {
         if next != Some(field.number) {
             let given = match &field.label {
-                Label::Default(value) => Given::Default(value),
-                // prost writes them all, but leaves out the whole message where it is a map's value and has only zeros.
-                Label::Required => Given::One(Part::Number(0)),
+                Label::Default(value) => FieldContent::Default(value),
+                // prost writes all required fields, but omits a map value that has only zeros.
+                Label::Required => FieldContent::One(Part::Number(0)),
                 Label::Optional | Label::Repeated => return None,
             };
             return Some((field, given));
@@ -37,14 +37,14 @@ pub(super) fn fields<'a>(
             next = rest.peek();
         }
         let given = match (&field.label, field.kind) {
-            (Label::Repeated, _) | (_, Kind::Map(_)) => Given::All(Wire(&all.0[..all.0.len() - rest.0.len()])),
-            _ => Given::One(value),
+            (Label::Repeated, _) | (_, Kind::Map(_)) => FieldContent::All(Wire(&all.0[..all.0.len() - rest.0.len()])),
+            _ => FieldContent::One(value),
         };
         Some((field, given))
     })
 }
 
-/// The fields of a message that prost has encoded just now, so that nothing in it can be wrong.
+/// A cursor over bytes that prost has just encoded, which are therefore well-formed.
 #[derive(Clone, Copy)]
 pub(super) struct Wire<'a>(&'a [u8]);
 
@@ -58,23 +58,23 @@ pub enum Part<'a> {
 }
 
 impl Default for Part<'_> {
-    /// Zero, or nothing.
+    /// Zero, which also reads as empty bytes.
     fn default() -> Self {
         Part::Number(0)
     }
 }
 
-/// The numbers and values of a message's fields, for JSON of another form. `encoded` is a v1 message as prost encodes it.
+/// Iterates over the field numbers and values of a v1 message that prost has encoded, for custom JSON formats.
 ///
 /// # Panics
-/// The bytes are no such message.
+/// If the bytes are not such a message.
 pub fn parts(encoded: &[u8]) -> impl Iterator<Item = (u32, Part<'_>)> {
     let mut rest = Wire(encoded);
     std::iter::from_fn(move || Some((rest.peek()?, rest.take())))
 }
 
 impl<'a> Part<'a> {
-    /// 0 for bytes.
+    /// Returns the number, or 0 for bytes.
     pub fn number(self) -> u64 {
         match self {
             Part::Number(number) => number,
@@ -82,7 +82,7 @@ impl<'a> Part<'a> {
         }
     }
 
-    /// Empty for a number.
+    /// Returns the bytes, which are empty for a number.
     pub fn bytes(self) -> &'a [u8] {
         match self {
             Part::Number(_) => &[],
@@ -90,7 +90,7 @@ impl<'a> Part<'a> {
         }
     }
 
-    /// Empty for what is no text.
+    /// Returns the text, which is empty for anything but UTF-8.
     pub fn text(self) -> &'a str {
         std::str::from_utf8(self.bytes()).unwrap_or_default()
     }
@@ -114,7 +114,7 @@ impl<'a> Wire<'a> {
         self.0
     }
 
-    /// The values of a field that stands here.
+    /// Iterates over the consecutive values of `field` at the cursor.
     pub(super) fn of(mut self, field: &'static Field) -> impl Iterator<Item = Part<'a>> {
         std::iter::from_fn(move || (self.peek() == Some(field.number)).then(|| self.take()))
     }
@@ -131,7 +131,7 @@ impl<'a> Wire<'a> {
         match self.varint() & 7 {
             0 => Part::Number(self.varint()),
             1 => {
-                let (bytes, rest) = self.0.split_first_chunk().expect("prost writes whole numbers");
+                let (bytes, rest) = self.0.split_first_chunk().expect("prost writes complete fields");
                 self.0 = rest;
                 Part::Number(u64::from_le_bytes(*bytes))
             }
@@ -148,7 +148,7 @@ impl<'a> Wire<'a> {
     fn varint(&mut self) -> u64 {
         let mut value = 0;
         for shift in (0..).step_by(7) {
-            let (byte, rest) = self.0.split_first().expect("prost writes whole numbers");
+            let (byte, rest) = self.0.split_first().expect("prost writes complete fields");
             self.0 = rest;
             value |= u64::from(byte & 0x7f) << shift;
             if *byte < 0x80 {

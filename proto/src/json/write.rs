@@ -1,4 +1,5 @@
-//! Writes encoded messages by serde: for types that hold messages. Messages alone are written by [`text`](super::text).
+//! Serde serialization of encoded messages, for types that contain messages. [`text`](super::text) writes standalone
+//! messages.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -7,7 +8,7 @@ use serde::Serialize;
 use serde::ser::{SerializeMap, Serializer};
 
 use super::table::{Field, Kind, MESSAGES, Message, Value, name_of};
-use super::wire::{Given, Part, Wire, fields};
+use super::wire::{FieldContent, Part, Wire, fields};
 
 /// An encoded message, as prost encodes it: its fields in the order of their numbers.
 pub(super) struct Encoded<'a> {
@@ -21,12 +22,12 @@ impl Serialize for Encoded<'_> {
         for (field, given) in fields(self.message, self.bytes) {
             let kind = field.kind;
             match (given, kind) {
-                (Given::Default(value), _) => object.serialize_entry(field.name, value)?,
-                (Given::One(value), _) => object.serialize_entry(field.name, &Single { kind, value })?,
-                (Given::All(all), Kind::Map(entry)) => {
+                (FieldContent::Default(value), _) => object.serialize_entry(field.name, value)?,
+                (FieldContent::One(value), _) => object.serialize_entry(field.name, &Single { kind, value })?,
+                (FieldContent::All(all), Kind::Map(entry)) => {
                     object.serialize_entry(field.name, &Entries { field, entry, all })?;
                 }
-                (Given::All(all), _) => object.serialize_entry(field.name, &List { field, all })?,
+                (FieldContent::All(all), _) => object.serialize_entry(field.name, &List { field, all })?,
             }
         }
         object.end()
@@ -112,7 +113,7 @@ impl Serialize for Single<'_> {
     }
 }
 
-/// The text for infinities and NaN, which are no numbers in JSON.
+/// Returns the string for an infinity or NaN, which JSON numbers cannot express.
 pub(super) fn not_finite(value: f64) -> &'static str {
     match value {
         value if value.is_nan() => "NaN",
