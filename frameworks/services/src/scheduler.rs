@@ -18,26 +18,26 @@ use crate::store::{Recovered, Store, StoreError};
 use crate::versions::{Change, Versions};
 
 mod admission;
+mod agent_liveness;
 mod change;
 mod check_output;
 mod clock;
 mod connection_draining;
 mod demand;
 mod launching;
-mod listening;
 mod maintenance;
 mod message;
 mod publishing;
-mod restoring;
 mod roles;
 mod stalls;
+mod state_repair;
 mod status;
 mod task;
 
+pub(crate) use agent_liveness::{poll_interval, poll_liveness};
 use change::{Deferred, desired_service};
 use check_output::CheckOutputs;
 use clock::Clock;
-pub(crate) use listening::{listen, poll_interval};
 use maintenance::InverseOffers;
 use stalls::Stalls;
 pub(crate) use stalls::heartbeats;
@@ -403,19 +403,19 @@ impl Scheduler for Services {
         self.check_outputs.note(&self.plan, &status);
         let draining = status.agent_id.as_ref().filter(|_| status::is_draining(&status));
         let draining = draining.map(|agent| agent.value.clone());
-        let news = status::news(status);
-        let task_id = news.task_id.as_str();
-        match news.state {
+        let update = status::to_task_update(status);
+        let task_id = update.task_id.as_str();
+        match update.state {
             ObservedState::Ended | ObservedState::Vanished => {
-                tracing::info!(task_id, reason = news.message, "instance terminated")
+                tracing::info!(task_id, reason = update.message, "instance terminated")
             }
             ObservedState::Unreachable => tracing::warn!(task_id, "instance unreachable"),
             ObservedState::Starting | ObservedState::Running => {
-                tracing::debug!(task_id, state = ?news.state, "instance status received")
+                tracing::debug!(task_id, state = ?update.state, "instance status received")
             }
         }
-        self.note_failure(&news);
-        self.step(context, Input::Task(news));
+        self.note_failure(&update);
+        self.step(context, Input::Task(update));
         if let Some(agent_id) = draining {
             self.step(context, Input::Drain(agent_id));
         }
@@ -441,7 +441,7 @@ impl Scheduler for Services {
                 let _ = answer.send(result);
             }
             Message::Drained { task_id, grace_ms } => self.drained(context, &task_id, grace_ms),
-            Message::Unswitched { service, base } => self.step(context, Input::Switched { service, base }),
+            Message::SwitchFailed { service, base } => self.step(context, Input::Switched { service, base }),
             Message::AgentLiveness(heard) => self.step(context, Input::AgentLiveness(heard)),
             Message::Agents(agents) => self.refresh(context, &agents),
             Message::Heartbeat => {

@@ -1,9 +1,8 @@
-//! What a service is to be: the specification that users write in YAML or JSON.
+//! The service specification, which users write in YAML or JSON.
 //!
-//! A [`ServiceSpec`] that exists is valid: every way to make one from text goes through [`ServiceSpec::from_value`],
-//! which rejects a field that it does not know, or a value that it does not accept, by the field's path. What is
-//! accepted is done; what is known and cannot be done yet is rejected by its name. Each part of a specification has a
-//! file of its own, with its type, how it is read, and what of it is accepted.
+//! A parsed [`ServiceSpec`] is valid: all parsing goes through [`ServiceSpec::from_value`], which rejects unknown
+//! fields and invalid values by their paths. Every accepted field takes effect, and known but unsupported fields are
+//! rejected by name. Each part of a specification has its own file, with its type, parser and validation.
 
 use std::collections::BTreeMap;
 
@@ -15,7 +14,6 @@ mod artifacts;
 mod backoff;
 mod checks;
 pub(crate) mod constraints;
-mod contents;
 mod document;
 pub(crate) mod env;
 mod expansion;
@@ -29,6 +27,7 @@ mod persistence;
 mod ports;
 mod preferences;
 mod problems;
+mod redaction;
 mod refused;
 mod run;
 mod set;
@@ -38,7 +37,7 @@ mod values;
 mod volumes;
 
 use document::Document;
-use fields::Fields;
+use fields::FieldReader;
 use problems::Problems;
 use values::{text, within};
 
@@ -59,13 +58,13 @@ pub use sidecars::{SHARED, SIDECARS_MAX, Sidecar, Total};
 pub use update::{CanaryPolicy, CanarySize, OnFailure, Strategy, UpdatePolicy};
 pub use volumes::{FILES_BYTES_MAX, FileSpec, MOUNTS_MAX, Mode, PersistentVolume, VolumeSource, VolumeSpec};
 
-/// The most instances that one service may have.
+/// The maximum number of instances of one service.
 pub const INSTANCES_MAX: u32 = 100_000;
 
 /// The JSON schema of specifications.
 pub const SCHEMA: &str = include_str!("../service.schema.json");
 
-/// A service: a command of which a number of instances is kept running.
+/// The specification of a service: a command, and the number of instances to keep running.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(try_from = "Value")]
 pub struct ServiceSpec {
@@ -74,19 +73,19 @@ pub struct ServiceSpec {
     /// The role that owns it, and whose resources it uses. A stored service without one has the scheduler's role.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub role: Option<String>,
-    /// The image that an instance runs from; the agent's files where absent.
+    /// The container image. Without one, the command runs on the agent's file system.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub image: Option<String>,
-    /// What an instance runs.
+    /// The command.
     #[serde(flatten)]
     pub run: Run,
-    /// What is run to its end before, in order.
+    /// Commands that run to completion, in order, before the main command.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub init: Vec<InitStep>,
-    /// What runs beside, in the same task group.
+    /// Further tasks in the same task group.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub sidecars: Vec<Sidecar>,
-    /// How many instances are kept running.
+    /// The desired number of instances.
     pub instances: u32,
     /// CPUs of an instance.
     pub cpus: f64,
@@ -95,72 +94,72 @@ pub struct ServiceSpec {
     /// Disk of an instance in MiB.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub disk: Option<f64>,
-    /// Disk of what an instance and its sidecars share, in MiB.
+    /// The size of the volume that an instance shares with its sidecars, in MiB.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub shared_disk: Option<f64>,
     /// Ports of an instance, in the order of `PORT0`, `PORT1`...
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub ports: Vec<PortSpec>,
-    /// The network of an instance; the host's where absent, unless ports are mapped.
+    /// The container network. The default is the host's, unless ports are mapped.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub network: Option<String>,
-    /// Where ports lead in the network of an instance.
+    /// Mappings from host ports to container ports.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub port_mappings: Vec<PortMapping>,
     /// Environment of an instance.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub env: BTreeMap<String, String>,
-    /// What an operator wants to be said of its tasks.
+    /// Labels for its tasks and for discovery.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub labels: BTreeMap<String, String>,
-    /// What is fetched into the sandbox before the start.
+    /// Files to fetch into the sandbox before the start.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub artifacts: Vec<Artifact>,
-    /// Files in the sandbox whose content is given here.
+    /// Files with inline content.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub files: Vec<FileSpec>,
-    /// Files and directories of the host that an instance sees, and directories of its own that outlive it.
+    /// Host paths and persistent volumes.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub volumes: Vec<VolumeSpec>,
-    /// What becomes of volumes that outlive instances.
+    /// The life cycle of persistent volumes.
     pub persistence: Persistence,
-    /// The user as whom it runs; the framework's where absent.
+    /// The Unix user; the framework's by default.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub user: Option<String>,
     /// The user of the commands without an image, in place of `user`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub host_user: Option<String>,
-    /// Ends an instance that does not do well.
+    /// A check that restarts a failing instance.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub health: Option<HealthCheck>,
-    /// Tells whether an instance takes requests.
+    /// A check that decides whether an instance gets traffic.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub readiness: Option<ReadinessCheck>,
-    /// Where instances may run.
+    /// Hard placement constraints.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub constraints: Vec<Constraint>,
-    /// Over what instances had better lie evenly.
+    /// Attributes to spread instances over, as a preference.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub spread: Vec<Spread>,
-    /// Where they had better be, or not.
+    /// Affinity and anti-affinity preferences.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub affinity: Vec<Affinity>,
-    /// How long an instance that is to end goes on after it was taken out of discovery, in seconds.
+    /// The time between an instance's removal from discovery and its kill.
     pub drain_seconds: f64,
-    /// How long an instance may take to end after SIGTERM, in seconds.
+    /// The grace period between SIGTERM and SIGKILL.
     pub kill_grace_seconds: f64,
-    /// How long a restart waits.
+    /// The restart backoff.
     pub backoff: Backoff,
-    /// What becomes of instances whose agent is unreachable.
+    /// The policy for instances on unreachable agents.
     pub partition: Partition,
-    /// How running instances become those of a new version.
+    /// The update strategy.
     pub update: UpdatePolicy,
 }
 
 impl ServiceSpec {
-    /// A service of one instance with all else at its default; a start for programs.
+    /// Creates a specification with one instance and default values.
     ///
-    /// Fields may be set afterwards; [`ServiceSpec::validate`] says whether the result is valid.
+    /// Call [`ServiceSpec::validate`] after changing fields.
     pub fn command(id: impl Into<String>, command: impl Into<String>) -> Self {
         Self {
             id: id.into(),
@@ -198,38 +197,38 @@ impl ServiceSpec {
         }
     }
 
-    /// Reads a specification in YAML or JSON, or an application of [`marathon`] of which all is honoured.
+    /// Parses a specification in YAML or JSON, or a fully supported [`marathon`] application.
     ///
     /// # Errors
-    /// All that is wrong, by the path of the first and in the words of all.
+    /// The rejection lists all problems, and has the path of the first.
     pub fn from_yaml(text: &str) -> Result<Self, Rejection> {
         let document = Document::parse(text)?;
         if marathon::is_document(&document.value) {
             return marathon::Applications::read(document.with_texts_as_written())?.the_only();
         }
-        Self::from_value(document.value)?.startable()
+        Self::from_value(document.value)?.check_startable()
     }
 
-    /// Reads a specification in JSON.
+    /// Parses a specification in JSON.
     pub fn from_json(text: &[u8]) -> Result<Self, Rejection> {
         let value = serde_json::from_slice::<Value>(text)
             .map_err(|error| Rejection::new("", format!("is not JSON ({error})"), "one service in JSON"))?;
         Self::from_value(value)
     }
 
-    /// Reads a specification from its parsed form.
+    /// Parses a specification from a JSON value.
     ///
     /// # Errors
-    /// All that is wrong, by the path of the first and in the words of all.
+    /// The rejection lists all problems, and has the path of the first.
     pub fn from_value(value: Value) -> Result<Self, Rejection> {
         let (spec, mut problems) = Self::read(value)?;
-        // What is wrong already is not told again in other words.
+        // Do not report follow-up errors of fields that failed to parse.
         let wrong: Vec<String> = problems
             .0
             .iter()
             .map(|problem| top(&problem.field).to_owned())
             .collect();
-        let is_told = |problem: &Rejection| {
+        let is_follow_up = |problem: &Rejection| {
             let field = top(&problem.field);
             let names_ports = [
                 "command",
@@ -246,21 +245,21 @@ impl ServiceSpec {
                 .iter()
                 .any(|wrong| wrong == field || wrong == "ports" && names_ports.contains(&field))
         };
-        let more = spec.problems().0.into_iter().filter(|problem| !is_told(problem));
+        let more = spec.problems().0.into_iter().filter(|problem| !is_follow_up(problem));
         problems.0.extend(more);
         problems.into_result()?;
         Ok(spec)
     }
 
-    /// What there is of a specification, and what is wrong with the form of the rest.
+    /// Parses as much as possible, and returns the syntax problems of the rest.
     fn read(value: Value) -> Result<(Self, Problems), Rejection> {
-        let mut fields = Fields::of(value)?;
+        let mut fields = FieldReader::of(value)?;
         let refused = refused::take(&mut fields);
         let defaults = Self::command(String::new(), String::new());
-        let texts = "a map from names to text; numbers need quotes";
+        let texts = "a map of strings; quote numbers";
         let image = fields.optional("image", "the name of an image");
         let spec = Self {
-            id: fields.required("id", "a name as text"),
+            id: fields.required("id", "a string"),
             role: fields.optional("role", "the name of a role"),
             run: match refused && !fields.has("command") && !fields.has("argv") {
                 true => defaults.run,
@@ -270,7 +269,7 @@ impl ServiceSpec {
             init: fields.list("init", InitStep::read),
             sidecars: fields.list("sidecars", Sidecar::read),
             instances: fields
-                .optional("instances", "a whole number from 0")
+                .optional("instances", "a non-negative integer")
                 .unwrap_or(defaults.instances),
             cpus: fields.optional("cpus", "a number").unwrap_or(defaults.cpus),
             mem: fields.optional("mem", "a number of MiB").unwrap_or(defaults.mem),
@@ -305,15 +304,15 @@ impl ServiceSpec {
         Ok((spec, fields.end(()).err().unwrap_or_default()))
     }
 
-    /// Refuses what agents would refuse at every start.
+    /// Rejects a specification whose every launch would fail.
     ///
-    /// This is no part of [`validate`](Self::validate), so that services which were stored with it can be read.
-    fn startable(self) -> Result<Self, Rejection> {
-        let mut problems = artifacts::never_fetched(&self.artifacts);
+    /// This is separate from [`validate`](Self::validate), so that such services can still be loaded from the store.
+    fn check_startable(self) -> Result<Self, Rejection> {
+        let mut problems = artifacts::check_fetchable(&self.artifacts);
         problems.note(self.check_expansion());
         for (index, sidecar) in self.sidecars.iter().enumerate() {
             problems.note(
-                artifacts::never_fetched(&sidecar.artifacts)
+                artifacts::check_fetchable(&sidecar.artifacts)
                     .at(index)
                     .within("sidecars"),
             );
@@ -322,10 +321,10 @@ impl ServiceSpec {
         Ok(self)
     }
 
-    /// Checks the values, each for itself and together.
+    /// Validates the values and their combinations.
     ///
     /// # Errors
-    /// All that is wrong, by the path of the first and in the words of all.
+    /// The rejection lists all problems, and has the path of the first.
     pub fn validate(&self) -> Result<(), Rejection> {
         self.problems().into_result()
     }
@@ -396,7 +395,7 @@ impl ServiceSpec {
         problems
     }
 
-    /// The texts that may hold templates, by their fields.
+    /// The strings that may contain placeholders, with their field paths.
     fn templates(&self) -> Vec<(String, &str)> {
         let mut texts: Vec<(String, &str)> = Vec::new();
         run_templates("", &self.run, &mut texts);
@@ -419,7 +418,7 @@ impl ServiceSpec {
         texts
     }
 
-    /// Its role, given that of the scheduler.
+    /// Its role, or the scheduler's default role.
     pub fn role_or<'a>(&'a self, of_scheduler: &'a str) -> &'a str {
         self.role.as_deref().unwrap_or(of_scheduler)
     }
@@ -430,14 +429,13 @@ impl ServiceSpec {
         std::iter::once(self.image.as_deref()).chain(sidecars)
     }
 
-    /// The user that a task with this image names.
+    /// The user specified for a task with this image.
     pub(crate) fn user_of(&self, image: Option<&str>) -> Option<&str> {
         let on_host = self.host_user.as_deref().filter(|_| image.is_none());
         on_host.or(self.user.as_deref())
     }
 
-    /// Whether a running instance of `other` does for this one: all but the number of instances, the back-off and the
-    /// like is the same.
+    /// Returns true if the specifications differ only in fields that need no restart, such as `instances` or `backoff`.
     pub fn same_instance(&self, other: &Self) -> bool {
         let neutral = |spec: &Self| Self {
             instances: 0,

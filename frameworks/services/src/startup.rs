@@ -166,7 +166,7 @@ impl Program for ServicesProgram {
         self.mirror = None;
         let told = Told(self.known.clone());
         let follows = discovery::follow(catalogue.clone(), self.known.clone());
-        let listens = scheduler::listen(masters.clone(), catalogue.clone(), driver.sender());
+        let listens = scheduler::poll_liveness(masters.clone(), catalogue.clone(), driver.sender());
         let heartbeats = scheduler::heartbeats(driver.sender());
         let tells = web_ui::follow(catalogue.clone(), driver.publisher());
         turn.spawn(async {

@@ -115,7 +115,7 @@ pub struct Recovered {
 
 /// All that a running scheduler knows of what is to survive it.
 #[derive(Debug)]
-pub(crate) struct Known<'a> {
+pub(crate) struct LiveState<'a> {
     /// The versions of the services.
     pub(crate) services: &'a BTreeMap<String, Versions>,
     /// Where persistent volumes lie.
@@ -229,15 +229,15 @@ impl Store {
     }
 
     /// Writes again what the masters have lost since it was written, as after they were restored from a backup.
-    pub(crate) async fn mend(&mut self, known: Known<'_>) -> Result<(), StoreError> {
+    pub(crate) async fn repair(&mut self, known: LiveState<'_>) -> Result<(), StoreError> {
         match self {
             Self::Directory(_) => Ok(()),
-            Self::Masters(replicated) => replicated.mend(known).await,
+            Self::Masters(replicated) => replicated.repair(known).await,
         }
     }
 
     /// The scheduler ends. What it knows is remembered in this process, should it become the active one again.
-    pub(crate) fn remember(&mut self, known: Known<'_>) {
+    pub(crate) fn remember(&mut self, known: LiveState<'_>) {
         if let Self::Masters(replicated) = self {
             replicated.remember(known);
         }

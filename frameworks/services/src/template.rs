@@ -18,7 +18,7 @@ use crate::agent_metadata::{AgentMetadata, PortAssignment};
 
 /// What templates are filled with.
 #[derive(Clone, Copy, Debug)]
-pub struct Facts<'a> {
+pub struct InstanceContext<'a> {
     /// The id of the service.
     pub service: &'a str,
     /// The version of the specification.
@@ -92,7 +92,7 @@ fn accepted(ports: &[&str]) -> String {
 }
 
 /// Fills a template. One that was never checked is left as it is where it cannot be filled.
-pub fn fill(template: &str, facts: &Facts<'_>) -> String {
+pub fn fill(template: &str, facts: &InstanceContext<'_>) -> String {
     let mut filled = String::with_capacity(template.len());
     for part in parts(template) {
         match part {
@@ -146,7 +146,7 @@ impl<'a> Name<'a> {
         })
     }
 
-    fn value(&self, facts: &Facts<'_>) -> String {
+    fn value(&self, facts: &InstanceContext<'_>) -> String {
         match self {
             Self::Service => facts.service.to_owned(),
             Self::Version => facts.version.to_string(),
@@ -192,7 +192,7 @@ mod tests {
             attributes: [("rack".to_owned(), "r1".to_owned())].into(),
         };
         let (first, second) = (ports(1), ports(2));
-        let facts = Facts {
+        let facts = InstanceContext {
             service: "web",
             version: 4,
             task: "web.2.x",

@@ -118,7 +118,7 @@ impl Services {
                 let sender = context.sender();
                 tokio::spawn(async move {
                     tokio::time::sleep(super::STORE_RETRY).await;
-                    let _ = sender.send(Message::Unswitched {
+                    let _ = sender.send(Message::SwitchFailed {
                         service: id,
                         base: before,
                     });

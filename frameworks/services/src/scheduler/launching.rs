@@ -15,7 +15,7 @@ use crate::plan::{
     Input, InstanceId, Launch, LaunchedSidecar, ObservedState, PortAssignment, ReadinessGates, Service, TaskUpdate,
 };
 use crate::spec::ServiceSpec;
-use crate::template::Facts;
+use crate::template::InstanceContext;
 
 /// The size limit of the tasks in one call for an agent. gRPC's default message limit is 4 MiB.
 const LAUNCH_BYTES_MAX: usize = 3 << 20;
@@ -122,8 +122,8 @@ impl Services {
     }
 
     /// Records the ports of a failed instance, because another program may be using them.
-    pub(super) fn note_failure(&mut self, news: &TaskUpdate) {
-        let instance = InstanceId::from_group_task_id(&news.task_id).filter(|_| news.state == ObservedState::Ended);
+    pub(super) fn note_failure(&mut self, update: &TaskUpdate) {
+        let instance = InstanceId::from_group_task_id(&update.task_id).filter(|_| update.state == ObservedState::Ended);
         let Some((instance, main)) = instance else { return };
         let service = self.plan.services().get(&instance.service);
         let slot = service.and_then(|service| service.slots.get(&instance.index));
@@ -399,7 +399,7 @@ fn launches(service: &Service, decisions: Vec<InstancePlacement>) -> Vec<PlacedI
             if *count > 1 && *total > LAUNCH_BYTES_MAX {
                 return None;
             }
-            let facts = Facts {
+            let facts = InstanceContext {
                 service: &spec.id,
                 version: service.version,
                 task: &launch.task_id,

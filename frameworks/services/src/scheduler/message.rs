@@ -1,4 +1,4 @@
-//! What is asked of the scheduler from elsewhere in the process, and what it answers.
+//! Messages to the scheduler's event loop, and their replies.
 
 use proffer_proto::Rejection;
 use proffer_sdk::{Asker, Forbidden};
@@ -10,60 +10,60 @@ use crate::spec::ServiceSpec;
 use crate::store::StoreError;
 use crate::versions::{Change, Versions};
 
-/// What is asked of the scheduler from elsewhere in the process.
+/// A message to the scheduler.
 #[derive(Debug)]
 pub enum Message {
-    /// A service is wanted, or is to change.
+    /// Creates or changes a service.
     Change(Request, oneshot::Sender<Result<Accepted, ChangeError>>),
-    /// Authorizes a specification without applying it. The answer has its defaults filled in.
+    /// Authorizes a specification without applying it. The reply has its defaults filled in.
     Admit(Asker, Box<ServiceSpec>, oneshot::Sender<Result<Admitted, ChangeError>>),
-    /// What is remembered of a service.
+    /// Fetches the version history of a service.
     Versions(String, oneshot::Sender<Option<Versions>>),
-    /// A service is wanted no more.
+    /// Removes a service.
     Remove(Asker, String, oneshot::Sender<Result<(), ChangeError>>),
-    /// An instance has been left by those who found it.
+    /// The drain period of an instance is over.
     Drained {
-        /// Its task.
+        /// The task id.
         task_id: String,
-        /// How long that may take to end, in milliseconds.
+        /// The grace period after SIGTERM.
         grace_ms: u64,
     },
-    /// It was not kept that another side of a service serves: this one still does.
-    Unswitched {
+    /// A blue-green switch could not be stored, so the old side still serves.
+    SwitchFailed {
         /// The id of the service.
         service: String,
-        /// The first index of the side that serves.
+        /// The first index of the serving side.
         base: u32,
     },
-    /// Something else than before is heard of the agents that have instances.
+    /// The liveness of agents with instances has changed.
     AgentLiveness(AgentLiveness),
-    /// The present names and attributes of the agents that have instances or volumes.
+    /// The current metadata of the agents that have instances or volumes.
     Agents(AgentsById),
-    /// Shows that the event loop runs.
+    /// A periodic message for stall detection.
     Heartbeat,
-    /// Time has come to look at the plan.
+    /// A timer has expired.
     Wake,
 }
 
-/// A change of a service that somebody wants.
+/// A request to change a service.
 #[derive(Debug)]
 pub struct Request {
     /// The id of the service.
     pub id: String,
-    /// What is to change.
+    /// The change.
     pub change: Change,
-    /// Only where this is its version; 0 is that of a service that is not there.
+    /// The required current version; 0 if the service must not exist.
     pub expected: Option<u64>,
-    /// Who wants it, where that was said.
+    /// The author, for the version history.
     pub author: Option<String>,
-    /// The caller whose permissions count.
+    /// The caller to authorize.
     pub asker: Asker,
 }
 
 /// An authorized change, and the versions to which it applies.
 pub(crate) type Admitted = (Change, Option<Versions>);
 
-/// Why a change was not made.
+/// A refused or failed change.
 #[derive(Debug, thiserror::Error)]
 pub enum ChangeError {
     /// There is no such service.
@@ -75,24 +75,24 @@ pub enum ChangeError {
     /// The caller or the scheduler lacks a permission.
     #[error("{0}")]
     Forbidden(String),
-    /// The masters did not name the framework's user, so the change cannot be authorized.
-    #[error("cannot check the Unix user, because the masters do not answer; try again")]
+    /// The masters did not return the framework's user, so the change cannot be authorized.
+    #[error("failed to check the Unix user because the masters did not respond; try again")]
     NoMaster,
-    /// Somebody else changed it.
-    #[error("`{id}` has the version {found}, not {expected}: somebody else changed it")]
+    /// A concurrent change came first.
+    #[error("`{id}` is at version {found}, not {expected}: it was changed concurrently")]
     Conflict {
         /// The id of the service.
         id: String,
         /// The version that was expected.
         expected: u64,
-        /// The version that it has; 0 where it is not there.
+        /// The actual version; 0 if the service does not exist.
         found: u64,
     },
-    /// It asks for something invalid.
+    /// The change is invalid.
     #[error(transparent)]
     Rejected(#[from] Rejection),
-    /// It could not be kept.
-    #[error("cannot save the change")]
+    /// The change could not be stored.
+    #[error("failed to store the change")]
     Store(#[from] StoreError),
 }
 
@@ -102,16 +102,16 @@ impl From<Forbidden> for ChangeError {
     }
 }
 
-/// What became of a change of a service.
+/// The result of an accepted change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize)]
 pub struct Accepted {
     /// The version of the specification.
     pub version: u64,
-    /// The version that instances will have: that in which what an instance is changed last.
+    /// The last version that changed the instances themselves.
     pub instance_version: u64,
-    /// Whether there was no such service before.
+    /// True if the service is new.
     pub created: bool,
-    /// The earlier version that this one is again, where it goes back.
+    /// For a rollback, the version that was restored.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub again: Option<u64>,
 }

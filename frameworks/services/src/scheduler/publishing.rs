@@ -1,4 +1,4 @@
-//! The catalogue of what there is, and the alarm at which time alone changes something.
+//! Publication of the catalogue, and the plan's wake-up timer.
 
 use std::time::Duration;
 
@@ -9,24 +9,24 @@ use super::{Message, Services};
 use crate::catalogue::Catalogue;
 use crate::plan::Millis;
 
-/// So many launch latencies are kept.
+/// The number of launch latencies kept.
 const LATENCIES_MAX: usize = 1_024;
 
-/// The shortest time between two catalogues, in milliseconds: thousands of updates make no thousands of catalogues.
+/// The minimum interval between catalogues, so that a burst of updates is coalesced.
 const PUBLISH_INTERVAL_MS: Millis = 5;
 
 impl Services {
-    /// Publishes the catalogue, and sees to it that time wakes the plan.
+    /// Publishes the catalogue and arms the timer.
     pub(super) fn settle(&mut self, context: &mut Context<Message>) {
         let now = self.clock.now();
         let publish_at = self.published_at + PUBLISH_INTERVAL_MS;
         let unpublished = now < publish_at;
-        // What is going to be changed at once is no news.
+        // Deferred effects are about to change it again.
         if !unpublished && self.deferred.is_empty() {
             self.published_at = now;
             self.publish(context);
         }
-        // Without a master the plan's timeouts stand still.
+        // The plan's timeouts are suspended while there is no master.
         let wake_at = self
             .plan
             .wake_at(self.stepped_at)

@@ -1,4 +1,4 @@
-//! The roles that services use, and the subscription to them by the rules of [`Roles`](proffer_sdk::Roles).
+//! Subscription to the roles that services use, through [`Roles`](proffer_sdk::Roles).
 
 use std::collections::BTreeSet;
 
@@ -12,7 +12,7 @@ pub(super) fn refusal(forbidden: Forbidden) -> String {
 }
 
 impl Services {
-    /// The scheduler's own role, those of its services, and those of volumes that it has yet to destroy.
+    /// The scheduler's own role, and the roles of its services and obsolete volumes.
     pub(super) fn roles_in_use(&self) -> BTreeSet<&str> {
         let default = self.roles.own();
         let services = self
@@ -32,7 +32,7 @@ impl Services {
         self.roles_in_use().into_iter().map(str::to_owned).collect()
     }
 
-    /// The description for a SUBSCRIBE.
+    /// The framework description for a SUBSCRIBE.
     pub(crate) fn description(&mut self) -> Framework {
         let in_use = self.owned_roles_in_use();
         self.roles.reset(in_use.iter().map(String::as_str))
@@ -56,7 +56,7 @@ impl Services {
 
     fn describe(&mut self, context: &mut Context<Message>, description: Framework) {
         self.active_roles.retain(|role| self.roles.subscribed().contains(role));
-        // The masters refuse offer constraints for a role that the framework does not have.
+        // The masters reject offer constraints for a role that the framework does not have.
         if self.constraints.take().is_some() {
             context.constrain(None);
         }

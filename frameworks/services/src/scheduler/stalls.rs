@@ -1,4 +1,4 @@
-//! Detection of the scheduler's own outages: it had no master, its process was paused, or it was blocked by a write.
+//! Stall detection: periods in which the scheduler had no master, was paused, or was blocked by a write.
 //!
 //! In that time it could neither launch nor receive updates, so the plan excludes the time from its timeouts.
 
@@ -9,13 +9,13 @@ use proffer_sdk::Sender;
 use super::Message;
 use crate::plan::Millis;
 
-/// The time between two heartbeats of the event loop.
+/// The heartbeat interval of the event loop.
 const HEARTBEAT: Duration = Duration::from_millis(500);
 
-/// An event loop that has not run for so long was stalled.
+/// A longer gap between heartbeats is a stall.
 const STALL_MS: Millis = 2_000;
 
-/// Sends heartbeats to the scheduler until it ends.
+/// Sends heartbeats to the scheduler until it stops.
 pub(crate) async fn heartbeats(sender: Sender<Message>) {
     while sender.send(Message::Heartbeat).is_ok() {
         tokio::time::sleep(HEARTBEAT).await;

@@ -1,4 +1,4 @@
-//! What a status update means to the plan.
+//! Conversion of task status updates to inputs of the plan.
 
 use std::net::IpAddr;
 
@@ -9,12 +9,12 @@ use proffer_sdk::proto::v1::{CheckStatusInfo, TaskState, TaskStatus};
 use crate::plan::{CheckResults, ObservedState, TaskUpdate};
 use crate::spec::DEFAULT_NETWORK;
 
-/// What a status update means to the plan. Its message reaches events, logs and callers with `list`, so it is redacted.
-pub(super) fn news(mut status: TaskStatus) -> TaskUpdate {
+/// Converts a status update. Its message reaches events, logs and callers with `list`, so it is redacted.
+pub(super) fn to_task_update(mut status: TaskStatus) -> TaskUpdate {
     redact::status(&mut status);
     TaskUpdate {
         state: match is_draining(&status) {
-            // It is no fault of its own.
+            // A kill for a drain is not the task's fault.
             true if status.state() == TaskState::TaskKilled => ObservedState::Vanished,
             _ => observed(status.state()),
         },
@@ -33,13 +33,13 @@ pub(super) fn news(mut status: TaskStatus) -> TaskUpdate {
     }
 }
 
-/// The digest of the image of a task.
+/// The task's image digest.
 fn image(status: &TaskStatus) -> Option<String> {
     let mut labels = status.labels.iter().flat_map(|labels| &labels.labels);
     labels.find(|label| label.key == "image_digest")?.value.clone()
 }
 
-/// The addresses of a task in networks to which no host port leads, those of IPv4 first.
+/// The task's addresses in networks without host port mappings, IPv4 first.
 fn addresses(status: &TaskStatus) -> Vec<IpAddr> {
     let networks = status.container_status.iter().flat_map(|status| &status.network_infos);
     let routed = networks.filter(|network| {
@@ -52,7 +52,7 @@ fn addresses(status: &TaskStatus) -> Vec<IpAddr> {
     addresses
 }
 
-/// Whether a task ends because its agent is going to be taken away.
+/// Returns true if the task is being killed because its agent is drained.
 pub(super) fn is_draining(status: &TaskStatus) -> bool {
     status.reason.is_some() && status.reason() == Reason::AgentDraining
 }
@@ -64,12 +64,12 @@ fn observed(state: TaskState) -> ObservedState {
         TaskRunning | TaskKilling => ObservedState::Running,
         TaskUnreachable => ObservedState::Unreachable,
         TaskFinished | TaskFailed | TaskKilled | TaskError => ObservedState::Ended,
-        // The master does not know the agent of an unknown task: nobody will ever hear of it again.
+        // `TASK_UNKNOWN` means that the master does not know the agent, so no further update will come.
         TaskLost | TaskDropped | TaskGone | TaskGoneByOperator | TaskUnknown => ObservedState::Vanished,
     }
 }
 
-/// Whether a check got the answer that it is for; nothing before its first answer.
+/// Returns whether the check passed; `None` if it has no result of a known kind.
 fn succeeded(check: &CheckStatusInfo) -> Option<bool> {
     let command = check.command.as_ref().map(|command| command.exit_code == Some(0));
     let http = check.http.as_ref();
@@ -79,7 +79,7 @@ fn succeeded(check: &CheckStatusInfo) -> Option<bool> {
     command.or(http).or(tcp).or(grpc)
 }
 
-/// What is shown of the end of a task.
+/// Describes the termination of a task.
 fn end_message(status: &TaskStatus) -> String {
     match status.message.as_deref().filter(|message| !message.is_empty()) {
         Some(message) => format!("{}: {message}", status.state().as_str_name()),

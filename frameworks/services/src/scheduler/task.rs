@@ -1,4 +1,4 @@
-//! Builds what an instance is launched as from its specification and from where it goes.
+//! Builds the task or pod of an instance from its specification and placement.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -17,14 +17,14 @@ use super::Message;
 use crate::plan::{InstanceId, LaunchedSidecar, PortAssignment};
 use crate::spec::env::secret_of;
 use crate::spec::{self, Artifact, Mode, Probe, Run, SHARED, ServiceSpec, Sidecar, VolumeSource};
-use crate::template::{Facts, fill};
+use crate::template::{InstanceContext, fill};
 
-/// What an instance is launched as.
+/// The task or pod of an instance.
 #[derive(Debug)]
 pub(crate) enum Launchable {
-    /// A task by itself.
+    /// A single task.
     Task(Box<Task>),
-    /// A task with others beside it.
+    /// A main task with sidecars.
     Pod(Box<Pod>),
 }
 
@@ -46,12 +46,12 @@ impl Launchable {
     }
 }
 
-/// An id that no task of the instance had before.
+/// Generates a unique task id.
 pub(crate) fn fresh_id(instance: &InstanceId) -> String {
     instance.task_id(&uuid::Uuid::new_v4().simple().to_string()[..12])
 }
 
-/// What an instance needs of an agent, with all that runs beside it.
+/// The resources of an instance, including its sidecars.
 pub(crate) fn shape(spec: &ServiceSpec) -> TaskShape {
     let total = spec.total();
     let mut shape = TaskShape::default().cpus(total.cpus).mem(total.mem);
@@ -67,7 +67,7 @@ pub(crate) fn shape(spec: &ServiceSpec) -> TaskShape {
     shape
 }
 
-/// Which ports a placement gives an instance.
+/// Pairs the specification's port names with the placement's ports.
 pub(crate) fn ports(spec: &ServiceSpec, placement: &Placement) -> Vec<PortAssignment> {
     let ports = spec.ports.iter().zip(&placement.ports);
     let assigned = ports.map(|(port, number)| PortAssignment {
@@ -77,9 +77,9 @@ pub(crate) fn ports(spec: &ServiceSpec, placement: &Placement) -> Vec<PortAssign
     assigned.collect()
 }
 
-/// What an instance is launched as, and about how many bytes it takes of a call.
-pub(crate) fn build(spec: &ServiceSpec, facts: &Facts<'_>) -> (Launchable, usize) {
-    let main = main(spec, facts);
+/// Builds an instance, and returns it with its approximate encoded size.
+pub(crate) fn build(spec: &ServiceSpec, context: &InstanceContext<'_>) -> (Launchable, usize) {
+    let main = main(spec, context);
     let mut bytes = main.encoded_len();
     let main = with_resources(Task::from(main), spec.cpus, spec.mem, spec.disk);
     let main = spec.ports.iter().fold(main, |task, port| match port.port {
@@ -89,12 +89,12 @@ pub(crate) fn build(spec: &ServiceSpec, facts: &Facts<'_>) -> (Launchable, usize
     if spec.sidecars.is_empty() {
         return (Launchable::Task(Box::new(main)), bytes);
     }
-    let mut pod = Pod::new(facts.task, main).networks(networks(spec, facts));
+    let mut pod = Pod::new(context.task, main).networks(networks(spec, context));
     if let Some(disk) = spec.shared_disk {
         pod = pod.shared_disk(disk);
     }
     for (sidecar, beside) in spec.sidecars.iter().zip(LaunchedSidecar::all_of(spec)) {
-        let task = sidecar_task(spec, sidecar, beside.task_id(facts.task), facts);
+        let task = sidecar_task(spec, sidecar, beside.task_id(context.task), context);
         bytes += task.encoded_len();
         let task = with_resources(Task::from(task), sidecar.cpus, sidecar.mem, sidecar.disk);
         pod = match beside.optional {
@@ -105,30 +105,29 @@ pub(crate) fn build(spec: &ServiceSpec, facts: &Facts<'_>) -> (Launchable, usize
     (Launchable::Pod(Box::new(pod)), bytes)
 }
 
-/// The task of an instance itself.
-fn main(spec: &ServiceSpec, facts: &Facts<'_>) -> TaskInfo {
-    let instance = instance(spec, facts);
+/// Builds the main task.
+fn main(spec: &ServiceSpec, context: &InstanceContext<'_>) -> TaskInfo {
+    let instance = instance(spec, context);
     TaskInfo {
         name: spec.id.clone(),
-        task_id: facts.task.into(),
-        command: Some(command(spec, facts, &instance)),
-        container: container(spec, facts).map(Box::new),
-        health_check: spec.health.as_ref().map(|check| Box::new(health_check(check, facts))),
+        task_id: context.task.into(),
+        command: Some(command(spec, context, &instance)),
+        container: container(spec, context).map(Box::new),
+        health_check: spec.health.as_ref().map(|check| Box::new(health_check(check, context))),
         check: spec
             .readiness
             .as_ref()
-            .map(|check| Box::new(readiness_check(check, facts))),
+            .map(|check| Box::new(readiness_check(check, context))),
         kill_policy: Some(kill_policy(spec.kill_grace_seconds)),
         labels: Some(labels(spec, &instance, None)),
         ..TaskInfo::default()
     }
 }
 
-/// A task beside that of an instance.
-fn sidecar_task(spec: &ServiceSpec, sidecar: &Sidecar, task_id: String, facts: &Facts<'_>) -> TaskInfo {
-    let instance = instance(spec, facts);
+fn sidecar_task(spec: &ServiceSpec, sidecar: &Sidecar, task_id: String, context: &InstanceContext<'_>) -> TaskInfo {
+    let instance = instance(spec, context);
     let common = CommandInfo {
-        environment: Some(environment(&sidecar.env, facts, &instance)),
+        environment: Some(environment(&sidecar.env, context, &instance)),
         uris: uris(&sidecar.artifacts),
         user: spec.user_of(sidecar.image.as_deref()).map(str::to_owned),
         ..CommandInfo::default()
@@ -136,22 +135,22 @@ fn sidecar_task(spec: &ServiceSpec, sidecar: &Sidecar, task_id: String, facts: &
     TaskInfo {
         name: sidecar.name.clone(),
         task_id: task_id.into(),
-        command: Some(run(&sidecar.run, facts, common)),
+        command: Some(run(&sidecar.run, context, common)),
         container: mounting(sidecar.image.as_deref(), vec![pod::shared(SHARED, SHARED)]).map(Box::new),
         health_check: sidecar
             .health
             .as_ref()
-            .map(|check| Box::new(health_check(check, facts))),
+            .map(|check| Box::new(health_check(check, context))),
         kill_policy: Some(kill_policy(spec.kill_grace_seconds)),
         labels: Some(labels(spec, &instance, Some(&sidecar.name))),
         ..TaskInfo::default()
     }
 }
 
-fn instance(spec: &ServiceSpec, facts: &Facts<'_>) -> InstanceId {
+fn instance(spec: &ServiceSpec, context: &InstanceContext<'_>) -> InstanceId {
     InstanceId {
         service: spec.id.clone(),
-        index: facts.instance,
+        index: context.instance,
     }
 }
 
@@ -163,7 +162,7 @@ fn with_resources(task: Task, cpus: f64, mem: f64, disk: Option<f64>) -> Task {
     }
 }
 
-/// How long an instance may take to end.
+/// A kill policy with this grace period.
 pub(crate) fn kill_policy(seconds: f64) -> KillPolicy {
     let grace = Duration::from_secs_f64(seconds);
     let nanoseconds = i64::try_from(grace.as_nanos()).unwrap_or(i64::MAX);
@@ -172,17 +171,17 @@ pub(crate) fn kill_policy(seconds: f64) -> KillPolicy {
     }
 }
 
-fn command(spec: &ServiceSpec, facts: &Facts<'_>, instance: &InstanceId) -> CommandInfo {
+fn command(spec: &ServiceSpec, context: &InstanceContext<'_>, instance: &InstanceId) -> CommandInfo {
     let common = CommandInfo {
-        environment: Some(environment(&spec.env, facts, instance)),
+        environment: Some(environment(&spec.env, context, instance)),
         uris: uris(&spec.artifacts),
         user: spec.user_of(spec.image.as_deref()).map(str::to_owned),
         ..CommandInfo::default()
     };
     if spec.init.is_empty() {
-        return run(&spec.run, facts, common);
+        return run(&spec.run, context, common);
     }
-    let words = spec.words_with_init(|text| fill(text, facts));
+    let words = spec.words_with_init(|text| fill(text, context));
     CommandInfo {
         shell: Some(false),
         value: words.first().cloned(),
@@ -191,15 +190,15 @@ fn command(spec: &ServiceSpec, facts: &Facts<'_>, instance: &InstanceId) -> Comm
     }
 }
 
-fn run(run: &Run, facts: &Facts<'_>, common: CommandInfo) -> CommandInfo {
+fn run(run: &Run, context: &InstanceContext<'_>, common: CommandInfo) -> CommandInfo {
     match run {
         Run::Command(line) => CommandInfo {
             shell: Some(true),
-            value: Some(fill(line, facts)),
+            value: Some(fill(line, context)),
             ..common
         },
         Run::Argv(argv) => {
-            let arguments: Vec<_> = argv.iter().map(|argument| fill(argument, facts)).collect();
+            let arguments: Vec<_> = argv.iter().map(|argument| fill(argument, context)).collect();
             CommandInfo {
                 shell: Some(false),
                 value: arguments.first().cloned(),
@@ -209,14 +208,14 @@ fn run(run: &Run, facts: &Facts<'_>, common: CommandInfo) -> CommandInfo {
         }
         Run::Arguments(arguments) => CommandInfo {
             shell: Some(false),
-            arguments: arguments.iter().map(|argument| fill(argument, facts)).collect(),
+            arguments: arguments.iter().map(|argument| fill(argument, context)).collect(),
             ..common
         },
     }
 }
 
-/// What was asked for, and what every task of an instance is told.
-fn environment(own: &BTreeMap<String, String>, facts: &Facts<'_>, instance: &InstanceId) -> Environment {
+/// The specified variables, plus `SERVICE`, `INSTANCE` and `INSTANCE_INDEX`.
+fn environment(own: &BTreeMap<String, String>, context: &InstanceContext<'_>, instance: &InstanceId) -> Environment {
     let secrets = own.iter().filter_map(|(name, value)| {
         Some(environment::Variable {
             name: name.clone(),
@@ -226,14 +225,14 @@ fn environment(own: &BTreeMap<String, String>, facts: &Facts<'_>, instance: &Ins
         })
     });
     let own = own.iter().filter(|(_, value)| secret_of(value).is_none());
-    let own = own.map(|(name, value)| (name.clone(), fill(value, facts)));
-    let told = [
+    let own = own.map(|(name, value)| (name.clone(), fill(value, context)));
+    let standard = [
         ("SERVICE", instance.service.clone()),
         ("INSTANCE", instance.to_string()),
         ("INSTANCE_INDEX", instance.index.to_string()),
     ];
-    let told = told.into_iter().map(|(name, value)| (name.to_owned(), value));
-    let variables = own.chain(told).map(|(name, value)| environment::Variable {
+    let standard = standard.into_iter().map(|(name, value)| (name.to_owned(), value));
+    let variables = own.chain(standard).map(|(name, value)| environment::Variable {
         name,
         value: Some(value),
         ..Default::default()
@@ -255,20 +254,21 @@ fn uris(artifacts: &[Artifact]) -> Vec<command_info::Uri> {
     uris.collect()
 }
 
-fn networks(spec: &ServiceSpec, facts: &Facts<'_>) -> Vec<NetworkInfo> {
-    spec::network::infos(spec.network.as_deref(), &spec.port_mappings, facts.ports)
+fn networks(spec: &ServiceSpec, context: &InstanceContext<'_>) -> Vec<NetworkInfo> {
+    spec::network::infos(spec.network.as_deref(), &spec.port_mappings, context.ports)
 }
 
-/// The network of an instance without sidecars, which have it in common with theirs, and what is mounted: what is shared with sidecars, directories of the host, and files, which travel as the values of secrets.
-fn container(spec: &ServiceSpec, facts: &Facts<'_>) -> Option<ContainerInfo> {
-    let lent = spec.volumes.iter().filter_map(|volume| match &volume.source {
+/// The main task's container. It mounts the volume shared with sidecars, host paths, and inline files, which are sent
+/// as secret values. It has the network only without sidecars, because otherwise the pod has it.
+fn container(spec: &ServiceSpec, context: &InstanceContext<'_>) -> Option<ContainerInfo> {
+    let host_volume = spec.volumes.iter().filter_map(|volume| match &volume.source {
         VolumeSource::Host(host) => Some((volume, host)),
-        // Those are among the resources.
+        // Persistent volumes are among the task's resources.
         VolumeSource::Persistent(_) => None,
     });
-    let lent = lent.map(|(lent, host)| Volume {
-        container_path: lent.path.clone(),
-        mode: match lent.mode {
+    let host_volume = host_volume.map(|(host_volume, host)| Volume {
+        container_path: host_volume.path.clone(),
+        mode: match host_volume.mode {
             Mode::Ro => volume::Mode::Ro.into(),
             Mode::Rw => volume::Mode::Rw.into(),
         },
@@ -290,7 +290,7 @@ fn container(spec: &ServiceSpec, facts: &Facts<'_>) -> Option<ContainerInfo> {
             secret: Some(Secret {
                 r#type: Some(secret::Type::Value.into()),
                 value: Some(secret::Value {
-                    data: fill(&file.content, facts).into_bytes(),
+                    data: fill(&file.content, context).into_bytes(),
                 }),
                 ..Default::default()
             }),
@@ -301,9 +301,9 @@ fn container(spec: &ServiceSpec, facts: &Facts<'_>) -> Option<ContainerInfo> {
     let shared = (!spec.sidecars.is_empty()).then(|| pod::shared(SHARED, SHARED));
     let container = mounting(
         spec.image.as_deref(),
-        shared.into_iter().chain(lent).chain(files).collect(),
+        shared.into_iter().chain(host_volume).chain(files).collect(),
     );
-    let networks = networks(spec, facts);
+    let networks = networks(spec, context);
     match networks.is_empty() || !spec.sidecars.is_empty() {
         true => container,
         false => Some(ContainerInfo {
@@ -318,7 +318,7 @@ fn mounting(image: Option<&str>, volumes: Vec<Volume>) -> Option<ContainerInfo> 
     let mesos = image.map(|name| container_info::MesosInfo {
         image: Some(Image {
             r#type: image::Type::Docker.into(),
-            // What a tag stands for is asked anew, until it is known for the version.
+            // A tag is resolved again at each launch until the version is pinned to a digest.
             cached: Some(name.contains('@')),
             docker: Some(image::Docker {
                 name: name.to_owned(),
@@ -349,38 +349,38 @@ fn labels(spec: &ServiceSpec, instance: &InstanceId, sidecar: Option<&str>) -> L
     Labels { labels }
 }
 
-fn health_check(check: &spec::HealthCheck, facts: &Facts<'_>) -> HealthCheck {
+fn health_check(check: &spec::HealthCheck, context: &InstanceContext<'_>) -> HealthCheck {
     HealthCheck {
         delay_seconds: Some(check.delay_seconds),
         interval_seconds: Some(check.interval_seconds),
         timeout_seconds: Some(check.timeout_seconds),
         grace_period_seconds: Some(check.grace_seconds),
         consecutive_failures: Some(check.failures),
-        ..health_probe(&check.probe, facts)
+        ..health_probe(&check.probe, context)
     }
 }
 
-fn readiness_check(check: &spec::ReadinessCheck, facts: &Facts<'_>) -> CheckInfo {
+fn readiness_check(check: &spec::ReadinessCheck, context: &InstanceContext<'_>) -> CheckInfo {
     CheckInfo {
         delay_seconds: Some(check.delay_seconds),
         interval_seconds: Some(check.interval_seconds),
         timeout_seconds: Some(check.timeout_seconds),
-        ..readiness_probe(&check.probe, facts)
+        ..readiness_probe(&check.probe, context)
     }
 }
 
-fn health_probe(probe: &Probe, facts: &Facts<'_>) -> HealthCheck {
+fn health_probe(probe: &Probe, context: &InstanceContext<'_>) -> HealthCheck {
     let r#type = |kind: health_check::Type| Some(kind.into());
     match probe {
         Probe::Command(line) => HealthCheck {
             r#type: r#type(health_check::Type::Command),
-            command: Some(check_command(line, facts)),
+            command: Some(check_command(line, context)),
             ..Default::default()
         },
         Probe::Http { port, path } => HealthCheck {
             r#type: r#type(health_check::Type::Http),
             http: Some(health_check::HttpCheckInfo {
-                port: number(facts, port),
+                port: number(context, port),
                 path: Some(path.clone()),
                 ..Default::default()
             }),
@@ -389,7 +389,7 @@ fn health_probe(probe: &Probe, facts: &Facts<'_>) -> HealthCheck {
         Probe::Tcp { port } => HealthCheck {
             r#type: r#type(health_check::Type::Tcp),
             tcp: Some(health_check::TcpCheckInfo {
-                port: number(facts, port),
+                port: number(context, port),
                 ..Default::default()
             }),
             ..Default::default()
@@ -397,7 +397,7 @@ fn health_probe(probe: &Probe, facts: &Facts<'_>) -> HealthCheck {
         Probe::Grpc { port, service } => HealthCheck {
             r#type: r#type(health_check::Type::Grpc),
             grpc: Some(health_check::GrpcCheckInfo {
-                port: number(facts, port),
+                port: number(context, port),
                 service: Some(service.clone()),
                 ..Default::default()
             }),
@@ -406,20 +406,20 @@ fn health_probe(probe: &Probe, facts: &Facts<'_>) -> HealthCheck {
     }
 }
 
-fn readiness_probe(probe: &Probe, facts: &Facts<'_>) -> CheckInfo {
+fn readiness_probe(probe: &Probe, context: &InstanceContext<'_>) -> CheckInfo {
     let r#type = |kind: check_info::Type| Some(kind.into());
     match probe {
         Probe::Command(line) => CheckInfo {
             r#type: r#type(check_info::Type::Command),
             command: Some(check_info::Command {
-                command: check_command(line, facts),
+                command: check_command(line, context),
             }),
             ..Default::default()
         },
         Probe::Http { port, path } => CheckInfo {
             r#type: r#type(check_info::Type::Http),
             http: Some(check_info::Http {
-                port: number(facts, port),
+                port: number(context, port),
                 path: Some(path.clone()),
             }),
             ..Default::default()
@@ -427,14 +427,14 @@ fn readiness_probe(probe: &Probe, facts: &Facts<'_>) -> CheckInfo {
         Probe::Tcp { port } => CheckInfo {
             r#type: r#type(check_info::Type::Tcp),
             tcp: Some(check_info::Tcp {
-                port: number(facts, port),
+                port: number(context, port),
             }),
             ..Default::default()
         },
         Probe::Grpc { port, service } => CheckInfo {
             r#type: r#type(check_info::Type::Grpc),
             grpc: Some(check_info::Grpc {
-                port: number(facts, port),
+                port: number(context, port),
                 service: Some(service.clone()),
             }),
             ..Default::default()
@@ -442,16 +442,16 @@ fn readiness_probe(probe: &Probe, facts: &Facts<'_>) -> CheckInfo {
     }
 }
 
-fn check_command(line: &str, facts: &Facts<'_>) -> CommandInfo {
+fn check_command(line: &str, context: &InstanceContext<'_>) -> CommandInfo {
     CommandInfo {
         shell: Some(true),
-        value: Some(fill(line, facts)),
+        value: Some(fill(line, context)),
         ..Default::default()
     }
 }
 
 /// A valid specification names only ports that it has.
-fn number(facts: &Facts<'_>, name: &str) -> u32 {
-    let port = facts.ports.iter().find(|port| port.name == name);
+fn number(context: &InstanceContext<'_>, name: &str) -> u32 {
+    let port = context.ports.iter().find(|port| port.name == name);
     port.map_or(0, |port| port.port.into())
 }

@@ -1,37 +1,37 @@
-//! What is brought into the sandbox of an instance before it starts.
+//! Artifacts: files that the agent fetches into an instance's sandbox before it starts.
 
 use proffer_proto::Rejection;
 use serde::Serialize;
 use serde_json::Value;
 
-use super::fields::Fields;
+use super::fields::FieldReader;
 use super::problems::Problems;
 use super::values::{at_most, sandbox_path, text};
 
-/// The most artifacts of one service.
+/// The maximum number of artifacts of one service.
 pub const ARTIFACTS_MAX: usize = 64;
 
-/// One file that is fetched.
+/// A file to fetch.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Artifact {
-    /// Where it is: `http://`, `https://`, `file:///`, or an absolute path on the agent's host.
+    /// The source: `http://`, `https://`, `file:///`, or an absolute path on the agent's host.
     pub uri: String,
-    /// `sha256:` and 64 hexadecimal digits: what has another content is not used.
+    /// `sha256:` and 64 hexadecimal digits. A file with another checksum is rejected.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub checksum: Option<String>,
-    /// Whether an archive is unpacked.
+    /// True to unpack an archive.
     pub extract: bool,
-    /// Whether it is made executable.
+    /// True to make the file executable.
     pub executable: bool,
-    /// Whether the agent keeps it for other instances.
+    /// True to let the agent cache it for other instances.
     pub cache: bool,
-    /// Its path in the sandbox; the last part of the URI where absent.
+    /// The path in the sandbox; by default the last segment of the URI.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub path: Option<String>,
 }
 
 impl Artifact {
-    /// A file with all else at its default.
+    /// Creates an artifact with default options.
     pub fn new(uri: impl Into<String>) -> Self {
         Self {
             uri: uri.into(),
@@ -44,9 +44,9 @@ impl Artifact {
     }
 
     pub(super) fn read(value: Value) -> Result<Self, Problems> {
-        let mut fields = Fields::of(value)?;
+        let mut fields = FieldReader::of(value)?;
         let artifact = Self {
-            uri: fields.required("uri", "a URI as text"),
+            uri: fields.required("uri", "a URI"),
             checksum: fields.optional("checksum", "`sha256:` and 64 hexadecimal digits"),
             extract: fields.optional("extract", "true or false").unwrap_or(true),
             executable: fields.optional("executable", "true or false").unwrap_or(false),
@@ -87,21 +87,21 @@ pub(super) fn validate(artifacts: &[Artifact]) -> Problems {
     problems
 }
 
-/// Names in a sandbox that agents need themselves.
+/// Sandbox file names that the agent reserves.
 const RESERVED: &[&str] = &["stdout", "stderr", ".tmp", ".fetched", "fetch.log"];
 
-/// Archives that no agent unpacks.
+/// Unsupported archive formats.
 const NOT_UNPACKED: &[&str] = &[".tar.bz2", ".tbz2", ".bz2"];
 
-/// Archives whose content decides what is in the sandbox.
+/// Archive formats, whose content determines the paths in the sandbox.
 const ARCHIVES: &[&str] = &[
     ".tar.gz", ".tgz", ".tar.xz", ".txz", ".tar.zst", ".tzst", ".tar", ".zip",
 ];
 
 /// Finds artifacts for which every start would fail.
 ///
-/// This is no part of [`validate`], so that services which were stored with such artifacts can be read.
-pub(super) fn never_fetched(artifacts: &[Artifact]) -> Problems {
+/// This is separate from [`validate`], so that such services can still be loaded from the store.
+pub(super) fn check_fetchable(artifacts: &[Artifact]) -> Problems {
     let mut problems = Problems::default();
     let mut places: Vec<(String, usize)> = Vec::new();
     for (index, artifact) in artifacts.iter().enumerate() {
@@ -111,8 +111,8 @@ pub(super) fn never_fetched(artifacts: &[Artifact]) -> Problems {
             Ok(None) => {}
             Ok(Some(place)) => match places.iter().find(|(taken, _)| *taken == place) {
                 Some((_, other)) => {
-                    let problem = format!("is put at {place:?} in the sandbox, as `artifacts[{other}]` is");
-                    note(Rejection::new("", problem, "a `path` of its own for every artifact"));
+                    let problem = format!("has the same sandbox path as `artifacts[{other}]`, {place:?}");
+                    note(Rejection::new("", problem, "a distinct `path` for each artifact"));
                 }
                 None => places.push((place, index)),
             },
@@ -122,7 +122,7 @@ pub(super) fn never_fetched(artifacts: &[Artifact]) -> Problems {
 }
 
 impl Artifact {
-    /// Its path in the sandbox; nothing where that is up to the content of an archive.
+    /// Its path in the sandbox; `None` for an archive that is unpacked.
     fn place(&self) -> Result<Option<String>, Rejection> {
         let local = self.uri.strip_prefix("file://").unwrap_or(&self.uri);
         let base = match self.uri.split_once("://").filter(|_| !local.starts_with('/')) {
@@ -145,16 +145,20 @@ impl Artifact {
         let ending = base.to_ascii_lowercase();
         let unpacked = self.extract && !self.executable;
         if let Some(ending) = NOT_UNPACKED.iter().find(|known| unpacked && ending.ends_with(**known)) {
-            let accepted = "tar, tar.gz, tar.xz, tar.zst, zip and gz, or `extract: false` with it";
+            let accepted = "tar, tar.gz, tar.xz, tar.zst, zip or gz, or any file with `extract: false`";
             let problem = format!("ends with {ending}, which cannot be unpacked");
             return Err(Rejection::new("uri", problem, accepted));
         }
         let place = self.path.clone().unwrap_or(base);
         if place.is_empty() {
-            return Err(Rejection::new("uri", "names no file", "`path` with it"));
+            return Err(Rejection::new(
+                "uri",
+                "has no file name",
+                "a URI that ends in a file name, or an explicit `path`",
+            ));
         }
         if RESERVED.contains(&place.as_str()) {
-            let problem = format!("is {place:?}, which the agent needs itself");
+            let problem = format!("is {place:?}, which is reserved by the agent");
             return Err(Rejection::new("path", problem, "another path in the sandbox"));
         }
         if unpacked && ARCHIVES.iter().any(|known| ending.ends_with(known)) {
@@ -169,7 +173,7 @@ impl Artifact {
     }
 }
 
-/// `%20` and the like; what is not well written stays as it is.
+/// Percent-decodes a string. Malformed escapes are kept.
 fn unescaped(text: &str) -> String {
     let mut bytes = Vec::with_capacity(text.len());
     let mut rest = text;

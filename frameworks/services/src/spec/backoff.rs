@@ -1,26 +1,26 @@
-//! How long the restart of an instance waits.
+//! The `backoff` field: restart delays.
 
 use proffer_proto::Rejection;
 use serde::Serialize;
 use serde_json::Value;
 
-use super::fields::Fields;
+use super::fields::FieldReader;
 use super::problems::Problems;
 use super::values::within;
 
-/// How long the restart of an instance waits.
+/// The restart backoff of a service.
 ///
-/// The wait is `initial_ms` after the first failure and grows by `factor` with every further one up to `max_ms`. An
-/// instance that ran for `reset_after_seconds` is restarted at once, and the count begins anew.
+/// The delay is `initial_ms` after the first failure, and is multiplied by `factor` for each further one, up to
+/// `max_ms`. An instance that ran for `reset_after_seconds` is restarted at once, and its failure count is reset.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize)]
 pub struct Backoff {
-    /// The first wait in milliseconds.
+    /// The first delay.
     pub initial_ms: u64,
-    /// The longest wait in milliseconds.
+    /// The maximum delay.
     pub max_ms: u64,
-    /// By how much the wait grows.
+    /// The multiplier for each further failure.
     pub factor: f64,
-    /// How long an instance has to run to count as stable, in seconds.
+    /// How long an instance must run to count as stable.
     pub reset_after_seconds: f64,
 }
 
@@ -37,7 +37,7 @@ impl Default for Backoff {
 
 impl Backoff {
     pub(super) fn read(value: Value) -> Result<Self, Problems> {
-        let mut fields = Fields::of(value)?;
+        let mut fields = FieldReader::of(value)?;
         let defaults = Backoff::default();
         let backoff = Backoff {
             initial_ms: fields
@@ -46,7 +46,9 @@ impl Backoff {
             max_ms: fields
                 .optional("max_ms", "whole milliseconds")
                 .unwrap_or(defaults.max_ms),
-            factor: fields.optional("factor", "a number from 1").unwrap_or(defaults.factor),
+            factor: fields
+                .optional("factor", "a number of at least 1")
+                .unwrap_or(defaults.factor),
             reset_after_seconds: fields
                 .optional("reset_after_seconds", "a number of seconds")
                 .unwrap_or(defaults.reset_after_seconds),

@@ -1,31 +1,31 @@
-//! How it is found out whether an instance is healthy, and whether it is ready for requests.
+//! Health and readiness checks.
 //!
-//! The agent makes both kinds. An instance whose health check fails too often is ended and replaced; one that is not
-//! ready runs on, and is not among the endpoints.
+//! The agent runs both kinds. An instance that fails its health check too often is killed and replaced. One that is not
+//! ready keeps running, but is removed from the endpoints.
 
 use proffer_proto::Rejection;
 use serde::Serialize;
 use serde_json::Value;
 
-use super::fields::Fields;
+use super::fields::FieldReader;
 use super::ports::{self, PortSpec};
 use super::problems::Problems;
 use super::values::{TEXT_BYTES_MAX, text, within};
 
-/// What is asked of an instance.
+/// The test that a check performs.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Probe {
-    /// A line for the shell within the instance's container, which is to exit with 0.
+    /// A shell command in the instance's container, which must exit with 0.
     Command(String),
-    /// A GET, which is to be answered with 200 to 399.
+    /// An HTTP GET, which must return 200 to 399.
     Http {
         /// The name of the port.
         port: String,
-        /// What is asked for.
+        /// The request path.
         path: String,
     },
-    /// A connection.
+    /// A TCP connect.
     Tcp {
         /// The name of the port.
         port: String,
@@ -34,45 +34,45 @@ pub enum Probe {
     Grpc {
         /// The name of the port.
         port: String,
-        /// Whose health; empty for that of the server.
+        /// The gRPC service; empty for the server as a whole.
         service: String,
     },
 }
 
-/// Ends an instance that does not do well.
+/// A check that restarts a failing instance.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 pub struct HealthCheck {
-    /// What is asked.
+    /// The test.
     #[serde(flatten)]
     pub probe: Probe,
-    /// How long after the start the first one is made, in seconds.
+    /// The delay before the first probe.
     pub delay_seconds: f64,
-    /// How long after an answer the next one is made, in seconds.
+    /// The delay between a result and the next probe.
     pub interval_seconds: f64,
-    /// How long an answer may take, in seconds.
+    /// The timeout of a probe.
     pub timeout_seconds: f64,
-    /// For how long after the start failures are passed over until the first success, in seconds.
+    /// The period after the start in which failures are ignored, until the first success.
     pub grace_seconds: f64,
-    /// So many failures in a row end the instance.
+    /// The number of consecutive failures that kills the instance.
     pub failures: u32,
 }
 
-/// Tells whether an instance takes requests.
+/// A check that decides whether an instance gets traffic.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 pub struct ReadinessCheck {
-    /// What is asked.
+    /// The test.
     #[serde(flatten)]
     pub probe: Probe,
-    /// How long after the start the first one is made, in seconds.
+    /// The delay before the first probe.
     pub delay_seconds: f64,
-    /// How long after an answer the next one is made, in seconds.
+    /// The delay between a result and the next probe.
     pub interval_seconds: f64,
-    /// How long an answer may take, in seconds.
+    /// The timeout of a probe.
     pub timeout_seconds: f64,
 }
 
 impl HealthCheck {
-    /// A check with all times at their defaults.
+    /// Creates a check with default timings.
     pub fn new(probe: Probe) -> Self {
         Self {
             probe,
@@ -85,7 +85,7 @@ impl HealthCheck {
     }
 
     pub(super) fn read(value: Value) -> Result<Self, Problems> {
-        let mut fields = Fields::of(value)?;
+        let mut fields = FieldReader::of(value)?;
         let defaults = Self::new(Probe::read(&mut fields));
         let check = Self {
             delay_seconds: seconds(&mut fields, "delay_seconds", defaults.delay_seconds),
@@ -93,7 +93,7 @@ impl HealthCheck {
             timeout_seconds: seconds(&mut fields, "timeout_seconds", defaults.timeout_seconds),
             grace_seconds: seconds(&mut fields, "grace_seconds", defaults.grace_seconds),
             failures: fields
-                .optional("failures", "a whole number from 1")
+                .optional("failures", "a positive integer")
                 .unwrap_or(defaults.failures),
             ..defaults
         };
@@ -110,7 +110,7 @@ impl HealthCheck {
 }
 
 impl ReadinessCheck {
-    /// A check with all times at their defaults.
+    /// Creates a check with default timings.
     pub fn new(probe: Probe) -> Self {
         Self {
             probe,
@@ -121,7 +121,7 @@ impl ReadinessCheck {
     }
 
     pub(super) fn read(value: Value) -> Result<Self, Problems> {
-        let mut fields = Fields::of(value)?;
+        let mut fields = FieldReader::of(value)?;
         let defaults = Self::new(Probe::read(&mut fields));
         let check = Self {
             delay_seconds: seconds(&mut fields, "delay_seconds", defaults.delay_seconds),
@@ -140,12 +140,12 @@ impl ReadinessCheck {
 }
 
 impl Probe {
-    /// An empty command where nothing is asked, which is noted.
-    fn read(fields: &mut Fields) -> Self {
+    /// Without a probe, records the problem and returns an empty command.
+    fn read(fields: &mut FieldReader) -> Self {
         let missing = !["command", "http", "tcp", "grpc"].iter().any(|name| fields.has(name));
-        let command = fields.optional("command", "a line for the shell").map(Self::Command);
+        let command = fields.optional("command", "a shell command").map(Self::Command);
         let http = fields.nested("http", |value| {
-            let mut fields = Fields::of(value)?;
+            let mut fields = FieldReader::of(value)?;
             let probe = Self::Http {
                 port: fields.required("port", "the name of a port"),
                 path: fields
@@ -155,12 +155,12 @@ impl Probe {
             fields.end(probe)
         });
         let tcp = fields.nested("tcp", |value| {
-            let mut fields = Fields::of(value)?;
+            let mut fields = FieldReader::of(value)?;
             let port = fields.required("port", "the name of a port");
             fields.end(Self::Tcp { port })
         });
         let grpc = fields.nested("grpc", |value| {
-            let mut fields = Fields::of(value)?;
+            let mut fields = FieldReader::of(value)?;
             let probe = Self::Grpc {
                 port: fields.required("port", "the name of a port"),
                 service: fields.optional("service", "the name of a service").unwrap_or_default(),
@@ -171,15 +171,15 @@ impl Probe {
         let (probe, another) = (probes.next(), probes.next());
         let accepted = "one of `command`, `http`, `tcp`, `grpc`";
         if missing {
-            fields.reject(Rejection::new("", "asks nothing", accepted));
+            fields.reject(Rejection::new("", "has no probe", accepted));
         }
         if another.is_some() {
-            fields.reject(Rejection::new("", "asks several things", accepted));
+            fields.reject(Rejection::new("", "has more than one probe", accepted));
         }
         probe.unwrap_or_else(|| Self::Command(String::new()))
     }
 
-    /// The name of the port that is asked, where it is one.
+    /// The name of the probed port, if any.
     pub fn port(&self) -> Option<&str> {
         match self {
             Self::Command(_) => None,
@@ -209,7 +209,7 @@ impl Probe {
     }
 }
 
-fn seconds(fields: &mut Fields, name: &'static str, default: f64) -> f64 {
+fn seconds(fields: &mut FieldReader, name: &'static str, default: f64) -> f64 {
     fields.optional(name, "a number of seconds").unwrap_or(default)
 }
 

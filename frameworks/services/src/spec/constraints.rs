@@ -1,7 +1,6 @@
-//! Where instances may run: rules that are never broken.
+//! Hard placement constraints.
 //!
-//! They are written as the established schedulers write them: `[hostname, UNIQUE]`, `[rack, GROUP_BY, 3]`,
-//! `[rack, LIKE, 'r[12]']`.
+//! The syntax is Marathon's: `[hostname, UNIQUE]`, `[rack, GROUP_BY, 3]`, `[rack, LIKE, 'r[12]']`.
 
 use std::fmt;
 
@@ -14,40 +13,40 @@ use super::fields::shown;
 use super::problems::Problems;
 use super::values::{at_most, text};
 
-/// The most constraints of one service.
+/// The maximum number of constraints of one service.
 pub const CONSTRAINTS_MAX: usize = 32;
 
-/// What an agent must be like, or how instances must lie on agents.
+/// A condition on an agent attribute.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Constraint {
     /// An attribute of the agents, or `hostname`, `@agent`, `@region`, `@zone`.
     pub attribute: String,
-    /// What must hold of it.
+    /// The condition.
     pub operator: Operator,
 }
 
-/// What must hold of an attribute.
+/// A constraint operator.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Operator {
-    /// No two instances where it has the same value.
+    /// At most one instance for each value.
     Unique,
-    /// All instances where it has this value; without one, where it has one and the same.
+    /// All instances have this value or, without one, the same value.
     Cluster(Option<String>),
-    /// As many instances for each value as for any other, or one more; of at least so many values.
+    /// Instance counts differ by at most one between values, over at least this many values.
     GroupBy(Option<u32>),
-    /// Only where the whole of it matches this regular expression.
+    /// The whole value matches this regular expression.
     Like(String),
-    /// Only where it is absent, or does not match.
+    /// The attribute is absent or does not match.
     Unlike(String),
-    /// At most so many instances where it has the same value.
+    /// At most this many instances for each value.
     MaxPer(u32),
 }
 
-const ACCEPTED: &str = "a list such as [hostname, UNIQUE]: an attribute; UNIQUE, CLUSTER, GROUP_BY, LIKE, UNLIKE or \
-                        MAX_PER; and what the operator takes";
+const ACCEPTED: &str = "a list such as [hostname, UNIQUE]: an attribute; UNIQUE, CLUSTER, GROUP_BY, LIKE, UNLIKE or MAX_PER; and the \
+ operator's argument";
 
 impl Constraint {
-    /// A constraint on an attribute.
+    /// Creates a constraint.
     pub fn new(attribute: impl Into<String>, operator: Operator) -> Self {
         let attribute = attribute.into();
         Self { attribute, operator }
@@ -78,7 +77,7 @@ impl Constraint {
         match &self.operator {
             Operator::Like(pattern) | Operator::Unlike(pattern) => regex("[2]", pattern).map(drop),
             Operator::GroupBy(Some(0)) | Operator::MaxPer(0) => {
-                Err(Rejection::new("[2]", "is 0", "a whole number from 1"))
+                Err(Rejection::new("[2]", "is 0", "a positive integer"))
             }
             Operator::Cluster(Some(value)) => text("[2]", value, 1, 1024),
             _ => Ok(()),
@@ -90,7 +89,7 @@ impl Operator {
     fn read(name: &str, argument: Option<&str>) -> Result<Self, Rejection> {
         let count = |text: &str| {
             let count = text.parse::<u32>();
-            count.map_err(|_| Rejection::new("[2]", format!("is {text:?}"), "a whole number from 1"))
+            count.map_err(|_| Rejection::new("[2]", format!("is {text:?}"), "a positive integer"))
         };
         let needed = |what: &str| argument.ok_or_else(|| Rejection::new("[2]", "is missing", what));
         match name.to_ascii_uppercase().as_str() {
@@ -100,7 +99,7 @@ impl Operator {
             "GROUP_BY" => Ok(Self::GroupBy(argument.map(count).transpose()?)),
             "LIKE" => Ok(Self::Like(needed("a regular expression")?.to_owned())),
             "UNLIKE" => Ok(Self::Unlike(needed("a regular expression")?.to_owned())),
-            "MAX_PER" => Ok(Self::MaxPer(count(needed("a whole number from 1")?)?)),
+            "MAX_PER" => Ok(Self::MaxPer(count(needed("a positive integer")?)?)),
             _ => {
                 let accepted = "UNIQUE, CLUSTER, GROUP_BY, LIKE, UNLIKE or MAX_PER";
                 Err(Rejection::new("[1]", format!("is {name:?}"), accepted))
@@ -108,7 +107,7 @@ impl Operator {
         }
     }
 
-    /// Its name and what comes after it.
+    /// The operator's name and argument.
     pub fn words(&self) -> (&'static str, Option<String>) {
         match self {
             Self::Unique => ("UNIQUE", None),
@@ -163,7 +162,7 @@ pub(super) fn attribute(field: &str, name: &str) -> Result<(), Rejection> {
     Ok(())
 }
 
-/// The regular expression that the whole of a value has to match.
+/// Compiles a regular expression that must match a whole value.
 pub(crate) fn regex(field: &str, pattern: &str) -> Result<Regex, Rejection> {
     text(field, pattern, 1, 1024)?;
     let compiled = Regex::new(&format!("^(?:{pattern})$"));

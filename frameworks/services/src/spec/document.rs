@@ -1,4 +1,4 @@
-//! Reads a text: by a reader of JSON where it begins as JSON does, by one of YAML else.
+//! Parsing of a document: as JSON if it starts like JSON, and otherwise as YAML.
 
 use proffer_proto::{Rejection, expansion};
 use proffer_sdk::yaml::{self, YamlError};
@@ -8,17 +8,17 @@ use serde_json::Value;
 
 const ACCEPTED: &str = "one service in YAML or JSON";
 
-/// What a text holds.
+/// A parsed document.
 #[derive(Clone, Debug)]
 pub(super) struct Document<'a> {
     pub(super) value: Value,
-    /// The text, where it is YAML.
+    /// The source text, if it is YAML.
     yaml: Option<&'a str>,
 }
 
 impl<'a> Document<'a> {
     pub(super) fn parse(text: &'a str) -> Result<Self, Rejection> {
-        // As some editors begin every file.
+        // Some editors write a byte order mark.
         let text = text.strip_prefix('\u{feff}').unwrap_or(text);
         let inside = text.trim_start().strip_prefix(['{', '[']);
         let refused = |problem: String| Rejection::new("", problem, ACCEPTED);
@@ -27,7 +27,7 @@ impl<'a> Document<'a> {
         }
         let json = match inside.map(|_| serde_json::from_str(text)) {
             Some(Ok(value)) => return Ok(Self { value, yaml: None }),
-            // To YAML it would be a part of the next name.
+            // YAML would read the comment as part of the next key.
             Some(Err(error)) if is_comment(text, &error) => {
                 return Err(refused(format!("is not JSON, which has no comments ({error})")));
             }
@@ -44,19 +44,19 @@ impl<'a> Document<'a> {
             Err(YamlError::Limit(rejection)) => return Err(rejection),
             Err(error) => error,
         };
-        // YAML has braces and brackets, too, but names without quotes.
+        // YAML has braces and brackets too, but usually with unquoted keys.
         let is_json = inside.is_some_and(|inside| inside.trim_start().starts_with(['"', '{', '[']));
         Err(refused(match json.filter(|_| is_json) {
             Some(error) => format!("is not JSON ({error})"),
             None if text.trim_start().starts_with('/') => {
-                "begins with a comment that neither JSON nor YAML has".to_owned()
+                "starts with a `//` or `/*` comment, which neither JSON nor YAML supports".to_owned()
             }
             None => format!("is not YAML ({error})"),
         }))
     }
 
-    /// The same with texts in the place of the numbers and truths that are the values of `env` and `labels`, each as it is
-    /// written: `1.10`, not 1.1. JSON does not tell how a number was written.
+    /// Converts numbers and booleans in `env` and `labels` to their source text, such as `1.10` rather than 1.1. This
+    /// works only for YAML.
     pub(super) fn with_texts_as_written(mut self) -> Value {
         if let Some(text) = self.yaml {
             let mut value = self.value.clone();
@@ -72,7 +72,7 @@ impl<'a> Document<'a> {
     }
 }
 
-/// Whether JSON ends where a comment of other languages begins.
+/// Returns true if the JSON error is at the start of a `//` or `/*` comment.
 fn is_comment(text: &str, error: &serde_json::Error) -> bool {
     let line = text.lines().nth(error.line().saturating_sub(1)).unwrap_or_default();
     let at = error.column().saturating_sub(1);
@@ -80,10 +80,10 @@ fn is_comment(text: &str, error: &serde_json::Error) -> bool {
     rest.starts_with(b"//") || rest.starts_with(b"/*")
 }
 
-/// Goes through a text beside the value that was read from it.
+/// Walks the source text in parallel with its parsed value.
 struct AsWritten<'v> {
     value: &'v mut Value,
-    /// Whether this is to be a text.
+    /// True inside `env` or `labels`.
     is_text: bool,
 }
 
@@ -107,14 +107,14 @@ impl<'de> Visitor<'de> for AsWritten<'_> {
     type Value = ();
 
     fn expecting(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        formatter.write_str("what was there before")
+        formatter.write_str("the same structure as in the first pass")
     }
 
     fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<(), A::Error> {
         while let Some(name) = map.next_key::<String>()? {
             let is_text = self.is_text || name == "env" || name == "labels";
             let value = self.value.get_mut(&name);
-            let value = value.ok_or_else(|| de::Error::custom("another name"))?;
+            let value = value.ok_or_else(|| de::Error::custom("a key that the first pass did not see"))?;
             map.next_value_seed(AsWritten { value, is_text })?;
         }
         Ok(())

@@ -1,4 +1,4 @@
-//! The environment of an instance.
+//! Validation of the `env` field, and secret references.
 
 use std::collections::BTreeMap;
 
@@ -13,8 +13,8 @@ pub(super) fn validate(env: &BTreeMap<String, String>, ports: &[PortSpec]) -> Pr
     for (name, value) in env {
         let field = format!("env.{name}");
         if name.is_empty() || name.contains(['=', '\0']) {
-            let accepted = "a name without = and zero bytes";
-            problems.note(Rejection::new(field, "has no valid name", accepted));
+            let accepted = "a non-empty name without `=` or NUL";
+            problems.note(Rejection::new(field, "has an invalid name", accepted));
         } else if is_reserved(name, ports) {
             let accepted =
                 "a name other than SERVICE, INSTANCE, INSTANCE_INDEX, HOST, PORT, PORTS, PORT0... and PORT_...";
@@ -22,7 +22,11 @@ pub(super) fn validate(env: &BTreeMap<String, String>, ports: &[PortSpec]) -> Pr
         } else if let Some(secret) = secret_of(value) {
             if secrets::role_of(secret).is_none() {
                 let accepted = "{{secret.ROLE/NAME}}, as `proffer secret ls` lists them";
-                problems.note(Rejection::new(field, format!("names the secret `{secret}`"), accepted));
+                problems.note(Rejection::new(
+                    field,
+                    format!("refers to the malformed secret name `{secret}`"),
+                    accepted,
+                ));
             }
         } else {
             problems.note(text(&field, value, 0, TEXT_BYTES_MAX));
@@ -31,15 +35,15 @@ pub(super) fn validate(env: &BTreeMap<String, String>, ports: &[PortSpec]) -> Pr
     problems
 }
 
-/// The secret that a variable holds: `{{secret.ROLE/NAME}}`, and nothing beside it.
+/// The secret name, if the value is exactly `{{secret.ROLE/NAME}}`.
 pub(crate) fn secret_of(value: &str) -> Option<&str> {
     let inside = value.trim().strip_prefix("{{")?.strip_suffix("}}")?;
     inside.trim().strip_prefix("secret.")
 }
 
-/// Whether an instance with these ports has this from Proffer.
+/// Returns true if Proffer sets this variable for an instance with these ports.
 ///
-/// `PORT_` and a number is free unless a port has that name.
+/// `PORT_` followed by a number is free unless a port has that name.
 pub(super) fn is_reserved(name: &str, ports: &[PortSpec]) -> bool {
     let is_number = |text: &str| text.bytes().all(|byte| byte.is_ascii_digit());
     match name.strip_prefix("PORT") {

@@ -1,18 +1,19 @@
-//! Limits on what the templates of a specification expand to.
+//! Limits on the expansion of placeholders.
 
 use proffer_proto::Rejection;
 
 use super::ServiceSpec;
 use crate::template;
 
-/// The most placeholders in one service.
+/// The maximum number of placeholders in one service.
 const PLACEHOLDERS_MAX: usize = 10_000;
 
-/// The most addresses that `{{peers.NAME}}` may put into one instance.
+/// The maximum number of addresses that `{{peers.NAME}}` may expand to in one instance.
 const PEERS_MAX: usize = 100_000;
 
 impl ServiceSpec {
-    /// Checks the limits. This is no part of [`validate`](Self::validate), so that stored services above them can be read.
+    /// Checks the limits. This is separate from [`validate`](Self::validate), so that stored services above them can
+    /// still be loaded.
     pub(crate) fn check_expansion(&self) -> Result<(), Rejection> {
         let (mut placeholders, mut peers) = (0, 0);
         for (field, text) in self.templates() {

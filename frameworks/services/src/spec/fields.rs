@@ -1,20 +1,20 @@
-//! Takes the fields out of a parsed object one by one, and rejects what is left.
+//! A field-by-field object parser that rejects unknown fields.
 //!
-//! What is wrong with a field is kept until the end, so that all of it is told at once.
+//! Problems are collected until the end, so that all are reported at once.
 
 use serde::de::DeserializeOwned;
 
 use super::problems::Problems;
 use super::{Map, Rejection, Value};
 
-/// The fields of one object that were not taken yet, the names of all that were asked for, and what was wrong so far.
-pub(super) struct Fields {
+/// The unread fields of an object, the names requested so far, and the problems found.
+pub(super) struct FieldReader {
     left: Map<String, Value>,
     known: Vec<&'static str>,
     problems: Problems,
 }
 
-impl Fields {
+impl FieldReader {
     pub(super) fn of(value: Value) -> Result<Self, Rejection> {
         match value {
             Value::Object(left) => Ok(Self {
@@ -30,17 +30,17 @@ impl Fields {
         self.left.contains_key(name)
     }
 
-    /// Whether something was wrong with this very field.
-    pub(super) fn is_wrong(&self, name: &str) -> bool {
+    /// Returns true if this exact field has a problem.
+    pub(super) fn has_problem(&self, name: &str) -> bool {
         self.problems.0.iter().any(|problem| problem.field == name)
     }
 
-    /// Takes note of something that is wrong.
+    /// Records problems.
     pub(super) fn reject(&mut self, problems: impl Into<Problems>) {
         self.problems.0.extend(problems.into().0);
     }
 
-    /// Takes a field out that is never right.
+    /// Removes an unsupported field and records its rejection.
     pub(super) fn refuse(&mut self, name: &str, rejection: Rejection) {
         self.left.remove(name);
         self.reject(rejection);
@@ -60,7 +60,7 @@ impl Fields {
         parsed
     }
 
-    /// The same for formats in which null is no value.
+    /// Like [`Self::optional`], but treats null as absent.
     pub(super) fn nullable<T: DeserializeOwned>(&mut self, name: &'static str, accepted: &str) -> Option<T> {
         if self.left.get(name).is_some_and(Value::is_null) {
             self.take(name);
@@ -68,7 +68,7 @@ impl Fields {
         self.optional(name, accepted)
     }
 
-    /// The same for whole numbers that may be written with a point.
+    /// Like [`Self::nullable`], for integers that may be written as `2.0`.
     pub(super) fn whole<T: TryFrom<u64>>(&mut self, name: &'static str, accepted: &str) -> Option<T> {
         let value: Value = self.nullable(name, accepted)?;
         let parsed = whole_number(&value);
@@ -78,17 +78,17 @@ impl Fields {
         parsed
     }
 
-    /// A list whose elements are read later.
+    /// Takes a list without parsing its elements.
     pub(super) fn values(&mut self, name: &'static str) -> Vec<Value> {
         self.nullable(name, "a list").unwrap_or_default()
     }
 
-    /// A field that is not taken yet.
+    /// Looks at a field without taking it.
     pub(super) fn peek(&self, name: &str) -> Option<&Value> {
         self.left.get(name)
     }
 
-    /// A field that has to be there; its default where it is not, or not right.
+    /// Takes a required field. If it is missing or invalid, records that and returns the default.
     pub(super) fn required<T: DeserializeOwned + Default>(&mut self, name: &'static str, accepted: &str) -> T {
         if !self.has(name) {
             self.reject(Rejection::new(name, "is missing", accepted));
@@ -111,7 +111,7 @@ impl Fields {
         }
     }
 
-    /// Those elements of a list that are right.
+    /// Takes a list, and returns its valid elements.
     pub(super) fn list<T, E: Into<Problems>>(
         &mut self,
         name: &'static str,
@@ -135,16 +135,16 @@ impl Fields {
         elements
     }
 
-    /// What nobody asked for, and what was wrong.
+    /// Returns the unread fields and the problems.
     pub(super) fn rest(self) -> (Map<String, Value>, Problems) {
         (self.left, self.problems)
     }
 
-    /// What was read, where nothing was wrong; fields that nobody asked for are.
+    /// Returns `read` if there are no problems and no unread fields.
     pub(super) fn end<T>(mut self, read: T) -> Result<T, Problems> {
         for name in std::mem::take(&mut self.left).into_iter().map(|(name, _)| name) {
             let accepted = format!("the fields {}", self.known.join(", "));
-            self.reject(Rejection::new(name, "is not a field", accepted));
+            self.reject(Rejection::new(name, "is an unknown field", accepted));
         }
         if self.problems.0.is_empty() {
             Ok(read)
@@ -170,14 +170,14 @@ fn kind(value: &Value) -> &'static str {
     }
 }
 
-/// A whole number from 0, which may be written with a point: `2.0`.
+/// Parses a non-negative integer, which may be written as `2.0`.
 pub(super) fn whole_number<T: TryFrom<u64>>(value: &Value) -> Option<T> {
     let whole = |number: &f64| number.fract() == 0.0 && (0.0..=u32::MAX.into()).contains(number);
     let pointed = || value.as_f64().filter(whole).map(|number| number as u64);
     T::try_from(value.as_u64().or_else(pointed)?).ok()
 }
 
-/// The value where it is short, or else of what kind it is.
+/// Describes a value for an error message: the value itself if short, else its type.
 pub(super) fn shown(value: &Value) -> String {
     let text = value.to_string();
     if text.len() <= 40 { text } else { kind(value).to_owned() }

@@ -1,14 +1,14 @@
-//! The image that an instance runs from.
+//! Validation of the `image` field.
 
 use proffer_proto::Rejection;
 
 use super::problems::Problems;
 use super::{Run, ServiceSpec, values};
 
-/// The longest name, with a tag and a digest.
+/// The size limit of an image reference, including tag and digest.
 const NAME_BYTES_MAX: usize = 512;
 
-/// What is wrong with the name of an image, as far as that can be seen without a registry.
+/// Validates the syntax of an image reference.
 pub(super) fn validate(image: Option<&String>) -> Problems {
     let Some(image) = image else {
         return Problems::default();
@@ -22,7 +22,7 @@ pub(super) fn validate(image: Option<&String>) -> Problems {
     problems
 }
 
-/// As the schema has it. Tags, digests and hosts may have any letters.
+/// Follows the JSON schema. Tags, digests and hosts may contain upper-case letters.
 fn is_name(image: &str) -> bool {
     let is_part =
         |part: &str| !part.is_empty() && !part.contains(|letter: char| letter == '@' || letter.is_whitespace());
@@ -45,10 +45,10 @@ impl ServiceSpec {
     pub(super) fn validate_image(&self) -> Problems {
         let mut problems = validate(self.image.as_ref());
         if !self.init.is_empty() && matches!(self.run, Run::Arguments(_)) {
-            let accepted = "`command` or `argv` beside `init`, which has to know what comes after it";
+            let accepted = "`init` together with an explicit `command` or `argv`";
             problems.note(Rejection::new(
                 "init",
-                "is set, and the command is that of the image",
+                "cannot be combined with the image's default command",
                 accepted,
             ));
         }

@@ -4,7 +4,7 @@ use proffer_proto::Rejection;
 use serde::Serialize;
 use serde_json::Value;
 
-use super::fields::Fields;
+use super::fields::FieldReader;
 use super::problems::Problems;
 use super::values::{at_most, label};
 use super::{Run, ServiceSpec};
@@ -24,7 +24,7 @@ pub struct InitStep {
 
 impl InitStep {
     pub(super) fn read(value: Value) -> Result<Self, Problems> {
-        let mut fields = Fields::of(value)?;
+        let mut fields = FieldReader::of(value)?;
         let step = Self {
             name: fields.required("name", "a name as text"),
             run: Run::read(&mut fields, None),

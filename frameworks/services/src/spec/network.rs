@@ -8,7 +8,7 @@ use proffer_proto::v1::network_info;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use super::fields::Fields;
+use super::fields::FieldReader;
 use super::ports::{PortSpec, named};
 use super::problems::Problems;
 use super::values::{at_most, text};
@@ -54,7 +54,7 @@ impl Protocol {
 
 impl PortMapping {
     pub(super) fn read(value: Value) -> Result<Self, Problems> {
-        let mut fields = Fields::of(value)?;
+        let mut fields = FieldReader::of(value)?;
         let mapping = PortMapping {
             port: fields.required("port", "the name of a port"),
             container_port: fields.required("container_port", "a port from 1 to 65535"),

@@ -4,7 +4,7 @@ use proffer_proto::Rejection;
 use serde::Serialize;
 use serde_json::Value;
 
-use super::fields::{Fields, shown};
+use super::fields::{FieldReader, shown};
 use super::problems::Problems;
 use super::values::within;
 
@@ -37,7 +37,7 @@ impl Partition {
         match value {
             Value::String(text) if text == "keep" => Ok(Self::Keep),
             Value::Object(_) => {
-                let mut fields = Fields::of(value)?;
+                let mut fields = FieldReader::of(value)?;
                 let replace_after_seconds = fields.required("replace_after_seconds", "a number of seconds");
                 fields.end(Self::Replace { replace_after_seconds })
             }

@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use super::ServiceSpec;
-use super::fields::Fields;
+use super::fields::FieldReader;
 use super::problems::Problems;
 use super::values::within;
 
@@ -33,7 +33,7 @@ pub enum ScaleDown {
 
 impl Persistence {
     pub(super) fn read(value: Value) -> Result<Self, Problems> {
-        let mut fields = Fields::of(value)?;
+        let mut fields = FieldReader::of(value)?;
         let persistence = Self {
             scale_down: fields.optional("scale_down", "keep or delete").unwrap_or_default(),
             replace_after_seconds: fields.optional("replace_after_seconds", "a number of seconds"),

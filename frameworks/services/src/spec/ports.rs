@@ -6,7 +6,7 @@ use proffer_proto::Rejection;
 use serde::Serialize;
 use serde_json::Value;
 
-use super::fields::Fields;
+use super::fields::FieldReader;
 use super::problems::Problems;
 use super::values::{at_most, label};
 
@@ -30,7 +30,7 @@ impl PortSpec {
     }
 
     pub(super) fn read(value: Value) -> Result<Self, Problems> {
-        let mut fields = Fields::of(value)?;
+        let mut fields = FieldReader::of(value)?;
         let port = PortSpec {
             name: fields.required("name", "a name as text"),
             port: fields

@@ -5,7 +5,7 @@ use serde::Serialize;
 use serde_json::Value;
 
 use super::constraints::{attribute, regex};
-use super::fields::Fields;
+use super::fields::FieldReader;
 use super::problems::Problems;
 use super::values::{at_most, label};
 
@@ -53,7 +53,7 @@ const WEIGHT: u32 = 50;
 
 impl Spread {
     pub(super) fn read(value: Value) -> Result<Self, Problems> {
-        let mut fields = Fields::of(value)?;
+        let mut fields = FieldReader::of(value)?;
         let spread = Self {
             attribute: fields.required("attribute", "the name of an attribute"),
             weight: fields
@@ -74,7 +74,7 @@ impl Spread {
 
 impl Affinity {
     pub(super) fn read(value: Value) -> Result<Self, Problems> {
-        let mut fields = Fields::of(value)?;
+        let mut fields = FieldReader::of(value)?;
         let service = fields.optional("service", "the id of a service");
         let name = fields.optional("attribute", "the name of an attribute");
         let like = fields.optional("like", "a regular expression");

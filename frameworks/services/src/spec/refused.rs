@@ -2,7 +2,7 @@
 
 use proffer_proto::Rejection;
 
-use super::fields::Fields;
+use super::fields::FieldReader;
 
 /// The fields that are known and not there yet, and what there is instead.
 pub(super) const NOT_THERE_YET: &[(&str, &str)] = &[(
@@ -11,7 +11,7 @@ pub(super) const NOT_THERE_YET: &[(&str, &str)] = &[(
 )];
 
 /// Takes these fields out, which are noted as wrong; tells whether there was any.
-pub(super) fn take(fields: &mut Fields) -> bool {
+pub(super) fn take(fields: &mut FieldReader) -> bool {
     let mut any = false;
     for (name, instead) in NOT_THERE_YET {
         if fields.has(name) {

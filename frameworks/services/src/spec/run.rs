@@ -3,7 +3,7 @@
 use proffer_proto::Rejection;
 use serde::Serialize;
 
-use super::fields::Fields;
+use super::fields::FieldReader;
 use super::problems::Problems;
 use super::values::{TEXT_BYTES_MAX, text};
 
@@ -21,7 +21,7 @@ pub enum Run {
 
 impl Run {
     /// An empty command where there is none, which is noted. An image has one of its own.
-    pub(super) fn read(fields: &mut Fields, image: Option<&String>) -> Self {
+    pub(super) fn read(fields: &mut FieldReader, image: Option<&String>) -> Self {
         let missing = !fields.has("command") && !fields.has("argv");
         let command = fields.optional("command", "a line for the shell");
         let argv = fields.optional("argv", "a list of a program and its arguments");

@@ -6,7 +6,7 @@ use proffer_proto::Rejection;
 use serde::Serialize;
 use serde_json::Value;
 
-use super::fields::Fields;
+use super::fields::FieldReader;
 use super::problems::Problems;
 use super::values::{at_most, label, within};
 use super::{Artifact, HealthCheck, MOUNTS_MAX, PortSpec, Run, ServiceSpec, artifacts, env, image};
@@ -61,7 +61,7 @@ pub struct Total {
 
 impl Sidecar {
     pub(super) fn read(value: Value) -> Result<Self, Problems> {
-        let mut fields = Fields::of(value)?;
+        let mut fields = FieldReader::of(value)?;
         let defaults = ServiceSpec::command(String::new(), String::new());
         let image = fields.optional("image", "the name of an image");
         let sidecar = Self {

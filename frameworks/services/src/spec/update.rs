@@ -4,7 +4,7 @@ use proffer_proto::Rejection;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use super::fields::Fields;
+use super::fields::FieldReader;
 use super::problems::Problems;
 use super::values::within;
 use super::{INSTANCES_MAX, Mode, Operator, ServiceSpec};
@@ -100,7 +100,7 @@ impl Default for UpdatePolicy {
 
 impl UpdatePolicy {
     pub(super) fn read(value: Value) -> Result<Self, Problems> {
-        let mut fields = Fields::of(value)?;
+        let mut fields = FieldReader::of(value)?;
         let defaults = Self::default();
         let policy = Self {
             minimum_healthy: fields.optional("minimum_healthy", "a share from 0 to 1"),
@@ -158,7 +158,7 @@ impl UpdatePolicy {
 
 impl CanaryPolicy {
     fn read(value: Value) -> Result<Self, Problems> {
-        let mut fields = Fields::of(value)?;
+        let mut fields = FieldReader::of(value)?;
         let accepted = "either `share`, from 0 to 1, or `count`";
         let missing = !fields.has("share") && !fields.has("count");
         let share = fields.optional("share", "a share from 0 to 1");

@@ -4,7 +4,7 @@ use proffer_proto::Rejection;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use super::fields::Fields;
+use super::fields::FieldReader;
 use super::problems::Problems;
 use super::values::{at_most, file_path, sandbox_path, text, within};
 
@@ -64,7 +64,7 @@ pub struct FileSpec {
 
 impl VolumeSpec {
     pub(super) fn read(value: Value) -> Result<Self, Problems> {
-        let mut fields = Fields::of(value)?;
+        let mut fields = FieldReader::of(value)?;
         let has_image = fields.has("image");
         if has_image {
             let accepted = "`host` or `persistent`; `image` beside `volumes` is for the whole instance";
@@ -73,7 +73,7 @@ impl VolumeSpec {
         let missing = !fields.has("host") && !fields.has("persistent") && !has_image;
         let host = fields.optional("host", "an absolute path on the agent's host");
         let persistent = fields.nested("persistent", |value| {
-            let mut fields = Fields::of(value)?;
+            let mut fields = FieldReader::of(value)?;
             let size = fields.required("size", "a number of MiB");
             fields.end(PersistentVolume { size })
         });
@@ -130,7 +130,7 @@ impl VolumeSpec {
 
 impl FileSpec {
     pub(super) fn read(value: Value) -> Result<Self, Problems> {
-        let mut fields = Fields::of(value)?;
+        let mut fields = FieldReader::of(value)?;
         let file = Self {
             path: fields.required("path", "a path in the sandbox, or an absolute path in the image"),
             content: fields.required("content", "text"),

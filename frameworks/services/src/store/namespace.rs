@@ -11,7 +11,7 @@ use crate::plan::Launch;
 use crate::plan::volume_sets::VolumeSet;
 use crate::versions::Versions;
 
-use super::Known;
+use super::LiveState;
 use super::replicated::Written;
 
 /// A namespace of the masters' state. Clones share what this process remembers of it.
@@ -71,7 +71,7 @@ pub(super) struct Remembered {
 }
 
 impl Remembered {
-    pub(super) fn new(written: Written, known: Known<'_>) -> Self {
+    pub(super) fn new(written: Written, known: LiveState<'_>) -> Self {
         Self {
             written,
             services: known.services.clone(),
@@ -80,8 +80,8 @@ impl Remembered {
         }
     }
 
-    pub(super) fn known(&self) -> Known<'_> {
-        Known {
+    pub(super) fn known(&self) -> LiveState<'_> {
+        LiveState {
             services: &self.services,
             volume_sets: self.volume_sets.iter().collect(),
             launches: self.launches.iter().collect(),

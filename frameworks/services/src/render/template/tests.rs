@@ -134,7 +134,7 @@ fn what_is_left_out_is_told() {
     for (name, _) in BUILT_IN {
         let template = Template::open(name, BTreeMap::new()).unwrap();
         let left_out = template.make(&directory()).unwrap().left_out;
-        let host = "evil.1 is left out: its host \"h\" has no address";
+        let host = "skipping evil.1: its host \"h\" has no address";
         assert!(left_out.iter().any(|text| text == host), "{left_out:?}");
         assert!(
             left_out.iter().any(|text| text.contains("\"bad;name\"")),
@@ -166,7 +166,7 @@ fn a_template_that_is_wrong_is_told_by_its_line() {
         ("\n\n{% if %}", "line 3: syntax error"),
         (
             "{{ endpoint(services[2].instances[0], 'admin') }}",
-            "this is no instance with a port \"admin\"",
+            "the value is not an instance with a port \"admin\"",
         ),
     ] {
         std::fs::write(&path, source).unwrap();

@@ -3,7 +3,7 @@
 use proffer_proto::Rejection;
 use serde_json::{Map, Value, json};
 
-use super::super::fields::{Fields, shown};
+use super::super::fields::{FieldReader, shown};
 use super::super::problems::Problems;
 use super::super::{Constraint, Operator, Run, ServiceSpec, artifacts as ours, values};
 use super::{artifacts, checks, container, ids, ports, update, variables};
@@ -81,7 +81,7 @@ impl Application {
     pub(super) fn read(value: Value, group: &str) -> Self {
         let mut draft = Draft::new();
         let mut id = String::new();
-        match Fields::of(value) {
+        match FieldReader::of(value) {
             Err(rejection) => draft.wrong.note(rejection),
             Ok(mut fields) => {
                 id = read_id(&mut fields, group, &mut draft);
@@ -164,13 +164,13 @@ impl Draft {
     }
 
     /// The fields of an object at this path, where it is one.
-    pub(super) fn open(&mut self, path: &str, value: Value) -> Option<Fields> {
-        let fields = Fields::of(value);
+    pub(super) fn open(&mut self, path: &str, value: Value) -> Option<FieldReader> {
+        let fields = FieldReader::of(value);
         fields.map_err(|rejection| self.wrong.note(rejection.within(path))).ok()
     }
 
     /// Takes note of what was wrong in an object, and names what is left of it.
-    pub(super) fn close(&mut self, path: &str, fields: Fields) {
+    pub(super) fn close(&mut self, path: &str, fields: FieldReader) {
         let (rest, problems) = fields.rest();
         self.wrong.note(problems.within(path));
         for (name, _) in rest {
@@ -179,7 +179,7 @@ impl Draft {
     }
 
     /// Names a field of an object unless its value asks for nothing.
-    pub(super) fn asks_nothing(&mut self, fields: &mut Fields, path: &str, name: &'static str, nothing: &Value) {
+    pub(super) fn asks_nothing(&mut self, fields: &mut FieldReader, path: &str, name: &'static str, nothing: &Value) {
         let value: Option<Value> = fields.nullable(name, "");
         if value.is_some_and(|value| value != *nothing) {
             self.leave_out(format!("{path}.{name}"), "cannot be honoured", &nothing.to_string());
@@ -189,7 +189,7 @@ impl Draft {
     /// Adds what specifications do not accept, by its path in the file, unless something was said of that field already.
     fn validate(&mut self) {
         let mut problems = self.spec.problems();
-        problems.note(ours::never_fetched(&self.spec.artifacts));
+        problems.note(ours::check_fetchable(&self.spec.artifacts));
         for problem in problems.0 {
             let field = self.as_written(&problem.field);
             let mut told = self.wrong.0.iter().chain(&self.left_out.0);
@@ -214,7 +214,7 @@ pub(super) fn literal(text: &str) -> String {
     text.replace("{{", "{{{{")
 }
 
-fn read_id(fields: &mut Fields, group: &str, draft: &mut Draft) -> String {
+fn read_id(fields: &mut FieldReader, group: &str, draft: &mut Draft) -> String {
     let written: String = fields.required("id", "a name as text");
     if written.is_empty() {
         return written;
@@ -228,7 +228,7 @@ fn read_id(fields: &mut Fields, group: &str, draft: &mut Draft) -> String {
     id
 }
 
-fn convert(fields: &mut Fields, id: &str, draft: &mut Draft) {
+fn convert(fields: &mut FieldReader, id: &str, draft: &mut Draft) {
     run(fields, draft);
     scalars(fields, draft);
     draft.spec.env = texts(fields, "env", draft);
@@ -247,7 +247,7 @@ fn convert(fields: &mut Fields, id: &str, draft: &mut Draft) {
     variables::add(id, draft);
 }
 
-fn run(fields: &mut Fields, draft: &mut Draft) {
+fn run(fields: &mut FieldReader, draft: &mut Draft) {
     let has_image = container::image(fields).is_some();
     let accepted = "`cmd` or `args`, or an image in `container.docker`";
     let cmd: Option<String> = fields.nullable("cmd", "a line for the shell");
@@ -266,7 +266,7 @@ fn run(fields: &mut Fields, draft: &mut Draft) {
             Run::Command(literal(&cmd))
         }
         (None, None) => {
-            if !fields.is_wrong("cmd") && !fields.is_wrong("args") {
+            if !fields.has_problem("cmd") && !fields.has_problem("args") {
                 fields.reject(Rejection::new("cmd", "is missing", accepted));
             }
             Run::Command(String::new())
@@ -274,7 +274,7 @@ fn run(fields: &mut Fields, draft: &mut Draft) {
     };
 }
 
-fn scalars(fields: &mut Fields, draft: &mut Draft) {
+fn scalars(fields: &mut FieldReader, draft: &mut Draft) {
     let spec = &mut draft.spec;
     spec.instances = fields.whole("instances", "a whole number from 0").unwrap_or(1);
     spec.cpus = fields.nullable("cpus", "a number").unwrap_or(1.0);
@@ -288,7 +288,11 @@ fn scalars(fields: &mut Fields, draft: &mut Draft) {
 }
 
 /// A map of texts; what is no text, such as a secret, is left out.
-fn texts(fields: &mut Fields, name: &'static str, draft: &mut Draft) -> std::collections::BTreeMap<String, String> {
+fn texts(
+    fields: &mut FieldReader,
+    name: &'static str,
+    draft: &mut Draft,
+) -> std::collections::BTreeMap<String, String> {
     let map: Option<Map<String, Value>> = fields.nullable(name, "a map from names to text");
     let mut texts = std::collections::BTreeMap::new();
     for (key, value) in map.unwrap_or_default() {
@@ -329,7 +333,7 @@ fn constraint(value: Value) -> Result<Constraint, Rejection> {
 }
 
 /// The role, and fields that have many values which ask for nothing.
-fn roles_and_residency(fields: &mut Fields, draft: &mut Draft) {
+fn roles_and_residency(fields: &mut FieldReader, draft: &mut Draft) {
     // Marathon fills in `*` where an application names no role.
     let role: Option<String> = fields.nullable("role", "the name of a role");
     draft.spec.role = role.filter(|role| role != "*");
@@ -348,7 +352,7 @@ fn roles_and_residency(fields: &mut Fields, draft: &mut Draft) {
 }
 
 /// Fields that may be there with a value that asks for nothing.
-fn neutral(fields: &mut Fields, draft: &mut Draft) {
+fn neutral(fields: &mut FieldReader, draft: &mut Draft) {
     let nothing = || vec![json!([]), json!({})];
     roles_and_residency(fields, draft);
     let neutral: [(&'static str, Vec<Value>); 13] = [

@@ -1,14 +1,14 @@
 //! What an application has fetched: `fetch`, and `uris`, which is its older form.
 
 use super::super::Artifact;
-use super::super::fields::Fields;
+use super::super::fields::FieldReader;
 use super::application::Draft;
 
 /// Archives that `uris` unpacks; `fetch` leaves it to the agent.
 const UNPACKED: &[&str] = &[".tgz", ".tar.gz", ".tbz2", ".tar.bz2", ".txz", ".tar.xz", ".zip"];
 
 /// Marathon has written the same into both fields for a time, so that what both name is fetched once.
-pub(super) fn convert(fields: &mut Fields, draft: &mut Draft) {
+pub(super) fn convert(fields: &mut FieldReader, draft: &mut Draft) {
     let uris: Option<Vec<String>> = fields.nullable("uris", "a list of URIs");
     for (index, value) in fields.values("fetch").into_iter().enumerate() {
         let path = format!("fetch[{index}]");

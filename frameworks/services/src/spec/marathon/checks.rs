@@ -3,14 +3,14 @@
 use proffer_proto::Rejection;
 use serde_json::{Value, json};
 
-use super::super::fields::Fields;
+use super::super::fields::FieldReader;
 use super::super::{HealthCheck, PortSpec, Probe, ReadinessCheck, ports as ours};
 use super::application::{Draft, literal};
 use super::ports;
 
 const SECONDS: &str = "a number of seconds";
 
-pub(super) fn convert(fields: &mut Fields, draft: &mut Draft) {
+pub(super) fn convert(fields: &mut FieldReader, draft: &mut Draft) {
     for (index, value) in fields.values("healthChecks").into_iter().enumerate() {
         let path = format!("healthChecks[{index}]");
         if index > 0 {
@@ -31,7 +31,7 @@ pub(super) fn convert(fields: &mut Fields, draft: &mut Draft) {
     }
 }
 
-fn health(fields: &mut Fields, path: &str, draft: &mut Draft) -> Option<HealthCheck> {
+fn health(fields: &mut FieldReader, path: &str, draft: &mut Draft) -> Option<HealthCheck> {
     let protocol: Option<String> = fields.nullable("protocol", "text");
     let url: Option<String> = fields.nullable("path", "a path");
     let command: Option<Value> = fields.nullable("command", "a map with `value`");
@@ -76,7 +76,7 @@ fn health(fields: &mut Fields, path: &str, draft: &mut Draft) -> Option<HealthCh
     Some(HealthCheck { probe, ..times })
 }
 
-fn readiness(fields: &mut Fields, path: &str, draft: &mut Draft) -> Option<ReadinessCheck> {
+fn readiness(fields: &mut FieldReader, path: &str, draft: &mut Draft) -> Option<ReadinessCheck> {
     let _: Option<String> = fields.nullable("name", "text");
     let protocol: Option<String> = fields.nullable("protocol", "text");
     let url: Option<String> = fields.nullable("path", "a path");
@@ -115,13 +115,13 @@ fn absolute(path: Option<String>) -> String {
 
 /// The name of the port that is asked: the first, unless an index or a number says which. Empty where there is none, which is
 /// noted.
-fn port(fields: &mut Fields, index: Option<usize>, number: Option<u16>, draft: &mut Draft) -> String {
+fn port(fields: &mut FieldReader, index: Option<usize>, number: Option<u16>, draft: &mut Draft) -> String {
     if let Some(number) = number.filter(|number| *number != 0) {
         return ports::fixed(draft, number);
     }
     let ports: &[PortSpec] = &draft.spec.ports;
     let found = ports.get(index.unwrap_or(0)).map(|port| port.name.clone());
-    if found.is_none() && !fields.is_wrong("portIndex") && !fields.is_wrong("port") {
+    if found.is_none() && !fields.has_problem("portIndex") && !fields.has_problem("port") {
         let accepted = format!("the index of one of the {} ports, or `port` with a number", ports.len());
         fields.reject(Rejection::new("portIndex", "is no port of the application", accepted));
     }

@@ -3,11 +3,11 @@
 use proffer_proto::Rejection;
 use serde_json::{Value, json};
 
-use super::super::fields::Fields;
+use super::super::fields::FieldReader;
 use super::super::volumes::{Mode, PersistentVolume, VolumeSource, VolumeSpec};
 use super::application::Draft;
 
-pub(super) fn convert(fields: &mut Fields, draft: &mut Draft) {
+pub(super) fn convert(fields: &mut FieldReader, draft: &mut Draft) {
     let Some(mut container) = fields
         .nullable("container", "a map")
         .and_then(|value: Value| draft.open("container", value))
@@ -37,7 +37,7 @@ pub(super) fn convert(fields: &mut Fields, draft: &mut Draft) {
 }
 
 /// The image that an application runs from.
-pub(super) fn image(fields: &Fields) -> Option<String> {
+pub(super) fn image(fields: &FieldReader) -> Option<String> {
     let image = fields.peek("container")?.get("docker")?.get("image")?;
     image.as_str().filter(|image| !image.is_empty()).map(str::to_owned)
 }

@@ -4,7 +4,7 @@ use proffer_proto::Rejection;
 use serde_json::Value;
 
 use super::super::ServiceSpec;
-use super::super::fields::Fields;
+use super::super::fields::FieldReader;
 use super::super::problems::Problems;
 use super::{Application, ids, is_application};
 
@@ -118,7 +118,7 @@ impl Applications {
             "" => name.to_owned(),
             path => format!("{path}.{name}"),
         };
-        let mut fields = match Fields::of(value) {
+        let mut fields = match FieldReader::of(value) {
             Ok(fields) => fields,
             Err(rejection) => return self.left_out.push(rejection.within(path)),
         };

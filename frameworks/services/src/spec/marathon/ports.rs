@@ -3,7 +3,7 @@
 use proffer_proto::Rejection;
 use serde_json::{Map, Value};
 
-use super::super::fields::{Fields, shown, whole_number};
+use super::super::fields::{FieldReader, shown, whole_number};
 use super::super::{DEFAULT_NETWORK, PortMapping, PortSpec, Protocol};
 use super::application::Draft;
 
@@ -11,7 +11,7 @@ use super::application::Draft;
 const DEFAULT: &str = "default";
 
 /// Without `requirePorts` the number of a port is that of a load balancer elsewhere: the instance gets any port.
-pub(super) fn convert(fields: &mut Fields, draft: &mut Draft) {
+pub(super) fn convert(fields: &mut FieldReader, draft: &mut Draft) {
     let required = fields.nullable("requirePorts", "true or false").unwrap_or(false);
     let numbers: Option<Vec<Value>> = fields.nullable("ports", "a list of ports from 0 to 65535");
     let definitions: Option<Vec<Value>> = fields.nullable("portDefinitions", "a list of ports");
@@ -33,7 +33,7 @@ pub(super) fn convert(fields: &mut Fields, draft: &mut Draft) {
             }
             wanted.push((None, number.unwrap_or(0)));
         }
-    } else if !fields.is_wrong("ports") && !fields.is_wrong("portDefinitions") {
+    } else if !fields.has_problem("ports") && !fields.has_problem("portDefinitions") {
         if mapped(fields, draft) {
             return;
         }
@@ -84,7 +84,7 @@ fn definition(path: &str, value: Value, draft: &mut Draft) -> Option<(Option<Str
 }
 
 /// The ports of an application with a network of its own, and where they lead there; false where it maps none.
-fn mapped(fields: &Fields, draft: &mut Draft) -> bool {
+fn mapped(fields: &FieldReader, draft: &mut Draft) -> bool {
     let Some(container) = fields.peek("container") else {
         return false;
     };
@@ -152,7 +152,7 @@ fn mapping(path: &str, value: Value, names: &[String], draft: &mut Draft) {
 }
 
 /// The network of an application: `networks`, or `docker.network` of older ones.
-pub(super) fn network(fields: &mut Fields, draft: &mut Draft) {
+pub(super) fn network(fields: &mut FieldReader, draft: &mut Draft) {
     let networks = fields.values("networks");
     let of_docker = fields
         .peek("container")

@@ -356,7 +356,7 @@ fn two_braces_mean_themselves() {
     let text = r#"{"id": "a", "cmd": "docker inspect -f '{{.State}}' {{{x}}}", "env": {"F": "{{host}}"},
         "healthChecks": [{"protocol": "COMMAND", "command": {"value": "test {{service}}"}}]}"#;
     let spec = ServiceSpec::from_yaml(text).unwrap();
-    let facts = crate::template::Facts {
+    let facts = crate::template::InstanceContext {
         service: "a",
         version: 1,
         task: "a.0.x",

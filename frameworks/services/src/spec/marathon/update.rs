@@ -3,17 +3,17 @@
 use proffer_proto::Rejection;
 use serde_json::Value;
 
-use super::super::fields::{Fields, shown};
+use super::super::fields::{FieldReader, shown};
 use super::super::{Backoff, Operator, Partition, ServiceSpec, UpdatePolicy};
 use super::application::Draft;
 
-pub(super) fn convert(fields: &mut Fields, draft: &mut Draft) {
+pub(super) fn convert(fields: &mut FieldReader, draft: &mut Draft) {
     backoff(fields, draft);
     partition(fields, draft);
     update(fields, draft);
 }
 
-fn backoff(fields: &mut Fields, draft: &mut Draft) {
+fn backoff(fields: &mut FieldReader, draft: &mut Draft) {
     let seconds = "a number of seconds from 0 to 86400";
     let mut limited = |name: &'static str, usual: f64| {
         let value = fields.nullable(name, seconds).unwrap_or(usual);
@@ -33,7 +33,7 @@ fn backoff(fields: &mut Fields, draft: &mut Draft) {
     };
 }
 
-fn partition(fields: &mut Fields, draft: &mut Draft) {
+fn partition(fields: &mut FieldReader, draft: &mut Draft) {
     let accepted = "\"disabled\", or a map with `inactiveAfterSeconds`";
     match fields.nullable::<Value>("unreachableStrategy", accepted) {
         // An instance with volumes of its own waits for them.
@@ -62,7 +62,7 @@ fn partition(fields: &mut Fields, draft: &mut Draft) {
 
 /// Marathon writes 1 and 1 into every application, also where it can never get one more instance beside those there are. So
 /// what may run beyond is left out of those, and instances are replaced one after the other.
-fn update(fields: &mut Fields, draft: &mut Draft) {
+fn update(fields: &mut FieldReader, draft: &mut Draft) {
     let path = "upgradeStrategy";
     let value: Option<Value> = fields.nullable(path, "a map");
     let (mut minimum, mut over) = if draft.spec.is_stateful() {

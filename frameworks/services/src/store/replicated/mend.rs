@@ -7,7 +7,7 @@ use futures_util::future::try_join_all;
 use proffer_sdk::restore::KeyVersions;
 
 use super::{FRAMEWORK_ID, HOME, RESTARTS, Replicated, SERVICE, StoreError, TASK, Written, encode, failed};
-use crate::store::Known;
+use crate::store::LiveState;
 use crate::store::namespace::Remembered;
 
 /// Restored masters go on with versions that are further than this above those of the backup.
@@ -24,7 +24,7 @@ impl Written {
 impl Replicated {
     /// Writes again what is not there as it was written, and deletes again what was deleted. Versions only grow but for a restore, so that
     /// a lower one is from before.
-    pub(in crate::store) async fn mend(&mut self, known: Known<'_>) -> Result<(), StoreError> {
+    pub(in crate::store) async fn mend(&mut self, known: LiveState<'_>) -> Result<(), StoreError> {
         self.fence.check().await?;
         let stored = KeyVersions::list(&self.state).await.map_err(failed("list", ""))?;
         let mut lost = 0;
@@ -103,7 +103,7 @@ impl Replicated {
     }
 
     /// The scheduler ends, and may become the active one again.
-    pub(in crate::store) fn remember(&self, known: Known<'_>) {
+    pub(in crate::store) fn remember(&self, known: LiveState<'_>) {
         // Without its id a framework has nothing, or was torn down.
         let remembered = Remembered::new(self.written.clone(), known);
         *self.memory.lock() = (!self.written.id.is_empty()).then_some(remembered);
@@ -153,7 +153,7 @@ mod tests {
             store.save_service(versions).await.unwrap();
         }
         let (volume_sets, launches) = (Vec::new(), Vec::new());
-        store.remember(Known {
+        store.remember(LiveState {
             services: &services,
             volume_sets,
             launches,

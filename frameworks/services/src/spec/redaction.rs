@@ -1,4 +1,4 @@
-//! The parts of a specification that need the permission `read`: environments, files, command lines and credentials in URIs.
+//! Redaction of the fields that need the `read` permission: environments, files, command lines and credentials in URIs.
 
 use std::collections::BTreeMap;
 
@@ -8,7 +8,7 @@ use proffer_sdk::HIDDEN;
 use super::{Artifact, Probe, Run, ServiceSpec};
 
 impl ServiceSpec {
-    /// Reduces it to what `list` shows.
+    /// Redacts the specification for callers with only `list`.
     pub(crate) fn hide_contents(&mut self) {
         task(&mut self.run, &mut self.env, &mut self.artifacts);
         self.init.iter_mut().for_each(|step| run(&mut step.run));

@@ -1,8 +1,8 @@
-//! Listens to the agents that have instances.
+//! Liveness polling and TCP probes for the agents that have instances.
 //!
-//! A framework is told that an agent is away only when the masters give it up, after more than a minute. They know it after some seconds:
-//! this asks them again and again. As the masters may be the ones who are cut off, it then looks itself whether an instance there still
-//! takes connections. The same answers have the present names and attributes of the agents.
+//! A framework learns of a lost agent only when the masters mark it unreachable, after more than a minute. The masters
+//! notice within seconds, so this module polls them. Because the masters may be the ones cut off, it then probes an
+//! instance on each suspect agent. The same poll returns the current host names and attributes of the agents.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::time::Duration;
@@ -20,59 +20,58 @@ use crate::agent_metadata::{AgentMetadata, AgentsById};
 use crate::catalogue::Catalogue;
 use crate::plan::agent_outage::AgentLiveness;
 
-/// The shortest time between two questions.
+/// The minimum poll interval.
 const INTERVAL: Duration = Duration::from_secs(1);
 
-/// The longest time between two questions.
+/// The maximum poll interval.
 const INTERVAL_MAX: Duration = Duration::from_secs(10);
 
-/// The masters of a large cluster are asked less often: so much time for each agent in their answer.
+/// The poll interval grows with the number of agents.
 const INTERVAL_PER_AGENT: Duration = Duration::from_micros(500);
 
-/// How long they may take.
-const ANSWER: Duration = Duration::from_secs(5);
+const POLL_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// How long an instance may take to accept a connection.
-const CONNECT: Duration = Duration::from_secs(1);
+/// The connect timeout of a probe.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// At so many agents it is looked at a time; where more are away the masters are believed of the rest.
-const LOOKS_MAX: usize = 64;
+/// The maximum number of probes in one poll. For further agents, the masters' view is trusted.
+const PROBES_MAX: usize = 64;
 
-/// An agent whose connection broke is away after so long: it may just be started again.
-const AWAY_AFTER: Duration = Duration::from_secs(3);
+/// The grace period for a disconnected agent, which may just be restarting.
+const DISCONNECT_GRACE: Duration = Duration::from_secs(3);
 
-/// After an election the agents need some time to find the new leader.
-const ELECTION: Duration = Duration::from_secs(10);
+/// The grace period after an election, in which agents find the new leader.
+const ELECTION_GRACE: Duration = Duration::from_secs(10);
 
-/// Where the instances of an agent may be looked at.
+/// The endpoint to probe on each agent, if it has one.
 type Endpoints = BTreeMap<String, Option<(String, u16)>>;
 
-/// The time until a list of so many agents is fetched again. It does not depend on how long the last call took, which may include an
+/// The poll interval for a cluster of this size. It ignores the duration of the last call, which may include an
 /// election.
 pub(crate) fn poll_interval(agents: usize) -> Duration {
     let agents = u32::try_from(agents).unwrap_or(u32::MAX);
     (INTERVAL_PER_AGENT * agents).clamp(INTERVAL, INTERVAL_MAX)
 }
 
-/// Tells the scheduler what is heard of agents whenever that has changed, until it ends.
-pub(crate) async fn listen(masters: Masters, catalogue: watch::Receiver<Catalogue>, sender: Sender<Message>) {
-    let mut operator = OperatorClient::new(masters).timeout(ANSWER);
+/// Polls the masters and sends changes in agent liveness to the scheduler, until that stops.
+pub(crate) async fn poll_liveness(masters: Masters, catalogue: watch::Receiver<Catalogue>, sender: Sender<Message>) {
+    let mut operator = OperatorClient::new(masters).timeout(POLL_TIMEOUT);
     let mut missed: HashMap<String, Instant> = HashMap::new();
     let mut last = None;
     loop {
         let mut pause = INTERVAL;
         let endpoints = endpoints(&catalogue.borrow());
-        let volume_sets = volume_sets(&catalogue.borrow());
-        let is_needed = |endpoints: &Endpoints| !endpoints.is_empty() || !volume_sets.is_empty() || last.is_some();
+        let volume_agents = volume_agents(&catalogue.borrow());
+        let is_needed = |endpoints: &Endpoints| !endpoints.is_empty() || !volume_agents.is_empty() || last.is_some();
         if let Some(endpoints) = endpoints.filter(is_needed) {
             match operator.get_agents().await {
                 Ok(agents) => {
                     pause = poll_interval(agents.agents.len());
-                    let used = machines(&agents, |id| endpoints.contains_key(id) || volume_sets.contains(id));
+                    let used = machines(&agents, |id| endpoints.contains_key(id) || volume_agents.contains(id));
                     if sender.send(Message::Agents(used)).is_err() {
                         return;
                     }
-                    let heard = hear(&agents, &endpoints, &mut missed).await;
+                    let heard = assess_liveness(&agents, &endpoints, &mut missed).await;
                     if last.as_ref() != Some(&heard) {
                         if sender.send(Message::AgentLiveness(heard.clone())).is_err() {
                             return;
@@ -80,14 +79,14 @@ pub(crate) async fn listen(masters: Masters, catalogue: watch::Receiver<Catalogu
                         last = Some(heard);
                     }
                 }
-                Err(error) => tracing::debug!(%error, "the masters say nothing of agents"),
+                Err(error) => tracing::debug!(%error, "failed to fetch the agent list from the masters"),
             }
         }
         tokio::time::sleep(pause).await;
     }
 }
 
-/// The agents with instances, each with an endpoint where it has one. Nothing while there is no master.
+/// The agents with instances and an endpoint on each; `None` while there is no master.
 fn endpoints(catalogue: &Catalogue) -> Option<Endpoints> {
     if !catalogue.connected {
         return None;
@@ -108,7 +107,7 @@ fn endpoints(catalogue: &Catalogue) -> Option<Endpoints> {
 }
 
 /// The agents with persistent volumes.
-fn volume_sets(catalogue: &Catalogue) -> BTreeSet<String> {
+fn volume_agents(catalogue: &Catalogue) -> BTreeSet<String> {
     let volumes = catalogue.services.values().flat_map(|service| {
         let used = service.instances.iter().filter_map(|one| one.volumes.as_ref());
         used.chain(&service.kept_volumes)
@@ -123,7 +122,11 @@ fn machines(agents: &GetAgents, is_used: impl Fn(&str) -> bool) -> AgentsById {
     machines.map(|machine| (machine.agent_id.clone(), machine)).collect()
 }
 
-async fn hear(agents: &GetAgents, endpoints: &Endpoints, missed: &mut HashMap<String, Instant>) -> AgentLiveness {
+async fn assess_liveness(
+    agents: &GetAgents,
+    endpoints: &Endpoints,
+    missed: &mut HashMap<String, Instant>,
+) -> AgentLiveness {
     let now = Instant::now();
     let id = |info: &proffer_proto::v1::AgentInfo| info.id.clone().unwrap_or_default().value;
     let abandoned: BTreeSet<String> = agents
@@ -132,7 +135,7 @@ async fn hear(agents: &GetAgents, endpoints: &Endpoints, missed: &mut HashMap<St
         .map(|agent| id(&agent.agent_info))
         .collect();
     let recovered: BTreeSet<String> = agents.recovered_agents.iter().map(id).collect();
-    // What operators keep from being offered is not away for that.
+    // A deactivated or draining agent is inactive, but not lost.
     let is_heard = |agent: &&proffer_proto::v1::master::response::get_agents::Agent| {
         agent.active || agent.deactivated() || agent.drain_info.is_some()
     };
@@ -147,12 +150,12 @@ async fn hear(agents: &GetAgents, endpoints: &Endpoints, missed: &mut HashMap<St
     let mut suspects = Vec::new();
     for (agent, endpoint) in endpoints.iter().filter(|(agent, _)| !heard.contains(*agent)) {
         let since = *missed.entry(agent.clone()).or_insert(now);
-        let patience = if recovered.contains(agent) {
-            ELECTION
+        let grace = if recovered.contains(agent) {
+            ELECTION_GRACE
         } else {
-            AWAY_AFTER
+            DISCONNECT_GRACE
         };
-        let is_away = abandoned.contains(agent) || now.duration_since(since) >= patience;
+        let is_away = abandoned.contains(agent) || now.duration_since(since) >= grace;
         if is_away {
             away.insert(agent.clone());
         }
@@ -160,14 +163,14 @@ async fn hear(agents: &GetAgents, endpoints: &Endpoints, missed: &mut HashMap<St
             suspects.push((agent, endpoint.as_ref()));
         }
     }
-    let looks = suspects.iter().take(LOOKS_MAX).map(|(agent, endpoint)| {
+    let probes = suspects.iter().take(PROBES_MAX).map(|(agent, endpoint)| {
         let (agent, endpoint) = ((*agent).clone(), endpoint.cloned());
         async move {
             let (host, port) = endpoint?;
-            answers(&host, port).await.then_some(agent)
+            probe(&host, port).await.then_some(agent)
         }
     });
-    let answering: BTreeSet<String> = join_all(looks).await.into_iter().flatten().collect();
+    let answering: BTreeSet<String> = join_all(probes).await.into_iter().flatten().collect();
     let silent = suspects.iter().map(|(agent, _)| (*agent).clone());
     AgentLiveness {
         silent: silent.filter(|agent| !answering.contains(agent)).collect(),
@@ -177,8 +180,8 @@ async fn hear(agents: &GetAgents, endpoints: &Endpoints, missed: &mut HashMap<St
     }
 }
 
-async fn answers(host: &str, port: u16) -> bool {
+async fn probe(host: &str, port: u16) -> bool {
     let host = host.trim_matches(['[', ']']);
-    let connected = tokio::time::timeout(CONNECT, TcpStream::connect((host, port))).await;
+    let connected = tokio::time::timeout(PROBE_TIMEOUT, TcpStream::connect((host, port))).await;
     matches!(connected, Ok(Ok(_)))
 }

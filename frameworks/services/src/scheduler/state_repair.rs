@@ -1,0 +1,38 @@
+//! Repair of the stored state after the masters were restored from a backup.
+
+use std::collections::BTreeMap;
+
+use proffer_sdk::Context;
+
+use super::{Message, Services};
+use crate::plan::Plan;
+use crate::store::LiveState;
+use crate::versions::Versions;
+
+fn live_state<'a>(plan: &'a Plan, services: &'a BTreeMap<String, Versions>) -> LiveState<'a> {
+    LiveState {
+        services,
+        volume_sets: plan.volume_sets().all().collect(),
+        launches: plan.launches().collect(),
+    }
+}
+
+impl Services {
+    /// Rewrites any state that the masters have lost. Runs after each reconnection.
+    pub(super) async fn restore(&mut self, context: &mut Context<Message>) {
+        if let Err(error) = self.store.repair(live_state(&self.plan, &self.versions)).await
+            && !self.is_overtaken(context, &error)
+        {
+            let error = &error as &dyn std::error::Error;
+            tracing::error!(error, "failed to check whether the masters have lost state");
+        }
+    }
+}
+
+/// After a restore, the masters name an older scheduler as the active one. This one then stops, and its process needs
+/// the state when it becomes active again.
+impl Drop for Services {
+    fn drop(&mut self) {
+        self.store.remember(live_state(&self.plan, &self.versions));
+    }
+}
