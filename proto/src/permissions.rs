@@ -1,7 +1,7 @@
 //! Permission rules that masters and schedulers share.
 //!
-//! A scheduler runs tasks under its own credential, so the masters cannot check a service or a job against the person who
-//! submits it. The scheduler does that, with the same functions that the masters use for frameworks.
+//! A scheduler runs tasks under its own credential, so the masters cannot authorize a service or job against the user
+//! who submits it. The scheduler does that, with the same functions that the masters use for frameworks.
 
 mod requests;
 
@@ -12,22 +12,22 @@ use crate::roles;
 use crate::v1::scheduler::event::{Ask, ask};
 use crate::v1::{FrameworkInfo, Label};
 
-/// In a grant: every role, every namespace, or every user but root.
+/// The wildcard in a grant: every role, every namespace, or every user but root.
 pub const ALL: &str = "all";
-/// The Unix user that only a grant by name allows.
+/// The Unix user that must be granted by name.
 pub const ROOT: &str = "root";
-/// The Unix user of a principal that has no user granted.
+/// The Unix user of a principal without a granted user.
 pub const DEFAULT_USER: &str = "nobody";
 /// The label of a shared scheduler's framework. Such a scheduler authorizes each request by the role of its workload, so the masters
 /// forward requests from callers of any role that it serves.
 pub const SHARED_LABEL: &str = "proffer.shared";
 
-/// Returns whether a granted role or namespace includes `name`: it is the same, above it, or [`ALL`].
+/// Returns true if a granted role or namespace includes `name`: it is equal, an ancestor, or [`ALL`].
 pub fn covers(granted: &str, name: &str) -> bool {
     granted == ALL || granted == name || roles::is_below(name, granted)
 }
 
-/// Returns whether a framework has the label [`SHARED_LABEL`].
+/// Returns true if a framework has the label [`SHARED_LABEL`].
 pub fn is_shared(framework: &FrameworkInfo) -> bool {
     let mut labels = framework.labels.iter().flat_map(|labels| &labels.labels);
     labels.any(|label: &Label| label.key == SHARED_LABEL && label.value() == "true")
@@ -39,12 +39,12 @@ impl Right {
         self.as_str_name().to_ascii_lowercase()
     }
 
-    /// Returns whether a grant of this right also allows `other`.
+    /// Returns true if this permission implies `other`.
     pub fn includes(self, other: Right) -> bool {
         self == other || other == Right::List && matches!(self, Right::Read | Right::Exec | Right::Manage)
     }
 
-    /// Returns whether the right applies to the whole cluster, and so takes no role.
+    /// Returns true if the permission applies to the whole cluster, and so takes no role.
     pub fn is_cluster_wide(self) -> bool {
         matches!(self, Right::Operate | Right::Admin | Right::Metrics)
     }
@@ -57,23 +57,23 @@ impl Grants {
         Self::over_workloads(all(), all(), all(), vec![ALL.to_owned(), ROOT.to_owned()])
     }
 
-    /// The roles for which a right is granted, directly or through a right that includes it. A role may occur twice.
+    /// Returns the roles for which a permission is granted, directly or by implication. A role may occur twice.
     pub fn roles(&self, right: Right) -> impl Iterator<Item = &str> {
         let grants = self.rights.iter().filter(move |grant| grant.right().includes(right));
         grants.flat_map(|grant| &grant.roles).map(String::as_str)
     }
 
-    /// Returns whether the right is granted at all.
+    /// Returns true if the permission is granted for any role.
     pub fn has(&self, right: Right) -> bool {
         self.rights.iter().any(|grant| grant.right().includes(right))
     }
 
-    /// Returns whether the right is granted for the role.
+    /// Returns true if the permission is granted for the role.
     pub fn may(&self, right: Right, role: &str) -> bool {
         self.roles(right).any(|granted| covers(granted, role))
     }
 
-    /// Returns whether the right is granted for every role.
+    /// Returns true if the permission is granted for every role.
     pub fn may_all(&self, right: Right) -> bool {
         self.roles(right).any(|granted| granted == ALL)
     }
@@ -84,18 +84,18 @@ impl Grants {
         roles.next().filter(|role| *role != ALL && roles.next().is_none())
     }
 
-    /// The Unix users as which tasks may run.
+    /// Returns the Unix users that tasks may run as.
     pub fn users(&self) -> impl Iterator<Item = &str> {
         let default = self.users.is_empty().then_some(DEFAULT_USER);
         self.users.iter().map(String::as_str).chain(default)
     }
 
-    /// The Unix user of a task that names none.
+    /// Returns the Unix user for a task that specifies none.
     pub fn default_user(&self) -> &str {
         self.users().find(|user| *user != ALL).unwrap_or(DEFAULT_USER)
     }
 
-    /// Returns whether tasks may run as the user. [`ALL`] does not include root, by name or by number.
+    /// Returns true if tasks may run as the user. [`ALL`] does not include root, by name or by number.
     pub fn may_run_as(&self, user: &str) -> bool {
         let is_root = user == ROOT || user.trim_start_matches(['+', '0']).is_empty() && !user.is_empty();
         let mut granted = self.users();
@@ -105,9 +105,10 @@ impl Grants {
         }
     }
 
-    /// Checks the Unix user of a task without an image. `inherited` is its framework's user, which applies if it names none.
+    /// Authorizes the Unix user of a task without an image. `inherited` is the framework's user, which applies if the
+    /// task specifies none.
     ///
-    /// Returns the user to fill in, where the task names none and may not run as the inherited one.
+    /// Returns the user to fill in, if the task specifies none and may not run as the inherited one.
     ///
     /// # Errors
     /// The named user is not granted.
@@ -125,7 +126,7 @@ impl Grants {
         }
     }
 
-    /// The refusal of a Unix user that is not granted, with the command that grants it.
+    /// Builds the rejection of a Unix user that is not granted, with the command that grants it.
     pub fn user_refusal(&self, caller: &str, field: &str, user: &str) -> crate::Rejection {
         let granted: Vec<&str> = self.users().collect();
         let accepted = format!(
@@ -136,16 +137,16 @@ impl Grants {
         crate::Rejection::new(field, format!("is {user:?}"), accepted)
     }
 
-    /// Returns whether a right over the services and jobs of a role is granted. `run` includes `list` and `read` here, because
-    /// whoever can change a workload can see it.
+    /// Returns true if a permission on the services and jobs of a role is granted. Here `run` implies `list` and
+    /// `read`, because a caller who can change a workload can see it.
     pub fn may_on_workload(&self, right: Right, role: &str) -> bool {
         self.may(right, role) || self.may(Right::Run, role)
     }
 
-    /// Checks the method of a request against the roles that it concerns. [`Grants::forward`] chooses these roles.
+    /// Authorizes a request's method for the roles that it concerns, which [`Grants::forward`] chooses.
     ///
     /// # Errors
-    /// The caller lacks the right that the method needs: `list` for GET and HEAD, else `run`.
+    /// The caller lacks the method's permission: `list` for GET and HEAD, otherwise `run`.
     pub fn admit<'a>(&self, method: &str, scope: Scope<'a>) -> Result<(), Denied<'a>> {
         let right = match method {
             "GET" | "HEAD" => Right::List,
@@ -160,7 +161,7 @@ impl Grants {
                     is_hidden: !roles.iter().any(|role| self.may_on_workload(Right::List, role)),
                 }),
             },
-            // The scheduler knows the role of the workload, so its refusal is the more precise one.
+            // The scheduler knows the workload's role, so it can give the more precise denial.
             Scope::Shared(served) if self.overlaps(served) => Ok(()),
             Scope::Shared(served) => Err(Denied {
                 right,
@@ -170,7 +171,7 @@ impl Grants {
         }
     }
 
-    /// Returns whether the caller may list or run workloads in at least one of these roles, or below one.
+    /// Returns true if the caller may list or run workloads in at least one of these roles, or in a child of one.
     pub fn overlaps(&self, served: &[&str]) -> bool {
         let mut own = self.roles(Right::List).chain(self.roles(Right::Run));
         own.any(|own| served.iter().any(|served| covers(own, served) || covers(served, own)))
@@ -189,8 +190,8 @@ impl Grants {
 
     /// Reads the permissions over workloads from a request.
     ///
-    /// An older master sends only the roles for `run`. It has checked `list` for every role of the framework, and it knows no
-    /// limit on users.
+    /// An older master sends only the roles for `run`. It has checked `list` for every role of the framework, and does
+    /// not restrict users.
     pub fn read_from(ask: &Ask) -> Self {
         let all = || vec![ALL.to_owned()];
         let ask::Permissions { list, read, users } = ask.permissions.clone().unwrap_or_else(|| ask::Permissions {
@@ -219,26 +220,26 @@ impl Grants {
 /// The roles that a request to a scheduler concerns.
 #[derive(Clone, Copy, Debug)]
 pub enum Scope<'a> {
-    /// The scheduler does not authorize requests, so the caller needs the right for each of these roles.
+    /// The scheduler does not authorize requests, so the caller needs the permission for each of these roles.
     Roles(&'a [&'a str]),
     /// A shared scheduler serves these roles. The caller needs `list` or `run` for one of them.
     Shared(&'a [&'a str]),
 }
 
-/// The reason why a request does not reach a scheduler.
+/// The denial of a request to a scheduler.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Denied<'a> {
-    /// The missing right.
+    /// The missing permission.
     pub right: Right,
     /// A role for which it is missing.
     pub role: &'a str,
-    /// The caller may not even list the scheduler.
+    /// True if the caller may not even list the scheduler.
     pub is_hidden: bool,
 }
 
-/// The message for a caller who lacks a right, with the command that grants it.
+/// Builds the message for a caller who lacks a permission, with the command that grants it.
 ///
-/// Without a role, the command grants a right over roles for [`ALL`].
+/// Without a role, the command grants a per-role permission for [`ALL`].
 pub fn refusal(caller: &str, right: Right, role: Option<&str>) -> String {
     let name = right.name();
     let (object, argument) = match role {

@@ -2,30 +2,30 @@
 
 use bytes::{Buf as _, Bytes, BytesMut};
 
-/// The largest record that is accepted unless told otherwise, in bytes.
+/// The default size limit of a record, in bytes.
 pub const RECORD_BYTES_MAX: usize = 64 << 20;
 
-/// Why bytes are no records.
+/// An error in RecordIO framing.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum FramingError {
-    /// The bytes before the line feed are no length.
+    /// The bytes before the line feed are not a length.
     #[error("a record begins with {seen:?}; accepted: its length in decimal digits and a line feed")]
     Length {
-        /// The bytes that were seen, at most a few.
+        /// The first few offending bytes.
         seen: String,
     },
-    /// The record is longer than is accepted.
+    /// The record is empty or exceeds the size limit.
     #[error("a record is {length} bytes long; accepted: 1 to {maximum}")]
     Size {
         /// The length that was announced.
         length: u64,
-        /// The largest that is accepted.
+        /// The size limit.
         maximum: usize,
     },
     /// The stream ended within a record.
     #[error("the stream ended {missing} bytes before the end of a record")]
     Truncated {
-        /// How many bytes were still to come, as far as is known.
+        /// The number of missing bytes, as far as is known.
         missing: usize,
     },
 }
@@ -35,38 +35,38 @@ pub fn encode(record: &[u8]) -> Bytes {
     write(record.len(), |out| out.extend_from_slice(record))
 }
 
-/// Frames a record where it is written: `record` appends it to the buffer, which has room for about `capacity` bytes.
+/// Frames a record without copying it: `record` appends it to a buffer with room for about `capacity` bytes.
 pub fn write(capacity: usize, record: impl FnOnce(&mut Vec<u8>)) -> Bytes {
     let mut framed = Vec::with_capacity(HEAD_BYTES_MAX + capacity);
     framed.resize(HEAD_BYTES_MAX, b'\n');
     record(&mut framed);
-    // The length is known only now. It ends where the record begins.
+    // The length is known only now, so write it right-aligned before the record.
     let length = (framed.len() - HEAD_BYTES_MAX).to_string();
     let start = HEAD_BYTES_MAX - 1 - length.len();
     framed[start..HEAD_BYTES_MAX - 1].copy_from_slice(length.as_bytes());
     Bytes::from(framed).slice(start..)
 }
 
-/// What stands before a record of so many bytes, for one that is sent in pieces.
+/// Returns the length prefix of a record that is sent in pieces.
 pub fn head(length: usize) -> Bytes {
     format!("{length}\n").into()
 }
 
-/// Takes records out of bytes that arrive in any chunks.
+/// An incremental decoder for records that arrive in arbitrary chunks.
 ///
 /// It holds at most one incomplete record besides the chunk that was pushed last.
 #[derive(Debug)]
 pub struct Decoder {
     buffer: BytesMut,
     maximum: usize,
-    /// The length of the record that has begun.
+    /// The length of the current record, once its prefix is read.
     length: Option<usize>,
     failed: Option<FramingError>,
 }
 
-/// More digits than this are no length that could be accepted.
+/// Maximum number of digits in a length.
 const DIGITS_MAX: usize = 19;
-/// A length of 64 bits, and its line feed.
+/// Maximum size of a prefix: a 64-bit length and a line feed.
 const HEAD_BYTES_MAX: usize = 21;
 
 impl Default for Decoder {
@@ -86,15 +86,15 @@ impl Decoder {
         }
     }
 
-    /// Adds bytes as they arrived.
+    /// Appends received bytes.
     pub fn push(&mut self, chunk: &[u8]) {
         self.buffer.extend_from_slice(chunk);
     }
 
-    /// Takes the next complete record, or `None` where more bytes are needed.
+    /// Takes the next complete record, or returns `None` if more bytes are needed.
     ///
     /// # Errors
-    /// The bytes are no records; the stream cannot be used any further, and every later call says the same.
+    /// The framing is invalid. Every later call returns the same error.
     pub fn next_record(&mut self) -> Result<Option<Bytes>, FramingError> {
         if let Some(error) = &self.failed {
             return Err(error.clone());
@@ -106,7 +106,7 @@ impl Decoder {
         result
     }
 
-    /// Says that the stream has ended.
+    /// Checks that the stream ended at a record boundary.
     ///
     /// # Errors
     /// It ended within a record.

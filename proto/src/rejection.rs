@@ -1,20 +1,20 @@
-//! Why a value was turned away: which field, what is wrong with it, and what would be accepted.
+//! Validation errors that name the field, the problem, and the accepted values.
 
 use std::fmt;
 
 /// An invalid value in a request, by the path of its field.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct Rejection {
-    /// Path from the outermost message, such as `accept.operations[0].launch`; empty where the whole message is meant.
+    /// Path from the outermost message, such as `accept.operations[0].launch`; empty for the whole message.
     pub field: String,
-    /// What is wrong, as the rest of a sentence that begins with the field: `is NaN`.
+    /// The problem, as the rest of a sentence that begins with the field: `is NaN`.
     pub problem: String,
-    /// What would be accepted instead. Where this depends on the caller it begins with him: `for anna: web`.
+    /// The accepted values. If they depend on the caller, the text begins with the caller: `for anna: web`.
     pub accepted: String,
 }
 
 impl Rejection {
-    /// A rejection of `field`; `problem` continues the sentence that the field begins.
+    /// Creates a rejection of `field`. `problem` continues a sentence that begins with the field.
     ///
     /// Both may quote input, so each is shortened to about 1 KiB.
     pub fn new(field: impl Into<String>, problem: impl Into<String>, accepted: impl Into<String>) -> Self {
@@ -25,12 +25,12 @@ impl Rejection {
         }
     }
 
-    /// A rejection of a field that has to be set and is not.
+    /// Creates the rejection of a missing required field.
     pub fn missing(field: impl Into<String>) -> Self {
         Self::new(field, "is missing", "a value; the field is required")
     }
 
-    /// The same rejection seen from the enclosing message: `outer` is put before the path.
+    /// Prefixes the path with the field of the enclosing message.
     #[must_use]
     pub fn within(mut self, outer: impl fmt::Display) -> Self {
         self.field = match self.field.chars().next() {
@@ -41,7 +41,7 @@ impl Rejection {
         self
     }
 
-    /// The same rejection seen from a list, of which this was the element at `index`.
+    /// Prefixes the path with a list index.
     #[must_use]
     pub fn at(self, index: usize) -> Self {
         self.within(format_args!("[{index}]"))

@@ -1,11 +1,10 @@
-//! Checks that an encoded message holds every required field, which prost does not: it decodes what is missing as empty.
+//! Validation of proto2 required fields, which prost skips: it decodes a missing field as empty.
 //!
-//! The wire format is walked without building anything, guided by a table that is generated from the descriptors and holds
-//! only the fields that are required or have required fields below them. A singular message field may occur several
-//! times on the wire and means the merge of its occurrences; it is checked as the merge. Nearly all messages are complete and have
-//! each of them once, which is seen at a fraction of the cost ([`plain`]).
+//! The check scans the wire format without decoding, guided by a generated table of the fields that are required or
+//! contain required fields. A singular message field may occur several times on the wire, and is then checked as the
+//! merge of its occurrences. A fast path ([`fast_path`]) handles the usual complete message without repeats.
 
-mod plain;
+mod fast_path;
 
 use bytes::Bytes;
 use prost::{DecodeError, Message, Name};
@@ -15,49 +14,49 @@ use crate::{Rejection, expansion};
 /// How deep messages may be nested; prost has the same limit.
 pub const DEPTH_MAX: u32 = 100;
 
-/// What the descriptors say of one message.
+/// The required-field rules of one message type.
 pub(crate) struct MessageRule {
     pub(crate) name: &'static str,
     pub(crate) fields: &'static [FieldRule],
     /// A bit for each of `fields` that is required.
     pub(crate) required: u64,
-    /// Where the fields of the first numbers are in `fields`, counted from one; 0 where there is nothing to check.
-    pub(crate) places: [u8; PLACES],
+    /// For each low field number, its index in `fields` plus one, or 0 if it needs no check.
+    pub(crate) index_by_number: [u8; DIRECT_NUMBERS],
 }
 
-/// Most fields have lower numbers.
-const PLACES: usize = 32;
+/// Field numbers below this, which is most, are looked up directly.
+const DIRECT_NUMBERS: usize = 32;
 
 impl MessageRule {
     const fn new(name: &'static str, fields: &'static [FieldRule]) -> MessageRule {
-        let (mut required, mut places) = (0, [0; PLACES]);
+        let (mut required, mut index_by_number) = (0, [0; DIRECT_NUMBERS]);
         let mut index = 0;
         while index < fields.len() {
             let field = &fields[index];
             required |= (field.required as u64) << index;
             index += 1;
-            if (field.number as usize) < PLACES {
-                places[field.number as usize] = index as u8;
+            if (field.number as usize) < DIRECT_NUMBERS {
+                index_by_number[field.number as usize] = index as u8;
             }
         }
         MessageRule {
             name,
             fields,
             required,
-            places,
+            index_by_number,
         }
     }
 
     #[inline]
-    fn place(&self, number: u32) -> Option<usize> {
-        match self.places.get(number as usize) {
-            Some(place) => usize::from(*place).checked_sub(1),
+    fn index_of(&self, number: u32) -> Option<usize> {
+        match self.index_by_number.get(number as usize) {
+            Some(index_of) => usize::from(*index_of).checked_sub(1),
             None => self.fields.iter().position(|field| field.number == number),
         }
     }
 }
 
-/// A field that is required or has required fields below it.
+/// A field that is required or contains required fields.
 pub(crate) struct FieldRule {
     pub(crate) number: u32,
     pub(crate) name: &'static str,
@@ -81,7 +80,7 @@ impl std::fmt::Debug for Required {
 }
 
 impl Required {
-    /// The rule of a message by its full name, such as `mesos.v1.scheduler.Call`; `None` for messages not of this crate.
+    /// Looks up a message by its full name, such as `mesos.v1.scheduler.Call`; `None` if it is not from this crate.
     pub fn named(full_name: &str) -> Option<Self> {
         let index = MESSAGES.binary_search_by(|rule| rule.name.cmp(full_name)).ok()?;
         Some(Self(&MESSAGES[index]))
@@ -95,9 +94,9 @@ impl Required {
     /// Checks an encoded message.
     ///
     /// # Errors
-    /// The first required field that is missing, by its path; or that the bytes are malformed or nested too deeply.
+    /// The path of the first missing required field, or that the bytes are malformed or nested too deeply.
     pub fn check(self, bytes: &[u8]) -> Result<(), Rejection> {
-        if plain::is_complete(self.0, bytes, DEPTH_MAX) {
+        if fast_path::is_complete(self.0, bytes, DEPTH_MAX) {
             return Ok(());
         }
         let mut walk = Walk {
@@ -107,10 +106,10 @@ impl Required {
     }
 }
 
-/// Decodes a message after checking that all its required fields are there.
+/// Checks a message's required fields and decodes it.
 ///
 /// # Errors
-/// A missing required field by its path, bytes that are no such message, or a request that is too large ([`expansion::check`]).
+/// A missing required field, malformed bytes, or a request that is too large ([`expansion::check`]).
 pub fn decode<T: Message + Default + Name>(bytes: impl Into<Bytes>) -> Result<T, Rejection> {
     checked(Required::of::<T>(), &bytes.into(), |bytes| T::decode(bytes))
 }
@@ -135,9 +134,9 @@ pub(crate) fn malformed(what: &str) -> Rejection {
     Rejection::new("", format!("is malformed: {what}"), "the protobuf encoding of its type")
 }
 
-/// The pieces of the messages being checked: a stack, so that the common message needs no allocation.
+/// A stack of the occurrences of message fields that are being checked, shared by all levels to avoid allocations.
 struct Walk<'a> {
-    /// The index of the field that the piece belongs to, and its bytes.
+    /// Each occurrence's field index and bytes.
     parts: Vec<(usize, &'a [u8])>,
 }
 
@@ -155,7 +154,7 @@ impl<'a> Walk<'a> {
             while !rest.is_empty() {
                 let before = whole.len() - rest.len();
                 let (number, payload) = next_field(&mut rest)?;
-                let Some(index) = rule.place(number) else {
+                let Some(index) = rule.index_of(number) else {
                     continue;
                 };
                 seen |= 1 << index;
@@ -211,7 +210,7 @@ impl<'a> Walk<'a> {
     }
 }
 
-/// How often a field occurs at the top level of bytes that are known to be well-formed.
+/// Counts the top-level occurrences of a field in well-formed bytes.
 pub(crate) fn occurrences(mut bytes: &[u8], number: u32) -> usize {
     let mut count = 0;
     while let (false, Ok((found, _))) = (bytes.is_empty(), next_field(&mut bytes)) {
@@ -220,7 +219,7 @@ pub(crate) fn occurrences(mut bytes: &[u8], number: u32) -> usize {
     count
 }
 
-/// Takes one field off the front: its number, and its payload where it is length-delimited.
+/// Consumes one field, and returns its number and, if it is length-delimited, its payload.
 #[inline]
 pub(crate) fn next_field<'a>(bytes: &mut &'a [u8]) -> Result<(u32, Option<&'a [u8]>), Rejection> {
     let (number, wire) = key(bytes)?;
@@ -229,7 +228,11 @@ pub(crate) fn next_field<'a>(bytes: &mut &'a [u8]) -> Result<(u32, Option<&'a [u
             skip_group(bytes, number)?;
             None
         }
-        4 => return Err(malformed(&format!("field {number} ends a group that was not begun"))),
+        4 => {
+            return Err(malformed(&format!(
+                "field {number} ends a group that was never started"
+            )));
+        }
         wire => value(bytes, number, wire)?,
     };
     Ok((number, payload))
@@ -239,12 +242,12 @@ fn key(bytes: &mut &[u8]) -> Result<(u32, u8), Rejection> {
     let key = varint(bytes)?;
     let number = u32::try_from(key >> 3).unwrap_or(0);
     if number == 0 || number >= 1 << 29 {
-        return Err(malformed(&format!("{} is no field number", key >> 3)));
+        return Err(malformed(&format!("{} is not a valid field number", key >> 3)));
     }
     Ok((number, (key & 7) as u8))
 }
 
-/// A value that is no group.
+/// Consumes a value of any wire type but a group.
 fn value<'a>(bytes: &mut &'a [u8], number: u32, wire: u8) -> Result<Option<&'a [u8]>, Rejection> {
     match wire {
         0 => varint(bytes).map(|_| None),
@@ -273,7 +276,9 @@ fn skip_group(bytes: &mut &[u8], number: u32) -> Result<(), Rejection> {
                 open.pop();
             }
             (ended, 4) => {
-                return Err(malformed(&format!("group {innermost} is ended as group {ended}")));
+                return Err(malformed(&format!(
+                    "group {innermost} is closed by the end tag of group {ended}"
+                )));
             }
             (inner, wire) => {
                 value(bytes, inner, wire)?;
@@ -297,7 +302,7 @@ fn take<'a>(bytes: &mut &'a [u8], length: u64, number: u32) -> Result<&'a [u8], 
 }
 
 fn varint(bytes: &mut &[u8]) -> Result<u64, Rejection> {
-    plain::varint(bytes).ok_or_else(|| malformed("it ends within a number, or a number has more than ten bytes"))
+    fast_path::varint(bytes).ok_or_else(|| malformed("a varint is truncated or longer than ten bytes"))
 }
 
 #[cfg(test)]
@@ -382,17 +387,17 @@ mod tests {
         assert_eq!(decode::<Call>(vec![0x10, 0xff]).unwrap_err().field, "");
     }
 
-    /// Whoever finds a message plainly complete is right, and finds it so where nothing is in pieces.
+    /// The fast path accepts only complete messages, and accepts those without repeated singular fields.
     #[test]
     fn what_is_plainly_complete_is_complete() {
-        let is_plain = |bytes: &[u8]| plain::is_complete(Required::of::<Call>().unwrap().0, bytes, DEPTH_MAX);
+        let is_plain = |bytes: &[u8]| fast_path::is_complete(Required::of::<Call>().unwrap().0, bytes, DEPTH_MAX);
         let whole = [0x1a, 8, 0x0a, 6, 0x0a, 1, b'u', 0x12, 1, b'n'];
         assert!(is_plain(&whole) && is_plain(&[]));
         assert!(!is_plain(&incomplete_call()));
         for end in 1..whole.len() {
             assert!(!is_plain(&whole[..end]), "{end} bytes");
         }
-        // Twice the same, and a message's number on a varint: these are for the one who looks closely.
+        // A repeated message, and a message's field number on a varint, need the full check.
         assert!(!is_plain(&[whole, whole].concat()) && !is_plain(&[0x18, 1]));
         assert_eq!(check::<Call>(&[whole, whole].concat()), Ok(()));
     }

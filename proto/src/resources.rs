@@ -1,14 +1,14 @@
 //! Exact arithmetic on resources.
 //!
-//! [`Resources`] is a multiset of quantities by [`Key`]: amounts in thousandths, sets of numbers, sets of strings. It is
-//! normalised (one entry a key, none empty, sorted), so that equal resources are equal values. A disk that cannot be split
-//! is counted in copies: it is there whole or not at all.
+//! [`Resources`] is a multiset of quantities by [`Key`]: fixed-point amounts, ranges of numbers, and sets of strings.
+//! It is normalised (one non-empty entry per key, sorted), so equal resources compare equal. An indivisible disk is
+//! counted in whole copies.
 
 mod key;
-#[cfg(test)]
-mod laws;
 mod ranges;
 mod scalar;
+#[cfg(test)]
+mod tests;
 mod text;
 mod wire;
 
@@ -29,7 +29,7 @@ use key::Traits;
 /// A set of strings.
 pub type Set = BTreeSet<String>;
 
-/// How much of a resource there is.
+/// The quantity of a resource.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub enum Quantity {
     /// An amount.
@@ -50,7 +50,7 @@ impl Quantity {
         }
     }
 
-    /// Whether this is nothing.
+    /// Returns true if the quantity is zero or empty.
     pub fn is_empty(&self) -> bool {
         match self {
             Self::Scalar(amount) => amount.is_zero(),
@@ -98,17 +98,17 @@ impl Quantity {
     }
 }
 
-/// One kind of resource and how much of it there is.
+/// One kind of resource and its quantity.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct Entry {
     key: Key,
     quantity: Quantity,
-    /// How often a disk that cannot be split is there; 1 for all else.
+    /// Number of copies of an indivisible disk; 1 for other resources.
     copies: u64,
 }
 
 impl Entry {
-    /// Which kind of resource.
+    /// The identity of the resource.
     pub fn key(&self) -> &Key {
         &self.key
     }
@@ -118,17 +118,17 @@ impl Entry {
         self.key.name()
     }
 
-    /// How much of it, in one copy.
+    /// The quantity of one copy.
     pub fn quantity(&self) -> &Quantity {
         &self.quantity
     }
 
-    /// How often it is there: more than once for a shared volume with several users.
+    /// The number of copies, which is above 1 for a shared volume with several users.
     pub fn copies(&self) -> u64 {
         self.copies
     }
 
-    /// The amount, where it is one; a shared volume counts once.
+    /// Returns the amount of a scalar resource. A shared volume counts once.
     pub fn scalar(&self) -> Option<Scalar> {
         match self.quantity {
             Quantity::Scalar(amount) if self.key.is_shared() => Some(amount),
@@ -137,12 +137,12 @@ impl Entry {
         }
     }
 
-    /// Whether it cannot be split: it is had whole or not at all.
+    /// Returns true if the resource is indivisible.
     pub fn is_whole(&self) -> bool {
         self.key.whole().is_some()
     }
 
-    /// How much it is in thousandths, where one number or string counts 1000. No entry counts for more than 2^51.
+    /// Returns the size in thousandths, at most 2^51. One number of a range or one string of a set counts as 1000.
     pub fn thousandths(&self) -> u64 {
         let count = match &self.quantity {
             Quantity::Scalar(_) => return self.scalar().map_or(0, Scalar::thousandths),
@@ -152,7 +152,7 @@ impl Entry {
         count.saturating_mul(1000).min(Scalar::ACCEPTED_MAX.thousandths())
     }
 
-    /// The part that is no more than so many thousandths; `None` where that is nothing.
+    /// Returns the part that fits within `bound` thousandths, or `None` if that is empty.
     fn at_most(&self, bound: u64) -> Option<Self> {
         if self.thousandths() <= bound {
             return Some(self.clone());
@@ -189,7 +189,7 @@ impl Entry {
         }
     }
 
-    /// What is in both, of the same key.
+    /// Returns the intersection of two entries with the same key.
     fn common(&self, other: &Self) -> Option<Self> {
         let mut common = self.clone();
         if self.key.whole().is_some() {
@@ -205,7 +205,7 @@ impl Entry {
         (!common.quantity.is_empty()).then_some(common)
     }
 
-    /// What is left; `Some(None)` where that is nothing.
+    /// Returns the difference, `Some(None)` if that is empty, or `None` if `other` is not contained.
     fn checked_sub(&self, other: &Self) -> Option<Option<Self>> {
         let (quantity, copies) = match self.key.whole() {
             Some(_) => (self.quantity.clone(), self.copies.checked_sub(other.copies)?),
@@ -218,7 +218,7 @@ impl Entry {
         }))
     }
 
-    /// Takes away what this contains, and says whether something is left.
+    /// Subtracts a contained entry, and returns true if something remains.
     fn subtract(&mut self, other: &Self) -> bool {
         if self.key.whole().is_some() {
             self.copies -= other.copies;
@@ -234,17 +234,17 @@ impl Entry {
 /// A normalised multiset of resources.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash)]
 pub struct Resources {
-    /// Sorted by key, one a key, none empty.
+    /// Sorted by key, with one non-empty entry per key.
     entries: Vec<Entry>,
 }
 
 impl Resources {
-    /// Nothing.
+    /// Creates an empty set.
     pub const fn new() -> Self {
         Self { entries: Vec::new() }
     }
 
-    /// A plain resource: unreserved, not allocated.
+    /// Creates an unreserved, unallocated resource.
     pub fn of(name: &str, quantity: Quantity) -> Self {
         let key = Key {
             name: key::shared(name),
@@ -261,17 +261,17 @@ impl Resources {
         resources
     }
 
-    /// A plain amount.
+    /// Creates an unreserved, unallocated scalar resource.
     pub fn of_scalar(name: &str, amount: Scalar) -> Self {
         Self::of(name, Quantity::Scalar(amount))
     }
 
-    /// A plain set of numbers.
+    /// Creates an unreserved, unallocated ranges resource.
     pub fn of_ranges(name: &str, ranges: Ranges) -> Self {
         Self::of(name, Quantity::Ranges(ranges))
     }
 
-    /// Whether there is nothing.
+    /// Returns true if there are no resources.
     pub fn is_empty(&self) -> bool {
         self.entries.is_empty()
     }
@@ -301,32 +301,32 @@ impl Resources {
         self.iter().filter(move |entry| &*entry.key.name == name)
     }
 
-    /// Processors.
+    /// The total of `cpus`.
     pub fn cpus(&self) -> Scalar {
         self.scalar("cpus")
     }
 
-    /// Memory in megabytes (2^20 bytes).
+    /// The total of `mem`, in MiB.
     pub fn mem(&self) -> Scalar {
         self.scalar("mem")
     }
 
-    /// Disk space in megabytes (2^20 bytes).
+    /// The total of `disk`, in MiB.
     pub fn disk(&self) -> Scalar {
         self.scalar("disk")
     }
 
-    /// Graphics processors.
+    /// The total of `gpus`.
     pub fn gpus(&self) -> Scalar {
         self.scalar("gpus")
     }
 
-    /// Network ports.
+    /// The union of `ports`.
     pub fn ports(&self) -> Cow<'_, Ranges> {
         self.ranges("ports")
     }
 
-    /// The amounts by name, whatever their reservation.
+    /// The scalar totals by name, across reservations.
     pub fn scalars(&self) -> BTreeMap<&str, Scalar> {
         let mut sums = BTreeMap::new();
         for entry in self {
@@ -337,7 +337,7 @@ impl Resources {
         sums
     }
 
-    /// The entries that are wanted.
+    /// Returns the entries that match a predicate.
     #[must_use]
     pub fn filter(&self, mut wanted: impl FnMut(&Entry) -> bool) -> Self {
         Self {
@@ -345,25 +345,25 @@ impl Resources {
         }
     }
 
-    /// What is reserved for any role.
+    /// Returns the resources that are reserved for any role.
     #[must_use]
     pub fn reserved(&self) -> Self {
         self.filter(|entry| entry.key.reservation_role().is_some())
     }
 
-    /// What is reserved for exactly this role.
+    /// Returns the resources that are reserved for exactly this role.
     #[must_use]
     pub fn reserved_for(&self, role: &str) -> Self {
         self.filter(|entry| entry.key.reservation_role() == Some(role))
     }
 
-    /// What is not reserved.
+    /// Returns the unreserved resources.
     #[must_use]
     pub fn unreserved(&self) -> Self {
         self.filter(|entry| entry.key.reservation_role().is_none())
     }
 
-    /// What may be offered to a role: unreserved, or reserved for the role or one above it.
+    /// Returns the resources that may be offered to a role: unreserved, or reserved for the role or an ancestor.
     #[must_use]
     pub fn available_to(&self, role: &str) -> Self {
         self.filter(|entry| match entry.key.reservation_role() {
@@ -372,9 +372,8 @@ impl Resources {
         })
     }
 
-    /// At most so much of every entry, in thousandths, where one number or string counts 1000; `None` where there is no
-    /// bound. Amounts are cut, of ranges the lowest numbers are taken, of sets the first strings; a disk that cannot be
-    /// split is taken whole or not at all.
+    /// Caps each entry at the thousandths that `bound` returns for it, if any. One number or string counts as 1000.
+    /// Ranges keep their lowest numbers and sets their first strings. An indivisible disk is kept whole or dropped.
     #[must_use]
     pub fn bounded(&self, mut bound: impl FnMut(&Entry) -> Option<u64>) -> Self {
         let cut = |entry: &Entry| match bound(entry) {
@@ -386,50 +385,50 @@ impl Resources {
         }
     }
 
-    /// What may be taken back.
+    /// Returns the revocable resources.
     #[must_use]
     pub fn revocable(&self) -> Self {
         self.filter(|entry| entry.key.is_revocable())
     }
 
-    /// What may not be taken back.
+    /// Returns the non-revocable resources.
     #[must_use]
     pub fn non_revocable(&self) -> Self {
         self.filter(|entry| !entry.key.is_revocable())
     }
 
-    /// What several tasks may use at once.
+    /// Returns the shared resources, which several tasks may use at once.
     #[must_use]
     pub fn shared(&self) -> Self {
         self.filter(|entry| entry.key.is_shared())
     }
 
-    /// What is allocated to this role.
+    /// Returns the resources that are allocated to this role.
     #[must_use]
     pub fn allocated_to(&self, role: &str) -> Self {
         self.filter(|entry| entry.key.allocation_role() == Some(role))
     }
 
-    /// The same resources, allocated to a role.
+    /// Sets the allocation role.
     #[must_use]
     pub fn allocate(self, role: &str) -> Self {
         let role: Arc<str> = Arc::from(role);
         self.map_keys(|key| key.allocation_role = Some(Arc::clone(&role)))
     }
 
-    /// The same resources, allocated to nobody.
+    /// Clears the allocation role.
     #[must_use]
     pub fn unallocate(self) -> Self {
         self.map_keys(|key| key.allocation_role = None)
     }
 
-    /// The same resources with one more layer of reservation.
+    /// Pushes a reservation refinement.
     #[must_use]
     pub fn reserve(self, reservation: &Reservation) -> Self {
         self.map_traits(|traits| traits.reservations.push(reservation.clone()))
     }
 
-    /// The same resources without the innermost layer of their reservations.
+    /// Pops the innermost reservation.
     #[must_use]
     pub fn unreserve(self) -> Self {
         self.map_traits(|traits| {
@@ -437,19 +436,19 @@ impl Resources {
         })
     }
 
-    /// The same resources without any reservation.
+    /// Removes all reservations.
     #[must_use]
     pub fn to_unreserved(self) -> Self {
         self.map_traits(|traits| traits.reservations.clear())
     }
 
-    /// The same resources, where persistent volumes are the reserved disk space that they are made of.
+    /// Converts persistent volumes back to reserved disk space.
     #[must_use]
     pub fn to_plain_disk(self) -> Self {
         self.map_traits(Traits::lose_volume)
     }
 
-    /// The same resources as the agent declares them: without dynamic reservations and persistent volumes.
+    /// Removes dynamic reservations and persistent volumes, which gives the resources as the agent declared them.
     #[must_use]
     pub fn to_declared(self) -> Self {
         self.map_traits(|traits| {
@@ -460,13 +459,13 @@ impl Resources {
         })
     }
 
-    /// What operations made of declared resources: dynamic reservations and persistent volumes.
+    /// Returns the results of operations: dynamic reservations and persistent volumes.
     #[must_use]
     pub fn converted(&self) -> Self {
         self.filter(|entry| entry.key.is_converted())
     }
 
-    /// What of these resources is also in `other`; of what cannot be split, all or nothing.
+    /// Returns the intersection. Indivisible resources are included whole or not at all.
     #[must_use]
     pub fn common(&self, other: &Self) -> Self {
         let mut common = Self::new();
@@ -480,19 +479,19 @@ impl Resources {
         common
     }
 
-    /// The same resources, such that they may be taken back.
+    /// Marks the resources as revocable.
     #[must_use]
     pub fn to_revocable(self) -> Self {
         self.map_traits(|traits| traits.revocable = true)
     }
 
-    /// The same resources, such that they may not be taken back.
+    /// Marks the resources as non-revocable.
     #[must_use]
     pub fn to_firm(self) -> Self {
         self.map_traits(|traits| traits.revocable = false)
     }
 
-    /// What is left when as much as possible of the other is taken away.
+    /// Subtracts as much of `other` as is contained.
     #[must_use]
     pub fn without(&self, other: &Self) -> Self {
         self.checked_sub(&self.common(other)).unwrap_or_default()
@@ -522,7 +521,7 @@ impl Resources {
         self
     }
 
-    /// Whether all of `other` is here.
+    /// Returns true if all of `other` is contained.
     pub fn contains(&self, other: &Self) -> bool {
         let mut own = self.entries.iter();
         other.entries.iter().all(|wanted| {
@@ -531,7 +530,7 @@ impl Resources {
         })
     }
 
-    /// Whether a number, a string or an unshared volume is in both, so that their sum would count it once too few.
+    /// Returns true if both have the same number, string or unshared volume, which their sum would count only once.
     pub fn overlaps(&self, other: &Self) -> bool {
         other.entries.iter().any(|theirs| {
             self.position(&theirs.key).is_ok_and(|index| {
@@ -541,7 +540,7 @@ impl Resources {
         })
     }
 
-    /// What is left without `other`; `None` where not all of it is here.
+    /// Returns the difference, or `None` if `other` is not contained.
     #[must_use]
     pub fn checked_sub(&self, other: &Self) -> Option<Self> {
         let mut entries = Vec::new();
@@ -551,7 +550,7 @@ impl Resources {
                 Some(next) => entry.checked_sub(next)?,
                 None => Some(entry.clone()),
             };
-            // Of a full agent nothing is left, which needs no memory.
+            // Allocate lazily, because the remainder of a full agent is empty.
             if let Some(left) = left {
                 entries.reserve_exact(self.entries.len() - entries.len());
                 entries.push(left);
@@ -560,7 +559,7 @@ impl Resources {
         taken.next().is_none().then_some(Self { entries })
     }
 
-    /// Takes `other` away, and says whether all of it was here; if not, nothing changes.
+    /// Subtracts `other` and returns true if it is contained; otherwise changes nothing.
     #[must_use]
     pub fn try_subtract(&mut self, other: &Self) -> bool {
         if !self.contains(other) {
@@ -590,11 +589,11 @@ impl Resources {
 }
 
 impl AddAssign<&Resources> for Resources {
-    /// Amounts add up; sets are united.
+    /// Adds scalars, and takes the union of ranges and sets.
     fn add_assign(&mut self, other: &Resources) {
         let mut from = 0;
         for entry in &other.entries {
-            // What is summed up is mostly alike.
+            // Fast path: the operands usually have the same keys in the same order.
             let next = self.entries.get_mut(from);
             if let Some(own) = next.filter(|own| own.key.is_shared_with(&entry.key)) {
                 own.add(entry);
@@ -661,8 +660,8 @@ impl<'a> IntoIterator for &'a Resources {
 }
 
 impl fmt::Display for Resources {
-    /// As operators write it, `cpus:4;ports:[31000-32000]`, with `(role)` after the name of what is reserved and braces
-    /// around what else there is to say.
+    /// Formats as `cpus:4;ports:[31000-32000]`, with `(role)` after the name of a reserved resource and other
+    /// properties in braces.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         text::write(self, f)
     }

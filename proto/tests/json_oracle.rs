@@ -295,7 +295,7 @@ fn what_is_wrong_is_named_by_its_path() {
     for (text, expected) in [
         ("", "the message is wrong: EOF"),
         ("[]x", "the message "),
-        (r#"{"type": "REVIVE"} {}"#, "the message is followed by something else"),
+        (r#"{"type": "REVIVE"} {}"#, "the message has trailing data"),
         (r#"{"kill": {}}"#, "`kill.task_id` is missing"),
         (r#"{"kill": {"task_id": 5}}"#, "`kill.task_id` is wrong: invalid type"),
         (

@@ -1,4 +1,4 @@
-//! The rule for requests to a scheduler. The masters and the scheduler's control port both apply it.
+//! Authorization of requests to a scheduler, used by both the masters and the scheduler's control port.
 
 use super::{ALL, Scope, is_shared, refusal};
 use crate::access::{Grants, Right};
@@ -14,20 +14,20 @@ pub const ADMINISTRATOR: &str = "the administrator";
 /// The scheduler that a request is for.
 #[derive(Clone, Copy, Debug)]
 pub struct Recipient<'a> {
-    /// The description of its framework.
+    /// Its `FrameworkInfo`.
     pub framework: &'a FrameworkInfo,
     /// The roles for which its principal has `run`.
     pub served: &'a [&'a str],
-    /// The role of the subject at the request's path: see [`subject_role`].
+    /// The role of the workload at the request's path; see [`subject_role`].
     pub subject_role: Option<&'a str>,
 }
 
-/// The reason why a request does not reach a scheduler.
+/// The reason that a request is not forwarded to a scheduler.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum NotForwarded {
     /// The caller may not list the scheduler.
     Hidden,
-    /// The caller lacks a right. The message names it.
+    /// The caller lacks a permission, which the message names.
     Forbidden(String),
 }
 
@@ -41,7 +41,7 @@ pub fn framework_roles(framework: &FrameworkInfo) -> impl Iterator<Item = &str> 
     several.map(String::as_str).chain(single)
 }
 
-/// The role of the subject that a path is at or below. Of nested subjects the innermost counts.
+/// Returns the role of the published workload whose path is the longest prefix of `path`.
 pub fn subject_role<'a>(subjects: impl Iterator<Item = &'a Subject>, path: &str) -> Option<&'a str> {
     let path = path.split('?').next().unwrap_or_default();
     let matching = subjects.filter(|subject| {
@@ -54,17 +54,17 @@ pub fn subject_role<'a>(subjects: impl Iterator<Item = &'a Subject>, path: &str)
 impl Grants {
     /// Authorizes a request, and returns an event with the caller's name and permissions. The administrator has no name.
     ///
-    /// A shared scheduler gets the requests of every caller with a role that it serves. For another scheduler the caller needs the
-    /// right for the role of the request's subject, or else for each role of the framework.
+    /// A shared scheduler gets the requests of every caller with a role that it serves. For any other scheduler, the
+    /// caller needs the permission for the role of the request's workload, or else for each role of the framework.
     ///
     /// # Errors
-    /// The caller lacks the right that the method needs: `list` for GET and HEAD, else `run`.
+    /// The caller lacks the method's permission: `list` for GET and HEAD, otherwise `run`.
     pub fn forward(&self, caller: Option<&str>, method: &str, to: Recipient<'_>) -> Result<Ask, NotForwarded> {
         let is_shared = is_shared(to.framework);
         let mut roles: Vec<&str> = match to.subject_role {
             _ if is_shared => Vec::new(),
             Some(role) if self.may_on_workload(Right::List, role) => vec![role],
-            // A subject that the caller may not list is answered like a path without one.
+            // A workload that the caller may not list gets the same response as a path without one.
             hidden => framework_roles(to.framework).chain(hidden).collect(),
         };
         if roles.is_empty() {

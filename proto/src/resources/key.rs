@@ -1,4 +1,4 @@
-//! What tells one kind of resource from another: name, reservations, and the rest that is no quantity.
+//! The identity of a resource: its name, reservations and all other properties but the quantity.
 
 use std::cmp::Ordering;
 use std::hash::{Hash, Hasher};
@@ -10,7 +10,7 @@ use super::Scalar;
 use crate::v1::resource::DiskInfo;
 use crate::v1::resource::disk_info::source;
 
-/// Quantities add up where their keys are equal, and only there.
+/// The identity of a resource. Quantities are added only if their keys are equal.
 ///
 /// Cheap to clone: the parts are shared.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -33,42 +33,42 @@ pub enum Kind {
     Set,
 }
 
-/// A name that can be shared: the usual ones are had once.
+/// Interns the common resource names.
 pub(super) fn shared(name: &str) -> Arc<str> {
     static USUAL: LazyLock<[Arc<str>; 5]> = LazyLock::new(|| ["cpus", "mem", "disk", "ports", "gpus"].map(Arc::from));
     let usual = USUAL.iter().find(|usual| ***usual == *name);
     usual.cloned().unwrap_or_else(|| Arc::from(name))
 }
 
-/// What most resources have none of.
+/// The optional properties of a resource.
 #[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(super) struct Traits {
     pub(super) reservations: Vec<Reservation>,
     pub(super) revocable: bool,
     pub(super) shared: bool,
     pub(super) disk: Option<Disk>,
-    /// The size of a disk that cannot be split (a persistent volume, a mount, a raw device): it is there whole or not at all.
+    /// The size of an indivisible disk: a persistent volume, a mount or a raw device.
     pub(super) whole: Option<Scalar>,
 }
 
 /// One layer of a reservation; each layer refines the one before it.
 #[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Reservation {
-    /// For whom the resource is kept.
+    /// The role that the resource is reserved for.
     pub role: String,
-    /// Whether it was made while the agent was running, by a framework or operator, and not by the agent's configuration.
+    /// True if a framework or operator made it at run time, rather than the agent's configuration.
     pub dynamic: bool,
-    /// Who made it.
+    /// The principal that made it.
     pub principal: Option<String>,
-    /// Free labels, sorted.
+    /// Free-form labels, sorted.
     pub labels: Vec<(String, Option<String>)>,
-    /// How who made it calls it.
+    /// An optional name, chosen by its creator.
     pub id: Option<String>,
 }
 
-/// What makes a disk more than space.
+/// The `DiskInfo` of a resource, with a comparable identity.
 ///
-/// Two disks are the same if they agree in all but how they are mounted and who made them, as in the v1 API.
+/// As in the v1 API, two disks are equal if they differ only in their mount options and creating principal.
 #[derive(Debug, Clone)]
 pub(super) struct Disk {
     pub(super) info: DiskInfo,
@@ -81,7 +81,7 @@ impl Key {
         &self.name
     }
 
-    /// Whether the two are seen to be equal without a look at their texts: the usual ones are.
+    /// A fast equality test by pointer. It may return false for equal keys.
     pub(super) fn is_shared_with(&self, other: &Self) -> bool {
         Arc::ptr_eq(&self.name, &other.name)
             && self.kind == other.kind
@@ -99,7 +99,7 @@ impl Key {
         self.kind
     }
 
-    /// The layers of its reservation, outermost first; empty where it is unreserved.
+    /// The reservation stack, outermost first; empty if it is unreserved.
     pub fn reservations(&self) -> &[Reservation] {
         self.traits.as_ref().map_or(&[], |traits| &traits.reservations)
     }
@@ -109,7 +109,7 @@ impl Key {
         self.reservations().last().map(|reservation| reservation.role.as_str())
     }
 
-    /// Whether an operation made it what it is: it is reserved dynamically, or a persistent volume.
+    /// Returns true if an operation created it: it is dynamically reserved, or a persistent volume.
     pub fn is_converted(&self) -> bool {
         let dynamic = self
             .reservations()
@@ -118,17 +118,17 @@ impl Key {
         dynamic || self.volume_id().is_some()
     }
 
-    /// Whether it may be taken back.
+    /// Returns true if it is revocable.
     pub fn is_revocable(&self) -> bool {
         self.traits.as_ref().is_some_and(|traits| traits.revocable)
     }
 
-    /// Whether several tasks may use it at once.
+    /// Returns true if several tasks may use it at once.
     pub fn is_shared(&self) -> bool {
         self.traits.as_ref().is_some_and(|traits| traits.shared)
     }
 
-    /// What makes the disk more than space.
+    /// Its `DiskInfo`, if any.
     pub fn disk(&self) -> Option<&DiskInfo> {
         self.traits.as_ref()?.disk.as_ref().map(|disk| &disk.info)
     }
@@ -157,7 +157,7 @@ impl Key {
 }
 
 impl Traits {
-    /// What is left of a persistent volume without it: the reserved disk.
+    /// Turns a persistent volume back into reserved disk space.
     pub(super) fn lose_volume(&mut self) {
         let Some(disk) = self.disk.as_ref().filter(|disk| disk.info.persistence.is_some()) else {
             return;
@@ -183,7 +183,7 @@ impl Disk {
         }
     }
 
-    /// The disk on which the volume is; `None` where that is plain space.
+    /// Returns the volume's source disk, or `None` for the root disk.
     pub(super) fn without_volume(&self) -> Option<Self> {
         let source = self.info.source.clone()?;
         Some(Self::new(DiskInfo {

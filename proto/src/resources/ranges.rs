@@ -24,7 +24,7 @@ impl Ranges {
     /// The union of inclusive intervals in any order.
     ///
     /// # Errors
-    /// An interval that begins after its end, by its position.
+    /// The index of an interval that begins after its end.
     pub fn from_intervals(intervals: impl IntoIterator<Item = (u64, u64)>) -> Result<Self, Rejection> {
         let mut sorted = Vec::new();
         for (position, (begin, end)) in intervals.into_iter().enumerate() {
@@ -50,12 +50,12 @@ impl Ranges {
         }
     }
 
-    /// Whether the set holds nothing.
+    /// Returns true if the set is empty.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
-    /// How many numbers the set holds; the set of all numbers counts as one less than it has.
+    /// Returns the number of values, saturating at `u64::MAX`.
     pub fn len(&self) -> u64 {
         self.0.iter().fold(0u64, |sum, (begin, end)| {
             sum.saturating_add((end - begin).saturating_add(1))
@@ -72,13 +72,13 @@ impl Ranges {
         self.0.iter().flat_map(|&(begin, end)| begin..=end)
     }
 
-    /// Whether the number is in the set.
+    /// Returns true if the number is in the set.
     pub fn contains_value(&self, value: u64) -> bool {
         let after = self.0.partition_point(|&(begin, _)| begin <= value);
         after > 0 && self.0[after - 1].1 >= value
     }
 
-    /// Whether the whole of `other` is in the set.
+    /// Returns true if `other` is a subset.
     pub fn contains(&self, other: &Self) -> bool {
         let mut own = self.0.iter();
         let mut current = own.next();
@@ -90,7 +90,7 @@ impl Ranges {
         })
     }
 
-    /// What is in either.
+    /// Returns the numbers in either set.
     #[must_use]
     pub fn union(&self, other: &Self) -> Self {
         let mut union = Self(Vec::with_capacity(self.0.len() + other.0.len()));
@@ -105,7 +105,7 @@ impl Ranges {
         union
     }
 
-    /// What is here and not in `other`.
+    /// Returns the numbers that are not in `other`.
     #[must_use]
     pub fn difference(&self, other: &Self) -> Self {
         let mut difference = Vec::with_capacity(self.0.len());
@@ -134,7 +134,7 @@ impl Ranges {
         Self(difference)
     }
 
-    /// What is in both.
+    /// Returns the numbers in both sets.
     #[must_use]
     pub fn intersection(&self, other: &Self) -> Self {
         let mut both = Vec::new();
@@ -153,7 +153,7 @@ impl Ranges {
         Self(both)
     }
 
-    /// The lowest `count` numbers of the set, or `None` where it holds fewer.
+    /// Returns the lowest `count` numbers, or `None` if there are fewer.
     pub fn lowest(&self, count: u64) -> Option<Self> {
         let mut left = count;
         let mut lowest = Vec::new();
@@ -170,7 +170,7 @@ impl Ranges {
 }
 
 impl fmt::Display for Ranges {
-    /// As operators write it: `[31000-31005,31007-31007]`.
+    /// Formats as `[31000-31005,31007-31007]`.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("[")?;
         for (index, (begin, end)) in self.0.iter().enumerate() {

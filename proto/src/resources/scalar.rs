@@ -1,4 +1,4 @@
-//! Amounts in exact thousandths.
+//! Fixed-point scalar amounts, in thousandths.
 
 use std::fmt;
 use std::iter::Sum;
@@ -8,14 +8,14 @@ use crate::Rejection;
 
 /// An amount of a resource, fixed-point in thousandths and never negative.
 ///
-/// A sum that would not fit stays at the largest value.
+/// Addition saturates.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Scalar(u64);
 
 impl Scalar {
-    /// Nothing.
+    /// Zero.
     pub const ZERO: Scalar = Scalar(0);
-    /// The largest amount that is accepted from outside: up to it, doubles tell the thousandths apart with rounding to spare.
+    /// The largest accepted input. Up to this, an `f64` represents every thousandth, with a margin for rounding.
     pub const ACCEPTED_MAX: Scalar = Scalar(1 << 51);
 
     /// An amount given in thousandths.
@@ -56,7 +56,7 @@ impl Scalar {
         self.0 as f64 / 1000.0
     }
 
-    /// Whether this is nothing.
+    /// Returns true if the amount is zero.
     pub const fn is_zero(self) -> bool {
         self.0 == 0
     }
@@ -76,7 +76,7 @@ impl Scalar {
         Self(self.0.saturating_sub(other.0))
     }
 
-    /// The amount taken `times` times.
+    /// Multiplies the amount, saturating.
     #[must_use]
     pub const fn saturating_mul(self, times: u64) -> Self {
         Self(self.0.saturating_mul(times))

@@ -1,4 +1,4 @@
-//! Resources as operators write them: `cpus:4;mem:2048;ports:[31000-32000];disk(role):100;zones:{a,b}`.
+//! The text syntax of resources: `cpus:4;mem:2048;ports:[31000-32000];disk(role):100;zones:{a,b}`.
 
 use std::fmt;
 
@@ -6,17 +6,17 @@ use super::{Entry, Quantity, Ranges, Reservation, Resources, Scalar, Set};
 use crate::{Rejection, roles, v1};
 
 impl Resources {
-    /// Reads the text form, or the JSON form (a list of resource objects as in the v1 API) where the text begins with `[`.
+    /// Parses the text syntax, or a JSON list of v1 `Resource` objects if the text begins with `[`.
     ///
     /// # Errors
-    /// What cannot be read, by the name of the resource.
+    /// A syntax error, with the name of the resource.
     pub fn parse(text: &str) -> Result<Self, Rejection> {
         let text = text.trim();
         if text.starts_with('[') {
             let list: Vec<v1::Resource> = serde_json::from_str(text).map_err(|error| {
                 Rejection::new(
                     "",
-                    format!("is no list of resources in JSON: {error}"),
+                    format!("is not a JSON list of resources: {error}"),
                     "[{\"name\":\"cpus\",\"type\":\"SCALAR\",\"scalar\":{\"value\":4}}]",
                 )
             })?;

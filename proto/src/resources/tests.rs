@@ -1,4 +1,4 @@
-//! The laws of resource arithmetic, and its agreement with naive twins.
+//! Property tests of resource arithmetic: algebraic laws, and agreement with naive implementations.
 
 use std::collections::BTreeSet;
 
@@ -254,7 +254,7 @@ fn text_that_is_no_resource_is_rejected_by_name() {
         ("disk(a//b):1", "`disk.role` has an empty part"),
         ("disk(a:1", "`disk(a` has no `)`"),
         (":1", "`:1` has no name"),
-        ("[{]", "the message is no list of resources in JSON"),
+        ("[{]", "the message is not a JSON list of resources"),
     ] {
         let rejection = Resources::parse(text).expect_err(text).to_string();
         assert!(rejection.starts_with(expected), "{text}: {rejection}");

@@ -1,8 +1,9 @@
-//! A quick look at messages that have everything, and each singular message once.
+//! The fast path of the required-field check, for complete messages in which each singular field occurs once.
 
 use super::{MESSAGES, MessageRule};
 
-/// Whether a message certainly has all that is required. Where not, it may still: in pieces, or in a form that nobody writes.
+/// Returns true if a message certainly has all required fields. False is inconclusive: fields may be split or unusually
+/// encoded.
 pub(super) fn is_complete(rule: &'static MessageRule, bytes: &[u8], depth: u32) -> bool {
     if depth == 0 {
         return false;
@@ -12,7 +13,7 @@ pub(super) fn is_complete(rule: &'static MessageRule, bytes: &[u8], depth: u32) 
         let Some((number, payload)) = field(&mut rest) else {
             return false;
         };
-        let Some(index) = rule.place(number) else { continue };
+        let Some(index) = rule.index_of(number) else { continue };
         let (field, bit) = (&rule.fields[index], 1 << index);
         if let Some(message) = field.message {
             let is_again = seen & bit != 0 && !field.repeated;
@@ -25,7 +26,8 @@ pub(super) fn is_complete(rule: &'static MessageRule, bytes: &[u8], depth: u32) 
     rule.required & !seen == 0
 }
 
-/// The number of the next field, and its payload where it is length-delimited; nothing where it is malformed or a group.
+/// Consumes the next field, and returns its number and any length-delimited payload. Returns `None` for a group or
+/// malformed bytes.
 #[inline]
 fn field<'a>(bytes: &mut &'a [u8]) -> Option<(u32, Option<&'a [u8]>)> {
     let key = u32::try_from(varint(bytes)?).ok()?;
@@ -45,7 +47,7 @@ fn field<'a>(bytes: &mut &'a [u8]) -> Option<(u32, Option<&'a [u8]>)> {
     Some((number, (key & 7 == 2).then_some(payload))).filter(|_| number > 0)
 }
 
-/// Nothing where the bytes end within the number, or it has more than ten of them.
+/// Consumes a varint. Returns `None` if it is truncated or longer than ten bytes.
 #[inline]
 pub(super) fn varint(bytes: &mut &[u8]) -> Option<u64> {
     let mut value = 0u64;
