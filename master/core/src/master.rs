@@ -174,7 +174,7 @@ impl Master {
             request_forwarding::review(leader, &mut step);
             drain::review(leader, &mut step);
             allocation::review(leader, &mut step);
-            operator_events::tell(leader, &mut step);
+            operator_events::publish(leader, &mut step);
             arm(leader, &mut step);
         }
     }

@@ -170,7 +170,7 @@ pub(crate) fn withdraw(allocation: &mut Allocation, framework: FrameworkSlot) ->
 }
 
 /// Handles ACCEPT_INVERSE_OFFERS and DECLINE_INVERSE_OFFERS. After a decline, the framework is not asked again for
-/// `refusal`. An inverse offer that has already ended is not an error.
+/// `filter_duration`. An inverse offer that has already ended is not an error.
 pub(crate) fn answer(
     allocation: &mut Allocation,
     step: &mut Step<'_>,
@@ -178,7 +178,7 @@ pub(crate) fn answer(
     request: RequestId,
     ids: &[v1::OfferId],
     accepted: bool,
-    refusal: Duration,
+    filter_duration: Duration,
 ) -> Result<(), CallError> {
     let is_lenient = allocation.frameworks[slot].speaks_mesos();
     let mut open = Vec::new();
@@ -209,7 +209,7 @@ pub(crate) fn answer(
             .insert(key, InverseOffer { at: step.now, state });
         // Declining does not stop a preemption.
         if !accepted && key.2 == Cause::Maintenance {
-            let again = step.now.plus(refusal.max(step.config.decline_pause));
+            let again = step.now.plus(filter_duration.max(step.config.decline_pause));
             allocation.timers.set(Timer::InverseOffer(key.0, key.1), again);
         }
     }

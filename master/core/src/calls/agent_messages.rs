@@ -1,4 +1,4 @@
-//! The messages of agents, but the first of each.
+//! Dispatches the messages of registered agents.
 
 use proffer_proto::link::{self, agent_message};
 
@@ -8,7 +8,7 @@ use crate::state::input::ConnectionId;
 use crate::state::step::Step;
 use crate::state::{scheduler_events, send};
 
-/// Any message of an attached agent but its Register.
+/// Handles any message of an agent after its Register.
 pub(crate) fn message(
     leader: &mut LeaderState,
     step: &mut Step<'_>,

@@ -1,5 +1,7 @@
-//! What ends when the registry says that callers may do less than before: their streams. Tasks run on until the failover timeouts of
-//! their frameworks. Agents are told, so that they end what callers do there who were removed.
+//! Enforces revoked permissions and credentials.
+//!
+//! Streams that a caller may no longer read are closed. Tasks keep running until their framework's failover timeout.
+//! Agents are notified, so that they end the sessions of removed principals.
 
 use crate::calls::authorization::Lost;
 use crate::calls::{LeaderState, framework_state, operator_events};
@@ -7,7 +9,7 @@ use crate::cluster::{agents, frameworks};
 use crate::state::effect::Effect;
 use crate::state::step::Step;
 
-/// Ends the streams that their readers may not have any more. `removed` are principals.
+/// Closes the streams that are no longer authorized. `removed` lists deleted principals.
 pub(crate) fn review(leader: &mut LeaderState, step: &mut Step<'_>, removed: &[String]) {
     let attached = leader
         .connections

@@ -1,4 +1,4 @@
-//! DECLINE: offers that a framework does not want, and for how long it wants no such.
+//! DECLINE: returns offers and installs offer filters.
 
 use std::time::Duration;
 
@@ -14,12 +14,12 @@ use crate::state::sequence_numbers::OfferNumber;
 use crate::state::slots::FrameworkSlot;
 use crate::state::step::Step;
 
-/// `Filters.refuse_seconds` where none is given, or a negative one.
+/// The default for a missing or negative `Filters.refuse_seconds`.
 const REFUSE_DEFAULT: Duration = Duration::from_secs(5);
-/// No refusal lasts longer.
+/// The maximum filter duration.
 const REFUSE_MAX: Duration = Duration::from_secs(365 * 24 * 3600);
 
-/// A scheduler's DECLINE. An offer that has ended meanwhile is no fault of the caller.
+/// Handles DECLINE. An offer that has already ended is not an error.
 pub(crate) fn decline(
     leader: &mut LeaderState,
     step: &mut Step<'_>,
@@ -28,10 +28,10 @@ pub(crate) fn decline(
     call: &v1::scheduler::call::Decline,
 ) {
     match check_decline(leader, slot, call) {
-        Ok((refusal, open)) => {
+        Ok((filter_duration, open)) => {
             step.effects.answer(request, Answer::Accepted);
-            // Even who refuses for no time at all is not asked again at once: it would decline again, without end.
-            let until = step.now.plus(refusal.max(step.config.decline_pause));
+            // Apply a minimum even to a zero filter, to prevent a busy loop of offers and declines.
+            let until = step.now.plus(filter_duration.max(step.config.decline_pause));
             for number in open {
                 if let Some(offer) = offers::take(leader, number) {
                     offers::release(leader, &offer);
@@ -53,7 +53,7 @@ fn check_decline(
     slot: FrameworkSlot,
     call: &v1::scheduler::call::Decline,
 ) -> Result<(Duration, Vec<OfferNumber>), CallError> {
-    let refusal = refusal(call.filters.as_ref())?;
+    let filter_duration = filter_duration(call.filters.as_ref())?;
     let is_lenient = leader.frameworks[slot].speaks_mesos();
     if call.offer_ids.is_empty() {
         let rejection = Rejection::new("offer_ids", "is empty", "the ids of one or more offers");
@@ -68,11 +68,11 @@ fn check_decline(
             OfferLookup::Unknown => return Err(CallError::NoEffect(unknown(index, id))),
         }
     }
-    Ok((refusal, open))
+    Ok((filter_duration, open))
 }
 
-/// How long declined resources are not to be offered again.
-pub(crate) fn refusal(filters: Option<&v1::Filters>) -> Result<Duration, Rejection> {
+/// Returns how long declined resources are filtered.
+pub(crate) fn filter_duration(filters: Option<&v1::Filters>) -> Result<Duration, Rejection> {
     let Some(seconds) = filters.and_then(|filters| filters.refuse_seconds) else {
         return Ok(REFUSE_DEFAULT);
     };
@@ -85,9 +85,9 @@ pub(crate) fn refusal(filters: Option<&v1::Filters>) -> Result<Duration, Rejecti
     Ok(Duration::try_from_secs_f64(seconds).map_or(REFUSE_MAX, |span| span.min(REFUSE_MAX)))
 }
 
-/// An offer id that was never given to this framework.
+/// Returns the rejection for an id that was never offered to this framework.
 pub(crate) fn unknown(index: usize, id: &v1::OfferId) -> Rejection {
-    let problem = format!("is {:?}, which names no offer to this framework", id.value);
+    let problem = format!("is {:?}, which is not an offer to this framework", id.value);
     Rejection::new(
         format!("offer_ids[{index}]"),
         problem,

@@ -1,8 +1,9 @@
-//! EXPLAIN: why a claim is not offered more, agent by agent.
+//! EXPLAIN: the reasons why a framework role is not offered more, per agent.
 //!
-//! The allocator judges every agent for a claim by the same code that decides, at the moment of the call: after every step all
-//! that can be offered is offered, so what is free was judged and refused. What is not the allocator's to know is found here: why
-//! an agent or a claim is inactive, and whose offers or gangs hold what is not free. Every agent is counted for one reason.
+//! The allocator evaluates every agent with the same code that makes offers. After each step everything that can be
+//! offered is offered, so every free resource has a reason. This module adds what the allocator does not know: why an
+//! agent or framework role is inactive, and which offers or gangs hold the other resources. Each agent counts for
+//! exactly one reason.
 
 use std::collections::BTreeMap;
 
@@ -23,10 +24,10 @@ use crate::state::slots::{AgentSlot, FrameworkRoleSlot, FrameworkSlot};
 use crate::state::step::Step;
 use crate::state::time::Timestamp;
 
-/// So many times an agent is judged for a claim in one call, before claims are left out: a master has other things to do.
-const JUDGEMENTS_MAX: usize = 500_000;
+/// The maximum number of agent and framework role pairs per call, which bounds the length of the step.
+const EVALUATIONS_MAX: usize = 500_000;
 
-/// Answers the call.
+/// Handles EXPLAIN.
 pub(crate) fn explain(
     leader: &LeaderState,
     step: &Step<'_>,
@@ -46,15 +47,15 @@ pub(crate) fn explain(
     })
 }
 
-/// Leaves claims out that would take too long with so many agents, and counts them.
+/// Truncates the framework roles to the work limit, and returns the number omitted.
 fn leave_out<T>(framework_roles: &mut Vec<T>, agents: usize) -> Option<u32> {
-    let most = (JUDGEMENTS_MAX / agents.max(1)).max(1);
+    let most = (EVALUATIONS_MAX / agents.max(1)).max(1);
     let omitted = framework_roles.len().saturating_sub(most);
     framework_roles.truncate(most);
     (omitted > 0).then(|| u32::try_from(omitted).unwrap_or(u32::MAX))
 }
 
-/// The visible claims that a call is about.
+/// Returns the visible framework roles that the call selects.
 fn named(
     leader: &LeaderState,
     step: &Step<'_>,
@@ -74,7 +75,7 @@ fn named(
         },
         None if call.role.is_none() => {
             let accepted = "`framework_id`, `role`, or both";
-            return Err(Rejection::new("", "names nothing to explain", accepted));
+            return Err(Rejection::new("", "selects nothing to explain", accepted));
         }
         None => leader
             .frameworks
@@ -88,7 +89,7 @@ fn named(
     let of_role = |framework_role: &FrameworkRoleSlot| leader.framework_roles[*framework_role].role == *role;
     let framework_roles: Vec<FrameworkRoleSlot> = framework_roles.into_iter().filter(of_role).collect();
     if framework_roles.is_empty() {
-        let problem = format!("is {role:?}, which no such framework has");
+        let problem = format!("is {role:?}, which no selected framework has");
         return Err(Rejection::new(
             "role",
             problem,
@@ -126,9 +127,9 @@ fn framework_role_of(leader: &LeaderState, slot: FrameworkRoleSlot, now: Timesta
             allocated += &executor.resources;
         }
     }
-    let mut reasons: BTreeMap<Key, Found> = BTreeMap::new();
+    let mut reasons: BTreeMap<Key, ReasonSummary> = BTreeMap::new();
     for (agent, _) in leader.agents.iter() {
-        let (key, detail) = judge(leader, slot, agent);
+        let (key, detail) = evaluate(leader, slot, agent);
         reasons.entry(key).or_default().count(leader, agent, detail, now);
     }
     explain::Claim {
@@ -148,20 +149,20 @@ fn framework_role_of(leader: &LeaderState, slot: FrameworkRoleSlot, now: Timesta
     }
 }
 
-/// What is counted together: the kind, and which limit it is.
+/// Groups agents by reason: the kind, and for a limit its role and resource.
 type Key = (i32, Option<(String, String)>);
 
-/// What is to be told of one agent.
+/// The details of the reason for one agent.
 #[derive(Default)]
 struct Detail {
-    /// What could be offered there if it were not for the reason.
+    /// The resources that could be offered otherwise.
     resources: Resources,
     until: Option<Timestamp>,
-    /// By whom what is missing is held.
+    /// The holders of the missing resources.
     holders: Vec<Holder>,
 }
 
-fn judge(leader: &LeaderState, slot: FrameworkRoleSlot, at: AgentSlot) -> (Key, Detail) {
+fn evaluate(leader: &LeaderState, slot: FrameworkRoleSlot, at: AgentSlot) -> (Key, Detail) {
     let agent = &leader.agents[at];
     let role = &leader.framework_roles[slot].role;
     let free = leader.allocator().free(at).cloned().unwrap_or_default();
@@ -192,7 +193,7 @@ fn judge(leader: &LeaderState, slot: FrameworkRoleSlot, at: AgentSlot) -> (Key, 
     ((kind as i32, None), detail)
 }
 
-/// What is free is not enough: the rest may be in offers, or held for gangs.
+/// Finds the reason when the free resources do not suffice. The rest may be offered, held for gangs or lent.
 fn held(leader: &LeaderState, slot: FrameworkRoleSlot, at: AgentSlot, reason: &Reason, detail: &mut Detail) -> Kind {
     let offers: Vec<&Offer> = leader.agent_usage[at]
         .offers
@@ -247,7 +248,7 @@ fn held(leader: &LeaderState, slot: FrameworkRoleSlot, at: AgentSlot, reason: &R
             with_offers = Some(with_them);
         }
     }
-    // What is on offer to others is not in use.
+    // Resources offered to other frameworks do not count as in use.
     if let (Some(resources), Reason::NothingFree | Reason::TooSmall) = (with_offers, reason) {
         detail.resources = resources;
         return Kind::TooSmall;
@@ -288,7 +289,7 @@ fn why_framework_role(leader: &LeaderState, slot: FrameworkRoleSlot) -> Kind {
     }
 }
 
-/// Who holds something on an agent: by an offer, or for gangs.
+/// A framework role that holds resources on an agent, in an offer, for a gang or as a borrower.
 struct Holder {
     framework_role: FrameworkRoleSlot,
     resources: Resources,
@@ -309,9 +310,9 @@ impl Holder {
     }
 }
 
-/// What was found for one reason.
+/// The summary of all agents with one reason.
 #[derive(Default)]
-struct Found {
+struct ReasonSummary {
     agents: u32,
     largest: Resources,
     largest_agent: Option<AgentSlot>,
@@ -319,7 +320,7 @@ struct Found {
     holders: BTreeMap<FrameworkRoleSlot, Holding>,
 }
 
-/// What of it is in the offers of one claim.
+/// The resources that one framework role holds on those agents.
 #[derive(Default)]
 struct Holding {
     offers: u32,
@@ -333,7 +334,7 @@ impl Holding {
         self.offers += 1;
         self.resources += &holder.resources;
         self.since = earlier(self.since, holder.since);
-        // Who still waits when the patience is over has no better claim.
+        // An offer that outlives its contended timeout is protected, so only its deadline counts.
         let patient = holder.patient_until.filter(|until| *until > now);
         self.until = earlier(self.until, earlier(patient, holder.deadline));
     }
@@ -343,7 +344,7 @@ fn earlier(one: Option<Timestamp>, other: Option<Timestamp>) -> Option<Timestamp
     one.into_iter().chain(other).min()
 }
 
-impl Found {
+impl ReasonSummary {
     fn count(&mut self, leader: &LeaderState, agent: AgentSlot, detail: Detail, now: Timestamp) {
         self.agents += 1;
         if !detail.resources.is_empty()

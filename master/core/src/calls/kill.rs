@@ -15,7 +15,8 @@ use crate::state::send;
 use crate::state::slots::{FrameworkSlot, TaskSlot};
 use crate::state::step::Step;
 
-/// A scheduler's KILL. A task that waits for an operation is not launched any more; one that is not known is answered as if the scheduler had asked for its state.
+/// Handles a scheduler's KILL. A task that waits for an operation is never launched. An unknown task is reconciled
+/// instead.
 pub(crate) fn kill(leader: &mut LeaderState, step: &mut Step<'_>, slot: FrameworkSlot, request: RequestId, call: Kill) {
     if let Err(rejection) = check(call.kill_policy.as_ref()) {
         return step.effects.answer(request, Answer::Rejected(rejection.within("kill")));
@@ -42,12 +43,12 @@ pub(crate) fn kill(leader: &mut LeaderState, step: &mut Step<'_>, slot: Framewor
     }
     send::kill(leader, step, task, call.kill_policy);
     if is_unreachable {
-        // The kill waits for the agent, and the scheduler need not.
+        // The kill is delivered when the agent returns. Send the current state now.
         reconcile::one(leader, step, slot, &call.task_id, None);
     }
 }
 
-/// An operator's KILL_TASK.
+/// Handles an operator's KILL_TASK.
 pub(crate) fn by_operator(
     leader: &mut LeaderState,
     step: &mut Step<'_>,
@@ -77,9 +78,9 @@ fn find(leader: &LeaderState, step: &Step<'_>, call: &v1::master::call::KillTask
     }
 }
 
-/// The rejection of a task that is not running, or that the caller may not list.
+/// Returns the rejection for a task that is not running, or is hidden from the caller.
 pub(crate) fn unknown(task: &v1::TaskId) -> Rejection {
-    let problem = format!("is {:?}, which names no running task of the framework", task.value);
+    let problem = format!("is {:?}, which is not a running task of the framework", task.value);
     Rejection::new("task_id", problem, "the id of a task that has not ended")
 }
 

@@ -1,4 +1,4 @@
-//! The calls of schedulers and operators, and the messages of agents. Each is checked here and handed on.
+//! The top layer of the core: validates, authorizes and dispatches scheduler calls, operator calls and agent messages.
 
 pub(crate) mod accept;
 pub(crate) mod agent_messages;
@@ -32,12 +32,12 @@ use pending_calls::Pending;
 use request_forwarding::Asks;
 use roles::Roles;
 
-/// What a leader knows beside the registry: the cluster, and the calls that wait for something. Built from the registry at the
-/// election, and from what agents and schedulers then say.
+/// All state that a leader has besides the registry: the [`Cluster`] and the pending calls. It is rebuilt after an
+/// election, from the registry and from reconnecting agents and schedulers.
 #[derive(Debug)]
 pub(crate) struct LeaderState {
     pub(crate) cluster: Cluster,
-    /// What calls proposed.
+    /// The pending proposals of calls.
     pub(crate) pending: BTreeMap<ProposalId, Pending>,
     pub(crate) roles: Roles,
     pub(crate) state: State,

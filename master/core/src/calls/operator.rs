@@ -1,4 +1,4 @@
-//! The operator API: what people and their programs ask the leader.
+//! Dispatches the calls of the operator API.
 
 use proffer_proto::Rejection;
 use proffer_proto::v1::master::call::Type;
@@ -14,7 +14,7 @@ use crate::state::effect::Answer;
 use crate::state::input::RequestId;
 use crate::state::step::Step;
 
-/// Any operator call.
+/// Authorizes and handles an operator call.
 pub(crate) fn call(leader: &mut LeaderState, step: &mut Step<'_>, request: RequestId, caller: &Caller, call: Call) {
     if let Err(refusal) = authorization::operator(leader, step, caller, &call) {
         return step.effects.answer(request, refusal);
@@ -35,7 +35,7 @@ fn dispatch(
         return Err(Rejection::missing("type"));
     };
     let Ok(kind) = Type::try_from(number) else {
-        let problem = format!("is {number}, which is no type of call");
+        let problem = format!("is {number}, which is not a call type");
         return Err(Rejection::new("type", problem, "a type of the operator API"));
     };
     if let Some((agent, order)) = operations::order(&call, request)? {
@@ -154,7 +154,7 @@ fn dispatch(
     };
     let view = View::new(leader, &known).with_visibility(visibility);
     let response = match kind {
-        // To wait for the next event is the transport's task.
+        // Waiting for the next event is up to the transport.
         Type::GetEvents => Response {
             r#type: Some(response::Type::GetEvents as i32),
             get_events: Some(view.events(&call.get_events.unwrap_or_default())),
@@ -166,9 +166,9 @@ fn dispatch(
     Ok(())
 }
 
-/// The calls that set quotas and weights.
+/// Parses the calls that set quotas and weights.
 #[allow(deprecated)]
-fn order_about_roles(kind: Type, call: &Call) -> Result<Option<roles::DrainRequest>, Rejection> {
+fn order_about_roles(kind: Type, call: &Call) -> Result<Option<roles::Order>, Rejection> {
     let missing = |field: &str| Rejection::missing(field);
     let order = match kind {
         Type::UpdateQuota => {

@@ -1,4 +1,4 @@
-//! The operators' streams of events: the state of the cluster, and then what changes of tasks, agents and frameworks.
+//! The operator event stream (SUBSCRIBE): changes of tasks, agents and frameworks after an initial snapshot.
 
 use std::collections::BTreeSet;
 
@@ -16,10 +16,10 @@ use crate::state::effect::{Answer, Effect, Effects};
 use crate::state::input::{RequestId, StreamId};
 use crate::state::step::Step;
 
-/// More streams than these are refused: each may hold much of what its reader has not taken.
+/// The limit for concurrent streams, each of which may buffer many unread events.
 const STREAMS_MAX: usize = 100;
 
-/// Who hears of changes.
+/// The open operator event streams.
 #[derive(Debug, Default)]
 pub(crate) struct Subscribers(BTreeSet<StreamId>);
 
@@ -31,7 +31,7 @@ impl Subscribers {
     }
 }
 
-/// An operator subscribes. The driver begins the stream with the view of this moment.
+/// Handles an operator's SUBSCRIBE. The driver starts the stream with the current view.
 pub(crate) fn subscribe(
     leader: &mut LeaderState,
     step: &mut Step<'_>,
@@ -40,28 +40,28 @@ pub(crate) fn subscribe(
     stream: StreamId,
 ) {
     if leader.subscribers.0.len() >= STREAMS_MAX {
-        let reason = format!("{STREAMS_MAX} operators have subscribed already; one of them must leave first");
+        let reason = format!("the limit of {STREAMS_MAX} operator event streams is reached; close one first");
         return step.effects.answer(request, Answer::Exhausted(reason));
     }
     if let Err(refusal) = authorization::operator_stream(leader, step, caller, stream) {
         return step.effects.answer(request, refusal);
     }
-    // Earlier subscribers have yet to hear of what is in the state.
-    tell(leader, step);
+    // Flush first: existing subscribers still need the changes that the new snapshot already contains.
+    publish(leader, step);
     step.effects.answer(request, Answer::Accepted);
     leader.subscribers.0.insert(stream);
     leader.changes.enabled = true;
 }
 
-/// The stream of an operator ended.
+/// Handles the end of an operator's stream.
 pub(crate) fn left(leader: &mut LeaderState, stream: StreamId) {
     leader.subscribers.0.remove(&stream);
     leader.access.forget(stream);
     leader.changes.enabled = !leader.subscribers.0.is_empty();
 }
 
-/// Tells subscribers what changed.
-pub(crate) fn tell(leader: &mut LeaderState, step: &mut Step<'_>) {
+/// Publishes the tracked changes to all subscribers.
+pub(crate) fn publish(leader: &mut LeaderState, step: &mut Step<'_>) {
     let changes = leader.changes.take();
     if changes.is_empty() {
         return;
@@ -91,7 +91,7 @@ pub(crate) fn tell(leader: &mut LeaderState, step: &mut Step<'_>) {
     }
 }
 
-/// An event as one subscriber sees it. `role` is that of the event's task.
+/// Applies a subscriber's visibility to an event. `role` is the role of the event's task.
 fn filtered(filter: Filter<'_>, mut event: Event, role: &str) -> Option<Event> {
     let Event {
         r#type: _,
@@ -144,7 +144,7 @@ fn of(kind: Type) -> Event {
     }
 }
 
-/// None for what has gone again within the step.
+/// Builds the event for a change. Returns `None` if its object was removed in the same step.
 fn event(leader: &LeaderState, noted: TrackedChange) -> Option<Event> {
     let agent = |id| {
         let slot = *leader.agent_ids.get(id)?;

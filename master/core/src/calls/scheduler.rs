@@ -217,7 +217,7 @@ fn answer_inverse(
     accepted: bool,
     filters: Option<&v1::Filters>,
 ) -> Result<(), CallError> {
-    let refusal = decline::refusal(filters)?;
+    let refusal = decline::filter_duration(filters)?;
     inverse_offers::answer(leader, step, slot, request, ids, accepted, refusal)
 }
 

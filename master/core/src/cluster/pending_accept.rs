@@ -22,7 +22,7 @@ use crate::state::{scheduler_events, send};
 pub(crate) struct PendingAccept {
     pub(crate) launcher: Launcher,
     /// The filter duration for unused resources.
-    pub(crate) refusal: Duration,
+    pub(crate) filter_duration: Duration,
     /// The remaining operations, with their indices in the call.
     pub(crate) operations: VecDeque<(usize, Operation)>,
     /// The original offer, if operations convert it. Converted resources are not filtered, because the scheduler is

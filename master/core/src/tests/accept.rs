@@ -67,7 +67,7 @@ fn offers_of_two_agents_or_roles_are_not_combined() {
            a2 <- registered as m1-A0002
            f1 <- offers o2 a2 cpus{allocated to b}:4;mem{allocated to b}:1024
          > 1ms f1 accepts o1 o2 launch=t1:cpus,2
-           answer pointless: `accept.offer_ids[1]` is an offer of another agent, or to another role, than the first; accepted: offers of one agent to one role
+           answer pointless: `accept.offer_ids[1]` is for a different agent or role than the first offer; accepted: offers of one agent to one role
          > 2ms f1 accepts o1 launch=t1:cpus,1;mem,32
            answer accepted
            a1 <- launch f1/t1 cpus{allocated to a}:1;mem{allocated to a}:32
@@ -99,21 +99,21 @@ fn an_offer_is_used_once() {
            a1 <- launch f1/t1 cpus:4;mem:1024
          > 3ms f1 accepts o1 launch=t2:cpus,2
            answer accepted
-           f1 <- update t2 LOST on a1 (invalid_offers): `accept.offer_ids[0]` is \"m1-O1\", which is no open offer
+           f1 <- update t2 LOST on a1 (invalid_offers): `accept.offer_ids[0]` is \"m1-O1\", which is not an outstanding offer
          > 4ms f2 accepts o1 launch=t2:cpus,2
            answer accepted
-           f2 <- update t2 DROPPED on a1 (invalid_offers): `accept.offer_ids[0]` is \"m1-O1\", which is no open offer
+           f2 <- update t2 DROPPED on a1 (invalid_offers): `accept.offer_ids[0]` is \"m1-O1\", which is not an outstanding offer
          > 5ms f2 accepts o9 launch=t3:cpus,2
            answer accepted
-           f2 <- update t3 DROPPED on a1 (invalid_offers): `accept.offer_ids[0]` is \"m1-O9\", which is no open offer
+           f2 <- update t3 DROPPED on a1 (invalid_offers): `accept.offer_ids[0]` is \"m1-O9\", which is not an outstanding offer
          > 6ms f2 accepts o9
-           answer pointless: `accept.offer_ids[0]` is \"m1-O9\", which names no offer to this framework; accepted: the id of an offer from an OFFERS event
+           answer pointless: `accept.offer_ids[0]` is \"m1-O9\", which is not an offer to this framework; accepted: the id of an offer from an OFFERS event
          > 7ms f2 accepts m0-O3
            answer accepted
          > 8ms f2 declines o1
            answer accepted
          > 9ms f2 declines m1-O01
-           answer pointless: `decline.offer_ids[0]` is \"m1-O01\", which names no offer to this framework; accepted: the id of an offer from an OFFERS event",
+           answer pointless: `decline.offer_ids[0]` is \"m1-O01\", which is not an offer to this framework; accepted: the id of an offer from an OFFERS event",
     );
 }
 
@@ -135,7 +135,7 @@ fn a_stale_offer_among_others_uses_them_up() {
            f1 <- offers o2 a1 cpus:4;mem:1024
          > 3ms f1 accepts o2 o1 launch=t1:cpus,2 refuse=5
            answer accepted
-           f1 <- update t1 LOST on a1 (invalid_offers): `accept.offer_ids[1]` is \"m1-O1\", which is no open offer
+           f1 <- update t1 LOST on a1 (invalid_offers): `accept.offer_ids[1]` is \"m1-O1\", which is not an outstanding offer
          > 5003ms tick
            f1 <- offers o3 a1 cpus:4;mem:1024",
     );
@@ -156,8 +156,8 @@ fn an_invalid_task_does_not_keep_the_others_from_running() {
            answer accepted
            f1 <- update t1 ERROR on a1 (task_invalid): `accept.operations[0].launch.task_infos[1].task_id` is \"t1\", which the framework has used before; accepted: an id that is new within the framework
            f1 <- update a/b ERROR on a1 (task_invalid): `accept.operations[0].launch.task_infos[2].task_id.value` holds '/'; accepted: 1 to 255 bytes without `/`, `\\` and control characters, and not `.` or `..`
-           f1 <- update t3 ERROR on a1 (task_invalid): `accept.operations[0].launch.task_infos[3].resources` are cpus:4, which is more than what is left of the offers; accepted: at most cpus:3;mem:992
-           f1 <- update t4 ERROR on a1 (task_invalid): `accept.operations[0].launch.task_infos[4].resources` hold neither `cpus` nor `mem`; accepted: more than 0 of one of them
+           f1 <- update t3 ERROR on a1 (task_invalid): `accept.operations[0].launch.task_infos[3].resources` are cpus:4, which exceeds the remaining offered resources; accepted: at most cpus:3;mem:992
+           f1 <- update t4 ERROR on a1 (task_invalid): `accept.operations[0].launch.task_infos[4].resources` contain neither `cpus` nor `mem`; accepted: a positive amount of at least one of them
            a1 <- launch f1/t1 cpus:1;mem:32, f1/t5 cpus:1
            f1 <- offers o2 a1 cpus:2;mem:992
          > 2ms f1 accepts o2 launch=t1:cpus,1

@@ -311,7 +311,7 @@ fn an_offer_nobody_answers_is_rescinded_if_so_configured() {
            wake 2000ms
          > 1001ms f1 accepts o1 launch=t1:cpus,1;mem,32
            answer accepted
-           f1 <- update t1 LOST on a1 (invalid_offers): `accept.offer_ids[0]` is \"m1-O1\", which is no open offer",
+           f1 <- update t1 LOST on a1 (invalid_offers): `accept.offer_ids[0]` is \"m1-O1\", which is not an outstanding offer",
     );
 }
 

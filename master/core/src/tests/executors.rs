@@ -55,14 +55,14 @@ fn a_group_is_launched_whole_or_not_at_all() {
           f1 <- offers o2 a1 cpus:2;mem:800 executor p1
         > 2ms f1 accepts o2 group=t3:cpus,1;mem,100+t4:cpus,2;mem,100 executor=p2:mem,24 refuse=0
           answer accepted
-          f1 <- update t3 ERROR on a1 (task_group_invalid): the task group is refused: `accept.operations[0].launch_group.task_group` asks for cpus:3;mem:224 with its executor, which is more than what is left of the offers; accepted: at most cpus:2;mem:800
-          f1 <- update t4 ERROR on a1 (task_group_invalid): the task group is refused: `accept.operations[0].launch_group.task_group` asks for cpus:3;mem:224 with its executor, which is more than what is left of the offers; accepted: at most cpus:2;mem:800
+          f1 <- update t3 ERROR on a1 (task_group_invalid): the task group is invalid: `accept.operations[0].launch_group.task_group` needs cpus:3;mem:224 including its executor, which exceeds the remaining offered resources; accepted: at most cpus:2;mem:800
+          f1 <- update t4 ERROR on a1 (task_group_invalid): the task group is invalid: `accept.operations[0].launch_group.task_group` needs cpus:3;mem:224 including its executor, which exceeds the remaining offered resources; accepted: at most cpus:2;mem:800
         > 5002ms tick
           f1 <- offers o3 a1 cpus:2;mem:800 executor p1
         > 5003ms f1 accepts o3 group=t5:cpus,1;mem,100+t1:cpus,1;mem,100 executor=p2
           answer accepted
-          f1 <- update t5 ERROR on a1 (task_group_invalid): the task group is refused: `accept.operations[0].launch_group.task_group.tasks[1].task_id` is \"t1\", which the framework has used before; accepted: an id that is new within the framework
-          f1 <- update t1 ERROR on a1 (task_group_invalid): the task group is refused: `accept.operations[0].launch_group.task_group.tasks[1].task_id` is \"t1\", which the framework has used before; accepted: an id that is new within the framework");
+          f1 <- update t5 ERROR on a1 (task_group_invalid): the task group is invalid: `accept.operations[0].launch_group.task_group.tasks[1].task_id` is \"t1\", which the framework has used before; accepted: an id that is new within the framework
+          f1 <- update t1 ERROR on a1 (task_group_invalid): the task group is invalid: `accept.operations[0].launch_group.task_group.tasks[1].task_id` is \"t1\", which the framework has used before; accepted: an id that is new within the framework");
 }
 
 #[test]
@@ -70,8 +70,8 @@ fn a_group_goes_with_the_offers_and_is_dropped_with_them() {
     go(
         "> 1ms f1 accepts o1 o9 group=t1:cpus,1;mem,100+t2:cpus,1;mem,100 executor=p1
           answer accepted
-          f1 <- update t1 LOST on a1 (invalid_offers): `accept.offer_ids[1]` is \"m1-O9\", which is no open offer
-          f1 <- update t2 LOST on a1 (invalid_offers): `accept.offer_ids[1]` is \"m1-O9\", which is no open offer",
+          f1 <- update t1 LOST on a1 (invalid_offers): `accept.offer_ids[1]` is \"m1-O9\", which is not an outstanding offer
+          f1 <- update t2 LOST on a1 (invalid_offers): `accept.offer_ids[1]` is \"m1-O9\", which is not an outstanding offer",
     );
 }
 
@@ -83,14 +83,14 @@ fn an_executor_that_runs_is_described_as_before() {
           f1 <- offers o2 a1 cpus:3;mem:892 executor e1
         > 2ms f1 accepts o2 launch=t2:cpus,1;mem,100 executor=e1:mem,64 refuse=0
           answer accepted
-          f1 <- update t2 ERROR on a1 (task_invalid): `accept.operations[0].launch.task_infos[0].executor.executor_id` is \"e1\", which runs on the agent, described differently; accepted: the description that the executor was started with, or another id");
+          f1 <- update t2 ERROR on a1 (task_invalid): `accept.operations[0].launch.task_infos[0].executor.executor_id` is \"e1\", which already runs on the agent with a different ExecutorInfo; accepted: the ExecutorInfo that the executor was started with, or another id");
 }
 
 #[test]
 fn an_executor_and_its_task_must_fit_together() {
     go("> 1ms f1 accepts o1 launch=t1:cpus,4;mem,100 executor=e1:cpus,0.1 refuse=0
           answer accepted
-          f1 <- update t1 ERROR on a1 (task_invalid): `accept.operations[0].launch.task_infos[0].executor.resources` are cpus:0.1, which is more than what the task leaves of the offers; accepted: with the task at most cpus:4;mem:1024");
+          f1 <- update t1 ERROR on a1 (task_invalid): `accept.operations[0].launch.task_infos[0].executor.resources` are cpus:0.1, which exceeds the offered resources that remain after the task; accepted: at most cpus:4 for the task and the executor together;mem:1024");
 }
 
 #[test]
@@ -190,7 +190,7 @@ fn group_refused(change: impl FnOnce(&mut ExecutorInfo, &mut TaskInfo)) -> Strin
     }
     assert_eq!(statuses[0].message, statuses[1].message);
     let message = statuses[0].message();
-    let prefix = "the task group is refused: `accept.operations[0].launch_group.";
+    let prefix = "the task group is invalid: `accept.operations[0].launch_group.";
     let rest = message.strip_prefix(prefix).unwrap_or_else(|| panic!("{message}"));
     rest.split('`').next().expect("a field").to_owned()
 }

@@ -51,7 +51,7 @@ fn what_a_framework_does_itself() {
          > 6ms operator explains role=b
            answer EXPLAIN; f1 b: FRAMEWORK_ENDING 2 a1 [cpus:4;mem:1024]
          > 6ms operator explains role=nobody
-           answer rejected: `explain.role` is \"nobody\", which no such framework has; accepted: a role of a framework; GET_ROLES lists them
+           answer rejected: `explain.role` is \"nobody\", which no selected framework has; accepted: a role of a framework; GET_ROLES lists them
          > 6ms operator explains nobody
            answer rejected: `explain.framework_id` is \"nobody\", which is not a framework of this cluster; accepted: the id of a framework that has not been removed; subscribe without an id to get a new one
          > 6ms operator gets EXPLAIN

@@ -164,7 +164,7 @@ fn offers_of_the_old_leader_launch_nothing() {
            f1 <- offers o1 a1 cpus:4;mem:1024
          > 103ms f1 accepts m1-O1 launch=t1:cpus,1;mem,32
            answer accepted
-           f1 <- update t1 LOST on a1 (invalid_offers): `accept.offer_ids[0]` is \"m1-O1\", which is no open offer
+           f1 <- update t1 LOST on a1 (invalid_offers): `accept.offer_ids[0]` is \"m1-O1\", which is not an outstanding offer
          > 104ms f1 accepts o1 launch=t1:cpus,1;mem,32
            answer accepted
            a1 <- launch f1/t1 cpus:1;mem:32",

@@ -897,7 +897,7 @@ fn what_is_wrong_with_a_gang_is_said() {
            a2 <- registered as m1-A0002
            f1 <- offers o2 a2 cpus{allocated to b}:4;mem{allocated to b}:1024
          > 1ms f1 gangs g1 t1:cpus,1
-           answer rejected: `accept.gang.role` is missing; accepted: one of the roles, as the framework has several and no offer is open that tells it
+           answer rejected: `accept.gang.role` is missing; accepted: one of the framework's roles; it has several, and the call names no outstanding offer
          > 2ms f1 gangs g1 t1:cpus,1 role=c
            answer rejected: `accept.gang.role` is \"c\", which is not a role of the framework; accepted: a role of the framework
          > 3ms f1 gangs g1 t1:cpus,1 offers=o1 role=b
@@ -905,15 +905,15 @@ fn what_is_wrong_with_a_gang_is_said() {
          > 4ms f1 gangs g1 t1:cpus,1 offers=o1,o1
            answer rejected: `accept.offer_ids[1]` is \"m1-O1\" again; accepted: each offer once
          > 5ms f1 gangs g1 t1:cpus,1 offers=o1,o2
-           answer rejected: `accept.offer_ids[1]` is an offer to another role than the first; accepted: offers to one role
+           answer rejected: `accept.offer_ids[1]` is for a different role than the first offer; accepted: offers to one role
          > 6ms f1 gangs g1 t1:cpus,1 offers=o9
-           answer rejected: `accept.offer_ids[0]` is \"m1-O9\", which names no offer to this framework; accepted: the id of an offer from an OFFERS event
+           answer rejected: `accept.offer_ids[0]` is \"m1-O9\", which is not an offer to this framework; accepted: the id of an offer from an OFFERS event
          > 7ms f1 gangs g1 offers=o1
-           answer rejected: `accept.gang.members` holds 0 tasks; accepted: 1 to 10000 tasks
+           answer rejected: `accept.gang.members` contains 0 tasks; accepted: 1 to 10000 tasks
          > 8ms f1 gangs g1 t1:cpus,1 offers=o1 min=2
-           answer rejected: `accept.gang.minimum` is 2; accepted: 1 to 1, as many as there are members
+           answer rejected: `accept.gang.minimum` is 2; accepted: 1 to 1, the number of members
          > 9ms f1 gangs g1 t1:cpus,1 offers=o1 min=0
-           answer rejected: `accept.gang.minimum` is 0; accepted: 1 to 1, as many as there are members
+           answer rejected: `accept.gang.minimum` is 0; accepted: 1 to 1, the number of members
          > 10ms f1 gangs g1 t1:cpus,1 offers=o1 wait=-1
            answer rejected: `accept.gang.max_wait.nanoseconds` is -1000000; accepted: nanoseconds, from 0 to 3600000000000 (the masters' --gang-wait-max)
          > 11ms f1 gangs g1 t1:cpus,1 offers=o1 wait=3600001
@@ -921,13 +921,13 @@ fn what_is_wrong_with_a_gang_is_said() {
          > 12ms f1 gangs g/1 t1:cpus,1 offers=o1
            answer rejected: `accept.gang.id` holds '/'; accepted: 1 to 255 bytes without `/`, `\\` and control characters, and not `.` or `..`
          > 13ms f1 gangs g1 t1:cpus,1 t1:cpus,1 offers=o1
-           answer rejected: `accept.gang.members[1].task_id` is \"t1\", like that of `members[0]`; accepted: an id that is new within the gang
+           answer rejected: `accept.gang.members[1].task_id` is \"t1\", a duplicate of `members[0]`; accepted: an id that is unique within the gang
          > 14ms f1 gangs g1 t1:cpus,1@a9 offers=o1
            answer rejected: `accept.gang.members[0].agent_id.value` is \"a9\", which is not a known agent; accepted: the id of an agent, or \"\" for any
          > 15ms f1 gangs g1 t1:disk,1 offers=o1
-           answer rejected: `accept.gang.members[0].resources` hold neither `cpus` nor `mem`; accepted: more than 0 of one of them
+           answer rejected: `accept.gang.members[0].resources` contain neither `cpus` nor `mem`; accepted: a positive amount of at least one of them
          > 16ms f1 gangs g1 t1:cpus,1;ports,0.5 offers=o1
-           answer rejected: `accept.gang.members[0].resources[1].scalar` is no number of ports; accepted: a whole number, 1 or more, or ranges of ports
+           answer rejected: `accept.gang.members[0].resources[1].scalar` is not a valid port count; accepted: a whole number, 1 or more, or ranges of ports
          > 17ms f1 gangs g1 t1:cpus,1 offers=o1 refuse=NaN
            answer rejected: `accept.filters.refuse_seconds` is NaN; accepted: seconds",
     );
@@ -971,7 +971,7 @@ fn no_more_than_64_gangs_of_a_framework_wait() {
     );
     assert_eq!(
         last.trim(),
-        "answer rejected: `accept.gang` is one more than the 64 gangs of the framework that wait; accepted: a gang when one of \
+        "answer rejected: `accept.gang` exceeds the limit of 64 waiting gangs per framework; accepted: a gang when one of \
          them is launched or has ended"
     );
 }

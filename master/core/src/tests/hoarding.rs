@@ -117,7 +117,7 @@ fn who_lets_an_offer_be_rescinded_is_served_last_and_then_tried() {
            f2 <- offers o2 a1 cpus{allocated to b}:4;mem{allocated to b}:1024
          > 1001ms f1 accepts o1 launch=t0:cpus,1;mem,32
            answer accepted
-           f1 <- update t0 LOST on a1 (invalid_offers): `accept.offer_ids[0]` is \"m1-O1\", which is no open offer
+           f1 <- update t0 LOST on a1 (invalid_offers): `accept.offer_ids[0]` is \"m1-O1\", which is not an outstanding offer
          > 1001ms operator explains f1
            answer EXPLAIN; f1 a (last until 31000ms): HELD 1 a1 [cpus:4;mem:1024] by f2 b 1 [cpus:4;mem:1024] since 1000ms until 2000ms
          > 1002ms f2 declines o2 refuse=5

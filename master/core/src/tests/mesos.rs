@@ -109,7 +109,7 @@ fn tasks_on_offers_that_do_not_go_together_are_dropped_and_the_offers_are_free()
           f1 <- offers o2 a2 cpus:4;mem:1024
         > 1ms f1 accepts o1 o2 launch=t1:cpus,1 refuse=60
           answer accepted
-          f1 <- update t1 LOST on a1 (invalid_offers): `accept.offer_ids[1]` is an offer of another agent, or to another role, than the first; accepted: offers of one agent to one role
+          f1 <- update t1 LOST on a1 (invalid_offers): `accept.offer_ids[1]` is for a different agent or role than the first offer; accepted: offers of one agent to one role
         > 1001ms tick
           f1 <- offers o3 a1 cpus:4;mem:1024, o4 a2 cpus:4;mem:1024
         > 1002ms f1 accepts o3 o3 launch=t2:cpus,1 refuse=60

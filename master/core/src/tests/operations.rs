@@ -95,13 +95,13 @@ fn an_operation_that_cannot_be_done_changes_nothing_and_those_that_need_it_fail(
            f1 <- operation op1 ERROR on a1: `accept.operations[0]` needs cpus:5, which is more than what is left of the offers; accepted: at most cpus:4;disk:100;mem:1024
            f1 <- operation op2 ERROR on a1: `accept.operations[1].reserve.resources[0].reservations` reserves for \"other\"; accepted: \"web\", the role that the resources are offered to
            f1 <- operation op3 ERROR on a1: `accept.operations[2]` needs disk(web){reserved}:5, which is more than what is left of the offers; accepted: at most cpus:4;disk:100;mem:1024
-           f1 <- update t1 ERROR on a1 (task_invalid): `accept.operations[4].launch.task_infos[0].resources` are cpus(web){reserved}:1, which is more than what is left of the offers; accepted: at most cpus:4;disk:100;mem:1024
+           f1 <- update t1 ERROR on a1 (task_invalid): `accept.operations[4].launch.task_infos[0].resources` are cpus(web){reserved}:1, which exceeds the remaining offered resources; accepted: at most cpus:4;disk:100;mem:1024
            a1 <- launch f1/t2 cpus{allocated to web}:1
            f1 <- offers o2 a1 cpus{allocated to web}:3;disk{allocated to web}:100;mem{allocated to web}:1024
          > 2ms f1 accepts o1 do=reserve@op4:cpus(web!),1+launch:t3:cpus,1
            answer accepted
-           f1 <- update t3 LOST on a1 (invalid_offers): `accept.offer_ids[0]` is \"m1-O1\", which is no open offer
-           f1 <- operation op4 DROPPED: `accept.offer_ids[0]` is \"m1-O1\", which is no open offer
+           f1 <- update t3 LOST on a1 (invalid_offers): `accept.offer_ids[0]` is \"m1-O1\", which is not an outstanding offer
+           f1 <- operation op4 DROPPED: `accept.offer_ids[0]` is \"m1-O1\", which is not an outstanding offer
          > 3ms f1 accepts o2 do=reserve@op5:cpus(web!),1+reserve@op5:cpus(web!),1 refuse=0
            answer accepted
            f1 <- operation op5 ERROR on a1: `accept.operations[1].id` is \"op5\", the id of an operation that is not acknowledged; accepted: an id that is new within the framework

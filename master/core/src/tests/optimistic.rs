@@ -38,10 +38,10 @@ fn who_accepts_first_has_it_and_who_lost_is_told_so() {
            f3 <- offers o5 a1 cpus{allocated to c}:1;mem{allocated to c}:928
          > 4ms f1 accepts o1 launch=t3:cpus,4;mem,1024
            answer accepted
-           f1 <- update t3 DROPPED on a1 (offer_conflict): `accept.offer_ids[0]` is \"m1-O1\", which is no open offer: another framework accepted first what it was of
+           f1 <- update t3 DROPPED on a1 (offer_conflict): `accept.offer_ids[0]` is \"m1-O1\", which is not an outstanding offer: another framework accepted these resources first
          > 5ms f2 accepts o2 launch=t4:cpus,1;mem,32
            answer accepted
-           f2 <- update t4 DROPPED on a1 (invalid_offers): `accept.offer_ids[0]` is \"m1-O2\", which is no open offer",
+           f2 <- update t4 DROPPED on a1 (invalid_offers): `accept.offer_ids[0]` is \"m1-O2\", which is not an outstanding offer",
     );
 }
 
@@ -119,7 +119,7 @@ fn nobody_commits_more_than_its_limit() {
            f2 <- offers o5 a2 mem{allocated to b}:1024
          > 1ms f2 accepts o5 o1 launch=t1:cpus,1;mem,32
            f1 <- rescind o4
-           answer pointless: `accept.offer_ids[1]` is an offer of another agent, or to another role, than the first; accepted: offers of one agent to one role
+           answer pointless: `accept.offer_ids[1]` is for a different agent or role than the first offer; accepted: offers of one agent to one role
            f1 <- offers o7 a2 cpus{allocated to a}:4;mem{allocated to a}:1024
            f2 <- offers o8 a2 mem{allocated to b}:1024
          > 2ms f2 accepts o1 launch=t1:cpus,1;mem,32
@@ -129,7 +129,7 @@ fn nobody_commits_more_than_its_limit() {
            f1 <- offers o9 a1 mem{allocated to a}:992
          > 3ms f2 accepts o5 launch=t2:cpus,1;mem,32
            answer accepted
-           f2 <- update t2 LOST on a1 (invalid_offers): `accept.offer_ids[0]` is \"m1-O5\", which is no open offer
+           f2 <- update t2 LOST on a1 (invalid_offers): `accept.offer_ids[0]` is \"m1-O5\", which is not an outstanding offer
          > 4ms operator explains f2
            answer EXPLAIN; f2 b: OFFERED 1, HELD 1 a1 [cpus:3;mem:992] by f1 a 2 [cpus:3;mem:992] since 0ms until 1000ms",
     );

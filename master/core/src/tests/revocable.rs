@@ -419,12 +419,12 @@ fn what_revocable_resources_are_not_for() {
            f2 <- offers o1 a1 cpus:1;mem:64, o2 a1 cpus{revocable, allocated to *}:2;mem{revocable, allocated to *}:512
          > 1ms f2 accepts o1 o2 launch=t1:cpus,1;cpus~,1;mem,32 refuse=0
            answer accepted
-           f2 <- update t1 ERROR on a1 (task_invalid): `accept.operations[0].launch.task_infos[0].resources` hold both revocable cpus and cpus that is not; accepted: of each name one or the other
+           f2 <- update t1 ERROR on a1 (task_invalid): `accept.operations[0].launch.task_infos[0].resources` contain both revocable and non-revocable cpus; accepted: only one of the two for each resource
          > 1500ms tick
            f2 <- offers o3 a1 cpus:1;mem:64, o4 a1 cpus{revocable, allocated to *}:2;mem{revocable, allocated to *}:512
          > 1501ms f2 accepts o3 o4 executor=e1:cpus~,1;mem~,32 launch=t2:cpus,1;mem,32 refuse=0
            answer accepted
-           f2 <- update t2 ERROR on a1 (task_invalid): `accept.operations[0].launch.task_infos[0].executor.resources` hold revocable cpus, but nobody can say when an executor ends; accepted: resources that are not revocable; the executor's tasks may use such",
+           f2 <- update t2 ERROR on a1 (task_invalid): `accept.operations[0].launch.task_infos[0].executor.resources` contain revocable cpus, but an executor cannot be preempted; accepted: non-revocable resources; only the executor's tasks may use revocable ones",
     );
 }
 

@@ -295,7 +295,7 @@ fn kill_reaches_the_agent_now_or_when_it_is_back() {
            a1 <- kill f1/t1
            propose note task-killed t1
          > 8ms operator kills f1/t9
-           answer rejected: `kill_task.task_id` is \"t9\", which names no running task of the framework; accepted: the id of a task that has not ended
+           answer rejected: `kill_task.task_id` is \"t9\", which is not a running task of the framework; accepted: the id of a task that has not ended
          > 9ms operator kills f9/t1
            answer rejected: `kill_task.framework_id` is \"f9\", which is not a framework of this cluster; accepted: the id of a framework that has not been removed; subscribe without an id to get a new one
          > 10ms a1 disconnects

@@ -26,7 +26,7 @@ pub(crate) struct GangSubmission {
     pub(crate) max_wait: Duration,
     pub(crate) together: bool,
     /// The filter duration for the unused part of the offers.
-    pub(crate) refusal: Duration,
+    pub(crate) filter_duration: Duration,
 }
 
 /// Launches or enqueues a gang.
@@ -34,7 +34,7 @@ pub(crate) fn submit(allocation: &mut Allocation, step: &mut Step<'_>, submissio
     let GangSubmission {
         offers,
         max_wait,
-        refusal,
+        filter_duration,
         ..
     } = submission;
     let taken: Vec<Offer> = offers
@@ -80,12 +80,12 @@ pub(crate) fn submit(allocation: &mut Allocation, step: &mut Step<'_>, submissio
         allocation.timers.set(Timer::Gang(number), step.now.plus(max_wait));
         schedule::request_full_scan(allocation);
     }
-    let refusal = if is_launched {
-        refusal
+    let filter_duration = if is_launched {
+        filter_duration
     } else {
-        refusal.max(step.config.decline_pause)
+        filter_duration.max(step.config.decline_pause)
     };
-    refuse_rest(allocation, step, taken, used, refusal);
+    refuse_rest(allocation, step, taken, used, filter_duration);
 }
 
 /// Sorts the members in placement order: those bound to an agent first, then by descending size.
@@ -127,12 +127,12 @@ fn refuse_rest(
     step: &Step<'_>,
     taken: Vec<Offer>,
     used: Vec<(AgentSlot, Resources)>,
-    refusal: Duration,
+    filter_duration: Duration,
 ) {
-    if refusal.is_zero() {
+    if filter_duration.is_zero() {
         return;
     }
-    let until = step.now.plus(refusal);
+    let until = step.now.plus(filter_duration);
     for offer in taken {
         let mut left = offer.resources;
         for (_, part) in used.iter().filter(|(agent, _)| *agent == offer.agent) {

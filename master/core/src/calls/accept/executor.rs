@@ -1,4 +1,4 @@
-//! What an executor must be to be launched, and the tasks of a group beside it.
+//! Validation of executors, and of the tasks in a task group.
 
 use proffer_proto::resources::Resources;
 use proffer_proto::v1::executor_info::Type;
@@ -7,10 +7,10 @@ use proffer_proto::{Rejection, ids};
 
 use super::validate;
 
-/// The resources of an executor, without allocation role; none are fine.
+/// Validates an executor and returns its resources, which may be empty, without an allocation role.
 ///
 /// # Errors
-/// By the path of the field within the executor.
+/// The field path is relative to the executor.
 pub(super) fn check(info: &ExecutorInfo, framework: &v1::FrameworkId, role: &str) -> Result<Resources, Rejection> {
     ids::check_chosen(&info.executor_id.value, "executor_id.value")?;
     if let Some(other) = info.framework_id.as_ref().filter(|other| *other != framework) {
@@ -30,42 +30,42 @@ pub(super) fn check(info: &ExecutorInfo, framework: &v1::FrameworkId, role: &str
     let resources = validate::allocated(&info.resources, role)?;
     if let Some(entry) = resources.revocable().iter().next() {
         let problem = format!(
-            "hold revocable {}, but nobody can say when an executor ends",
+            "contain revocable {}, but an executor cannot be preempted",
             entry.name()
         );
-        let accepted = "resources that are not revocable; the executor's tasks may use such";
+        let accepted = "non-revocable resources; only the executor's tasks may use revocable ones";
         return Err(Rejection::new("resources", problem, accepted));
     }
     Ok(resources)
 }
 
-/// Checks that the offers hold what a new executor takes.
+/// Checks that the remaining offered resources contain those of a new executor.
 pub(super) fn fits(resources: &Resources, left: &Resources) -> Result<(), Rejection> {
     if left.contains(resources) {
         return Ok(());
     }
-    let problem = format!("are {resources}, which is more than what is left of the offers");
+    let problem = format!("are {resources}, which exceeds the remaining offered resources");
     Err(Rejection::new("resources", problem, format!("at most {left}")))
 }
 
-/// Whether two descriptions are of the same executor. Schedulers make them anew for each task, from maps without order; labels and
-/// the grace period change nothing of how it was started.
+/// Returns true if two `ExecutorInfo`s describe the same executor. Schedulers rebuild them for each task from unordered
+/// maps, so order is ignored. So are labels and the grace period, which do not affect how it was started.
 pub(super) fn is_same(one: &ExecutorInfo, other: &ExecutorInfo) -> bool {
-    one == other || plain(one) == plain(other)
+    one == other || normalized(one) == normalized(other)
 }
 
-/// The description in one order, with the defaults set.
-fn plain(info: &ExecutorInfo) -> ExecutorInfo {
-    let mut plain = ExecutorInfo {
+/// Returns a canonical form, with sorted lists and explicit defaults.
+fn normalized(info: &ExecutorInfo) -> ExecutorInfo {
+    let mut normalized = ExecutorInfo {
         labels: None,
         shutdown_grace_period: None,
         r#type: Some(info.r#type().into()),
         ..info.clone()
     };
-    if plain.r#type() == Type::Unknown {
-        plain.r#type = Some(Type::Custom.into());
+    if normalized.r#type() == Type::Unknown {
+        normalized.r#type = Some(Type::Custom.into());
     }
-    if let Some(command) = &mut plain.command {
+    if let Some(command) = &mut normalized.command {
         command.shell = Some(command.shell());
         if let Some(environment) = &mut command.environment {
             for variable in &mut environment.variables {
@@ -83,14 +83,14 @@ fn plain(info: &ExecutorInfo) -> ExecutorInfo {
         }
         command.uris.sort_by(|one, other| one.value.cmp(&other.value));
     }
-    if let Some(container) = &mut plain.container {
+    if let Some(container) = &mut normalized.container {
         let path = |volume: &v1::Volume| volume.container_path.clone();
         container.volumes.sort_by_key(path);
     }
-    plain
+    normalized
 }
 
-/// The executor of a task that is launched by itself.
+/// Validates the executor of a standalone task.
 pub(super) fn of_task(info: &ExecutorInfo) -> Result<(), Rejection> {
     match info.r#type() {
         Type::Unknown | Type::Custom => with_command(info),
@@ -101,7 +101,7 @@ pub(super) fn of_task(info: &ExecutorInfo) -> Result<(), Rejection> {
     }
 }
 
-/// The executor of a task group.
+/// Validates the executor of a task group.
 pub(super) fn of_group(info: &ExecutorInfo) -> Result<(), Rejection> {
     match info.r#type() {
         Type::Unknown => Err(Rejection::new(
@@ -121,22 +121,26 @@ pub(super) fn of_group(info: &ExecutorInfo) -> Result<(), Rejection> {
 fn with_command(info: &ExecutorInfo) -> Result<(), Rejection> {
     match info.command {
         Some(_) => Ok(()),
-        None => Err(Rejection::new("command", "is missing", "what the executor runs")),
+        None => Err(Rejection::new("command", "is missing", "the executor's command")),
     }
 }
 
-/// A task of a group, apart from what holds of every task.
+/// The additional checks for a task in a group.
 pub(super) fn grouped_task(task: &v1::TaskInfo, executor: &ExecutorInfo) -> Result<(), Rejection> {
     if task.executor.as_deref().is_some_and(|own| !is_same(own, executor)) {
-        let problem = "is another one than that of the group";
-        return Err(Rejection::new("executor", problem, "none: the group names it"));
+        let problem = "differs from the group's executor";
+        return Err(Rejection::new(
+            "executor",
+            problem,
+            "no executor: the group's executor runs the task",
+        ));
     }
     if let Some(command) = &task.command {
         let container = task.container.as_deref();
         validate::check_program(command, container).map_err(|rejection| rejection.within("command"))?;
     } else if executor.r#type() == Type::Default {
         let problem = "is missing, and the executor is the agent's own (DEFAULT)";
-        return Err(Rejection::new("command", problem, "what the task runs"));
+        return Err(Rejection::new("command", problem, "the task's command"));
     }
     Ok(())
 }

@@ -1,4 +1,4 @@
-//! ACCEPT with a gang: what it must be. The market launches it, or lets it wait.
+//! Validation of an ACCEPT with a gang. The allocation layer then launches or queues the gang.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -18,12 +18,12 @@ use crate::state::sequence_numbers::OfferNumber;
 use crate::state::slots::{FrameworkRoleSlot, FrameworkSlot};
 use crate::state::step::Step;
 
-/// A gang has no more members.
+/// The maximum number of members in a gang.
 const MEMBERS_MAX: usize = 10_000;
-/// No framework has more gangs that wait.
+/// The maximum number of waiting gangs per framework.
 const WAITING_MAX: usize = 64;
 
-/// A scheduler's ACCEPT with a gang, which `call` is without. `redeemed` are offers that were made of what was shown to several.
+/// Handles an ACCEPT whose gang has been taken out of `call`. `redeemed` are the offers created from optimistic copies.
 pub(super) fn accept(
     leader: &mut LeaderState,
     step: &mut Step<'_>,
@@ -34,9 +34,9 @@ pub(super) fn accept(
     redeemed: Vec<OfferNumber>,
 ) {
     match check(leader, step, framework, call, gang) {
-        Ok(arrival) => {
+        Ok(submission) => {
             step.effects.answer(request, Answer::Accepted);
-            gangs::submit(leader, step, arrival);
+            gangs::submit(leader, step, submission);
         }
         Err(rejection) => {
             offers::release_all(leader, redeemed);
@@ -53,10 +53,10 @@ fn check(
     accept: &Accept,
     gang: &accept::Gang,
 ) -> Result<GangSubmission, Rejection> {
-    let refusal = decline::refusal(accept.filters.as_ref())?;
+    let filter_duration = decline::filter_duration(accept.filters.as_ref())?;
     if !accept.operations.is_empty() {
         let accepted = "either `operations` or `gang`";
-        return Err(Rejection::new("operations", "are set beside `gang`", accepted));
+        return Err(Rejection::new("operations", "are set together with `gang`", accepted));
     }
     let offers = open_offers(leader, framework, accept)?;
     let within = |rejection: Rejection| rejection.within("gang");
@@ -74,7 +74,7 @@ fn check(
         minimum,
         max_wait,
         together: gang.together(),
-        refusal,
+        filter_duration,
     })
 }
 
@@ -84,7 +84,7 @@ fn open_offers(leader: &LeaderState, framework: FrameworkSlot, accept: &Accept) 
         let field = || format!("offer_ids[{index}]");
         match offers::find(leader, framework, id) {
             OfferLookup::Open(number) if open.contains(&number) => {
-                let problem = format!("is {:?} again", id.value);
+                let problem = format!("is a duplicate of {:?}", id.value);
                 return Err(Rejection::new(field(), problem, "each offer once"));
             }
             OfferLookup::Open(number) => open.push(number),
@@ -94,18 +94,14 @@ fn open_offers(leader: &LeaderState, framework: FrameworkSlot, accept: &Accept) 
         let Some(number) = open.last() else { continue };
         let (first, offer) = (&leader.offers[&open[0]], &leader.offers[number]);
         if offer.backfill.is_some() {
-            let accepted = "offers of what is free; what is lent is for tasks that end soon";
-            return Err(Rejection::new(
-                field(),
-                "is an offer of what another gang lends",
-                accepted,
-            ));
+            let accepted = "regular offers; backfill offers are only for short tasks";
+            return Err(Rejection::new(field(), "is a backfill offer", accepted));
         }
         if first.framework_role != offer.framework_role {
             let accepted = "offers to one role";
             return Err(Rejection::new(
                 field(),
-                "is an offer to another role than the first",
+                "is for a different role than the first offer",
                 accepted,
             ));
         }
@@ -118,21 +114,21 @@ fn name(leader: &LeaderState, framework: FrameworkSlot, gang: &accept::Gang) -> 
     let waiting = leader.gangs.of(framework);
     let mut names = waiting.iter().map(|number| &leader.gangs.waiting[number].id);
     if names.any(|id| *id == gang.id) {
-        let problem = format!("is {:?}, the id of a gang of the framework that waits", gang.id);
+        let problem = format!("is {:?}, which a waiting gang of this framework already has", gang.id);
         return Err(Rejection::new("id", problem, "another id"));
     }
     if waiting.len() >= WAITING_MAX {
-        let problem = format!("is one more than the {WAITING_MAX} gangs of the framework that wait");
+        let problem = format!("exceeds the limit of {WAITING_MAX} waiting gangs per framework");
         return Err(Rejection::new(
             "",
             problem,
-            "a gang when one of them is launched or has ended",
+            "a new gang after one of them is launched or cancelled",
         ));
     }
     Ok(())
 }
 
-/// The role of the gang: that of its offers, the one it names, or the only one that the framework has.
+/// Determines the gang's role: that of its offers, the one it names, or the framework's only role.
 fn framework_role(
     leader: &LeaderState,
     framework: FrameworkSlot,
@@ -155,13 +151,13 @@ fn framework_role(
         }
         (Some(framework_role), _) => Ok(framework_role),
         (None, Some(role)) => subscribed.get(role).copied().copied().ok_or_else(|| {
-            let problem = format!("is {role:?}, which is no role of the framework");
+            let problem = format!("is {role:?}, which is not a role of the framework");
             Rejection::new("role", problem, "a role of the framework")
         }),
         (None, None) => match *subscribed.values().copied().collect::<Vec<_>>() {
             [only] => Ok(*only),
             _ => {
-                let accepted = "one of the roles, as the framework has several and no offer is open that tells it";
+                let accepted = "one of the framework's roles; it has several, and the call names no outstanding offer";
                 Err(Rejection::new("role", "is missing", accepted))
             }
         },
@@ -171,13 +167,13 @@ fn framework_role(
 fn minimum(gang: &accept::Gang) -> Result<usize, Rejection> {
     let count = gang.members.len();
     if count == 0 || count > MEMBERS_MAX {
-        let problem = format!("holds {count} tasks");
+        let problem = format!("contains {count} tasks");
         return Err(Rejection::new("members", problem, format!("1 to {MEMBERS_MAX} tasks")));
     }
     let minimum = gang.minimum.map_or(count, |minimum| minimum as usize);
     if minimum == 0 || minimum > count {
         let problem = format!("is {minimum}");
-        let accepted = format!("1 to {count}, as many as there are members");
+        let accepted = format!("1 to {count}, the number of members");
         return Err(Rejection::new("minimum", problem, accepted));
     }
     Ok(minimum)
@@ -208,11 +204,11 @@ fn members(
     for (index, info) in gang.members.iter().enumerate() {
         let at = |rejection: Rejection| rejection.at(index).within("members");
         if let Some(first) = seen.insert(&info.task_id, index) {
-            let problem = format!("is {:?}, like that of `members[{first}]`", info.task_id.value);
+            let problem = format!("is {:?}, a duplicate of `members[{first}]`", info.task_id.value);
             return Err(at(Rejection::new(
                 "task_id",
                 problem,
-                "an id that is new within the gang",
+                "an id that is unique within the gang",
             )));
         }
         let mut info = info.clone();
@@ -224,7 +220,7 @@ fn members(
     Ok(list)
 }
 
-/// What a member needs; ports that it leaves open are taken out of its description.
+/// Returns a member's requirements. A port count is moved out of its resources.
 fn shape(
     leader: &LeaderState,
     framework: FrameworkSlot,
@@ -237,7 +233,7 @@ fn shape(
         id => match leader.agent_ids.get(&info.agent_id) {
             Some(agent) => Some(*agent),
             None => {
-                let problem = format!("is {id:?}, which names no agent");
+                let problem = format!("is {id:?}, which is not a known agent");
                 return Err(Rejection::new(
                     "agent_id.value",
                     problem,
@@ -253,7 +249,7 @@ fn shape(
     })
 }
 
-/// Takes the `ports` that are given as a number.
+/// Removes and sums the `ports` resources that are given as a count.
 fn take_ports(info: &mut v1::TaskInfo) -> Result<u64, Rejection> {
     let is_number = |resource: &v1::Resource| resource.name == "ports" && resource.r#type == value::Type::Scalar as i32;
     let mut ports = 0;
@@ -261,7 +257,7 @@ fn take_ports(info: &mut v1::TaskInfo) -> Result<u64, Rejection> {
         let amount = resource.scalar.as_ref().map_or(0.0, |scalar| scalar.value);
         let amount = Scalar::from_f64(amount).unwrap_or_default().thousandths();
         if amount == 0 || !amount.is_multiple_of(1000) || amount > 65_536_000 {
-            let problem = "is no number of ports";
+            let problem = "is not a valid port count";
             let accepted = "a whole number, 1 or more, or ranges of ports";
             return Err(Rejection::new(format!("resources[{index}].scalar"), problem, accepted));
         }

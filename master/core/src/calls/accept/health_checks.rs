@@ -1,11 +1,11 @@
-//! What a task's health check and check must be.
+//! Validation of a task's health check and general check.
 
 use proffer_proto::Rejection;
 use proffer_proto::v1::{self, check_info, health_check};
 
 const TYPES: &str = "COMMAND, HTTP, TCP or GRPC";
 
-/// Sets the type of a health check that has none, as old frameworks write it.
+/// Infers the type of a health check that has none, as old frameworks send it.
 pub(super) fn infer_type(info: &mut v1::TaskInfo) {
     let Some(check) = &mut info.health_check else { return };
     if check.r#type.is_some() {
@@ -61,7 +61,7 @@ pub(super) fn health_check(check: &v1::HealthCheck) -> Result<(), Rejection> {
             let grpc = check.grpc.as_ref().ok_or_else(|| missing("grpc", "GRPC"))?;
             port(grpc.port, "grpc.port")
         }
-        health_check::Type::Unknown => Err(Rejection::new("type", "is missing, or not known", TYPES)),
+        health_check::Type::Unknown => Err(Rejection::new("type", "is missing or unknown", TYPES)),
     }
 }
 
@@ -90,13 +90,17 @@ pub(super) fn check(check: &v1::CheckInfo) -> Result<(), Rejection> {
             let grpc = check.grpc.as_ref().ok_or_else(|| missing("grpc", "GRPC"))?;
             port(grpc.port, "grpc.port")
         }
-        check_info::Type::Unknown => Err(Rejection::new("type", "is missing, or not known", TYPES)),
+        check_info::Type::Unknown => Err(Rejection::new("type", "is missing or unknown", TYPES)),
     }
 }
 
-/// What a check of this type needs is not there.
+/// Returns the rejection for a missing field that the check's type requires.
 fn missing(field: &str, kind: &str) -> Rejection {
-    Rejection::new(field, "is missing", format!("what is to be asked, as `type` is {kind}"))
+    Rejection::new(
+        field,
+        "is missing",
+        format!("the check's settings, because `type` is {kind}"),
+    )
 }
 
 fn command(command: Option<&v1::CommandInfo>, field: &str) -> Result<(), Rejection> {
@@ -105,7 +109,7 @@ fn command(command: Option<&v1::CommandInfo>, field: &str) -> Result<(), Rejecti
     let own = [("user", command.user.is_some()), ("uris", !command.uris.is_empty())];
     match own.iter().find(|(_, set)| *set) {
         Some((part, _)) => {
-            let accepted = "a command without it: it runs in the task's container, as its user";
+            let accepted = "a command without this field: a check runs in the task's container, as the task's user";
             Err(Rejection::new(format!("{field}.{part}"), "is set", accepted))
         }
         None => Ok(()),

@@ -1,4 +1,4 @@
-//! Launches tasks and task groups on what is left of the offers.
+//! LAUNCH and LAUNCH_GROUP: validates tasks and launches them on the remaining offered resources.
 
 use std::collections::BTreeMap;
 
@@ -17,17 +17,17 @@ use crate::state::slots::FrameworkSlot;
 use crate::state::step::Step;
 use crate::state::{scheduler_events, send};
 
-/// A task that may be launched, and what it takes from the offers.
-struct Fit {
+/// A validated task, and the resources that it takes from the offers.
+struct ValidatedTask {
     resources: Resources,
-    /// The executor that runs it, complete.
+    /// The task's executor, with defaults filled in.
     executor: Option<Box<v1::ExecutorInfo>>,
-    /// What that takes, where it is not there yet.
+    /// The executor's resources, if it is not running yet.
     executor_resources: Option<Resources>,
 }
 
 impl Launcher {
-    /// Launches each task that may be, one message to the agent for all of one executor that follow each other.
+    /// Launches the valid tasks. Consecutive tasks of one executor share one message to the agent.
     pub(super) fn launch(
         &mut self,
         leader: &mut LeaderState,
@@ -45,7 +45,7 @@ impl Launcher {
                 Err(rejection) => {
                     let field = format!("accept.operations[{operation}].launch.task_infos[{index}]");
                     let message = rejection.within(field).to_string();
-                    self.turn_away(leader, step, &info, Reason::TaskInvalid, &message);
+                    self.reject(leader, step, &info, Reason::TaskInvalid, &message);
                     continue;
                 }
             };
@@ -66,7 +66,7 @@ impl Launcher {
         self.send(leader, step, batch);
     }
 
-    /// Launches all tasks of a group on one executor, or none: then each is told why.
+    /// Launches all tasks of a group on one executor. If one is invalid, all get TASK_ERROR.
     pub(super) fn launch_group(
         &mut self,
         leader: &mut LeaderState,
@@ -82,9 +82,9 @@ impl Launcher {
             Ok(checked) => checked,
             Err(rejection) => {
                 let field = format!("accept.operations[{operation}].launch_group");
-                let message = format!("the task group is refused: {}", rejection.within(field));
+                let message = format!("the task group is invalid: {}", rejection.within(field));
                 for info in &infos {
-                    self.turn_away(leader, step, info, Reason::TaskGroupInvalid, &message);
+                    self.reject(leader, step, info, Reason::TaskGroupInvalid, &message);
                 }
                 return;
             }
@@ -124,16 +124,16 @@ impl Launcher {
         Ok(())
     }
 
-    fn target<'a>(&'a self, leader: &'a LeaderState) -> validate::Target<'a> {
-        validate::Target {
+    fn target<'a>(&'a self, leader: &'a LeaderState) -> validate::LaunchTarget<'a> {
+        validate::LaunchTarget {
             agent: &leader.agents[self.agent].id,
             role: &self.role,
             left: &self.left,
         }
     }
 
-    /// What a task of a LAUNCH takes.
-    fn check(&self, leader: &LeaderState, info: &v1::TaskInfo) -> Result<Fit, Rejection> {
+    /// Validates one task of a LAUNCH.
+    fn check(&self, leader: &LeaderState, info: &v1::TaskInfo) -> Result<ValidatedTask, Rejection> {
         let metadata = size_limits::task(info)?;
         check_new(leader, self.framework, info)?;
         if let Some((backfill, now)) = self.backfill {
@@ -143,7 +143,7 @@ impl Launcher {
         let resources = validate::task(info, &self.target(leader))?;
         let Some(own) = &info.executor else {
             size_limits::on_agent(leader, self.agent, metadata)?;
-            return Ok(Fit {
+            return Ok(ValidatedTask {
                 resources,
                 executor: None,
                 executor_resources: None,
@@ -161,22 +161,22 @@ impl Launcher {
             let mut both = resources.clone();
             both += new;
             if !self.left.contains(&both) {
-                let problem = format!("are {new}, which is more than what the task leaves of the offers");
+                let problem = format!("are {new}, which exceeds the offered resources that remain after the task");
                 return Err(Rejection::new(
                     "executor.resources",
                     problem,
-                    format!("with the task at most {}", self.left),
+                    format!("at most {} for the task and the executor together", self.left),
                 ));
             }
         }
-        Ok(Fit {
+        Ok(ValidatedTask {
             resources,
             executor: Some(Box::new(executor)),
             executor_resources: new,
         })
     }
 
-    /// The executor of a group as it is launched, what it takes where it is new, and what each task takes.
+    /// Validates a group. Returns the completed executor, its resources if it is new, and each task's resources.
     fn check_group(
         &self,
         leader: &LeaderState,
@@ -195,8 +195,8 @@ impl Launcher {
             metadata += size_limits::task(info).map_err(at)?;
             check_new(leader, self.framework, info).map_err(at)?;
             if let Some(first) = ids.insert(&info.task_id, index) {
-                let problem = format!("is {:?}, like that of `tasks[{first}]`", info.task_id.value);
-                let rejection = Rejection::new("task_id", problem, "an id that is new within the group");
+                let problem = format!("is {:?}, a duplicate of `tasks[{first}]`", info.task_id.value);
+                let rejection = Rejection::new("task_id", problem, "an id that is unique within the group");
                 return Err(at(rejection));
             }
             executor::grouped_task(info, &own).map_err(at)?;
@@ -206,13 +206,13 @@ impl Launcher {
         }
         size_limits::on_agent(leader, self.agent, metadata).map_err(|rejection| rejection.within("task_group"))?;
         if !self.left.contains(&sum) {
-            let problem = format!("asks for {sum} with its executor, which is more than what is left of the offers");
+            let problem = format!("needs {sum} including its executor, which exceeds the remaining offered resources");
             return Err(Rejection::new("task_group", problem, format!("at most {}", self.left)));
         }
         Ok((checked, new, each))
     }
 
-    /// The executor as it is launched, and what it takes from the offers where it is not there yet.
+    /// Validates an executor. Returns it completed, with its resources if it is not running yet.
     fn check_executor(
         &self,
         leader: &LeaderState,
@@ -229,14 +229,14 @@ impl Launcher {
                 executor::fits(&resources, &self.left)?;
                 Ok((info, Some(resources)))
             }
-            // Nothing is taken for one that runs already, however much the offers hold.
+            // A running executor takes nothing from the offers.
             Some(known) if executor::is_same(&known.info, &info) => Ok((known.info.clone(), None)),
             Some(_) => {
                 let problem = format!(
-                    "is {:?}, which runs on the agent, described differently",
+                    "is {:?}, which already runs on the agent with a different ExecutorInfo",
                     info.executor_id.value
                 );
-                let accepted = "the description that the executor was started with, or another id";
+                let accepted = "the ExecutorInfo that the executor was started with, or another id";
                 Err(Rejection::new("executor_id", problem, accepted))
             }
         }
@@ -250,7 +250,7 @@ impl Launcher {
         }
     }
 
-    fn turn_away(&self, leader: &LeaderState, step: &mut Step<'_>, info: &v1::TaskInfo, reason: Reason, message: &str) {
+    fn reject(&self, leader: &LeaderState, step: &mut Step<'_>, info: &v1::TaskInfo, reason: Reason, message: &str) {
         let state = TaskState::TaskError;
         let mut status = scheduler_events::by_master(step.now, &info.task_id, state, Some(reason), message);
         status.agent_id = Some(info.agent_id.clone());
@@ -258,7 +258,7 @@ impl Launcher {
     }
 }
 
-/// What a member of a gang needs, which names no agent or its own.
+/// Validates a gang member, whose agent is optional, and returns its resources.
 pub(super) fn check_member(
     leader: &LeaderState,
     framework: FrameworkSlot,
@@ -276,7 +276,7 @@ pub(super) fn check_member(
     }
     validate::what_runs(info)?;
     let own = validate::allocated(&info.resources, role)?;
-    let target = validate::Target {
+    let target = validate::LaunchTarget {
         agent: &info.agent_id,
         role,
         left: &own,
@@ -286,7 +286,7 @@ pub(super) fn check_member(
 
 fn check_new(leader: &LeaderState, framework: FrameworkSlot, info: &v1::TaskInfo) -> Result<(), Rejection> {
     let state = &leader.frameworks[framework];
-    // Frameworks of Mesos may have one id for each of their places, and use it again when its task has ended.
+    // Mesos frameworks may use one id per instance, and reuse it once the task has terminated.
     let known = state.tasks.contains(&info.task_id)
         || (!state.speaks_mesos() && state.completed.contains(&info.task_id))
         || leader.gangs.with_member(framework, &info.task_id).is_some();

@@ -1,11 +1,11 @@
-//! ACCEPT: turns offers into tasks. What is left over counts as declined.
+//! ACCEPT: launches tasks and applies operations on offers. Unused resources count as declined.
 //!
-//! A malformed call is rejected as a whole and changes nothing. The operations of a well-formed call run in order, and
-//! each finds what the one before has left. Each task stands for itself: an invalid one gets TASK_ERROR, and the others
-//! are launched. A task group is launched whole or not at all.
+//! A malformed call is rejected as a whole and changes nothing. The operations of a well-formed call run in order, each
+//! on the resources that the previous one left. Tasks are independent: an invalid one gets TASK_ERROR, and the others
+//! are launched. A task group is launched atomically.
 //!
-//! An operation that converts resources must be in the registry before the next one runs. The ACCEPT waits for that,
-//! and the rest of the offers is held meanwhile. For an ACCEPT with a gang see [`crate::allocation::gangs`].
+//! An operation that converts resources must be committed before the next one runs. Meanwhile the remaining resources
+//! are parked. For an ACCEPT with a gang, see [`crate::allocation::gangs`].
 
 mod executor;
 mod gang;
@@ -40,15 +40,15 @@ use crate::state::step::Step;
 
 const OPERATIONS: &str = "LAUNCH, LAUNCH_GROUP, RESERVE, UNRESERVE, CREATE, DESTROY, GROW_VOLUME or SHRINK_VOLUME";
 
-/// What a well-formed ACCEPT is about.
-struct Checked {
-    refusal: Duration,
+/// A validated ACCEPT.
+struct ValidatedAccept {
+    filter_duration: Duration,
     offers: Vec<OfferNumber>,
-    /// The first offer that is not open, if there is one: then nothing is launched.
+    /// Set if an offer is no longer valid, in which case nothing is launched. Holds the message.
     stale: Option<String>,
 }
 
-/// A scheduler's ACCEPT.
+/// Handles ACCEPT.
 pub(crate) fn accept(
     leader: &mut LeaderState,
     step: &mut Step<'_>,
@@ -86,7 +86,7 @@ pub(crate) fn accept(
     if let Some(stale) = checked.stale {
         let conflict = optimistic::has_lost(leader, slot, &call.offer_ids);
         let (reason, stale) = if conflict {
-            let message = format!("{stale}: another framework accepted first what it was of");
+            let message = format!("{stale}: another framework accepted these resources first");
             (Reason::OfferConflict, message)
         } else {
             (Reason::InvalidOffers, stale)
@@ -96,8 +96,8 @@ pub(crate) fn accept(
             let state = OperationState::OperationDropped;
             operation_status::report_not_applied(leader, step, slot, None, operation, state, stale.clone());
         }
-        let until = step.now.plus(checked.refusal);
-        // Who lost is offered what there is at once.
+        let until = step.now.plus(checked.filter_duration);
+        // The loser of a conflict gets no filter, so that it is offered the remainder immediately.
         for offer in taken.into_iter().filter(|_| !conflict) {
             offers::refuse(leader, (offer.framework_role, offer.agent), offer.resources, until);
         }
@@ -112,17 +112,22 @@ pub(crate) fn accept(
             backfill: first.backfill.map(|backfill| (backfill, step.now)),
             ..Launcher::new(leader, slot, first.agent, first.framework_role, left)
         },
-        refusal: checked.refusal,
+        filter_duration: checked.filter_duration,
         operations: call.operations.into_iter().enumerate().collect(),
         offered,
     };
-    go_on(leader, step, Box::new(pending_accept));
+    resume(leader, step, Box::new(pending_accept));
 }
 
-/// Carries out what is left of an ACCEPT, whose resources are free, up to what has to wait.
-pub(crate) fn go_on(leader: &mut LeaderState, step: &mut Step<'_>, mut pending_accept: Box<PendingAccept>) {
+/// Runs the remaining operations of an ACCEPT, whose resources are free, until one has to wait.
+pub(crate) fn resume(leader: &mut LeaderState, step: &mut Step<'_>, mut pending_accept: Box<PendingAccept>) {
     if leader.agents[pending_accept.launcher.agent].connection().is_none() {
-        return pending_accept::abandon(leader, step, &pending_accept, "the agent has gone away meanwhile");
+        return pending_accept::abandon(
+            leader,
+            step,
+            &pending_accept,
+            "the agent disconnected while the call was waiting",
+        );
     }
     while let Some((index, operation)) = pending_accept.operations.pop_front() {
         if operations::is_conversion(&operation) {
@@ -139,28 +144,28 @@ pub(crate) fn go_on(leader: &mut LeaderState, step: &mut Step<'_>, mut pending_a
     }
     let PendingAccept {
         launcher,
-        refusal,
+        filter_duration,
         offered,
         ..
     } = *pending_accept;
     revocable::answered(leader, step, launcher.framework_role, launcher.agent, launcher.launched);
-    // Who launched nothing has declined, and is not asked again at once.
-    let refusal = if launcher.launched {
-        refusal
+    // Launching nothing is a decline, so the minimum filter applies.
+    let filter_duration = if launcher.launched {
+        filter_duration
     } else {
-        refusal.max(step.config.decline_pause)
+        filter_duration.max(step.config.decline_pause)
     };
     let left = match &offered {
         Some(offered) => launcher.left.common(offered),
         None => launcher.left,
     };
-    if !left.is_empty() && !refusal.is_zero() {
-        let until = step.now.plus(refusal);
+    if !left.is_empty() && !filter_duration.is_zero() {
+        let until = step.now.plus(filter_duration);
         offers::refuse(leader, (launcher.framework_role, launcher.agent), left, until);
     }
 }
 
-/// Operations that cannot be understood are dropped by themselves, as Mesos does it, and the others are carried out.
+/// Drops malformed operations individually, as Mesos does, and keeps the others.
 fn drop_malformed(leader: &LeaderState, step: &mut Step<'_>, slot: FrameworkSlot, operations: &mut Vec<Operation>) {
     let mut index = 0;
     operations.retain(|operation| {
@@ -177,16 +182,20 @@ fn drop_malformed(leader: &LeaderState, step: &mut Step<'_>, slot: FrameworkSlot
     });
 }
 
-fn check(leader: &LeaderState, slot: FrameworkSlot, call: &Accept) -> Result<Checked, CallError> {
-    let refusal = decline::refusal(call.filters.as_ref())?;
+fn check(leader: &LeaderState, slot: FrameworkSlot, call: &Accept) -> Result<ValidatedAccept, CallError> {
+    let filter_duration = decline::filter_duration(call.filters.as_ref())?;
     for (index, operation) in call.operations.iter().enumerate() {
         check_operation(operation).map_err(|rejection| rejection.at(index).within("operations"))?;
     }
     match find_offers(leader, slot, call) {
-        Ok((offers, stale)) => Ok(Checked { refusal, offers, stale }),
-        // The scheduler hears what became of its tasks, and the offers are free.
-        Err(rejection) if leader.frameworks[slot].speaks_mesos() => Ok(Checked {
-            refusal: Duration::ZERO,
+        Ok((offers, stale)) => Ok(ValidatedAccept {
+            filter_duration,
+            offers,
+            stale,
+        }),
+        // As in Mesos, the tasks get a status update and the offers are freed.
+        Err(rejection) if leader.frameworks[slot].speaks_mesos() => Ok(ValidatedAccept {
+            filter_duration: Duration::ZERO,
             offers: open_offers(leader, slot, call),
             stale: Some(rejection.within("accept").to_string()),
         }),
@@ -194,7 +203,7 @@ fn check(leader: &LeaderState, slot: FrameworkSlot, call: &Accept) -> Result<Che
     }
 }
 
-/// Those of the named offers that are open, each once.
+/// Returns the outstanding offers among those named, without duplicates.
 fn open_offers(leader: &LeaderState, slot: FrameworkSlot, call: &Accept) -> Vec<OfferNumber> {
     let found = call.offer_ids.iter().map(|id| offers::find(leader, slot, id));
     let open: BTreeSet<OfferNumber> = found
@@ -206,7 +215,7 @@ fn open_offers(leader: &LeaderState, slot: FrameworkSlot, call: &Accept) -> Vec<
     open.into_iter().collect()
 }
 
-/// The offers of an ACCEPT, which belong together, and the first that is not open, if there is one.
+/// Returns the offers of an ACCEPT, which must be compatible, and a message about the first invalid one, if any.
 fn find_offers(
     leader: &LeaderState,
     slot: FrameworkSlot,
@@ -226,7 +235,7 @@ fn find_offers(
     for (index, id) in call.offer_ids.iter().enumerate() {
         match offers::find(leader, slot, id) {
             OfferLookup::Open(number) if open.contains(&number) => {
-                let problem = format!("is {:?} again", id.value);
+                let problem = format!("is a duplicate of {:?}", id.value);
                 return Err(Rejection::new(
                     format!("offer_ids[{index}]"),
                     problem,
@@ -237,9 +246,9 @@ fn find_offers(
             OfferLookup::Unknown if tasks == 0 && !conversions => return Err(decline::unknown(index, id)),
             OfferLookup::Stale | OfferLookup::Unknown => {
                 stale.get_or_insert_with(|| {
-                    // Each task's update repeats this.
+                    // Shortened because every task's update repeats it.
                     let id = shorten(format!("{:?}", id.value));
-                    format!("`accept.offer_ids[{index}]` is {id}, which is no open offer")
+                    format!("`accept.offer_ids[{index}]` is {id}, which is not an outstanding offer")
                 });
             }
         }
@@ -248,16 +257,16 @@ fn find_offers(
         let (first, offer) = (&leader.offers[&open[0]], &leader.offers[number]);
         if first.agent != offer.agent || first.framework_role != offer.framework_role {
             let field = format!("offer_ids[{index}]");
-            let problem = "is an offer of another agent, or to another role, than the first";
+            let problem = "is for a different agent or role than the first offer";
             return Err(Rejection::new(field, problem, "offers of one agent to one role"));
         }
         if first.backfill != offer.backfill {
             let field = format!("offer_ids[{index}]");
-            let problem = "is lent and the first is not, or by another gang, or the first is and it is not";
+            let problem = "and the first offer are not both regular offers, or backfill from the same gang";
             return Err(Rejection::new(
                 field,
                 problem,
-                "offers that are all free, or all lent by one gang",
+                "only regular offers, or only backfill offers from one gang",
             ));
         }
     }
@@ -270,7 +279,7 @@ fn find_offers(
         .iter()
         .position(|operation| lent && !launches(operation))
     {
-        let problem = "is not LAUNCH, but the offer is lent";
+        let problem = "is not LAUNCH, the only operation allowed on a backfill offer";
         return Err(Rejection::new(format!("operations[{index}].type"), problem, "LAUNCH"));
     }
     Ok((open, stale))
@@ -289,7 +298,7 @@ fn check_operation(operation: &Operation) -> Result<(), Rejection> {
             Err(Rejection::new(
                 "id",
                 problem,
-                "no id: a launch is answered by task updates",
+                "no id: a launch is reported by task status updates",
             ))
         }
         Ok(Type::Launch) => Ok(()),
@@ -299,7 +308,7 @@ fn check_operation(operation: &Operation) -> Result<(), Rejection> {
         }
         Ok(Type::LaunchGroup) => Ok(()),
         Ok(Type::Unknown) | Err(_) => {
-            let problem = format!("is {kind}, which is no operation");
+            let problem = format!("is {kind}, which is not an operation type");
             Err(Rejection::new("type", problem, OPERATIONS))
         }
         Ok(Type::Reserve) if operation.reserve.is_none() => Err(Rejection::missing("reserve")),
@@ -313,7 +322,7 @@ fn check_operation(operation: &Operation) -> Result<(), Rejection> {
             None => Ok(()),
         },
         Ok(other) => {
-            let problem = format!("is {}, which is not there yet", other.as_str_name());
+            let problem = format!("is {}, which is not supported", other.as_str_name());
             Err(Rejection::new("type", problem, OPERATIONS))
         }
     }

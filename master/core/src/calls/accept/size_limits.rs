@@ -1,8 +1,8 @@
-//! Limits on the size of what is launched.
+//! Size limits for tasks, executors and ACCEPT calls.
 //!
-//! The metadata of a task is the part that lists show and that its agent sends with each registration: name, labels, discovery,
-//! container and health check. Of an executor it is the whole description. Only large metadata counts towards the limit of an agent, so
-//! that one framework cannot keep the ordinary tasks of others off it.
+//! A task's *metadata* is the part that listings show and that its agent sends with every registration: name, labels,
+//! discovery, container and health check. For an executor it is the whole `ExecutorInfo`. Only large metadata counts
+//! towards an agent's limit, so that one framework cannot lock the ordinary tasks of others out of the agent.
 
 use proffer_proto::limits::{DESCRIPTION_BYTES_MAX, SMALL_METADATA_BYTES_MAX, check_size};
 use proffer_proto::permissions::covers;
@@ -14,11 +14,12 @@ use crate::calls::LeaderState;
 use crate::state::slots::{AgentSlot, FrameworkSlot};
 use crate::state::step::Step;
 
-/// All large metadata on one agent. It is half of what a registration may have.
+/// The limit for all large metadata on one agent: half the size limit of a registration.
 const AGENT_BYTES_MAX: usize = 32 << 20;
-/// The values of all secrets that one ACCEPT refers to, once for each reference. They are sent to the agent with the tasks.
+/// The limit for the secret values that one ACCEPT refers to, counted per reference. They are sent to the agent with
+/// the tasks.
 const SECRETS_BYTES_MAX: usize = 32 << 20;
-/// The copies of the framework's description that one ACCEPT sends to its agent.
+/// The limit for the copies of `FrameworkInfo` that one ACCEPT sends to its agent.
 const COPIES_BYTES_MAX: usize = 64 << 20;
 
 fn if_large(bytes: usize) -> usize {
@@ -72,7 +73,8 @@ pub(super) fn on_agent(leader: &LeaderState, agent: AgentSlot, added: usize) -> 
         return Ok(());
     }
     let problem = format!(
-        "has {added} bytes of metadata (name, labels, discovery, container, health check, executor), and the agent has {present} already"
+        "has {added} bytes of metadata (name, labels, discovery, container, health check, executor), and the \
+         agent already has {present}"
     );
     let accepted = format!(
         "at most {} MiB on one agent, or at most {} KiB for a task",
@@ -82,7 +84,7 @@ pub(super) fn on_agent(leader: &LeaderState, agent: AgentSlot, added: usize) -> 
     Err(Rejection::new("", problem, accepted))
 }
 
-/// Checks what the master adds to the tasks of an ACCEPT on their way to the agent.
+/// Checks the size of the data that the master adds to an ACCEPT's messages to the agent.
 pub(super) fn of_accept(
     leader: &LeaderState,
     step: &Step<'_>,
@@ -93,7 +95,7 @@ pub(super) fn of_accept(
     of_secrets(leader, step, framework, accept)
 }
 
-/// Each operation, and each change of executor within one, is a message with the framework's description.
+/// Every operation, and every change of executor within one, sends a message with the `FrameworkInfo`.
 fn of_copies(info: &v1::FrameworkInfo, accept: &Accept) -> Result<(), Rejection> {
     let launches = accept.operations.iter().flat_map(|operation| &operation.launch);
     let tasks = launches.flat_map(|launch| &launch.task_infos);
@@ -102,14 +104,15 @@ fn of_copies(info: &v1::FrameworkInfo, accept: &Accept) -> Result<(), Rejection>
         return Ok(());
     }
     let problem = format!(
-        "hold {messages} operations and tasks with an executor, and each carries the {} bytes of `framework_info`",
+        "contain {messages} operations and tasks with an executor, and each carries the {} bytes of \
+         `framework_info`",
         info.encoded_len()
     );
     let accepted = format!("at most {} MiB in all; launch fewer at a time", COPIES_BYTES_MAX >> 20);
     Err(Rejection::new("accept.operations", problem, accepted))
 }
 
-/// Secrets of other roles are refused later, and do not count.
+/// Secrets of other roles do not count; they are denied later.
 fn of_secrets(
     leader: &LeaderState,
     step: &Step<'_>,

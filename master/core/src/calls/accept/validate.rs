@@ -1,4 +1,4 @@
-//! What a task must be to be launched.
+//! Validation of tasks.
 
 use std::collections::BTreeMap;
 
@@ -9,19 +9,19 @@ use proffer_proto::{Rejection, ids};
 use super::health_checks;
 use crate::calls::operations;
 
-/// What the task is to be launched on.
-pub(super) struct Target<'a> {
+/// The agent, role and resources that a task is launched on.
+pub(super) struct LaunchTarget<'a> {
     pub(super) agent: &'a v1::AgentId,
     pub(super) role: &'a str,
-    /// What is left of the offers, without allocation role.
+    /// The remaining offered resources, without an allocation role.
     pub(super) left: &'a Resources,
 }
 
-/// The resources of the task, without allocation role.
+/// Validates a task and returns its resources, without an allocation role.
 ///
 /// # Errors
-/// By the path of the field within the task.
-pub(super) fn task(info: &v1::TaskInfo, target: &Target<'_>) -> Result<Resources, Rejection> {
+/// The field path is relative to the task.
+pub(super) fn task(info: &v1::TaskInfo, target: &LaunchTarget<'_>) -> Result<Resources, Rejection> {
     ids::check_chosen(&info.task_id.value, "task_id.value")?;
     if info.agent_id != *target.agent {
         let problem = format!("is {:?}", info.agent_id.value);
@@ -43,7 +43,7 @@ pub(super) fn task(info: &v1::TaskInfo, target: &Target<'_>) -> Result<Resources
     Ok(resources)
 }
 
-/// Checks what a task that is launched by itself runs.
+/// Checks that a standalone task has either a valid command or an executor.
 pub(super) fn what_runs(info: &v1::TaskInfo) -> Result<(), Rejection> {
     match (&info.command, &info.executor) {
         (Some(command), None) => {
@@ -52,7 +52,7 @@ pub(super) fn what_runs(info: &v1::TaskInfo) -> Result<(), Rejection> {
         (None, Some(_)) => Ok(()),
         (Some(_), Some(_)) => {
             let accepted = "either `command` or `executor`";
-            Err(Rejection::new("executor", "is set beside `command`", accepted))
+            Err(Rejection::new("executor", "is set together with `command`", accepted))
         }
         (None, None) => Err(Rejection::new(
             "command",
@@ -62,7 +62,7 @@ pub(super) fn what_runs(info: &v1::TaskInfo) -> Result<(), Rejection> {
     }
 }
 
-/// Checks a command that a container begins with: an image has one of its own.
+/// Validates a container's main command. It may be empty if there is an image, which has its own.
 pub(super) fn check_program(command: &v1::CommandInfo, container: Option<&v1::ContainerInfo>) -> Result<(), Rejection> {
     let image = |container: &v1::ContainerInfo| {
         container.docker.is_some() || container.mesos.as_ref().is_some_and(|mesos| mesos.image.is_some())
@@ -80,7 +80,7 @@ pub(super) fn check_command(command: &v1::CommandInfo) -> Result<(), Rejection> 
         return Err(Rejection::new("value", "is empty", "the command line for the shell"));
     }
     if empty && command.arguments.is_empty() {
-        let accepted = "the path of the program, as `shell` is false";
+        let accepted = "the path of the program, because `shell` is false";
         return Err(Rejection::new("value", "is empty", accepted));
     }
     check_texts(command)
@@ -94,24 +94,24 @@ fn check_texts(command: &v1::CommandInfo) -> Result<(), Rejection> {
         } else {
             "arguments"
         };
-        return Err(Rejection::new(field, "holds a NUL character", "text without NUL"));
+        return Err(Rejection::new(field, "contains a NUL character", "text without NUL"));
     }
     let variables = command.environment.as_ref().map_or(&[][..], |list| &list.variables);
     for (index, variable) in variables.iter().enumerate() {
         let field = |part: &str| format!("environment.variables[{index}].{part}");
         if variable.name.is_empty() || variable.name.contains(['=', '\0']) {
             let problem = format!("is {:?}", variable.name);
-            let accepted = "a name that is not empty and holds neither `=` nor NUL";
+            let accepted = "a non-empty name without `=` or NUL";
             return Err(Rejection::new(field("name"), problem, accepted));
         }
         if variable.value.as_deref().is_some_and(|value| value.contains('\0')) {
             return Err(Rejection::new(
                 field("value"),
-                "holds a NUL character",
+                "contains a NUL character",
                 "text without NUL",
             ));
         }
-        // Whether the masters have it was looked at before.
+        // The existence of the secret was checked earlier.
         if proffer_proto::secrets::is_reference(variable) {
             continue;
         }
@@ -119,7 +119,7 @@ fn check_texts(command: &v1::CommandInfo) -> Result<(), Rejection> {
             let accepted =
                 "a `value`, or the type SECRET with a `secret` of the type REFERENCE, or VALUE with text without NUL";
             let field = format!("environment.variables[{index}]");
-            return Err(Rejection::new(field, format!("has a problem: `{problem}`"), accepted));
+            return Err(Rejection::new(field, format!("is invalid: `{problem}`"), accepted));
         }
     }
     Ok(())
@@ -127,14 +127,14 @@ fn check_texts(command: &v1::CommandInfo) -> Result<(), Rejection> {
 
 pub(super) fn check_container(container: &v1::ContainerInfo) -> Result<(), Rejection> {
     if let Some(index) = container.volumes.iter().position(|volume| volume.image.is_some()) {
-        let accepted = "volumes of a host, a sandbox or a secret; the container itself may have an image";
+        let accepted = "host, sandbox or secret volumes; only the container itself may have an image";
         return Err(Rejection::new(
             format!("volumes[{index}].image"),
             "is not supported yet",
             accepted,
         ));
     }
-    // What else can be wrong with an image is known by the agent.
+    // The agent validates the image itself.
     match (container.r#type(), &container.docker) {
         (v1::container_info::Type::Docker, None) => Err(Rejection::new(
             "type",
@@ -170,7 +170,7 @@ pub(crate) fn duration(duration: Option<&v1::DurationInfo>, field: &str) -> Resu
     }
 }
 
-/// Resources that are allocated to no other role, without allocation role.
+/// Parses resources, checks that none is allocated to another role, and strips the allocation role.
 pub(super) fn allocated(wire: &[v1::Resource], own_role: &str) -> Result<Resources, Rejection> {
     let resources = Resources::from_wire(wire).map_err(|rejection| rejection.within("resources"))?;
     for entry in &resources {
@@ -186,21 +186,29 @@ pub(super) fn allocated(wire: &[v1::Resource], own_role: &str) -> Result<Resourc
     Ok(resources.unallocate())
 }
 
-fn resources_of(info: &v1::TaskInfo, target: &Target<'_>) -> Result<Resources, Rejection> {
+fn resources_of(info: &v1::TaskInfo, target: &LaunchTarget<'_>) -> Result<Resources, Rejection> {
     let resources = allocated(&info.resources, target.role)?;
     if resources.cpus().is_zero() && resources.mem().is_zero() {
-        let problem = "hold neither `cpus` nor `mem`";
-        return Err(Rejection::new("resources", problem, "more than 0 of one of them"));
+        let problem = "contain neither `cpus` nor `mem`";
+        return Err(Rejection::new(
+            "resources",
+            problem,
+            "a positive amount of at least one of them",
+        ));
     }
     if !target.left.contains(&resources) {
-        let problem = format!("are {resources}, which is more than what is left of the offers");
+        let problem = format!("are {resources}, which exceeds the remaining offered resources");
         return Err(Rejection::new("resources", problem, format!("at most {}", target.left)));
     }
     let firm = resources.non_revocable();
     let both = |name: &str| firm.iter().any(|entry| entry.name() == name);
     if let Some(mixed) = resources.revocable().iter().find(|entry| both(entry.name())) {
-        let problem = format!("hold both revocable {0} and {0} that is not", mixed.name());
-        return Err(Rejection::new("resources", problem, "of each name one or the other"));
+        let problem = format!("contain both revocable and non-revocable {0}", mixed.name());
+        return Err(Rejection::new(
+            "resources",
+            problem,
+            "only one of the two for each resource",
+        ));
     }
     Ok(resources)
 }
@@ -218,7 +226,7 @@ fn limits(limits: &BTreeMap<String, value::Scalar>, resources: &Resources) -> Re
         let amount = Scalar::from_f64(limit.value).map_err(|rejection| rejection.within(format!("{field}.value")))?;
         let requested = resources.scalar(name);
         if amount < requested {
-            let problem = format!("is {amount}, less than the {requested} that the task asks for");
+            let problem = format!("is {amount}, less than the {requested} that the task requests");
             return Err(Rejection::new(
                 field,
                 problem,

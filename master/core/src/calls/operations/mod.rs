@@ -243,7 +243,7 @@ pub(crate) fn committed(leader: &mut LeaderState, step: &mut Step<'_>, slot: Age
             if is_there {
                 pending_accept.launcher.left = left;
                 pending_accept.launcher.launched = true;
-                accept::go_on(leader, step, pending_accept);
+                accept::resume(leader, step, pending_accept);
             }
         }
         Converting::Operator { parked, request } => {
@@ -298,6 +298,6 @@ pub(crate) fn resume(
     mut pending_accept: Box<PendingAccept>,
 ) {
     if pending_accept::release(leader, parked, &mut pending_accept) {
-        accept::go_on(leader, step, pending_accept);
+        accept::resume(leader, step, pending_accept);
     }
 }

@@ -198,8 +198,8 @@ impl Twin {
             let mut shapes = shapes.iter().filter(|shape| shape.count > 0);
             shapes.any(|shape| shape.agent.is_none_or(|at| at == agent(on)) && has(&shape.resources))
         });
-        let refused = |refusal: &(u32, u32, Resources, Timestamp)| {
-            refusal.0 == by && refusal.1 == on && refusal.2.contains(&part)
+        let refused = |filter_duration: &(u32, u32, Resources, Timestamp)| {
+            filter_duration.0 == by && filter_duration.1 == on && filter_duration.2.contains(&part)
         };
         (enough && fits && !self.refused.iter().any(refused)).then_some(part)
     }

@@ -229,14 +229,14 @@ impl Pair {
         self.end_all(|held| held.agent == agent(on));
         self.ours.remove_agent(agent(on));
         self.twin.agents.remove(&on);
-        self.twin.refused.retain(|refusal| refusal.1 != on);
+        self.twin.refused.retain(|filter_duration| filter_duration.1 != on);
     }
 
     fn remove_framework_role(&mut self, by: u32) {
         self.end_all(|held| held.framework_role == framework_role(by));
         self.ours.remove_framework_role(framework_role(by));
         self.twin.framework_roles.remove(&by);
-        self.twin.refused.retain(|refusal| refusal.0 != by);
+        self.twin.refused.retain(|filter_duration| filter_duration.0 != by);
         self.twin.last.remove(&by);
         self.twin.once.remove(&by);
     }
@@ -332,7 +332,7 @@ impl Pair {
             14 | 15 => self.launch(what),
             16 => {
                 self.ours.revive(framework_role(by));
-                self.twin.refused.retain(|refusal| refusal.0 != by);
+                self.twin.refused.retain(|filter_duration| filter_duration.0 != by);
             }
             17 => {
                 let weight = [None, Some(500), Some(1000), Some(3000)][usize::from(what % 4)];
@@ -362,7 +362,7 @@ impl Pair {
             _ => {}
         }
         self.ours.expire(self.now);
-        self.twin.refused.retain(|refusal| refusal.3 > self.now);
+        self.twin.refused.retain(|filter_duration| filter_duration.3 > self.now);
     }
 
     /// The verdict on every claim and agent is what the definitions say.
