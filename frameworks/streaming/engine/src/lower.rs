@@ -178,7 +178,7 @@ impl Lowering<'_> {
                 self.vertex(place, node, routes, Box::new(top), &[]);
             }
             Kind::Changing(changing) => self.changing(place, node, changing),
-            Kind::UpsertMaterializer { keys } => {
+            Kind::Latest { keys } => {
                 let latest = Box::new(UpsertMaterializer::new(Arc::clone(&node.schema), keys));
                 self.vertex(place, node, vec![Route::ByKey(keys.clone())], latest, &[]);
             }

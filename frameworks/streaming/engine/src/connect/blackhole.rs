@@ -1,16 +1,16 @@
-//! A sink that counts what it is given, and drops it.
+//! The `blackhole` sink, which counts and discards rows.
 
 use super::{ConnectError, Sink};
 use crate::batch::RecordBatch;
 
-/// Counts rows.
+/// Counts and discards rows.
 #[derive(Debug, Default)]
 pub struct Blackhole {
     rows: u64,
 }
 
 impl Blackhole {
-    /// How many rows it was given.
+    /// The number of rows written.
     pub fn rows(&self) -> u64 {
         self.rows
     }

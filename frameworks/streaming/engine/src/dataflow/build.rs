@@ -8,7 +8,6 @@ use std::time::Duration;
 
 use proffer_errors::with_causes;
 use timely::container::CapacityContainerBuilder;
-use timely::context::Worker;
 use timely::dataflow::channels::pact::{DistributorPact, Exchange, Pipeline};
 use timely::dataflow::operators::Capability;
 use timely::dataflow::operators::core::unordered_input::UnorderedInput;
@@ -16,6 +15,7 @@ use timely::dataflow::operators::generic::builder_rc::OperatorBuilder;
 use timely::dataflow::operators::generic::operator::Operator as _;
 use timely::dataflow::{Scope, Stream};
 use timely::progress::frontier::MutableAntichain;
+use timely::worker::Worker;
 
 use super::Settings;
 use super::backpressure::Credit;

@@ -45,7 +45,7 @@ use std::rc::Rc;
 use std::sync::mpsc;
 use std::time::{Duration, Instant};
 
-use timely::context::Worker;
+use timely::worker::Worker;
 
 pub(crate) use self::cleanup::OpenedSinks;
 pub use self::cleanup::clean_up;

@@ -219,7 +219,7 @@ mod tests {
             r#"{"n":1}"#,
             r#"{"n":2}"#,
             "n: not a value of INT",
-            "not JSON behind the prefix of a schema registry: Avro and Protobuf are not supported",
+            "not JSON after the schema registry prefix: Avro and Protobuf are not supported",
         ];
         assert_eq!(
             copy("json", &[("n", DataType::Int32)], &records),

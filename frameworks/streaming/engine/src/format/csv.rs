@@ -489,10 +489,10 @@ mod tests {
         for (record, reason) in [
             (&b"1,true"[..], "fewer than 3 fields"),
             (b"1,true,x", "id: not a value of BIGINT"),
-            (b"'1,true,2", "not CSV: a quote is not closed"),
-            (b"'1'0,true,2", "not CSV: text behind a closing quote"),
+            (b"'1,true,2", "invalid CSV: unclosed quote"),
+            (b"'1'0,true,2", "invalid CSV: text after a closing quote"),
             (b"\xff,true,2", "not UTF-8"),
-            (b"1;true;2", "fewer than 3 fields: the delimiter is not there"),
+            (b"1;true;2", "fewer than 3 fields: the delimiter was not found"),
         ] {
             assert_eq!(decoder.record(record).unwrap_err().to_string(), reason);
         }

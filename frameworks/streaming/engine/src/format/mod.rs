@@ -1,8 +1,8 @@
-//! Formats: turn the bytes of records into rows, and rows into bytes.
+//! Record formats (JSON, CSV, raw and Debezium): decoding bytes into rows, and encoding rows into bytes.
 //!
-//! A [`Decoder`] makes rows of a schema that is known when the job is planned. It ignores what a record has beyond
-//! that. A missing value is NULL. A record that is no row is refused with an [`Unfit`], and no record stops the job. An
-//! [`Encoder`] writes rows so that the decoder of the same format reads the same values.
+//! A [`Decoder`] produces rows of a schema that is fixed at planning time. It ignores extra fields, and reads missing
+//! ones as NULL. An invalid record is rejected with an [`Unfit`], and never fails the job. An [`Encoder`] writes rows
+//! that the decoder of the same format reads back unchanged.
 
 mod batcher;
 mod charset;
@@ -31,42 +31,41 @@ use crate::encoding::text::Timestamps;
 pub use crate::intake::Unfit;
 use crate::options::{OptionError, Options};
 
-/// Makes rows of records, each of which comes whole and by itself.
+/// Decodes complete records into rows.
 pub trait Decoder: fmt::Debug + Send {
-    /// Takes a record. Where it is no row, nothing is kept of it.
+    /// Decodes a record. On failure, nothing of it is kept.
     fn record(&mut self, record: &[u8]) -> Result<(), Unfit>;
 
-    /// Takes the names of the columns from the first record of a file, where it is said that they are there. Refuses one that
-    /// has none of them.
+    /// Reads the column names from the header of a file. Fails if it names none of the declared columns.
     fn header(&mut self, record: &[u8]) -> Result<(), Unfit> {
         let _ = record;
         Ok(())
     }
 
-    /// Takes the key of a record without a value. A format of changes may make a deletion of it.
+    /// Processes a tombstone, a record with a key but no value. A changelog format may turn it into a deletion.
     fn tombstone(&mut self, key: &[u8]) {
         let _ = key;
     }
 
-    /// How many rows there are.
+    /// The number of buffered rows.
     fn rows(&self) -> usize;
 
-    /// Takes the rows that there are, as a batch.
+    /// Removes the buffered rows, as a batch.
     fn take(&mut self) -> RecordBatch;
 }
 
-/// Makes records of rows.
+/// Encodes rows into records.
 pub trait Encoder: fmt::Debug + Send {
-    /// Appends a record with the names of the columns, for formats that have such.
+    /// Appends a header with the column names, if the format has one.
     fn header(&mut self, records: &mut Records) {
         let _ = records;
     }
 
-    /// Appends the rows of a batch, which has the schema that the encoder was made for.
+    /// Appends the rows of a batch, which must have the encoder's schema.
     fn encode(&mut self, batch: &RecordBatch, records: &mut Records);
 }
 
-/// Records one behind the other, each with a newline at its end, as in a file.
+/// A buffer of encoded, newline-terminated records.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Records {
     bytes: Vec<u8>,
@@ -85,17 +84,17 @@ impl Records {
         (0..self.ends.len()).map(move |place| &self.bytes[begin(place)..self.ends[place] - 1])
     }
 
-    /// How many there are.
+    /// The number of records.
     pub fn len(&self) -> usize {
         self.ends.len()
     }
 
-    /// Whether there are none.
+    /// Returns true if there are no records.
     pub fn is_empty(&self) -> bool {
         self.ends.is_empty()
     }
 
-    /// Forgets them, and keeps the memory.
+    /// Removes all records, and keeps the capacity.
     pub fn clear(&mut self) {
         self.bytes.clear();
         self.ends.clear();
@@ -107,7 +106,7 @@ impl Records {
     }
 }
 
-/// The columns of a source: those that its records were declared with, and those of them that are wanted.
+/// The declared columns of a source, and the projection of them that the job uses.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Columns {
     declared: SchemaRef,
@@ -115,12 +114,12 @@ pub struct Columns {
 }
 
 impl Columns {
-    /// The columns `used` of those that were declared.
+    /// Projects the declared columns to the indices `used`.
     ///
     /// # Panics
-    /// If there is none of such a number: a mistake of whoever plans.
+    /// If an index is out of range, which is a bug of the planner.
     pub fn new(declared: &SchemaRef, used: &[usize]) -> Columns {
-        let wanted = declared.project(used).expect("the used columns were declared");
+        let wanted = declared.project(used).expect("the used columns are declared");
         Columns {
             declared: Arc::clone(declared),
             wanted: Arc::new(wanted),
@@ -135,12 +134,12 @@ impl Columns {
         }
     }
 
-    /// The columns that the records have.
+    /// The declared columns.
     pub fn declared(&self) -> &SchemaRef {
         &self.declared
     }
 
-    /// The columns that rows are to have.
+    /// The columns of the decoded rows.
     pub fn wanted(&self) -> &SchemaRef {
         &self.wanted
     }
@@ -158,16 +157,16 @@ impl From<&Columns> for Columns {
     }
 }
 
-/// Checks that all columns have types that formats have.
+/// Checks that the formats support the types of all columns.
 pub fn check_types(schema: &SchemaRef) -> Result<(), OptionError> {
     crate::encoding::rows::Rows::new(schema, &Patterns::default()).map(drop)
 }
 
-/// What the records of a source or a sink are, as its options say.
+/// A record format with its options.
 #[derive(Debug, Clone)]
 enum Format {
     Json(Timestamps, Patterns),
-    /// How rows of a database have changed; it is only read.
+    /// Change data capture; only for sources.
     Debezium(json::DebeziumOptions),
     Csv(csv::Settings),
     Raw,
@@ -187,7 +186,7 @@ impl Format {
         }
     }
 
-    /// Whether the first line of a file has the names of the columns.
+    /// Returns true if files start with a header.
     fn header(&self, options: &mut Options) -> Result<bool, OptionError> {
         match self {
             Format::Csv(_) => options.flag("header", false),
@@ -196,7 +195,7 @@ impl Format {
     }
 }
 
-/// How the records of a source are read: its options, checked.
+/// The validated format options of a source.
 #[derive(Debug, Clone)]
 pub struct Decoding {
     format: Format,
@@ -208,7 +207,8 @@ pub struct Decoding {
 }
 
 impl Decoding {
-    /// For records that come one by one. Takes `format`, the options of that format, `encoding` and `record_bytes_max`.
+    /// Parses the options for message-based sources: `format`, that format's options, `encoding` and
+    /// `record_bytes_max`.
     pub fn parse(columns: &Columns, options: &mut Options) -> Result<Decoding, OptionError> {
         let expected = "a number of bytes from 1 to 67108864";
         let record_bytes_max = options.parsed("record_bytes_max", expected)?.unwrap_or(1 << 20);
@@ -227,7 +227,7 @@ impl Decoding {
         Ok(decoding)
     }
 
-    /// For records that are the lines of files or streams: takes also `skip_rows`, and `header` where the format has one.
+    /// Parses the options for line-based sources, which add `skip_rows` and, for CSV, `header`.
     pub fn parse_lines(columns: &Columns, options: &mut Options) -> Result<Decoding, OptionError> {
         let mut decoding = Decoding::parse(columns, options)?;
         decoding.header = decoding.format.header(options)?;
@@ -235,42 +235,42 @@ impl Decoding {
         Ok(decoding)
     }
 
-    /// The columns of the rows.
+    /// The schema of the decoded rows.
     pub fn schema(&self) -> &SchemaRef {
         self.columns.wanted()
     }
 
-    /// How long a record may be, in bytes.
+    /// The maximum size of a record.
     pub fn record_bytes_max(&self) -> usize {
         self.record_bytes_max
     }
 
-    /// Whether the first line of a file or stream is no row, but for [`Decoder::header`].
+    /// Returns true if the first line of a file or stream goes to [`Decoder::header`].
     pub fn has_header(&self) -> bool {
         self.header
     }
 
-    /// Whether records say themselves which rows are deleted.
+    /// Returns true if the format carries deletions.
     pub fn has_changes(&self) -> bool {
         matches!(self.format, Format::Debezium(_))
     }
 
-    /// Whether a file or stream that begins so is an array, whose elements are the records: see [`ArrayLines`].
+    /// Returns true if a file or stream with this beginning is a JSON array of records. See [`ArrayLines`].
     pub fn is_array(&self, beginning: &[u8]) -> bool {
         matches!(self.format, Format::Json(..)) && json::is_array(beginning)
     }
 
-    /// How many lines at the beginning of a file or stream are passed over.
+    /// The number of lines to skip at the start of a file or stream.
     pub fn skipped_lines(&self) -> u64 {
         self.skipped_lines
     }
 
-    /// How characters are written, where it is not UTF-8.
+    /// The character encoding, unless it is UTF-8.
     fn charset(&self) -> Option<Charset> {
         self.charset
     }
 
-    /// How fields are told apart, where a newline in quotes does not end a line.
+    /// The CSV dialect, if quoted fields can contain newlines.
     fn quotes(&self) -> Option<&csv::Settings> {
         match &self.format {
             Format::Csv(settings) => Some(settings).filter(|settings| settings.quote().is_some()),
@@ -278,7 +278,7 @@ impl Decoding {
         }
     }
 
-    /// Which lines are no records, because nothing is in them.
+    /// The blank lines to skip.
     fn blank(&self) -> Blank {
         match &self.format {
             Format::Json(..) | Format::Debezium(_) => Blank::Space,
@@ -287,15 +287,15 @@ impl Decoding {
         }
     }
 
-    /// Whether records are BYTES, in which a byte order mark is data.
+    /// Returns true if records are raw BYTES, in which a byte order mark is data.
     fn is_binary(&self) -> bool {
         let is_bytes = |field: &Arc<Field>| *field.data_type() == DataType::Binary;
         matches!(self.format, Format::Raw) && self.columns.declared().fields().iter().all(is_bytes)
     }
 
-    /// Makes a decoder. Sources use a [`Batcher`] around it.
+    /// Creates a decoder. Sources wrap it in a [`Batcher`].
     pub fn decoder(&self) -> Box<dyn Decoder> {
-        self.try_decoder().expect("the options were checked")
+        self.try_decoder().expect("the options were validated")
     }
 
     fn try_decoder(&self) -> Result<Box<dyn Decoder>, OptionError> {
@@ -310,7 +310,7 @@ impl Decoding {
     }
 }
 
-/// How the records of a sink are written: its options, checked.
+/// The validated format options of a sink.
 #[derive(Debug, Clone)]
 pub struct Encoding {
     format: Format,
@@ -319,7 +319,7 @@ pub struct Encoding {
 }
 
 impl Encoding {
-    /// For records that go one by one. Takes `format` and the options of that format.
+    /// Parses the options for message-based sinks: `format` and that format's options.
     pub fn parse(schema: &SchemaRef, options: &mut Options) -> Result<Encoding, OptionError> {
         let encoding = Encoding {
             format: Format::parse(options)?,
@@ -330,19 +330,19 @@ impl Encoding {
         Ok(encoding)
     }
 
-    /// For records that are the lines of files or streams: takes also `header`, where the format has one.
+    /// Parses the options for line-based sinks, which add `header` for CSV.
     pub fn parse_lines(schema: &SchemaRef, options: &mut Options) -> Result<Encoding, OptionError> {
         let mut encoding = Encoding::parse(schema, options)?;
         encoding.header = encoding.format.header(options)?;
         Ok(encoding)
     }
 
-    /// Whether a file or stream begins with what [`Encoder::header`] writes.
+    /// Returns true if a file or stream starts with [`Encoder::header`].
     pub fn has_header(&self) -> bool {
         self.header
     }
 
-    /// What the names of files with such records end with.
+    /// The file name extension.
     pub fn extension(&self) -> &'static str {
         match &self.format {
             Format::Json(..) | Format::Debezium(_) => "json",
@@ -351,7 +351,7 @@ impl Encoding {
         }
     }
 
-    /// What such records are called in the headers of HTTP.
+    /// The HTTP media type.
     pub fn media_type(&self) -> &'static str {
         match &self.format {
             Format::Json(..) | Format::Debezium(_) => "application/x-ndjson",
@@ -360,9 +360,9 @@ impl Encoding {
         }
     }
 
-    /// Makes an encoder.
+    /// Creates an encoder.
     pub fn encoder(&self) -> Box<dyn Encoder> {
-        self.try_encoder().expect("the options were checked")
+        self.try_encoder().expect("the options were validated")
     }
 
     fn try_encoder(&self) -> Result<Box<dyn Encoder>, OptionError> {

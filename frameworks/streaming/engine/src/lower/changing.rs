@@ -67,7 +67,7 @@ impl Lowering<'_> {
                 let top = UpdatingTop::new(&input[0], schema, partition, order, which, *number, ttl_ms);
                 (Box::new(top), partition.clone())
             }
-            Step::UpsertMaterializer { keys } => (Box::new(UpsertMaterializer::new(schema, keys)), keys.clone()),
+            Step::Latest { keys } => (Box::new(UpsertMaterializer::new(schema, keys)), keys.clone()),
             Step::First { keys, columns, number } => {
                 let first = FirstRows::new(&input[0], schema, keys, columns.clone(), *number, ttl_ms);
                 (Box::new(first), keys.clone())

@@ -9,9 +9,9 @@ use crate::changes;
 use crate::key::{self, KeyGroup};
 use crate::operator::{Operator, Output};
 use crate::operators::rows_of;
-use crate::state::{Part, Writer, concerns};
+use crate::state::{Part, Writer, is_needed};
 
-/// Whether it is a base, the key groups that it concerns, and its bytes.
+/// Whether it is a base, the key groups that it is_needed, and its bytes.
 pub(crate) type Written = (bool, Option<(KeyGroup, KeyGroup)>, Vec<u8>);
 
 /// What happens between two batches.
@@ -144,7 +144,7 @@ impl<F: FnMut() -> Box<dyn Operator>> Instances<F> {
         for (index, operator) in self.operators.iter_mut().enumerate() {
             let owned = key::owned(index, count);
             let parts = self.chains.iter().flatten();
-            for (base, _, bytes) in parts.filter(|(_, groups, _)| concerns(*groups, &owned)) {
+            for (base, _, bytes) in parts.filter(|(_, groups, _)| is_needed(*groups, &owned)) {
                 operator.restore(&Part::read(*base, bytes, &owned).unwrap()).unwrap();
             }
         }

@@ -62,7 +62,7 @@ pub(super) fn infer(records: &[&Node<'_>]) -> Option<Declaration> {
         .iter()
         .filter_map(|change| change.after.or(change.before))
         .collect();
-    let mut infer = json::objects(&rows)?;
+    let mut declaration = json::objects(&rows)?;
     // The newest schema has the columns that were added meanwhile.
     match changes.iter().rev().find_map(|change| change.schema) {
         Some(schema) => {

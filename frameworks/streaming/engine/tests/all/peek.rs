@@ -202,7 +202,7 @@ fn what_cannot_be_declared_is_refused_with_the_cause() {
         ("empty.csv", &b""[..], "the file is empty"),
         ("blank.json", b"\xef\xbb\xbf\n\n", "the file is empty"),
         ("book.xlsx", b"PK\x03\x04\0\0", "export a spreadsheet as CSV"),
-        ("half.json", b"[{\"a\":1},{\"a\":2}", "the array does not end"),
+        ("half.json", b"[{\"a\":1},{\"a\":2}", "the JSON array is not closed"),
     ] {
         std::fs::write(directory.path().join(name), content).unwrap();
         let error = peek(&directory.path().join(name)).unwrap_err().to_string();

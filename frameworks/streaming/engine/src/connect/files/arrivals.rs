@@ -1,6 +1,7 @@
-//! Classifies followed plain files as growing logs, rotated logs, or files that landed complete.
+//! Classifies followed uncompressed files as growing logs, rotated logs, or files that arrived complete.
 //!
-//! A file system does not say whether a file will grow. A wrong guess makes rows late, so weak evidence needs a longer quiet period.
+//! A file system does not show whether a file will grow. A wrong guess makes rows late, so weaker evidence needs a
+//! longer quiet period.
 
 use std::collections::{HashMap, HashSet};
 use std::fs::Metadata;
@@ -11,14 +12,14 @@ use std::time::Duration;
 
 use regex::Regex;
 
-use super::packed::log_name;
+use super::compressed::log_name;
 use crate::connect::Outlook;
 
 /// The quiet period of a file that was rotated or renamed after its last write.
 const QUIET_RENAMED: Duration = Duration::from_secs(1);
 /// The quiet period of other files, once a new file has appeared while the job runs.
 const QUIET_LANDING: Duration = Duration::from_secs(5);
-/// The quiet period without any evidence that files land.
+/// The quiet period without any evidence that complete files arrive.
 const QUIET: Duration = Duration::from_secs(60);
 
 /// A date in a file name, with the time of day that may follow it.
@@ -26,24 +27,24 @@ static DATE: LazyLock<Regex> = LazyLock::new(|| {
     Regex::new(r"20[0-9]{2}[-_.]?[01][0-9][-_.]?[0-3][0-9](T[0-9][-0-9:]*)?").expect("the pattern is valid")
 });
 
-/// The plain files of a source, by split.
+/// The classification of a source's uncompressed files, by split.
 #[derive(Debug, Default)]
-pub(super) struct Arrivals {
-    files: HashMap<String, Tracked>,
-    /// The splits of the previous listing, or of the snapshot; none before the first listing of a new job.
+pub(super) struct ArrivalTracker {
+    files: HashMap<String, TrackedFile>,
+    /// The splits of the first listing, or of the snapshot. `None` before the first listing of a new job.
     known: Option<HashSet<String>>,
     has_new_files: bool,
 }
 
 #[derive(Debug)]
-struct Tracked {
-    /// The first size above zero that was seen.
+struct TrackedFile {
+    /// The first non-zero size that was observed.
     size: u64,
     has_grown: bool,
     outlook: Outlook,
 }
 
-impl Arrivals {
+impl ArrivalTracker {
     /// Records the splits that earlier attempts have read.
     pub(super) fn restore(&mut self, splits: HashSet<String>) {
         self.known = Some(splits).filter(|splits| !splits.is_empty());
@@ -70,7 +71,7 @@ impl Arrivals {
                 false if !has_grown && age >= self.quiet_period(metadata) => Outlook::Landed,
                 _ => Outlook::Open,
             };
-            let tracked = Tracked {
+            let tracked = TrackedFile {
                 size,
                 has_grown,
                 outlook,
@@ -84,7 +85,7 @@ impl Arrivals {
     }
 
     fn quiet_period(&self, metadata: &Metadata) -> Duration {
-        // A rename updates ctime, but within one clock tick of the last write that does not show.
+        // A rename updates ctime, unless it happens in the same clock tick as the last write.
         let was_renamed = (metadata.ctime(), metadata.ctime_nsec()) > (metadata.mtime(), metadata.mtime_nsec());
         match (was_renamed, self.has_new_files) {
             (true, _) => QUIET_RENAMED,

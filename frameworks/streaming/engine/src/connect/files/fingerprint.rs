@@ -1,4 +1,4 @@
-//! Tells whether a file still begins with what was read of it, and which other file does.
+//! Content fingerprints, which detect that a file was truncated and rewritten, and identify its copy.
 
 use std::fs::File;
 use std::io;
@@ -6,19 +6,18 @@ use std::os::unix::fs::FileExt;
 
 use crate::key;
 
-/// So many bytes are compared at the beginning, and before the place.
+/// The number of bytes hashed at the start of the file, and again before the offset.
 const SAMPLE_BYTES: u64 = 512;
 
-/// What a file had before a place.
+/// A hash of samples of a file's content before an offset.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Fingerprint {
-    /// The place.
     pub(super) offset: u64,
     hash: u64,
 }
 
 impl Fingerprint {
-    /// That of a file; none where it does not go so far, or where nothing is before the place.
+    /// Computes the fingerprint. Returns `None` if `offset` is zero or past the end of the file.
     pub(super) fn of(file: &File, offset: u64) -> io::Result<Option<Fingerprint>> {
         let first = offset.min(SAMPLE_BYTES);
         let last = (offset - first).min(SAMPLE_BYTES);
@@ -38,8 +37,8 @@ impl Fingerprint {
         }
     }
 
-    /// Whether a file has the same before that place.
-    pub(super) fn is_of(self, file: &File) -> io::Result<bool> {
+    /// Returns true if `file` has the same fingerprint at this offset.
+    pub(super) fn matches_file(self, file: &File) -> io::Result<bool> {
         Ok(Fingerprint::of(file, self.offset)? == Some(self))
     }
 

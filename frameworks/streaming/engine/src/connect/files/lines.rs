@@ -1,4 +1,4 @@
-//! One file of lines, from a position on.
+//! The split reader for line-based files: positions, compression, tailing and truncation.
 
 use std::fmt;
 use std::fs::File;
@@ -10,50 +10,50 @@ use std::time::{Duration, Instant};
 use encoding_rs_io::DecodeReaderBytesBuilder;
 use flate2::read::MultiGzDecoder;
 
-use super::copies::find_copy;
+use super::compressed::is_gzip;
+use super::copytruncate::find_copy;
 use super::fingerprint::Fingerprint;
-use super::located::Located;
-use super::packed::is_packed;
+use super::source_file::SourceFile;
 use crate::batch::ROWS_MAX;
 use crate::connect::{ConnectError, Intake, Progress, Rejected, Split};
 use crate::format::{ArrayLines, Decoding, LineReader, Mark, Unfit};
 
-/// So many bytes are read before others have their turn, even if they have few rows.
-const TURN_BYTES: u64 = 4 << 20;
-/// How long a file whose name no longer matches must not have grown before it is let go.
+/// The number of bytes to read before yielding, however few rows they contain.
+const BYTES_PER_READ: u64 = 4 << 20;
+/// A file whose name no longer matches is closed after it has not grown for this long.
 const LINGER: Duration = Duration::from_secs(10);
-/// With more files than that, none keeps what it has read ahead.
-const AHEAD_MAX: usize = 16;
-/// More than that is kept all the same: it is part of a long line.
+/// With more open files than this, read-ahead buffers are released after each read.
+const READ_AHEAD_FILES_MAX: usize = 16;
+/// A buffer of this size is kept anyway, because it holds part of a long line.
 const AHEAD_BYTES_MAX: usize = 256 << 10;
 
-/// How many lines were before a place where that is not known.
+/// The stored value for an unknown line count.
 const UNCOUNTED: u64 = u64::MAX;
 
-/// Writes down how far a file was read: the offset, whether a line is being passed over, and how many lines were before, each
-/// of what is packed in it, where a file is compressed; and what it had, where it is followed.
-fn write_position(mark: Mark, had: Option<Fingerprint>) -> Vec<u8> {
+/// Encodes a position: the offset, the skipping flag and the line count, all in decompressed terms, and the fingerprint
+/// of a followed file.
+fn write_position(mark: Mark, fingerprint: Option<Fingerprint>) -> Vec<u8> {
     let mut bytes = mark.offset.to_le_bytes().to_vec();
     bytes.push(u8::from(mark.skipping));
-    let newlines = mark.newlines.or(had.map(|_| UNCOUNTED));
+    let newlines = mark.newlines.or(fingerprint.map(|_| UNCOUNTED));
     bytes.extend(newlines.iter().flat_map(|newlines| newlines.to_le_bytes()));
-    bytes.extend(had.into_iter().flat_map(Fingerprint::to_bytes));
+    bytes.extend(fingerprint.into_iter().flat_map(Fingerprint::to_bytes));
     bytes
 }
 
 fn read_position(bytes: &[u8]) -> Option<(Mark, Option<Fingerprint>)> {
     let (offset, rest) = bytes.split_first_chunk()?;
     let (skipping, rest) = rest.split_first()?;
-    // Lines were not always counted, nor was it written down what a file had.
-    let (newlines, had) = match rest {
+    // Older positions lack the line count or the fingerprint.
+    let (newlines, fingerprint) = match rest {
         [] => (None, None),
         rest => {
-            let (newlines, had) = rest.split_first_chunk()?;
-            let had = match had {
+            let (newlines, fingerprint) = rest.split_first_chunk()?;
+            let fingerprint = match fingerprint {
                 [] => None,
-                had => Some(Fingerprint::from_bytes(had)?),
+                fingerprint => Some(Fingerprint::from_bytes(fingerprint)?),
             };
-            (Some(u64::from_le_bytes(*newlines)), had)
+            (Some(u64::from_le_bytes(*newlines)), fingerprint)
         }
     };
     let mark = Mark {
@@ -61,21 +61,21 @@ fn read_position(bytes: &[u8]) -> Option<(Mark, Option<Fingerprint>)> {
         skipping: *skipping == 1,
         newlines: newlines.filter(|newlines| *newlines != UNCOUNTED),
     };
-    Some((mark, had))
+    Some((mark, fingerprint))
 }
 
-/// What a file had as far as it was read, if its position says that.
+/// The fingerprint in a stored position, if it has one.
 pub(super) fn fingerprint_of(position: &[u8]) -> Option<Fingerprint> {
     read_position(position)?.1
 }
 
 enum Input {
     Plain(File),
-    /// Nothing is in it: what will be, nobody knows yet.
+    /// Empty so far, so its kind is still unknown.
     Empty(File),
-    /// Compressed, or not in UTF-8: it is read once, from its beginning to its end.
+    /// Compressed or UTF-16. It is read once, from start to end.
     Converted(Box<dyn Read + Send>),
-    /// The same for an array, whose lines are not those of the file.
+    /// Like `Converted`, for a JSON array, whose line numbers differ from the file's.
     Array(Box<dyn Read + Send>),
 }
 
@@ -88,7 +88,7 @@ impl fmt::Debug for Input {
     }
 }
 
-/// How much of a file says what it is.
+/// The number of bytes inspected to detect the kind of file.
 const HEAD_BYTES: usize = 256;
 
 impl Input {
@@ -96,19 +96,19 @@ impl Input {
         let mut head = [0; HEAD_BYTES];
         let length = file.read_at(&mut head, 0)?;
         let head = &head[..length];
-        let packed = is_packed(path);
+        let compressed = is_gzip(path);
         let utf16 = head.starts_with(b"\xff\xfe") || head.starts_with(b"\xfe\xff");
-        if !packed && !utf16 && !decoding.is_array(head) {
+        if !compressed && !utf16 && !decoding.is_array(head) {
             return Ok(match head.is_empty() {
                 true => Input::Empty(file),
                 false => Input::Plain(file),
             });
         }
-        let bytes: Box<dyn Read + Send> = match packed {
+        let bytes: Box<dyn Read + Send> = match compressed {
             true => Box::new(MultiGzDecoder::new(file)),
             false => Box::new(file),
         };
-        // Without the byte order mark of UTF-16 everything stays as it is.
+        // This transcodes only if there is a UTF-16 byte order mark.
         let text = DecodeReaderBytesBuilder::new().utf8_passthru(true).build(bytes);
         let mut text = BufReader::new(text);
         Ok(match decoding.is_array(text.fill_buf()?) {
@@ -117,8 +117,8 @@ impl Input {
         })
     }
 
-    /// Goes to a place, from the beginning.
-    fn pass(&mut self, to: u64) -> io::Result<()> {
+    /// Seeks or skips from the start to offset `to`.
+    fn skip_to(&mut self, to: u64) -> io::Result<()> {
         match self {
             Input::Plain(file) | Input::Empty(file) => file.seek(SeekFrom::Start(to)).map(drop),
             Input::Converted(input) | Input::Array(input) => {
@@ -138,43 +138,43 @@ impl Input {
     }
 }
 
-/// One file of lines.
+/// Reads one line-based file.
 #[derive(Debug)]
 pub(super) struct FileLines {
-    located: Located,
+    source_file: SourceFile,
     decoding: Decoding,
     bounded: bool,
-    /// The job ends, and with it what is read.
+    /// True if the job is draining, so the file ends at its current size.
     drains: bool,
-    /// None when it has ended, or is to be opened again.
+    /// `None` after the end, or if it must be reopened.
     input: Option<Input>,
     reader: LineReader,
     ended: bool,
     /// Since when it has not grown.
     quiet_since: Option<Instant>,
-    /// What it had when it was read last, or opened. Only that of a followed file is of use.
-    had: Option<Fingerprint>,
-    /// It was cut back, and the input is a copy of what it had.
+    /// The fingerprint at the last read or open. Only used for followed files.
+    fingerprint: Option<Fingerprint>,
+    /// True if the file was truncated, and `input` is its copy.
     in_copy: bool,
-    /// It may have been cut back, and written anew, since that was looked at last.
+    /// True if the file may have been truncated and rewritten since the last check.
     unchecked: bool,
 }
 
 impl FileLines {
     pub(super) fn open(
-        located: Located,
+        source_file: SourceFile,
         decoding: &Decoding,
         bounded: bool,
         position: Option<&[u8]>,
     ) -> Result<FileLines, ConnectError> {
-        let (begin, had) = match position {
+        let (begin, fingerprint) = match position {
             None => (Mark::BEGINNING, None),
-            Some(position) => {
-                read_position(position).ok_or_else(|| ConnectError::gone("the position in a file is cut off"))?
-            }
+            Some(position) => read_position(position).ok_or_else(|| {
+                ConnectError::gone("failed to restore a file source: its stored position is truncated")
+            })?,
         };
         let mut file = FileLines {
-            located,
+            source_file,
             decoding: decoding.clone(),
             bounded,
             drains: false,
@@ -182,7 +182,7 @@ impl FileLines {
             reader: LineReader::new(decoding),
             ended: false,
             quiet_since: None,
-            had,
+            fingerprint,
             in_copy: false,
             unchecked: false,
         };
@@ -191,26 +191,26 @@ impl FileLines {
         Ok(file)
     }
 
-    /// The names of the columns cannot be used. The file is read again, should somebody mend it.
+    /// Reports an unusable header, and rewinds, so that the file is read again if it is repaired.
     fn wrong_header(&mut self, unfit: Unfit) -> ConnectError {
         self.input = None;
         self.reader.lines.seek(Mark::BEGINNING);
-        self.located.misfit("its header is wrong", unfit, self.bounded)
+        self.source_file.mismatch("invalid header", unfit, self.bounded)
     }
 
     fn unreadable(&self, error: io::Error) -> ConnectError {
-        self.located.unreadable(error, self.bounded)
+        self.source_file.unreadable(error, self.bounded)
     }
 
     fn find(&mut self) -> Result<Option<Input>, ConnectError> {
-        let Some(file) = self.located.open()? else {
+        let Some(file) = self.source_file.open()? else {
             return Ok(None);
         };
-        let input = Input::new(file, &self.located.path, &self.decoding);
+        let input = Input::new(file, &self.source_file.path, &self.decoding);
         input.map(Some).map_err(|error| self.unreadable(error))
     }
 
-    /// Opens the file and goes to where its next line begins.
+    /// Opens the file, and seeks to the next line.
     fn reopen(&mut self) -> Result<(), ConnectError> {
         let mut mark = self.reader.lines.mark();
         let Some(mut input) = self.find()? else {
@@ -219,7 +219,7 @@ impl FileLines {
         if matches!(input, Input::Array(_)) {
             mark.newlines = None;
         }
-        if self.is_cut_back(&input) {
+        if self.is_truncated(&input) {
             (self.input, self.unchecked) = (Some(input), true);
             return Ok(());
         }
@@ -230,17 +230,17 @@ impl FileLines {
                 None => return self.gone(),
             }
         }
-        input.pass(mark.offset).map_err(|error| self.unreadable(error))?;
+        input.skip_to(mark.offset).map_err(|error| self.unreadable(error))?;
         self.reader.lines.seek(mark);
         self.input = Some(input);
         self.unchecked = true;
-        if self.had.is_none() {
+        if self.fingerprint.is_none() {
             let length = || {
                 self.plain()
                     .and_then(|file| file.metadata().ok())
                     .map_or(0, |metadata| metadata.len())
             };
-            self.remember(if mark.offset > 0 { mark.offset } else { length() });
+            self.update_fingerprint(if mark.offset > 0 { mark.offset } else { length() });
         }
         Ok(())
     }
@@ -252,50 +252,52 @@ impl FileLines {
         }
     }
 
-    /// Whether a file lacks what it had, though it may be longer by now.
-    fn is_cut_back(&self, input: &Input) -> bool {
+    /// Returns true if the file no longer matches its fingerprint, even if it has grown again.
+    fn is_truncated(&self, input: &Input) -> bool {
         let (Input::Plain(file) | Input::Empty(file)) = input else {
             return false;
         };
-        // What cannot be read is found out by reading.
-        let has = |had: Fingerprint| had.is_of(file).unwrap_or(true);
-        !self.in_copy && self.had.is_some_and(|had| !has(had))
+        // Ignore I/O errors here: the next read reports them.
+        let has = |fingerprint: Fingerprint| fingerprint.matches_file(file).unwrap_or(true);
+        !self.in_copy && self.fingerprint.is_some_and(|fingerprint| !has(fingerprint))
     }
 
-    /// Whether there is more in place of what the file had. Looks only where there is more, and once.
-    fn is_written_anew(&mut self) -> bool {
+    /// Returns true if the file was truncated and rewritten. Checks once, and only if there is new data.
+    fn is_rewritten(&mut self) -> bool {
         let read_to = self.reader.lines.read_to();
         let has_more = |file: &File| file.metadata().is_ok_and(|metadata| metadata.len() > read_to);
         if !self.unchecked || !self.plain().is_some_and(has_more) {
             return false;
         }
         self.unchecked = false;
-        self.input.as_ref().is_some_and(|input| self.is_cut_back(input))
+        self.input.as_ref().is_some_and(|input| self.is_truncated(input))
     }
 
-    /// Remembers what a followed file has before a place.
-    fn remember(&mut self, offset: u64) {
+    /// Records the fingerprint of a followed file at `offset`.
+    fn update_fingerprint(&mut self, offset: u64) {
         if let Some(file) = self.plain()
             && !self.bounded
-            && self.had.is_none_or(|had| had.offset != offset)
-            && let Ok(Some(had)) = Fingerprint::of(file, offset)
+            && self.fingerprint.is_none_or(|fingerprint| fingerprint.offset != offset)
+            && let Ok(Some(fingerprint)) = Fingerprint::of(file, offset)
         {
-            self.had = Some(had);
+            self.fingerprint = Some(fingerprint);
         }
     }
 
     fn gone(&mut self) -> Result<(), ConnectError> {
-        let error = self.located.gone(&format!("{} bytes", self.reader.lines.mark().offset));
+        let error = self
+            .source_file
+            .gone(&format!("{} bytes", self.reader.lines.mark().offset));
         if self.bounded {
             return Err(error);
         }
-        // A log that was rotated and removed while nobody read it.
-        tracing::warn!(error = %error, "does not follow a file");
+        // A log was rotated and removed while the job was not reading it.
+        tracing::warn!(error = %error, "stopped following a file that no longer exists");
         self.ended = true;
         Ok(())
     }
 
-    /// Reads the header and the kind of line end from a file that is continued at `mark`.
+    /// Reads the header and detects the line ending, for a file that is resumed at `mark`.
     fn read_head(&mut self, input: &mut Input, mark: Mark) -> Result<(), ConnectError> {
         self.reader.lines.seek(Mark::BEGINNING);
         let read = self.read_first_lines(input);
@@ -309,7 +311,7 @@ impl FileLines {
                 true => self.reader.read(1, |_| String::new(), &mut Intake::default()),
                 false => Ok(self.reader.lines.next().is_some()),
             };
-            if !read.map_err(|unfit| self.located.misfit("its header is wrong", unfit, self.bounded))? {
+            if !read.map_err(|unfit| self.source_file.mismatch("invalid header", unfit, self.bounded))? {
                 let filled = self.reader.lines.fill(input.reader());
                 if filled.map_err(|error| self.unreadable(error))? == 0 {
                     break;
@@ -327,17 +329,17 @@ impl FileLines {
         }
         let mut left = rows_max;
         loop {
-            let path = &self.located.path;
+            let path = &self.source_file.path;
             let place = |mark| format!("{}:{mark}", path.display());
             let taken = match self.reader.take(left, place, intake) {
                 Ok(taken) => taken,
                 Err(unfit) => return Err(self.wrong_header(unfit)),
             };
             left -= taken;
-            if left == 0 || intake.bytes >= TURN_BYTES {
+            if left == 0 || intake.bytes >= BYTES_PER_READ {
                 return Ok(Progress::More);
             }
-            if self.is_written_anew() {
+            if self.is_rewritten() {
                 self.restart(intake)?;
                 return Ok(Progress::More);
             }
@@ -345,7 +347,7 @@ impl FileLines {
                 Ok(0) => return self.at_end(intake),
                 Ok(read) => intake.bytes += read as u64,
                 Err(error) => {
-                    // A decompressor does not go on behind an error.
+                    // A decompressor cannot continue after an error.
                     self.input = None;
                     return Err(self.unreadable(error));
                 }
@@ -356,7 +358,7 @@ impl FileLines {
     fn fill(&mut self) -> io::Result<usize> {
         let read = match &mut self.input {
             Some(Input::Empty(_)) | None => 0,
-            // Asking is cheaper than making room for nothing.
+            // Checking the size is cheaper than allocating a buffer for an empty read.
             Some(Input::Plain(file)) if file.metadata()?.len() <= self.reader.lines.read_to() => 0,
             Some(input) => self.reader.lines.fill(input.reader())?,
         };
@@ -371,8 +373,11 @@ impl FileLines {
             return self.end(intake);
         };
         let size = file.metadata().map(|metadata| metadata.len());
-        let had = self.had.map_or(0, |had| had.offset).max(self.reader.lines.read_to());
-        if self.in_copy || size.map_err(|error| self.unreadable(error))? < had {
+        let fingerprint = self
+            .fingerprint
+            .map_or(0, |fingerprint| fingerprint.offset)
+            .max(self.reader.lines.read_to());
+        if self.in_copy || size.map_err(|error| self.unreadable(error))? < fingerprint {
             self.restart(intake)?;
             return Ok(Progress::More);
         }
@@ -385,31 +390,31 @@ impl FileLines {
         if quiet < LINGER {
             return Ok(Progress::Waiting);
         }
-        match self.located.is_matched() {
+        match self.source_file.is_matched() {
             true => Ok(Progress::Waiting),
             false => self.end(intake),
         }
     }
 
-    /// The file was cut back: reads on in the copy that was made before, if there is one, and then the file from its start. What was cut off
-    /// and is in no copy is lost.
+    /// Handles a truncation: finishes reading in the copy if there is one, and then restarts the file. Unread data
+    /// without a copy is lost.
     fn restart(&mut self, intake: &mut Intake) -> Result<(), ConnectError> {
-        let copy = self.had.filter(|_| !self.in_copy);
-        if let Some((path, file)) = copy.and_then(|had| find_copy(&self.located.path, had)) {
-            tracing::info!(path = %path.display(), "a log was copied and truncated: reads the rest of the copy");
+        let copy = self.fingerprint.filter(|_| !self.in_copy);
+        if let Some((path, file)) = copy.and_then(|fingerprint| find_copy(&self.source_file.path, fingerprint)) {
+            tracing::info!(path = %path.display(), "log was copied and truncated; reading the rest from the copy");
             return self.enter_copy(file);
         }
         let lines = &self.reader.lines;
         if !self.in_copy {
-            tracing::warn!(path = %self.located.path.display(), offset = lines.read_to(), "file was truncated: reads it from its start");
+            tracing::warn!(path = %self.source_file.path.display(), offset = lines.read_to(), "file was truncated; reading it from the start");
         }
         if !lines.partial().is_empty() {
-            let place = format!("{}:{}", self.located.path.display(), lines.mark());
-            let unfit = Unfit::new("cut off: the file was truncated");
+            let place = format!("{}:{}", self.source_file.path.display(), lines.mark());
+            let unfit = Unfit::new("incomplete line: the file was truncated");
             intake.rejected.push(Rejected::new(&unfit, place, lines.partial()));
         }
         self.reader.restart(&self.decoding);
-        (self.input, self.had, self.in_copy) = (None, None, false);
+        (self.input, self.fingerprint, self.in_copy) = (None, None, false);
         Ok(())
     }
 
@@ -418,7 +423,7 @@ impl FileLines {
         if mark.offset > 0 {
             self.read_head(&mut input, mark)?;
         }
-        input.pass(mark.offset).map_err(|error| self.unreadable(error))?;
+        input.skip_to(mark.offset).map_err(|error| self.unreadable(error))?;
         self.reader.lines.seek(mark);
         (self.input, self.in_copy) = (Some(input), true);
         Ok(())
@@ -426,9 +431,9 @@ impl FileLines {
 
     fn end(&mut self, intake: &mut Intake) -> Result<Progress, ConnectError> {
         self.reader.lines.end();
-        let path = &self.located.path;
+        let path = &self.source_file.path;
         let place = |mark| format!("{}:{mark}", path.display());
-        // What looked like one line may be several: see [`Lines`](crate::format::Lines).
+        // The buffered rest may be several lines; see [`Lines`](crate::format::Lines).
         loop {
             match self.reader.read(ROWS_MAX, place, intake) {
                 Ok(true) => {}
@@ -447,8 +452,8 @@ impl FileLines {
         Ok(Progress::End)
     }
 
-    /// Gives back what was read ahead: it is still in the memory of the system.
-    fn forget(&mut self) -> io::Result<()> {
+    /// Releases the read-ahead buffer. The data is still in the page cache.
+    fn release_read_ahead(&mut self) -> io::Result<()> {
         if let Some(Input::Plain(file)) = &mut self.input
             && (1..AHEAD_BYTES_MAX).contains(&self.reader.lines.partial().len())
         {
@@ -476,20 +481,20 @@ impl Split for FileLines {
         self.reader.finish(intake);
         match self.reader.lines.mark().offset {
             0 => {}
-            offset => self.remember(offset),
+            offset => self.update_fingerprint(offset),
         }
-        if matches!(progress, Ok(Progress::More)) && self.located.open_files() > AHEAD_MAX {
-            self.forget().map_err(|error| self.unreadable(error))?;
+        if matches!(progress, Ok(Progress::More)) && self.source_file.open_files() > READ_AHEAD_FILES_MAX {
+            self.release_read_ahead().map_err(|error| self.unreadable(error))?;
         }
         progress
     }
 
-    /// A last line without a newline counts, too.
+    /// A last line without a newline is read too.
     fn drain(&mut self) {
         self.drains = true;
     }
 
     fn position(&self) -> Vec<u8> {
-        write_position(self.reader.lines.mark(), self.had)
+        write_position(self.reader.lines.mark(), self.fingerprint)
     }
 }

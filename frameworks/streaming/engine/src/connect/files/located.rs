@@ -1,4 +1,4 @@
-//! A file that may get another name while it is read.
+//! A handle to a source file that survives renames, and the classification of its read errors.
 
 use std::fs::File;
 use std::io;
@@ -6,40 +6,40 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use super::identity::Identity;
+use super::file_id::FileId;
 use super::source::Names;
 use crate::connect::ConnectError;
 
-/// How long an unchanged file must have failed to decode before it counts as damaged.
+/// An unchanged file counts as corrupt after it has failed to decode for this long.
 const DAMAGED_AFTER: Duration = Duration::from_secs(2);
-/// The same for a followed file that lacks its end: its writer may be slow.
+/// The same timeout for a followed file that is incomplete, whose writer may be slow.
 const ABANDONED_AFTER: Duration = Duration::from_secs(60);
 
 type Cause = Box<dyn std::error::Error + Send + Sync>;
 
-/// A file, and what it was called last.
+/// A file's identity, with its last known path.
 #[derive(Debug)]
-pub(super) struct Located {
-    identity: Identity,
+pub(super) struct SourceFile {
+    identity: FileId,
     names: Names,
     pub(super) path: PathBuf,
 }
 
-impl Located {
-    pub(super) fn new(identity: Identity, names: Names) -> Located {
-        Located {
+impl SourceFile {
+    pub(super) fn new(identity: FileId, names: Names) -> SourceFile {
+        SourceFile {
             identity,
             names,
             path: PathBuf::new(),
         }
     }
 
-    /// An error of the system, which may pass.
+    /// A retriable I/O error.
     pub(super) fn trouble(&self, error: impl Into<Cause>) -> ConnectError {
-        ConnectError::again(format!("cannot read {}", self.path.display()), error)
+        ConnectError::again(format!("failed to read {}", self.path.display()), error)
     }
 
-    /// An error of the system, or of a decoder between the file and its lines.
+    /// Classifies an error of the operating system or of a decompressor.
     pub(super) fn unreadable(&self, error: io::Error, bounded: bool) -> ConnectError {
         match error.kind() {
             _ if error.raw_os_error().is_some() => self.trouble(error),
@@ -48,28 +48,28 @@ impl Located {
         }
     }
 
-    /// The content cannot be decoded. The error is transient until it has recurred while the file did not change.
+    /// The content cannot be decoded. The error is retriable until it has persisted while the file did not change.
     pub(super) fn damaged(&self, error: impl Into<Cause>, bounded: bool) -> ConnectError {
-        self.undecodable("it is damaged", error.into(), DAMAGED_AFTER, bounded)
+        self.undecodable("the file is damaged", error.into(), DAMAGED_AFTER, bounded)
     }
 
     /// The content ends too early.
     pub(super) fn incomplete(&self, error: impl Into<Cause>, bounded: bool) -> ConnectError {
         let timeout = if bounded { DAMAGED_AFTER } else { ABANDONED_AFTER };
-        self.undecodable("it is truncated", error.into(), timeout, bounded)
+        self.undecodable("the file is truncated", error.into(), timeout, bounded)
     }
 
     fn undecodable(&self, what: &str, error: Cause, timeout: Duration, bounded: bool) -> ConnectError {
         let metadata = std::fs::metadata(&self.path);
         match metadata.is_ok_and(|metadata| self.names.failing_for(self.identity.split(), &metadata) >= timeout) {
-            true => self.misfit(what, error, bounded),
+            true => self.mismatch(what, error, bounded),
             false => self.trouble(error),
         }
     }
 
-    /// It is not what the job takes it for. A job that reads so many files and no others ends with that; else somebody may
-    /// mend the file while others are read.
-    pub(super) fn misfit(&self, what: &str, why: impl Into<Cause>, bounded: bool) -> ConnectError {
+    /// The file does not match the source's declaration. This fails a bounded job. An unbounded one goes on with other
+    /// files, and retries this one.
+    pub(super) fn mismatch(&self, what: &str, why: impl Into<Cause>, bounded: bool) -> ConnectError {
         let what = format!("{}: {what}", self.path.display());
         match bounded {
             true => ConnectError::hopeless(what, why),
@@ -77,7 +77,7 @@ impl Located {
         }
     }
 
-    /// Opens the file, whatever it is called now; none where it is gone.
+    /// Opens the file under its current name. Returns `None` if it no longer exists.
     pub(super) fn open(&mut self) -> Result<Option<File>, ConnectError> {
         let known = self.names.get(&self.identity.split());
         let identity = self.identity.clone();
@@ -88,7 +88,7 @@ impl Located {
             self.path = path;
             match self.open_path() {
                 Ok((found, file)) if found == self.identity => return Ok(Some(file)),
-                // The name stands for another file than a moment ago.
+                // The path now refers to another file.
                 Ok(_) => {}
                 Err(error) if error.kind() == io::ErrorKind::NotFound => {}
                 Err(error) => return Err(self.trouble(error)),
@@ -97,26 +97,26 @@ impl Located {
         Ok(None)
     }
 
-    /// Opens a regular file. The open does not block, should the path have become a pipe meanwhile.
-    fn open_path(&self) -> io::Result<(Identity, File)> {
+    /// Opens a regular file, without blocking if the path has become a pipe.
+    fn open_path(&self) -> io::Result<(FileId, File)> {
         let flags = rustix::fs::OFlags::NONBLOCK.bits().cast_signed();
         let file = File::options().read(true).custom_flags(flags).open(&self.path)?;
         let metadata = file.metadata()?;
         if !metadata.is_file() {
             return Err(io::Error::new(io::ErrorKind::InvalidInput, "not a regular file"));
         }
-        Ok((Identity::new(&self.path, &metadata), file))
+        Ok((FileId::new(&self.path, &metadata), file))
     }
 
-    /// What is to be said of a file that is gone before it was read to its end.
+    /// The error for a file that vanished before it was read to its end.
     pub(super) fn gone(&self, read: &str) -> ConnectError {
         ConnectError::gone(format!(
-            "file {} is gone, of which {read} were read",
+            "file {} no longer exists; only {read} of it were read",
             self.identity.split()
         ))
     }
 
-    /// Whether a pattern still matches one of its names.
+    /// Returns true if the pattern still matches one of its names.
     pub(super) fn is_matched(&mut self) -> bool {
         match self.names.get(&self.identity.split()) {
             Some(path) => {
@@ -127,7 +127,7 @@ impl Located {
         }
     }
 
-    /// How many files of the source are open, about.
+    /// The approximate number of open files of the source.
     pub(super) fn open_files(&self) -> usize {
         self.names.users()
     }

@@ -1,24 +1,24 @@
-//! Files as a source and as a sink.
+//! The `files` connector: a source and a sink.
 
 mod arrivals;
-#[cfg(feature = "parquet")]
-mod convert;
-mod copies;
+mod compressed;
+mod copytruncate;
+mod file_id;
 mod fingerprint;
-#[cfg(feature = "parquet")]
-mod footer;
-mod identity;
+mod glob;
 mod lines;
-mod located;
-mod packed;
-#[cfg(feature = "parquet")]
-mod pages;
 #[cfg_attr(not(feature = "parquet"), path = "without_parquet.rs")]
 mod parquet;
+#[cfg(feature = "parquet")]
+mod parquet_footer;
+#[cfg(feature = "parquet")]
+mod parquet_pages;
+#[cfg(feature = "parquet")]
+mod parquet_types;
 mod partition;
-mod pattern;
 mod sink;
 mod source;
+mod source_file;
 mod staged;
 #[cfg(test)]
 mod tests;

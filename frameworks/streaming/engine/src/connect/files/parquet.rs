@@ -1,4 +1,5 @@
-//! Parquet files. One is readable only when its end is there: it is never followed, and is written in memory.
+//! Reading and writing of Parquet files. A file is readable only with its footer, so it is never tailed, and is built
+//! in memory.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
@@ -17,17 +18,17 @@ use parquet::errors::ParquetError;
 use parquet::file::metadata::ParquetMetaData;
 use parquet::file::properties::WriterProperties;
 
-use super::convert::{convert, sql_type};
-use super::footer::Footer;
-use super::located::Located;
-use super::pages::Pages;
+use super::parquet_footer::Footer;
+use super::parquet_pages::Pages;
+use super::parquet_types::{convert, sql_type};
+use super::source_file::SourceFile;
 use crate::batch::{DataType, Field, ROWS_MAX, RecordBatch, Schema, SchemaRef, TimeUnit, type_name};
 use crate::connect::{ConnectError, Intake, OptionError, Progress, Rejected, Split};
 use crate::format::{Columns, Unfit, check_types};
 
 /// The columns of a file, with the SQL types that hold their values.
 pub(crate) fn parquet_fields(file: &File) -> Result<Fields, Failure> {
-    guarded(|| {
+    catch_panic(|| {
         let footer = Footer::read(file)?;
         let column = |(root, field): (usize, &FieldRef)| {
             let (bytes, text) = (sql_type(field, &DataType::Binary), sql_type(field, &DataType::Utf8));
@@ -38,7 +39,7 @@ pub(crate) fn parquet_fields(file: &File) -> Result<Fields, Failure> {
     })
 }
 
-/// Whether the first rows of a column are values of a type.
+/// Returns true if the first rows of a column convert to `data_type`.
 fn begins_with(file: &File, footer: &Footer, root: usize, data_type: &DataType) -> Result<bool, Failure> {
     const BATCHES_MAX: usize = 16;
     let mut failed = Vec::new();
@@ -48,7 +49,7 @@ fn begins_with(file: &File, footer: &Footer, root: usize, data_type: &DataType) 
     Ok(failed.is_empty())
 }
 
-/// Reads the columns `roots` behind the first `rows` rows.
+/// Opens a reader for the columns `roots`, skipping the first `rows` rows.
 fn reader(
     file: File,
     footer: &Footer,
@@ -73,21 +74,21 @@ fn reader(
 
 type Failure = Box<dyn std::error::Error + Send + Sync>;
 
-/// Checks the columns that rows are to have.
+/// Checks that the types of the used columns are supported.
 pub(super) fn columns(columns: &Columns) -> Result<Columns, OptionError> {
     check_types(columns.wanted())?;
     Ok(columns.clone())
 }
 
-/// One file, from a row on.
+/// Reads one Parquet file.
 pub(super) struct ParquetRows {
-    located: Located,
+    source_file: SourceFile,
     columns: Columns,
     bounded: bool,
     reader: Option<ParquetRecordBatchReader>,
-    /// For each column its index among those that the reader gives, and its field in the file.
+    /// For each column, its index in the reader's batches and its field in the file.
     sources: Vec<Option<(usize, FieldRef)>>,
-    /// How many rows were read.
+    /// The number of rows read.
     rows: u64,
     ended: bool,
 }
@@ -95,33 +96,35 @@ pub(super) struct ParquetRows {
 impl std::fmt::Debug for ParquetRows {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_tuple("ParquetRows")
-            .field(&self.located)
+            .field(&self.source_file)
             .field(&self.rows)
             .finish()
     }
 }
 
-/// Does something with a file that anybody may have written: what it says may be wrong in ways that nobody expects.
-fn guarded<T>(what: impl FnOnce() -> Result<T, Failure>) -> Result<T, Failure> {
+/// Runs `what`, and turns a panic into an error. The decoder can panic on malformed files.
+fn catch_panic<T>(what: impl FnOnce() -> Result<T, Failure>) -> Result<T, Failure> {
     catch_unwind(AssertUnwindSafe(what)).unwrap_or_else(|_| Err("the file is damaged".into()))
 }
 
 impl ParquetRows {
     pub(super) fn open(
-        located: Located,
+        source_file: SourceFile,
         columns: &Columns,
         bounded: bool,
         position: Option<&[u8]>,
     ) -> Result<ParquetRows, ConnectError> {
         let rows = match position {
             None => 0,
-            Some(position) => position
-                .try_into()
-                .map(u64::from_le_bytes)
-                .map_err(|error| ConnectError::lost("the position in a Parquet file is not 8 bytes", error))?,
+            Some(position) => position.try_into().map(u64::from_le_bytes).map_err(|error| {
+                ConnectError::lost(
+                    "failed to restore a Parquet source: its stored position is not 8 bytes long",
+                    error,
+                )
+            })?,
         };
         let mut file = ParquetRows {
-            located,
+            source_file,
             columns: columns.clone(),
             bounded,
             reader: None,
@@ -129,9 +132,9 @@ impl ParquetRows {
             rows,
             ended: false,
         };
-        match file.located.open()? {
+        match file.source_file.open()? {
             Some(opened) => file.reader = Some(file.begin(opened)?),
-            None if bounded => return Err(file.located.gone(&format!("{rows} rows"))),
+            None if bounded => return Err(file.source_file.gone(&format!("{rows} rows"))),
             None => file.ended = true,
         }
         Ok(file)
@@ -139,7 +142,7 @@ impl ParquetRows {
 
     fn begin(&mut self, file: File) -> Result<ParquetRecordBatchReader, ConnectError> {
         let (columns, rows) = (&self.columns, self.rows);
-        let begun = guarded(|| {
+        let begun = catch_panic(|| {
             let footer = Footer::read(&file)?;
             let roots = columns.places(footer.fields.iter().map(|field| field.name().as_str()))?;
             for (field, root) in columns.wanted().fields().iter().zip(&roots) {
@@ -151,17 +154,20 @@ impl ParquetRows {
             Ok((reader(file, &footer, &chosen, rows)?, sources))
         });
         let (reader, sources) = begun.map_err(|error| match error.downcast::<Unfit>() {
-            Ok(unfit) => self.located.misfit("its columns are wrong", *unfit, self.bounded),
+            Ok(unfit) => self
+                .source_file
+                .mismatch("the columns do not match the declaration", *unfit, self.bounded),
             Err(error) => match error.downcast_ref() {
-                Some(ParquetError::EOF(why)) => self.located.incomplete(why.clone(), self.bounded),
-                _ => self.located.damaged(error, self.bounded),
+                Some(ParquetError::EOF(why)) => self.source_file.incomplete(why.clone(), self.bounded),
+                _ => self.source_file.damaged(error, self.bounded),
             },
         })?;
         self.sources = sources;
         Ok(reader)
     }
 
-    /// Converts a batch to the declared types. Rows with a value that does not fit, or without one that is NOT NULL, are rejected.
+    /// Converts a batch to the declared types. Rejects rows with a value that does not fit, or with NULL in a NOT NULL
+    /// column.
     fn rows_of(&self, found: &RecordBatch, intake: &mut Intake) -> Result<RecordBatch, Failure> {
         let mut reasons: BTreeMap<usize, Unfit> = BTreeMap::new();
         let mut columns = Vec::new();
@@ -197,7 +203,7 @@ impl ParquetRows {
         let options = RecordBatchOptions::new().with_row_count(Some(rows));
         let batch = RecordBatch::try_new_with_options(Arc::clone(self.columns.wanted()), columns, &options)?;
         for (row, reason) in &reasons {
-            let place = format!("{}: row {}", self.located.path.display(), self.rows + *row as u64);
+            let place = format!("{}: row {}", self.source_file.path.display(), self.rows + *row as u64);
             intake.rejected.push(Rejected::new(reason, place, b""));
         }
         Ok(batch)
@@ -216,7 +222,7 @@ fn mistyped(field: &Field) -> Unfit {
     ))
 }
 
-/// Refuses a column that cannot become what it was declared as.
+/// Rejects a column that cannot be converted to its declared type.
 fn check_column(declared: &Field, found: &Field) -> Result<(), Unfit> {
     let converted = convert(
         &new_empty_array(found.data_type()),
@@ -234,13 +240,13 @@ fn check_column(declared: &Field, found: &Field) -> Result<(), Unfit> {
     })
 }
 
-/// Refuses columns that are compressed in a way that nobody here knows.
+/// Rejects columns with an unsupported compression codec.
 fn check_compression(metadata: &ParquetMetaData, mask: &ProjectionMask) -> Result<(), Unfit> {
     for group in metadata.row_groups() {
         for (leaf, column) in group.columns().iter().enumerate() {
             if mask.leaf_included(leaf) && column.compression() == Compression::LZO {
                 return Err(Unfit::new(format!(
-                    "column {} is compressed with LZO",
+                    "column {} is compressed with LZO, which is not supported",
                     column.column_path()
                 )));
             }
@@ -256,19 +262,19 @@ impl Split for ParquetRows {
         }
         let mut reader = match self.reader.take() {
             Some(reader) => reader,
-            // After an error.
-            None => match self.located.open()? {
+            // Reopen after an error.
+            None => match self.source_file.open()? {
                 Some(file) => self.begin(file)?,
-                None => return Err(self.located.gone(&format!("{} rows", self.rows))),
+                None => return Err(self.source_file.gone(&format!("{} rows", self.rows))),
             },
         };
-        let next = guarded(|| {
+        let next = catch_panic(|| {
             let found = reader.next().transpose()?;
             found
                 .map(|found| Ok((found.num_rows(), self.rows_of(&found, intake)?)))
                 .transpose()
         });
-        let Some((count, batch)) = next.map_err(|error| self.located.damaged(error, self.bounded))? else {
+        let Some((count, batch)) = next.map_err(|error| self.source_file.damaged(error, self.bounded))? else {
             self.ended = true;
             return Ok(Progress::End);
         };
@@ -286,7 +292,7 @@ impl Split for ParquetRows {
     }
 }
 
-/// A file that is being written.
+/// A Parquet file that is being built in memory.
 pub(super) struct ParquetBuffer {
     writer: ArrowWriter<Vec<u8>>,
     schema: SchemaRef,
@@ -298,7 +304,7 @@ impl std::fmt::Debug for ParquetBuffer {
     }
 }
 
-/// Instants of UTC, which other programs take for local times where that is not said.
+/// Timestamps are annotated as UTC, or other programs would read them as local times.
 const INSTANT: &str = "UTC";
 
 fn instants(schema: &SchemaRef) -> SchemaRef {
@@ -312,8 +318,8 @@ fn instants(schema: &SchemaRef) -> SchemaRef {
     Arc::new(Schema::new(fields.collect::<Vec<_>>()))
 }
 
-fn unwritten(error: ParquetError) -> ConnectError {
-    ConnectError::lost("cannot write Parquet", error)
+fn write_error(error: ParquetError) -> ConnectError {
+    ConnectError::lost("failed to write a Parquet file", error)
 }
 
 impl ParquetBuffer {
@@ -321,7 +327,7 @@ impl ParquetBuffer {
         let properties = WriterProperties::builder().set_compression(Compression::SNAPPY).build();
         let schema = instants(schema);
         let writer = ArrowWriter::try_new(Vec::new(), Arc::clone(&schema), Some(properties));
-        let writer = writer.map_err(unwritten)?;
+        let writer = writer.map_err(write_error)?;
         Ok(ParquetBuffer { writer, schema })
     }
 
@@ -335,18 +341,18 @@ impl ParquetBuffer {
         });
         let rows = RecordBatchOptions::new().with_row_count(Some(batch.num_rows()));
         let batch = RecordBatch::try_new_with_options(Arc::clone(&self.schema), columns.collect(), &rows);
-        let batch = batch.map_err(|error| unwritten(error.into()))?;
-        self.writer.write(&batch).map_err(unwritten)
+        let batch = batch.map_err(|error| write_error(error.into()))?;
+        self.writer.write(&batch).map_err(write_error)
     }
 
-    /// How large the file is, about.
+    /// The approximate file size.
     pub(super) fn bytes(&self) -> u64 {
         (self.writer.bytes_written() + self.writer.in_progress_size()) as u64
     }
 
-    /// The whole file.
+    /// Returns the complete file.
     pub(super) fn finish(self) -> Result<Vec<u8>, ConnectError> {
-        self.writer.into_inner().map_err(unwritten)
+        self.writer.into_inner().map_err(write_error)
     }
 }
 
@@ -393,7 +399,7 @@ mod tests {
         Ok(intake.batches.remove(0))
     }
 
-    /// Columns `At`, in 96 bits as Spark and Hive write it, and `n`.
+    /// A file with the columns `At` (INT96, as Spark and Hive write it) and `n`.
     fn old_times() -> Vec<u8> {
         let message = parse_message_type("message m { required int96 At; required int64 n; }").unwrap();
         let mut writer = SerializedFileWriter::new(Vec::new(), Arc::new(message), Arc::default()).unwrap();

@@ -1,4 +1,4 @@
-//! Which directory a row goes to, by the values of some of its columns: `day=2025-03-01/country=AT`.
+//! Hive-style partition directories for the file sink: `day=2025-03-01/country=AT`.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -10,7 +10,7 @@ use arrow_select::take::take_record_batch;
 use crate::batch::{RecordBatch, SchemaRef};
 use crate::connect::{OptionError, Options};
 
-/// The columns that make directories.
+/// The partition columns, with their names.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Partitions(Vec<(usize, String)>);
 
@@ -31,13 +31,13 @@ impl Partitions {
                 .map(|field| field.name().as_str())
                 .collect::<Vec<_>>()
         };
-        let expected = || format!("names of columns with commas between them, from {}", names().join(", "));
+        let expected = || format!("comma-separated column names out of {}", names().join(", "));
         columns
             .map(Partitions)
             .ok_or_else(|| OptionError::new("partition_by", expected()))
     }
 
-    /// The rows of each directory.
+    /// Splits a batch by partition directory.
     pub(super) fn split(&self, batch: &RecordBatch) -> Vec<(PathBuf, RecordBatch)> {
         if self.0.is_empty() {
             return vec![(PathBuf::new(), batch.clone())];
@@ -67,13 +67,13 @@ impl Partitions {
         rows.into_iter()
             .map(|(directory, rows)| {
                 let rows = take_record_batch(batch, &UInt32Array::from(rows));
-                (directory.into(), rows.expect("the rows are the batch's"))
+                (directory.into(), rows.expect("the indices are within the batch"))
             })
             .collect()
     }
 }
 
-/// A text as a part of a path, with `%` and two digits for what would have a meaning there. At most 200 bytes long.
+/// Percent-encodes a value for use in a path. The result is at most 200 bytes long.
 fn escaped(text: &str) -> String {
     let mut escaped = String::new();
     for byte in text.bytes() {
@@ -82,7 +82,7 @@ fn escaped(text: &str) -> String {
             _ => escaped.push(char::from(byte)),
         }
         if escaped.len() >= 100 {
-            // The rest of it still tells two long values apart.
+            // The hash keeps truncated values distinct.
             let hash = crate::key::hash_bytes(text.as_bytes());
             return format!("{escaped}~{hash:016x}");
         }

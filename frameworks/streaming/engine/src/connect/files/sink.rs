@@ -1,14 +1,13 @@
-//! Files that are seen when they are whole: rows go to a hidden file, which is given its name when the snapshot counts that
-//! knows of it.
+//! The exactly-once file sink. Rows are staged in a hidden file, which is renamed when its snapshot is committed.
 //!
 //! ```text
-//! DIRECTORY/.NAME.ATTEMPT.part ── snapshot counts ──▶ DIRECTORY/NAME
+//! DIRECTORY/.NAME.ATTEMPT.part ── commit ──▶ DIRECTORY/NAME
 //! NAME = JOB.SINK.STARTED.INDEX.NUMBER[.UID].json
 //! ```
-//! The job's [uid](crate::job_id) keeps jobs of one name from replacing or removing each other's files.
+//! The job's [uid](crate::job_id) keeps jobs with the same name from replacing or removing each other's files.
 //!
-//! A file may go on over several epochs. The handle of each epoch then says how long it was at its end, so that an attempt
-//! which begins there can cut off what no snapshot has.
+//! A file can span several epochs. Each epoch's handle records the file's length, so that a restored attempt can
+//! truncate the uncommitted rest.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -25,25 +24,25 @@ use crate::format::{Encoder, Encoding, Records};
 use crate::job_id;
 use crate::modes::Mode;
 
-/// A Parquet file is made in memory, and ends when it is that large.
+/// A Parquet file is built in memory, and rolled at this size.
 const PARQUET_BYTES_MAX: u64 = 32 << 20;
 
-/// The mode of files without the option `mode`. Other programs read them, often as other users.
+/// The default of the option `mode`. Other programs read the files, often as other users.
 const DEFAULT_MODE: Mode = Mode::AtMost(0o644);
 
-/// What a sink of files was asked for.
+/// The options of a file sink.
 #[derive(Debug)]
 pub(in crate::connect) struct SinkConfig {
     directory: PathBuf,
     content: Content,
     partitions: Partitions,
-    /// A file ends at the end of the epoch in which it is that old, or that large.
+    /// The rolling policy: a file is closed when it reaches this age (checked at the end of each epoch) or this size.
     roll_after: Duration,
     roll_bytes: u64,
     mode: Mode,
 }
 
-/// What is in the files.
+/// The file format.
 #[derive(Debug)]
 enum Content {
     Lines(Encoding),
@@ -86,7 +85,7 @@ impl SinkConfig {
     pub(in crate::connect) fn open(self, context: &SinkContext) -> FileSink {
         let started = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
         let (job, uid) = job_id::split(&context.job);
-        let owner = format!("{}.{}.", plain(job), plain(&context.sink));
+        let owner = format!("{}.{}.", sanitize(job), sanitize(&context.sink));
         let (extension, encoder) = match &self.content {
             Content::Lines(encoding) => (encoding.extension(), Some(encoding.encoder())),
             Content::Parquet(_) => ("parquet", None),
@@ -99,13 +98,13 @@ impl SinkConfig {
             attempt: context.attempt,
             encoder,
             config: self,
-            growing: BTreeMap::new(),
-            full: Vec::new(),
+            open_files: BTreeMap::new(),
+            rolled: Vec::new(),
             number: 0,
             records: Records::default(),
             restored: BTreeMap::new(),
             ended: false,
-            made: false,
+            has_directory: false,
         }
     }
 }
@@ -116,48 +115,48 @@ fn parse_mode(text: &str) -> Result<Mode, OptionError> {
     bits.ok_or_else(|| OptionError::new("mode", "an octal mode from '0600' to '0666', without execute bits"))
 }
 
-/// A name without anything that has a meaning in names of files.
-fn plain(name: &str) -> String {
-    let plain = |c: char| {
+/// Replaces the characters that are unsafe in file names.
+fn sanitize(name: &str) -> String {
+    let sanitize = |c: char| {
         if c.is_alphanumeric() || matches!(c, '-' | '_') {
             c
         } else {
             '_'
         }
     };
-    name.chars().map(plain).collect()
+    name.chars().map(sanitize).collect()
 }
 
-/// The sink.
+/// Writes rows to files with a two-phase commit.
 #[derive(Debug)]
 pub(in crate::connect) struct FileSink {
     config: SinkConfig,
-    /// What the names of this job's and sink's files begin with.
+    /// The file name prefix of this job and sink.
     owner: String,
-    /// The job's uid after a dot, or nothing.
+    /// A dot and the job's uid, or empty.
     uid: String,
     stem: String,
     extension: &'static str,
     attempt: u64,
-    /// For lines.
+    /// `None` for Parquet.
     encoder: Option<Box<dyn Encoder>>,
-    /// The files to which rows are added, by their partition.
-    growing: BTreeMap<PathBuf, Staged>,
-    /// Files that have ended since the last epoch.
-    full: Vec<Staged>,
+    /// The open file of each partition.
+    open_files: BTreeMap<PathBuf, Staged>,
+    /// The files that were rolled in this epoch.
+    rolled: Vec<Staged>,
     number: u64,
     records: Records,
-    /// What earlier attempts have staged and a snapshot knows, by hidden names.
+    /// Files that earlier attempts staged and the restored snapshot lists, by hidden path.
     restored: BTreeMap<PathBuf, Entry>,
     ended: bool,
-    /// The directory is there.
-    made: bool,
+    /// True once the directory has been created.
+    has_directory: bool,
 }
 
 impl FileSink {
-    /// Begins a file, if a partition has none.
+    /// Creates a file for a partition that has none.
     fn create(&mut self, partition: &Path) -> Result<(), ConnectError> {
-        if self.growing.contains_key(partition) {
+        if self.open_files.contains_key(partition) {
             return Ok(());
         }
         let name = format!("{}.{}{}.{}", self.stem, self.number, self.uid, self.extension);
@@ -180,14 +179,14 @@ impl FileSink {
             }
             _ => {}
         }
-        self.growing.insert(partition.to_owned(), staged);
+        self.open_files.insert(partition.to_owned(), staged);
         Ok(())
     }
 
-    /// Adds rows to the file of a partition, which is there. Returns how long it was before.
+    /// Appends rows to the open file of a partition. Returns its previous length.
     fn append(&mut self, partition: &Path, batch: &RecordBatch) -> Result<u64, ConnectError> {
-        let Some(staged) = self.growing.get_mut(partition) else {
-            return Err(ConnectError::gone("a file was not begun"));
+        let Some(staged) = self.open_files.get_mut(partition) else {
+            return Err(ConnectError::gone("internal error: a partition has no open file"));
         };
         let before = staged.bytes();
         if let Some(parquet) = &mut staged.parquet {
@@ -200,29 +199,29 @@ impl FileSink {
         Ok(before)
     }
 
-    /// Ends some of the files.
+    /// Rolls the files that `which` selects.
     fn finish(&mut self, which: impl Fn(&Staged) -> bool) {
-        let which = self.growing.iter().filter(|(_, staged)| which(staged));
+        let which = self.open_files.iter().filter(|(_, staged)| which(staged));
         let which: Vec<_> = which.map(|(partition, _)| partition.clone()).collect();
-        let files = which.iter().filter_map(|partition| self.growing.remove(partition));
-        self.full.extend(files);
+        let files = which.iter().filter_map(|partition| self.open_files.remove(partition));
+        self.rolled.extend(files);
     }
 
-    /// Takes back what was written of a batch of which not everything could be.
+    /// Rolls back a partly written batch.
     fn undo(&mut self, written: &[(PathBuf, u64)]) -> Result<(), ConnectError> {
         for (partition, before) in written {
-            if let Some(staged) = self.growing.get_mut(partition) {
+            if let Some(staged) = self.open_files.get_mut(partition) {
                 staged.cut(*before)?;
             }
         }
         Ok(())
     }
 
-    /// Whether a file is a hidden one of this sink, of an attempt before this.
+    /// Returns true if `path` is a staged file of this sink from an earlier attempt.
     fn is_left_over(&self, path: &Path) -> bool {
         let name = path.file_name().and_then(|name| name.to_str()).unwrap_or_default();
         let rest = name.strip_prefix('.').and_then(|name| name.strip_prefix(&*self.owner));
-        // It follows STARTED.INDEX.NUMBER. In the name of a job without a uid, the extension is there.
+        // The uid follows STARTED.INDEX.NUMBER. For a job without a uid, that field is the extension.
         let field = rest
             .and_then(|rest| rest.split('.').nth(3))
             .map(|field| format!(".{field}"));
@@ -261,10 +260,10 @@ impl Sink for FileSink {
                 }
             }
         }
-        let (roll_bytes, ended) = (self.config.roll_bytes, self.full.len());
+        let (roll_bytes, ended) = (self.config.roll_bytes, self.rolled.len());
         self.finish(|staged| staged.bytes() >= roll_bytes);
-        for staged in &mut self.full[ended..] {
-            // The rows were taken: what fails now is tried again at the end of the epoch.
+        for staged in &mut self.rolled[ended..] {
+            // The rows are accepted. A retriable failure to close is retried at the end of the epoch.
             if let Err(error @ ConnectError::Lost { .. }) = staged.close() {
                 return Err(error);
             }
@@ -277,36 +276,36 @@ impl Sink for FileSink {
     }
 
     fn prepare(&mut self, _epoch: u64) -> Result<Option<Vec<u8>>, ConnectError> {
-        if !self.made {
-            // A directory that cannot be made is told of before the first row comes.
-            let made = self
+        if !self.has_directory {
+            // Report an unusable directory even before the first row arrives.
+            let has_directory = self
                 .config
                 .mode
                 .for_directories()
                 .create_directories(&self.config.directory);
-            made.map_err(|error| trouble("create", &self.config.directory, error))?;
-            self.made = true;
+            has_directory.map_err(|error| trouble("create", &self.config.directory, error))?;
+            self.has_directory = true;
         }
         let (ended, roll_after) = (self.ended, self.config.roll_after);
         self.finish(|staged| ended || staged.since().elapsed() >= roll_after);
-        if self.full.is_empty() && self.growing.is_empty() {
+        if self.rolled.is_empty() && self.open_files.is_empty() {
             return Ok(None);
         }
-        self.full.iter_mut().try_for_each(Staged::close)?;
-        let whole = self.full.iter().map(|staged| (true, staged));
-        let growing = self.growing.values().map(|staged| (false, staged));
-        let handle = write_handle(self.attempt, whole.chain(growing))?;
-        self.full.clear();
+        self.rolled.iter_mut().try_for_each(Staged::close)?;
+        let whole = self.rolled.iter().map(|staged| (true, staged));
+        let open_files = self.open_files.values().map(|staged| (false, staged));
+        let handle = write_handle(self.attempt, whole.chain(open_files))?;
+        self.rolled.clear();
         Ok(Some(handle))
     }
 
     fn commit(&mut self, handle: &[u8]) -> Result<(), ConnectError> {
-        let (attempt, entries) =
-            read_handle(handle).ok_or_else(|| ConnectError::gone("the names of staged files are cut off"))?;
+        let (attempt, entries) = read_handle(handle)
+            .ok_or_else(|| ConnectError::gone("failed to commit files: the commit handle is truncated"))?;
         let mut directories = BTreeSet::new();
         for entry in &entries {
             if attempt != self.attempt {
-                // It ends where the newest snapshot that knows it has its end, which is known when all were named.
+                // The file's final length is that in the newest handle, which is known only after all were passed in.
                 let known = self.restored.entry(entry.hidden.clone());
                 known
                     .and_modify(|known| known.join(entry))
@@ -329,7 +328,7 @@ impl Sink for FileSink {
             }
         });
         match listed {
-            // Whatever is wrong with the directory is told when something is to be written there.
+            // The first write reports a missing directory.
             Err(error) if !matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::NotADirectory) => {
                 return Err(trouble("list", &self.config.directory, error));
             }

@@ -10,14 +10,14 @@ use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant, SystemTime};
 
-use super::arrivals::Arrivals;
-use super::copies::Copies;
-use super::identity::Identity;
+use super::arrivals::ArrivalTracker;
+use super::compressed::{Classification, CompressedLogs, is_gzip};
+use super::copytruncate::CopyTracker;
+use super::file_id::FileId;
+use super::glob::{GlobMatches, Pattern};
 use super::lines::{FileLines, fingerprint_of};
-use super::located::Located;
-use super::packed::{Judgement, Packed, is_packed};
 use super::parquet::{self, ParquetRows};
-use super::pattern::{Found, Pattern};
+use super::source_file::SourceFile;
 use crate::connect::{ConnectError, Discovered, Intake, OptionError, Options, Outlook, Progress, Source, Split};
 use crate::format::{Columns, Decoding};
 
@@ -62,11 +62,11 @@ impl SourceConfig {
             begun: Vec::new(),
             look_at: Instant::now(),
             listed_at: Instant::now(),
-            arrivals: Arrivals::default(),
+            arrivals: ArrivalTracker::default(),
             discovered: Discovered::default(),
             missing: None,
-            packed: Packed::default(),
-            copies: Copies::default(),
+            compressed: CompressedLogs::default(),
+            copies: CopyTracker::default(),
             warned: String::new(),
         }
     }
@@ -120,11 +120,11 @@ pub(in crate::connect) struct Files {
     begun: Vec<String>,
     look_at: Instant,
     listed_at: Instant,
-    arrivals: Arrivals,
+    arrivals: ArrivalTracker,
     discovered: Discovered,
     missing: Option<String>,
-    packed: Packed,
-    copies: Copies,
+    compressed: CompressedLogs,
+    copies: CopyTracker,
     /// The error that was logged last.
     warned: String,
 }
@@ -170,23 +170,23 @@ impl Source for Files {
     }
 
     fn describe(&self, split: &str) -> String {
-        match self.names.get(split).or_else(|| Identity::parse(split)?.find()) {
+        match self.names.get(split).or_else(|| FileId::parse(split)?.find()) {
             Some(path) => format!("file {}", path.display()),
             None => "a removed file".to_owned(),
         }
     }
 
     fn open(&mut self, split: &str, position: Option<&[u8]>) -> Result<Box<dyn Split>, ConnectError> {
-        let identity = Identity::parse(split);
+        let identity = FileId::parse(split);
         let identity = identity.ok_or_else(|| ConnectError::gone(format!("{split:?} names no file")))?;
-        if position.is_none() && (self.packed.is_copy(split) || self.copies.is_known_copy(split)) {
+        if position.is_none() && (self.compressed.is_copy(split) || self.copies.is_known_copy(split)) {
             return Ok(Box::new(ReadBefore));
         }
-        let located = Located::new(identity, self.names.clone());
+        let source_file = SourceFile::new(identity, self.names.clone());
         let SourceConfig { content, bounded, .. } = &self.config;
         Ok(match content {
-            Content::Lines(decoding) => Box::new(FileLines::open(located, decoding, *bounded, position)?),
-            Content::Parquet(columns) => Box::new(ParquetRows::open(located, columns, *bounded, position)?),
+            Content::Lines(decoding) => Box::new(FileLines::open(source_file, decoding, *bounded, position)?),
+            Content::Parquet(columns) => Box::new(ParquetRows::open(source_file, columns, *bounded, position)?),
         })
     }
 }
@@ -207,19 +207,19 @@ impl Split for ReadBefore {
 
 impl Files {
     fn look(&mut self) -> Result<Discovered, ConnectError> {
-        let Found { paths, mut error } = self.config.pattern.find();
-        let (mut names, mut packed, mut directory) = (BTreeMap::new(), Vec::new(), None);
+        let GlobMatches { paths, mut error } = self.config.pattern.find();
+        let (mut names, mut compressed, mut directory) = (BTreeMap::new(), Vec::new(), None);
         let mut plain = Vec::new();
         for path in &paths {
             match fs::metadata(path) {
                 Ok(metadata) if metadata.is_file() => {
-                    let split = Identity::new(path, &metadata).split();
+                    let split = FileId::new(path, &metadata).split();
                     if self.config.bounded {
                         names.insert(split, path.clone());
-                    } else if is_packed(path) {
-                        packed.push((split, path, metadata));
+                    } else if is_gzip(path) {
+                        compressed.push((split, path, metadata));
                     } else {
-                        self.packed.see(&split, path, &metadata);
+                        self.compressed.observe(&split, path, &metadata);
                         plain.push((split, path.clone(), metadata));
                     }
                 }
@@ -237,9 +237,9 @@ impl Files {
         };
         let plain = plain.into_iter().filter(|(split, ..)| !waiting.contains(split));
         names.extend(plain.map(|(split, path, _)| (split, path)));
-        for (split, path, metadata) in packed {
-            match self.packed.judge(&split, path, &metadata, &paths) {
-                Ok(Judgement::Wait) => {}
+        for (split, path, metadata) in compressed {
+            match self.compressed.classify(&split, path, &metadata, &paths) {
+                Ok(Classification::Wait) => {}
                 // One that is gone is none.
                 Err(gone) if gone.kind() == io::ErrorKind::NotFound => {}
                 Ok(_) | Err(_) => drop(names.insert(split, path.clone())),

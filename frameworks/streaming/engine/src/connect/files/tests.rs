@@ -273,10 +273,10 @@ fn what_is_not_there_yet_is_told_and_not_taken_for_the_end() {
 fn a_compressed_file_with_a_header_goes_on_where_it_was_left() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("a.csv.gz");
-    let mut packed = GzEncoder::new(File::create(&path).unwrap(), Compression::fast());
-    packed.write_all(b"word;n\nno number;x\n").unwrap();
-    (0..100).for_each(|n| writeln!(packed, "\"two\nlines\";{n}").unwrap());
-    packed.finish().unwrap();
+    let mut compressed = GzEncoder::new(File::create(&path).unwrap(), Compression::fast());
+    compressed.write_all(b"word;n\nno number;x\n").unwrap();
+    (0..100).for_each(|n| writeln!(compressed, "\"two\nlines\";{n}").unwrap());
+    compressed.finish().unwrap();
     let pairs = [
         ("path", path.to_str().unwrap()),
         ("format", "csv"),
@@ -589,7 +589,7 @@ fn a_stray_quote_costs_no_row_and_the_line_of_a_rejected_one_is_told() {
         rejected,
         [
             format!("n: not a value of BIGINT: {place}:28 (line 5)"),
-            format!("not CSV: a quote is not closed: {place}:42 (line 7)"),
+            format!("invalid CSV: unclosed quote: {place}:42 (line 7)"),
         ]
     );
 }
@@ -640,7 +640,7 @@ fn a_file_that_is_not_what_the_job_takes_it_for_ends_the_job_unless_others_may_c
             b"Words of 2026\n",
             r#"expected the columns "n", "word", found "Words of 2026""#,
         ),
-        (b"gr\xf6\xdfe,n\n1,1\n", "not UTF-8: `encoding` says what else it is"),
+        (b"gr\xf6\xdfe,n\n1,1\n", "not UTF-8: set the option `encoding`"),
     ] {
         fs::write(&path, bytes).unwrap();
         let error = rows_of(&path, &CSV).unwrap_err();
@@ -693,11 +693,11 @@ fn a_log_that_is_compressed_after_it_was_read_is_not_read_again() {
     assert_eq!(reader.read().unwrap(), [1, 2, 3]);
 
     let pack = |from: &Path, to: &Path| {
-        let packed = File::create_new(to).unwrap();
-        let mut encoder = GzEncoder::new(packed, Compression::fast());
+        let compressed = File::create_new(to).unwrap();
+        let mut encoder = GzEncoder::new(compressed, Compression::fast());
         encoder.write_all(&fs::read(from).unwrap()).unwrap();
-        let packed = encoder.finish().unwrap();
-        packed
+        let compressed = encoder.finish().unwrap();
+        compressed
             .set_modified(fs::metadata(from).unwrap().modified().unwrap())
             .unwrap();
     };

@@ -1,6 +1,6 @@
 //! Stands for `parquet.rs` in programs that are built without that feature.
 
-use super::located::Located;
+use super::source_file::SourceFile;
 use crate::batch::{RecordBatch, SchemaRef};
 use crate::connect::{ConnectError, Intake, OptionError, Progress, Split};
 use crate::format::Columns;
@@ -17,7 +17,12 @@ pub(super) fn columns(_: &Columns) -> Result<Columns, OptionError> {
 pub(super) enum ParquetRows {}
 
 impl ParquetRows {
-    pub(super) fn open(_: Located, columns: &Columns, _: bool, _: Option<&[u8]>) -> Result<ParquetRows, ConnectError> {
+    pub(super) fn open(
+        _: SourceFile,
+        columns: &Columns,
+        _: bool,
+        _: Option<&[u8]>,
+    ) -> Result<ParquetRows, ConnectError> {
         Err(refused(columns))
     }
 }

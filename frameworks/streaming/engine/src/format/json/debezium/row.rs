@@ -1,4 +1,4 @@
-//! Rewrites Debezium's rows as plain JSON objects with the wanted columns, and caches the schemas of recent records.
+//! Rewrites Debezium rows as plain JSON objects with the used columns, and caches recent schemas.
 
 use arrow_schema::FieldRef;
 
@@ -13,12 +13,12 @@ use crate::format::names::{Meaning, Names};
 use crate::format::{Columns, Unfit};
 use crate::options::OptionError;
 
-/// How many schemas are cached. Tables may share a topic, and keys have a schema of their own.
+/// The size of the schema cache. Tables may share a topic, and keys have their own schema.
 const SCHEMAS_MAX: usize = 16;
-/// How many members are cached for each schema.
+/// The maximum number of cached members for each schema.
 const MEMBERS_MAX: usize = 4_096;
 
-/// What is taken from an object.
+/// The columns to extract from an object.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Part {
     /// All columns of a row that is inserted or replaced.
@@ -38,7 +38,7 @@ pub(super) struct RowWriter {
     /// The most recently used one comes first.
     layouts: Vec<Layout>,
     values: ValueWriter,
-    /// What the row ends with, without and with a deletion.
+    /// The JSON suffix of an upserted row and of a deleted row.
     ends: [Vec<u8>; 2],
     unescaped: Vec<u8>,
 }
@@ -48,13 +48,13 @@ pub(super) struct RowWriter {
 struct Column {
     field: FieldRef,
     is_wanted: bool,
-    /// For a column of the primary key: the quoted name of the column that gets its old value.
+    /// For a primary key column: the quoted name of the column that receives its old value.
     before: Option<Vec<u8>>,
     /// From the option `type.COLUMN`.
     encoding: Encoding,
 }
 
-/// The members of the rows of one schema.
+/// The cached row layout of one schema.
 #[derive(Debug)]
 struct Layout {
     /// The schema as JSON. It is empty for records without one.
@@ -65,7 +65,7 @@ struct Layout {
 
 #[derive(Debug)]
 struct Member {
-    /// With its quotes.
+    /// Including the quotes.
     name: Box<[u8]>,
     column: Option<usize>,
     encoding: Encoding,
@@ -98,7 +98,7 @@ impl RowWriter {
         })
     }
 
-    /// Whether the columns of the primary key are known.
+    /// Returns true if the primary key columns are known.
     pub(super) fn knows_key(&self) -> bool {
         self.columns.iter().any(|column| column.before.is_some())
     }
@@ -124,7 +124,7 @@ impl RowWriter {
         self.layouts.insert(0, layout);
     }
 
-    /// Returns one object with the parts of several.
+    /// Merges `parts` into one JSON object.
     pub(super) fn write(&mut self, parts: &[(Part, &[u8])]) -> Result<&[u8], Unfit> {
         self.values.json.clear();
         self.values.json.push(b'{');
@@ -142,7 +142,7 @@ impl RowWriter {
         Ok(&self.values.json)
     }
 
-    /// Appends members, each with a comma behind it. Returns how many columns of the primary key have a value.
+    /// Appends members, each followed by a comma. Returns the number of non-NULL primary key columns.
     fn write_part(&mut self, part: Part, object: &[u8]) -> Result<usize, Unfit> {
         let malformed = |_| Unfit::new("the row is not a JSON object");
         let mut members = Members::new(object).map_err(malformed)?;
@@ -169,7 +169,7 @@ impl RowWriter {
         Ok(keys)
     }
 
-    /// Finds a member in the present layout, or adds it. Members mostly come in the same order.
+    /// Finds a member in the current layout, or adds it. Members usually arrive in the same order.
     fn member(&mut self, quoted: &[u8], expected: usize) -> Result<usize, Unfit> {
         let Layout { encoding, members, .. } = &mut self.layouts[0];
         let mut indexes = (expected..members.len()).chain(0..expected.min(members.len()));
@@ -179,7 +179,7 @@ impl RowWriter {
         let name = Node::read(text::utf8(quoted)?);
         let name = name.as_ref().and_then(Node::scalar).unwrap_or_default();
         let column = match self.names.find(name.as_bytes()) {
-            // Names that begin with NUL are the engine's own.
+            // Names that begin with NUL are reserved for the engine.
             Meaning::Column(column) | Meaning::Like(column) if !name.starts_with('\0') => Some(column),
             _ => None,
         };

@@ -105,11 +105,8 @@ fn changes_insert_replace_and_delete() {
     for (record, reason) in [
         ("{", "not JSON"),
         (r#"{"op": "m"}{"op": "m"}"#, "not JSON"),
-        (
-            "\0\0\0\0\x07\x02avro",
-            "not JSON behind the prefix of a schema registry",
-        ),
-        (r#"{"id": 1}"#, "no record of Debezium: it has no `op`"),
+        ("\0\0\0\0\x07\x02avro", "not JSON after the schema registry prefix"),
+        (r#"{"id": 1}"#, "not a Debezium record: `op` is missing"),
         (r#"{"op": "create"}"#, "unknown `op`"),
         (r#"{"op": "d", "before": null}"#, "no row in `before` or `after`"),
         (r#"{"op": "c", "after": "{}"}"#, "the row is not a JSON object"),

@@ -1,4 +1,4 @@
-//! Rewrites Debezium's values as the plain JSON of a declared type. A value whose meaning is uncertain is rejected.
+//! Converts Debezium values to plain JSON of the declared type. Ambiguous values are rejected.
 
 use std::fmt::Write as _;
 
@@ -13,7 +13,7 @@ use crate::format::{Unfit, unavailable};
 /// 0001-01-01 and 9999-12-31, which stand for `-infinity` and `infinity`.
 const FIRST_DAY: i64 = -719_162;
 const LAST_DAY: i64 = 2_932_896;
-/// The days that PostgreSQL's `date` can have, and what the connector writes for the infinite ones.
+/// The range of PostgreSQL's `date`, followed by the connector's values for the infinite dates.
 const DAYS: std::ops::RangeInclusive<i64> = -2_440_588..=2_145_042_905;
 const DATE_INFINITY: i64 = 2_146_033_979;
 const DATE_NEGATIVE_INFINITY: i64 = -2_147_472_691;
@@ -27,7 +27,7 @@ const SCALE_MAX: u32 = 2_400;
 /// A bit string is padded with zeros up to this length.
 const BITS_PADDED_MAX: usize = 4_096;
 
-/// Why a value is rejected.
+/// The reason why a value is rejected.
 #[derive(Debug, Clone, Copy)]
 enum Problem {
     Mistyped,
@@ -93,7 +93,7 @@ impl ValueWriter {
                 }
                 self.close(b'}');
             }
-            // A document of a `json` column is a string.
+            // A `json` column arrives as a string that contains the document.
             (Kind::Text(_), DataType::List(_) | DataType::Struct(_)) => {
                 self.json.extend_from_slice(node.text.as_bytes())
             }
@@ -114,7 +114,7 @@ impl ValueWriter {
         self.json.push(bracket);
     }
 
-    /// The text from which a column of the type reads the value.
+    /// Converts a scalar to the text that a column of type `target` parses.
     fn scalar(&self, node: &Node<'_>, encoding: &Encoding, target: &DataType) -> Result<String, Problem> {
         let given = node.scalar().unwrap_or(node.text);
         let is_text = matches!(node.kind, Kind::Text(_));
@@ -142,7 +142,7 @@ impl ValueWriter {
                 return Err(Problem::DecimalScale);
             }
             (Encoding::Text | Encoding::Unknown, DataType::Float64, _) => Some(special_double(given).to_owned()),
-            // A number column gets the count as it is.
+            // A numeric column receives the raw count.
             _ if target.is_numeric() => Some(given.to_owned()),
             (Encoding::Timestamp(unit), _, Some(count)) => timestamp(count, *unit, target),
             (Encoding::Time(unit), _, Some(count)) => time(count, *unit),
@@ -157,7 +157,7 @@ impl ValueWriter {
         converted.ok_or(Problem::Mistyped)
     }
 
-    /// A timestamp that is a text, or a number whose unit is only the default for the table.
+    /// Converts a timestamp without a schema: a string, or a number in the table's default unit.
     fn untyped_timestamp(&self, given: &str) -> Result<String, Problem> {
         let count = match given {
             "infinity" => Some(i64::MAX),
@@ -185,7 +185,7 @@ impl ValueWriter {
     }
 }
 
-/// Whether the JSON decoder reads the value rightly as it is.
+/// Returns true if the JSON decoder reads the value correctly without conversion.
 fn is_plain(value: &[u8], encoding: &Encoding, target: &DataType) -> bool {
     let is_number = matches!(value.first(), Some(b'-' | b'0'..=b'9'));
     let is_untyped = matches!(encoding, Encoding::Unknown | Encoding::Text);
@@ -211,7 +211,7 @@ fn fits(plain: &[u8], target: &DataType) -> bool {
     }
 }
 
-/// The microseconds that stand for an infinite timestamp, if the count is one.
+/// If `count` encodes an infinite timestamp, returns the microseconds that represent it.
 fn infinite_timestamp(count: i64) -> Option<i128> {
     let micros = if count > 0 {
         (LAST_DAY + 1) * DAY * 1_000 - 1
@@ -274,7 +274,7 @@ fn variable_scale_decimal(node: &Node<'_>) -> Option<String> {
     )
 }
 
-/// The digits of a decimal, with its point.
+/// Formats a base64 decimal as text.
 fn decimal(base64: &str, scale: i32) -> Option<String> {
     let mut bytes = text::base64(base64.as_bytes())?;
     let is_negative = *bytes.first()? >= 0x80;
@@ -325,7 +325,7 @@ fn bits(base64: &str, length: usize, target: &DataType) -> Option<String> {
 impl Problem {
     fn reason(self, field: &Field) -> Unfit {
         let name = field.name();
-        let remedy = |what: &str| format!("let the converter write schemas, or set 'type.{name}' to {what}");
+        let remedy = |what: &str| format!("enable schemas in the converter, or set 'type.{name}' to {what}");
         let reason = match self {
             Problem::Mistyped => format!("not a value of {}", type_name(field.data_type())),
             Problem::TimestampUnit => format!(
@@ -341,7 +341,8 @@ impl Problem {
                 "a string, not bytes: declare VARCHAR, or use binary.handling.mode=bytes".to_owned()
             }
             Problem::Unavailable => format!(
-                "an unchanged TOAST value was left out, which {} cannot mark: declare VARCHAR, or set REPLICA IDENTITY FULL in the database",
+                "Debezium omitted an unchanged TOAST value, which a {} column cannot represent: declare \
+                 VARCHAR, or set REPLICA IDENTITY FULL in the database",
                 type_name(field.data_type())
             ),
         };

@@ -12,25 +12,25 @@ use arrow_schema::{ArrowError, Fields};
 use crate::batch::{DataType, EVENT_TIME, Field, TIME, TimeUnit};
 use crate::encoding::json_nested::{nested_of, nested_texts};
 
-/// A logical type of Parquet that is decoded as bytes, and read as text.
+/// A Parquet logical type that is decoded as bytes, and converted to text.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Logical {
+pub(super) enum LogicalText {
     Uuid,
     Enum,
     Interval,
 }
 
-impl Logical {
+impl LogicalText {
     const KEY: &str = "proffer.logical_type";
 
     pub(super) fn mark(self, field: Field) -> Field {
-        let pair = (Logical::KEY.to_owned(), format!("{self:?}"));
+        let pair = (LogicalText::KEY.to_owned(), format!("{self:?}"));
         field.with_metadata(std::collections::HashMap::from([pair]))
     }
 
-    fn of(field: &Field) -> Option<Logical> {
-        let name = field.metadata().get(Logical::KEY)?;
-        let all = [Logical::Uuid, Logical::Enum, Logical::Interval];
+    fn of(field: &Field) -> Option<LogicalText> {
+        let name = field.metadata().get(LogicalText::KEY)?;
+        let all = [LogicalText::Uuid, LogicalText::Enum, LogicalText::Interval];
         all.into_iter().find(|logical| format!("{logical:?}") == *name)
     }
 }
@@ -39,7 +39,7 @@ impl Logical {
 pub(super) fn sql_type(field: &Field, bytes: &DataType) -> DataType {
     let inner = |field: &Field, name: &str| Field::new(name, sql_type(field, bytes), true);
     match field.data_type() {
-        _ if Logical::of(field).is_some() => DataType::Utf8,
+        _ if LogicalText::of(field).is_some() => DataType::Utf8,
         DataType::Boolean => DataType::Boolean,
         DataType::Int8 | DataType::Int16 | DataType::Int32 | DataType::UInt8 | DataType::UInt16 => DataType::Int32,
         DataType::Int64 | DataType::UInt32 => DataType::Int64,
@@ -63,7 +63,7 @@ pub(super) fn sql_type(field: &Field, bytes: &DataType) -> DataType {
 /// Converts a column that was decoded as `found`. Rows with a value that does not fit are appended to `failed`.
 ///
 /// # Errors
-/// No value of that type can be converted, whatever the rows are.
+/// If the types are incompatible, regardless of the values.
 pub(super) fn convert(
     array: &ArrayRef,
     found: &Field,
@@ -112,7 +112,7 @@ fn within<T>(offsets: &OffsetBuffer<i32>, failed: &mut Vec<usize>, convert: impl
     converted
 }
 
-/// Fields are found by name, as columns are. If none is, and there are as many, they are taken in order.
+/// Converts a struct. Fields are matched by name or, if no name matches and their numbers are equal, by position.
 fn row(array: &StructArray, found: &Fields, wanted: &Fields, failed: &mut Vec<usize>) -> Result<ArrayRef, ArrowError> {
     let position = |name: &str| {
         let exact = found.iter().position(|field| field.name() == name);
@@ -121,7 +121,9 @@ fn row(array: &StructArray, found: &Fields, wanted: &Fields, failed: &mut Vec<us
     let mut positions: Vec<_> = wanted.iter().map(|field| position(field.name())).collect();
     if positions.iter().all(Option::is_none) {
         if found.len() != wanted.len() {
-            return Err(ArrowError::CastError("none of the fields is there".to_owned()));
+            return Err(ArrowError::CastError(
+                "no field of the struct matches by name".to_owned(),
+            ));
         }
         positions = (0..found.len()).map(Some).collect();
     }
@@ -134,7 +136,7 @@ fn row(array: &StructArray, found: &Fields, wanted: &Fields, failed: &mut Vec<us
     Ok(Arc::new(row?))
 }
 
-/// Values that do not fit become NULL.
+/// Converts scalars. Values that do not fit become NULL.
 fn scalar(array: &ArrayRef, found: &Field, wanted: &DataType) -> Result<ArrayRef, ArrowError> {
     let texts = |text: fn(&[u8]) -> Option<String>| {
         let values = array.as_fixed_size_binary_opt().into_iter().flatten();
@@ -147,15 +149,15 @@ fn scalar(array: &ArrayRef, found: &Field, wanted: &DataType) -> Result<ArrayRef
             number.div_euclid(per_ms)
         })))
     };
-    match (array.data_type(), Logical::of(found), wanted) {
+    match (array.data_type(), LogicalText::of(found), wanted) {
         (found, _, wanted) if found == wanted => Ok(Arc::clone(array)),
-        (DataType::FixedSizeBinary(_), Some(Logical::Uuid), DataType::Utf8) => Ok(texts(uuid)),
-        (DataType::FixedSizeBinary(_), Some(Logical::Interval), DataType::Utf8) => Ok(texts(interval)),
+        (DataType::FixedSizeBinary(_), Some(LogicalText::Uuid), DataType::Utf8) => Ok(texts(uuid)),
+        (DataType::FixedSizeBinary(_), Some(LogicalText::Interval), DataType::Utf8) => Ok(texts(interval)),
         (DataType::FixedSizeBinary(_), _, DataType::Utf8) => cast(&cast(array, &DataType::Binary)?, wanted),
         // A cast would round times before 1970 up.
         (DataType::Timestamp(TimeUnit::Microsecond, _), _, &EVENT_TIME) => milliseconds(1_000),
         (DataType::Timestamp(TimeUnit::Nanosecond, _), _, &EVENT_TIME) => milliseconds(1_000_000),
-        // The values are UTC, whichever zone the writer shows them in.
+        // The values are UTC, regardless of the zone annotation.
         (DataType::Timestamp(unit, Some(_)), ..) => cast(&cast(array, &DataType::Timestamp(*unit, None))?, wanted),
         (DataType::Utf8 | DataType::LargeUtf8 | DataType::Utf8View, _, DataType::List(_) | DataType::Struct(_)) => Ok(
             nested_of(cast(array, &DataType::Utf8)?.as_string::<i32>().iter(), wanted),
@@ -168,7 +170,7 @@ fn uuid(bytes: &[u8]) -> Option<String> {
     Some(uuid::Uuid::from_slice(bytes).ok()?.to_string())
 }
 
-/// Months, days and milliseconds as a duration of ISO 8601.
+/// Formats months, days and milliseconds as an ISO 8601 duration.
 fn interval(bytes: &[u8]) -> Option<String> {
     let ([months, days, ms], []) = bytes.as_chunks() else {
         return None;
@@ -177,7 +179,7 @@ fn interval(bytes: &[u8]) -> Option<String> {
     Some(format!("P{months}M{days}DT{}S", f64::from(ms) / 1e3))
 }
 
-/// The values as JSON. A map is an object.
+/// Formats values as JSON. A map becomes an object.
 fn json(array: &ArrayRef, found: &Field, failed: &mut Vec<usize>) -> Result<StringArray, ArrowError> {
     let value = |values: &StringArray, index| {
         if values.is_valid(index) {

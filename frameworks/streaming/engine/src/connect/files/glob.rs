@@ -1,45 +1,45 @@
-//! Path patterns: which files a source names.
+//! Glob patterns for the `path` of a file source.
 //!
-//! Within a component `*` stands for any run of characters and `?` for one; `**` as a whole component stands for any number
-//! of directories. As in a shell, neither matches a leading dot. Symbolic links are followed, except below `**`.
+//! Within a component, `*` matches any characters and `?` matches one. `**` as a whole component matches any number of
+//! directories. As in a shell, wildcards do not match a leading dot. Symbolic links are followed, except below `**`.
 
 use std::collections::BTreeSet;
 use std::fs;
 use std::io;
 use std::path::{Component, Path, PathBuf};
 
-/// What a pattern finds.
+/// The result of expanding a pattern.
 #[derive(Debug, Default)]
-pub(super) struct Found {
+pub(super) struct GlobMatches {
     /// The paths that exist now.
     pub(super) paths: BTreeSet<PathBuf>,
-    /// Why a directory could not be read, though it is there.
+    /// The first error from listing an existing directory.
     pub(super) error: Option<io::Error>,
 }
 
-/// How many directories deep `**` goes.
+/// The maximum depth of `**`.
 const DEPTH_MAX: usize = 16;
 
-/// A path in which components may be patterns.
+/// A parsed glob pattern.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Pattern {
     root: PathBuf,
-    parts: Vec<Part>,
+    parts: Vec<Segment>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-enum Part {
+enum Segment {
     Plain(String),
     Wild(String),
     AnyDepth,
 }
 
 impl Pattern {
-    /// Parses an absolute path or pattern. The error says what would be accepted.
+    /// Parses an absolute path or pattern. The error describes the accepted syntax.
     pub(super) fn parse(text: &str) -> Result<Pattern, &'static str> {
         let path = Path::new(text);
         if !path.is_absolute() {
-            return Err("an absolute path, in which * ? and ** may be used");
+            return Err("an absolute path, optionally with the wildcards *, ? and **");
         }
         let mut parts = Vec::new();
         for component in path.components() {
@@ -47,17 +47,17 @@ impl Pattern {
                 Component::Normal(name) => {
                     let name = name.to_str().unwrap_or_default();
                     parts.push(match name {
-                        "**" => Part::AnyDepth,
-                        _ if name.contains(['*', '?']) => Part::Wild(name.to_owned()),
-                        _ => Part::Plain(name.to_owned()),
+                        "**" => Segment::AnyDepth,
+                        _ if name.contains(['*', '?']) => Segment::Wild(name.to_owned()),
+                        _ => Segment::Plain(name.to_owned()),
                     });
                 }
                 Component::RootDir => {}
                 _ => return Err("a path without `..`"),
             }
         }
-        if !matches!(parts.last(), Some(Part::Plain(_) | Part::Wild(_))) {
-            return Err("a path with the name of a file at its end");
+        if !matches!(parts.last(), Some(Segment::Plain(_) | Segment::Wild(_))) {
+            return Err("a path that ends with a file name");
         }
         Ok(Pattern {
             root: PathBuf::from("/"),
@@ -65,45 +65,48 @@ impl Pattern {
         })
     }
 
-    /// Whether it is the path of one file.
+    /// Returns true if it has no wildcards.
     pub(super) fn is_plain(&self) -> bool {
-        self.parts.iter().all(|part| matches!(part, Part::Plain(_)))
+        self.parts.iter().all(|part| matches!(part, Segment::Plain(_)))
     }
 
-    /// Whether it may match a log and copies of it, which have a number or a date behind the name.
+    /// Returns true if it could match both a log and its rotated copies, whose names end with a number or a date.
     pub(super) fn may_match_copies(&self) -> bool {
-        let Some(Part::Wild(last)) = self.parts.last() else {
+        let Some(Segment::Wild(last)) = self.parts.last() else {
             return false;
         };
         last.ends_with(|c: char| matches!(c, '*' | '?') || c.is_ascii_digit())
     }
 
-    /// The directory in which all paths lie that can match.
+    /// The deepest directory that contains all possible matches.
     pub(super) fn directory(&self) -> PathBuf {
         let names = self.parts[..self.parts.len() - 1].iter().map_while(|part| match part {
-            Part::Plain(name) => Some(name),
-            Part::Wild(_) | Part::AnyDepth => None,
+            Segment::Plain(name) => Some(name),
+            Segment::Wild(_) | Segment::AnyDepth => None,
         });
         let mut directory = self.root.clone();
         directory.extend(names);
         directory
     }
 
-    /// Looks for the paths that exist now.
-    pub(super) fn find(&self) -> Found {
-        let mut found = Found::default();
+    /// Expands the pattern.
+    pub(super) fn find(&self) -> GlobMatches {
+        let mut found = GlobMatches::default();
         walk(&self.root, &self.parts, &mut found);
         found
     }
 }
 
-fn walk(at: &Path, parts: &[Part], found: &mut Found) {
+fn walk(at: &Path, parts: &[Segment], found: &mut GlobMatches) {
     // Plain components need no listing of their directory.
-    let plain = parts.iter().take_while(|part| matches!(part, Part::Plain(_))).count();
+    let plain = parts
+        .iter()
+        .take_while(|part| matches!(part, Segment::Plain(_)))
+        .count();
     let mut path = at.to_path_buf();
     path.extend(parts[..plain].iter().map(|part| match part {
-        Part::Plain(name) => name.as_str(),
-        Part::Wild(_) | Part::AnyDepth => unreachable!("counted as plain"),
+        Segment::Plain(name) => name.as_str(),
+        Segment::Wild(_) | Segment::AnyDepth => unreachable!("counted as plain"),
     }));
     match parts[plain..].split_first() {
         None => {
@@ -111,19 +114,19 @@ fn walk(at: &Path, parts: &[Part], found: &mut Found) {
                 found.paths.insert(path);
             }
         }
-        Some((Part::AnyDepth, rest)) => descend(&path, rest, DEPTH_MAX, found),
-        Some((Part::Wild(pattern), rest)) => {
+        Some((Segment::AnyDepth, rest)) => descend(&path, rest, DEPTH_MAX, found),
+        Some((Segment::Wild(pattern), rest)) => {
             for entry in entries(&path, found) {
                 if entry.file_name().to_str().is_some_and(|name| matches(pattern, name)) {
                     walk(&entry.path(), rest, found);
                 }
             }
         }
-        Some((Part::Plain(_), _)) => unreachable!("counted as plain"),
+        Some((Segment::Plain(_), _)) => unreachable!("counted as plain"),
     }
 }
 
-fn descend(at: &Path, rest: &[Part], depth: usize, found: &mut Found) {
+fn descend(at: &Path, rest: &[Segment], depth: usize, found: &mut GlobMatches) {
     walk(at, rest, found);
     if depth == 0 {
         return;
@@ -136,8 +139,8 @@ fn descend(at: &Path, rest: &[Part], depth: usize, found: &mut Found) {
     }
 }
 
-/// What is in a directory; nothing where there is none.
-fn entries(at: &Path, found: &mut Found) -> impl Iterator<Item = fs::DirEntry> + use<> {
+/// Lists a directory. A missing one is empty.
+fn entries(at: &Path, found: &mut GlobMatches) -> impl Iterator<Item = fs::DirEntry> + use<> {
     let entries = fs::read_dir(at).map_err(|error| {
         if !matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::NotADirectory) {
             let named = io::Error::new(error.kind(), format!("{}: {error}", at.display()));
@@ -162,7 +165,7 @@ fn matches(pattern: &str, name: &str) -> bool {
         } else if p < pattern.len() && (pattern[p] == '?' || pattern[p] == name[n]) {
             (p, n) = (p + 1, n + 1);
         } else if let Some((star, from)) = retry {
-            // The last star takes one character more.
+            // Backtrack: the last star consumes one more character.
             retry = Some((star, from + 1));
             (p, n) = (star + 1, from + 1);
         } else {

@@ -1,4 +1,4 @@
-//! The footer of a Parquet file: its metadata, and its schema with the logical types that Arrow has no type for.
+//! The footer of a Parquet file: its metadata and schema, including logical types that Arrow lacks.
 
 use std::fs::File;
 use std::os::unix::fs::FileExt;
@@ -11,19 +11,19 @@ use parquet::errors::{ParquetError, Result};
 use parquet::file::metadata::{ParquetMetaData, ParquetMetaDataReader};
 use parquet::schema::types::{ColumnDescPtr, SchemaDescriptor, Type, TypePtr};
 
-use super::convert::Logical;
+use super::parquet_types::LogicalText;
 use crate::batch::{DataType, EVENT_TIME};
 
 const MAGIC: &[u8] = b"PAR1";
 /// The length of the footer and the magic number.
 const TAIL_BYTES: u64 = 8;
 
-/// What the footer of a file says.
+/// A decoded footer.
 pub(super) struct Footer {
     pub(super) metadata: Arc<ParquetMetaData>,
     /// The schema to decode pages with.
     pub(super) descriptor: SchemaDescriptor,
-    /// The columns as they are decoded. Leaves carry their [`Logical`] type.
+    /// The columns as they are decoded. Leaves carry their [`LogicalText`] type.
     pub(super) fields: Fields,
 }
 
@@ -56,7 +56,7 @@ impl Footer {
         })
     }
 
-    /// Whether the writer marks text as such. Old versions of Impala and Hive write it as plain bytes.
+    /// Returns true if the writer annotates strings. Old versions of Impala and Hive write them as plain bytes.
     pub(super) fn marks_text(&self) -> bool {
         let mut pairs = self.metadata.file_metadata().key_value_metadata().into_iter().flatten();
         let mut leaves = self.descriptor.columns().iter();
@@ -66,7 +66,8 @@ impl Footer {
 }
 
 fn footer_bytes(file: &File) -> Result<Vec<u8>> {
-    let missing = || ParquetError::EOF("it has no Parquet footer: it is incomplete, or in another format".to_owned());
+    let missing =
+        || ParquetError::EOF("no Parquet footer found: the file is incomplete or in another format".to_owned());
     let end = file.metadata()?.len().checked_sub(TAIL_BYTES).ok_or_else(missing)?;
     let mut tail = [0; TAIL_BYTES as usize];
     file.read_exact_at(&mut tail, end)?;
@@ -82,7 +83,7 @@ fn footer_bytes(file: &File) -> Result<Vec<u8>> {
     Ok(bytes)
 }
 
-/// The schema with each INTERVAL as its 12 bytes: the decoder would drop the months.
+/// Replaces each INTERVAL by its 12 raw bytes, because the decoder would drop the months.
 fn without_intervals(node: &TypePtr) -> Result<TypePtr> {
     let info = node.get_basic_info();
     Ok(match &**node {
@@ -98,7 +99,7 @@ fn without_intervals(node: &TypePtr) -> Result<TypePtr> {
     })
 }
 
-/// Marks the leaves of a field, which are the next of `leaves`.
+/// Annotates the leaves of a field with their logical types, consuming `leaves`.
 fn annotate(field: &FieldRef, leaves: &mut std::slice::Iter<'_, ColumnDescPtr>) -> FieldRef {
     let data_type = match field.data_type() {
         DataType::List(item) | DataType::LargeList(item) | DataType::FixedSizeList(item, _) => {
@@ -118,21 +119,21 @@ fn annotate(field: &FieldRef, leaves: &mut std::slice::Iter<'_, ColumnDescPtr>) 
 
 fn annotate_leaf(field: &FieldRef, leaf: &ColumnDescPtr) -> FieldRef {
     let data_type = match field.data_type() {
-        // As nanoseconds they reach from 1677 to 2262 only, and some programs write 9999 for "never".
+        // As nanoseconds, INT96 covers only 1677 to 2262, but some programs write 9999 for "never".
         _ if leaf.physical_type() == PhysicalType::INT96 => &EVENT_TIME,
         DataType::Dictionary(_, values) => values,
         other => other,
     };
     let field = field.as_ref().clone().with_data_type(data_type.clone());
     Arc::new(match (leaf.logical_type_ref(), leaf.converted_type()) {
-        (Some(LogicalType::Uuid), _) => Logical::Uuid.mark(field),
-        (Some(LogicalType::Enum), _) | (_, ConvertedType::ENUM) => Logical::Enum.mark(field),
-        (_, ConvertedType::INTERVAL) => Logical::Interval.mark(field),
+        (Some(LogicalType::Uuid), _) => LogicalText::Uuid.mark(field),
+        (Some(LogicalType::Enum), _) | (_, ConvertedType::ENUM) => LogicalText::Enum.mark(field),
+        (_, ConvertedType::INTERVAL) => LogicalText::Interval.mark(field),
         _ => field,
     })
 }
 
-/// A walk over a footer in Thrift's compact protocol that hides one field.
+/// Repairs a footer in Thrift's compact protocol by hiding one field.
 ///
 /// Some writers put a list into field 15 of `ColumnMetaData`, which later became the number `bloom_filter_length`. Thrift's own
 /// readers skip a field of the wrong type; the `parquet` crate does so only for an unknown id, which the walk gives it.
@@ -169,7 +170,7 @@ impl Thrift<'_> {
         (end <= self.bytes.len()).then(|| self.at = end)
     }
 
-    /// `path` has the ids of the fields around the struct.
+    /// `path` has the ids of the enclosing fields.
     fn skip_struct(&mut self, path: &mut Vec<u64>) -> Option<()> {
         let mut id = 0_u64;
         while path.len() < Self::DEPTH_MAX {

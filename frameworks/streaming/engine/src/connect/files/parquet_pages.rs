@@ -1,4 +1,5 @@
-//! The pages of a Parquet file. Those that are compressed with Zstandard are unpacked here, in Rust; all others by `parquet`.
+//! The page reader for Parquet. It decompresses Zstandard pages in pure Rust, so that the feature `parquet` needs no C
+//! library, and leaves other codecs to the `parquet` crate.
 
 use std::fs::File;
 use std::io::Read;
@@ -13,10 +14,10 @@ use parquet::file::metadata::{ParquetMetaData, RowGroupMetaData};
 use parquet::file::reader::SerializedPageReader;
 use ruzstd::decoding::StreamingDecoder;
 
-/// How large a page may become.
+/// The maximum size of a decompressed page.
 const PAGE_BYTES_MAX: u64 = 1 << 30;
 
-/// All rows of a file.
+/// All row groups of a file.
 pub(super) struct Pages {
     pub(super) file: Arc<File>,
     pub(super) metadata: Arc<ParquetMetaData>,
@@ -45,7 +46,7 @@ impl RowGroups for Pages {
     }
 }
 
-/// The parts of a column, one of each group of rows.
+/// The chunks of one column, one for each row group.
 struct Chunks {
     file: Arc<File>,
     metadata: Arc<ParquetMetaData>,
@@ -58,17 +59,17 @@ impl Chunks {
         let group = self.metadata.row_group(group);
         let (chunk, rows) = (group.column(self.column), group.num_rows() as usize);
         let file = Arc::clone(&self.file);
-        // Some writers say 0 where there is no dictionary page, or where it is the first data page.
+        // Some writers store 0 if there is no dictionary page, or if it is at the first data page's offset.
         let dictionary = chunk.dictionary_page_offset().filter(|offset| *offset > 0);
         let is_zstandard = matches!(chunk.compression(), Compression::ZSTD(_));
         let chunk = chunk.clone().into_builder().set_dictionary_page_offset(dictionary);
         if !is_zstandard {
             return Ok(Box::new(SerializedPageReader::new(file, &chunk.build()?, rows, None)?));
         }
-        // Its pages come as they are in the file.
+        // Declare the chunk uncompressed, to get its raw pages.
         let chunk = chunk.set_compression(Compression::UNCOMPRESSED);
-        let packed = SerializedPageReader::new(file, &chunk.build()?, rows, None)?;
-        Ok(Box::new(Zstandard(packed)))
+        let compressed = SerializedPageReader::new(file, &chunk.build()?, rows, None)?;
+        Ok(Box::new(Zstandard(compressed)))
     }
 }
 
@@ -82,7 +83,7 @@ impl Iterator for Chunks {
 
 impl PageIterator for Chunks {}
 
-/// Unpacks pages.
+/// Decompresses Zstandard pages.
 struct Zstandard(SerializedPageReader<File>);
 
 impl Iterator for Zstandard {
@@ -95,7 +96,7 @@ impl Iterator for Zstandard {
 
 impl PageReader for Zstandard {
     fn get_next_page(&mut self) -> Result<Option<Page>> {
-        self.0.get_next_page()?.map(unpack).transpose()
+        self.0.get_next_page()?.map(decompress).transpose()
     }
 
     fn peek_next_page(&mut self) -> Result<Option<PageMetadata>> {
@@ -111,7 +112,7 @@ impl PageReader for Zstandard {
     }
 
     fn take_deferred_dictionary(&mut self) -> Result<Option<Page>> {
-        self.0.take_deferred_dictionary()?.map(unpack).transpose()
+        self.0.take_deferred_dictionary()?.map(decompress).transpose()
     }
 
     fn at_record_boundary(&mut self) -> Result<bool> {
@@ -119,12 +120,12 @@ impl PageReader for Zstandard {
     }
 }
 
-fn unpack(mut page: Page) -> Result<Page> {
+fn decompress(mut page: Page) -> Result<Page> {
     let (bytes, plain) = match &mut page {
         Page::DataPageV2 {
             is_compressed: false, ..
         } => return Ok(page),
-        // The levels stand before what is compressed.
+        // The levels are uncompressed, and precede the values.
         Page::DataPageV2 {
             buf,
             def_levels_byte_len,
@@ -133,11 +134,14 @@ fn unpack(mut page: Page) -> Result<Page> {
         } => (buf, *def_levels_byte_len as usize + *rep_levels_byte_len as usize),
         Page::DataPage { buf, .. } | Page::DictionaryPage { buf, .. } => (buf, 0),
     };
-    let damaged = |error: &dyn std::fmt::Display| ParquetError::General(format!("cannot unpack a page: {error}"));
-    let (plain, packed) = bytes.split_at_checked(plain).ok_or_else(|| damaged(&"it is cut off"))?;
+    let damaged =
+        |error: &dyn std::fmt::Display| ParquetError::General(format!("failed to decompress a page: {error}"));
+    let (plain, compressed) = bytes
+        .split_at_checked(plain)
+        .ok_or_else(|| damaged(&"the page is truncated"))?;
     let mut unpacked = plain.to_vec();
-    if !packed.is_empty() {
-        let decoder = StreamingDecoder::new(packed).map_err(|error| damaged(&error))?;
+    if !compressed.is_empty() {
+        let decoder = StreamingDecoder::new(compressed).map_err(|error| damaged(&error))?;
         let read = decoder.take(PAGE_BYTES_MAX).read_to_end(&mut unpacked);
         read.map_err(|error| damaged(&error))?;
     }
