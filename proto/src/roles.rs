@@ -1,15 +1,15 @@
-//! Roles: to whom resources are allocated and for whom they are reserved, a tree by `/`.
+//! Role names: validation, and the hierarchy that `/` defines.
 
 use crate::Rejection;
 
-/// The role of everybody: unreserved resources belong to it, and nothing can be reserved for it.
+/// The default role. Unreserved resources belong to it, and nothing can be reserved for it.
 pub const ANY: &str = "*";
 
-/// Checks the name of a role.
+/// Validates a role name.
 ///
 /// # Errors
-/// Empty; longer than 255 bytes; or a part between slashes that is empty, `.`, `..`, begins with `-`, or holds `*`
-/// (the role `*` itself is accepted), a backslash, white space or a control character.
+/// The name is empty or longer than 255 bytes; or a part between slashes is empty, `.` or `..`, begins with `-`, or
+/// contains `*` (the role `*` itself is valid), a backslash, white space or a control character.
 pub fn check(role: &str, field: &str) -> Result<(), Rejection> {
     if role == ANY {
         return Ok(());
@@ -25,7 +25,10 @@ pub fn check(role: &str, field: &str) -> Result<(), Rejection> {
                 "" => Some(format!("has an empty part ({role:?})")),
                 "." | ".." => Some(format!("has the part {part:?} ({role:?})")),
                 part if part.starts_with('-') => Some(format!("has a part that begins with `-` ({role:?})")),
-                part => part.chars().find(|c| bad(*c)).map(|found| format!("holds {found:?}")),
+                part => part
+                    .chars()
+                    .find(|c| bad(*c))
+                    .map(|found| format!("contains {found:?}")),
             }
         })
     };
@@ -40,7 +43,7 @@ pub fn check(role: &str, field: &str) -> Result<(), Rejection> {
     }
 }
 
-/// Whether `role` lies strictly below `ancestor`: `a/b` below `a`.
+/// Returns true if `role` is a strict descendant of `ancestor`, as `a/b` is of `a`.
 pub fn is_below(role: &str, ancestor: &str) -> bool {
     role.strip_prefix(ancestor).is_some_and(|rest| rest.starts_with('/'))
 }

@@ -1,25 +1,25 @@
-//! Secrets: what they hold, where the masters keep them, and messages without them for those who only look.
+//! Secrets in task descriptions: references, values, and redaction.
 //!
-//! A task names a secret of the masters by [`reference`]. What is kept under [`NAMESPACE`] is encrypted by the master that takes it, and
-//! decrypted by the one that tells an agent to launch a task.
+//! A task refers to a stored secret by [`reference`]. Values under [`NAMESPACE`] are encrypted by the master that
+//! receives them, and decrypted by the master that sends the task to an agent.
 
 use crate::v1;
 use crate::v1::secret::Type;
 
-/// Where the masters keep secrets among the frameworks' state. Each key is `ROLE/NAME`.
+/// The namespace of the replicated state in which secrets are stored. Each key is `ROLE/NAME`.
 pub const NAMESPACE: &str = "proffer/secrets";
-/// What an encrypted value begins with.
+/// The prefix of an encrypted value.
 pub const SEALED: &[u8] = b"sealed\x01";
-/// The longest value.
+/// The size limit of a value.
 pub const BYTES_MAX: usize = 64 << 10;
 
-/// The role whose tasks may have a secret, with those below it; `all` is every role.
+/// Returns the role in a secret's name. Tasks of that role and its children may use the secret; `all` means every role.
 pub fn role_of(name: &str) -> Option<&str> {
     let (role, name) = name.rsplit_once('/')?;
     (!role.is_empty() && !name.is_empty()).then_some(role)
 }
 
-/// A secret that the masters fill in, by its name.
+/// Creates a reference to a stored secret, which the masters resolve.
 pub fn reference(name: &str) -> v1::Secret {
     v1::Secret {
         r#type: Some(Type::Reference.into()),
@@ -31,22 +31,22 @@ pub fn reference(name: &str) -> v1::Secret {
     }
 }
 
-/// The name that a secret refers to.
+/// Returns the name that a secret refers to, if it is a reference.
 pub fn name_of(secret: &v1::Secret) -> Option<&str> {
     let reference = secret.reference.as_ref().filter(|_| secret.r#type() == Type::Reference);
     reference.map(|reference| reference.name.as_str())
 }
 
-/// Whether a variable holds a secret that the masters fill in.
+/// Returns true if a variable refers to a stored secret.
 pub fn is_reference(variable: &v1::environment::Variable) -> bool {
     variable.r#type() == v1::environment::variable::Type::Secret
         && variable.secret.as_ref().is_some_and(|secret| name_of(secret).is_some())
 }
 
-/// What a secret holds.
+/// Returns a secret's value.
 ///
 /// # Errors
-/// What is wrong with it, to be appended to the name of its field.
+/// The problem, to be appended to the path of the secret's field.
 pub fn value(secret: &v1::Secret) -> Result<&[u8], String> {
     match secret.r#type() {
         Type::Value => match &secret.value {
@@ -61,10 +61,10 @@ pub fn value(secret: &v1::Secret) -> Result<&[u8], String> {
     }
 }
 
-/// What a variable of the environment holds: its own value, or its secret's.
+/// Returns the value of an environment variable, which may come from its secret.
 ///
 /// # Errors
-/// What is wrong with it, to be appended to the name of the variable's field.
+/// The problem, to be appended to the path of the variable's field.
 pub fn variable(variable: &v1::environment::Variable) -> Result<&str, String> {
     use v1::environment::variable::Type as Kind;
     let text = match (variable.r#type(), &variable.secret) {
@@ -77,12 +77,12 @@ pub fn variable(variable: &v1::environment::Variable) -> Result<&str, String> {
         (_, None) => variable.value(),
     };
     match text.contains('\0') {
-        true => Err(": holds a NUL character, which no variable can".into()),
+        true => Err(": must not contain a NUL character".into()),
         false => Ok(text),
     }
 }
 
-/// A secret with this value.
+/// Creates a secret with an inline value.
 pub fn of(data: &[u8]) -> v1::Secret {
     v1::Secret {
         r#type: Some(Type::Value.into()),
@@ -91,14 +91,14 @@ pub fn of(data: &[u8]) -> v1::Secret {
     }
 }
 
-/// The container without what its secrets hold.
+/// Returns the container with its secret values removed.
 #[must_use]
 pub fn hidden(mut container: v1::ContainerInfo) -> v1::ContainerInfo {
     hide_in_container(&mut container);
     container
 }
 
-/// Takes out of a task what its secrets hold.
+/// Removes the secret values from a task.
 pub fn hide_in_task(task: &mut v1::Task) {
     if let Some(container) = task.container.as_deref_mut() {
         hide_in_container(container);
@@ -109,12 +109,12 @@ pub fn hide_in_task(task: &mut v1::Task) {
     }
 }
 
-/// Takes out of an executor what its secrets hold.
+/// Removes the secret values from an executor.
 pub fn hide_in_executor(executor: &mut v1::ExecutorInfo) {
     in_executor(executor, &mut hide);
 }
 
-/// Shows every secret of a task that is to be launched.
+/// Visits every secret of a task.
 pub fn in_task(task: &mut v1::TaskInfo, each: &mut dyn FnMut(&mut v1::Secret)) {
     if let Some(command) = &mut task.command {
         in_command(command, each);
@@ -134,7 +134,7 @@ pub fn in_task(task: &mut v1::TaskInfo, each: &mut dyn FnMut(&mut v1::Secret)) {
     commands.for_each(|command| in_command(command, each));
 }
 
-/// Shows every secret of an executor.
+/// Visits every secret of an executor.
 pub fn in_executor(executor: &mut v1::ExecutorInfo, each: &mut dyn FnMut(&mut v1::Secret)) {
     if let Some(command) = &mut executor.command {
         in_command(command, each);
@@ -169,7 +169,7 @@ fn in_container(container: &mut v1::ContainerInfo, each: &mut dyn FnMut(&mut v1:
     sources.chain(images.filter_map(login)).for_each(each);
 }
 
-/// What an image is pulled with.
+/// Returns the registry credentials of an image.
 fn login(image: &mut v1::Image) -> Option<&mut v1::Secret> {
     image.docker.as_mut()?.config.as_mut()
 }

@@ -1,12 +1,12 @@
-//! The life cycle of a task.
+//! The task state machine: terminal states and legal transitions.
 //!
-//! A task is staging, perhaps starting, running, perhaps being killed, and ends in a terminal state. It may be
-//! unreachable or unknown in between, from which it can come back in any state.
+//! A task is staging, optionally starting, running, optionally being killed, and then terminal. In between it may
+//! become unreachable or unknown, from which it can return in any state.
 
 use crate::v1::TaskState;
 
 impl TaskState {
-    /// Whether a task in this state is over, and its resources are free.
+    /// Returns true if the task has ended and its resources are free.
     pub const fn is_terminal(self) -> bool {
         match self {
             Self::TaskFinished
@@ -26,34 +26,33 @@ impl TaskState {
         }
     }
 
-    /// How far the task has come: a move to a lower stage is illegal.
+    /// The position in the life cycle. A transition to an earlier stage is illegal.
     const fn stage(self) -> Stage {
         match self {
             Self::TaskStaging => Stage::Staging,
             Self::TaskStarting => Stage::Starting,
             Self::TaskRunning => Stage::Running,
             Self::TaskKilling => Stage::Killing,
-            Self::TaskUnreachable | Self::TaskUnknown => Stage::OutOfSight,
-            _ => Stage::Over,
+            Self::TaskUnreachable | Self::TaskUnknown => Stage::Unobserved,
+            _ => Stage::Terminal,
         }
     }
 
-    /// Whether a task may go from this state to another.
+    /// Returns true if a transition from this state to `next` is legal.
     ///
-    /// Repeating a state that is not terminal is legal: such updates carry news of health or checks. A terminal state is
-    /// final, but for a task that was given up (lost, gone) while its agent could not be seen and turns out to be
-    /// there.
+    /// Repeating a non-terminal state is legal, because such updates carry check results. A terminal state is final,
+    /// except that a lost or gone task can reappear when its agent returns.
     pub const fn may_become(self, next: Self) -> bool {
         match (self.stage(), next.stage()) {
-            (Stage::Over, Stage::Over) => self as i32 == next as i32 || self.is_given_up(),
-            (Stage::Over, _) => self.is_given_up(),
-            (_, Stage::Over | Stage::OutOfSight) | (Stage::OutOfSight, _) => true,
+            (Stage::Terminal, Stage::Terminal) => self as i32 == next as i32 || self.is_presumed_lost(),
+            (Stage::Terminal, _) => self.is_presumed_lost(),
+            (_, Stage::Terminal | Stage::Unobserved) | (Stage::Unobserved, _) => true,
             (before, after) => before as u8 <= after as u8,
         }
     }
 
-    /// Whether the state says that the task could not be seen any more, and not how it ended.
-    const fn is_given_up(self) -> bool {
+    /// Returns true if the state means that contact with the task was lost, rather than an observed exit.
+    const fn is_presumed_lost(self) -> bool {
         matches!(self, Self::TaskLost | Self::TaskGone)
     }
 }
@@ -64,8 +63,8 @@ enum Stage {
     Starting,
     Running,
     Killing,
-    OutOfSight,
-    Over,
+    Unobserved,
+    Terminal,
 }
 
 #[cfg(test)]

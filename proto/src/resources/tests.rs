@@ -250,7 +250,7 @@ fn text_that_is_no_resource_is_rejected_by_name() {
         ("gpus:0.5", "`gpus.scalar.value` is 0.5"),
         ("ports:[9-3]", "`ports[0]` begins after its end (9-3)"),
         ("ports:[a-b]", "`ports` has the range \"a-b\""),
-        ("ports:[1-70000]", "`ports.ranges.range` holds 70000"),
+        ("ports:[1-70000]", "`ports.ranges.range` contains 70000"),
         ("disk(a//b):1", "`disk.role` has an empty part"),
         ("disk(a:1", "`disk(a` has no `)`"),
         (":1", "`:1` has no name"),

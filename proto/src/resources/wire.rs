@@ -1,4 +1,4 @@
-//! Resources from and to the messages of the v1 API: where untrusted quantities are rejected.
+//! Conversion of resources from and to v1 messages, with validation of untrusted input.
 
 use std::sync::Arc;
 
@@ -9,7 +9,7 @@ use crate::v1::resource::{AllocationInfo, ReservationInfo, RevocableInfo, Shared
 use crate::v1::{self, value};
 use crate::{Rejection, ids, roles};
 
-/// The names whose type is fixed.
+/// The resource names that require a specific type.
 const FIXED_KINDS: &[(&str, Kind)] = &[
     ("cpus", Kind::Scalar),
     ("mem", Kind::Scalar),
@@ -19,10 +19,10 @@ const FIXED_KINDS: &[(&str, Kind)] = &[
 ];
 
 impl Resources {
-    /// Reads a list of resource messages; what is listed several times adds up.
+    /// Validates and converts a list of resource messages. Repeated resources are summed.
     ///
     /// # Errors
-    /// The first resource that is invalid, by a path such as `[2].scalar.value`.
+    /// The first invalid resource, with a path such as `[2].scalar.value`.
     pub fn from_wire(list: &[v1::Resource]) -> Result<Self, Rejection> {
         let mut resources = Self {
             entries: Vec::with_capacity(list.len()),
@@ -32,7 +32,7 @@ impl Resources {
             let known = resources.entries.iter().find(|known| known.key.name == entry.key.name);
             if known.is_some_and(|known| known.key.kind != entry.key.kind) {
                 let problem = "differs from that of an earlier resource of this name";
-                return Err(Rejection::new("type", problem, "one type a name").at(index));
+                return Err(Rejection::new("type", problem, "one type for each name").at(index));
             }
             if entry.key.volume_id().is_some() && !entry.key.is_shared() && resources.position(&entry.key).is_ok() {
                 let problem = "is listed twice, and the volume is not shared";
@@ -43,7 +43,7 @@ impl Resources {
         Ok(resources)
     }
 
-    /// The messages, in the order of the keys; a shared volume once for each of its users.
+    /// Converts to messages, in key order. A shared volume appears once for each of its users.
     pub fn to_wire(&self) -> Vec<v1::Resource> {
         let mut list = Vec::with_capacity(self.entries.len());
         for entry in &self.entries {
@@ -126,7 +126,7 @@ fn quantity(message: &v1::Resource) -> Result<Quantity, Rejection> {
         }
         if is_set && !wanted {
             let accepted = format!("`{field}` only where `type` is {}", of.as_str_name());
-            return Err(Rejection::new(field, "does not belong to the type", accepted));
+            return Err(Rejection::new(field, "does not match the type", accepted));
         }
     }
     if let Some(scalar) = &message.scalar {
@@ -148,7 +148,7 @@ fn quantity(message: &v1::Resource) -> Result<Quantity, Rejection> {
     Err(Rejection::new("type", problem, "SCALAR, RANGES or SET"))
 }
 
-/// Checks what is fixed by the name.
+/// Checks the type and values that well-known resource names require.
 pub(super) fn check_kind(name: &str, quantity: &Quantity) -> Result<(), Rejection> {
     let fixed = FIXED_KINDS.iter().find(|(fixed, _)| *fixed == name);
     if let Some((_, kind)) = fixed
@@ -166,7 +166,7 @@ pub(super) fn check_kind(name: &str, quantity: &Quantity) -> Result<(), Rejectio
         Quantity::Ranges(ranges) if name == "ports" => match ranges.intervals().last() {
             Some((_, end)) if end > 65535 => Err(Rejection::new(
                 "ranges.range",
-                format!("holds {end}"),
+                format!("contains {end}"),
                 "ports from 0 to 65535",
             )),
             _ => Ok(()),
@@ -183,7 +183,7 @@ fn check_disk(message: &v1::Resource, traits: &Traits) -> Result<(), Rejection> 
     }
     let Some(persistence) = persistence else {
         if traits.shared {
-            let problem = "is set for what is no persistent volume";
+            let problem = "is set for a resource that is not a persistent volume";
             return Err(Rejection::new(
                 "shared",
                 problem,
@@ -204,12 +204,12 @@ fn check_disk(message: &v1::Resource, traits: &Traits) -> Result<(), Rejection> 
     Ok(())
 }
 
-/// The layers of reservation, from either form: the list, or the older `role` with `reservation`.
+/// Reads the reservation stack from `reservations`, or from the legacy `role` and `reservation`.
 #[allow(deprecated)]
 fn reservations(message: &v1::Resource) -> Result<Vec<Reservation>, Rejection> {
     let role = message.role.as_deref().unwrap_or(roles::ANY);
     if message.reservations.is_empty() {
-        return older_reservation(role, message.reservation.as_deref());
+        return legacy_reservation(role, message.reservation.as_deref());
     }
     let mut layers: Vec<Reservation> = Vec::with_capacity(message.reservations.len());
     for (index, info) in message.reservations.iter().enumerate() {
@@ -241,7 +241,7 @@ fn reservations(message: &v1::Resource) -> Result<Vec<Reservation>, Rejection> {
     Ok(layers)
 }
 
-fn older_reservation(role: &str, info: Option<&ReservationInfo>) -> Result<Vec<Reservation>, Rejection> {
+fn legacy_reservation(role: &str, info: Option<&ReservationInfo>) -> Result<Vec<Reservation>, Rejection> {
     roles::check(role, "role")?;
     let Some(info) = info else {
         let plain = Reservation {
