@@ -1,6 +1,6 @@
 //! The places at which tests make an agent fail; see `proffer_faults`.
 
-proffer_faults::places! {
+proffer_faults::failpoints! {
     /// Records are about to be appended to the journal.
     JOURNAL_BEFORE_WRITE = "journal-before-write";
     /// Records are in the journal and not synced.

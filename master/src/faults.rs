@@ -1,6 +1,6 @@
 //! The master's failpoints; see `proffer_faults`.
 
-proffer_faults::places! {
+proffer_faults::failpoints! {
     /// Before a log frame is written.
     LOG_BEFORE_WRITE = "log-before-write";
     /// After a frame is written, before it is synced.

@@ -13,6 +13,9 @@ mod deprecated;
 pub mod domain;
 pub mod expansion;
 pub mod ids;
+#[cfg(test)]
+#[path = "../../tests/imports.rs"]
+mod imports;
 pub mod json;
 pub mod limits;
 pub mod metadata;

@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, ensure};
 use proffer::local::LocalProcess;
-use proffer_faults::Place;
+use proffer_faults::Failpoint;
 
 const FROM_START: &str = "PROFFER_FAULTS";
 const FILE: &str = "PROFFER_FAULTS_FILE";
@@ -37,19 +37,19 @@ pub fn arm_next(process: &mut LocalProcess, faults: &str) {
 }
 
 /// The fault specification that kills a process the next time it reaches a failpoint.
-pub fn end_at(place: Place) -> String {
+pub fn end_at(place: Failpoint) -> String {
     format!("{}=end", place.0)
 }
 
 /// Counts how often a process has been killed at a failpoint.
-pub fn ends_at(process: &LocalProcess, place: Place) -> usize {
+pub fn ends_at(process: &LocalProcess, place: Failpoint) -> usize {
     let log = std::fs::read(process.log_file()).unwrap_or_default();
     let line = format!("fault: the process ends at {}\n", place.0);
     String::from_utf8_lossy(&log).matches(&line).count()
 }
 
 /// Waits until a process has been killed at a failpoint more than `before` times.
-pub async fn ended_at(process: &mut LocalProcess, place: Place, before: usize) -> anyhow::Result<()> {
+pub async fn ended_at(process: &mut LocalProcess, place: Failpoint, before: usize) -> anyhow::Result<()> {
     process.wait(crate::DEADLINE).await;
     ensure!(
         ends_at(process, place) == before + 1,

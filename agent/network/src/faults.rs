@@ -1,6 +1,6 @@
 //! The places at which tests make an agent fail while containers join and leave networks; see `proffer_faults`.
 
-proffer_faults::places! {
+proffer_faults::failpoints! {
     /// A network that a container is about to join is on disk, and nothing of it is made; or what plugins made is on disk.
     NOTED = "network-noted";
     /// A container has its link to the default network, and no host port leads to it.

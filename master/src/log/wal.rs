@@ -282,7 +282,7 @@ fn create_segment<D: Disk>(
     })
 }
 
-fn reach(place: proffer_faults::Place, name: &str) -> Result<(), Error> {
+fn reach(place: proffer_faults::Failpoint, name: &str) -> Result<(), Error> {
     place.reach().map_err(|source| io_error("write", name, source))
 }
 

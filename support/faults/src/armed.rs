@@ -5,11 +5,13 @@
 
 use std::io;
 use std::path::PathBuf;
+use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Mutex, OnceLock, PoisonError};
 use std::time::Duration;
 
-use crate::Place;
+use parking_lot::Mutex;
+
+use crate::Failpoint;
 
 static ARMED: OnceLock<Armed> = OnceLock::new();
 
@@ -24,7 +26,7 @@ struct Armed {
 /// An action at a failpoint.
 #[derive(Debug)]
 struct Fault {
-    place: String,
+    failpoint: String,
     action: Action,
     /// `None` fires at every hit.
     at_hit: Option<u64>,
@@ -53,13 +55,13 @@ pub fn arm(text: &str, file: Option<PathBuf>) -> Result<(), String> {
         .map_err(|_| "failpoints can be armed only once".to_owned())
 }
 
-pub(crate) fn reach(place: Place) -> io::Result<()> {
+pub(crate) fn reach(failpoint: Failpoint) -> io::Result<()> {
     let Some(armed) = ARMED.get() else { return Ok(()) };
-    let action = due(&armed.from_start, place).or_else(|| armed.due_by_file(place));
+    let action = due(&armed.from_start, failpoint).or_else(|| armed.due_by_file(failpoint));
     match action {
         None => Ok(()),
         Some(Action::End) => {
-            log(&format!("the process ends at {}", place.0));
+            log(&format!("the process ends at {}", failpoint.0));
             let _ = rustix::process::kill_process(rustix::process::getpid(), rustix::process::Signal::KILL);
             // This thread receives the signal before the call returns.
             loop {
@@ -67,7 +69,7 @@ pub(crate) fn reach(place: Place) -> io::Result<()> {
             }
         }
         Some(Action::Error(number)) => {
-            log(&format!("error {number} at {}", place.0));
+            log(&format!("error {number} at {}", failpoint.0));
             Err(io::Error::from_raw_os_error(number))
         }
         Some(Action::Wait(time)) => {
@@ -83,15 +85,15 @@ fn log(what: &str) {
     let _ = writeln!(io::stderr(), "fault: {what}");
 }
 
-fn due(faults: &[Fault], place: Place) -> Option<Action> {
-    let mut here = faults.iter().filter(|fault| fault.place == place.0);
+fn due(faults: &[Fault], failpoint: Failpoint) -> Option<Action> {
+    let mut here = faults.iter().filter(|fault| fault.failpoint == failpoint.0);
     here.find(|fault| fault.is_hit()).map(|fault| fault.action)
 }
 
 impl Armed {
-    fn due_by_file(&self, place: Place) -> Option<Action> {
+    fn due_by_file(&self, failpoint: Failpoint) -> Option<Action> {
         let text = std::fs::read_to_string(self.file.as_ref()?).ok()?;
-        let mut said = self.from_file.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut said = self.from_file.lock();
         if said.0 != text {
             let faults = parse_all(text.trim()).unwrap_or_else(|problem| {
                 log(&problem);
@@ -99,7 +101,7 @@ impl Armed {
             });
             *said = (text, faults);
         }
-        due(&said.1, place)
+        due(&said.1, failpoint)
     }
 }
 
@@ -122,7 +124,7 @@ fn parse(text: &str) -> Result<Fault, String> {
              `wait(50)`"
         )
     };
-    let (place, rest) = text.split_once('=').ok_or_else(wrong)?;
+    let (failpoint, rest) = text.split_once('=').ok_or_else(wrong)?;
     let (action, hit) = match rest.split_once('@') {
         Some((action, hit)) => (action, Some(hit.parse().ok().filter(|hit| *hit > 0).ok_or_else(wrong)?)),
         None => (rest, None),
@@ -141,7 +143,7 @@ fn parse(text: &str) -> Result<Fault, String> {
         return Err(wrong());
     };
     Ok(Fault {
-        place: place.to_owned(),
+        failpoint: failpoint.to_owned(),
         action,
         at_hit: hit,
         hits: AtomicU64::new(0),
@@ -162,7 +164,7 @@ mod tests {
         ] {
             let fault = parse(text).unwrap();
             assert_eq!(
-                (fault.place.as_str(), fault.action, fault.at_hit),
+                (fault.failpoint.as_str(), fault.action, fault.at_hit),
                 ("a", action, at_hit)
             );
         }
@@ -182,9 +184,9 @@ mod tests {
 
     #[test]
     fn faults_come_at_their_hit_from_the_start_and_from_the_file() {
-        const HERE: Place = Place("here");
-        const THERE: Place = Place("there");
-        let error = |place: Place| place.reach().err().and_then(|error| error.raw_os_error());
+        const HERE: Failpoint = Failpoint("here");
+        const THERE: Failpoint = Failpoint("there");
+        let error = |failpoint: Failpoint| failpoint.reach().err().and_then(|error| error.raw_os_error());
         let file = std::env::temp_dir().join(format!("proffer-faults-{}", std::process::id()));
         let _ = std::fs::remove_file(&file);
         arm("here=error(28)@2", Some(file.clone())).unwrap();

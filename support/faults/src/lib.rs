@@ -11,9 +11,9 @@ pub mod armed;
 
 /// A failpoint. They are declared in lists with [`failpoints!`], so that a test can iterate over all of them.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Place(pub &'static str);
+pub struct Failpoint(pub &'static str);
 
-impl Place {
+impl Failpoint {
     /// Evaluates the failpoint.
     ///
     /// # Errors
@@ -43,11 +43,11 @@ impl Place {
 
 /// Declares failpoints as constants, and their list as `ALL`.
 #[macro_export]
-macro_rules! places {
+macro_rules! failpoints {
     ($($(#[$text:meta])* $name:ident = $value:literal;)*) => {
-        $($(#[$text])* pub const $name: $crate::Place = $crate::Place($value);)*
+        $($(#[$text])* pub const $name: $crate::Failpoint = $crate::Failpoint($value);)*
 
         /// All failpoints of this module.
-        pub const ALL: &[$crate::Place] = &[$($name),*];
+        pub const ALL: &[$crate::Failpoint] = &[$($name),*];
     };
 }

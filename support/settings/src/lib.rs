@@ -18,6 +18,9 @@
 
 mod file_format;
 mod flags;
+#[cfg(test)]
+#[path = "../../../tests/imports.rs"]
+mod imports;
 mod log_level;
 mod program;
 

@@ -8,7 +8,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use proffer_errors::with_causes;
-use proffer_faults::Place;
+use proffer_faults::Failpoint;
 use proffer_stream_engine::dataflow::WrittenEpoch;
 use proffer_stream_engine::sql::PlannerVersion;
 use proffer_stream_engine::state::manifest::{Manifest, Report};
@@ -26,7 +26,7 @@ pub(super) const SLOW_AFTER: Duration = Duration::from_secs(5);
 const SWEEP_EVERY: Duration = Duration::from_secs(5);
 
 /// Where a worker writes its part of a snapshot, so that a test can make the disk slow.
-pub const SNAPSHOT_WRITE: Place = Place("streaming-snapshot-before-write");
+pub const SNAPSHOT_WRITE: Failpoint = Failpoint("streaming-snapshot-before-write");
 
 /// Retries until it succeeds. The watchdog reports each failure, and an attempt that hangs.
 fn insist<T>(watchdog: &Watchdog, mut attempt: impl FnMut() -> Result<T, StoreError>) -> T {

@@ -2,14 +2,14 @@
 
 use anyhow::Context;
 use proffer_agent::faults::*;
-use proffer_faults::Place;
+use proffer_faults::Failpoint;
 use proffer_tests::{Cluster, DEADLINE, faults, require_isolation};
 
 use super::Tasks;
 use crate::failover::Playing;
 
 /// Where it comes while tasks begin and end.
-pub(super) const RUNNING: &[Place] = &[
+pub(super) const RUNNING: &[Failpoint] = &[
     JOURNAL_BEFORE_WRITE,
     JOURNAL_WRITTEN,
     JOURNAL_SYNCED,
@@ -20,9 +20,9 @@ pub(super) const RUNNING: &[Place] = &[
     RELEASE_BEFORE_RECORDS,
 ];
 /// Where it comes when it is started.
-pub(super) const STARTING: &[Place] = &[JOURNAL_BEFORE_RENAME, JOURNAL_RENAMED];
+pub(super) const STARTING: &[Failpoint] = &[JOURNAL_BEFORE_RENAME, JOURNAL_RENAMED];
 /// Where it comes when it removes old sandboxes.
-pub(super) const CLEANING: &[Place] = &[SANDBOX_BEFORE_REMOVAL, SANDBOX_REMOVED];
+pub(super) const CLEANING: &[Failpoint] = &[SANDBOX_BEFORE_REMOVAL, SANDBOX_REMOVED];
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_agent_that_ends_at_any_place_loses_no_task_and_starts_none_twice() -> anyhow::Result<()> {

@@ -4,7 +4,7 @@ use std::path::Path;
 
 use anyhow::ensure;
 use proffer::local::{LocalProcess, ProcessSpec};
-use proffer_faults::Place;
+use proffer_faults::Failpoint;
 use proffer_identity::Authority;
 use proffer_master::faults::*;
 use proffer_sdk::Masters;
@@ -14,7 +14,7 @@ use proffer_tests::{DEADLINE, faults};
 
 use crate::until;
 
-pub(super) const PLACES: &[Place] = &[MEMBER_NAMED, BEGIN_BEFORE_LOG, BEGIN_BEFORE_IDENTITY, BEGUN];
+pub(super) const PLACES: &[Failpoint] = &[MEMBER_NAMED, BEGIN_BEFORE_LOG, BEGIN_BEFORE_IDENTITY, BEGUN];
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_group_forms_though_every_master_ends_at_every_step() -> anyhow::Result<()> {

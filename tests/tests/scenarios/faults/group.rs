@@ -1,7 +1,7 @@
 //! Crashes the leader at each step of a Raft membership change.
 
 use anyhow::{Context, ensure};
-use proffer_faults::Place;
+use proffer_faults::Failpoint;
 use proffer_master::faults::*;
 use proffer_proto::masters::master::Role;
 use proffer_proto::masters::{Master, MastersList};
@@ -12,7 +12,7 @@ use proffer_tests::{Cluster, faults};
 use super::writes::Writes;
 use crate::until;
 
-pub(super) const PLACES: &[Place] = &[
+pub(super) const PLACES: &[Failpoint] = &[
     JOIN_RECORDED,
     JOIN_BEFORE_ANSWER,
     ADD_BEFORE_CHANGE,
@@ -149,7 +149,7 @@ impl Group {
     }
 
     /// Waits until all masters have caught up, chooses a leader, and arms this failpoint in it.
-    async fn armed_leader(&self, cluster: &mut Cluster, place: Place, but: &[&str]) -> anyhow::Result<usize> {
+    async fn armed_leader(&self, cluster: &mut Cluster, place: Failpoint, but: &[&str]) -> anyhow::Result<usize> {
         let caught_up = |group: &MastersList| {
             let up = |master: &Master| master.leads || (master.reachable() && master.behind_entries() <= 100);
             group.masters.iter().all(up)
@@ -162,7 +162,7 @@ impl Group {
 }
 
 /// Waits for the leader to crash, and restarts it.
-async fn ended(cluster: &mut Cluster, leader: usize, place: Place) -> anyhow::Result<()> {
+async fn ended(cluster: &mut Cluster, leader: usize, place: Failpoint) -> anyhow::Result<()> {
     faults::ended_at(cluster.local().master_at(leader), place, 0).await?;
     cluster.local().restart_master(leader).await?;
     Ok(())

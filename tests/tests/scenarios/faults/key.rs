@@ -3,14 +3,14 @@
 use std::collections::BTreeSet;
 
 use anyhow::ensure;
-use proffer_faults::Place;
+use proffer_faults::Failpoint;
 use proffer_master::faults::{KEY_DECIDED, KEY_REPLACED, KEY_STAGED};
 use proffer_sdk::operator::AccessClient;
 use proffer_tests::{Cluster, faults, require_isolation};
 
 use crate::{proffer, until};
 
-pub(super) const PLACES: &[Place] = &[KEY_STAGED, KEY_DECIDED, KEY_REPLACED];
+pub(super) const PLACES: &[Failpoint] = &[KEY_STAGED, KEY_DECIDED, KEY_REPLACED];
 
 /// The distinct keys of the masters.
 fn keys(cluster: &mut Cluster) -> anyhow::Result<BTreeSet<String>> {

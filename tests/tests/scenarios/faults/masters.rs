@@ -1,7 +1,7 @@
 //! Crashes one of three masters at each failpoint of normal operation.
 
 use anyhow::Context;
-use proffer_faults::Place;
+use proffer_faults::Failpoint;
 use proffer_master::faults::*;
 use proffer_sdk::operator::GroupClient;
 use proffer_tests::{Cluster, faults, require_isolation};
@@ -11,7 +11,7 @@ use super::writes::Writes;
 use crate::failover::SchedulerHandle;
 
 /// Failpoints that every master reaches.
-pub(super) const ANYWHERE: &[Place] = &[
+pub(super) const ANYWHERE: &[Failpoint] = &[
     LOG_BEFORE_WRITE,
     LOG_WRITTEN,
     LOG_SYNCED,
@@ -24,9 +24,9 @@ pub(super) const ANYWHERE: &[Place] = &[
     KEEPER_FLUSHED,
 ];
 /// Failpoints that only the leader reaches.
-pub(super) const LEADING: &[Place] = &[BEFORE_ANSWER];
+pub(super) const LEADING: &[Failpoint] = &[BEFORE_ANSWER];
 /// Failpoints in an election.
-pub(super) const VOTING: &[Place] = &[VOTE_BEFORE_WRITE];
+pub(super) const VOTING: &[Failpoint] = &[VOTE_BEFORE_WRITE];
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_master_that_ends_at_any_place_costs_nothing() -> anyhow::Result<()> {

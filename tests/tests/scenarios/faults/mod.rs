@@ -10,7 +10,7 @@ mod writes;
 use std::path::PathBuf;
 
 use anyhow::ensure;
-use proffer_faults::Place;
+use proffer_faults::Failpoint;
 use proffer_proto::v1::{TaskId, TaskState};
 use proffer_sdk::Task;
 
@@ -19,7 +19,7 @@ use crate::shell;
 
 #[test]
 fn every_place_has_its_scenario() {
-    let names = |lists: &[&[Place]]| {
+    let names = |lists: &[&[Failpoint]]| {
         let mut names: Vec<&str> = lists.concat().iter().map(|place| place.0).collect();
         names.sort_unstable();
         names

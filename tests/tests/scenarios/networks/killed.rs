@@ -6,7 +6,7 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 
 use anyhow::Context as _;
-use proffer_faults::Place;
+use proffer_faults::Failpoint;
 use proffer_network::faults::*;
 use proffer_proto::v1::{NetworkInfo, TaskInfo, TaskState, network_info};
 use proffer_tests::{Cluster, DEADLINE, TestFramework, faults, require_isolation};
@@ -16,7 +16,7 @@ use crate::{shell, until};
 
 /// Each step is a failpoint and a hit count. The container joins a network of three plugins and the default network,
 /// and leaves them in reverse order.
-const STEPS: [(Place, u64); 14] = [
+const STEPS: [(Failpoint, u64); 14] = [
     (NOTED, 1),
     // The earlier hits are the version queries of the plugins.
     (PLUGIN_STARTED, 6),
@@ -45,7 +45,7 @@ esac
 
 #[test]
 fn every_place_is_a_step() {
-    let is_step = |place: &&Place| STEPS.iter().any(|(step, _)| step == *place);
+    let is_step = |place: &&Failpoint| STEPS.iter().any(|(step, _)| step == *place);
     assert_eq!(ALL.iter().filter(is_step).count(), ALL.len());
 }
 
