@@ -22,16 +22,16 @@ mod image;
 mod init;
 pub mod marathon;
 pub(crate) mod network;
+mod overrides;
 mod partition;
 mod persistence;
 mod ports;
 mod preferences;
 mod problems;
 mod redaction;
-mod refused;
 mod run;
-mod set;
 mod sidecars;
+mod unsupported;
 mod update;
 mod values;
 mod volumes;
@@ -54,7 +54,7 @@ pub use persistence::{Persistence, ScaleDown};
 pub use ports::{PORTS_MAX, PortSpec};
 pub use preferences::{Affinity, AffinityTo, PREFERENCES_MAX, Spread};
 pub use run::Run;
-pub use sidecars::{SHARED, SIDECARS_MAX, Sidecar, Total};
+pub use sidecars::{SHARED, SIDECARS_MAX, Sidecar, TotalResources};
 pub use update::{CanaryPolicy, CanarySize, OnFailure, Strategy, UpdatePolicy};
 pub use volumes::{FILES_BYTES_MAX, FileSpec, MOUNTS_MAX, Mode, PersistentVolume, VolumeSource, VolumeSpec};
 
@@ -204,7 +204,7 @@ impl ServiceSpec {
     pub fn from_yaml(text: &str) -> Result<Self, Rejection> {
         let document = Document::parse(text)?;
         if marathon::is_document(&document.value) {
-            return marathon::Applications::read(document.with_texts_as_written())?.the_only();
+            return marathon::Applications::read(document.with_texts_as_written())?.into_single();
         }
         Self::from_value(document.value)?.check_startable()
     }
@@ -254,7 +254,7 @@ impl ServiceSpec {
     /// Parses as much as possible, and returns the syntax problems of the rest.
     fn read(value: Value) -> Result<(Self, Problems), Rejection> {
         let mut fields = FieldReader::of(value)?;
-        let refused = refused::take(&mut fields);
+        let refused = unsupported::take(&mut fields);
         let defaults = Self::command(String::new(), String::new());
         let texts = "a map of strings; quote numbers";
         let image = fields.optional("image", "the name of an image");

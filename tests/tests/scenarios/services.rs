@@ -138,7 +138,7 @@ async fn a_service_is_planned_run_changed_and_goes_back_when_a_version_fails() -
     let steps: &[(&[&str], i32, &[&str])] = &[
         (&["ls"], 0, &["UPDATE"]),
         (&["plan", &one], 0, &["web is new", "starts web.1 on"]),
-        (&["run", &one, "--if-version", "7"], 5, &["has the version 0, not 7"]),
+        (&["run", &one, "--if-version", "7"], 5, &["is at version 0, not 7"]),
         (&["run", &one, "--wait", "60"], 0, &["web: version 1\n", "2 of 2 ready"]),
         (
             &["plan", &two],

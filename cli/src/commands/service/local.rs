@@ -20,13 +20,13 @@ pub(super) fn spec(file: &Path) -> Result<ServiceSpec, Failure> {
 /// or writes one file for each application into a directory.
 pub(super) fn convert(file: &Path, into: Option<&Path>, format: Format) -> Result<(), Failure> {
     let all = marathon::read(&read(file)?).map_err(|rejection| rejected(file, &rejection))?;
-    let left_out = all.applications.iter().flat_map(|one| &one.left_out);
-    for left in all.left_out.iter().chain(left_out) {
+    let unsupported = all.applications.iter().flat_map(|one| &one.unsupported);
+    for left in all.unsupported.iter().chain(unsupported) {
         eprintln!("left out: {}", output::printable(&left.to_string()));
     }
-    let wrong = all.applications.iter().filter(|one| !one.wrong.is_empty());
-    let wrong: Vec<_> = wrong
-        .inspect(|one| one.wrong.iter().for_each(|wrong| eprintln!("invalid: {wrong}")))
+    let invalid = all.applications.iter().filter(|one| !one.invalid.is_empty());
+    let invalid: Vec<_> = invalid
+        .inspect(|one| one.invalid.iter().for_each(|invalid| eprintln!("invalid: {invalid}")))
         .collect();
     let drafts: Vec<_> = all.applications.iter().map(marathon::Application::draft).collect();
     match (into, drafts.as_slice()) {
@@ -41,10 +41,10 @@ pub(super) fn convert(file: &Path, into: Option<&Path>, format: Format) -> Resul
         (None, [one]) => output::document(format, one)?,
         (None, several) => output::document(format, &several)?,
     }
-    if wrong.is_empty() {
+    if invalid.is_empty() {
         return Ok(());
     }
-    let ids: Vec<_> = wrong.iter().map(|one| one.id.as_str()).collect();
+    let ids: Vec<_> = invalid.iter().map(|one| one.id.as_str()).collect();
     let text = format!("{} has errors that must be corrected first", ids.join(", "));
     Err(rejected(file, &text))
 }

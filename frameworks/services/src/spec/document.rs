@@ -160,7 +160,7 @@ mod tests {
                 "{\n  \"id\": \"x\"\n  \"command\": \"y\"\n}",
                 "is not JSON (expected `,` or `}` at line 3",
             ),
-            ("// web\n{\"id\": \"x\"}", "begins with a comment"),
+            ("// web\n{\"id\": \"x\"}", "starts with a `//` or `/*` comment"),
             ("{\n  // web\n  \"id\": \"x\"}", "has no comments"),
             ("{\"id\": \"x\", /* web */ \"a\": 1}", "has no comments"),
             ("{id: x", "is not YAML"),

@@ -1,4 +1,4 @@
-//! What is run to its end before an instance's command is.
+//! Init steps: commands that run to completion before the main command.
 
 use proffer_proto::Rejection;
 use serde::Serialize;
@@ -9,15 +9,15 @@ use super::problems::Problems;
 use super::values::{at_most, label};
 use super::{Run, ServiceSpec};
 
-/// The most steps of one service.
+/// The maximum number of init steps.
 pub const INIT_MAX: usize = 16;
 
-/// What is run to its end before an instance's command is, in the same container.
+/// A command that runs to completion before the main command, in the same container.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct InitStep {
-    /// Its name, a DNS label, each once.
+    /// Its name, a unique DNS label.
     pub name: String,
-    /// What it runs.
+    /// The command.
     #[serde(flatten)]
     pub run: Run,
 }
@@ -26,7 +26,7 @@ impl InitStep {
     pub(super) fn read(value: Value) -> Result<Self, Problems> {
         let mut fields = FieldReader::of(value)?;
         let step = Self {
-            name: fields.required("name", "a name as text"),
+            name: fields.required("name", "a string"),
             run: Run::read(&mut fields, None),
         };
         fields.end(step)
@@ -42,8 +42,8 @@ pub(super) fn validate(steps: &[InitStep]) -> Problems {
         of_step.note(label("name", &step.name));
         of_step.note(step.run.validate());
         if names.contains(&step.name.as_str()) {
-            let problem = format!("is {:?} a second time", step.name);
-            of_step.note(Rejection::new("name", problem, "every name once"));
+            let problem = format!("repeats {:?}", step.name);
+            of_step.note(Rejection::new("name", problem, "unique names"));
         }
         names.push(&step.name);
         problems.note(of_step.at(index).within("init"));
@@ -51,8 +51,8 @@ pub(super) fn validate(steps: &[InitStep]) -> Problems {
     problems
 }
 
-/// Runs every step to its end, the first that fails ending it all, and then becomes the command. Its arguments are, for each
-/// step, its name, the number of its words and those, and after all of them a dash and the command.
+/// Runs the steps in order, exits at the first failure, and then executes the main command. Its arguments are, for each
+/// step, the name, the word count and the words; then a dash and the main command.
 const SCRIPT: &str = r#"while [ "$1" != - ]; do
     name=$1 words=$2 line=
     shift 2
@@ -73,7 +73,7 @@ shift
 exec "$@""#;
 
 impl ServiceSpec {
-    /// The words that an instance is started with where something runs before; `fill` fills templates.
+    /// The argv that runs the init steps and then the main command. `fill` expands placeholders.
     pub fn words_with_init(&self, fill: impl Fn(&str) -> String) -> Vec<String> {
         let words = |run: &Run| match run {
             Run::Command(line) => vec!["/bin/sh".to_owned(), "-c".to_owned(), fill(line)],

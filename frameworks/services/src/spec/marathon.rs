@@ -1,7 +1,7 @@
-//! Applications of Marathon: they are read, alone or in the documents in which they lie around, and become specifications.
+//! Conversion of Marathon applications to service specifications.
 //!
-//! What an application asks for is done, or named by its path in the file. What Marathon only tells of an application
-//! (`tasksRunning`, `versionInfo`...) is passed over. Defaults are Marathon's. docs/marathon.md has the table of all fields.
+//! Each field is either converted or reported as unsupported, by its path in the file. Marathon's status fields
+//! (`tasksRunning`, `versionInfo`...) are ignored. Defaults are Marathon's. docs/marathon.md lists all fields.
 
 use proffer_proto::Rejection;
 use serde_json::Value;
@@ -23,52 +23,52 @@ pub use application::Application;
 pub use group::Applications;
 pub(crate) use group::is_document;
 pub(crate) use ids::same_application;
-pub(super) use variables::follow;
+pub(super) use variables::update_resource_variables;
 
-/// What became of an application.
+/// A converted application.
 #[derive(Clone, Debug)]
 pub struct Converted {
     /// The specification.
     pub spec: ServiceSpec,
-    /// What of the application is not in it, by its path.
-    pub left_out: Vec<Rejection>,
+    /// The unsupported fields.
+    pub unsupported: Vec<Rejection>,
 }
 
 impl Converted {
-    /// The specification, where nothing of the application was left out.
+    /// Returns the specification if all fields were supported.
     ///
     /// # Errors
-    /// All that was left out, by the path of the first and in the words of all.
+    /// The rejection lists all unsupported fields, and has the path of the first.
     pub fn whole(self) -> Result<ServiceSpec, Rejection> {
-        Problems(self.left_out).into_result()?;
+        Problems(self.unsupported).into_result()?;
         Ok(self.spec)
     }
 }
 
-/// Whether a parsed document is an application of Marathon: it has fields that only those have, and no command of ours.
+/// Returns true if the document has Marathon-specific fields and no native `command` or `argv`.
 pub fn is_application(value: &Value) -> bool {
     let has = |name: &str| value.get(name).is_some();
     let ours = ["command", "argv", "containers"].iter().any(|name| has(name));
-    value.is_object() && !ours && application::TELLING.iter().any(|name| has(name))
+    value.is_object() && !ours && application::MARATHON_FIELDS.iter().any(|name| has(name))
 }
 
 /// Converts an application.
 ///
 /// # Errors
-/// All values that are not what Marathon's fields take, or that the specification does not accept.
+/// The rejection lists all values that are invalid for Marathon or for a service.
 pub fn convert(value: Value) -> Result<Converted, Rejection> {
     let application = Application::read(value, "/");
-    application.wrong()?;
+    application.invalid()?;
     Ok(Converted {
-        left_out: application.left_out,
+        unsupported: application.unsupported,
         spec: application.draft,
     })
 }
 
-/// Reads the applications of a text in JSON or YAML: one, or a group, a list or an answer of Marathon's API with any number.
+/// Parses JSON or YAML with one application, a group, a list, or a response of Marathon's API.
 ///
 /// # Errors
-/// What is neither JSON nor YAML, or nothing of Marathon.
+/// The text is not JSON or YAML, or not a Marathon document.
 pub fn read(text: &str) -> Result<Applications, Rejection> {
     let document = document::Document::parse(text)?;
     Applications::read(document.with_texts_as_written())

@@ -1,4 +1,4 @@
-//! The network of an instance, and where its ports lead in it.
+//! Container networks and port mappings.
 
 use std::collections::BTreeSet;
 
@@ -14,25 +14,25 @@ use super::problems::Problems;
 use super::values::{at_most, text};
 use crate::agent_metadata::PortAssignment;
 
-/// The network that containers share with their host.
+/// The name of the host network.
 const HOST: &str = "host";
-/// The network that every agent has, unless it says why not.
+/// The bridge network that agents provide by default.
 pub const DEFAULT_NETWORK: &str = "default";
-/// The most port mappings that one service may have.
+/// The maximum number of port mappings of one service.
 pub const PORT_MAPPINGS_MAX: usize = 64;
 
-/// Which port of an instance's own network one of its ports leads to.
+/// A mapping from a host port to a container port.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct PortMapping {
     /// The name of the port.
     pub port: String,
-    /// The port at which the instance listens in its network.
+    /// The port inside the container's network.
     pub container_port: u16,
-    /// What it speaks.
+    /// The transport protocol.
     pub protocol: Protocol,
 }
 
-/// What a port speaks.
+/// A transport protocol.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Protocol {
@@ -73,7 +73,7 @@ pub(super) fn validate(network: Option<&str>, mappings: &[PortMapping], ports: &
         let accepted = "no port mappings, or another network";
         problems.note(Rejection::new(
             "port_mappings",
-            "is set with the host's network",
+            "cannot be used with the host network",
             accepted,
         ));
     }
@@ -90,24 +90,25 @@ pub(super) fn validate(network: Option<&str>, mappings: &[PortMapping], ports: &
             ));
         }
         if !known.insert((&mapping.port, mapping.protocol)) {
-            let problem = format!("leads `{}` to a second port", mapping.port);
+            let problem = format!("maps `{}` a second time", mapping.port);
             problems.note(Rejection::new(
                 field("port"),
                 problem,
-                "every port once for each protocol",
+                "one mapping for each port and protocol",
             ));
         }
     }
     problems
 }
 
-/// The network that an instance joins; none for the host's.
+/// The network that an instance joins; `None` for the host's.
 pub(crate) fn name<'a>(network: Option<&'a str>, mappings: &[PortMapping]) -> Option<&'a str> {
     let implied = (!mappings.is_empty()).then_some(DEFAULT_NETWORK);
     network.or(implied).filter(|name| *name != HOST)
 }
 
-/// The networks of an instance with these ports; none for the host's. What is not mapped in the default network leads to its own number.
+/// The `NetworkInfo`s of an instance; empty for the host network. In the default network, an unmapped port maps to its
+/// own number.
 pub(crate) fn infos(network: Option<&str>, mappings: &[PortMapping], ports: &[PortAssignment]) -> Vec<NetworkInfo> {
     let Some(name) = name(network, mappings) else {
         return Vec::new();

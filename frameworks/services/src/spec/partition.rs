@@ -1,4 +1,4 @@
-//! What becomes of an instance whose agent is unreachable.
+//! The `partition` field.
 
 use proffer_proto::Rejection;
 use serde::Serialize;
@@ -8,16 +8,16 @@ use super::fields::{FieldReader, shown};
 use super::problems::Problems;
 use super::values::within;
 
-/// What becomes of an instance whose agent is unreachable.
+/// The policy for an instance whose agent is unreachable.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Partition {
-    /// It is never replaced: it is waited for until its agent comes back, or is gone for good.
+    /// Never replace it; wait until its agent returns or is marked gone.
     Keep,
-    /// It is replaced after so many seconds; should it come back, one of the two ends.
+    /// Replace it after a timeout. If it then returns, one of the two is killed.
     #[serde(untagged)]
     Replace {
-        /// How long it is waited for.
+        /// The timeout.
         replace_after_seconds: f64,
     },
 }

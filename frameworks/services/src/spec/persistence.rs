@@ -1,4 +1,4 @@
-//! What becomes of the persistent volumes of instances that are no more, or whose agent is away.
+//! The `persistence` field: retention of persistent volumes.
 
 use proffer_proto::Rejection;
 use serde::{Deserialize, Serialize};
@@ -9,25 +9,25 @@ use super::fields::FieldReader;
 use super::problems::Problems;
 use super::values::within;
 
-/// What becomes of persistent volumes.
+/// The life cycle policy of persistent volumes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize)]
 pub struct Persistence {
-    /// What becomes of those of instances that are not wanted any more.
+    /// The policy for volumes of removed instances.
     pub scale_down: ScaleDown,
-    /// How long an instance that could be started waits for the agent on which its volumes lie, before it gets empty ones
-    /// elsewhere, in seconds; for ever where absent.
+    /// How long a pending instance waits for the agent of its volumes before it gets empty ones elsewhere. By default
+    /// it waits forever.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub replace_after_seconds: Option<f64>,
 }
 
-/// What becomes of the volumes of instances that are not wanted any more.
+/// The policy for volumes of removed instances.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum ScaleDown {
-    /// They stay, for when there are as many instances again.
+    /// Keep them for a later scale-up.
     #[default]
     Keep,
-    /// They are destroyed, with what is in them.
+    /// Destroy them with their data.
     Delete,
 }
 
@@ -50,7 +50,7 @@ impl Persistence {
 }
 
 impl ServiceSpec {
-    /// Whether its instances have volumes that outlive them.
+    /// Returns true if the service has persistent volumes.
     pub fn is_stateful(&self) -> bool {
         self.volumes.iter().any(|volume| volume.persistent_mib().is_some())
     }

@@ -1,4 +1,4 @@
-//! Where instances had better run: wishes that bend where there is no room.
+//! Placement preferences: `spread` and `affinity`. Unlike constraints, they never prevent a placement.
 
 use proffer_proto::Rejection;
 use serde::Serialize;
@@ -9,40 +9,40 @@ use super::fields::FieldReader;
 use super::problems::Problems;
 use super::values::{at_most, label};
 
-/// The most wishes of one kind of one service.
+/// The maximum number of preferences of each kind.
 pub const PREFERENCES_MAX: usize = 16;
 
-/// Instances are to lie evenly over the values of an attribute.
+/// A preference to spread instances evenly over the values of an attribute.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Spread {
     /// An attribute, or `hostname`, `@agent`, `@region`, `@zone`.
     pub attribute: String,
-    /// What each instance that is there already costs a value, 1 to 100.
+    /// The cost of each instance that already has the same value, 1 to 100.
     pub weight: u32,
 }
 
-/// Instances are to be where something is, or where it is not.
+/// A preference for or against certain agents.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Affinity {
-    /// To what.
+    /// The agents that it applies to.
     #[serde(flatten)]
     pub to: AffinityTo,
-    /// What a place with it is worth, -100 to 100; below 0 it is avoided.
+    /// The score of a matching agent, -100 to 100. A negative weight is an anti-affinity.
     pub weight: i32,
 }
 
-/// To what an affinity is.
+/// The target of an affinity.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[serde(untagged)]
 pub enum AffinityTo {
-    /// Agents with an attribute the whole of which matches.
+    /// Agents whose whole attribute value matches.
     Attribute {
         /// Its name.
         attribute: String,
         /// The regular expression.
         like: String,
     },
-    /// Agents on which instances of a service are.
+    /// Agents that run instances of a service.
     Service {
         /// The id of the service.
         service: String,
@@ -87,7 +87,7 @@ impl Affinity {
             (None, Some(attribute), Some(like)) => AffinityTo::Attribute { attribute, like },
             _ => {
                 let accepted = "either `service`, or `attribute` and `like`";
-                return Err(Rejection::new("", "is not to one thing", accepted).into());
+                return Err(Rejection::new("", "needs exactly one target", accepted).into());
             }
         };
         Ok(Self { to, weight })

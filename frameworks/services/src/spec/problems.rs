@@ -1,32 +1,32 @@
-//! All that is wrong with a specification, each by the path of its field.
+//! Collection of validation errors.
 
 use std::fmt::Display;
 
 use proffer_proto::Rejection;
 
-/// What was found to be wrong; nothing, where it is empty.
+/// The problems of a specification, each with its field path.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Problems(pub(super) Vec<Rejection>);
 
 impl Problems {
-    /// Takes note of what a check says.
-    pub(super) fn note(&mut self, said: impl Into<Self>) {
-        self.0.extend(said.into().0);
+    /// Adds the result of a check.
+    pub(super) fn note(&mut self, result: impl Into<Self>) {
+        self.0.extend(result.into().0);
     }
 
-    /// The same problems seen from the enclosing object.
+    /// Prefixes the paths with an enclosing field.
     #[must_use]
     pub(super) fn within(self, outer: impl Display) -> Self {
         Self(self.0.into_iter().map(|one| one.within(&outer)).collect())
     }
 
-    /// The same problems seen from a list, of which this was the element at `index`.
+    /// Prefixes the paths with a list index.
     #[must_use]
     pub(super) fn at(self, index: usize) -> Self {
         self.within(format_args!("[{index}]"))
     }
 
-    /// One rejection with the path of the first problem that tells of all, each on a line of its own.
+    /// Merges the problems into one rejection, a line each, with the path of the first.
     pub(super) fn into_result(self) -> Result<(), Rejection> {
         let mut all = self.0.into_iter();
         let Some(mut first) = all.next() else { return Ok(()) };
@@ -38,8 +38,8 @@ impl Problems {
 }
 
 impl<E: Into<Problems>> From<Result<(), E>> for Problems {
-    fn from(said: Result<(), E>) -> Self {
-        said.err().map(Into::into).unwrap_or_default()
+    fn from(result: Result<(), E>) -> Self {
+        result.err().map(Into::into).unwrap_or_default()
     }
 }
 

@@ -1,4 +1,4 @@
-//! What an instance runs.
+//! The `command`, `argv` and `arguments` fields.
 
 use proffer_proto::Rejection;
 use serde::Serialize;
@@ -7,32 +7,36 @@ use super::fields::FieldReader;
 use super::problems::Problems;
 use super::values::{TEXT_BYTES_MAX, text};
 
-/// What an instance runs.
+/// The command of a task.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Run {
     /// A line for `/bin/sh -c`.
     Command(String),
-    /// A program and its arguments, the program being the first.
+    /// A program followed by its arguments.
     Argv(Vec<String>),
-    /// The command of the image, with these arguments in place of its own where there are any.
+    /// The image's entry point. Non-empty arguments replace the image's own.
     Arguments(Vec<String>),
 }
 
 impl Run {
-    /// An empty command where there is none, which is noted. An image has one of its own.
+    /// Without a command or an image, records the problem and returns an empty command.
     pub(super) fn read(fields: &mut FieldReader, image: Option<&String>) -> Self {
         let missing = !fields.has("command") && !fields.has("argv");
-        let command = fields.optional("command", "a line for the shell");
+        let command = fields.optional("command", "a shell command");
         let argv = fields.optional("argv", "a list of a program and its arguments");
         if let Some(image) = image {
-            let arguments: Option<Vec<String>> = fields.optional("arguments", "a list of text");
+            let arguments: Option<Vec<String>> = fields.optional("arguments", "a list of strings");
             if missing {
                 return Run::Arguments(arguments.unwrap_or_default());
             }
             if arguments.is_some() {
-                let accepted = format!("`arguments` alone, for the command of {image}, or `argv` with all of them");
-                fields.reject(Rejection::new("arguments", "is set beside another command", accepted));
+                let accepted = format!("only `arguments`, for the entry point of {image}, or a complete `argv`");
+                fields.reject(Rejection::new(
+                    "arguments",
+                    "cannot be combined with another command",
+                    accepted,
+                ));
             }
         }
         let accepted = "either `command` or `argv`";
@@ -42,7 +46,7 @@ impl Run {
         match (command, argv) {
             (None, Some(argv)) => Run::Argv(argv),
             (Some(command), Some(_)) => {
-                fields.reject(Rejection::new("argv", "is set beside `command`", accepted));
+                fields.reject(Rejection::new("argv", "cannot be combined with `command`", accepted));
                 Run::Command(command)
             }
             (command, None) => Run::Command(command.unwrap_or_default()),
@@ -55,7 +59,7 @@ impl Run {
             Run::Argv(argv) => {
                 if argv.first().is_none_or(String::is_empty) {
                     let accepted = "a list that begins with a program";
-                    return Rejection::new("argv", "names no program", accepted).into();
+                    return Rejection::new("argv", "has no program", accepted).into();
                 }
                 let mut problems = Problems::default();
                 for (index, argument) in argv.iter().enumerate() {

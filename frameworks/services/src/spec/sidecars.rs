@@ -1,4 +1,4 @@
-//! What runs beside the command of an instance, in the same task group.
+//! Sidecars: further tasks in an instance's task group.
 
 use std::collections::BTreeMap;
 
@@ -11,21 +11,21 @@ use super::problems::Problems;
 use super::values::{at_most, label, within};
 use super::{Artifact, HealthCheck, MOUNTS_MAX, PortSpec, Run, ServiceSpec, artifacts, env, image};
 
-/// The most sidecars of one service.
+/// The maximum number of sidecars.
 pub const SIDECARS_MAX: usize = 8;
 
-/// The directory that an instance and its sidecars share, in the sandbox of each.
+/// The sandbox directory that an instance shares with its sidecars.
 pub const SHARED: &str = "shared";
 
-/// A command that runs beside that of an instance, with a container of its own.
+/// A command that runs next to the main task, in its own container.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 pub struct Sidecar {
-    /// Its name, a DNS label, each once.
+    /// Its name, a unique DNS label.
     pub name: String,
-    /// The image that it runs from; the agent's files where absent.
+    /// The container image. Without one, the command runs on the agent's file system.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub image: Option<String>,
-    /// What it runs.
+    /// The command.
     #[serde(flatten)]
     pub run: Run,
     /// Its CPUs.
@@ -38,24 +38,24 @@ pub struct Sidecar {
     /// Its environment.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub env: BTreeMap<String, String>,
-    /// What is fetched into its own sandbox before the start.
+    /// Files to fetch into its own sandbox before the start.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub artifacts: Vec<Artifact>,
-    /// Ends it, and the instance unless it is optional, where it does not do well.
+    /// A check that kills it on failure, and with it the instance unless it is optional.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub health: Option<HealthCheck>,
-    /// Whether the instance goes on without it.
+    /// True if the instance keeps running without it.
     pub optional: bool,
 }
 
-/// What an instance takes of an agent, with all that runs beside it.
+/// The resources of an instance, including its sidecars.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub struct Total {
-    /// Processors.
+pub struct TotalResources {
+    /// CPUs.
     pub cpus: f64,
     /// Memory in MiB.
     pub mem: f64,
-    /// Disk in MiB, where anything asks for some.
+    /// Disk in MiB, if any task requests some.
     pub disk: Option<f64>,
 }
 
@@ -65,14 +65,14 @@ impl Sidecar {
         let defaults = ServiceSpec::command(String::new(), String::new());
         let image = fields.optional("image", "the name of an image");
         let sidecar = Self {
-            name: fields.required("name", "a name as text"),
+            name: fields.required("name", "a string"),
             run: Run::read(&mut fields, image.as_ref()),
             image,
             cpus: fields.optional("cpus", "a number").unwrap_or(defaults.cpus),
             mem: fields.optional("mem", "a number of MiB").unwrap_or(defaults.mem),
             disk: fields.optional("disk", "a number of MiB"),
             env: fields
-                .optional("env", "a map from names to text; numbers need quotes")
+                .optional("env", "a map of strings; quote numbers")
                 .unwrap_or_default(),
             artifacts: fields.list("artifacts", Artifact::read),
             health: fields.nested("health", HealthCheck::read),
@@ -100,12 +100,12 @@ impl Sidecar {
 }
 
 impl ServiceSpec {
-    /// What an instance takes of an agent, with all that runs beside it.
-    pub fn total(&self) -> Total {
+    /// Sums the resources of the main task and its sidecars.
+    pub fn total(&self) -> TotalResources {
         let sum = |own: f64, of: fn(&Sidecar) -> f64| thousandths(own + self.sidecars.iter().map(of).sum::<f64>());
         let disks = self.sidecars.iter().map(|sidecar| sidecar.disk);
         let disks: Vec<f64> = disks.chain([self.disk, self.shared_disk]).flatten().collect();
-        Total {
+        TotalResources {
             cpus: sum(self.cpus, |sidecar| sidecar.cpus),
             mem: sum(self.mem, |sidecar| sidecar.mem),
             disk: (!disks.is_empty()).then(|| thousandths(disks.iter().sum())),
@@ -118,8 +118,8 @@ impl ServiceSpec {
         for (index, sidecar) in self.sidecars.iter().enumerate() {
             let mut of_sidecar = sidecar.validate(&self.ports);
             if names.contains(&sidecar.name.as_str()) {
-                let problem = format!("is {:?} a second time", sidecar.name);
-                of_sidecar.note(Rejection::new("name", problem, "every name once"));
+                let problem = format!("repeats {:?}", sidecar.name);
+                of_sidecar.note(Rejection::new("name", problem, "unique names"));
             }
             names.push(&sidecar.name);
             problems.note(of_sidecar.at(index).within("sidecars"));
@@ -127,7 +127,11 @@ impl ServiceSpec {
         if let Some(disk) = self.shared_disk {
             problems.note(within("shared_disk", disk, 1.0, 1e15));
             if self.sidecars.is_empty() {
-                problems.note(Rejection::new("shared_disk", "is set", "`sidecars` with it"));
+                problems.note(Rejection::new(
+                    "shared_disk",
+                    "is set without sidecars",
+                    "`shared_disk` together with `sidecars`",
+                ));
             }
         }
         if !self.sidecars.is_empty() {
@@ -136,13 +140,16 @@ impl ServiceSpec {
         problems
     }
 
-    /// Nothing else may lie where the shared directory is mounted.
+    /// Checks that nothing else is mounted at or below the shared directory.
     fn validate_shared(&self) -> Result<(), Rejection> {
         if self.volumes.len() + self.files.len() >= MOUNTS_MAX {
-            let accepted = format!("up to {} volumes and files together beside `sidecars`", MOUNTS_MAX - 1);
+            let accepted = format!(
+                "up to {} volumes and files in total for a service with `sidecars`",
+                MOUNTS_MAX - 1
+            );
             return Err(Rejection::new(
                 "files",
-                "makes too many mounts with `volumes`",
+                "exceeds the mount limit together with `volumes`",
                 accepted,
             ));
         }
@@ -155,7 +162,7 @@ impl ServiceSpec {
         let covered = |path: &String| path == SHARED || path.starts_with("shared/");
         for (list, path) in volumes.chain(files).chain(artifacts) {
             if let Some(path) = path.filter(|path| covered(path)) {
-                let accepted = "a path outside of `shared`, which an instance has in common with its sidecars";
+                let accepted = "a path outside `shared`, which is reserved for the volume shared with sidecars";
                 return Err(Rejection::new("path", format!("is {path:?}"), accepted).within(list));
             }
         }
@@ -163,7 +170,7 @@ impl ServiceSpec {
     }
 }
 
-/// As masters count.
+/// Rounds to the masters' precision.
 fn thousandths(amount: f64) -> f64 {
     (amount * 1_000.0).round() / 1_000.0
 }

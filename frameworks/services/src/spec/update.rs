@@ -1,4 +1,4 @@
-//! How running instances become those of a new version.
+//! The `update` field: rolling, blue-green and canary updates.
 
 use proffer_proto::Rejection;
 use serde::{Deserialize, Serialize};
@@ -12,74 +12,73 @@ use super::{INSTANCES_MAX, Mode, Operator, ServiceSpec};
 /// The default of `update.min_ready_seconds`.
 const MIN_READY_SECONDS: f64 = 10.0;
 
-/// How running instances become those of a new version.
+/// The update policy of a service.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize)]
 pub struct UpdatePolicy {
-    /// Which share of the wanted instances is to be ready at any time.
+    /// The fraction of the desired instances that must stay ready.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub minimum_healthy: Option<f64>,
-    /// Which share of the wanted instances may run beyond them.
+    /// The surge, as a fraction of the desired instances.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub over_capacity: Option<f64>,
-    /// How long the first new instance has to stay ready before the update continues, in seconds. It is not written unless it is set,
-    /// so that older schedulers can read the specification.
+    /// How long the first new instance must stay ready before the update continues. It is serialized only if set, so
+    /// that older schedulers can read the specification.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub min_ready_seconds: Option<f64>,
-    /// How long no further instance may become ready before the update has failed, in seconds.
+    /// The update fails if no further instance becomes ready within this time.
     pub progress_deadline_seconds: f64,
-    /// What follows then.
+    /// The reaction to a failed update.
     pub on_failure: OnFailure,
-    /// In what order instances become those of the new version.
+    /// The update strategy.
     pub strategy: Strategy,
-    /// How long those of the old version run on after all of the new one took over, in seconds: only where they run side by
-    /// side.
+    /// Blue-green only: how long the old instances keep running after the switch.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub retire_after_seconds: Option<f64>,
-    /// How many of the new version are watched before the others follow.
+    /// The canary policy.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub canary: Option<CanaryPolicy>,
 }
 
-/// In what order instances become those of the new version.
+/// An update strategy.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Strategy {
-    /// Some after the others.
+    /// Replace instances in batches.
     #[default]
     Rolling,
-    /// All of the new version beside all of the old one; when the new ones are ready they take over at once.
+    /// Start all new instances next to the old ones, and switch traffic when all are ready.
     BlueGreen,
 }
 
-/// How many of the new version are watched, and how, before the others follow.
+/// The size and watch period of a canary.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize)]
 pub struct CanaryPolicy {
-    /// How many.
+    /// The number of canary instances.
     #[serde(flatten)]
     pub size: CanarySize,
-    /// For how long, from when they are ready, in seconds.
+    /// The watch period, from when they are ready.
     pub watch_seconds: f64,
-    /// How often instances of the new version may end by themselves, or stop being ready, until then.
+    /// The number of exits and readiness losses allowed until then.
     pub max_failures: u32,
 }
 
-/// How many instances are watched.
+/// The size of a canary.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum CanarySize {
-    /// A share of those that are wanted, rounded up.
+    /// A fraction of the desired instances, rounded up.
     Share(f64),
-    /// So many.
+    /// An absolute number.
     Count(u32),
 }
 
-/// What follows an update that has failed.
+/// The reaction to a failed update.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum OnFailure {
-    /// The version that was there before comes back.
+    /// Roll back to the last stable version.
     Revert,
-    /// All stays as it is.
+    /// Pause the update.
     Pause,
 }
 
@@ -103,8 +102,8 @@ impl UpdatePolicy {
         let mut fields = FieldReader::of(value)?;
         let defaults = Self::default();
         let policy = Self {
-            minimum_healthy: fields.optional("minimum_healthy", "a share from 0 to 1"),
-            over_capacity: fields.optional("over_capacity", "a share from 0 to 1"),
+            minimum_healthy: fields.optional("minimum_healthy", "a fraction from 0 to 1"),
+            over_capacity: fields.optional("over_capacity", "a fraction from 0 to 1"),
             min_ready_seconds: fields.optional("min_ready_seconds", "a number of seconds"),
             progress_deadline_seconds: fields
                 .optional("progress_deadline_seconds", "a number of seconds")
@@ -129,7 +128,7 @@ impl UpdatePolicy {
         }
         if self.minimum_healthy == Some(1.0) && self.over_capacity == Some(0.0) {
             let accepted = "`minimum_healthy` below 1, or `over_capacity` above 0";
-            let problem = "is 0 and `minimum_healthy` 1, so that nothing may change";
+            let problem = "is 0 while `minimum_healthy` is 1, so no instance could be replaced";
             problems.note(Rejection::new("over_capacity", problem, accepted));
         }
         if let Some(seconds) = self.min_ready_seconds {
@@ -139,14 +138,14 @@ impl UpdatePolicy {
         if let Some(seconds) = self.retire_after_seconds {
             problems.note(within("retire_after_seconds", seconds, 0.0, 86_400.0));
             if !side_by_side {
-                let accepted = "`strategy: blue-green` with it";
+                let accepted = "`retire_after_seconds` only with `strategy: blue-green`";
                 problems.note(Rejection::new("retire_after_seconds", "is set", accepted));
             }
         }
         if let Some(canary) = &self.canary {
             problems.note(canary.validate().within("canary"));
             if side_by_side {
-                let accepted = "`strategy: rolling` with it";
+                let accepted = "`canary` only with `strategy: rolling`";
                 problems.note(Rejection::new("canary", "is set", accepted));
             }
         }
@@ -161,8 +160,8 @@ impl CanaryPolicy {
         let mut fields = FieldReader::of(value)?;
         let accepted = "either `share`, from 0 to 1, or `count`";
         let missing = !fields.has("share") && !fields.has("count");
-        let share = fields.optional("share", "a share from 0 to 1");
-        let count = fields.optional("count", "a whole number from 1");
+        let share = fields.optional("share", "a fraction from 0 to 1");
+        let count = fields.optional("count", "a positive integer");
         let size = match (share, count) {
             (Some(share), None) => CanarySize::Share(share),
             (None, Some(count)) => CanarySize::Count(count),
@@ -173,14 +172,14 @@ impl CanaryPolicy {
                 CanarySize::Count(1)
             }
             (Some(share), Some(_)) => {
-                fields.reject(Rejection::new("count", "is set beside `share`", accepted));
+                fields.reject(Rejection::new("count", "cannot be combined with `share`", accepted));
                 CanarySize::Share(share)
             }
         };
         let policy = Self {
             size,
             watch_seconds: fields.optional("watch_seconds", "a number of seconds").unwrap_or(60.0),
-            max_failures: fields.optional("max_failures", "a whole number from 0").unwrap_or(0),
+            max_failures: fields.optional("max_failures", "a non-negative integer").unwrap_or(0),
         };
         fields.end(policy)
     }
@@ -197,7 +196,7 @@ impl CanaryPolicy {
 }
 
 impl ServiceSpec {
-    /// How many instances of a new version are watched before the others follow, where some are.
+    /// The number of canary instances, if there is a canary.
     pub fn canary_instances(&self) -> Option<u32> {
         let wanted = match self.update.canary?.size {
             CanarySize::Share(share) => (f64::from(self.instances) * share - 1e-9).ceil() as u32,
@@ -206,24 +205,23 @@ impl ServiceSpec {
         Some(wanted.max(1).min(self.instances))
     }
 
-    /// How long the first new instance has to stay ready before an update continues, in seconds.
+    /// The effective `update.min_ready_seconds`.
     pub fn min_ready_seconds(&self) -> f64 {
         self.update.min_ready_seconds.unwrap_or(MIN_READY_SECONDS)
     }
 
-    /// Which share of the wanted instances is to be ready during an update.
+    /// The effective `update.minimum_healthy`.
     pub fn minimum_healthy(&self) -> f64 {
         self.update.minimum_healthy.unwrap_or(1.0)
     }
 
-    /// Which share of the wanted instances may run beyond them during an update: unless it is said, a quarter, or none where
-    /// instances hold what they cannot share.
+    /// The effective `update.over_capacity`: by default 0.25, or 0 if instances need exclusive resources.
     pub fn over_capacity(&self) -> f64 {
         let usual = if self.is_exclusive() { 0.0 } else { 0.25 };
         self.update.over_capacity.unwrap_or(usual)
     }
 
-    /// An instance more would have volumes of its own, which are left behind.
+    /// Rejects a surge for services with persistent volumes, because extra instances would leave volumes behind.
     pub(super) fn validate_capacity(&self) -> Result<(), Rejection> {
         if self.update.strategy == Strategy::BlueGreen && self.is_stateful() {
             let accepted = "rolling for instances with persistent volumes";
@@ -239,7 +237,7 @@ impl ServiceSpec {
         }
     }
 
-    /// Whether instances hold what they cannot share with one more: a port, an agent, a directory.
+    /// Returns true if an instance needs something exclusive: a fixed port, an agent or a writable directory.
     fn is_exclusive(&self) -> bool {
         let counted = |operator: &Operator| matches!(operator, Operator::Unique | Operator::MaxPer(_));
         self.ports.iter().any(|port| port.port != 0)

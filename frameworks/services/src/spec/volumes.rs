@@ -88,7 +88,7 @@ impl VolumeSpec {
                 (VolumeSource::Host(String::new()), Mode::Ro)
             }
             (Some(host), Some(_)) => {
-                fields.reject(Rejection::new("persistent", "is set beside `host`", accepted));
+                fields.reject(Rejection::new("persistent", "cannot be combined with `host`", accepted));
                 (VolumeSource::Host(host), Mode::Ro)
             }
         };

@@ -1,4 +1,4 @@
-//! One application: what of it becomes which part of a specification.
+//! Field-by-field conversion of one Marathon application.
 
 use proffer_proto::Rejection;
 use serde_json::{Map, Value, json};
@@ -8,8 +8,8 @@ use super::super::problems::Problems;
 use super::super::{Constraint, Operator, Run, ServiceSpec, artifacts as ours, values};
 use super::{artifacts, checks, container, ids, ports, update, variables};
 
-/// Fields by which an application is told from a specification of ours.
-pub(super) const TELLING: &[&str] = &[
+/// Fields that distinguish a Marathon application from a native specification.
+pub(super) const MARATHON_FIELDS: &[&str] = &[
     "cmd",
     "args",
     "container",
@@ -33,8 +33,8 @@ pub(super) const TELLING: &[&str] = &[
     "residency",
 ];
 
-/// What Marathon tells of an application and nobody asks for, or asks of an executor that is not there.
-const TOLD: &[&str] = &[
+/// Ignored fields: Marathon's status output, and settings for its executor.
+const IGNORED_FIELDS: &[&str] = &[
     "version",
     "versionInfo",
     "tasks",
@@ -49,32 +49,32 @@ const TOLD: &[&str] = &[
     "executorResources",
 ];
 
-/// An application of Marathon, and what became of it.
+/// A Marathon application and the result of its conversion.
 #[derive(Clone, Debug)]
 pub struct Application {
-    /// Its id at Marathon, from the root.
+    /// Its absolute Marathon id.
     pub id: String,
-    /// What of it is not in the specification, by its path in the file.
-    pub left_out: Vec<Rejection>,
-    /// What is no value of Marathon, or none that a specification may have, by its path in the file.
-    pub wrong: Vec<Rejection>,
-    /// What there is of the specification; it is whole and valid where nothing is wrong.
+    /// The unsupported fields, by their paths in the file.
+    pub unsupported: Vec<Rejection>,
+    /// The invalid values, by their paths in the file.
+    pub invalid: Vec<Rejection>,
+    /// The specification, which is complete and valid if `invalid` is empty.
     pub(super) draft: ServiceSpec,
-    /// The path of the application in the file, with the point behind it.
+    /// The application's path in the file, with a trailing dot.
     pub(super) path: String,
 }
 
 impl Application {
-    /// What there is of the specification. It may be used where nothing is [wrong](Self::wrong).
+    /// The converted specification. It is usable only if there are no invalid values.
     pub fn draft(&self) -> &ServiceSpec {
         &self.draft
     }
 
-    /// Fails with all that is wrong or left out, where anything is wrong.
-    pub(super) fn wrong(&self) -> Result<(), Rejection> {
-        match self.wrong.is_empty() {
+    /// If any value is invalid, fails with all invalid and unsupported fields.
+    pub(super) fn invalid(&self) -> Result<(), Rejection> {
+        match self.invalid.is_empty() {
             true => Ok(()),
-            false => Problems([self.wrong.as_slice(), &self.left_out].concat()).into_result(),
+            false => Problems([self.invalid.as_slice(), &self.unsupported].concat()).into_result(),
         }
     }
 
@@ -82,36 +82,39 @@ impl Application {
         let mut draft = Draft::new();
         let mut id = String::new();
         match FieldReader::of(value) {
-            Err(rejection) => draft.wrong.note(rejection),
+            Err(rejection) => draft.invalid.note(rejection),
             Ok(mut fields) => {
                 id = read_id(&mut fields, group, &mut draft);
                 convert(&mut fields, &id, &mut draft);
                 let (rest, problems) = fields.rest();
-                draft.wrong.note(problems);
-                for (name, _) in rest.into_iter().filter(|(name, _)| !TOLD.contains(&name.as_str())) {
-                    draft.leave_out(name, "is not known", "the fields of a Marathon application");
+                draft.invalid.note(problems);
+                for (name, _) in rest
+                    .into_iter()
+                    .filter(|(name, _)| !IGNORED_FIELDS.contains(&name.as_str()))
+                {
+                    draft.note_unsupported(name, "is an unknown field", "the fields of a Marathon application");
                 }
                 draft.validate();
             }
         }
         Self {
             id,
-            left_out: draft.left_out.0,
-            wrong: draft.wrong.0,
+            unsupported: draft.unsupported.0,
+            invalid: draft.invalid.0,
             draft: draft.spec,
             path: String::new(),
         }
     }
 }
 
-/// An application that is being converted.
+/// A conversion in progress.
 pub(super) struct Draft {
     pub(super) spec: ServiceSpec,
-    pub(super) left_out: Problems,
-    pub(super) wrong: Problems,
-    /// From which part of the file parts of the specification come, as far as their names do not say it.
-    places: Vec<(String, String)>,
-    /// The numbers that ports were asked for by, and the names of these ports.
+    pub(super) unsupported: Problems,
+    pub(super) invalid: Problems,
+    /// Maps specification paths to paths in the file, where they differ.
+    source_paths: Vec<(String, String)>,
+    /// The requested port numbers, with the names of their ports.
     pub(super) numbered_ports: Vec<(u16, String)>,
 }
 
@@ -146,84 +149,93 @@ impl Draft {
         ];
         Self {
             spec: ServiceSpec::command(String::new(), String::new()),
-            left_out: Problems::default(),
-            wrong: Problems::default(),
-            places: same.map(|(ours, theirs)| (ours.to_owned(), theirs.to_owned())).into(),
+            unsupported: Problems::default(),
+            invalid: Problems::default(),
+            source_paths: same.map(|(ours, theirs)| (ours.to_owned(), theirs.to_owned())).into(),
             numbered_ports: Vec::new(),
         }
     }
 
-    /// Names what cannot be honoured.
-    pub(super) fn leave_out(&mut self, field: impl Into<String>, problem: &str, accepted: &str) {
-        self.left_out.note(Rejection::new(field, problem, accepted));
+    /// Records an unsupported field.
+    pub(super) fn note_unsupported(&mut self, field: impl Into<String>, problem: &str, accepted: &str) {
+        self.unsupported.note(Rejection::new(field, problem, accepted));
     }
 
-    /// Says from where in the file a part of the specification comes.
-    pub(super) fn comes_from(&mut self, ours: String, theirs: String) {
-        self.places.push((ours, theirs));
+    /// Records the source path of a specification field.
+    pub(super) fn map_path(&mut self, ours: String, theirs: String) {
+        self.source_paths.push((ours, theirs));
     }
 
-    /// The fields of an object at this path, where it is one.
+    /// Starts reading the object at `path`.
     pub(super) fn open(&mut self, path: &str, value: Value) -> Option<FieldReader> {
         let fields = FieldReader::of(value);
-        fields.map_err(|rejection| self.wrong.note(rejection.within(path))).ok()
+        fields
+            .map_err(|rejection| self.invalid.note(rejection.within(path)))
+            .ok()
     }
 
-    /// Takes note of what was wrong in an object, and names what is left of it.
+    /// Finishes an object: records its problems, and its unread fields as unsupported.
     pub(super) fn close(&mut self, path: &str, fields: FieldReader) {
         let (rest, problems) = fields.rest();
-        self.wrong.note(problems.within(path));
+        self.invalid.note(problems.within(path));
         for (name, _) in rest {
-            self.leave_out(format!("{path}.{name}"), "cannot be honoured", "nothing in its place");
+            self.note_unsupported(format!("{path}.{name}"), "is not supported", "omitting the field");
         }
     }
 
-    /// Names a field of an object unless its value asks for nothing.
-    pub(super) fn asks_nothing(&mut self, fields: &mut FieldReader, path: &str, name: &'static str, nothing: &Value) {
+    /// Records a field as unsupported unless it has the default value `nothing`.
+    pub(super) fn require_default(
+        &mut self,
+        fields: &mut FieldReader,
+        path: &str,
+        name: &'static str,
+        nothing: &Value,
+    ) {
         let value: Option<Value> = fields.nullable(name, "");
         if value.is_some_and(|value| value != *nothing) {
-            self.leave_out(format!("{path}.{name}"), "cannot be honoured", &nothing.to_string());
+            self.note_unsupported(format!("{path}.{name}"), "is not supported", &nothing.to_string());
         }
     }
 
-    /// Adds what specifications do not accept, by its path in the file, unless something was said of that field already.
+    /// Validates the specification, and reports problems by their paths in the file. Fields that were already reported
+    /// are skipped.
     fn validate(&mut self) {
         let mut problems = self.spec.problems();
         problems.note(ours::check_fetchable(&self.spec.artifacts));
         for problem in problems.0 {
-            let field = self.as_written(&problem.field);
-            let mut told = self.wrong.0.iter().chain(&self.left_out.0);
-            if !told.any(|told| told.field == field) {
-                self.wrong.note(Rejection { field, ..problem });
+            let field = self.source_path(&problem.field);
+            let mut reported = self.invalid.0.iter().chain(&self.unsupported.0);
+            if !reported.any(|reported| reported.field == field) {
+                self.invalid.note(Rejection { field, ..problem });
             }
         }
     }
 
-    /// The path in the file of a field of the specification.
-    fn as_written(&self, field: &str) -> String {
-        let places = self.places.iter();
-        let found = places.filter_map(|(ours, theirs)| Some((theirs, field.strip_prefix(ours.as_str())?)));
+    /// Maps a specification path to the path in the file.
+    fn source_path(&self, field: &str) -> String {
+        let source_paths = self.source_paths.iter();
+        let found = source_paths.filter_map(|(ours, theirs)| Some((theirs, field.strip_prefix(ours.as_str())?)));
         let found = found.filter(|(_, rest)| rest.is_empty() || rest.starts_with(['.', '[']));
         let closest = found.min_by_key(|(_, rest)| rest.len());
         closest.map_or_else(|| field.to_owned(), |(theirs, rest)| format!("{theirs}{rest}"))
     }
 }
 
-/// Two braces mean themselves at Marathon.
+/// Escapes `{{`, which is literal in Marathon.
 pub(super) fn literal(text: &str) -> String {
     text.replace("{{", "{{{{")
 }
 
 fn read_id(fields: &mut FieldReader, group: &str, draft: &mut Draft) -> String {
-    let written: String = fields.required("id", "a name as text");
+    let written: String = fields.required("id", "a string");
     if written.is_empty() {
         return written;
     }
     let id = ids::absolute(&written, group);
     draft.spec.id = ids::service(&id);
     if let Err(rejection) = values::label("id", &draft.spec.id) {
-        let problem = format!("is {written:?}, of which the service `{}` would be made", draft.spec.id);
-        draft.wrong.note(Rejection { problem, ..rejection });
+        let problem = format!("is {written:?}, which would become the service `{}`", draft.spec.id);
+        draft.invalid.note(Rejection { problem, ..rejection });
     }
     id
 }
@@ -241,7 +253,7 @@ fn convert(fields: &mut FieldReader, id: &str, draft: &mut Draft) {
     draft.spec.constraints = fields.list("constraints", constraint);
     update::convert(fields, draft);
     neutral(fields, draft);
-    // They tell of what was read.
+    // Last, because these variables describe the converted fields.
     let env = std::mem::take(&mut draft.spec.env);
     draft.spec.env = env.into_iter().map(|(name, text)| (name, literal(&text))).collect();
     variables::add(id, draft);
@@ -250,19 +262,23 @@ fn convert(fields: &mut FieldReader, id: &str, draft: &mut Draft) {
 fn run(fields: &mut FieldReader, draft: &mut Draft) {
     let has_image = container::image(fields).is_some();
     let accepted = "`cmd` or `args`, or an image in `container.docker`";
-    let cmd: Option<String> = fields.nullable("cmd", "a line for the shell");
+    let cmd: Option<String> = fields.nullable("cmd", "a shell command");
     let args: Option<Vec<String>> = fields.nullable("args", "a list of a program and its arguments");
     let cmd = cmd.filter(|cmd| !cmd.is_empty());
     draft.spec.run = match (cmd, args.filter(|args| !args.is_empty())) {
         (Some(cmd), None) => Run::Command(literal(&cmd)),
-        // To an image they are arguments of its entry point.
+        // With an image, `args` go to its entry point.
         (None, args) if has_image => {
             let args = args.unwrap_or_default();
             Run::Arguments(args.iter().map(|word| literal(word)).collect())
         }
         (None, Some(args)) => Run::Argv(args.iter().map(|word| literal(word)).collect()),
         (Some(cmd), Some(_)) => {
-            fields.reject(Rejection::new("args", "is set beside `cmd`", "either `cmd` or `args`"));
+            fields.reject(Rejection::new(
+                "args",
+                "cannot be combined with `cmd`",
+                "either `cmd` or `args`",
+            ));
             Run::Command(literal(&cmd))
         }
         (None, None) => {
@@ -276,7 +292,7 @@ fn run(fields: &mut FieldReader, draft: &mut Draft) {
 
 fn scalars(fields: &mut FieldReader, draft: &mut Draft) {
     let spec = &mut draft.spec;
-    spec.instances = fields.whole("instances", "a whole number from 0").unwrap_or(1);
+    spec.instances = fields.whole("instances", "a non-negative integer").unwrap_or(1);
     spec.cpus = fields.nullable("cpus", "a number").unwrap_or(1.0);
     spec.mem = fields.nullable("mem", "a number of MiB").unwrap_or(128.0);
     let disk: Option<f64> = fields.nullable("disk", "a number of MiB");
@@ -287,13 +303,13 @@ fn scalars(fields: &mut FieldReader, draft: &mut Draft) {
         .unwrap_or(3.0);
 }
 
-/// A map of texts; what is no text, such as a secret, is left out.
+/// Reads a map of strings. Other values, such as secrets, are unsupported.
 fn texts(
     fields: &mut FieldReader,
     name: &'static str,
     draft: &mut Draft,
 ) -> std::collections::BTreeMap<String, String> {
-    let map: Option<Map<String, Value>> = fields.nullable(name, "a map from names to text");
+    let map: Option<Map<String, Value>> = fields.nullable(name, "a map of strings");
     let mut texts = std::collections::BTreeMap::new();
     for (key, value) in map.unwrap_or_default() {
         match value {
@@ -304,17 +320,21 @@ fn texts(
                 let rejection = Rejection::new(
                     format!("{name}.{key}"),
                     format!("is {number}"),
-                    "text; numbers need quotes",
+                    "a string; quote numbers",
                 );
-                draft.wrong.note(rejection);
+                draft.invalid.note(rejection);
             }
-            _ => draft.leave_out(format!("{name}.{key}"), "is no text", "text; secrets are not there yet"),
+            _ => draft.note_unsupported(
+                format!("{name}.{key}"),
+                "is not a string",
+                "a string; Marathon secrets are not supported",
+            ),
         }
     }
     texts
 }
 
-/// Ours, and `IS`, which is `CLUSTER` with a value; an empty value is none.
+/// Accepts native constraints and `IS`, which is `CLUSTER` with a value. An empty value counts as absent.
 fn constraint(value: Value) -> Result<Constraint, Rejection> {
     let mut words = match value {
         Value::Array(words) => words,
@@ -332,26 +352,26 @@ fn constraint(value: Value) -> Result<Constraint, Rejection> {
     }
 }
 
-/// The role, and fields that have many values which ask for nothing.
+/// Converts the role, and checks `acceptedResourceRoles` and `residency`.
 fn roles_and_residency(fields: &mut FieldReader, draft: &mut Draft) {
-    // Marathon fills in `*` where an application names no role.
+    // Marathon fills in `*` if an application names no role.
     let role: Option<String> = fields.nullable("role", "the name of a role");
     draft.spec.role = role.filter(|role| role != "*");
     let roles: Option<Vec<String>> = fields.nullable("acceptedResourceRoles", "a list of roles");
     let roles = roles.unwrap_or_default();
     if !roles.is_empty() && !roles.iter().any(|role| role == "*") {
-        let problem = format!("is {}, which cannot be honoured", shown(&json!(roles)));
-        draft.leave_out("acceptedResourceRoles", &problem, "roles with * among them");
+        let problem = format!("is {}, which is not supported", shown(&json!(roles)));
+        draft.note_unsupported("acceptedResourceRoles", &problem, "a list that includes *");
     }
     let residency: Option<Value> = fields.nullable("residency", "a map");
     let lost = residency.map(|residency| residency["taskLostBehavior"].clone());
     if lost.is_some_and(|lost| !lost.is_null() && lost != "WAIT_FOREVER") {
         let accepted = "WAIT_FOREVER, or `persistence.replace_after_seconds` of the service";
-        draft.leave_out("residency.taskLostBehavior", "cannot be honoured", accepted);
+        draft.note_unsupported("residency.taskLostBehavior", "is not supported", accepted);
     }
 }
 
-/// Fields that may be there with a value that asks for nothing.
+/// Checks the unsupported fields that are allowed with a default value.
 fn neutral(fields: &mut FieldReader, draft: &mut Draft) {
     let nothing = || vec![json!([]), json!({})];
     roles_and_residency(fields, draft);
@@ -362,10 +382,10 @@ fn neutral(fields: &mut FieldReader, draft: &mut Draft) {
         ("volumes", nothing()),
         ("checks", nothing()),
         ("gpus", vec![json!(0), json!(0.0)]),
-        // The command executor, as which Proffer runs every command.
+        // The command executor, which Proffer uses for every command.
         ("executor", vec![json!(""), json!("//cmd")]),
         ("tty", vec![json!(false)]),
-        // Highest indices are ended first, which are the youngest as a rule.
+        // The highest indices are killed first, and they are usually the youngest.
         ("killSelection", vec![json!("YOUNGEST_FIRST")]),
         ("ipAddress", Vec::new()),
         ("check", Vec::new()),
@@ -379,12 +399,12 @@ fn neutral(fields: &mut FieldReader, draft: &mut Draft) {
         };
         let accepted: Vec<_> = nothing.iter().map(ToString::to_string).collect();
         let accepted = match accepted.is_empty() {
-            true => "nothing in its place".to_owned(),
+            true => "omitting the field".to_owned(),
             false => accepted.join(" or "),
         };
-        draft.leave_out(
+        draft.note_unsupported(
             name,
-            &format!("is {}, which cannot be honoured", shown(&value)),
+            &format!("is {}, which is not supported", shown(&value)),
             &accepted,
         );
     }

@@ -1,13 +1,13 @@
-//! What an application has fetched: `fetch`, and `uris`, which is its older form.
+//! Conversion of Marathon's `fetch` field and its older form, `uris`.
 
 use super::super::Artifact;
 use super::super::fields::FieldReader;
 use super::application::Draft;
 
-/// Archives that `uris` unpacks; `fetch` leaves it to the agent.
+/// The archives that `uris` unpacks. For `fetch`, the agent decides.
 const UNPACKED: &[&str] = &[".tgz", ".tar.gz", ".tbz2", ".tar.bz2", ".txz", ".tar.xz", ".zip"];
 
-/// Marathon has written the same into both fields for a time, so that what both name is fetched once.
+/// Some Marathon versions write a URI into both fields, so duplicates are fetched once.
 pub(super) fn convert(fields: &mut FieldReader, draft: &mut Draft) {
     let uris: Option<Vec<String>> = fields.nullable("uris", "a list of URIs");
     for (index, value) in fields.values("fetch").into_iter().enumerate() {
@@ -24,8 +24,8 @@ pub(super) fn convert(fields: &mut FieldReader, draft: &mut Draft) {
         };
         draft.close(&path, fields);
         let ours = format!("artifacts[{}]", draft.spec.artifacts.len());
-        draft.comes_from(format!("{ours}.path"), format!("{path}.destPath"));
-        draft.comes_from(ours, path);
+        draft.map_path(format!("{ours}.path"), format!("{path}.destPath"));
+        draft.map_path(ours, path);
         draft.spec.artifacts.push(artifact);
     }
     for (index, uri) in uris.unwrap_or_default().into_iter().enumerate() {
@@ -34,7 +34,7 @@ pub(super) fn convert(fields: &mut FieldReader, draft: &mut Draft) {
         }
         let ours = format!("artifacts[{}]", draft.spec.artifacts.len());
         for field in ["", ".uri", ".path"] {
-            draft.comes_from(format!("{ours}{field}"), format!("uris[{index}]"));
+            draft.map_path(format!("{ours}{field}"), format!("uris[{index}]"));
         }
         draft.spec.artifacts.push(Artifact {
             extract: UNPACKED.iter().any(|ending| uri.ends_with(ending)),

@@ -1,4 +1,4 @@
-//! Health and readiness checks of an application.
+//! Conversion of Marathon's health and readiness checks.
 
 use proffer_proto::Rejection;
 use serde_json::{Value, json};
@@ -14,7 +14,7 @@ pub(super) fn convert(fields: &mut FieldReader, draft: &mut Draft) {
     for (index, value) in fields.values("healthChecks").into_iter().enumerate() {
         let path = format!("healthChecks[{index}]");
         if index > 0 {
-            draft.leave_out(path, "is one check too many", "one health check");
+            draft.note_unsupported(path, "is an additional check", "one health check");
         } else if let Some(mut fields) = draft.open(&path, value) {
             draft.spec.health = health(&mut fields, &path, draft);
             draft.close(&path, fields);
@@ -23,7 +23,7 @@ pub(super) fn convert(fields: &mut FieldReader, draft: &mut Draft) {
     for (index, value) in fields.values("readinessChecks").into_iter().enumerate() {
         let path = format!("readinessChecks[{index}]");
         if index > 0 {
-            draft.leave_out(path, "is one check too many", "one readiness check");
+            draft.note_unsupported(path, "is an additional check", "one readiness check");
         } else if let Some(mut fields) = draft.open(&path, value) {
             draft.spec.readiness = readiness(&mut fields, &path, draft);
             draft.close(&path, fields);
@@ -43,8 +43,8 @@ fn health(fields: &mut FieldReader, path: &str, draft: &mut Draft) -> Option<Hea
         failures: fields.whole("maxConsecutiveFailures", "a whole number").unwrap_or(3),
         ..HealthCheck::new(Probe::Command(String::new()))
     };
-    draft.asks_nothing(fields, path, "ignoreHttp1xx", &json!(false));
-    draft.asks_nothing(fields, path, "ipProtocol", &json!("IPv4"));
+    draft.require_default(fields, path, "ignoreHttp1xx", &json!(false));
+    draft.require_default(fields, path, "ipProtocol", &json!("IPv4"));
     let index: Option<usize> = fields.whole("portIndex", "the index of a port");
     let number: Option<u16> = fields.whole("port", "a port");
     let mut port = || port(fields, index, number, draft);
@@ -57,20 +57,20 @@ fn health(fields: &mut FieldReader, path: &str, draft: &mut Draft) -> Option<Hea
         "COMMAND" => {
             let line = command.as_ref().and_then(|command| command["value"].as_str());
             if line.is_none() {
-                fields.reject(Rejection::new("command.value", "is missing", "a line for the shell"));
+                fields.reject(Rejection::new("command.value", "is missing", "a shell command"));
             }
             Probe::Command(literal(line.unwrap_or_default()))
         }
         _ => {
             let accepted = "HTTP, MESOS_HTTP, TCP, MESOS_TCP or COMMAND";
-            draft.leave_out(format!("{path}.protocol"), "cannot be honoured", accepted);
+            draft.note_unsupported(format!("{path}.protocol"), "is not supported", accepted);
             return None;
         }
     };
     if times.failures == 0 {
         let accepted = "1 to 1000, or `readinessChecks`";
         let field = format!("{path}.maxConsecutiveFailures");
-        draft.leave_out(field, "is 0: a check without consequence", accepted);
+        draft.note_unsupported(field, "is 0, so the check would have no effect", accepted);
         return None;
     }
     Some(HealthCheck { probe, ..times })
@@ -84,10 +84,10 @@ fn readiness(fields: &mut FieldReader, path: &str, draft: &mut Draft) -> Option<
     let port = port.unwrap_or_else(|| "http-api".to_owned());
     let interval_seconds = fields.nullable("intervalSeconds", SECONDS).unwrap_or(30.0);
     let timeout_seconds = fields.nullable("timeoutSeconds", SECONDS).unwrap_or(10.0);
-    draft.asks_nothing(fields, path, "preserveLastResponse", &json!(false));
-    draft.asks_nothing(fields, path, "httpStatusCodesForReady", &json!([200]));
+    draft.require_default(fields, path, "preserveLastResponse", &json!(false));
+    draft.require_default(fields, path, "httpStatusCodesForReady", &json!([200]));
     if protocol.is_some_and(|protocol| protocol != "HTTP") {
-        draft.leave_out(format!("{path}.protocol"), "cannot be honoured", "HTTP");
+        draft.note_unsupported(format!("{path}.protocol"), "is not supported", "HTTP");
         return None;
     }
     if let Err(rejection) = ours::named("portName", &port, &draft.spec.ports) {
@@ -103,7 +103,7 @@ fn readiness(fields: &mut FieldReader, path: &str, draft: &mut Draft) -> Option<
     })
 }
 
-/// Marathon puts a slash before a path that has none.
+/// Adds a leading slash, as Marathon does.
 fn absolute(path: Option<String>) -> String {
     let path = path.unwrap_or_default();
     if path.starts_with('/') {
@@ -113,8 +113,8 @@ fn absolute(path: Option<String>) -> String {
     }
 }
 
-/// The name of the port that is asked: the first, unless an index or a number says which. Empty where there is none, which is
-/// noted.
+/// The name of the probed port: the first, unless an index or a number is given. If there is none, records the problem
+/// and returns an empty name.
 fn port(fields: &mut FieldReader, index: Option<usize>, number: Option<u16>, draft: &mut Draft) -> String {
     if let Some(number) = number.filter(|number| *number != 0) {
         return ports::fixed(draft, number);
@@ -123,7 +123,11 @@ fn port(fields: &mut FieldReader, index: Option<usize>, number: Option<u16>, dra
     let found = ports.get(index.unwrap_or(0)).map(|port| port.name.clone());
     if found.is_none() && !fields.has_problem("portIndex") && !fields.has_problem("port") {
         let accepted = format!("the index of one of the {} ports, or `port` with a number", ports.len());
-        fields.reject(Rejection::new("portIndex", "is no port of the application", accepted));
+        fields.reject(Rejection::new(
+            "portIndex",
+            "does not match a port of the application",
+            accepted,
+        ));
     }
     found.unwrap_or_default()
 }

@@ -1,4 +1,4 @@
-//! The container of an application: its image and its volumes.
+//! Conversion of Marathon's `container` field: the image and volumes.
 
 use proffer_proto::Rejection;
 use serde_json::{Value, json};
@@ -25,18 +25,18 @@ pub(super) fn convert(fields: &mut FieldReader, draft: &mut Draft) {
         volume(&format!("container.volumes[{index}]"), value, draft);
     }
     let (rest, problems) = container.rest();
-    draft.wrong.note(problems.within("container"));
-    // The mappings of ports are read with the ports.
+    draft.invalid.note(problems.within("container"));
+    // Port mappings are converted with the ports.
     for (name, value) in rest.into_iter().filter(|(name, _)| name != "portMappings") {
         let empty = value.is_null() || value.as_array().is_some_and(Vec::is_empty);
         if !empty {
             let accepted = "`docker` with an `image`, and `volumes`";
-            draft.leave_out(format!("container.{name}"), "is not there yet", accepted);
+            draft.note_unsupported(format!("container.{name}"), "is not supported", accepted);
         }
     }
 }
 
-/// The image that an application runs from.
+/// The application's image.
 pub(super) fn image(fields: &FieldReader) -> Option<String> {
     let image = fields.peek("container")?.get("docker")?.get("image")?;
     image.as_str().filter(|image| !image.is_empty()).map(str::to_owned)
@@ -48,10 +48,10 @@ fn read_image(value: Value, draft: &mut Draft) {
         return;
     };
     draft.spec.image = docker.nullable("image", "the name of an image");
-    draft.comes_from("image".to_owned(), format!("{PATH}.image"));
-    // Those become ports of the service.
+    draft.map_path("image".to_owned(), format!("{PATH}.image"));
+    // Converted with the ports.
     let _: Option<Value> = docker.nullable("portMappings", "a list");
-    // It is read with the networks.
+    // Converted with the networks.
     let _: Option<Value> = docker.nullable("network", "HOST or BRIDGE");
     for (name, nothing) in [
         ("privileged", json!(false)),
@@ -59,7 +59,7 @@ fn read_image(value: Value, draft: &mut Draft) {
         ("parameters", json!([])),
         ("pullConfig", json!(null)),
     ] {
-        draft.asks_nothing(&mut docker, PATH, name, &nothing);
+        draft.require_default(&mut docker, PATH, name, &nothing);
     }
     draft.close(PATH, docker);
 }
@@ -74,13 +74,13 @@ fn volume(path: &str, value: Value, draft: &mut Draft) {
     let mode: Option<String> = volume.nullable("mode", "RO or RW");
     let source = match (host, persistent) {
         (Some(host), None) => Some(VolumeSource::Host(host)),
-        (None, Some(value)) => own(&format!("{path}.persistent"), value, draft),
+        (None, Some(value)) => persistent_volume(&format!("{path}.persistent"), value, draft),
         _ => None,
     };
     let (Some(source), Some(inside)) = (source, inside) else {
-        draft.wrong.note(volume.rest().1.within(path));
+        draft.invalid.note(volume.rest().1.within(path));
         let accepted = "`containerPath` with `hostPath` or `persistent`";
-        return draft.leave_out(path, "is no path of the host and no persistent volume", accepted);
+        return draft.note_unsupported(path, "is neither a host path nor a persistent volume", accepted);
     };
     let mode = match mode.as_deref() {
         Some("RO") => Mode::Ro,
@@ -92,9 +92,9 @@ fn volume(path: &str, value: Value, draft: &mut Draft) {
     };
     draft.close(path, volume);
     let ours = format!("volumes[{}]", draft.spec.volumes.len());
-    draft.comes_from(format!("{ours}.host"), format!("{path}.hostPath"));
-    draft.comes_from(format!("{ours}.path"), format!("{path}.containerPath"));
-    draft.comes_from(ours, path.to_owned());
+    draft.map_path(format!("{ours}.host"), format!("{path}.hostPath"));
+    draft.map_path(format!("{ours}.path"), format!("{path}.containerPath"));
+    draft.map_path(ours, path.to_owned());
     draft.spec.volumes.push(VolumeSpec {
         source,
         path: inside,
@@ -102,11 +102,11 @@ fn volume(path: &str, value: Value, draft: &mut Draft) {
     });
 }
 
-/// A volume of the instance's own, on the disk where sandboxes are.
-fn own(path: &str, value: Value, draft: &mut Draft) -> Option<VolumeSource> {
+/// Converts a persistent volume on the agent's root disk.
+fn persistent_volume(path: &str, value: Value, draft: &mut Draft) -> Option<VolumeSource> {
     let mut fields = draft.open(path, value)?;
-    draft.asks_nothing(&mut fields, path, "type", &json!("root"));
-    draft.asks_nothing(&mut fields, path, "constraints", &json!([]));
+    draft.require_default(&mut fields, path, "type", &json!("root"));
+    draft.require_default(&mut fields, path, "constraints", &json!([]));
     let size = fields.required("size", "a number of MiB");
     draft.close(path, fields);
     Some(VolumeSource::Persistent(PersistentVolume { size }))

@@ -1,4 +1,4 @@
-//! Documents with any number of applications: groups, lists, and the answers of Marathon's API.
+//! Marathon documents with any number of applications: groups, lists and API responses.
 
 use proffer_proto::Rejection;
 use serde_json::Value;
@@ -8,7 +8,7 @@ use super::super::fields::FieldReader;
 use super::super::problems::Problems;
 use super::{Application, ids, is_application};
 
-/// So many applications are named where there are too many.
+/// The maximum number of application ids in an error message.
 const SHOWN_MAX: usize = 20;
 
 /// The applications of a document.
@@ -16,13 +16,13 @@ const SHOWN_MAX: usize = 20;
 pub struct Applications {
     /// The applications, in the order of the document.
     pub applications: Vec<Application>,
-    /// What of the groups around them cannot be honoured, by its path.
-    pub left_out: Vec<Rejection>,
-    /// What the document is.
+    /// The unsupported fields of the enclosing groups.
+    pub unsupported: Vec<Rejection>,
+    /// A description of the document, for error messages.
     kind: &'static str,
 }
 
-/// Whether a document holds applications of Marathon, one or several.
+/// Returns true if the document has one or more Marathon applications.
 pub(crate) fn is_document(value: &Value) -> bool {
     match value {
         Value::Array(elements) => !elements.is_empty() && elements.iter().all(is_application),
@@ -39,27 +39,27 @@ pub(crate) fn is_document(value: &Value) -> bool {
 impl Applications {
     pub(crate) fn read(value: Value) -> Result<Self, Rejection> {
         if !is_document(&value) {
-            let accepted = "an application, a group or a list of applications, as Marathon's API takes and gives them";
-            return Err(Rejection::new("", "is nothing of Marathon", accepted));
+            let accepted = "an application, a group or a list of applications in the format of Marathon's API";
+            return Err(Rejection::new("", "is not a Marathon document", accepted));
         }
         let mut all = Self {
             applications: Vec::new(),
-            left_out: Vec::new(),
-            kind: "a list of applications of Marathon",
+            unsupported: Vec::new(),
+            kind: "a list of Marathon applications",
         };
         match value {
             Value::Array(elements) => all.list("", elements, "/"),
             mut value if value.get("app").is_some_and(Value::is_object) => {
-                all.kind = "an application of Marathon";
+                all.kind = "a Marathon application";
                 all.one("app", value["app"].take(), "/");
             }
             value if is_application(&value) => {
-                all.kind = "an application of Marathon";
+                all.kind = "a Marathon application";
                 all.one("", value, "/");
             }
             value => {
                 if value.get("id").is_some() {
-                    all.kind = "a group of Marathon";
+                    all.kind = "a Marathon group";
                 }
                 all.group("", value, "/");
             }
@@ -68,11 +68,11 @@ impl Applications {
         Ok(all)
     }
 
-    /// The one specification, where there is one application of which all is honoured.
+    /// Returns the specification if the document has exactly one, fully supported application.
     ///
     /// # Errors
-    /// All that is wrong or cannot be honoured, of all applications.
-    pub fn the_only(mut self) -> Result<ServiceSpec, Rejection> {
+    /// The rejection lists the invalid and unsupported fields of all applications.
+    pub fn into_single(mut self) -> Result<ServiceSpec, Rejection> {
         let mut problems = Problems::default();
         if self.applications.len() != 1 {
             let mut ids: Vec<_> = self.applications.iter().map(|one| one.id.as_str()).collect();
@@ -82,14 +82,14 @@ impl Applications {
                 ids.push("...");
             }
             let problem = format!("is {} with {count} applications ({})", self.kind, ids.join(", "));
-            let accepted = "one application; give them one by one";
+            let accepted = "one application; submit them one at a time";
             problems.note(Rejection::new("", problem, accepted));
         }
-        problems.0.append(&mut self.left_out);
+        problems.0.append(&mut self.unsupported);
         for application in &self.applications {
             problems
                 .0
-                .extend(application.wrong.iter().chain(&application.left_out).cloned());
+                .extend(application.invalid.iter().chain(&application.unsupported).cloned());
         }
         problems.into_result()?;
         let one = self.applications.pop().map(|application| application.draft);
@@ -100,8 +100,8 @@ impl Applications {
         let mut application = Application::read(value, group);
         if !path.is_empty() {
             let within = |all: Vec<Rejection>| Problems(all).within(path).0;
-            application.left_out = within(application.left_out);
-            application.wrong = within(application.wrong);
+            application.unsupported = within(application.unsupported);
+            application.invalid = within(application.invalid);
             application.path = format!("{path}.");
         }
         self.applications.push(application);
@@ -120,28 +120,31 @@ impl Applications {
         };
         let mut fields = match FieldReader::of(value) {
             Ok(fields) => fields,
-            Err(rejection) => return self.left_out.push(rejection.within(path)),
+            Err(rejection) => return self.unsupported.push(rejection.within(path)),
         };
-        let id: Option<String> = fields.nullable("id", "a name as text");
+        let id: Option<String> = fields.nullable("id", "a string");
         let id = ids::absolute(&id.unwrap_or_default(), outer);
         let apps: Option<Vec<Value>> = fields.nullable("apps", "a list of applications");
         let groups: Option<Vec<Value>> = fields.nullable("groups", "a list of groups");
-        // What is told, and what Marathon does with roles of its own.
+        // Ignore a status field, and Marathon's own role enforcement.
         for told in ["version", "enforceRole"] {
             let _: Option<Value> = fields.nullable(told, "");
         }
         let (rest, problems) = fields.rest();
-        let mut note = |one: Rejection| self.left_out.push(if path.is_empty() { one } else { one.within(path) });
+        let mut note = |one: Rejection| {
+            self.unsupported
+                .push(if path.is_empty() { one } else { one.within(path) })
+        };
         problems.0.into_iter().for_each(&mut note);
         for (name, value) in rest {
             let empty = value.is_null() || value.as_array().is_some_and(Vec::is_empty);
             let accepted = match name.as_str() {
-                "pods" => "applications; `sidecars` of a service are what a pod has",
-                "dependencies" => "nothing in its place; services are started at the same time",
-                _ => "nothing in its place",
+                "pods" => "applications; use a service with `sidecars` instead of a pod",
+                "dependencies" => "omitting the field; all services start at the same time",
+                _ => "omitting the field",
             };
             if !empty {
-                note(Rejection::new(name, "cannot be honoured", accepted));
+                note(Rejection::new(name, "is not supported", accepted));
             }
         }
         self.list(&within("apps"), apps.unwrap_or_default(), &id);
@@ -150,7 +153,7 @@ impl Applications {
         }
     }
 
-    /// Two applications of one document may have the same name here.
+    /// Rejects applications whose ids map to the same service id.
     fn refuse_same_names(&mut self) {
         for index in 1..self.applications.len() {
             let (before, rest) = self.applications.split_at_mut(index);
@@ -160,11 +163,11 @@ impl Applications {
                 .find(|other| !one.draft.id.is_empty() && other.draft.id == one.draft.id);
             if let Some(other) = same {
                 let problem = format!(
-                    "is {}, of which the service `{}` is made, as of {}",
+                    "is {}, which maps to the same service `{}` as {}",
                     one.id, one.draft.id, other.id
                 );
-                let accepted = "an id of which another name is made: / and . become -";
-                one.wrong
+                let accepted = "an id that is still unique after / and . are replaced by -";
+                one.invalid
                     .push(Rejection::new(format!("{}id", one.path), problem, accepted));
             }
         }

@@ -1,13 +1,13 @@
-//! Names of applications: paths at Marathon, DNS labels here.
+//! Mapping of Marathon application ids, which are paths, to service ids, which are DNS labels.
 
 use proffer_proto::Rejection;
 
 use super::super::ServiceSpec;
 
-/// The variable in which an instance finds the id of its application. It also tells of which application a service is.
+/// The variable with the Marathon id. It also records which application a service came from.
 pub(super) const VARIABLE: &str = "MARATHON_APP_ID";
 
-/// The whole path of an id that stands in a group.
+/// Resolves an id relative to its group.
 pub(super) fn absolute(id: &str, group: &str) -> String {
     let whole = if id.starts_with('/') {
         id.to_owned()
@@ -30,16 +30,16 @@ pub(super) fn service(id: &str) -> String {
     id.trim_matches('/').replace(['/', '.'], "-")
 }
 
-/// Refuses an application where a service is another one already: `/a/b-c` and `/a-b/c` have one name here.
+/// Rejects an application whose service id belongs to another one: `/a/b-c` and `/a-b/c` map to the same id.
 pub(crate) fn same_application(known: &ServiceSpec, wanted: &ServiceSpec) -> Result<(), Rejection> {
     match (known.env.get(VARIABLE), wanted.env.get(VARIABLE)) {
         (Some(known), Some(wanted_id)) if known != wanted_id => {
             let problem = format!(
-                "is `{}`, which is the application {known} already, not {wanted_id}",
+                "is `{}`, which already belongs to the application {known}, not {wanted_id}",
                 wanted.id
             );
             let accepted = format!(
-                "an `id` that makes another name, or `{}` after {known} was stopped",
+                "an `id` that maps to another name, or `{}` after stopping {known}",
                 wanted.id
             );
             Err(Rejection::new("id", problem, accepted))

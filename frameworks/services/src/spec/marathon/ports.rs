@@ -1,4 +1,4 @@
-//! The ports of an application.
+//! Conversion of Marathon's ports and networks.
 
 use proffer_proto::Rejection;
 use serde_json::{Map, Value};
@@ -7,10 +7,10 @@ use super::super::fields::{FieldReader, shown, whole_number};
 use super::super::{DEFAULT_NETWORK, PortMapping, PortSpec, Protocol};
 use super::application::Draft;
 
-/// The name of the port that an application has without asking for one.
+/// The name of an application's implicit port.
 const DEFAULT: &str = "default";
 
-/// Without `requirePorts` the number of a port is that of a load balancer elsewhere: the instance gets any port.
+/// Without `requirePorts`, a port number is meant for an external load balancer, and the instance gets any port.
 pub(super) fn convert(fields: &mut FieldReader, draft: &mut Draft) {
     let required = fields.nullable("requirePorts", "true or false").unwrap_or(false);
     let numbers: Option<Vec<Value>> = fields.nullable("ports", "a list of ports from 0 to 65535");
@@ -23,12 +23,12 @@ pub(super) fn convert(fields: &mut FieldReader, draft: &mut Draft) {
     } else if let Some(numbers) = numbers {
         for (index, value) in numbers.into_iter().enumerate() {
             let path = format!("ports[{index}]");
-            draft.comes_from(format!("{path}.port"), path.clone());
+            draft.map_path(format!("{path}.port"), path.clone());
             let number = whole_number(&value);
             if number.is_none() {
                 let problem = format!("is {}", shown(&value));
                 draft
-                    .wrong
+                    .invalid
                     .note(Rejection::new(path, problem, "a port from 0 to 65535"));
             }
             wanted.push((None, number.unwrap_or(0)));
@@ -50,7 +50,7 @@ pub(super) fn convert(fields: &mut FieldReader, draft: &mut Draft) {
     }
 }
 
-/// A port of this very number, with which the application is asked how it is.
+/// Finds or adds a fixed port for a health check, and returns its name.
 pub(super) fn fixed(draft: &mut Draft, number: u16) -> String {
     if let Some(port) = draft.spec.ports.iter().find(|port| port.port == number) {
         return port.name.clone();
@@ -69,21 +69,21 @@ fn definition(path: &str, value: Value, draft: &mut Draft) -> Option<(Option<Str
     let number: Option<u16> = fields.whole("port", "a port from 0 to 65535");
     let protocol: Option<String> = fields.nullable("protocol", "tcp");
     if protocol.is_some_and(|protocol| protocol != "tcp") {
-        let problem = "is not tcp, which is what ports are announced as";
-        draft.leave_out(format!("{path}.protocol"), problem, "tcp");
+        let problem = "is not tcp, the only protocol that discovery announces";
+        draft.note_unsupported(format!("{path}.protocol"), problem, "tcp");
     }
     let labels: Option<Map<String, Value>> = fields.nullable("labels", "a map");
     if labels.is_some_and(|labels| !labels.is_empty()) {
         let accepted = "`labels` of the application";
-        draft.leave_out(format!("{path}.labels"), "cannot be honoured", accepted);
+        draft.note_unsupported(format!("{path}.labels"), "is not supported", accepted);
     }
     draft.close(path, fields);
     let index = path.trim_start_matches("portDefinitions");
-    draft.comes_from(format!("ports{index}"), path.to_owned());
+    draft.map_path(format!("ports{index}"), path.to_owned());
     Some((name, number.unwrap_or(0)))
 }
 
-/// The ports of an application with a network of its own, and where they lead there; false where it maps none.
+/// Converts the port mappings of a container network. Returns false if there are none.
 fn mapped(fields: &FieldReader, draft: &mut Draft) -> bool {
     let Some(container) = fields.peek("container") else {
         return false;
@@ -115,13 +115,13 @@ fn mapping(path: &str, value: Value, names: &[String], draft: &mut Draft) {
     let name: Option<String> = fields.nullable("name", "a name");
     let container: Option<u16> = fields.whole("containerPort", "a port from 0 to 65535");
     let host: Option<u16> = fields.whole("hostPort", "a port from 0 to 65535");
-    // That of a load balancer elsewhere.
+    // The service port is meant for an external load balancer.
     let _: Option<u16> = fields.whole("servicePort", "a port from 0 to 65535");
     let protocols: Option<String> = fields.nullable("protocol", "tcp, udp, or udp,tcp");
     let labels: Option<Map<String, Value>> = fields.nullable("labels", "a map");
     if labels.is_some_and(|labels| !labels.is_empty()) {
         let accepted = "`labels` of the application";
-        draft.leave_out(format!("{path}.labels"), "cannot be honoured", accepted);
+        draft.note_unsupported(format!("{path}.labels"), "is not supported", accepted);
     }
     let name = name.unwrap_or_else(|| free_name(&draft.spec.ports, names));
     for protocol in protocols.as_deref().unwrap_or("tcp").split(',') {
@@ -134,10 +134,10 @@ fn mapping(path: &str, value: Value, names: &[String], draft: &mut Draft) {
                 continue;
             }
         };
-        // Without a number it is the host's.
+        // Without a container port, the host port's number is used.
         if let Some(container_port) = container.filter(|port| *port != 0) {
             let ours = format!("port_mappings[{}]", draft.spec.port_mappings.len());
-            draft.comes_from(ours, path.to_owned());
+            draft.map_path(ours, path.to_owned());
             draft.spec.port_mappings.push(PortMapping {
                 port: name.clone(),
                 container_port,
@@ -146,12 +146,12 @@ fn mapping(path: &str, value: Value, names: &[String], draft: &mut Draft) {
         }
     }
     draft.close(path, fields);
-    draft.comes_from(format!("ports[{}]", draft.spec.ports.len()), path.to_owned());
+    draft.map_path(format!("ports[{}]", draft.spec.ports.len()), path.to_owned());
     let port = host.unwrap_or(0);
     draft.spec.ports.push(PortSpec { name, port });
 }
 
-/// The network of an application: `networks`, or `docker.network` of older ones.
+/// Converts `networks`, or the older `docker.network`.
 pub(super) fn network(fields: &mut FieldReader, draft: &mut Draft) {
     let networks = fields.values("networks");
     let of_docker = fields
@@ -162,11 +162,11 @@ pub(super) fn network(fields: &mut FieldReader, draft: &mut Draft) {
         _ => None,
     };
     draft.spec.network = of_docker;
-    draft.comes_from("network".into(), "networks[0]".into());
+    draft.map_path("network".into(), "networks[0]".into());
     for (index, value) in networks.into_iter().enumerate() {
         let path = format!("networks[{index}]");
         if index > 0 {
-            draft.leave_out(path, "is one network too many", "one network");
+            draft.note_unsupported(path, "is an additional network", "one network");
             continue;
         }
         let Some(mut fields) = draft.open(&path, value) else {
@@ -174,7 +174,7 @@ pub(super) fn network(fields: &mut FieldReader, draft: &mut Draft) {
         };
         let name: Option<String> = fields.nullable("name", "the name of a network");
         let mode: Option<String> = fields.nullable("mode", "host, container or container/bridge");
-        draft.asks_nothing(&mut fields, &path, "labels", &serde_json::json!({}));
+        draft.require_default(&mut fields, &path, "labels", &serde_json::json!({}));
         draft.spec.network = match (mode.as_deref().unwrap_or("container"), name) {
             ("host", _) => None,
             ("container/bridge", _) => Some(DEFAULT_NETWORK.to_owned()),
@@ -192,12 +192,12 @@ pub(super) fn network(fields: &mut FieldReader, draft: &mut Draft) {
         draft.close(&path, fields);
     }
     if draft.spec.network.is_none() && !draft.spec.port_mappings.is_empty() {
-        // Marathon passes them over in the host's network.
+        // Marathon ignores mappings in the host network.
         draft.spec.port_mappings.clear();
     }
 }
 
-/// `port0`, `port1`..., by the place of the port, unless another port is called so.
+/// Generates an unused name: `port0`, `port1`..., by position.
 fn free_name(ports: &[PortSpec], named: &[String]) -> String {
     let is_free = |name: &String| !named.contains(name) && ports.iter().all(|port| port.name != *name);
     let mut names = (ports.len()..).map(|index| format!("port{index}"));

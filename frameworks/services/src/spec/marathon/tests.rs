@@ -39,7 +39,7 @@ fn application(json: &str) -> Converted {
 #[test]
 fn an_application_becomes_a_specification() {
     let converted = application(EXPORTED);
-    assert!(converted.left_out.is_empty(), "{:?}", converted.left_out);
+    assert!(converted.unsupported.is_empty(), "{:?}", converted.unsupported);
     let spec = ServiceSpec::from_yaml(EXPORTED).unwrap();
     assert_eq!(spec, converted.spec);
     let env = [
@@ -189,7 +189,11 @@ fn what_cannot_be_honoured_is_named_by_its_path() {
         (r#""nonsense": 1"#, "nonsense"),
     ] {
         let json = format!(r#"{{"id": "a", "cmd": "x", {field}}}"#);
-        let paths: Vec<_> = application(&json).left_out.into_iter().map(|left| left.field).collect();
+        let paths: Vec<_> = application(&json)
+            .unsupported
+            .into_iter()
+            .map(|left| left.field)
+            .collect();
         assert_eq!(paths.join(" "), path, "{json}");
         let rejection = ServiceSpec::from_yaml(&json).unwrap_err();
         let text = rejection.to_string();
@@ -514,7 +518,7 @@ fn what_there_is_of_an_application_is_there_also_where_something_is_wrong() {
     );
     let paths = |all: &[Rejection]| all.iter().map(|one| one.field.clone()).collect::<Vec<_>>();
     assert_eq!(
-        (paths(&one.wrong), paths(&one.left_out)),
+        (paths(&one.invalid), paths(&one.unsupported)),
         (vec![], vec!["container.docker.parameters".to_owned()])
     );
 }
@@ -527,7 +531,7 @@ fn ports_lead_into_a_network_of_the_applications_own() {
         let converted = application(&format!(
             r#"{{"id": "a", "cmd": "x", "networks": [{networks}], {container}}}"#
         ));
-        assert!(converted.left_out.is_empty(), "{:?}", converted.left_out);
+        assert!(converted.unsupported.is_empty(), "{:?}", converted.unsupported);
         converted.spec
     };
     let bridge = mapped(r#"{"mode": "container/bridge"}"#);

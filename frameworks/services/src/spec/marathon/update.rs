@@ -1,4 +1,4 @@
-//! How an application is started again, given up, and changed.
+//! Conversion of Marathon's backoff, unreachable strategy and upgrade strategy.
 
 use proffer_proto::Rejection;
 use serde_json::Value;
@@ -28,7 +28,9 @@ fn backoff(fields: &mut FieldReader, draft: &mut Draft) {
     draft.spec.backoff = Backoff {
         initial_ms: (first.min(max) * 1_000.0) as u64,
         max_ms: (max * 1_000.0) as u64,
-        factor: fields.nullable("backoffFactor", "a number from 1").unwrap_or(1.15),
+        factor: fields
+            .nullable("backoffFactor", "a number of at least 1")
+            .unwrap_or(1.15),
         ..Backoff::default()
     };
 }
@@ -36,7 +38,7 @@ fn backoff(fields: &mut FieldReader, draft: &mut Draft) {
 fn partition(fields: &mut FieldReader, draft: &mut Draft) {
     let accepted = "\"disabled\", or a map with `inactiveAfterSeconds`";
     match fields.nullable::<Value>("unreachableStrategy", accepted) {
-        // An instance with volumes of its own waits for them.
+        // An instance with persistent volumes waits for its agent.
         None if draft.spec.is_stateful() => draft.spec.partition = Partition::Keep,
         None => {}
         Some(Value::String(text)) if text == "disabled" => draft.spec.partition = Partition::Keep,
@@ -46,7 +48,7 @@ fn partition(fields: &mut FieldReader, draft: &mut Draft) {
                 return;
             };
             let after: Option<f64> = fields.nullable("inactiveAfterSeconds", "a number of seconds");
-            // What is expunged is given up; here that is so from the replacement on.
+            // Ignored: a task is abandoned as soon as it is replaced.
             let _: Option<f64> = fields.nullable("expungeAfterSeconds", "a number of seconds");
             draft.close(path, fields);
             draft.spec.partition = Partition::Replace {
@@ -60,8 +62,8 @@ fn partition(fields: &mut FieldReader, draft: &mut Draft) {
     }
 }
 
-/// Marathon writes 1 and 1 into every application, also where it can never get one more instance beside those there are. So
-/// what may run beyond is left out of those, and instances are replaced one after the other.
+/// Marathon's default is 1 and 1, even for an application that can never place an additional instance. For those the
+/// surge is dropped, and instances are replaced one at a time.
 fn update(fields: &mut FieldReader, draft: &mut Draft) {
     let path = "upgradeStrategy";
     let value: Option<Value> = fields.nullable(path, "a map");
@@ -71,13 +73,13 @@ fn update(fields: &mut FieldReader, draft: &mut Draft) {
         (1.0, 1.0)
     };
     if let Some(mut fields) = value.and_then(|value| draft.open(path, value)) {
-        let share = "a share from 0 to 1";
+        let share = "a fraction from 0 to 1";
         minimum = fields.nullable("minimumHealthCapacity", share).unwrap_or(minimum);
         over = fields.nullable("maximumOverCapacity", share).unwrap_or(over);
         draft.close(path, fields);
     }
-    let alone = has_no_room_beside(&draft.spec);
-    // There one more instance is run where nothing else is allowed; here that is what a policy without shares does.
+    let alone = cannot_surge(&draft.spec);
+    // In this case Marathon runs one extra instance. An unset `over_capacity` has that effect here.
     let stuck = minimum == 1.0 && over == 0.0;
     draft.spec.update = UpdatePolicy {
         minimum_healthy: (!alone || minimum != 1.0).then_some(minimum),
@@ -86,8 +88,8 @@ fn update(fields: &mut FieldReader, draft: &mut Draft) {
     };
 }
 
-/// Whether an instance holds what one more would need, too.
-fn has_no_room_beside(spec: &ServiceSpec) -> bool {
+/// Returns true if instances need something exclusive, so that no surge instance can be placed.
+fn cannot_surge(spec: &ServiceSpec) -> bool {
     let counted = |operator: &Operator| matches!(operator, Operator::Unique | Operator::MaxPer(_));
     spec.is_stateful()
         || spec.ports.iter().any(|port| port.port != 0)

@@ -1,4 +1,4 @@
-//! The variables in which Marathon tells an instance of its application.
+//! The `MARATHON_APP_*` environment variables.
 
 use std::collections::BTreeMap;
 
@@ -6,24 +6,24 @@ use super::super::ServiceSpec;
 use super::application::{Draft, literal};
 use super::ids;
 
-/// Labels with a name or text that is as long are not told.
+/// Labels whose name or value is this long get no variable.
 const TEXT_BYTES_MAX: usize = 512;
 
 const LABEL: &str = "MARATHON_APP_LABEL_";
 
-/// Adds them to the environment, where they give way to those of the application itself.
+/// Adds the variables, unless the application sets them itself.
 pub(super) fn add(id: &str, draft: &mut Draft) {
     let spec = &draft.spec;
-    let mut told = BTreeMap::from([
+    let mut variables = BTreeMap::from([
         (ids::VARIABLE.to_owned(), id.to_owned()),
         ("MARATHON_APP_VERSION".to_owned(), "{{version}}".to_owned()),
         ("MARATHON_APP_RESOURCE_GPUS".to_owned(), "0".to_owned()),
     ]);
-    told.extend(amounts(spec).map(|(name, amount)| (name.to_owned(), amount)));
+    variables.extend(amounts(spec).map(|(name, amount)| (name.to_owned(), amount)));
     for (number, name) in &draft.numbered_ports {
-        // A port that is called by a number has this variable anyway.
+        // A port whose name is this number has the variable anyway.
         if spec.ports.iter().all(|port| port.name != number.to_string()) {
-            told.insert(format!("PORT_{number}"), format!("{{{{port.{name}}}}}"));
+            variables.insert(format!("PORT_{number}"), format!("{{{{port.{name}}}}}"));
         }
     }
     let mut names: BTreeMap<String, &str> = BTreeMap::new();
@@ -36,27 +36,27 @@ pub(super) fn add(id: &str, draft: &mut Draft) {
         match names.get(&variable) {
             Some(other) => same.push((name.clone(), variable, (*other).to_owned())),
             None => {
-                told.insert(format!("{LABEL}{variable}"), literal(text));
+                variables.insert(format!("{LABEL}{variable}"), literal(text));
                 names.insert(variable, name);
             }
         }
     }
     let all: Vec<_> = names.into_keys().collect();
-    told.insert("MARATHON_APP_LABELS".to_owned(), all.join(" "));
+    variables.insert("MARATHON_APP_LABELS".to_owned(), all.join(" "));
     for (name, variable, other) in same {
-        let problem = format!("would be {LABEL}{variable}, which `{other}` is already");
-        draft.leave_out(
+        let problem = format!("maps to {LABEL}{variable}, as `{other}` does");
+        draft.note_unsupported(
             format!("labels.{name}"),
             &problem,
             "names that differ in letters and digits",
         );
     }
-    for (name, value) in told {
+    for (name, value) in variables {
         draft.spec.env.entry(name).or_insert(value);
     }
 }
 
-/// What an instance has of its agent. With a point also where it is whole, as there.
+/// The resource variables. Whole numbers get a decimal point, as in Marathon.
 fn amounts(spec: &ServiceSpec) -> [(&'static str, String); 3] {
     [
         ("MARATHON_APP_RESOURCE_CPUS", format!("{:?}", spec.cpus)),
@@ -65,8 +65,8 @@ fn amounts(spec: &ServiceSpec) -> [(&'static str, String); 3] {
     ]
 }
 
-/// Lets the variables say the new amounts where a specification was changed, as far as they said the old ones.
-pub(in super::super) fn follow(before: &ServiceSpec, after: &mut ServiceSpec) {
+/// Updates the resource variables after a change, unless the user has overridden them.
+pub(in super::super) fn update_resource_variables(before: &ServiceSpec, after: &mut ServiceSpec) {
     let new = amounts(after);
     for ((name, old), (_, new)) in amounts(before).into_iter().zip(new) {
         let said = before.env.get(name) == Some(&old);
@@ -76,7 +76,7 @@ pub(in super::super) fn follow(before: &ServiceSpec, after: &mut ServiceSpec) {
     }
 }
 
-/// Capital letters, and one `_` for all that is no letter and no digit.
+/// Upper-cases a label name, and replaces each run of other characters by `_`.
 fn variable_name(label: &str) -> String {
     let mut name = String::with_capacity(label.len());
     let mut replaced = false;

@@ -1,17 +1,16 @@
-//! Changes of single fields by their paths, as operators write them.
+//! `FIELD=VALUE` overrides of a specification.
 
 use proffer_proto::Rejection;
 use serde_json::{Map, Value};
 
 use super::{ServiceSpec, marathon};
 
-/// What a path may look like.
 const ACCEPTED: &str =
     "FIELD=VALUE with a field such as `instances`, `env.MODE`, `update.over_capacity` or `ports[0].port`";
 
 impl ServiceSpec {
-    /// The same with other values of some fields, each written as `FIELD=VALUE`. A value is JSON, or else text; those of
-    /// `env` and `labels` are always text. `null` takes a field out.
+    /// Applies overrides of the form `FIELD=VALUE`. A value is parsed as JSON if possible, but is always a string in
+    /// `env` and `labels`. `null` removes a field.
     pub fn with(&self, changes: &[String]) -> Result<Self, Rejection> {
         let mut spec =
             serde_json::to_value(self).map_err(|error| Rejection::new("", error.to_string(), "a specification"))?;
@@ -29,7 +28,7 @@ impl ServiceSpec {
             } else {
                 parsed()
             };
-            // An instance has either of them.
+            // The two fields exclude each other.
             if let ([Step::Field(name)], Value::Object(fields)) = (&steps[..], &mut spec) {
                 match name.as_str() {
                     "command" => drop(fields.remove("argv")),
@@ -40,12 +39,12 @@ impl ServiceSpec {
             set(&mut spec, path, &steps, value)?;
         }
         let mut spec = Self::from_value(spec)?;
-        marathon::follow(self, &mut spec);
+        marathon::update_resource_variables(self, &mut spec);
         Ok(spec)
     }
 }
 
-/// One step of a path.
+/// A segment of a field path.
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Step {
     Field(String),
@@ -59,7 +58,7 @@ fn steps(path: &str) -> Result<Vec<Step>, Rejection> {
             return Ok(vec![Step::Field(map.to_owned()), Step::Field(name.to_owned())]);
         }
     }
-    let wrong = || Rejection::new(path, "is no path to a field", ACCEPTED);
+    let wrong = || Rejection::new(path, "is not a valid field path", ACCEPTED);
     let mut steps = Vec::new();
     for part in path.split('.') {
         let (name, indices) = part.split_at(part.find('[').unwrap_or(part.len()));
@@ -80,7 +79,7 @@ fn steps(path: &str) -> Result<Vec<Step>, Rejection> {
     Ok(steps)
 }
 
-/// Sets what a path leads to. Maps on the way are made; of a list the place behind its end may be set, too.
+/// Sets the value at a path, creating maps as needed. The index just past the end of a list appends.
 fn set(place: &mut Value, path: &str, steps: &[Step], value: Value) -> Result<(), Rejection> {
     let Some((step, rest)) = steps.split_first() else {
         *place = value;
@@ -92,9 +91,9 @@ fn set(place: &mut Value, path: &str, steps: &[Step], value: Value) -> Result<()
             if place.is_null() {
                 *place = Value::Object(Map::new());
             }
-            let fields = place
-                .as_object_mut()
-                .ok_or_else(|| Rejection::new(path, format!("has `{name}` in what has no fields"), ACCEPTED))?;
+            let fields = place.as_object_mut().ok_or_else(|| {
+                Rejection::new(path, format!("selects `{name}` in a value that is not a map"), ACCEPTED)
+            })?;
             if takes_out {
                 fields.remove(name);
                 return Ok(());
@@ -106,7 +105,7 @@ fn set(place: &mut Value, path: &str, steps: &[Step], value: Value) -> Result<()
                 *place = Value::Array(Vec::new());
             }
             let Some(elements) = place.as_array_mut().filter(|elements| *index <= elements.len()) else {
-                let problem = format!("has [{index}] where there is no such place in a list");
+                let problem = format!("selects [{index}], which is out of range or not in a list");
                 return Err(Rejection::new(path, problem, ACCEPTED));
             };
             if takes_out {
