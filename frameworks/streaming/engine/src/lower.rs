@@ -1,5 +1,5 @@
-//! From a plan to the operators that carry it out: nodes without state go along with the vertex whose rows they take, so that
-//! a batch passes them without being handed on.
+//! Lowering: translates a plan to a dataflow graph. Stateless nodes are chained into the vertex that feeds them, so
+//! batches pass through them without a channel.
 
 mod changing;
 mod deletions;
@@ -29,17 +29,17 @@ use crate::operators::unnest::Unnest;
 use crate::operators::upsert::UpsertMaterializer;
 use crate::plan::{JoinKind, Kind, LowerError, Node, Plan, SinkSpec, SourceSpec, Window};
 
-/// The output at which a source gives what it could not make rows of.
+/// The output port of a source for records that could not be decoded.
 const REJECTED: usize = 1;
 
-/// The options of any source that are about event time, and no connector's.
+/// The source option for the idle timeout. The dataflow handles it, not the connector.
 const IDLE: &str = "idle_ms";
 
 impl Plan {
-    /// The operators of the plan, the same on every worker.
+    /// Builds the dataflow graph, which is the same on every worker. Does no I/O.
     ///
     /// # Errors
-    /// A connector refuses its options, or a step is not there yet. Nothing outside is looked at.
+    /// A connector rejects its options, or a node has no operator.
     pub fn graph(&self) -> Result<Graph, LowerError> {
         if let Some(plan) = crate::planner::replanned(self, &crate::connect::BuiltinConnectors) {
             return plan.graph();
@@ -73,9 +73,9 @@ impl Plan {
     }
 }
 
-/// Where the rows of a node come out.
+/// The vertex and port at which a node's rows are emitted.
 #[derive(Debug, Clone, Copy)]
-struct Place {
+struct OutputPort {
     vertex: usize,
     port: usize,
 }
@@ -83,15 +83,15 @@ struct Place {
 struct Lowering<'a> {
     plan: &'a Plan,
     vertices: Vec<Vertex>,
-    places: HashMap<usize, Place>,
-    /// The tables whose deletions are read: their vertices, and the columns that mark a deletion.
+    places: HashMap<usize, OutputPort>,
+    /// For each table with deletes: its vertex, and the column that marks a delete.
     tables: HashMap<usize, (usize, usize)>,
 }
 
 impl Lowering<'_> {
     fn node(&mut self, place: usize) -> Result<(), LowerError> {
         let node = &self.plan.nodes[place];
-        let not_yet = |what| {
+        let unsupported = |what| {
             Err(LowerError::NotYet {
                 node: node.name.clone(),
                 what,
@@ -107,7 +107,7 @@ impl Lowering<'_> {
             }
             Kind::Assign(window) => match assign(window, &node.schema) {
                 Some(assign) => self.stateless(place, node, Box::new(assign)),
-                None => return not_yet("rows in windows of another kind than TUMBLE and HOP"),
+                None => return unsupported("window assignment other than TUMBLE and HOP"),
             },
             Kind::Over {
                 partition,
@@ -145,8 +145,8 @@ impl Lowering<'_> {
                 );
             }
             Kind::Late => {
-                let Place { vertex, .. } = self.places[&node.inputs[0]];
-                self.places.insert(place, Place { vertex, port: LATE });
+                let OutputPort { vertex, .. } = self.places[&node.inputs[0]];
+                self.places.insert(place, OutputPort { vertex, port: LATE });
             }
             Kind::Rejected => {
                 let input = node.inputs[0];
@@ -154,7 +154,7 @@ impl Lowering<'_> {
                     Some((vertex, _)) => *vertex,
                     None => self.places[&input].vertex,
                 };
-                self.places.insert(place, Place { vertex, port: REJECTED });
+                self.places.insert(place, OutputPort { vertex, port: REJECTED });
             }
             Kind::IntervalJoin { .. }
             | Kind::WindowJoin { .. }
@@ -186,7 +186,7 @@ impl Lowering<'_> {
         Ok(())
     }
 
-    /// How many nodes take the rows of a node at its main output.
+    /// Counts the consumers of a node's main output.
     fn users(&self, place: usize) -> usize {
         let aside = |node: &&Node| !matches!(node.kind, Kind::Late | Kind::Rejected);
         let inputs = self.plan.nodes.iter().filter(aside).flat_map(|node| &node.inputs);
@@ -194,7 +194,7 @@ impl Lowering<'_> {
     }
 
     fn edge(&self, input: usize, route: Route) -> Edge {
-        let Place { vertex, port } = self.places[&input];
+        let OutputPort { vertex, port } = self.places[&input];
         Edge {
             from: vertex,
             port,
@@ -202,10 +202,10 @@ impl Lowering<'_> {
         }
     }
 
-    /// Adds an operator without state: to the vertex whose rows it takes, if nobody else takes them.
+    /// Adds a stateless operator. It is chained into its input's vertex if it is the only consumer.
     fn stateless(&mut self, place: usize, node: &Node, operator: Box<dyn Operator>) {
         let input = node.inputs[0];
-        let Place { vertex, port } = self.places[&input];
+        let OutputPort { vertex, port } = self.places[&input];
         if port > 0 || self.users(input) > 1 {
             return self.vertex(place, node, vec![Route::Here], operator, &[]);
         }
@@ -213,10 +213,10 @@ impl Lowering<'_> {
         match &mut vertex_of.body {
             Body::Source { tail, .. } => tail.push(operator),
             Body::Operator { operators } => operators.push(operator),
-            Body::Sink { .. } => unreachable!("nobody takes the rows of a sink"),
+            Body::Sink { .. } => unreachable!("a sink has no output"),
         }
         vertex_of.outputs[0] = Arc::clone(&node.schema);
-        self.places.insert(place, Place { vertex, port: 0 });
+        self.places.insert(place, OutputPort { vertex, port: 0 });
     }
 
     fn vertex(
@@ -246,14 +246,14 @@ impl Lowering<'_> {
         self.vertices.push(vertex);
         self.places.insert(
             place,
-            Place {
+            OutputPort {
                 vertex: number,
                 port: 0,
             },
         );
     }
 
-    /// A join, and the columns by which the rows of each side find their worker.
+    /// Returns the join operator, and the partitioning columns of each side.
     fn join(&self, node: &Node) -> (Box<dyn Operator>, [Vec<usize>; 2]) {
         let input = |port: usize| Arc::clone(&self.plan.nodes[node.inputs[port]].schema);
         let shape = |left: &[usize], right: &[usize], outer: JoinKind, condition: &Option<Expr>| Shape {
@@ -328,7 +328,7 @@ impl Lowering<'_> {
                 let join = VersionJoin::new(&shape, [*left_time, *right_time]);
                 (Box::new(join), shape.keys)
             }
-            _ => unreachable!("only joins are given here"),
+            _ => unreachable!("the caller matched a join"),
         }
     }
 
@@ -392,7 +392,7 @@ impl Lowering<'_> {
             .get("format")
             .is_some_and(|format| format == crate::capabilities::TABLE_FORMAT)
         {
-            // Without columns all rows have the same key.
+            // An empty key sends all rows to one worker.
             true => Route::ByKey(Vec::new()),
             false => Route::Here,
         };
@@ -435,7 +435,7 @@ fn aggregate(node: &Node, input: &SchemaRef) -> Box<dyn Operator> {
         ..
     } = &node.kind
     else {
-        unreachable!("only aggregates are given here")
+        unreachable!("the caller matched an aggregate")
     };
     let schema = Arc::clone(&node.schema);
     match *window {

@@ -1,4 +1,4 @@
-//! The operators of steps that give changes, or take them.
+//! Lowering of the nodes that produce or consume changelogs.
 
 use std::sync::Arc;
 
@@ -21,7 +21,7 @@ use crate::operators::top::updating::{UpdatingTop, Which};
 use crate::operators::upsert::UpsertMaterializer;
 use crate::plan::{Changing, JoinKind, Kind, Node, Step};
 
-/// The columns by which equal rows of a schema come to the same worker.
+/// Returns the partitioning columns that send equal rows to the same worker.
 fn whole_row(schema: &Schema) -> Vec<usize> {
     let fields = schema.fields().iter().enumerate();
     let fields = fields.filter(|(_, field)| field.name() != changes::OPERATION && key::can_be_key(field.data_type()));
@@ -85,7 +85,7 @@ impl Lowering<'_> {
                     *outer,
                     condition.as_ref(),
                 );
-                // What is taken back goes when its own step says so.
+                // Rows of a changelog input do not expire here: the upstream node retracts them.
                 let ttl_ms = [0, 1].map(|side| ttl_ms.filter(|_| !changes::are_in(&input[side])));
                 let join = Box::new(UpdatingJoin::new(&shape, ttl_ms));
                 return self.vertex(place, node, shape.keys.map(Route::ByKey).into(), join, &[]);

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use super::{Lowering, Place};
+use super::{Lowering, OutputPort};
 use crate::batch::{DataType, Field, Schema, SchemaRef};
 use crate::changes::{BEFORE, DELETES};
 use crate::dataflow::{Body, Edge, Vertex};
@@ -13,8 +13,8 @@ use crate::operators::stateless::{Deletions, Filter, Project};
 use crate::operators::upsert::KeyChanges;
 use crate::plan::{DEBEZIUM, Kind, Node, SourceSpec, Step};
 
-/// The columns that are read of such a source, the schema of its rows, and the operators between the two. The rows have [`DELETES`]
-/// behind the columns of the record.
+/// Returns the columns to read from such a source, the schema of its rows, and the operators between the two. The rows
+/// have [`DELETES`] after the record's columns.
 pub(super) fn records(spec: &SourceSpec, schema: &SchemaRef) -> (Columns, SchemaRef, Vec<Box<dyn Operator>>) {
     let deletes = Arc::new(Field::new(DELETES, DataType::Boolean, false));
     let mut declared = spec.schema.fields().to_vec();
@@ -36,7 +36,7 @@ pub(super) fn records(spec: &SourceSpec, schema: &SchemaRef) -> (Columns, Schema
 }
 
 impl Lowering<'_> {
-    /// Adds a vertex that drops the deletions, for the steps that read every row as it comes.
+    /// Adds a vertex that drops the deletes, for consumers that read the table as an append-only stream.
     pub(super) fn rows(&mut self, place: usize, node: &Node, schema: &SchemaRef, deletes: usize) {
         let is_deletion = Expr::column(schema, deletes);
         let is_row = Expr::compare(Comparison::Equal, is_deletion, Expr::literal(Value::Boolean(false)));
@@ -56,7 +56,7 @@ impl Lowering<'_> {
         self.add(place, vertex);
     }
 
-    /// How many steps read the deletions of a table.
+    /// Counts the nodes that read the deletes of a table.
     pub(super) fn deletion_readers(&self, place: usize) -> usize {
         let reads = |node: &&Node| match &node.kind {
             Kind::Changing(changing) => changing.step == Step::Deletions && node.inputs[0] == place,
@@ -80,7 +80,7 @@ impl Lowering<'_> {
                 operators: vec![operator],
             },
         });
-        let at = Place {
+        let at = OutputPort {
             vertex: number,
             port: 0,
         };

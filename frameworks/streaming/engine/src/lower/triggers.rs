@@ -1,4 +1,4 @@
-//! The steps that wait for the watermark of each source.
+//! Watermark triggers: which advances of each source's watermark make an operator emit results.
 
 use std::collections::{BTreeSet, HashMap};
 
@@ -6,10 +6,10 @@ use crate::dataflow::Trigger;
 use crate::plan::{Due, Kind, Plan, Window};
 
 impl Plan {
-    /// For each source, the triggers of the first steps behind it that wait for its watermark.
+    /// Returns, for each source, the triggers of the first downstream nodes that wait for its watermark.
     pub(crate) fn triggers(&self) -> HashMap<String, Vec<Trigger>> {
         let mut triggers = vec![Vec::new(); self.nodes.len()];
-        // For each step, the sources whose rows reach it without having waited.
+        // For each node, the sources whose rows reach it without passing a node that waits.
         let mut direct: Vec<BTreeSet<usize>> = Vec::with_capacity(self.nodes.len());
         for (index, node) in self.nodes.iter().enumerate() {
             let inputs = node.inputs.iter().filter_map(|input| direct.get(*input));

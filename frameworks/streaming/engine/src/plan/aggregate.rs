@@ -2,61 +2,61 @@
 
 use crate::batch::DataType;
 
-/// Something computed for a group of rows.
+/// An aggregate call.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Aggregate {
-    /// What is computed.
+    /// The aggregate function.
     pub function: Function,
-    /// The column over which it is computed; none for COUNT(*). Rows where it is NULL do not count.
+    /// The input column, or `None` for COUNT(*). NULLs are ignored.
     pub argument: Option<usize>,
-    /// Whether equal values count once.
+    /// True if duplicates count once.
     pub distinct: bool,
-    /// A column of booleans: rows where it is not TRUE do not count.
+    /// The BOOLEAN column of FILTER: rows where it is not TRUE are ignored.
     pub filter: Option<usize>,
     /// The type of the result.
     pub data_type: DataType,
 }
 
-/// What is computed for a group of rows. But for COUNT, the result is NULL where no row counts.
+/// An aggregate function. Except for COUNT, the result of an empty group is NULL.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub enum Function {
-    /// How many rows: BIGINT.
+    /// The number of rows: BIGINT.
     Count,
-    /// The sum: of integers a BIGINT, of DECIMALs one of 38 digits, NULL where it does not fit; of DOUBLE a DOUBLE.
+    /// The sum: BIGINT for integers, 38 digits for DECIMALs, and NULL on overflow; DOUBLE for DOUBLEs.
     Sum,
-    /// The least value.
+    /// The minimum.
     Min,
-    /// The greatest value.
+    /// The maximum.
     Max,
     /// The mean: DOUBLE.
     Avg,
-    /// The value of the row with the least event time, or of the first row where there is no event time.
+    /// The value with the earliest event time or, without event time, the first to arrive.
     FirstValue,
-    /// The value of the row with the greatest event time, or of the last row where there is no event time.
+    /// The value with the latest event time or, without event time, the last to arrive.
     LastValue,
-    /// The standard deviation of a sample, NULL for a single value: DOUBLE.
+    /// The sample standard deviation, NULL for a single value: DOUBLE.
     StddevSample,
-    /// The standard deviation of all there is: DOUBLE.
+    /// The population standard deviation: DOUBLE.
     StddevPopulation,
-    /// The value below which a fraction (0 to 1) of the values lies, about: DOUBLE.
+    /// The approximate percentile at a fraction from 0 to 1: DOUBLE.
     ApproximatePercentile(f64),
-    /// All values as an ARRAY. The argument is a ROW of what they are ordered by, and of the value.
+    /// All values as an ARRAY. The argument is a ROW of the sort keys and the value.
     Collect(Order),
     /// Like [`Function::FirstValue`], for operators that do not read event time. The argument is a ROW of the time and the value.
     FirstByTime,
     /// Like [`Function::LastValue`], with the argument of [`Function::FirstByTime`].
     LastByTime,
-    /// The nth value that came, from 1.
+    /// The nth value in arrival order, from 1.
     NthValue(u32),
     /// One of the values.
     AnyValue,
     /// The value at a fraction (0 to 1) of the sorted values, interpolated between its neighbours: DOUBLE.
     Percentile(f64),
-    /// A DOUBLE that is computed without rounding from whole numbers and DECIMALs, and then rounded once.
+    /// A statistic that is computed exactly from integers and DECIMALs, and rounded once to DOUBLE.
     Statistic(Statistic),
 }
 
-/// What is computed from the count, the sum and the sum of squares.
+/// A statistic that derives from the count, the sum and the sum of squares.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Statistic {
     /// The mean.
@@ -75,12 +75,12 @@ impl Statistic {
     /// The largest precision of a DECIMAL whose squares are summed exactly.
     pub(crate) const SQUARED_DIGITS_MAX: u8 = 28;
 
-    /// The number that the squared deviations of `count` values are divided by.
+    /// Returns the divisor for the squared deviations of `count` values.
     pub(crate) fn divisor(self, count: i64) -> i64 {
         count - i64::from(matches!(self, Statistic::VarianceSample | Statistic::StddevSample))
     }
 
-    /// The result for a variance.
+    /// Converts a variance to this statistic.
     pub(crate) fn of_variance(self, variance: f64) -> f64 {
         match self {
             Statistic::StddevSample | Statistic::StddevPopulation => variance.sqrt(),
@@ -89,24 +89,24 @@ impl Statistic {
     }
 }
 
-/// By how many columns values are ordered, and how.
+/// The sort order of [`Function::Collect`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Order {
-    /// How many columns there are.
+    /// The number of sort columns.
     pub columns: u8,
-    /// Those by which the greatest value comes first, as bits.
+    /// A bit mask of the descending columns.
     pub descending: u32,
 }
 
 impl Order {
-    /// Whether the greatest value of a column comes first.
+    /// Returns true if a sort column is descending.
     pub fn is_descending(self, column: u32) -> bool {
         self.descending.checked_shr(column).is_some_and(|bits| bits & 1 == 1)
     }
 }
 
 impl Function {
-    /// What it is called in SQL.
+    /// The SQL name.
     pub fn name(&self) -> &'static str {
         match self {
             Function::Count => "COUNT",
@@ -128,12 +128,12 @@ impl Function {
         }
     }
 
-    /// Whether rows can be retracted from the result. Not so where it depends on their order of arrival.
+    /// Returns true if rows can be retracted, which is impossible if the result depends on arrival order.
     pub(crate) fn takes_back(self) -> bool {
         !matches!(self, Function::FirstValue | Function::LastValue | Function::NthValue(_))
     }
 
-    /// The statistic that it computes, exactly or not.
+    /// The statistic that the function computes, exactly or not.
     pub(crate) fn statistic(self) -> Option<Statistic> {
         match self {
             Function::Avg => Some(Statistic::Mean),

@@ -1,68 +1,68 @@
-//! Steps whose rows may be taken back while the input goes on, and those that deal with such rows.
+//! Plan nodes that produce or consume changelogs.
 
 use std::fmt;
 
-use super::explain::{Line, duration, list, on};
+use super::explain::{NodeDescription, duration, list, on};
 use super::{Aggregate, Descending, JoinKind, Node, Window};
 use crate::changes;
 use crate::expr::Expr;
 
-/// A step that gives changes, or takes them. Where its rows may be taken back, the last column of its schema is
+/// A node that produces or consumes a changelog. If its rows can be retracted, the last column of its schema is
 /// [`changes::OPERATION`].
 #[derive(Debug, Clone, PartialEq)]
 pub struct Changing {
-    /// What it does.
+    /// The operation.
     pub step: Step,
-    /// After how long it forgets what nothing happens to, in milliseconds.
+    /// The time to live of idle state, in milliseconds.
     pub ttl_ms: Option<i64>,
 }
 
-/// What such a step does. What changes is given at the end of each epoch.
+/// The operation of a changelog node. Changes are emitted at the end of each epoch.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Step {
-    /// Groups rows by keys. Output: the keys, the aggregates. Without aggregates these are the different rows.
+    /// Groups rows by keys. Output: the keys, then the aggregates. Without aggregates, this is DISTINCT.
     Group {
         /// The columns of the key.
         keys: Vec<usize>,
-        /// What is computed for each group.
+        /// The aggregates of each group.
         aggregates: Vec<Aggregate>,
-        /// Whether all rows are one group, which is there though none comes.
+        /// True if all rows form one group, which exists even for empty input.
         all: bool,
     },
-    /// Keeps the first rows of each partition.
+    /// Keeps the top N rows of each partition.
     Top {
         /// The columns of the partition.
         partition: Vec<usize>,
-        /// The columns that say which row comes first.
+        /// The sort keys.
         order: Vec<(usize, Descending)>,
-        /// How many rows are kept.
+        /// The number of rows to keep.
         n: usize,
-        /// Whether the number of the row is a last column.
+        /// True if the row number is appended as a column.
         number: bool,
     },
-    /// Keeps the last row that came of each key.
+    /// Keeps the latest row of each key.
     Latest {
         /// The columns of the key.
         keys: Vec<usize>,
     },
-    /// Gives the first row that comes of each key at once. Its rows are never taken back.
+    /// Deduplicates: emits the first row of each key immediately, and never retracts it.
     First {
         /// The columns of the key.
         keys: Vec<usize>,
-        /// The columns that are given.
+        /// The output columns.
         columns: Vec<usize>,
-        /// Whether the number of the row, 1, is a last column.
+        /// True if the row number, always 1, is appended as a column.
         number: bool,
     },
-    /// Pairs rows of two inputs whose keys are equal. Output: the left columns, the right ones.
+    /// An equi-join. Output: the left columns, then the right ones.
     Join {
         /// The columns of the left key.
         left_keys: Vec<usize>,
         /// The columns of the right key, one for each left one.
         right_keys: Vec<usize>,
-        /// What happens to rows without a partner.
+        /// The join type.
         outer: JoinKind,
-        /// What must also be TRUE, over the output's columns.
+        /// The residual condition, over the output columns.
         condition: Option<Expr>,
     },
     /// Like [`Step::Join`], for inputs without retractions of which at least one is bounded. The rows of the other input are kept only
@@ -70,35 +70,35 @@ pub enum Step {
     BoundedJoin {
         /// The columns of the left and of the right key.
         keys: [Vec<usize>; 2],
-        /// Whether the step waits for the end of the left and of the right input.
+        /// True for each input, left and right, whose end the join waits for.
         bounded: [bool; 2],
-        /// What happens to rows without a partner.
+        /// The join type.
         outer: JoinKind,
-        /// What must also be TRUE, over the output's columns.
+        /// The residual condition, over the output columns.
         condition: Option<Expr>,
     },
-    /// Tells a sink what has changed in each epoch, each row once.
+    /// Emits the net changes of each epoch to a sink, each row once.
     Deliver {
-        /// The columns that tell rows apart; none where several may be the same.
+        /// The unique key, or `None` if rows may repeat.
         keys: Option<Vec<usize>>,
-        /// Whether changes of one key come one behind the other.
+        /// True if the changes of one key are adjacent.
         in_order: bool,
     },
-    /// Gives the rows that are left at the end of the input. They are not taken back then.
+    /// Reduces a changelog to its final rows, which are emitted at the end of the input.
     Settle,
-    /// Says which rows of a table, a Source, delete others.
+    /// Turns the deletes of a table source into changelog rows.
     Deletions,
 }
 
 impl Node {
-    /// Whether its rows may be taken back.
+    /// Returns true if the node's output is a changelog.
     pub fn gives_changes(&self) -> bool {
         changes::are_in(&self.schema)
     }
 }
 
 impl JoinKind {
-    /// Whether the rows of an input, 0 or 1, are emitted if they have no partner.
+    /// Returns true if unmatched rows of this input, 0 or 1, are emitted.
     pub(crate) fn is_outer(self, side: usize) -> bool {
         match self {
             JoinKind::Inner => false,
@@ -110,7 +110,7 @@ impl JoinKind {
 }
 
 impl Changing {
-    /// Whether its state grows as long as other keys or rows come.
+    /// Returns true if the state grows without bound as new keys or rows arrive.
     pub fn grows(&self) -> bool {
         let keeps = match &self.step {
             Step::Group { all, .. } => !all,
@@ -124,16 +124,12 @@ impl Changing {
     }
 }
 
-impl Line<'_> {
-    /// What a step does that deals with changes.
+impl NodeDescription<'_> {
+    /// Describes a changelog node.
     pub(super) fn changing(&self, f: &mut fmt::Formatter<'_>, changing: &Changing) -> fmt::Result {
         match &changing.step {
             Step::Group { keys, aggregates, .. } => {
-                f.write_str(if aggregates.is_empty() {
-                    "different rows"
-                } else {
-                    "group"
-                })?;
+                f.write_str(if aggregates.is_empty() { "distinct" } else { "group" })?;
                 if !keys.is_empty() {
                     write!(f, " by {}", self.columns(0, keys))?;
                 }
@@ -144,11 +140,11 @@ impl Line<'_> {
             Step::Top {
                 partition, order, n, ..
             } => self.first_rows(f, partition, order, *n)?,
-            Step::Latest { keys } => write!(f, "last row of each {}", self.columns(0, keys))?,
+            Step::Latest { keys } => write!(f, "latest row per {}", self.columns(0, keys))?,
             Step::First { keys, .. } => {
-                f.write_str("first row that comes")?;
+                f.write_str("first row")?;
                 if !keys.is_empty() {
-                    write!(f, " of each {}", self.columns(0, keys))?;
+                    write!(f, " per {}", self.columns(0, keys))?;
                 }
             }
             Step::Join {
@@ -178,18 +174,18 @@ impl Line<'_> {
                 write!(f, "changes of each epoch by {}", self.columns(0, keys))?;
             }
             Step::Deliver { .. } => f.write_str("changes of each epoch")?,
-            Step::Settle => f.write_str("rows that are left (they come at the end of the input)")?,
-            Step::Deletions => f.write_str("rows, and which of them delete")?,
+            Step::Settle => f.write_str("final rows (emitted at the end of the input)")?,
+            Step::Deletions => f.write_str("rows and deletes")?,
         }
         let mut notes: Vec<String> = Vec::new();
         let is_plain = matches!(changing.step, Step::Deliver { .. } | Step::Settle | Step::Deletions);
         if self.node.gives_changes() && !is_plain {
-            notes.push("gives changes".to_owned());
+            notes.push("emits updates".to_owned());
         }
         if changing.grows() {
-            notes.push("grows without limit".to_owned());
+            notes.push("unbounded state".to_owned());
         }
-        notes.extend(changing.ttl_ms.map(|ttl| format!("forgets after {}", duration(ttl))));
+        notes.extend(changing.ttl_ms.map(|ttl| format!("state TTL {}", duration(ttl))));
         match notes.is_empty() {
             true => Ok(()),
             false => write!(f, " ({})", list(notes.iter())),

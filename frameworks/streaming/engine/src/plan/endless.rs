@@ -1,18 +1,18 @@
-//! Steps that wait for the end of an input that has none: they take rows for ever, and give none.
+//! Detection of nodes that never emit, because they wait for the end of an unbounded input.
 
 use std::fmt;
 
 use super::{Due, Kind, Plan, Window};
 use crate::capabilities;
 
-/// A step whose rows come at the end of its input, which a source below it does not have.
+/// A node that emits only at the end of its input, but has an unbounded source.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Endless {
-    /// The name of the step.
+    /// The name of the node.
     pub step: String,
-    /// The name of a source without an end.
+    /// The name of the unbounded source.
     pub source: String,
-    /// What would give rows as time goes on.
+    /// A hint how to get continuous results.
     remedy: &'static str,
 }
 
@@ -21,13 +21,13 @@ impl fmt::Display for Endless {
         let Endless { step, source, remedy } = self;
         write!(
             f,
-            "{step} gives its rows at the end of the input, and {source} has no end: {remedy}"
+            "{step} emits its rows only at the end of the input, but source {source} is unbounded; {remedy}"
         )
     }
 }
 
 impl Kind {
-    /// Whether all rows come at the end of the input.
+    /// Returns true if the node emits only at the end of its input.
     pub(crate) fn waits_for_the_end(&self) -> bool {
         match self {
             Kind::Aggregate { window, aggregates, .. } => {
@@ -39,7 +39,7 @@ impl Kind {
         }
     }
 
-    /// How many of its inputs it puts together by windows of event time.
+    /// The number of inputs that the node groups by event-time windows.
     pub(crate) fn windowed_inputs(&self) -> usize {
         match self {
             Kind::Aggregate { window, .. } => usize::from(window.time().is_some()),
@@ -51,7 +51,8 @@ impl Kind {
 }
 
 impl Plan {
-    /// The steps that never give a row, as long as nobody ends the job, because they wait for the end of an endless source.
+    /// Returns the nodes that emit nothing until the job is drained, because they wait for the end of an unbounded
+    /// source.
     pub fn endless(&self) -> Vec<Endless> {
         let mut sources: Vec<Option<&str>> = Vec::with_capacity(self.nodes.len());
         let mut found = Vec::new();
@@ -66,9 +67,11 @@ impl Plan {
                     step: node.name.clone(),
                     source: source.to_owned(),
                     remedy: match node.kind {
-                        Kind::Over { .. } => "ORDER BY the event time, or PARTITION BY the window",
-                        Kind::TopN { .. } => "the first rows of each window come with ROW_NUMBER() OVER (PARTITION BY window_start, window_end ...)",
-                        _ => "GROUP BY a window as well, such as TUMBLE(ts, INTERVAL '1' MINUTE)",
+                        Kind::Over { .. } => "order by the event time, or partition by the window",
+                        Kind::TopN { .. } => {
+                            "rank within windows, as in ROW_NUMBER() OVER (PARTITION BY window_start, window_end ...)"
+                        }
+                        _ => "also group by a window, such as TUMBLE(ts, INTERVAL '1' MINUTE)",
                     },
                 });
             }

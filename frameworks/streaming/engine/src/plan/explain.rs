@@ -1,4 +1,4 @@
-//! A plan as a tree that people read, from each sink to its sources.
+//! EXPLAIN: formats a plan as a tree, from each sink to its sources.
 
 use std::fmt::{self, Write};
 
@@ -8,7 +8,7 @@ use crate::changes;
 use crate::expr::{Expr, type_name};
 
 impl Plan {
-    /// The plan as a tree: each node below the one that uses it, behind its name. A node that several use is shown once.
+    /// Formats the plan as a tree, with each node's inputs indented below it. A shared node is shown once.
     pub fn explain(&self) -> String {
         let mut text = String::new();
         let mut shown = vec![false; self.nodes.len()];
@@ -34,19 +34,25 @@ impl Plan {
             let _ = writeln!(text, "{:indent$}{}: as above", "", node.name);
             return;
         }
-        let _ = writeln!(text, "{:indent$}{}: {}", "", node.name, Line { plan: self, node });
+        let _ = writeln!(
+            text,
+            "{:indent$}{}: {}",
+            "",
+            node.name,
+            NodeDescription { plan: self, node }
+        );
         for input in &node.inputs {
             self.show(*input, depth + 1, shown, text);
         }
     }
 }
 
-pub(super) struct Line<'a> {
+pub(super) struct NodeDescription<'a> {
     plan: &'a Plan,
     pub(super) node: &'a Node,
 }
 
-impl Line<'_> {
+impl NodeDescription<'_> {
     fn input(&self, port: usize) -> Option<&Node> {
         self.plan.nodes.get(*self.node.inputs.get(port)?)
     }
@@ -100,7 +106,7 @@ impl Line<'_> {
             Window::Session { time, gap_ms } => {
                 format!("session with gap {} of {}", duration(*gap_ms), self.column(0, *time))
             }
-            Window::Processing { size_ms } => format!("tumble {} of the wall clock", duration(*size_ms)),
+            Window::Processing { size_ms } => format!("tumble {} of processing time", duration(*size_ms)),
             Window::Global | Window::All => "group".to_owned(),
         }
     }
@@ -143,7 +149,7 @@ impl Line<'_> {
             n => write!(f, "first {n}")?,
         }
         if !partition.is_empty() {
-            write!(f, " of each {}", self.columns(0, partition))?;
+            write!(f, " per {}", self.columns(0, partition))?;
         }
         let order = order.iter().map(|(column, descending)| {
             let descending = if descending.0 { " DESC" } else { "" };
@@ -164,7 +170,7 @@ impl Line<'_> {
     }
 }
 
-impl fmt::Display for Line<'_> {
+impl fmt::Display for NodeDescription<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match &self.node.kind {
             Kind::Source(spec) => source(f, spec, self.node),
@@ -173,7 +179,7 @@ impl fmt::Display for Line<'_> {
                 f.write_str("project ")?;
                 self.project(f, exprs)
             }
-            Kind::Assign(window) => write!(f, "each row in its windows: {}", self.window(window)),
+            Kind::Assign(window) => write!(f, "assign windows: {}", self.window(window)),
             Kind::Aggregate {
                 window,
                 keys,
@@ -189,21 +195,21 @@ impl fmt::Display for Line<'_> {
                     write!(f, ": {}", self.aggregates(keys.len(), window, aggregates))?;
                 }
                 if *window == Window::Global && aggregates.is_empty() {
-                    f.write_str(" (each group once, when it first comes; all are kept for ever)")?;
+                    f.write_str(" (distinct, unbounded state)")?;
                 } else if self.node.kind.waits_for_the_end() {
-                    f.write_str(" (its rows come at the end of the input)")?;
+                    f.write_str(" (emitted at the end of the input)")?;
                 }
                 if *lateness_ms > 0 {
                     write!(f, ", lateness {}", duration(*lateness_ms))?;
                 }
                 if *late {
-                    f.write_str(", late rows aside")
+                    f.write_str(", late rows to a side output")
                 } else {
                     Ok(())
                 }
             }
             Kind::Late => f.write_str("late rows"),
-            Kind::Rejected => f.write_str("what could not be read"),
+            Kind::Rejected => f.write_str("rejected records"),
             Kind::IntervalJoin {
                 left_keys,
                 right_keys,
@@ -242,7 +248,7 @@ impl fmt::Display for Line<'_> {
             } => {
                 write!(f, "{}join", outer.prefix())?;
                 on(f, &self.equal(left_keys, right_keys), condition.as_ref())?;
-                f.write_str(" (both sides are kept for ever)")
+                f.write_str(" (unbounded state on both sides)")
             }
             Kind::TableJoin {
                 left_keys,
@@ -263,7 +269,7 @@ impl fmt::Display for Line<'_> {
             } => {
                 write!(f, "{}table join", outer.prefix())?;
                 on(f, &self.equal(left_keys, right_keys), condition.as_ref())?;
-                write!(f, ", as the table was at {}", self.column(0, *left_time))
+                write!(f, ", as of {}", self.column(0, *left_time))
             }
             Kind::TopN {
                 partition,
@@ -275,10 +281,10 @@ impl fmt::Display for Line<'_> {
                 self.first_rows(f, partition, order, *n)?;
                 match window {
                     Some(_) => f.write_str(", in each window"),
-                    None => f.write_str(" (its rows come at the end of the input)"),
+                    None => f.write_str(" (emitted at the end of the input)"),
                 }
             }
-            Kind::Latest { keys } => write!(f, "last row of each {}", self.columns(0, keys)),
+            Kind::Latest { keys } => write!(f, "latest row per {}", self.columns(0, keys)),
             Kind::Changing(changing) => self.changing(f, changing),
             Kind::Over {
                 partition,
@@ -297,7 +303,7 @@ impl fmt::Display for Line<'_> {
                 });
                 write!(f, "over {}", list(calls))?;
                 if !partition.is_empty() {
-                    write!(f, " of each {}", self.columns(0, partition))?;
+                    write!(f, " per {}", self.columns(0, partition))?;
                 }
                 if !order.is_empty() {
                     let columns: Vec<usize> = order.iter().map(|(column, _)| *column).collect();
@@ -306,11 +312,11 @@ impl fmt::Display for Line<'_> {
                 match due {
                     Due::Time(_) => Ok(()),
                     Due::Window(_) => f.write_str(", in each window"),
-                    Due::End => f.write_str(" (its rows come at the end of the input)"),
-                    Due::Arrival => f.write_str(", as rows come"),
+                    Due::End => f.write_str(" (emitted at the end of the input)"),
+                    Due::Arrival => f.write_str(", in arrival order"),
                 }
             }
-            Kind::Unnest { column, .. } => write!(f, "a row for each element of {}", self.column(0, *column)),
+            Kind::Unnest { column, .. } => write!(f, "unnest {}", self.column(0, *column)),
             Kind::Union => f.write_str("union"),
             Kind::Sink(spec) => write!(
                 f,
@@ -386,7 +392,7 @@ fn after(ms: i64, column: &str) -> String {
     }
 }
 
-/// A time span as people write it, in the largest unit that has no fraction.
+/// Formats a duration exactly, in the largest unit that divides it.
 pub(super) fn duration(ms: i64) -> String {
     let units = [(86_400_000, "d"), (3_600_000, "h"), (60_000, "min"), (1_000, "s")];
     match units.iter().find(|(unit, _)| ms != 0 && ms % unit == 0) {

@@ -1,6 +1,6 @@
-//! Plans: what a job computes, as a graph of nodes between its sources and its sinks. All schemas are known.
+//! Logical plans: a job as a graph of nodes from its sources to its sinks, with all schemas resolved.
 //!
-//! A column number refers to the schema of the node's input, unless it says otherwise.
+//! A column index refers to the schema of the node's input, unless stated otherwise.
 
 mod aggregate;
 mod changing;
@@ -21,88 +21,89 @@ use crate::capabilities;
 use crate::expr::Expr;
 use crate::options::OptionError;
 
-/// What a job computes.
+/// The logical plan of a job.
 #[derive(Debug, Clone, PartialEq, Default)]
 pub struct Plan {
-    /// The nodes: inputs before those who use them.
+    /// The nodes, in topological order.
     pub nodes: Vec<Node>,
 }
 
-/// Why a plan cannot be carried out.
+/// An error in translating a plan to a dataflow graph.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum LowerError {
-    /// The options of a source or a sink are wrong.
+    /// A source or sink has invalid options.
     #[error("{name}: {source}")]
     Options {
-        /// The source or sink.
+        /// The name of the source or sink.
         name: String,
-        /// What is wrong.
+        /// The invalid option.
         source: OptionError,
     },
-    /// A step is planned that no operator does yet.
-    #[error("{node}: {what} is not there yet")]
+    /// The plan has a node that no operator implements.
+    #[error("{node}: {what} is not supported")]
     NotYet {
-        /// The node.
+        /// The name of the node.
         node: String,
-        /// What it is.
+        /// The unsupported feature.
         what: &'static str,
     },
 }
 
-/// One step of a job.
+/// A node of a plan.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Node {
-    /// A name that no other node of the plan has, and that stays when the job is changed elsewhere: it names the state.
+    /// A unique name that identifies the node's state. It stays the same when other parts of the job change.
     pub name: String,
-    /// The places of its inputs in [`Plan::nodes`].
+    /// The indexes of its inputs in [`Plan::nodes`].
     pub inputs: Vec<usize>,
-    /// What comes out.
+    /// The output schema.
     pub schema: SchemaRef,
-    /// Which column of what comes out holds the event time, that watermarks are about.
+    /// The output column with the event time, to which watermarks refer.
     pub event_time: Option<usize>,
-    /// What it does.
+    /// The operation.
     pub kind: Kind,
 }
 
-/// What a node does.
+/// The operation of a node.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Kind {
-    /// Reads rows. No inputs. Its output has the columns [`SourceSpec::used`] and then the computed ones.
+    /// Reads rows. Has no inputs. Output: the columns [`SourceSpec::used`], then the computed ones.
     Source(SourceSpec),
-    /// Lets through the rows for which the expression is TRUE.
+    /// Keeps the rows for which the expression is TRUE.
     Filter(Expr),
-    /// Makes the columns of each row from those of its input.
+    /// Computes each output column from the input row.
     Project(Vec<Expr>),
-    /// Gives each row once for each window in which it lies, with the columns window_start and window_end behind its own.
+    /// Window assignment: emits a row once for each window that contains it, with window_start and window_end appended.
     /// The window is [`Window::Tumble`] or [`Window::Hop`].
     Assign(Window),
-    /// Groups rows by keys and window. Output: the keys; window_start and window_end, if there is a window; the aggregates.
-    /// The row of a window is given when the watermark is at its last millisecond, so that the event time of the output is
-    /// window_end.
-    /// The rows of [`Window::Global`] and [`Window::All`] are given at the end of the input, or, where there are no
-    /// aggregates (as for SELECT DISTINCT), each group at once when it first comes.
+    /// Groups rows by keys and window. Output: the keys; window_start and window_end, if there is a window; the
+    /// aggregates.
+    ///
+    /// A window is emitted when the watermark reaches its last millisecond, so the output's event time is window_end.
+    /// [`Window::Global`] and [`Window::All`] are emitted at the end of the input or, without aggregates (as for SELECT
+    /// DISTINCT), as soon as each group first appears.
     Aggregate {
-        /// How rows are grouped by time.
+        /// The window.
         window: Window,
-        /// The columns of the key. Keys that are NULL are equal.
+        /// The key columns. NULL keys are equal.
         keys: Vec<usize>,
-        /// What is computed for each group.
+        /// The aggregates of each group.
         aggregates: Vec<Aggregate>,
-        /// For how long after its end a window still takes late rows, each of which gives the window's row again.
+        /// The allowed lateness: how long after its end a window accepts late rows, each of which emits the window's
+        /// row again.
         lateness_ms: i64,
-        /// Whether rows that are too late come out at a second output, which a [`Kind::Late`] reads.
+        /// True if rows beyond the lateness go to a side output, which a [`Kind::Late`] reads.
         late: bool,
     },
-    /// The rows that were too late for its input, an Aggregate, with the schema of that one's input.
+    /// The late rows of its input, an Aggregate, with the schema of that node's input.
     Late,
-    /// What its input, a Source, could not make rows of: see [`crate::dataflow::rejected_schema`].
+    /// The records that its input, a Source, could not decode: see [`crate::dataflow::rejected_schema`].
     Rejected,
-    /// Pairs rows of two streams whose keys are equal and whose times are near. Output: the left columns, the right ones. Keys
-    /// that are NULL are equal to none, here and in all joins.
+    /// Joins rows of two streams with equal keys and event times within an interval. Output: the left columns, then the
+    /// right ones. NULL keys never match, here and in all joins.
     ///
-    /// A pair is given as soon as both rows have come, and a row without a partner as soon as none can come that is not late.
-    /// A late row is paired with those rows that are still kept; where rows without a partner are given, it is given in any
-    /// case.
+    /// A pair is emitted as soon as both rows have arrived, and an unmatched row as soon as only a late row could match
+    /// it. A late row is joined with the rows that are still stored; on an outer side it is always emitted.
     IntervalJoin {
         /// The columns of the left key.
         left_keys: Vec<usize>,
@@ -112,19 +113,19 @@ pub enum Kind {
         left_time: usize,
         /// The right event time.
         right_time: usize,
-        /// The least that the right time may be after the left one; negative where it may be before.
+        /// The minimum of the right time minus the left time. May be negative.
         lower_ms: i64,
-        /// The most that the right time may be after the left one; not less than `lower_ms`.
+        /// The maximum of the right time minus the left time. At least `lower_ms`.
         upper_ms: i64,
-        /// What happens to rows without a partner.
+        /// The join type.
         outer: JoinKind,
-        /// What must also be TRUE, over the output's columns.
+        /// The residual condition, over the output columns.
         condition: Option<Expr>,
     },
-    /// Pairs rows of two streams whose keys are equal, within the same window. Output: the left columns, the right ones.
+    /// Joins rows of two streams with equal keys in the same window. Output: the left columns, then the right ones.
     ///
-    /// All of it is given when the watermark is at the window's last millisecond. Rows that come later are dropped, whatever
-    /// kind of join it is.
+    /// All results are emitted when the watermark reaches the window's last millisecond. Later rows are dropped, for
+    /// every join type.
     WindowJoin {
         /// The columns of the left key.
         left_keys: Vec<usize>,
@@ -134,27 +135,27 @@ pub enum Kind {
         left_window: (usize, usize),
         /// The right columns with start and end of the window.
         right_window: (usize, usize),
-        /// What happens to rows without a partner.
+        /// The join type.
         outer: JoinKind,
-        /// What must also be TRUE, over the output's columns.
+        /// The residual condition, over the output columns.
         condition: Option<Expr>,
     },
-    /// Pairs rows of two streams whose keys are equal. Both are kept for ever. Output: the left columns, the right ones. Where rows
-    /// without a partner are wanted, the planner makes a [`Kind::Changing`] of it, since they may find one later.
+    /// A regular equi-join, which stores both inputs forever. Output: the left columns, then the right ones. The
+    /// planner turns an outer join into a [`Kind::Changing`], because an unmatched row may find a match later.
     Join {
         /// The columns of the left key.
         left_keys: Vec<usize>,
         /// The columns of the right key, one for each left one.
         right_keys: Vec<usize>,
-        /// What happens to rows without a partner.
+        /// The join type.
         outer: JoinKind,
-        /// What must also be TRUE, over the output's columns.
+        /// The residual condition, over the output columns.
         condition: Option<Expr>,
     },
-    /// Gives each row of a stream, the left input, the row that a table, the right input, has for its key at that time.
-    /// Output: the left columns, the right ones.
+    /// A lookup join: joins each row of a stream (left) with the current row of a table (right). Output: the left
+    /// columns, then the right ones.
     ///
-    /// That time is when the row is processed: one that comes before the table's row has no partner.
+    /// It uses processing time: a row that arrives before the table's row has no match.
     TableJoin {
         /// The columns of the left key.
         left_keys: Vec<usize>,
@@ -162,11 +163,11 @@ pub enum Kind {
         right_keys: Vec<usize>,
         /// [`JoinKind::Inner`] or [`JoinKind::Left`].
         outer: JoinKind,
-        /// What must also be TRUE, over the output's columns.
+        /// The residual condition, over the output columns.
         condition: Option<Expr>,
     },
-    /// Gives each row of a stream, the left input, the row that a table, the right input, had for its key at the event time of the
-    /// row. Output: the left columns, the right ones.
+    /// A temporal join: joins each row of a stream (left) with the version of a table's row (right) at its event time.
+    /// Output: the left columns, then the right ones.
     VersionJoin {
         /// The columns of the left key.
         left_keys: Vec<usize>,
@@ -174,58 +175,58 @@ pub enum Kind {
         right_keys: Vec<usize>,
         /// The left event time.
         left_time: usize,
-        /// The column of the table with the time from which on a row counts.
+        /// The table's column with the time from which a version is valid.
         right_time: usize,
         /// [`JoinKind::Inner`] or [`JoinKind::Left`].
         outer: JoinKind,
-        /// What must also be TRUE, over the output's columns.
+        /// The residual condition, over the output columns.
         condition: Option<Expr>,
     },
-    /// Keeps the first rows of each partition, and of each window in it. Output: the input's columns, and, with `number`, the
-    /// number of the row from 1.
+    /// Keeps the top N rows of each partition and window. Output: the input's columns and, with `number`, the row
+    /// number from 1.
     ///
-    /// Of rows that are equal in the order, those are first whose columns are less, from the first column on. Rows that come for
-    /// a window that was given are dropped.
+    /// Ties are broken by comparing all columns from the first on, ascending. Rows for a window that was already
+    /// emitted are dropped.
     TopN {
         /// The columns of the partition.
         partition: Vec<usize>,
-        /// The columns that say which row comes first. NULLs come last, with [`Descending`] first.
+        /// The sort keys. NULLs sort last, and first with [`Descending`].
         order: Vec<(usize, Descending)>,
-        /// How many rows are kept.
+        /// The number of rows to keep.
         n: usize,
-        /// The columns with start and end of a window, at whose end its rows are given; without them, that is the end of the input.
+        /// The start and end columns of the window, at whose end the rows are emitted. `None` for the end of the input.
         window: Option<(usize, usize)>,
-        /// Whether the number of the row is a last column, a BIGINT.
+        /// True if the row number is appended as a BIGINT column.
         number: bool,
     },
-    /// Keeps the last row that came of each key, and gives them at the end of the input: what a table has then.
+    /// Keeps the latest row of each key, and emits these rows at the end of the input.
     Latest {
         /// The columns of the key.
         keys: Vec<usize>,
     },
-    /// Gives changes, or takes them.
+    /// Produces or consumes a changelog.
     Changing(Changing),
-    /// Gives a row for each element of an array. Output: some of the input's columns, the element or, if that is a ROW, its fields, and,
-    /// with `number`, its place from 1.
+    /// Emits a row for each element of an array. Output: some input columns; the element or, for a ROW, its fields;
+    /// with `number`, its position from 1.
     Unnest {
         /// The column of arrays.
         column: usize,
         /// The columns of the input that are kept.
         kept: Vec<usize>,
-        /// Whether a row without elements is given, too, with NULL.
+        /// True if a row without elements is emitted too, with NULL.
         outer: bool,
-        /// Whether the place of the element is a last column, a BIGINT.
+        /// True if the element's position is appended as a BIGINT column.
         number: bool,
     },
-    /// Computes something for each row of others in its partition. Output: the input's columns, and one for each call.
+    /// Computes window functions (OVER). Output: the input's columns, then one for each call.
     Over {
         /// The columns of the partition.
         partition: Vec<usize>,
-        /// The columns that say which row comes first; of rows that are equal in the order, those whose columns are less.
+        /// The sort keys. Ties are broken by comparing all columns, ascending.
         order: Vec<(usize, Descending)>,
-        /// When rows are put in order.
+        /// When rows are sorted and emitted.
         due: Due,
-        /// What is computed.
+        /// The window function calls.
         calls: Vec<OverCall>,
     },
     /// The rows of all its inputs.
@@ -234,28 +235,28 @@ pub enum Kind {
     Sink(SinkSpec),
 }
 
-/// A source as it was declared.
+/// The declaration of a source.
 #[derive(Debug, Clone, PartialEq)]
 pub struct SourceSpec {
     /// Its name.
     pub name: String,
     /// The options of its connector and format.
     pub options: BTreeMap<String, String>,
-    /// The columns of its records, all that were declared.
+    /// All declared physical columns.
     pub schema: SchemaRef,
-    /// The columns of its records that are needed, in order: the first columns of its output.
+    /// The physical columns that are read, in order. They are the first output columns.
     pub used: Vec<usize>,
-    /// The columns that follow, over the columns before them in the output.
+    /// The computed columns that follow, each over the output columns before it.
     pub computed: Vec<(String, Expr)>,
-    /// How far event time is, if rows have one. Watermarks are taken from all rows.
+    /// The watermark, if rows have an event time. It is generated from all rows.
     pub watermark: Option<Watermark>,
-    /// The columns of the output by which a later row replaces one before, for a table.
+    /// The output columns of a table's primary key. A later row replaces an earlier one with the same key.
     pub primary_key: Vec<usize>,
 }
 
 impl SourceSpec {
-    /// Whether its records may delete rows, if it has this schema: those of Debezium, and records of Kafka without a value where the
-    /// table's key is the records' key.
+    /// Returns true if records can delete rows, given this output schema: Debezium records, and Kafka tombstones if the
+    /// primary key is the record key.
     pub(crate) fn may_delete(&self, schema: &SchemaRef) -> bool {
         let is = |key: &str, value: &str| self.options.get(key).is_some_and(|text| text == value);
         let by_key = || matches!(self.primary_key[..], [key] if schema.field(key).name() == "kafka_key");
@@ -263,31 +264,31 @@ impl SourceSpec {
     }
 }
 
-/// The format of records that say how rows of a database have changed.
+/// The format name of Debezium change data capture records.
 pub(crate) const DEBEZIUM: &str = "debezium";
 
-/// How far event time is known to be from the rows that were seen.
+/// A bounded out-of-orderness watermark.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Watermark {
     /// The column of the source's output that holds the event time.
     pub column: usize,
-    /// How far the watermark is behind the greatest event time that was seen.
+    /// The distance of the watermark behind the greatest event time seen.
     pub delay_ms: i64,
 }
 
-/// A sink as it was declared.
+/// The declaration of a sink.
 #[derive(Debug, Clone, PartialEq)]
 pub struct SinkSpec {
     /// Its name.
     pub name: String,
     /// The options of its connector and format.
     pub options: BTreeMap<String, String>,
-    /// The columns of its records; those of the input are the same.
+    /// The columns of its records, which equal those of its input.
     pub schema: SchemaRef,
 }
 
 impl SinkSpec {
-    /// How many rows are wanted, if not all are.
+    /// The row limit of a printed table, if it has one.
     pub fn rows_wanted(&self) -> Option<u64> {
         let is_table = self
             .options
@@ -301,52 +302,52 @@ impl SinkSpec {
     }
 }
 
-/// How rows are grouped by time. Windows hold their start and not their end, and begin at multiples since the Unix epoch.
+/// A window definition. Windows include their start, exclude their end, and are aligned to the Unix epoch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Window {
-    /// Each row lies in one window of a fixed size.
+    /// Non-overlapping windows of a fixed size.
     Tumble {
         /// The column of the event time.
         time: usize,
-        /// How long a window is: more than 0.
+        /// The window size. Positive.
         size_ms: i64,
-        /// How much later windows begin: from 0 to less than the size.
+        /// The offset of the window starts, from 0 to less than the size.
         offset_ms: i64,
     },
-    /// Windows of a fixed size, of which one begins every slide.
+    /// Sliding windows of a fixed size.
     Hop {
         /// The column of the event time.
         time: usize,
-        /// How long a window is: more than 0.
+        /// The window size. Positive.
         size_ms: i64,
-        /// The time from one window to the next: more than 0. Where it is more than the size, some rows lie in no window.
+        /// The distance between window starts. Positive. If it exceeds the size, some rows are in no window.
         slide_ms: i64,
     },
-    /// Rows of a key that are at most the gap apart. A window ends one gap after its last row, and is given then.
+    /// Session windows: rows of a key that are at most the gap apart. A session ends, and is emitted, one gap after its
+    /// last row.
     Session {
         /// The column of the event time.
         time: usize,
-        /// How long no row must come: more than 0.
+        /// The inactivity gap. Positive.
         gap_ms: i64,
     },
-    /// Tumbling windows by the wall clock, when a row is processed.
+    /// Tumbling windows in processing time.
     Processing {
-        /// How long a window is: more than 0.
+        /// The window size. Positive.
         size_ms: i64,
     },
     /// No window.
     Global,
-    /// No window, and all rows in one group: it is there though none comes.
+    /// No window and no keys: one group, which exists even for empty input.
     All,
 }
 
 impl Window {
-    /// The column of the event time, if the window is of one.
+    /// The event time column, for event-time windows.
     pub(crate) fn time(mut self) -> Option<usize> {
         self.time_mut().copied()
     }
 
-    /// The same, to be changed.
     pub(crate) fn time_mut(&mut self) -> Option<&mut usize> {
         match self {
             Window::Tumble { time, .. } | Window::Hop { time, .. } | Window::Session { time, .. } => Some(time),
@@ -355,25 +356,26 @@ impl Window {
     }
 }
 
-/// What a join does with rows that have no partner.
+/// The join type.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum JoinKind {
-    /// Drops them.
+    /// Drops unmatched rows.
     Inner,
-    /// Gives those of the left side, with NULL for the right columns.
+    /// Keeps unmatched left rows, with NULL for the right columns.
     Left,
-    /// Gives those of the right side, with NULL for the left columns.
+    /// Keeps unmatched right rows, with NULL for the left columns.
     Right,
-    /// Gives those of both sides.
+    /// Keeps unmatched rows of both sides.
     Full,
 }
 
-/// Whether the greatest value comes first.
+/// True if a sort key is descending.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Descending(pub bool);
 
 impl Node {
-    /// How far the watermark behind the node is behind that of its inputs, because its rows may be older than those that made them.
+    /// How far the node holds back its output watermark, because it may emit rows that are older than the input that
+    /// triggered them.
     pub fn watermark_delay_ms(&self) -> i64 {
         let Kind::IntervalJoin {
             left_time,

@@ -1,9 +1,9 @@
-//! What is computed for each row of others in its partition.
+//! Window functions (OVER) and their frames in a plan.
 
 use super::Function;
 use crate::batch::DataType;
 
-/// When the rows of a partition are put in order.
+/// When the rows of a partition are sorted and emitted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Due {
     /// When the watermark has passed the event time in this column.
@@ -12,28 +12,28 @@ pub enum Due {
     Window(usize),
     /// At the end of the input.
     End,
-    /// Never: each row is taken when it comes.
+    /// Immediately, in arrival order.
     Arrival,
 }
 
-/// Which rows an aggregate is of.
+/// The frame of a window aggregate.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Frame {
-    /// All before the row, and the row.
+    /// From the start of the partition to the current row.
     Before {
-        /// Whether those are with them that are its like in the order.
+        /// True if the frame includes the current row's peers.
         peers: bool,
     },
-    /// So many before the row, and the row.
+    /// This many preceding rows, and the current row.
     Rows(usize),
-    /// Those whose time is at most so much before that of the row, and not behind it.
+    /// The rows whose time is at most `ms` before the current row's, and not after it.
     Span {
-        /// How much.
+        /// The distance in milliseconds.
         ms: i64,
         /// The column of the time.
         time: usize,
     },
-    /// All of the partition.
+    /// The whole partition.
     All,
     /// Any other frame.
     Between {
@@ -41,7 +41,7 @@ pub enum Frame {
         start: Bound,
         /// Its last row.
         end: Bound,
-        /// The position in the order of the column that [`Bound::Range`] measures. Only a column that places its NULLs is before it.
+        /// The index of the sort key that [`Bound::Range`] measures. Only a key for the NULL ordering can precede it.
         key: usize,
     },
 }
@@ -62,7 +62,7 @@ pub enum Bound {
 }
 
 impl Bound {
-    /// Whether, as the end of a frame, it lies behind the current row and its peers.
+    /// Returns true if, as the end of a frame, it lies after the current row and its peers.
     pub(crate) fn is_following(self) -> bool {
         match self {
             Bound::Unbounded => true,
@@ -73,7 +73,6 @@ impl Bound {
 }
 
 impl Frame {
-    /// Its start and its end.
     pub(crate) fn bounds(self) -> (Bound, Bound) {
         match self {
             Frame::Before { peers: true } => (Bound::Unbounded, Bound::Groups(0)),
@@ -86,22 +85,22 @@ impl Frame {
     }
 }
 
-/// What is computed.
+/// A window function.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub enum OverFunction {
     /// The number of the row, from 1.
     Number,
-    /// One more than there are rows before those that are its like.
+    /// The rank: one more than the number of rows before the row's peers.
     Rank,
-    /// The same without gaps.
+    /// The rank without gaps.
     DenseRank,
-    /// The argument so many rows before, or, negative, behind.
+    /// The argument this many rows earlier (LAG) or, if negative, later (LEAD).
     Shift(i64),
     /// An aggregate.
     Aggregate(Function, Frame),
     /// An aggregate of the distinct values.
     Distinct(Function, Frame),
-    /// The number of the row's bucket, from 1, of so many whose sizes differ by one at most.
+    /// NTILE: the row's bucket, from 1, among this many buckets whose sizes differ by at most one.
     Tile(u32),
     /// The rank minus one, divided by the number of other rows: DOUBLE.
     PercentRank,
@@ -109,21 +108,21 @@ pub enum OverFunction {
     CumulativeShare,
 }
 
-/// A column that is computed.
+/// A window function call.
 #[derive(Debug, Clone, PartialEq)]
 pub struct OverCall {
-    /// What it is.
+    /// The function.
     pub function: OverFunction,
-    /// The column that it is computed of.
+    /// The argument column.
     pub argument: Option<usize>,
-    /// The column that stands where [`OverFunction::Shift`] finds no row; none for NULL.
+    /// The column with the default of [`OverFunction::Shift`], or `None` for NULL.
     pub default: Option<usize>,
     /// The type of the result.
     pub data_type: DataType,
 }
 
 impl OverFunction {
-    /// What it is called in SQL.
+    /// The SQL name.
     pub fn name(&self) -> &'static str {
         match self {
             OverFunction::Number => "ROW_NUMBER",
@@ -148,7 +147,7 @@ impl OverFunction {
         }
     }
 
-    /// How far it reads behind the current row and its peers, if it does.
+    /// How far the function reads past the current row and its peers, if it does.
     pub(crate) fn lookahead(self) -> Option<Bound> {
         let end = match self {
             OverFunction::Number | OverFunction::Rank | OverFunction::DenseRank => return None,
@@ -161,7 +160,7 @@ impl OverFunction {
 }
 
 impl OverCall {
-    /// The same over columns that stand elsewhere.
+    /// Returns the call with its columns remapped.
     pub(crate) fn moved(&self, place: &impl Fn(usize) -> usize) -> OverCall {
         let mut call = self.clone();
         call.argument = call.argument.map(place);
@@ -174,7 +173,7 @@ impl OverCall {
         call
     }
 
-    /// The columns that it looks at.
+    /// The input columns that the call reads.
     pub(crate) fn columns(&self) -> impl Iterator<Item = usize> {
         let time = match self.function.aggregate() {
             Some((_, Frame::Span { time, .. })) => Some(time),

@@ -7,20 +7,20 @@ use crate::capabilities;
 use crate::changes;
 use crate::expr::Expr;
 
-/// The most keys that are tracked for one node. Joins multiply them.
+/// Limit on the keys that are tracked for one node. Joins multiply them.
 const KEYS_MAX: usize = 8;
 
-/// Columns whose values no two rows share.
+/// The columns of a unique key.
 pub(crate) type Key = Vec<usize>;
 
-/// How the rows of a node make its result. Of several inputs, the greatest mode wins.
+/// How the rows of a node form its result. Of several inputs, the greatest mode wins.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum UpdateMode {
-    /// Every row stays.
+    /// Rows are never changed.
     Append,
     /// A row replaces an earlier one, which is not retracted: the records of a TABLE, and the rows of a window with lateness.
     Upsert {
-        /// Whether a row can also vanish without a successor, through a deletion or a filter.
+        /// True if a row can also disappear without a successor, through a delete or a filter.
         deletes: bool,
     },
     /// The result is final only at the end of the input. Where it is needed earlier, the planner makes the node retract.
@@ -29,7 +29,7 @@ pub(crate) enum UpdateMode {
     Retract,
 }
 
-/// What a node does with upserts at one of its inputs.
+/// How a node handles upserts at one of its inputs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Upserts {
     /// It maps rows one by one, so its own rows are upserts too.
@@ -44,7 +44,7 @@ pub(crate) enum Upserts {
     Ignores,
 }
 
-/// What is known about the rows of a node.
+/// The derived properties of a node's output.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Properties {
     pub(crate) mode: UpdateMode,
@@ -52,12 +52,11 @@ pub(crate) struct Properties {
     pub(crate) keys: Vec<Key>,
     /// A key whose retraction and new row are adjacent in one batch.
     pub(crate) adjacent: Option<Key>,
-    /// An unbounded source below the node.
+    /// An unbounded source upstream of the node.
     pub(crate) unbounded: Option<usize>,
 }
 
 impl Kind {
-    /// What a node of this kind does with upserts at an input.
     pub(crate) fn upserts(&self, port: usize) -> Upserts {
         match self {
             Kind::Filter(_) | Kind::Project(_) | Kind::Assign(_) | Kind::Unnest { .. } | Kind::Union => {
@@ -89,7 +88,7 @@ impl Kind {
 }
 
 impl Properties {
-    /// The properties of all nodes, of which inputs come first.
+    /// Derives the properties of all nodes, which must be in topological order.
     pub(crate) fn of_all(nodes: &[Node]) -> Vec<Properties> {
         let mut known = Vec::with_capacity(nodes.len());
         while known.len() < nodes.len() {
@@ -115,12 +114,12 @@ impl Properties {
         }
     }
 
-    /// Whether these columns contain a key.
+    /// Returns true if these columns contain a unique key.
     pub(crate) fn is_unique_by(&self, columns: &[usize]) -> bool {
         contains_key(&self.keys, columns)
     }
 
-    /// The keys that hold for the rows as they come.
+    /// The keys that are unique among all emitted rows, including replaced ones.
     fn row_keys(&self) -> &[Key] {
         match self.mode {
             UpdateMode::Upsert { .. } => &[],
@@ -145,7 +144,7 @@ fn mode(node: &Node, inputs: &[&Properties]) -> UpdateMode {
         UpdateMode::Upsert { .. } => UpdateMode::Upsert { deletes: true },
         mode => mode,
     };
-    // A step that appends columns has the operation in the middle.
+    // A node that appends columns has the operation column in the middle.
     if node.schema.column_with_name(changes::OPERATION).is_some() {
         // The deletions of a table have the column too, but name only a key.
         let are_records = inputs.iter().all(is_upsert) && node.kind.upserts(0) == Upserts::Forwards;
@@ -310,7 +309,7 @@ fn adjacent(node: &Node, inputs: &[&Properties]) -> Option<Key> {
     }
 }
 
-/// Where the columns of a key are after a projection, if it keeps them all.
+/// Maps a key through a projection, if that keeps all of its columns.
 pub(crate) fn projected(key: &[usize], exprs: &[Expr]) -> Option<Key> {
     let place = |column: &usize| exprs.iter().position(|expr| expr.as_column() == Some(*column));
     key.iter().map(place).collect()

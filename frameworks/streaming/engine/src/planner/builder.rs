@@ -7,11 +7,11 @@ use sqlparser::ast::Ident;
 use sqlparser::tokenizer::{Location, Span};
 
 use super::column_type::storable;
-use super::error::Refusal;
+use super::error::PlanError;
 use super::parse::{Declaration, Setting, Statement, find, plain_name};
-use super::relation::{Bounds, Relation, Shape, WINDOW_END, WINDOW_START, Windows, is_last_moment};
+use super::relation::{Bounds, Relation, Shape, WINDOW_END, WINDOW_START, Windows, is_last_millisecond};
 use super::trim::trim;
-use super::updates::{self, Wishes, time_to_live};
+use super::updates::{self, ChangelogSettings, time_to_live};
 use super::{flink, version};
 use crate::batch::{EVENT_TIME, Field, Schema, SchemaRef};
 use crate::capabilities::Connectors;
@@ -54,7 +54,7 @@ pub(super) struct Planner {
     pub(super) dead_letters: Vec<(usize, Ident)>,
     /// The nodes of queries without a sink.
     pub(super) roots: Vec<usize>,
-    wishes: Wishes,
+    settings: ChangelogSettings,
 }
 
 #[derive(Debug)]
@@ -71,9 +71,9 @@ impl Planner {
     /// With `updates`, operators without windows emit a changelog. Without it, they emit at the end of their input.
     pub(super) fn new(updates: bool, connectors: &'static dyn Connectors) -> Planner {
         Planner {
-            wishes: Wishes {
+            settings: ChangelogSettings {
                 updates,
-                ..Wishes::default()
+                ..ChangelogSettings::default()
             },
             connectors,
             nodes: Vec::new(),
@@ -92,7 +92,7 @@ impl Planner {
         mut self,
         statements: &[Statement],
         loose: SinklessQuery,
-    ) -> Result<(Plan, Vec<usize>), Refusal> {
+    ) -> Result<(Plan, Vec<usize>), PlanError> {
         version::select(statements)?;
         // Reserve the declared names first, so that no node takes the name of a sink that is declared later.
         for statement in statements {
@@ -102,7 +102,10 @@ impl Planner {
                 _ => continue,
             };
             if !self.names.insert(plain_name(name)?) {
-                return Err(Refusal::new(name.span, format!("the name `{name}` is already in use")));
+                return Err(PlanError::new(
+                    name.span,
+                    format!("the name `{name}` is already in use"),
+                ));
             }
         }
         // Other engines declare sinks with CREATE TABLE, so a table that is inserted into is a sink.
@@ -124,7 +127,7 @@ impl Planner {
         }
         for sink in std::mem::take(&mut self.sinks) {
             if !sink.inputs.is_empty() {
-                self.wishes.places.insert(sink.spec.name.clone(), sink.places);
+                self.settings.places.insert(sink.spec.name.clone(), sink.places);
                 let schema = Arc::clone(&sink.spec.schema);
                 self.nodes.push(Node {
                     name: sink.spec.name.clone(),
@@ -135,9 +138,9 @@ impl Planner {
                 });
             }
         }
-        self.normalize_upserts(self.wishes.updates)?;
+        self.normalize_upserts(self.settings.updates)?;
         let (plan, roots) = trim(Plan { nodes: self.nodes }, &self.roots);
-        updates::apply(&plan, &roots, &self.wishes)
+        updates::apply(&plan, &roots, &self.settings)
     }
 
     /// Returns true if another node, a sink or a query without a sink reads the node.
@@ -147,7 +150,7 @@ impl Planner {
         inputs.chain([&self.roots]).any(|inputs| inputs.contains(&node))
     }
 
-    fn statement(&mut self, statement: &Statement, loose: SinklessQuery) -> Result<(), Refusal> {
+    fn statement(&mut self, statement: &Statement, loose: SinklessQuery) -> Result<(), PlanError> {
         match statement {
             Statement::Source(declaration) => self.source(declaration),
             Statement::Sink(declaration, query) => {
@@ -176,7 +179,7 @@ impl Planner {
             Statement::Insert { sink, columns, query } => self.write(sink, columns, query),
             Statement::Set(setting) if setting.key == version::SETTING => Ok(()),
             Statement::Set(setting) => self.set_state_ttl(None, setting),
-            Statement::Query(_, at) if loose == SinklessQuery::Refused => Err(Refusal::new(
+            Statement::Query(_, at) if loose == SinklessQuery::Refused => Err(PlanError::new(
                 *at,
                 "query has no sink; use INSERT INTO, or print its rows with `proffer stream try`",
             )),
@@ -196,27 +199,27 @@ impl Planner {
     }
 
     /// Sets the state TTL of one sink or view, or of the whole job if `statement` is `None`.
-    pub(super) fn set_state_ttl(&mut self, statement: Option<&str>, setting: &Setting) -> Result<(), Refusal> {
+    pub(super) fn set_state_ttl(&mut self, statement: Option<&str>, setting: &Setting) -> Result<(), PlanError> {
         if ![STATE_TTL, flink::STATE_TTL].contains(&&*setting.key) {
             let message = format!("unknown setting `{}`; supported here: {STATE_TTL}", setting.key);
-            return Err(Refusal::new(setting.at, message));
+            return Err(PlanError::new(setting.at, message));
         }
         let ttl_ms = time_to_live(&setting.value);
         let message = format!("{STATE_TTL}: expected a duration such as '1 day', '12 hours' or '30 minutes'");
-        let ttl_ms = ttl_ms.ok_or_else(|| Refusal::new(setting.at, message))?;
+        let ttl_ms = ttl_ms.ok_or_else(|| PlanError::new(setting.at, message))?;
         match statement {
-            Some(name) => drop(self.wishes.ttls_ms.insert(name.to_owned(), ttl_ms)),
-            None => self.wishes.ttl_ms = Some(ttl_ms),
+            Some(name) => drop(self.settings.ttls_ms.insert(name.to_owned(), ttl_ms)),
+            None => self.settings.ttl_ms = Some(ttl_ms),
         }
         Ok(())
     }
 
     /// Counts a planned SELECT, which bounds the planning time of nested subqueries.
-    pub(super) fn count_select(&mut self, at: Span) -> Result<(), Refusal> {
+    pub(super) fn count_select(&mut self, at: Span) -> Result<(), PlanError> {
         self.selects += 1;
         match self.selects <= SELECTS_MAX {
             true => Ok(()),
-            false => Err(Refusal::new(
+            false => Err(PlanError::new(
                 at,
                 "too many nested subqueries; move some of them into views with CREATE VIEW",
             )),
@@ -224,12 +227,12 @@ impl Planner {
     }
 
     /// Runs `of` and rolls back its changes to the plan.
-    pub(super) fn dry_run<T>(&mut self, of: impl FnOnce(&mut Planner) -> Result<T, Refusal>) -> Result<T, Refusal> {
+    pub(super) fn dry_run<T>(&mut self, of: impl FnOnce(&mut Planner) -> Result<T, PlanError>) -> Result<T, PlanError> {
         self.with_rollback(of, |_| true)
     }
 
     /// Runs `of` and rolls back its changes to the plan if it fails.
-    pub(super) fn attempt<T>(&mut self, of: impl FnOnce(&mut Planner) -> Result<T, Refusal>) -> Result<T, Refusal> {
+    pub(super) fn attempt<T>(&mut self, of: impl FnOnce(&mut Planner) -> Result<T, PlanError>) -> Result<T, PlanError> {
         self.with_rollback(of, Result::is_err)
     }
 
@@ -257,10 +260,10 @@ impl Planner {
         schema: SchemaRef,
         event_time: Option<usize>,
         kind: Kind,
-    ) -> Result<usize, Refusal> {
+    ) -> Result<usize, PlanError> {
         if self.nodes.len() >= NODES_MAX {
             let message = format!("script is too large: its plan has more than {NODES_MAX} operators");
-            return Err(Refusal::new(Location::new(1, 1), message));
+            return Err(PlanError::new(Location::new(1, 1), message));
         }
         let mut free = name.to_owned();
         for number in 2.. {
@@ -306,7 +309,7 @@ impl Planner {
     }
 
     /// Adds a projection, unless it would be the identity.
-    pub(super) fn project(&mut self, node: usize, exprs: Vec<(String, Expr)>, name: &str) -> Result<usize, Refusal> {
+    pub(super) fn project(&mut self, node: usize, exprs: Vec<(String, Expr)>, name: &str) -> Result<usize, PlanError> {
         let schema = self.schema(node);
         let same = exprs.len() == schema.fields().len()
             && exprs
@@ -338,7 +341,7 @@ impl Planner {
         let event_time = self.nodes[node].event_time.and_then(|time| {
             let itself = exprs.iter().position(|(_, expr)| expr.as_column() == Some(time));
             // The last millisecond of a window works as event time, like its end.
-            let last = || exprs.iter().position(|(_, expr)| is_last_moment(expr, time));
+            let last = || exprs.iter().position(|(_, expr)| is_last_millisecond(expr, time));
             itself.or_else(|| self.window_ends.contains(&node).then(last).flatten())
         });
         let exprs = exprs.into_iter().map(|(_, expr)| expr).collect();
@@ -352,11 +355,11 @@ impl Planner {
         node: usize,
         exprs: &[Expr],
         scope: &str,
-    ) -> Result<(usize, Vec<usize>), Refusal> {
+    ) -> Result<(usize, Vec<usize>), PlanError> {
         if let Some(expr) = exprs.iter().find(|expr| !storable(expr.data_type())) {
             let found = type_name(expr.data_type());
             let message = format!("cannot group, join or order by {expr}, which has type {found}");
-            return Err(Refusal::new(Span::empty(), message));
+            return Err(PlanError::new(Span::empty(), message));
         }
         let schema = self.schema(node);
         let count = schema.fields().len();
@@ -382,7 +385,7 @@ impl Planner {
     }
 
     /// Adds a filter for the conjunction of `conditions`.
-    pub(super) fn filter(&mut self, node: usize, mut conditions: Vec<Expr>, scope: &str) -> Result<usize, Refusal> {
+    pub(super) fn filter(&mut self, node: usize, mut conditions: Vec<Expr>, scope: &str) -> Result<usize, PlanError> {
         let node = self.store_copied(node, &mut conditions, scope)?;
         let Some(condition) = all(conditions) else {
             return Ok(node);
@@ -398,14 +401,14 @@ impl Planner {
     }
 
     /// Adds the nodes that a relation still defers: its row numbers and its window assignment.
-    pub(super) fn materialize_deferred(&mut self, mut relation: Relation, scope: &str) -> Result<Relation, Refusal> {
+    pub(super) fn materialize_deferred(&mut self, mut relation: Relation, scope: &str) -> Result<Relation, PlanError> {
         self.numbered(&mut relation, scope)?;
         self.assign_windows(&mut relation, scope)?;
         Ok(relation)
     }
 
     /// Adds the deferred window assignment, which emits a row once for each window that contains it.
-    pub(super) fn assign_windows(&mut self, relation: &mut Relation, scope: &str) -> Result<(), Refusal> {
+    pub(super) fn assign_windows(&mut self, relation: &mut Relation, scope: &str) -> Result<(), PlanError> {
         let Windows::Pending(pending) = &relation.windows else {
             return Ok(());
         };
@@ -413,11 +416,11 @@ impl Planner {
         let at = Location::new(0, 0);
         if matches!(pending.window, Window::Session { .. } | Window::Processing { .. }) {
             let message = "session and processing-time windows require GROUP BY window_start, window_end";
-            return Err(Refusal::new(at, message));
+            return Err(PlanError::new(at, message));
         }
         if pending.lateness_ms > 0 || pending.late.is_some() {
             let message = "window options for late rows require GROUP BY window_start, window_end";
-            return Err(Refusal::new(at, message));
+            return Err(PlanError::new(at, message));
         }
         let schema = self.schema(relation.node);
         let (start, end) = (schema.fields().len(), schema.fields().len() + 1);
@@ -451,7 +454,7 @@ impl Planner {
 
     /// Materializes large or volatile expressions, so that they are not inlined at each use. A view of a TABLE keeps
     /// its primary key.
-    pub(super) fn materialize_large(&mut self, mut relation: Relation, scope: &str) -> Result<Relation, Refusal> {
+    pub(super) fn materialize_large(&mut self, mut relation: Relation, scope: &str) -> Result<Relation, PlanError> {
         relation.table = self.table_key(&relation).unwrap_or_default();
         self.store_volatile(&mut relation, scope)?;
         let large =
@@ -476,14 +479,14 @@ impl Planner {
     }
 
     /// Applies column aliases, if there are any, to the visible columns.
-    pub(super) fn rename(&self, relation: &mut Relation, names: &[Ident]) -> Result<(), Refusal> {
+    pub(super) fn rename(&self, relation: &mut Relation, names: &[Ident]) -> Result<(), PlanError> {
         let shown = relation.shown().count();
         if let (Some(first), true) = (names.first(), names.len() != shown) {
             let message = format!(
                 "{} column names are given, but the query has {shown} columns",
                 names.len()
             );
-            return Err(Refusal::new(first.span, message));
+            return Err(PlanError::new(first.span, message));
         }
         let columns = relation.columns.iter_mut().filter(|column| !column.hidden);
         for (column, name) in columns.zip(names) {
@@ -493,12 +496,12 @@ impl Planner {
     }
 
     /// Resolves a name in FROM.
-    pub(super) fn table(&self, name: &Ident, near: &[(String, Relation)]) -> Result<Relation, Refusal> {
+    pub(super) fn table(&self, name: &Ident, near: &[(String, Relation)]) -> Result<Relation, PlanError> {
         let is = |known: &str| known.eq_ignore_ascii_case(&name.value);
         let known = near.iter().chain(&self.tables).any(|(known, _)| is(known));
         if !known && self.sinks.iter().any(|sink| is(&sink.spec.name)) {
             let message = format!("cannot read from `{name}` because it is a sink; use CREATE VIEW to share a query");
-            return Err(Refusal::new(name.span, message));
+            return Err(PlanError::new(name.span, message));
         }
         let known = near.iter().rev().chain(&self.tables);
         find(
@@ -510,10 +513,10 @@ impl Planner {
     }
 }
 
-pub(super) fn check_column_count(count: usize, at: Span) -> Result<(), Refusal> {
+pub(super) fn check_column_count(count: usize, at: Span) -> Result<(), PlanError> {
     match count <= COLUMNS_MAX {
         true => Ok(()),
-        false => Err(Refusal::new(
+        false => Err(PlanError::new(
             at,
             format!("too many columns: {count}, the maximum is {COLUMNS_MAX}"),
         )),

@@ -6,7 +6,7 @@ use sqlparser::ast::{Expr as Ast, FunctionArg, Spanned, Value as SqlValue};
 use sqlparser::tokenizer::Span;
 
 use super::builder::Planner;
-use super::error::Refusal;
+use super::error::PlanError;
 use super::literal::{Length, length_of};
 use super::relation::{Bounds, Relation, Shape, Windows};
 use super::window::{Given, STEPS_MAX, time_column};
@@ -29,20 +29,20 @@ impl Planner {
         relation: &mut Relation,
         span: Span,
         scope: &str,
-    ) -> Result<bool, Refusal> {
+    ) -> Result<bool, PlanError> {
         let mut given = Given::new(name, arguments, span)?;
         if name == "CUMULATE" {
             let time = self.time_of(&mut given, relation, CUMULATE)?;
             let (step_ms, size_ms) = match (given.next("step"), given.next("size")) {
                 (Some(step), Some(size)) => (given.span_ms(step)?, given.span_ms(size)?),
-                _ => return Err(Refusal::new(span, CUMULATE)),
+                _ => return Err(PlanError::new(span, CUMULATE)),
             };
             given.finish(CUMULATE)?;
             if step_ms == 0 || size_ms % step_ms != 0 || size_ms / step_ms > STEPS_MAX {
                 let message = format!(
                     "the size of a CUMULATE window must be a multiple of its step, and at most {STEPS_MAX} steps"
                 );
-                return Err(Refusal::new(span, message));
+                return Err(PlanError::new(span, message));
             }
             let (start, ends) = time.growing_windows(size_ms, step_ms);
             let (node, places) = self.as_columns(relation.node, &[start, ends], scope)?;
@@ -70,19 +70,19 @@ impl Planner {
             None => Ok("UTC".to_owned()),
             Some(Ast::Value(value)) => match &value.value {
                 SqlValue::SingleQuotedString(name) => Ok(name.clone()),
-                _ => Err(Refusal::new(value.span, CALENDAR)),
+                _ => Err(PlanError::new(value.span, CALENDAR)),
             },
-            Some(other) => Err(Refusal::new(other.span(), CALENDAR)),
+            Some(other) => Err(PlanError::new(other.span(), CALENDAR)),
         };
-        let zone = Zone::new(&zone?).map_err(|message| Refusal::new(span, message))?;
+        let zone = Zone::new(&zone?).map_err(|message| PlanError::new(span, message))?;
         let time = self.time_of(&mut given, relation, CALENDAR)?;
         given.next("size");
         given.finish(CALENDAR)?;
-        let made = window(&time, unit, &zone).map_err(|error| Refusal::new(span, error.message))?;
+        let made = window(&time, unit, &zone).map_err(|error| PlanError::new(span, error.message))?;
         let there = time
             .is_null()
             .opposite()
-            .map_err(|error| Refusal::new(span, error.message))?;
+            .map_err(|error| PlanError::new(span, error.message))?;
         relation.node = self.filter(relation.node, vec![there], scope)?;
         let (node, places) = self.as_columns(relation.node, &made, scope)?;
         relation.node = node;
@@ -91,12 +91,12 @@ impl Planner {
     }
 
     /// Binds the first argument, the event time.
-    fn time_of(&self, given: &mut Given<'_>, relation: &Relation, usage: &str) -> Result<Expr, Refusal> {
-        let ast = given.next("time").ok_or_else(|| Refusal::new(given.span, usage))?;
+    fn time_of(&self, given: &mut Given<'_>, relation: &Relation, usage: &str) -> Result<Expr, PlanError> {
+        let ast = given.next("time").ok_or_else(|| PlanError::new(given.span, usage))?;
         let node = &self.nodes[relation.node];
         let ends = node.event_time.is_some() && self.window_ends.contains(&relation.node);
         let Some(column) = time_column(ast, &relation.columns, node, ends)? else {
-            return Err(Refusal::new(
+            return Err(PlanError::new(
                 ast.span(),
                 "CUMULATE and calendar windows do not support processing time",
             ));
@@ -104,7 +104,7 @@ impl Planner {
         let time = Expr::column(&node.schema, column);
         Ok(match ends {
             // The result of a window belongs to its last millisecond, because the window's end lies in the next window.
-            true => super::relation::last_moment(time),
+            true => super::relation::last_millisecond(time),
             false => time,
         })
     }
@@ -120,12 +120,12 @@ fn bounds(start: usize, end: usize) -> Windows {
 }
 
 /// Returns the unit of a calendar window: one that has a time zone or a length in months.
-fn calendar_unit(given: &Given<'_>) -> Result<Option<Unit>, Refusal> {
+fn calendar_unit(given: &Given<'_>) -> Result<Option<Unit>, PlanError> {
     let has_zone = given.has("zone");
     let size = given.second("size");
     let Some(Ast::Interval(interval)) = size else {
         return match has_zone {
-            true => Err(Refusal::new(given.span, CALENDAR)),
+            true => Err(PlanError::new(given.span, CALENDAR)),
             false => Ok(None),
         };
     };
@@ -140,7 +140,7 @@ fn calendar_unit(given: &Given<'_>) -> Result<Option<Unit>, Refusal> {
         _ => None,
     };
     match unit {
-        None if has_zone => Err(Refusal::new(given.span, CALENDAR)),
+        None if has_zone => Err(PlanError::new(given.span, CALENDAR)),
         Some(_) if given.name != "TUMBLE" => Ok(None),
         unit => Ok(unit),
     }

@@ -7,7 +7,7 @@ use sqlparser::ast::{
 };
 
 use super::aggregate::{self, AggregateCall};
-use super::error::Refusal;
+use super::error::PlanError;
 use super::expr::{Binder, is_star};
 use super::modifiers::null_treatment;
 use super::relation::AGGREGATES;
@@ -29,14 +29,14 @@ pub(super) struct CallArguments {
 
 impl Binder<'_> {
     /// Binds an aggregate without OVER.
-    pub(super) fn aggregate(&mut self, name: &str, call: &Call) -> Result<Expr, Refusal> {
+    pub(super) fn aggregate(&mut self, name: &str, call: &Call) -> Result<Expr, PlanError> {
         let span = call.name.span();
         let Some(all) = self.aggregates.take() else {
             let message = format!(
                 "aggregate function {name} is only allowed in SELECT and HAVING, and cannot be nested in another \
              aggregate"
             );
-            return Err(Refusal::new(span, message));
+            return Err(PlanError::new(span, message));
         };
         // Identical aggregates are computed once.
         let mut column = |wanted: AggregateCall| {
@@ -59,15 +59,15 @@ impl Binder<'_> {
         };
         let made = self.given(name, call).and_then(|given| {
             let made = compose(name, given, &mut column);
-            made.map_err(|error| Refusal::new(span, error.message))
+            made.map_err(|error| PlanError::new(span, error.message))
         });
         self.aggregates = Some(all);
         made
     }
 
-    pub(super) fn given(&mut self, name: &str, call: &Call) -> Result<CallArguments, Refusal> {
+    pub(super) fn given(&mut self, name: &str, call: &Call) -> Result<CallArguments, PlanError> {
         let refuse = |what: &str| {
-            Err(Refusal::new(
+            Err(PlanError::new(
                 call.name.span(),
                 format!("{} does not support {what}", call.name),
             ))

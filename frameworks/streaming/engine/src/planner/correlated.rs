@@ -13,11 +13,11 @@ use sqlparser::ast::{
 
 use super::builder::Planner;
 use super::domain::{Dependent, outer_column};
-use super::error::Refusal;
+use super::error::PlanError;
 use super::expr::Binder;
 use super::lookup::Lookup;
 use super::relation::{Column, Relation, uses};
-use super::select::{Near, is_cut, limit, offset, order_of};
+use super::select::{Ctes, has_limit, limit, offset, order_of};
 use super::within::{all_of, conjuncts, numbered};
 use crate::batch::DataType;
 use crate::expr::{Comparison, Expr, Value, accepted};
@@ -111,7 +111,7 @@ impl Keyed {
     }
 
     /// The join condition of the keys. `left` begins with the outer values, and `right` ends with the keys.
-    pub(super) fn condition(&self, left: &[Expr], right: &[Expr]) -> Result<Vec<Expr>, Refusal> {
+    pub(super) fn condition(&self, left: &[Expr], right: &[Expr]) -> Result<Vec<Expr>, PlanError> {
         let pairs = left.iter().zip(&right[right.len() - self.keys..]);
         pairs
             .map(|(outer, key)| same_key(outer.clone(), key.clone(), self.is_null_safe))
@@ -120,7 +120,7 @@ impl Keyed {
 }
 
 /// Compares an outer value with a key.
-pub(super) fn same_key(outer: Expr, key: Expr, is_null_safe: bool) -> Result<Expr, Refusal> {
+pub(super) fn same_key(outer: Expr, key: Expr, is_null_safe: bool) -> Result<Expr, PlanError> {
     Ok(match is_null_safe && outer.nullable() && key.nullable() {
         true => Expr::distinct(true, outer, key)?,
         false => Expr::compare(Comparison::Equal, outer, key)?,
@@ -139,9 +139,9 @@ impl Planner {
         query: &Query,
         usage: Usage,
         outer: &Relation,
-        near: &Near,
+        near: &Ctes,
         scope: &str,
-    ) -> Result<Decorrelated, Refusal> {
+    ) -> Result<Decorrelated, PlanError> {
         match self.expression_lookup(query, usage, outer, near) {
             Some(plan) => Ok(plan),
             None => self.decorrelate_rows(query, usage, &outer.columns, near, scope),
@@ -154,9 +154,9 @@ impl Planner {
         query: &Query,
         usage: Usage,
         outer: &[Column],
-        near: &Near,
+        near: &Ctes,
         scope: &str,
-    ) -> Result<Decorrelated, Refusal> {
+    ) -> Result<Decorrelated, PlanError> {
         let query = &normalized(query, usage);
         let unresolved = match self.attempt(|planner| planner.uncorrelated(query, near, scope)) {
             Ok(rows) => return Ok(Decorrelated::keyed(rows, Vec::new())),
@@ -184,7 +184,7 @@ impl Planner {
         relation: &Relation,
         outer: &[Expr],
         scope: &str,
-    ) -> Result<Keyed, Refusal> {
+    ) -> Result<Keyed, PlanError> {
         match &plan.rows {
             Rows::Keyed(rows) => Ok(rows.as_ref().clone()),
             Rows::Dependent(dependent) => self.over_domain(dependent, relation, outer, scope),
@@ -192,7 +192,7 @@ impl Planner {
         }
     }
 
-    fn uncorrelated(&mut self, query: &Query, near: &Near, scope: &str) -> Result<Keyed, Refusal> {
+    fn uncorrelated(&mut self, query: &Query, near: &Ctes, scope: &str) -> Result<Keyed, PlanError> {
         let relation = self.query(query, near, scope)?;
         let relation = visible(self.materialize_deferred(relation, scope)?);
         Ok(Keyed {
@@ -208,9 +208,9 @@ impl Planner {
         query: &Query,
         usage: Usage,
         outer: &[Column],
-        near: &Near,
+        near: &Ctes,
         scope: &str,
-    ) -> Result<Option<Decorrelated>, Refusal> {
+    ) -> Result<Option<Decorrelated>, PlanError> {
         let SetExpr::Select(select) = &*query.body else {
             return Ok(None);
         };
@@ -248,7 +248,7 @@ impl Planner {
     }
 
     /// Returns the columns of a subquery's FROM, or `None` if the FROM depends on the outer rows.
-    pub(super) fn inner_columns(&mut self, select: &Select, near: &Near, scope: &str) -> Option<Vec<Column>> {
+    pub(super) fn inner_columns(&mut self, select: &Select, near: &Ctes, scope: &str) -> Option<Vec<Column>> {
         let mut columns = |from: &[_]| {
             let select = Select {
                 from: from.to_vec(),
@@ -272,9 +272,9 @@ impl Planner {
         order: &[OrderByExpr],
         keys: &[Ast],
         partitions: bool,
-        near: &Near,
+        near: &Ctes,
         scope: &str,
-    ) -> Result<bool, Refusal> {
+    ) -> Result<bool, PlanError> {
         let is_plain = select.projection.iter().all(is_plain_item) && select.having.is_none() && order.is_empty();
         let names = (0..keys.len()).map(|key| Ident::with_quote('"', key_name(key)));
         let items = keys.iter().cloned().zip(names.clone());
@@ -308,7 +308,7 @@ impl Planner {
             GroupByExpr::Expressions(by, _) if partitions && by.iter().any(is_grouping_sets) => {
                 let message =
                     "ROLLUP, CUBE and GROUPING SETS are not supported in a correlated subquery; use UNION ALL";
-                return Err(Refusal::new(select.span(), message));
+                return Err(PlanError::new(select.span(), message));
             }
             _ => false,
         };
@@ -326,9 +326,9 @@ impl Planner {
         keys: usize,
         is_global: bool,
         scope: &str,
-    ) -> Result<Keyed, Refusal> {
+    ) -> Result<Keyed, PlanError> {
         let mut relation = self.materialize_deferred(relation, scope)?;
-        if is_cut(query) {
+        if has_limit(query) {
             relation = self.first_rows(relation, query, order_of(query)?, keys, scope)?;
         }
         Ok(Keyed {
@@ -397,15 +397,15 @@ fn normalized(query: &Query, usage: Usage) -> Query {
     if let SetExpr::Query(inner) = &*query.body
         && query.with.is_none()
         && query.order_by.is_none()
-        && !is_cut(query)
+        && !has_limit(query)
     {
         return normalized(inner, usage);
     }
     let mut query = query.clone();
-    if usage == Usage::Exists && offset(&query) == Some(0) && (!is_cut(&query) || limit(&query).is_some()) {
+    if usage == Usage::Exists && offset(&query) == Some(0) && (!has_limit(&query) || limit(&query).is_some()) {
         (query.order_by, query.limit_clause, query.fetch) = (None, None, None);
     }
-    if is_cut(&query) && query.order_by.is_none() {
+    if has_limit(&query) && query.order_by.is_none() {
         let constant = OrderByExpr {
             expr: Ast::Value(SqlValue::Boolean(true).with_empty_span()),
             options: OrderByOptions::default(),

@@ -8,7 +8,7 @@ use sqlparser::tokenizer::{Location, Span};
 
 use super::builder::{Planner, STATE_TTL, Sink, check_column_count};
 use super::column_type::{data_type, storable};
-use super::error::Refusal;
+use super::error::PlanError;
 use super::expr::Binder;
 use super::parse::{ColumnKind, Declaration, Setting, find, plain_name};
 use super::relation::{Column, Relation, Windows};
@@ -19,7 +19,7 @@ use crate::options::OptionError;
 use crate::plan::{DEBEZIUM, Kind, Node, SinkSpec, SourceSpec, Watermark};
 
 impl Planner {
-    pub(super) fn source(&mut self, declaration: &Declaration) -> Result<(), Refusal> {
+    pub(super) fn source(&mut self, declaration: &Declaration) -> Result<(), PlanError> {
         let declaration = &flink::translated(declaration, flink::Role::Source)?;
         check_column_count(declaration.columns.len(), declaration.name.span)?;
         let name = plain_name(&declaration.name)?;
@@ -34,7 +34,7 @@ impl Planner {
                 at,
             } = &column.kind
             {
-                let data_type = data_type(written).map_err(|message| Refusal::new(*at, message))?;
+                let data_type = data_type(written).map_err(|message| PlanError::new(*at, message))?;
                 let (place, name) = (fields.len(), &column.name.value);
                 let expr = Expr::column_of(place, name, data_type.clone(), !not_null);
                 columns.push(Column {
@@ -45,7 +45,7 @@ impl Planner {
             }
         }
         if fields.is_empty() {
-            return Err(Refusal::new(
+            return Err(PlanError::new(
                 declaration.name.span,
                 "a source must declare its columns: (name TYPE, ...)",
             ));
@@ -61,7 +61,7 @@ impl Planner {
                     let made = Column::new(&column.name.value, Binder::new(&seen).bind(ast)?);
                     if !storable(made.expr.data_type()) {
                         let found = type_name(made.expr.data_type());
-                        return Err(Refusal::new(ast.span(), format!("a column cannot have type {found}")));
+                        return Err(PlanError::new(ast.span(), format!("a column cannot have type {found}")));
                     }
                     seen.push(made.clone());
                     made
@@ -102,13 +102,13 @@ impl Planner {
         for key in &declaration.primary_key {
             let columns = all.iter().map(|column| (column.name.as_str(), column.expr.as_column()));
             let column = find(key, "column", columns.collect::<Vec<_>>())?;
-            let column =
-                column.ok_or_else(|| Refusal::new(key.span, "a computed column cannot be part of the primary key"))?;
+            let column = column
+                .ok_or_else(|| PlanError::new(key.span, "a computed column cannot be part of the primary key"))?;
             spec.primary_key.push(column);
         }
         if !declaration.table && !spec.primary_key.is_empty() {
             let message = "a SOURCE cannot have a primary key; use CREATE TABLE";
-            return Err(Refusal::new(declaration.name.span, message));
+            return Err(PlanError::new(declaration.name.span, message));
         }
         let (options, dead_letter) = options(declaration, &["dead_letter"])?;
         spec.options = options;
@@ -143,7 +143,7 @@ impl Planner {
         Ok(())
     }
 
-    pub(super) fn sink(&mut self, declaration: &Declaration) -> Result<(), Refusal> {
+    pub(super) fn sink(&mut self, declaration: &Declaration) -> Result<(), PlanError> {
         let declaration = &flink::translated(declaration, flink::Role::Sink)?;
         check_column_count(declaration.columns.len(), declaration.name.span)?;
         let mut fields: Vec<Field> = Vec::new();
@@ -155,11 +155,11 @@ impl Planner {
                     not_null,
                     at,
                 } => {
-                    let data_type = data_type(written).map_err(|message| Refusal::new(*at, message))?;
+                    let data_type = data_type(written).map_err(|message| PlanError::new(*at, message))?;
                     fields.push(Field::new(&column.name.value, data_type, !not_null));
                 }
                 ColumnKind::Computed(ast) => {
-                    return Err(Refusal::new(
+                    return Err(PlanError::new(
                         ast.span(),
                         "a sink cannot have computed columns; compute the value in the query that inserts into it",
                     ));
@@ -167,13 +167,13 @@ impl Planner {
             }
         }
         if let Some(watermark) = &declaration.watermark {
-            return Err(Refusal::new(
+            return Err(PlanError::new(
                 watermark.at,
                 "a sink cannot have a watermark; declare it on the source",
             ));
         }
         if let Some(key) = declaration.primary_key.first() {
-            return Err(Refusal::new(key.span, "a sink cannot have a primary key"));
+            return Err(PlanError::new(key.span, "a sink cannot have a primary key"));
         }
         let (options, ttl) = options(declaration, &[STATE_TTL])?;
         if let Some((value, at)) = ttl {
@@ -202,10 +202,10 @@ impl Planner {
 }
 
 /// Checks that a Debezium source can represent deletes, which may carry only the primary key.
-fn check_debezium_source(declaration: &Declaration, spec: &SourceSpec) -> Result<(), Refusal> {
+fn check_debezium_source(declaration: &Declaration, spec: &SourceSpec) -> Result<(), PlanError> {
     if !declaration.table {
         let message = "format = 'debezium' is a changelog and requires CREATE TABLE with a PRIMARY KEY";
-        return Err(Refusal::new(declaration.name.span, message));
+        return Err(PlanError::new(declaration.name.span, message));
     }
     let fields = spec.schema.fields().iter().enumerate();
     let mut needed = fields.filter(|(place, field)| !field.is_nullable() && !spec.primary_key.contains(place));
@@ -216,14 +216,14 @@ fn check_debezium_source(declaration: &Declaration, spec: &SourceSpec) -> Result
                 "column `{}` cannot be NOT NULL, because a Debezium delete may carry only the primary key",
                 field.name()
             );
-            Err(Refusal::new(declaration.name.span, message))
+            Err(PlanError::new(declaration.name.span, message))
         }
     }
 }
 
-fn check_unique_column<'a>(name: &Ident, mut before: impl Iterator<Item = &'a str>) -> Result<(), Refusal> {
+fn check_unique_column<'a>(name: &Ident, mut before: impl Iterator<Item = &'a str>) -> Result<(), PlanError> {
     match before.any(|known| known == name.value) {
-        true => Err(Refusal::new(
+        true => Err(PlanError::new(
             name.span,
             format!("column `{name}` is declared more than once"),
         )),
@@ -235,13 +235,13 @@ fn check_unique_column<'a>(name: &Ident, mut before: impl Iterator<Item = &'a st
 type PlannerOption = Option<(String, Location)>;
 
 /// Collects the options of a WITH clause and rejects duplicates. Returns an option in `own` separately.
-fn options(declaration: &Declaration, own: &[&str]) -> Result<(BTreeMap<String, String>, PlannerOption), Refusal> {
+fn options(declaration: &Declaration, own: &[&str]) -> Result<(BTreeMap<String, String>, PlannerOption), PlanError> {
     let (mut options, mut taken) = (BTreeMap::new(), None);
     for setting in &declaration.options {
         if own.contains(&setting.key.as_str()) {
             taken = Some((setting.value.clone(), setting.at));
         } else if options.insert(setting.key.clone(), setting.value.clone()).is_some() {
-            return Err(Refusal::new(
+            return Err(PlanError::new(
                 setting.at,
                 format!("option `{}` is specified more than once", setting.key),
             ));
@@ -260,7 +260,7 @@ fn connector_options(options: &BTreeMap<String, String>) -> Result<BTreeMap<Stri
 }
 
 /// Positions an option error at the option, at the column of that name, or else at the name of the source or sink.
-fn option_error(declaration: &Declaration, error: &OptionError) -> Refusal {
+fn option_error(declaration: &Declaration, error: &OptionError) -> PlanError {
     let setting = declaration.options.iter().find(|setting| setting.key == error.key);
     let column = declaration.columns.iter().find(|column| column.name.value == error.key);
     let at = match (setting, column) {
@@ -268,11 +268,11 @@ fn option_error(declaration: &Declaration, error: &OptionError) -> Refusal {
         (None, Some(column)) => column.name.span.start,
         (None, None) => declaration.name.span.start,
     };
-    Refusal::new(at, error.to_string())
+    PlanError::new(at, error.to_string())
 }
 
 /// Binds `ts` or `ts - INTERVAL '4' SECOND`. Returns the column index and the delay.
-fn watermark_of(watermark: &super::parse::WatermarkFor, columns: &[Column]) -> Result<(usize, i64), Refusal> {
+fn watermark_of(watermark: &super::parse::WatermarkFor, columns: &[Column]) -> Result<(usize, i64), PlanError> {
     let names = columns
         .iter()
         .enumerate()
@@ -284,7 +284,7 @@ fn watermark_of(watermark: &super::parse::WatermarkFor, columns: &[Column]) -> R
             "the watermark column must be a TIMESTAMP, found {}",
             type_name(time.data_type())
         );
-        return Err(Refusal::new(watermark.column.span, message));
+        return Err(PlanError::new(watermark.column.span, message));
     }
     let expr = Binder::new(columns).bind(&watermark.expr)?;
     let delay = match expr.as_call() {
@@ -300,5 +300,5 @@ fn watermark_of(watermark: &super::parse::WatermarkFor, columns: &[Column]) -> R
         format!("the watermark must be {name}, or {name} minus a constant delay, as in {name} - INTERVAL '4' SECOND");
     delay
         .map(|delay| (place, delay))
-        .ok_or_else(|| Refusal::new(watermark.expr.span(), message))
+        .ok_or_else(|| PlanError::new(watermark.expr.span(), message))
 }

@@ -13,10 +13,10 @@ use sqlparser::tokenizer::Span;
 use super::aggregate::AggregateCall;
 use super::builder::Planner;
 use super::correlated::{Decorrelated, Keyed, Rows, group_keys, key_name, same_key};
-use super::error::Refusal;
+use super::error::PlanError;
 use super::expr::Binder;
 use super::relation::{self, Column, Relation, Windows, uses};
-use super::select::{Near, is_cut, order_of};
+use super::select::{Ctes, has_limit, order_of};
 use super::single::{sides, with_columns};
 use super::within::truth;
 use crate::batch::DataType;
@@ -53,7 +53,7 @@ pub(super) fn unpacked(value: Expr, data_type: &DataType) -> Expr {
 }
 
 /// Finds the outer column for the name that a subquery could not resolve, or returns the error to report.
-pub(super) fn outer_column<'a>(outer: &'a [Column], refusal: &Refusal) -> Result<&'a Column, Refusal> {
+pub(super) fn outer_column<'a>(outer: &'a [Column], refusal: &PlanError) -> Result<&'a Column, PlanError> {
     let Some(path) = &refusal.unresolved else {
         return Err(refusal.clone());
     };
@@ -73,7 +73,7 @@ pub(super) fn outer_column<'a>(outer: &'a [Column], refusal: &Refusal) -> Result
 }
 
 /// Returns the keys of the innermost domain in `near`. Their names differ from those of enclosing domains.
-fn domain_keys(near: &Near) -> Vec<Ast> {
+fn domain_keys(near: &Ctes) -> Vec<Ast> {
     let Some((_, domain)) = near.last().filter(|(name, _)| name == DOMAIN) else {
         return Vec::new();
     };
@@ -86,9 +86,9 @@ fn domain_keys(near: &Near) -> Vec<Ast> {
 pub(super) fn check_aggregates(
     relation: &Relation,
     wanted: &[AggregateCall],
-    near: &Near,
+    near: &Ctes,
     span: Span,
-) -> Result<(), Refusal> {
+) -> Result<(), PlanError> {
     let keys = domain_keys(near);
     let keys = keys
         .iter()
@@ -100,7 +100,7 @@ pub(super) fn check_aggregates(
         inputs.clone().any(|input| uses(input, |_| true)) && !inputs.any(|input| uses(input, is_inner))
     };
     match wanted.iter().any(is_outer) {
-        true => Err(Refusal::new(
+        true => Err(PlanError::new(
             span,
             "an aggregate in a subquery must use a column of that subquery; aggregate outer columns in a \
              subquery in FROM",
@@ -115,10 +115,10 @@ impl Planner {
         &mut self,
         query: &Query,
         outer: &[Column],
-        mut refusal: Refusal,
-        near: &Near,
+        mut refusal: PlanError,
+        near: &Ctes,
         scope: &str,
-    ) -> Result<Decorrelated, Refusal> {
+    ) -> Result<Decorrelated, PlanError> {
         let mut dependent = Dependent {
             query: query.clone(),
             near: near.to_vec(),
@@ -135,7 +135,7 @@ impl Planner {
                      of a window",
                     column.name
                 );
-                return Err(Refusal::new(refusal.at, message));
+                return Err(PlanError::new(refusal.at, message));
             }
             dependent.columns.push(column.clone());
             let outer: Vec<Expr> = dependent.columns.iter().map(|column| packed(&column.expr)).collect();
@@ -156,7 +156,7 @@ impl Planner {
         dependent: &Dependent,
         outer: &[Expr],
         scope: &str,
-    ) -> Result<(Vec<DataType>, bool), Refusal> {
+    ) -> Result<(Vec<DataType>, bool), PlanError> {
         let mut row = self.one_row(scope)?;
         let nulls = outer
             .iter()
@@ -176,7 +176,7 @@ impl Planner {
         relation: &Relation,
         outer: &[Expr],
         scope: &str,
-    ) -> Result<Keyed, Refusal> {
+    ) -> Result<Keyed, PlanError> {
         let query = &dependent.query;
         let mut near = self.with(query.with.as_ref(), &dependent.near, scope)?;
         let domain = self.domain(dependent, relation, outer, near.len(), &format!("{scope}.domain"))?;
@@ -198,7 +198,7 @@ impl Planner {
         outer: &[Expr],
         depth: usize,
         scope: &str,
-    ) -> Result<Relation, Refusal> {
+    ) -> Result<Relation, PlanError> {
         let mut domain = with_columns(relation, outer);
         for (key, column) in domain.columns.iter_mut().zip(&dependent.columns) {
             key.name.clone_from(&column.name);
@@ -229,9 +229,9 @@ impl Planner {
         &mut self,
         body: &mut SetExpr,
         order: &[OrderByExpr],
-        near: &Near,
+        near: &Ctes,
         scope: &str,
-    ) -> Result<bool, Refusal> {
+    ) -> Result<bool, PlanError> {
         match body {
             SetExpr::Select(select) => {
                 self.join_domain(select, near, scope)?;
@@ -241,12 +241,12 @@ impl Planner {
                 self.add_domain(left, &[], near, scope)?;
                 self.add_domain(right, &[], near, scope)?;
             }
-            SetExpr::Query(query) if query.with.is_none() && query.order_by.is_none() && !is_cut(query) => {
+            SetExpr::Query(query) if query.with.is_none() && query.order_by.is_none() && !has_limit(query) => {
                 self.add_domain(&mut query.body, &[], near, scope)?;
             }
             other => {
                 let message = "this part of a correlated subquery must be a SELECT; wrap it in SELECT * FROM (...)";
-                return Err(Refusal::new(other.span(), message));
+                return Err(PlanError::new(other.span(), message));
             }
         }
         Ok(false)
@@ -254,7 +254,7 @@ impl Planner {
 
     /// Adds the domain to a FROM. It goes first, so that its windows are preserved and other tables can use it, or
     /// after uncorrelated outer joins.
-    fn join_domain(&mut self, select: &mut Select, near: &Near, scope: &str) -> Result<(), Refusal> {
+    fn join_domain(&mut self, select: &mut Select, near: &Ctes, scope: &str) -> Result<(), PlanError> {
         let is_correlated = self.inner_columns(select, near, scope).is_none();
         let (mut has_left_join, mut has_right_join) = (false, false);
         for table in &mut select.from {
@@ -276,7 +276,7 @@ impl Planner {
         }
         if is_correlated && has_right_join {
             let message = "a FROM clause with a RIGHT or FULL JOIN cannot reference outer columns; use them in WHERE";
-            return Err(Refusal::new(select.span(), message));
+            return Err(PlanError::new(select.span(), message));
         }
         let is_last = !is_correlated && (has_left_join || has_right_join);
         let place = if is_last { select.from.len() } else { 0 };
@@ -290,9 +290,9 @@ impl Planner {
         &mut self,
         relation: &mut Relation,
         select: &Select,
-        near: &Near,
+        near: &Ctes,
         scope: &str,
-    ) -> Result<(), Refusal> {
+    ) -> Result<(), PlanError> {
         let keys = domain_keys(near);
         let is_by_keys =
             matches!(&select.group_by, GroupByExpr::Expressions(by, _) if by.iter().cloned().eq(group_keys(&keys)));
@@ -302,7 +302,7 @@ impl Planner {
         let Some(mut row) = self.empty_row(relation.node) else {
             let message =
                 "this aggregate is not supported in a correlated subquery; join a query with GROUP BY instead";
-            return Err(Refusal::new(select.span(), message));
+            return Err(PlanError::new(select.span(), message));
         };
         let schema = self.schema(relation.node);
         let mut columns: Vec<Expr> = (0..row.len()).map(|place| Expr::column(&schema, place)).collect();
@@ -314,7 +314,7 @@ impl Planner {
             .collect();
         let keys = (0..keys.len()).map(|key| relation::column(&relation.columns, &[Ident::new(key_name(key))]));
         let keys = keys.map(|key| Ok(key?.expr.clone()));
-        let keys = keys.collect::<Result<Vec<Expr>, Refusal>>()?;
+        let keys = keys.collect::<Result<Vec<Expr>, PlanError>>()?;
         let pairs = sides(&outer, &groups).0.into_iter().zip(&keys);
         let on = pairs.map(|(value, key)| same_key(value, key.moved(&|column| column + outer.len()), true));
         let on = on.collect::<Result<_, _>>()?;

@@ -41,18 +41,18 @@ impl fmt::Display for SqlError {
     }
 }
 
-/// An error at a position. [`Refusal::shown`] adds the line's text.
+/// An error at a position. [`PlanError::shown`] adds the line's text.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Refusal {
+pub(super) struct PlanError {
     pub(super) message: String,
     pub(super) at: Location,
     /// The unresolved column name, if that is the cause. It may belong to an outer query.
     pub(super) unresolved: Option<Vec<Ident>>,
 }
 
-impl Refusal {
-    pub(super) fn new(at: impl Into<Position>, message: impl Into<String>) -> Refusal {
-        Refusal {
+impl PlanError {
+    pub(super) fn new(at: impl Into<Position>, message: impl Into<String>) -> PlanError {
+        PlanError {
             message: message.into(),
             at: at.into().0,
             unresolved: None,
@@ -60,13 +60,13 @@ impl Refusal {
     }
 
     /// Marks the error as caused by an unresolved column name.
-    pub(super) fn unresolved(mut self, path: &[Ident]) -> Refusal {
+    pub(super) fn unresolved(mut self, path: &[Ident]) -> PlanError {
         self.unresolved = Some(path.to_vec());
         self
     }
 
     /// Sets the position, unless the error already has one.
-    pub(super) fn or_at(mut self, at: impl Into<Position>) -> Refusal {
+    pub(super) fn or_at(mut self, at: impl Into<Position>) -> PlanError {
         if self.at.line == 0 {
             self.at = at.into().0;
         }
@@ -88,10 +88,10 @@ impl Refusal {
     }
 }
 
-impl From<CallError> for Refusal {
-    /// The result has no position: see [`Refusal::or_at`].
-    fn from(error: CallError) -> Refusal {
-        Refusal::new(Span::empty(), error.message)
+impl From<CallError> for PlanError {
+    /// The result has no position: see [`PlanError::or_at`].
+    fn from(error: CallError) -> PlanError {
+        PlanError::new(Span::empty(), error.message)
     }
 }
 

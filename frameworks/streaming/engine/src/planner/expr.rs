@@ -9,7 +9,7 @@ use sqlparser::tokenizer::Span;
 
 use super::aggregate::{self, AggregateCall};
 use super::column_type::data_type;
-use super::error::Refusal;
+use super::error::PlanError;
 use super::literal::{Length, length_of, literal, no_unit};
 use super::over::{Overs, requires_over};
 use super::relation::{self, Column, Ranking};
@@ -45,14 +45,14 @@ impl<'a> Binder<'a> {
     }
 
     /// Binds an expression that must be BOOLEAN.
-    pub(super) fn condition(&mut self, ast: &Ast) -> Result<Expr, Refusal> {
+    pub(super) fn condition(&mut self, ast: &Ast) -> Result<Expr, PlanError> {
         let expr = self.bind(ast)?;
         match expr.data_type() {
             DataType::Boolean => Ok(expr),
             DataType::Null => Ok(Expr::null(DataType::Boolean)),
             other => {
                 let found = crate::expr::type_name(other);
-                Err(Refusal::new(
+                Err(PlanError::new(
                     ast.span(),
                     format!("expected a BOOLEAN condition, found {found}"),
                 ))
@@ -60,7 +60,7 @@ impl<'a> Binder<'a> {
         }
     }
 
-    pub(super) fn bind(&mut self, ast: &Ast) -> Result<Expr, Refusal> {
+    pub(super) fn bind(&mut self, ast: &Ast) -> Result<Expr, PlanError> {
         match ast {
             Ast::Identifier(name) => self.column(std::slice::from_ref(name)),
             Ast::CompoundIdentifier(path) => self.column(path),
@@ -74,22 +74,22 @@ impl<'a> Binder<'a> {
                 let data_type = match text.data_type {
                     // Stored state may hold it as a TIMESTAMP. Next to a DATE it acts as a DATE: see [`Expr::day`].
                     SqlType::Date if accepted::is_version_1() => EVENT_TIME,
-                    ref other => self::data_type(other).map_err(|message| Refusal::new(text.value.span, message))?,
+                    ref other => self::data_type(other).map_err(|message| PlanError::new(text.value.span, message))?,
                 };
                 let cast = value
                     .cast(&data_type)
-                    .map_err(|error| Refusal::new(text.value.span, error.message))?;
+                    .map_err(|error| PlanError::new(text.value.span, error.message))?;
                 match cast.as_literal() {
                     Some(Value::Null) => {
                         let name = crate::expr::type_name(&data_type);
-                        Err(Refusal::new(text.value.span, format!("invalid {name} literal")))
+                        Err(PlanError::new(text.value.span, format!("invalid {name} literal")))
                     }
                     _ => Ok(cast),
                 }
             }
             Ast::Interval(interval) => match length_of(interval)? {
                 Length::Ms(ms) => Ok(Expr::literal(Value::Interval(ms))),
-                Length::Months(_) => Err(Refusal::new(
+                Length::Months(_) => Err(PlanError::new(
                     ast.span(),
                     "an interval of months or years can only be added to or subtracted from a TIMESTAMP, \
                      because its length varies",
@@ -166,7 +166,7 @@ impl<'a> Binder<'a> {
                 data_type: wanted,
                 format: None,
             } => {
-                let made = data_type(wanted).map_err(|message| Refusal::new(expr.span(), message))?;
+                let made = data_type(wanted).map_err(|message| PlanError::new(expr.span(), message))?;
                 let value = self.bind(expr)?.cast(&made).or_at(&[expr])?;
                 super::cast::apply_type_modifiers(value, wanted).or_at(&[expr])
             }
@@ -189,7 +189,7 @@ impl<'a> Binder<'a> {
                     branches.push((condition, self.bind(&when.result)?));
                 }
                 let otherwise = else_result.as_ref().map(|otherwise| self.bind(otherwise)).transpose()?;
-                Expr::case(branches, otherwise).map_err(|error| Refusal::new(ast.span(), error.message))
+                Expr::case(branches, otherwise).map_err(|error| PlanError::new(ast.span(), error.message))
             }
             Ast::Function(call) => self.function(call),
             Ast::Array(array) => {
@@ -203,7 +203,7 @@ impl<'a> Binder<'a> {
             }
             Ast::Tuple(values) => {
                 let values = values.iter().map(|value| Ok((String::new(), self.bind(value)?)));
-                Ok(Expr::row(values.collect::<Result<_, Refusal>>()?))
+                Ok(Expr::row(values.collect::<Result<_, PlanError>>()?))
             }
             Ast::CompoundFieldAccess { root, access_chain } => {
                 let mut value = self.bind(root)?;
@@ -217,14 +217,14 @@ impl<'a> Binder<'a> {
     }
 
     /// `(a, b) IN ((1, 2), (3, 4))`
-    fn rows_in(&mut self, values: &[Ast], list: &[Ast], negated: bool) -> Result<Expr, Refusal> {
+    fn rows_in(&mut self, values: &[Ast], list: &[Ast], negated: bool) -> Result<Expr, PlanError> {
         let mut found = Expr::literal(Value::Boolean(false));
         for row in list {
             let others = match row {
                 Ast::Tuple(others) if others.len() == values.len() => others,
                 _ => {
                     let message = format!("each row in this IN list must have {} values", values.len());
-                    return Err(Refusal::new(row.span(), message));
+                    return Err(PlanError::new(row.span(), message));
                 }
             };
             let mut is_row = Expr::literal(Value::Boolean(true));
@@ -239,14 +239,14 @@ impl<'a> Binder<'a> {
     }
 
     /// Binds functions with keyword syntax, such as `EXTRACT(HOUR FROM ts)`.
-    fn keyword_function(&mut self, ast: &Ast) -> Result<Expr, Refusal> {
+    fn keyword_function(&mut self, ast: &Ast) -> Result<Expr, PlanError> {
         match ast {
             Ast::Extract { field, expr, .. } => {
                 let name = field.to_string().to_ascii_uppercase();
                 let part = Part::ALL.iter().find(|(known, _)| *known == name);
                 let Some((_, part)) = part else {
                     let names = super::error::listed(Part::ALL.map(|(name, _)| name));
-                    return Err(Refusal::new(
+                    return Err(PlanError::new(
                         expr.span(),
                         format!("unknown date part {name}; supported parts: {names}"),
                     ));
@@ -264,9 +264,9 @@ impl<'a> Binder<'a> {
                         let unit = unit(&field.to_string()).ok_or_else(|| no_unit(&field.to_string(), expr.span()))?;
                         value
                             .floored(unit)
-                            .map_err(|error| Refusal::new(expr.span(), error.message))
+                            .map_err(|error| PlanError::new(expr.span(), error.message))
                     }
-                    _ => Err(Refusal::new(
+                    _ => Err(PlanError::new(
                         expr.span(),
                         "CEIL and FLOOR expect one number; to truncate a timestamp, use FLOOR(ts TO HOUR)",
                     )),
@@ -318,7 +318,7 @@ impl<'a> Binder<'a> {
                 let (text, found) = (self.bind(expr)?, self.bind(pattern)?);
                 let Some(Value::Text(similar)) = found.as_literal() else {
                     let message = "the pattern of SIMILAR TO must be a string literal";
-                    return Err(Refusal::new(pattern.span(), message));
+                    return Err(PlanError::new(pattern.span(), message));
                 };
                 let regex = Expr::literal(Value::Text(similar_as_regex(similar)));
                 negate(
@@ -339,9 +339,9 @@ impl<'a> Binder<'a> {
             Ast::Subquery(query) => self.single(query),
             Ast::Exists { .. } | Ast::AnyOp { .. } | Ast::AllOp { .. } => self.subquery_predicate(ast),
             Ast::Wildcard(_) | Ast::QualifiedWildcard(..) => {
-                Err(Refusal::new(ast.span(), "* is not allowed in an expression"))
+                Err(PlanError::new(ast.span(), "* is not allowed in an expression"))
             }
-            _ => Err(Refusal::new(
+            _ => Err(PlanError::new(
                 ast.span(),
                 "unsupported expression; supported: + - * / % || = <> < <= > >= AND OR NOT, IS, IN, BETWEEN, \
                  LIKE, CASE, CAST, EXTRACT and function calls",
@@ -350,7 +350,7 @@ impl<'a> Binder<'a> {
     }
 
     /// Resolves a column, or a field of a ROW column.
-    fn column(&self, path: &[Ident]) -> Result<Expr, Refusal> {
+    fn column(&self, path: &[Ident]) -> Result<Expr, PlanError> {
         if let Some(name) = path.first() {
             budget::at(name.span.start);
         }
@@ -367,7 +367,7 @@ impl<'a> Binder<'a> {
         self.field(row, name)
     }
 
-    fn field(&self, row: Expr, name: &Ident) -> Result<Expr, Refusal> {
+    fn field(&self, row: Expr, name: &Ident) -> Result<Expr, PlanError> {
         let known = match row.data_type() {
             DataType::Struct(fields) => super::error::listed(fields.iter().map(|field| field.name())),
             other => {
@@ -375,22 +375,22 @@ impl<'a> Binder<'a> {
                     "cannot access a field of {row}, which has type {}",
                     crate::expr::type_name(other)
                 );
-                return Err(Refusal::new(name.span, message));
+                return Err(PlanError::new(name.span, message));
             }
         };
         let message = format!("{row} has no field `{name}`; available fields: {known}");
         let field = row.field(&name.value, name.quote_style.is_some());
-        field.ok_or_else(|| Refusal::new(name.span, message))
+        field.ok_or_else(|| PlanError::new(name.span, message))
     }
 
     /// `value[n]` and `value.name`.
-    fn part(&mut self, value: Expr, access: &AccessExpr, root: &Ast) -> Result<Expr, Refusal> {
+    fn part(&mut self, value: Expr, access: &AccessExpr, root: &Ast) -> Result<Expr, PlanError> {
         let place = match access {
             AccessExpr::Dot(Ast::Identifier(name)) => return self.field(value, name),
             AccessExpr::Subscript(Subscript::Index { index }) => index,
             _ => {
                 let message = "unsupported subscript; use a[1], m['key'] or r.name";
-                return Err(Refusal::new(root.span(), message));
+                return Err(PlanError::new(root.span(), message));
             }
         };
         let key = self.bind(place)?;
@@ -405,7 +405,7 @@ impl<'a> Binder<'a> {
         }
     }
 
-    fn binary(&mut self, left: &Ast, op: &BinaryOperator, right: &Ast) -> Result<Expr, Refusal> {
+    fn binary(&mut self, left: &Ast, op: &BinaryOperator, right: &Ast) -> Result<Expr, PlanError> {
         // The length of an interval of months depends on the timestamp that it is added to.
         if let (BinaryOperator::Plus | BinaryOperator::Minus, Ast::Interval(interval)) = (op, right)
             && let Length::Months(months) = length_of(interval)?
@@ -443,7 +443,7 @@ impl<'a> Binder<'a> {
                     BinaryOperator::Modulo => Function::Modulo,
                     _ => {
                         let known = "+ - * / % || = <> < <= > >= AND OR";
-                        return Err(Refusal::new(
+                        return Err(PlanError::new(
                             right.span(),
                             format!("unsupported operator {op}; supported operators: {known}"),
                         ));
@@ -457,7 +457,7 @@ impl<'a> Binder<'a> {
 
     /// Binds `json -> 'name'`, which may return an object, `json ->> 'name'`, which returns a scalar as text, and `row
     /// -> name`.
-    fn member(&mut self, left: &Ast, is_text: bool, right: &Ast) -> Result<Expr, Refusal> {
+    fn member(&mut self, left: &Ast, is_text: bool, right: &Ast) -> Result<Expr, PlanError> {
         let value = self.bind(left)?;
         if let (DataType::Struct(_), Ast::Identifier(name)) = (value.data_type(), right) {
             return self.field(value, name);
@@ -466,7 +466,7 @@ impl<'a> Binder<'a> {
             Some(Value::Text(name)) => format!("$.\"{}\"", name.replace('\\', "\\\\").replace('"', "\\\"")),
             Some(Value::Int(place @ 0..)) => format!("$[{place}]"),
             _ => {
-                return Err(Refusal::new(
+                return Err(PlanError::new(
                     right.span(),
                     "expected a member name in single quotes, or an array index",
                 ));
@@ -483,12 +483,12 @@ impl<'a> Binder<'a> {
         }
     }
 
-    fn unary(&mut self, op: &UnaryOperator, inner: &Ast) -> Result<Expr, Refusal> {
+    fn unary(&mut self, op: &UnaryOperator, inner: &Ast) -> Result<Expr, PlanError> {
         match op {
             UnaryOperator::Not => self.bind(inner)?.opposite().or_at(&[inner]),
             UnaryOperator::Plus => self.bind(inner),
             UnaryOperator::Minus => self.bind(inner)?.negated().or_at(&[inner]),
-            _ => Err(Refusal::new(
+            _ => Err(PlanError::new(
                 inner.span(),
                 format!("unsupported unary operator {op}; supported operators: - + NOT"),
             )),
@@ -502,13 +502,13 @@ impl<'a> Binder<'a> {
         pattern: &Ast,
         escape: Option<&Ast>,
         any_case: bool,
-    ) -> Result<Expr, Refusal> {
+    ) -> Result<Expr, PlanError> {
         let escape = match escape {
             None => None,
             Some(ast) => match self.bind(ast)?.as_literal() {
                 Some(Value::Text(text)) if text.chars().count() == 1 => text.chars().next(),
                 _ => {
-                    return Err(Refusal::new(
+                    return Err(PlanError::new(
                         ast.span(),
                         "ESCAPE must be a single character in single quotes",
                     ));
@@ -519,7 +519,7 @@ impl<'a> Binder<'a> {
         negate(negated, value.like(&of, escape, any_case).or_at(&[expr, pattern])?)
     }
 
-    fn function(&mut self, call: &Call) -> Result<Expr, Refusal> {
+    fn function(&mut self, call: &Call) -> Result<Expr, PlanError> {
         let name = call.name.to_string().to_ascii_uppercase();
         let span = call.name.span();
         if super::json::is_constructor(&name) {
@@ -535,7 +535,7 @@ impl<'a> Binder<'a> {
         }
         if requires_over(&name) {
             let message = format!("{name} requires an OVER clause: {name}(...) OVER (PARTITION BY ... ORDER BY ...)");
-            return Err(Refusal::new(span, message));
+            return Err(PlanError::new(span, message));
         }
         if let Some(bound) = window::bound(&name) {
             return Ok(bound);
@@ -547,7 +547,7 @@ impl<'a> Binder<'a> {
             let message = format!(
                 "{name} is only allowed in FROM and GROUP BY; select its bounds with {name}_START and {name}_END"
             );
-            return Err(Refusal::new(span, message));
+            return Err(PlanError::new(span, message));
         }
         let arguments = arguments(call)?;
         let mut values = Vec::with_capacity(arguments.len());
@@ -566,29 +566,29 @@ impl<'a> Binder<'a> {
                 .argument
                 .and_then(|place| arguments.get(place))
                 .map(|argument| argument.span());
-            Refusal::new(place.unwrap_or(span), error.message).or_at(span)
+            PlanError::new(place.unwrap_or(span), error.message).or_at(span)
         })
     }
 
     /// Binds an ORDER BY item and appends it to `order`.
-    pub(super) fn ordered(&mut self, by: &OrderByExpr, order: &mut Vec<(Expr, Descending)>) -> Result<(), Refusal> {
+    pub(super) fn ordered(&mut self, by: &OrderByExpr, order: &mut Vec<(Expr, Descending)>) -> Result<(), PlanError> {
         let expr = self.bind(&by.expr)?;
         add_order(expr, by, order)
     }
 }
 
 /// Appends a sort key. By default NULLs sort last, and first with DESC.
-pub(super) fn add_order(expr: Expr, by: &OrderByExpr, order: &mut Vec<(Expr, Descending)>) -> Result<(), Refusal> {
+pub(super) fn add_order(expr: Expr, by: &OrderByExpr, order: &mut Vec<(Expr, Descending)>) -> Result<(), PlanError> {
     let OrderByExpr {
         expr: _,
         options: OrderByOptions { sort, nulls_first },
         with_fill,
     } = by;
     let descending = match sort {
-        _ if with_fill.is_some() => return Err(Refusal::new(by.expr.span(), "WITH FILL is not supported")),
+        _ if with_fill.is_some() => return Err(PlanError::new(by.expr.span(), "WITH FILL is not supported")),
         None | Some(OrderBySort::Asc) => false,
         Some(OrderBySort::Desc) => true,
-        Some(_) => return Err(Refusal::new(by.expr.span(), "expected ASC or DESC")),
+        Some(_) => return Err(PlanError::new(by.expr.span(), "expected ASC or DESC")),
     };
     if let Some(first) = nulls_first.filter(|first| *first != descending) {
         order.push((expr.clone().is_null(), Descending(first)));
@@ -620,27 +620,27 @@ fn similar_as_regex(pattern: &str) -> String {
 
 /// Positions a [`CallError`] at the offending argument.
 trait AtArgument {
-    fn or_at(self, arguments: &[&Ast]) -> Result<Expr, Refusal>;
+    fn or_at(self, arguments: &[&Ast]) -> Result<Expr, PlanError>;
 }
 
 impl AtArgument for Result<Expr, CallError> {
-    fn or_at(self, arguments: &[&Ast]) -> Result<Expr, Refusal> {
+    fn or_at(self, arguments: &[&Ast]) -> Result<Expr, PlanError> {
         self.map_err(|error| {
             let place = error
                 .argument
                 .and_then(|place| arguments.get(place))
                 .or(arguments.first());
             let span = place.map_or(Span::empty(), |argument| argument.span());
-            Refusal::new(span, error.message)
+            PlanError::new(span, error.message)
         })
     }
 }
 
-fn negate(negated: bool, expr: Expr) -> Result<Expr, Refusal> {
+fn negate(negated: bool, expr: Expr) -> Result<Expr, PlanError> {
     match negated {
         true => expr
             .opposite()
-            .map_err(|error| Refusal::new(Span::empty(), error.message)),
+            .map_err(|error| PlanError::new(Span::empty(), error.message)),
         false => Ok(expr),
     }
 }
@@ -655,13 +655,13 @@ pub(super) fn is_star(call: &Call) -> bool {
 }
 
 /// Returns the arguments of a call, which must be positional.
-pub(super) fn arguments(call: &Call) -> Result<Vec<&Ast>, Refusal> {
+pub(super) fn arguments(call: &Call) -> Result<Vec<&Ast>, PlanError> {
     let span = call.name.span();
     let list = match &call.args {
         FunctionArguments::None => return Ok(Vec::new()),
         FunctionArguments::List(list) if list.clauses.is_empty() => &list.args,
         _ => {
-            return Err(Refusal::new(
+            return Err(PlanError::new(
                 span,
                 "function arguments must be a comma-separated list of expressions",
             ));
@@ -669,7 +669,7 @@ pub(super) fn arguments(call: &Call) -> Result<Vec<&Ast>, Refusal> {
     };
     let each = list.iter().map(|argument| match argument {
         FunctionArg::Unnamed(FunctionArgExpr::Expr(expr)) => Ok(expr),
-        _ => Err(Refusal::new(
+        _ => Err(PlanError::new(
             span,
             format!("{} does not support named or wildcard arguments", call.name),
         )),

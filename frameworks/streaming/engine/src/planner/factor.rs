@@ -8,7 +8,7 @@ use sqlparser::ast::{
 use sqlparser::ast::{FunctionArg, FunctionArgExpr, ObjectName};
 use sqlparser::tokenizer::Span;
 
-use super::error::Refusal;
+use super::error::PlanError;
 use super::join_order::Constraint;
 use super::modifiers;
 use super::select::plain_text;
@@ -55,9 +55,11 @@ pub(super) struct Alias<'a> {
 }
 
 /// Rejects the first clause that is present. Stored jobs are exempt, because earlier releases ignored these clauses.
-fn unsupported(span: Span, clauses: &[(bool, &str)]) -> Result<(), Refusal> {
+fn unsupported(span: Span, clauses: &[(bool, &str)]) -> Result<(), PlanError> {
     match clauses.iter().find(|(is_there, _)| *is_there) {
-        Some((_, what)) if !accepted::is_accepted() => Err(Refusal::new(span, format!("FROM does not support {what}"))),
+        Some((_, what)) if !accepted::is_accepted() => {
+            Err(PlanError::new(span, format!("FROM does not support {what}")))
+        }
         _ => Ok(()),
     }
 }
@@ -65,7 +67,7 @@ fn unsupported(span: Span, clauses: &[(bool, &str)]) -> Result<(), Refusal> {
 const SAMPLE: &str = "TABLESAMPLE; use WHERE RAND() < 0.1";
 
 impl<'a> Factor<'a> {
-    pub(super) fn of(factor: &'a TableFactor) -> Result<Factor<'a>, Refusal> {
+    pub(super) fn of(factor: &'a TableFactor) -> Result<Factor<'a>, PlanError> {
         let span = factor.span();
         let (rows, alias) = match factor {
             TableFactor::Table {
@@ -125,7 +127,7 @@ impl<'a> Factor<'a> {
                     &[(has_offset, "WITH OFFSET; use WITH ORDINALITY, which counts from 1")],
                 )?;
                 let [array] = &array_exprs[..] else {
-                    return Err(Refusal::new(span, ONE_ARRAY));
+                    return Err(PlanError::new(span, ONE_ARRAY));
                 };
                 let number = *with_ordinality;
                 (Rows::Unnest { array, number }, alias)
@@ -137,12 +139,12 @@ impl<'a> Factor<'a> {
             TableFactor::MatchRecognize { .. } => {
                 let message =
                     "MATCH_RECOGNIZE is not supported; use LAG(...) OVER (...) for patterns of a fixed length";
-                return Err(Refusal::new(span, message));
+                return Err(PlanError::new(span, message));
             }
             TableFactor::Pivot { .. } | TableFactor::Unpivot { .. } | TableFactor::UnpivotExpr { .. } => {
                 let message =
                     "PIVOT and UNPIVOT are not supported; use aggregates with FILTER (WHERE ...), or UNION ALL";
-                return Err(Refusal::new(span, message));
+                return Err(PlanError::new(span, message));
             }
             TableFactor::JsonTable { .. }
             | TableFactor::OpenJsonTable { .. }
@@ -150,7 +152,7 @@ impl<'a> Factor<'a> {
             | TableFactor::SemanticView { .. } => {
                 let message =
                     "unsupported item in FROM; expected a source, table, view, subquery, TUMBLE, HOP or SESSION";
-                return Err(Refusal::new(span, message));
+                return Err(PlanError::new(span, message));
             }
         };
         let alias = alias.as_ref().map(Alias::of).transpose()?;
@@ -167,13 +169,13 @@ fn table<'a>(
     version: Option<&'a TableVersion>,
     with_ordinality: bool,
     span: Span,
-) -> Result<Rows<'a>, Refusal> {
+) -> Result<Rows<'a>, PlanError> {
     let as_of = match version {
         None => None,
         Some(TableVersion::ForSystemTimeAsOf(time)) => Some(time),
         Some(_) => {
             let message = "unsupported table version clause; use FOR SYSTEM_TIME AS OF";
-            return Err(Refusal::new(span, message));
+            return Err(PlanError::new(span, message));
         }
     };
     if let Some(TableFunctionArgs { args, settings }) = args {
@@ -187,7 +189,7 @@ fn table<'a>(
     unsupported(span, &[(with_ordinality, ORDINALITY)])?;
     match &name.0[..] {
         [part] if let Some(name) = part.as_ident() => Ok(Rows::Named { name, as_of }),
-        _ => Err(Refusal::new(name.span(), "qualified table names are not supported")),
+        _ => Err(PlanError::new(name.span(), "qualified table names are not supported")),
     }
 }
 
@@ -198,19 +200,19 @@ fn function<'a>(
     arguments: &'a [FunctionArg],
     number: bool,
     span: Span,
-) -> Result<Rows<'a>, Refusal> {
+) -> Result<Rows<'a>, PlanError> {
     if !plain_text(name).eq_ignore_ascii_case("UNNEST") {
         unsupported(span, &[(number, ORDINALITY)])?;
         return Ok(Rows::Function { name, arguments });
     }
     match arguments {
         [FunctionArg::Unnamed(FunctionArgExpr::Expr(array))] => Ok(Rows::Unnest { array, number }),
-        _ => Err(Refusal::new(span, ONE_ARRAY)),
+        _ => Err(PlanError::new(span, ONE_ARRAY)),
     }
 }
 
 /// `TABLE(TUMBLE(...))`
-fn wrapped_function(expr: &Ast, span: Span) -> Result<Rows<'_>, Refusal> {
+fn wrapped_function(expr: &Ast, span: Span) -> Result<Rows<'_>, PlanError> {
     if let Ast::Function(call) = expr
         && let FunctionArguments::List(list) = &call.args
     {
@@ -218,14 +220,14 @@ fn wrapped_function(expr: &Ast, span: Span) -> Result<Rows<'_>, Refusal> {
         unsupported(span, &[(call.over.is_some(), "OVER after a table function")])?;
         return function(&call.name, &list.args, false, span);
     }
-    Err(Refusal::new(
+    Err(PlanError::new(
         span,
         "TABLE(...) must contain a call of TUMBLE, HOP or SESSION",
     ))
 }
 
 impl<'a> Alias<'a> {
-    pub(super) fn of(alias: &'a TableAlias) -> Result<Alias<'a>, Refusal> {
+    pub(super) fn of(alias: &'a TableAlias) -> Result<Alias<'a>, PlanError> {
         let TableAlias {
             explicit,
             name,
@@ -254,14 +256,14 @@ impl<'a> Alias<'a> {
 }
 
 /// The kind and the condition of a join.
-pub(super) fn join_of(join: &Join) -> Result<(JoinKind, Constraint<'_>), Refusal> {
+pub(super) fn join_of(join: &Join) -> Result<(JoinKind, Constraint<'_>), PlanError> {
     // GLOBAL is only a placement hint for other engines.
     let Join {
         relation,
         global: _,
         join_operator,
     } = join;
-    let refused = |message: &str| Err(Refusal::new(relation.span(), message));
+    let refused = |message: &str| Err(PlanError::new(relation.span(), message));
     let (kind, constraint) = match join_operator {
         JoinOperator::Join(constraint) | JoinOperator::Inner(constraint) | JoinOperator::CrossJoin(constraint) => {
             (JoinKind::Inner, constraint)

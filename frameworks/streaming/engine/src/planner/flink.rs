@@ -5,7 +5,7 @@
 
 use sqlparser::ast::{DataType, TimezoneInfo};
 
-use super::error::Refusal;
+use super::error::PlanError;
 use super::parse::{ColumnKind, Declaration, Setting};
 
 /// The option that PARTITIONED BY maps to.
@@ -101,7 +101,7 @@ const LEGACY_IGNORED: [&str; 6] = [
 ];
 
 /// Returns the declaration with native options.
-pub(super) fn translated(declaration: &Declaration, role: Role) -> Result<Declaration, Refusal> {
+pub(super) fn translated(declaration: &Declaration, role: Role) -> Result<Declaration, PlanError> {
     let declaration = &rename_legacy_options(declaration);
     let mut made = declaration.clone();
     made.options.clear();
@@ -118,7 +118,7 @@ pub(super) fn translated(declaration: &Declaration, role: Role) -> Result<Declar
                 .into_iter()
                 .map(|(key, value)| (key.to_owned(), value))
                 .collect(),
-            Translation::Refused(message) => return Err(Refusal::new(setting.at, message)),
+            Translation::Refused(message) => return Err(PlanError::new(setting.at, message)),
         };
         let at = setting.at;
         let options = options.into_iter().map(|(key, value)| Setting { key, value, at });

@@ -2,7 +2,7 @@
 
 use sqlparser::tokenizer::{Location, Token, TokenWithSpan};
 
-use super::error::Refusal;
+use super::error::PlanError;
 
 /// The hint for each keyword.
 const HINTS: &[(&str, &str)] = &[
@@ -52,7 +52,7 @@ const HINTS: &[(&str, &str)] = &[
 const LOOKBEHIND_TOKENS: usize = 4;
 
 /// Appends a hint to a syntax error if a keyword of another dialect shortly precedes it.
-pub(super) fn with_dialect_hint(refusal: Refusal, tokens: &[TokenWithSpan]) -> Refusal {
+pub(super) fn with_dialect_hint(refusal: PlanError, tokens: &[TokenWithSpan]) -> PlanError {
     let before = |token: &&TokenWithSpan| place(token.span.start) <= place(refusal.at);
     let words = tokens.iter().take_while(before).filter_map(|token| match &token.token {
         Token::Whitespace(_) => None,
@@ -65,7 +65,7 @@ pub(super) fn with_dialect_hint(refusal: Refusal, tokens: &[TokenWithSpan]) -> R
         .filter_map(|word| HINTS.iter().find(|(known, _)| known == word))
         .next();
     match hint {
-        Some((_, hint)) => Refusal::new(refusal.at, format!("{}; {hint}", refusal.message)),
+        Some((_, hint)) => PlanError::new(refusal.at, format!("{}; {hint}", refusal.message)),
         None => refusal,
     }
 }

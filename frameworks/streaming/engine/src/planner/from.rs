@@ -5,13 +5,13 @@ use sqlparser::tokenizer::Span;
 
 use super::builder::{Planner, conjuncts};
 use super::correlated::{self, Usage};
-use super::error::Refusal;
+use super::error::PlanError;
 use super::expr::Binder;
 use super::factor::{Alias, Factor, Rows, join_of};
 use super::join::Joined;
 use super::join_order::{Constraint, FromItem};
 use super::relation::{Column, NUMBER, Relation, WINDOW_START, Windows, uses, window_end, window_start};
-use super::select::{Near, plain_text, rows_wanted};
+use super::select::{Ctes, plain_text, row_number_limit};
 use super::single::queries_in;
 use super::unnest::Unnested;
 use super::volatile::is_volatile;
@@ -29,7 +29,7 @@ struct FromList<'a> {
 
 impl Planner {
     /// Plans the FROM and WHERE of a SELECT.
-    pub(super) fn from(&mut self, select: &Select, near: &Near, scope: &str) -> Result<Relation, Refusal> {
+    pub(super) fn from(&mut self, select: &Select, near: &Ctes, scope: &str) -> Result<Relation, PlanError> {
         let (partners, selection) = match &select.selection {
             Some(condition) => within::taken_apart(condition),
             None => (Vec::new(), None),
@@ -66,9 +66,9 @@ impl Planner {
         &mut self,
         list: &'a [TableWithJoins],
         selection: Option<&'a Ast>,
-        near: &Near,
+        near: &Ctes,
         scope: &str,
-    ) -> Result<Vec<FromItem<'a>>, Refusal> {
+    ) -> Result<Vec<FromItem<'a>>, PlanError> {
         let pads_left = |join: &Join| matches!(join_of(join), Ok((JoinKind::Right | JoinKind::Full, _)));
         let is_padded = list.first().is_some_and(|item| item.joins.iter().any(pads_left));
         let mut tables = FromList {
@@ -93,7 +93,7 @@ impl Planner {
     }
 
     /// Plans a parenthesized join.
-    fn nested(&mut self, joins: &TableWithJoins, near: &Near, scope: &str) -> Result<Relation, Refusal> {
+    fn nested(&mut self, joins: &TableWithJoins, near: &Ctes, scope: &str) -> Result<Relation, PlanError> {
         let parts = self.parts_of(std::slice::from_ref(joins), None, near, scope)?;
         self.joined(parts, None, scope)
     }
@@ -104,9 +104,9 @@ impl Planner {
         tables: &mut FromList<'a>,
         factor: &Factor<'_>,
         join: Option<(JoinKind, Constraint<'a>)>,
-        near: &Near,
+        near: &Ctes,
         scope: &str,
-    ) -> Result<(), Refusal> {
+    ) -> Result<(), PlanError> {
         let (alias, span, is_listed) = (factor.alias.as_ref(), factor.span, join.is_none());
         let (outer, constraint) = join.unwrap_or((JoinKind::Inner, Constraint::None));
         let (mut versions, mut lateral) = (None, Vec::new());
@@ -162,7 +162,7 @@ impl Planner {
         (outer, constraint): (JoinKind, Constraint<'_>),
         span: Span,
         scope: &str,
-    ) -> Result<(), Refusal> {
+    ) -> Result<(), PlanError> {
         let before = self.joined_so_far(tables, span, scope)?;
         let mut relation = self.unnest(before, array, outer == JoinKind::Left, scope)?;
         let condition = match constraint {
@@ -179,7 +179,7 @@ impl Planner {
             _ if accepted::is_accepted() => {}
             _ => {
                 let message = "UNNEST only supports CROSS JOIN, JOIN ... ON, and LEFT JOIN ... ON TRUE";
-                return Err(Refusal::new(span, message));
+                return Err(PlanError::new(span, message));
             }
         }
         tables.parts.push(FromItem::listed(relation, span));
@@ -191,9 +191,9 @@ impl Planner {
         &mut self,
         query: &Query,
         tables: &mut FromList<'_>,
-        near: &Near,
+        near: &Ctes,
         scope: &str,
-    ) -> Result<(Relation, Vec<Expr>), Refusal> {
+    ) -> Result<(Relation, Vec<Expr>), PlanError> {
         if let Ok(relation) = self.attempt(|planner| planner.query(query, near, scope)) {
             return Ok((relation, Vec::new()));
         }
@@ -222,7 +222,7 @@ impl Planner {
     }
 
     /// Removes the tables planned so far and joins them. Without tables, the result is one row.
-    fn joined_so_far(&mut self, tables: &mut FromList<'_>, span: Span, scope: &str) -> Result<Relation, Refusal> {
+    fn joined_so_far(&mut self, tables: &mut FromList<'_>, span: Span, scope: &str) -> Result<Relation, PlanError> {
         let mut parts = std::mem::take(&mut tables.parts);
         let joined = match parts.len() {
             0 => self.one_row(scope)?,
@@ -237,7 +237,12 @@ impl Planner {
     }
 
     /// Applies WHERE to a single relation.
-    fn filter_single(&mut self, relation: Relation, condition: Option<&Ast>, scope: &str) -> Result<Relation, Refusal> {
+    fn filter_single(
+        &mut self,
+        relation: Relation,
+        condition: Option<&Ast>,
+        scope: &str,
+    ) -> Result<Relation, PlanError> {
         let mut conditions = Vec::new();
         let span = condition.map_or(Span::empty(), Ast::span);
         if let Some(ast) = condition {
@@ -253,11 +258,11 @@ impl Planner {
         mut conditions: Vec<Expr>,
         span: Span,
         scope: &str,
-    ) -> Result<Relation, Refusal> {
+    ) -> Result<Relation, PlanError> {
         if let Some(ranking) = relation.ranking.take() {
             let rows = conditions
                 .iter()
-                .filter_map(rows_wanted)
+                .filter_map(row_number_limit)
                 .min()
                 .filter(|rows| *rows < i64::MAX);
             let Some(rows) = rows else {
@@ -269,9 +274,9 @@ impl Planner {
                 return Ok(relation);
             };
             let rows = usize::try_from(rows).ok().filter(|rows| *rows > 0);
-            let rows =
-                rows.ok_or_else(|| Refusal::new(span, "this condition is never true, because ROW_NUMBER starts at 1"))?;
-            conditions.retain(|condition| rows_wanted(condition).is_none());
+            let rows = rows
+                .ok_or_else(|| PlanError::new(span, "this condition is never true, because ROW_NUMBER starts at 1"))?;
+            conditions.retain(|condition| row_number_limit(condition).is_none());
             rewrite_along(&mut relation, &mut conditions, |relation| {
                 self.rank(relation, ranking.partition, ranking.order, rows, scope)
             })?;
@@ -300,7 +305,7 @@ impl Planner {
         order: Vec<(Expr, Descending)>,
         n: usize,
         scope: &str,
-    ) -> Result<(), Refusal> {
+    ) -> Result<(), PlanError> {
         let (mut partition, mut order) = (partition, order);
         if let Windows::Pending(_) = relation.windows {
             let mut moved: Vec<Expr> = partition
@@ -370,7 +375,7 @@ impl Planner {
         node: usize,
         bounds: relation::Bounds,
         scope: &str,
-    ) -> Result<(usize, usize), Refusal> {
+    ) -> Result<(usize, usize), PlanError> {
         let start = match (bounds.start, bounds.shape) {
             (Some(start), _) => return Ok((node, start)),
             (None, relation::Shape::Fixed { size_ms, .. }) => size_ms,
@@ -378,12 +383,12 @@ impl Planner {
         };
         let end = Expr::column(&self.schema(node), bounds.end);
         let start = Expr::arithmetic(Function::Subtract, end, Expr::literal(Value::Interval(start)));
-        let start = start.map_err(|error| Refusal::new(Span::empty(), error.message))?;
+        let start = start.map_err(|error| PlanError::new(Span::empty(), error.message))?;
         let (node, places) = self.as_columns(node, &[start], scope)?;
         Ok((node, places[0]))
     }
 
-    fn aliased(&self, mut relation: Relation, alias: Option<&Alias<'_>>) -> Result<Relation, Refusal> {
+    fn aliased(&self, mut relation: Relation, alias: Option<&Alias<'_>>) -> Result<Relation, PlanError> {
         let Some(Alias { name, columns }) = alias else {
             return Ok(relation);
         };
@@ -397,13 +402,13 @@ impl Planner {
         name: &str,
         arguments: &[FunctionArg],
         span: Span,
-        near: &Near,
+        near: &Ctes,
         scope: &str,
-    ) -> Result<Relation, Refusal> {
+    ) -> Result<Relation, PlanError> {
         let name = name.to_ascii_uppercase();
         if !window::is_window(&name) && name != "CUMULATE" {
             let message = format!("unknown table function {name}; supported: TUMBLE, HOP, SESSION, CUMULATE, UNNEST");
-            return Err(Refusal::new(span, message));
+            return Err(PlanError::new(span, message));
         }
         let relation = match arguments.first() {
             Some(FunctionArg::Unnamed(FunctionArgExpr::Expr(Ast::Identifier(table)))) => self.table(table, near)?,
@@ -411,7 +416,7 @@ impl Planner {
                 self.query(query, near, scope)?
             }
             _ => {
-                return Err(Refusal::new(
+                return Err(PlanError::new(
                     span,
                     format!("the first argument of {name} must be a table name or a subquery"),
                 ));
@@ -448,7 +453,7 @@ impl Planner {
         let bounds = [
             ("window_start", start, false),
             ("window_end", end.clone(), false),
-            ("window_time", relation::last_moment(end), true),
+            ("window_time", relation::last_millisecond(end), true),
         ];
         // The new window columns replace those of an earlier window.
         relation
@@ -516,7 +521,7 @@ fn split_join_conditions(parts: &[FromItem<'_>]) -> Vec<(usize, Option<Ast>, Vec
 }
 
 /// Binds FOR SYSTEM_TIME AS OF against the preceding columns `before`. Returns `None` for processing time.
-fn as_of(moment: &Ast, before: &[Column], table: &Relation) -> Result<Option<Expr>, Refusal> {
+fn as_of(moment: &Ast, before: &[Column], table: &Relation) -> Result<Option<Expr>, PlanError> {
     // Number the preceding columns consecutively, as in the join's output.
     let numbered = before.iter().enumerate().map(|(place, column)| Column {
         expr: Expr::column_of(
@@ -534,7 +539,7 @@ fn as_of(moment: &Ast, before: &[Column], table: &Relation) -> Result<Option<Exp
         Some((Function::Now, _)) => Ok(None),
         _ if accepted::is_accepted() => Ok(None),
         _ if !table.table.is_empty() && !before.is_empty() => Ok(Some(time)),
-        _ => Err(Refusal::new(
+        _ => Err(PlanError::new(
             moment.span(),
             "FOR SYSTEM_TIME AS OF an event time requires a TABLE with a primary key and a WATERMARK, on the \
              right side of a JOIN",
@@ -546,8 +551,8 @@ fn as_of(moment: &Ast, before: &[Column], table: &Relation) -> Result<Option<Exp
 pub(super) fn rewrite_along(
     relation: &mut Relation,
     exprs: &mut Vec<Expr>,
-    change: impl FnOnce(&mut Relation) -> Result<(), Refusal>,
-) -> Result<(), Refusal> {
+    change: impl FnOnce(&mut Relation) -> Result<(), PlanError>,
+) -> Result<(), PlanError> {
     let count = relation.columns.len();
     relation
         .columns

@@ -7,12 +7,12 @@ use sqlparser::tokenizer::Span;
 
 use super::aggregate::AggregateCall;
 use super::builder::Planner;
-use super::error::Refusal;
+use super::error::PlanError;
 use super::relation::{
-    AGGREGATES, Bounds, NUMBER, OVERS, Relation, Shape, WINDOW_START, Windows, last_moment, uses, window_end,
+    AGGREGATES, Bounds, NUMBER, OVERS, Relation, Shape, WINDOW_START, Windows, last_millisecond, uses, window_end,
     window_start,
 };
-use super::select::is_added;
+use super::select::is_sort_column;
 use super::volatile::is_written_alike;
 use crate::batch::{DataType, EVENT_TIME, Field, Schema};
 use crate::expr::{Expr, Function, Value, accepted};
@@ -96,11 +96,11 @@ impl Planner {
         by: Option<Vec<Expr>>,
         wanted: &[NamedAggregate],
         scope: &str,
-    ) -> Result<Grouped, Refusal> {
+    ) -> Result<Grouped, PlanError> {
         if inputs(wanted).any(|expr| uses(expr, |column| column >= WINDOW_START)) {
             let message =
                 "window_start and window_end cannot be used inside an aggregate function; select them directly";
-            return Err(Refusal::new(Span::empty(), message));
+            return Err(PlanError::new(Span::empty(), message));
         }
         let mut keys: Vec<Expr> = Vec::new();
         let without = match by.is_some() || wanted.is_empty() {
@@ -121,7 +121,7 @@ impl Planner {
         if keys.iter().any(|key| uses(key, |column| column >= WINDOW_START)) {
             let message =
                 "cannot group by an expression over window_start or window_end; group by these columns directly";
-            return Err(Refusal::new(Span::empty(), message));
+            return Err(PlanError::new(Span::empty(), message));
         }
         // Only event-time windows read the event time themselves. In planner version 1, all others use arrival order.
         let window_time = windowed.as_ref().and_then(|windowed| windowed.window.time());
@@ -155,7 +155,7 @@ impl Planner {
         keys: &mut Vec<Expr>,
         node: &mut usize,
         scope: &str,
-    ) -> Result<Option<Windowed>, Refusal> {
+    ) -> Result<Option<Windowed>, PlanError> {
         let only = |expr: &Expr, bounds: &[usize]| {
             uses(expr, |column| bounds.contains(&column)) && !uses(expr, |column| !bounds.contains(&column))
         };
@@ -190,7 +190,7 @@ impl Planner {
                     return Ok(None);
                 }
                 // Regroup by the last millisecond, which lies in this window and not in the next.
-                let (after, places) = self.as_columns(*node, &[last_moment(end.clone())], scope)?;
+                let (after, places) = self.as_columns(*node, &[last_millisecond(end.clone())], scope)?;
                 *node = after;
                 let (size_ms, offset_ms) = match bounds.shape {
                     Shape::Fixed { slide_ms, end_ms, .. } => (slide_ms, end_ms),
@@ -222,7 +222,7 @@ impl Planner {
         wanted: &[NamedAggregate],
         windowed: Result<Windowed, Window>,
         scope: &str,
-    ) -> Result<Grouped, Refusal> {
+    ) -> Result<Grouped, PlanError> {
         let from = self.schema(input);
         let key_fields = keys.iter().zip(&key_places).map(|(key, &place)| {
             let name = relation
@@ -319,7 +319,7 @@ impl Planner {
         node: usize,
         sink: &Ident,
         scope: &str,
-    ) -> Result<(), Refusal> {
+    ) -> Result<(), PlanError> {
         let (schema, event_time) = (self.schema(input), self.nodes[input].event_time);
         let name = format!("{scope}.late");
         let late = self.push(&name, vec![node], schema, event_time, Kind::Late)?;
@@ -338,8 +338,10 @@ impl Planner {
     }
 
     /// Removes duplicate rows.
-    pub(super) fn distinct(&mut self, relation: &mut Relation, scope: &str) -> Result<(), Refusal> {
-        relation.columns.retain(|column| !column.hidden || is_added(column));
+    pub(super) fn distinct(&mut self, relation: &mut Relation, scope: &str) -> Result<(), PlanError> {
+        relation
+            .columns
+            .retain(|column| !column.hidden || is_sort_column(column));
         let by: Vec<Expr> = relation.columns.iter().map(|column| column.expr.clone()).collect();
         let by_window = by.iter().any(|expr| uses(expr, |column| column >= WINDOW_START));
         if !by_window {
@@ -349,7 +351,7 @@ impl Planner {
         let grouped = self.group(relation, Some(by), &[], scope)?;
         for column in &mut relation.columns {
             let expr = grouped.rewritten(&column.expr);
-            column.expr = expr.map_err(|message| Refusal::new(Span::empty(), message))?;
+            column.expr = expr.map_err(|message| PlanError::new(Span::empty(), message))?;
         }
         relation.node = grouped.node;
         relation.windows = grouped.windows;

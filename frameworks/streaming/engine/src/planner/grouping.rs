@@ -7,7 +7,7 @@ use sqlparser::tokenizer::Span;
 
 use super::aggregate::AggregateCall;
 use super::builder::Planner;
-use super::error::Refusal;
+use super::error::PlanError;
 use super::expr::Binder;
 use super::group::{Grouped, NamedAggregate};
 use super::relation::{self, AGGREGATES, Column, Relation, WINDOW_START, Windows, uses, window_end, window_start};
@@ -37,17 +37,17 @@ pub(super) struct Keys {
 }
 
 /// The grouping sets of a SELECT. A plain GROUP BY, or none, is one set.
-pub(super) fn sets_of(select: &Select) -> Result<Vec<GroupingSet>, Refusal> {
+pub(super) fn sets_of(select: &Select) -> Result<Vec<GroupingSet>, PlanError> {
     let (by, modifiers) = match &select.group_by {
         GroupByExpr::Expressions(by, modifiers) => (&by[..], modifiers),
         GroupByExpr::All(modifiers) => (&[][..], modifiers),
     };
     if !modifiers.is_empty() {
         let message = "GROUP BY modifiers are not supported; use ROLLUP (...), CUBE (...) or GROUPING SETS (...)";
-        return Err(Refusal::new(select.group_by.span(), message).or_at(select.span()));
+        return Err(PlanError::new(select.group_by.span(), message).or_at(select.span()));
     }
     let too_many = || {
-        Refusal::new(
+        PlanError::new(
             select.span(),
             format!("too many grouping sets; the maximum is {SETS_MAX}"),
         )
@@ -105,17 +105,20 @@ impl Planner {
         set: &GroupingSet,
         relation: &mut Relation,
         scope: &str,
-    ) -> Result<Keys, Refusal> {
+    ) -> Result<Keys, PlanError> {
         if set.is_explicit && !accepted::is_version_1() {
             self.separate_columns(relation, scope)?;
         }
         let mut bounds = Vec::new();
         for call in set.keys.iter().filter_map(as_window) {
             if !bounds.is_empty() || matches!(relation.windows, Windows::Pending(_)) {
-                return Err(Refusal::new(call.span(), "GROUP BY supports only one window"));
+                return Err(PlanError::new(call.span(), "GROUP BY supports only one window"));
             }
             let FunctionArguments::List(list) = &call.args else {
-                return Err(Refusal::new(call.span(), "a window requires a time column and a size"));
+                return Err(PlanError::new(
+                    call.span(),
+                    "a window requires a time column and a size",
+                ));
             };
             let name = call.name.to_string().to_ascii_uppercase();
             let pending = self.window(&name, &list.args, relation, call.name.span(), scope)?;
@@ -127,7 +130,7 @@ impl Planner {
             GroupByExpr::Expressions(..) => {
                 let keys = set.keys.iter().filter(|ast| as_window(ast).is_none());
                 keys.map(|ast| key(ast, select, relation))
-                    .collect::<Result<Vec<Expr>, Refusal>>()
+                    .collect::<Result<Vec<Expr>, PlanError>>()
             }
         };
         let mut by = [bounds, keys(relation)?].concat();
@@ -151,7 +154,7 @@ impl Planner {
 
     /// Gives each column of a relation its own column of the node. Keys are matched by expression, so a grouping set
     /// could otherwise not omit a constant, or a column that repeats or derives from another key.
-    fn separate_columns(&mut self, relation: &mut Relation, scope: &str) -> Result<(), Refusal> {
+    fn separate_columns(&mut self, relation: &mut Relation, scope: &str) -> Result<(), PlanError> {
         let schema = self.schema(relation.node);
         let width = schema.fields().len();
         let kept = (0..width).map(|place| (schema.field(place).name().clone(), Expr::column(&schema, place)));
@@ -187,8 +190,8 @@ impl Planner {
         selected: &[Column],
         wanted: Vec<AggregateCall>,
         scope: &str,
-    ) -> Result<Grouped, Refusal> {
-        let refuse = |message: String| Refusal::new(Span::empty(), message);
+    ) -> Result<Grouped, PlanError> {
+        let refuse = |message: String| PlanError::new(Span::empty(), message);
         let (mut named, mut constants): (Vec<NamedAggregate>, _) = (Vec::new(), Vec::new());
         for (place, wanted) in wanted.into_iter().enumerate() {
             if let Some(key) = wanted.argument.as_ref().filter(|_| wanted.is_grouping) {
@@ -241,7 +244,7 @@ fn selected_keys(select: &Select, relation: &Relation) -> Vec<Expr> {
 }
 
 /// A key: an expression over the columns, or the name or number of a selected one.
-fn key(ast: &Ast, select: &Select, relation: &Relation) -> Result<Expr, Refusal> {
+fn key(ast: &Ast, select: &Select, relation: &Relation) -> Result<Expr, PlanError> {
     let place = match ast {
         Ast::Identifier(name) => {
             if let Ok(column) = relation::column(&relation.columns, std::slice::from_ref(name)) {
@@ -260,7 +263,7 @@ fn key(ast: &Ast, select: &Select, relation: &Relation) -> Result<Expr, Refusal>
     if whole_number(ast).is_some() && (selected.is_none() || is_behind_star) && !accepted::is_accepted() {
         let message =
             format!("GROUP BY position {ast} is not in the select list, or follows a *; name the column instead");
-        return Err(Refusal::new(ast.span(), message));
+        return Err(PlanError::new(ast.span(), message));
     }
     Binder::new(&relation.columns).bind(selected.unwrap_or(ast))
 }

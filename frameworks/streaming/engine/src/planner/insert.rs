@@ -8,7 +8,7 @@ use sqlparser::tokenizer::{Location, Span};
 
 use super::builder::{Planner, Sink};
 use super::column_type::storable;
-use super::error::Refusal;
+use super::error::PlanError;
 use super::parse::find;
 use super::relation::{Column, Relation, Windows};
 use super::select::{limit, offset};
@@ -19,7 +19,7 @@ use crate::plan::{Kind, SinkSpec};
 
 impl Planner {
     /// Writes the rows of a query to a sink.
-    pub(super) fn write(&mut self, sink: &Ident, columns: &[Ident], query: &Query) -> Result<(), Refusal> {
+    pub(super) fn write(&mut self, sink: &Ident, columns: &[Ident], query: &Query) -> Result<(), PlanError> {
         let place = self.sink_of(sink)?;
         let scope = self.insert_scope(&self.sinks[place].spec.name, self.sinks[place].inputs.len());
         let relation = self.query(query, &[], &scope)?;
@@ -35,7 +35,7 @@ impl Planner {
     }
 
     /// Prints the rows of a query as a table.
-    pub(super) fn print(&mut self, query: &Query, at: Location) -> Result<(), Refusal> {
+    pub(super) fn print(&mut self, query: &Query, at: Location) -> Result<(), PlanError> {
         let number = self.sinks.len() + 1;
         let names = ["query".to_owned()].into_iter();
         let mut names = names.chain((number..).map(|number| format!("query-{number}")));
@@ -64,7 +64,7 @@ impl Planner {
         self.write(&sink, &[], &query)
     }
 
-    pub(super) fn sink_of(&self, name: &Ident) -> Result<usize, Refusal> {
+    pub(super) fn sink_of(&self, name: &Ident) -> Result<usize, PlanError> {
         let sinks = self
             .sinks
             .iter()
@@ -81,7 +81,7 @@ impl Planner {
         names: &[Ident],
         at: &Ident,
         scope: &str,
-    ) -> Result<(), Refusal> {
+    ) -> Result<(), PlanError> {
         let relation = self
             .materialize_deferred(relation, scope)
             .map_err(|refusal| refusal.or_at(at.span))?;
@@ -98,7 +98,7 @@ impl Planner {
                     "sink `{sink}` has {columns} columns, but the query returns {}",
                     shown.len()
                 );
-                return Err(Refusal::new(at.span, message));
+                return Err(PlanError::new(at.span, message));
             }
             given = shown.iter().map(Some).collect();
         } else {
@@ -108,7 +108,7 @@ impl Planner {
                     names.len(),
                     shown.len()
                 );
-                return Err(Refusal::new(at.span, message));
+                return Err(PlanError::new(at.span, message));
             }
             for (name, column) in names.iter().zip(&shown) {
                 let fields = schema
@@ -124,13 +124,13 @@ impl Planner {
             let expr = match column {
                 Some(column) => self
                     .assignment_cast(relation.node, column, field)
-                    .map_err(|message| Refusal::new(at.span, message))?,
+                    .map_err(|message| PlanError::new(at.span, message))?,
                 None => Expr::null(field.data_type().clone()),
             };
             if expr.nullable() && !field.is_nullable() {
                 let name = field.name();
                 let message = format!("column `{name}` is NOT NULL, but the inserted value may be NULL; use COALESCE");
-                return Err(Refusal::new(at.span, message));
+                return Err(PlanError::new(at.span, message));
             }
             exprs.push((field.name().clone(), expr));
         }
@@ -141,17 +141,23 @@ impl Planner {
     }
 
     /// Infers the schema of a sink that was declared without columns from its first query.
-    fn infer_sink_schema(&mut self, sink: usize, shown: &[Column], names: &[Ident], at: &Ident) -> Result<(), Refusal> {
+    fn infer_sink_schema(
+        &mut self,
+        sink: usize,
+        shown: &[Column],
+        names: &[Ident],
+        at: &Ident,
+    ) -> Result<(), PlanError> {
         let mut fields: Vec<Field> = Vec::new();
         for (place, column) in shown.iter().enumerate() {
             let name = names.get(place).map_or(&column.name, |name| &name.value);
             if fields.iter().any(|field| field.name() == name) {
                 let message = format!("duplicate column name `{name}`; rename one with AS");
-                return Err(Refusal::new(at.span, message));
+                return Err(PlanError::new(at.span, message));
             }
             if !storable(column.expr.data_type()) {
                 let found = type_name(column.expr.data_type());
-                return Err(Refusal::new(
+                return Err(PlanError::new(
                     at.span,
                     format!(
                         "column `{name}` has type {found}, which a sink cannot store; use CAST, or \
@@ -166,12 +172,12 @@ impl Planner {
         sink.open = false;
         self.connectors
             .check_sink(&sink.spec.schema, &sink.spec.options)
-            .map_err(|error| Refusal::new(at.span, format!("{}: {error}", sink.spec.name)))
+            .map_err(|error| PlanError::new(at.span, format!("{}: {error}", sink.spec.name)))
     }
 
     /// Writes late rows or dead letters to a sink. Columns are matched by name. A sink without declared columns takes
     /// all.
-    pub(super) fn write_side_output(&mut self, relation: Relation, sink: &Ident, scope: &str) -> Result<(), Refusal> {
+    pub(super) fn write_side_output(&mut self, relation: Relation, sink: &Ident, scope: &str) -> Result<(), PlanError> {
         let place = self.sink_of(sink)?;
         let mut relation = relation;
         if !self.sinks[place].open {
@@ -186,7 +192,7 @@ impl Planner {
         self.insert(relation, place, &[], sink, scope)
     }
 
-    pub(super) fn dead_letter(&mut self, source: usize, sink: &Ident) -> Result<(), Refusal> {
+    pub(super) fn dead_letter(&mut self, source: usize, sink: &Ident) -> Result<(), PlanError> {
         let schema = rejected_schema();
         let name = format!("{}.rejected", self.nodes[source].name);
         let node = self.push(&name, vec![source], Arc::clone(&schema), None, Kind::Rejected)?;

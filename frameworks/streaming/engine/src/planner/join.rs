@@ -6,7 +6,7 @@ use std::sync::Arc;
 use sqlparser::tokenizer::Span;
 
 use super::builder::{Planner, all};
-use super::error::{Refusal, listed};
+use super::error::{PlanError, listed};
 use super::relation::{Bounds, Relation, Windows, uses};
 use super::{disjunction, join_keys, volatile};
 use crate::batch::{EVENT_TIME, Field, Schema};
@@ -77,7 +77,7 @@ impl Planner {
         on: Vec<Expr>,
         span: Span,
         scope: &str,
-    ) -> Result<Joined, Refusal> {
+    ) -> Result<Joined, PlanError> {
         let mut right = Joined::new(right);
         let count = left.exprs.len();
         if !is_lookup_join(&left, &right, outer, &on) {
@@ -99,7 +99,7 @@ impl Planner {
         if let Some(call) = volatile::copied(&condition.rest).first() {
             let message =
                 format!("{call} would be evaluated twice in this join condition; select it in a subquery first");
-            return Err(Refusal::new(span, message));
+            return Err(PlanError::new(span, message));
         }
         let joined = if right.table.is_empty() {
             let windows = self.same_window(&left, &right, &mut condition);
@@ -130,7 +130,7 @@ impl Planner {
     }
 
     /// Replaces the upserts of a table by its latest row per key.
-    fn last_rows(&mut self, side: &mut Joined) -> Result<(), Refusal> {
+    fn last_rows(&mut self, side: &mut Joined) -> Result<(), PlanError> {
         if side.table.is_empty() {
             return Ok(());
         }
@@ -154,7 +154,7 @@ impl Planner {
         on: Vec<Expr>,
         span: Span,
         scope: &str,
-    ) -> Result<Joined, Refusal> {
+    ) -> Result<Joined, PlanError> {
         let (first, second) = (left.exprs.len(), right.exprs.len());
         let on = on.iter().map(|expr| {
             expr.moved(&|column| {
@@ -182,7 +182,7 @@ impl Planner {
         Ok(joined)
     }
 
-    fn computed(&mut self, side: &mut Joined, scope: &str) -> Result<(), Refusal> {
+    fn computed(&mut self, side: &mut Joined, scope: &str) -> Result<(), PlanError> {
         let (node, places) = self.as_columns(side.node, &side.exprs, scope)?;
         if node != side.node && accepted::is_version_1() {
             side.table.clear();
@@ -202,7 +202,7 @@ impl Planner {
         outer: JoinKind,
         on: Vec<Expr>,
         scope: &str,
-    ) -> Result<JoinCondition, Refusal> {
+    ) -> Result<JoinCondition, PlanError> {
         let count = left.exprs.len();
         let is_left = |expr: &Expr| !uses(expr, |column| column >= count);
         let is_right = |expr: &Expr| !uses(expr, |column| column < count);
@@ -253,7 +253,7 @@ impl Planner {
         right: &mut Joined,
         keys: &[(Expr, Expr)],
         scope: &str,
-    ) -> Result<(Vec<usize>, Vec<usize>), Refusal> {
+    ) -> Result<(Vec<usize>, Vec<usize>), PlanError> {
         let (of_left, of_right): (Vec<Expr>, Vec<Expr>) = keys.iter().cloned().unzip();
         let (left_node, left_keys) = self.as_columns(left.node, &of_left, scope)?;
         let (right_node, right_keys) = self.as_columns(right.node, &of_right, scope)?;
@@ -308,7 +308,7 @@ impl Planner {
         outer: JoinKind,
         condition: JoinCondition,
         scope: &str,
-    ) -> Result<(usize, Windows), Refusal> {
+    ) -> Result<(usize, Windows), PlanError> {
         let (left_keys, right_keys) = self.keys(left, right, &condition.keys, scope)?;
         let (node, left_start) = self.window_start(left.node, one, scope)?;
         left.node = node;
@@ -358,7 +358,7 @@ impl Planner {
         mut condition: JoinCondition,
         span: Span,
         scope: &str,
-    ) -> Result<(usize, Windows), Refusal> {
+    ) -> Result<(usize, Windows), PlanError> {
         let schema = self.schema(right.node);
         let mut keys = Vec::new();
         for &column in &right.table {
@@ -369,7 +369,7 @@ impl Planner {
             let Some(found) = found else {
                 let names = listed(right.table.iter().map(|column| schema.field(*column).name()));
                 let message = format!("a join with a TABLE must have an equality for each primary key column: {names}");
-                return Err(Refusal::new(span, message));
+                return Err(PlanError::new(span, message));
             };
             keys.push(condition.keys.remove(found));
         }
@@ -406,10 +406,10 @@ impl Planner {
         on: Vec<Expr>,
         (time, span): (&Expr, Span),
         scope: &str,
-    ) -> Result<Joined, Refusal> {
+    ) -> Result<Joined, PlanError> {
         let event_time = self.nodes[left.node].event_time;
         if event_time.is_none() || left.over(time).as_column() != event_time {
-            return Err(Refusal::new(
+            return Err(PlanError::new(
                 span,
                 "FOR SYSTEM_TIME AS OF must be the event time of the stream, or PROCTIME()",
             ));
@@ -417,7 +417,7 @@ impl Planner {
         let Some(from) = self.nodes[right.node].event_time else {
             let message =
                 "a temporal join requires the TABLE to have an event time; declare WATERMARK FOR ts AS ts on it";
-            return Err(Refusal::new(span, message));
+            return Err(PlanError::new(span, message));
         };
         let left_time = event_time.unwrap_or_default();
         if !accepted::is_version_1() {
@@ -437,7 +437,7 @@ impl Planner {
             }
             let message =
                 "FOR SYSTEM_TIME AS OF requires JOIN or LEFT JOIN with an equality for each primary key column";
-            return Err(Refusal::new(span, message));
+            return Err(PlanError::new(span, message));
         };
         // A projection before the join may have added columns to the table, but only at the end.
         self.nodes[joined.node].kind = Kind::VersionJoin {
@@ -458,7 +458,7 @@ impl Planner {
         right: &mut Joined,
         branches: &[JoinCondition],
         scope: &str,
-    ) -> Result<usize, Refusal> {
+    ) -> Result<usize, PlanError> {
         let keys: Vec<(Expr, Expr)> = branches.iter().flat_map(|branch| branch.keys.clone()).collect();
         let (mut left_keys, mut right_keys) = self.keys(left, right, &keys, scope)?;
         let schema = self.both(left, right, JoinKind::Inner);
@@ -499,9 +499,9 @@ impl Planner {
         right: &Joined,
         condition: &JoinCondition,
         span: Span,
-    ) -> Result<(), Refusal> {
+    ) -> Result<(), PlanError> {
         match (self.growing_source(left.node), self.growing_source(right.node)) {
-            (Some(one), Some(other)) if !condition.never_holds => Err(Refusal::new(
+            (Some(one), Some(other)) if !condition.never_holds => Err(PlanError::new(
                 span,
                 format!(
                     "cross join of the unbounded sources `{one}` and `{other}` is not supported; add an \
@@ -522,7 +522,7 @@ impl Planner {
         mut condition: JoinCondition,
         span: Span,
         scope: &str,
-    ) -> Result<(usize, Windows), Refusal> {
+    ) -> Result<(usize, Windows), PlanError> {
         let times = self.nodes[left.node].event_time.zip(self.nodes[right.node].event_time);
         let mut near = TimeBounds::default();
         if let Some((one, other)) = times {
@@ -562,7 +562,7 @@ impl Planner {
         }
         if let (Some((left_time, right_time)), Some(lower_ms), Some(upper_ms)) = (times, near.lower_ms, near.upper_ms) {
             if lower_ms > upper_ms {
-                return Err(Refusal::new(
+                return Err(PlanError::new(
                     span,
                     "the time bounds of this join contradict each other, so no rows can match",
                 ));

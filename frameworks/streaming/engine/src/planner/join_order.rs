@@ -12,7 +12,7 @@ use sqlparser::tokenizer::Span;
 
 use super::builder::{Planner, conjuncts};
 use super::disjunction::{branches, factored, implied};
-use super::error::Refusal;
+use super::error::PlanError;
 use super::expr::Binder;
 use super::join::Joined;
 use super::join_keys::equated;
@@ -77,7 +77,7 @@ struct Numbering {
 
 impl Numbering {
     /// Adds the columns of a table, and returns the conjuncts of its join condition.
-    fn add(&mut self, part: &FromItem<'_>) -> Result<Vec<Expr>, Refusal> {
+    fn add(&mut self, part: &FromItem<'_>) -> Result<Vec<Expr>, PlanError> {
         let numbered = |number: usize, column: &Column, padded: bool| {
             let nullable = padded || column.expr.nullable();
             Expr::column_of(number, &column.name, column.expr.data_type().clone(), nullable)
@@ -121,7 +121,7 @@ impl Numbering {
 
     /// Returns the equalities of `USING (names)`. Afterwards each unqualified name refers to the side that is never
     /// padded.
-    fn using(&mut self, names: &[Ident], part: &FromItem<'_>) -> Result<Vec<Expr>, Refusal> {
+    fn using(&mut self, names: &[Ident], part: &FromItem<'_>) -> Result<Vec<Expr>, PlanError> {
         let mut on = Vec::with_capacity(names.len());
         for name in names {
             let (begin, end) = (self.columns.len() - part.relation.columns.len(), self.columns.len());
@@ -137,7 +137,7 @@ impl Numbering {
                 JoinKind::Full if accepted::is_version_1() => {}
                 JoinKind::Full => {
                     let either = Expr::call("COALESCE", both.into());
-                    let either = either.map_err(|error| Refusal::new(name.span, error.message))?;
+                    let either = either.map_err(|error| PlanError::new(name.span, error.message))?;
                     (self.columns[left].hidden, self.columns[right].hidden) = (true, true);
                     let either = Column::new(&self.columns[left].name, either);
                     self.columns.insert(left, either);
@@ -147,7 +147,7 @@ impl Numbering {
         Ok(on)
     }
 
-    fn find(&self, places: Range<usize>, name: &Ident) -> Result<usize, Refusal> {
+    fn find(&self, places: Range<usize>, name: &Ident) -> Result<usize, PlanError> {
         let columns = &self.columns[places.clone()];
         let found = relation::column(columns, std::slice::from_ref(name))?;
         let place = columns.iter().position(|column| std::ptr::eq(column, found));
@@ -186,8 +186,8 @@ impl Numbering {
     }
 }
 
-fn equal(one: &Expr, other: &Expr, span: Span) -> Result<Expr, Refusal> {
-    Expr::compare(Comparison::Equal, one.clone(), other.clone()).map_err(|error| Refusal::new(span, error.message))
+fn equal(one: &Expr, other: &Expr, span: Span) -> Result<Expr, PlanError> {
+    Expr::compare(Comparison::Equal, one.clone(), other.clone()).map_err(|error| PlanError::new(span, error.message))
 }
 
 /// A conjunct over the numbered columns, and the tables that it references.
@@ -226,7 +226,7 @@ struct JoinOrder<'a> {
 }
 
 impl<'a> JoinOrder<'a> {
-    fn new(parts: Vec<FromItem<'a>>, condition: Option<&Ast>, timed: Vec<bool>) -> Result<JoinOrder<'a>, Refusal> {
+    fn new(parts: Vec<FromItem<'a>>, condition: Option<&Ast>, timed: Vec<bool>) -> Result<JoinOrder<'a>, PlanError> {
         // Version 1 keeps the written order, and takes join keys from WHERE only if all joins are inner ones.
         let is_old = accepted::is_version_1();
         let fixed = match is_old && parts.iter().any(|part| part.outer != JoinKind::Inner) {
@@ -350,7 +350,7 @@ impl Planner {
         parts: Vec<FromItem<'_>>,
         condition: Option<&Ast>,
         scope: &str,
-    ) -> Result<Relation, Refusal> {
+    ) -> Result<Relation, PlanError> {
         let is_timed = |part: &FromItem<'_>| self.nodes[part.relation.node].event_time.is_some();
         let timed = parts.iter().map(is_timed).collect();
         let mut joining = JoinOrder::new(parts, condition, timed)?;

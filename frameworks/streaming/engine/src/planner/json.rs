@@ -9,7 +9,7 @@ use sqlparser::keywords::Keyword;
 use sqlparser::parser::{Parser, ParserError};
 use sqlparser::tokenizer::Token;
 
-use super::error::Refusal;
+use super::error::PlanError;
 use super::expr::Binder;
 use super::select::plain_text;
 use crate::batch::DataType;
@@ -99,9 +99,9 @@ fn call(name: Ident, arguments: Vec<Ast>, on_null: Option<JsonNullClause>) -> As
 
 impl Binder<'_> {
     /// Binds the output of [`parse`]. By default an object keeps NULLs, and an array omits them.
-    pub(super) fn json_constructor(&mut self, name: &str, call: &Call) -> Result<Expr, Refusal> {
+    pub(super) fn json_constructor(&mut self, name: &str, call: &Call) -> Result<Expr, PlanError> {
         let FunctionArguments::List(list) = &call.args else {
-            return Err(Refusal::new(
+            return Err(PlanError::new(
                 call.name.span(),
                 format!("{name} requires an argument list in parentheses"),
             ));
@@ -114,7 +114,7 @@ impl Binder<'_> {
         let mut texts = Vec::with_capacity(list.args.len());
         for (place, argument) in list.args.iter().enumerate() {
             let FunctionArg::Unnamed(FunctionArgExpr::Expr(ast)) = argument else {
-                return Err(Refusal::new(
+                return Err(PlanError::new(
                     argument.span(),
                     format!("{name} does not support named or wildcard arguments"),
                 ));
@@ -124,7 +124,7 @@ impl Binder<'_> {
                 true => value.cast(&DataType::Utf8),
                 false => Expr::call("JSON_STRING", vec![value]),
             };
-            texts.push(text.map_err(|error| Refusal::new(ast.span(), error.message))?);
+            texts.push(text.map_err(|error| PlanError::new(ast.span(), error.message))?);
         }
         let function = match has_keys {
             true => Library::JsonObject { keeps_nulls },

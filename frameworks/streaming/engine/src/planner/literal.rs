@@ -3,24 +3,26 @@
 use sqlparser::ast::{Expr as Ast, Interval, Spanned, Value as SqlValue};
 use sqlparser::tokenizer::Span;
 
-use super::error::Refusal;
+use super::error::PlanError;
 use crate::expr::{Expr, Value, unit, unit_names, whole};
 
-pub(super) fn literal(value: &SqlValue, span: Span) -> Result<Expr, Refusal> {
+pub(super) fn literal(value: &SqlValue, span: Span) -> Result<Expr, PlanError> {
     Ok(Expr::literal(match value {
         SqlValue::Null => Value::Null,
         SqlValue::Boolean(truth) => Value::Boolean(*truth),
         SqlValue::SingleQuotedString(text) => Value::Text(text.clone()),
         SqlValue::HexStringLiteral(digits) => {
             let message = "invalid BYTES literal; use two hexadecimal digits per byte, as in X'00ff'";
-            Value::Bytes(crate::encoding::text::from_hex(digits.as_bytes()).ok_or_else(|| Refusal::new(span, message))?)
+            Value::Bytes(
+                crate::encoding::text::from_hex(digits.as_bytes()).ok_or_else(|| PlanError::new(span, message))?,
+            )
         }
         SqlValue::Number(digits, _) => {
             let number = number(digits);
-            number.ok_or_else(|| Refusal::new(span, format!("number {digits} has more than 38 digits")))?
+            number.ok_or_else(|| PlanError::new(span, format!("number {digits} has more than 38 digits")))?
         }
         _ => {
-            return Err(Refusal::new(
+            return Err(PlanError::new(
                 span,
                 "unsupported literal; expected a number, a string in single quotes, TRUE, FALSE or NULL",
             ));
@@ -57,14 +59,14 @@ pub(super) enum Length {
 }
 
 /// Parses `INTERVAL '10' SECOND`, `INTERVAL 10 SECOND` or `INTERVAL '10 seconds'`.
-pub(super) fn length_of(interval: &Interval) -> Result<Length, Refusal> {
+pub(super) fn length_of(interval: &Interval) -> Result<Length, PlanError> {
     let span = interval.value.span();
     let wrong = || {
         let message = format!(
             "invalid interval; expected a form such as INTERVAL '10' SECOND, with one of the units {}",
             unit_names()
         );
-        Refusal::new(span, message)
+        PlanError::new(span, message)
     };
     let Ast::Value(value) = &*interval.value else {
         return Err(wrong());
@@ -113,8 +115,8 @@ pub(super) fn length_of(interval: &Interval) -> Result<Length, Refusal> {
     }
 }
 
-pub(super) fn no_unit(name: &str, span: Span) -> Refusal {
-    Refusal::new(
+pub(super) fn no_unit(name: &str, span: Span) -> PlanError {
+    PlanError::new(
         span,
         format!("unknown time unit {name}; supported units: {}", unit_names()),
     )

@@ -5,11 +5,11 @@ use sqlparser::ast::{GroupByExpr, Ident, Query, Select, SelectItem, SetExpr, Spa
 
 use super::builder::{Planner, all, conjuncts};
 use super::correlated::{Decorrelated, Rows, Usage, scoped};
-use super::error::Refusal;
+use super::error::PlanError;
 use super::expr::Binder;
 use super::factor::{self, Factor};
 use super::relation::{Relation, Windows, uses};
-use super::select::{Near, is_cut};
+use super::select::{Ctes, has_limit};
 use super::single::sides;
 use super::within::{Within, not, three_valued, truth};
 use crate::expr::{Comparison, Expr, Function, accepted, common_type};
@@ -59,7 +59,7 @@ impl Lookup {
     }
 
     /// The comparisons of the operands with the values.
-    fn comparisons(&self, usage: Usage, arguments: &[Expr]) -> Result<Vec<Expr>, Refusal> {
+    fn comparisons(&self, usage: Usage, arguments: &[Expr]) -> Result<Vec<Expr>, PlanError> {
         let Usage::Any(comparison) = usage else {
             return Ok(Vec::new());
         };
@@ -69,7 +69,7 @@ impl Lookup {
     }
 
     /// The join condition under which the predicate is TRUE.
-    pub(super) fn match_condition(&self, usage: Usage, arguments: &[Expr]) -> Result<Vec<Expr>, Refusal> {
+    pub(super) fn match_condition(&self, usage: Usage, arguments: &[Expr]) -> Result<Vec<Expr>, PlanError> {
         Ok([self.comparisons(usage, arguments)?, self.conditions(arguments)].concat())
     }
 }
@@ -81,7 +81,7 @@ impl Planner {
         within: &Within<'_>,
         operands: &[Expr],
         outer: &Relation,
-        near: &Near,
+        near: &Ctes,
     ) -> Option<Decorrelated> {
         let plan = self.lookup(within.query, within.usage, outer, near)?;
         let lookup = plan.as_lookup()?;
@@ -101,7 +101,7 @@ impl Planner {
         query: &Query,
         usage: Usage,
         outer: &Relation,
-        near: &Near,
+        near: &Ctes,
     ) -> Option<Decorrelated> {
         let plan = self.lookup(query, usage, outer, near)?;
         let lookup = plan.as_lookup()?;
@@ -115,7 +115,7 @@ impl Planner {
     }
 
     /// Matches a subquery that fixes the whole primary key of a TABLE.
-    fn lookup(&self, query: &Query, usage: Usage, outer: &Relation, near: &Near) -> Option<Decorrelated> {
+    fn lookup(&self, query: &Query, usage: Usage, outer: &Relation, near: &Ctes) -> Option<Decorrelated> {
         let (mut lookup, outer) = self.bound(query, usage, outer, near)?;
         let keys = lookup.table.table.iter().map(|key| lookup.place_of(*key));
         let keys = keys.collect::<Option<Vec<usize>>>()?;
@@ -139,7 +139,7 @@ impl Planner {
         &mut self,
         relation: &Relation,
         query: &Query,
-        near: &Near,
+        near: &Ctes,
         scope: &str,
     ) -> Option<Relation> {
         let (mut lookup, outer) = self.bound(query, Usage::Exists, relation, near)?;
@@ -150,7 +150,7 @@ impl Planner {
             let found = planner.lookup_truth(&mut relation, Usage::Exists, &lookup, &outer, scope)?;
             match planner.nodes[relation.node].kind {
                 Kind::IntervalJoin { .. } => planner.filter(relation.node, vec![not(found)?], scope),
-                _ => Err(Refusal::new(query.span(), "the event times are not bounded")),
+                _ => Err(PlanError::new(query.span(), "the event times are not bounded")),
             }
         });
         relation.node = planned.ok()?;
@@ -158,7 +158,7 @@ impl Planner {
     }
 
     /// Binds a subquery that only filters one table. Also returns the outer values that it uses.
-    fn bound(&self, query: &Query, usage: Usage, outer: &Relation, near: &Near) -> Option<(Lookup, Vec<Expr>)> {
+    fn bound(&self, query: &Query, usage: Usage, outer: &Relation, near: &Ctes) -> Option<(Lookup, Vec<Expr>)> {
         let (select, name, alias) = plain_select(query)?;
         let table = self.table(name, near).ok()?.named(alias);
         if table.ranking.is_some() || matches!(table.windows, Windows::Pending(_)) {
@@ -218,7 +218,7 @@ impl Planner {
         lookup: &Lookup,
         outer: &[Expr],
         scope: &str,
-    ) -> Result<Expr, Refusal> {
+    ) -> Result<Expr, PlanError> {
         let joined = self.left_join(relation, outer, lookup.table.clone(), lookup.conditions(outer), scope)?;
         let value = joined.over(&lookup.values[0]);
         if lookup.values[0].as_column() >= Some(outer.len()) {
@@ -236,7 +236,7 @@ impl Planner {
         lookup: &Lookup,
         arguments: &[Expr],
         scope: &str,
-    ) -> Result<Expr, Refusal> {
+    ) -> Result<Expr, PlanError> {
         let on = match lookup.is_by_operand {
             true => lookup.match_condition(usage, arguments)?,
             false => lookup.conditions(arguments),
@@ -257,7 +257,7 @@ fn plain_select(query: &Query) -> Option<(&Select, &Ident, &str)> {
         return None;
     };
     let is_plain = query.with.is_none()
-        && !is_cut(query)
+        && !has_limit(query)
         && matches!(&select.group_by, GroupByExpr::Expressions(by, _) if by.is_empty())
         && select.having.is_none()
         && select.qualify.is_none();

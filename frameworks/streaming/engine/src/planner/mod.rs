@@ -52,7 +52,7 @@ mod within;
 use std::thread;
 
 use self::builder::{Planner, SinklessQuery};
-use self::error::Refusal;
+use self::error::PlanError;
 pub use self::error::SqlError;
 pub use self::substitute::substitute;
 pub(crate) use self::version::replanned;
@@ -84,7 +84,7 @@ pub(crate) fn plan(script: &str, mode: Mode, connectors: &'static dyn Connectors
         }
         let script = parse::parse(script)?;
         if let Some(at) = script.explain {
-            return Err(Refusal::new(
+            return Err(PlanError::new(
                 at,
                 "a script with EXPLAIN cannot be run; remove EXPLAIN to run the job",
             ));
@@ -97,7 +97,7 @@ pub(crate) fn plan(script: &str, mode: Mode, connectors: &'static dyn Connectors
         let (plan, _) = Planner::new(mode != Mode::AtEnd, connectors).plan(&script.statements, loose)?;
         Ok((plan, accepted::planner_version().number()))
     });
-    let (mut plan, version) = planned.map_err(|refusal| refusal.shown(script))?;
+    let (mut plan, version) = planned.map_err(|error| error.shown(script))?;
     let script = script.to_owned();
     Origin { script, mode, version }.attach(&mut plan);
     Ok(plan)
@@ -113,7 +113,7 @@ pub(crate) fn query(script: &str, connectors: &'static dyn Connectors) -> Result
         });
         let queries: Vec<_> = queries.collect();
         if let Some(at) = script.explain.or(queries.get(1).copied()) {
-            return Err(Refusal::new(
+            return Err(PlanError::new(
                 at,
                 "the script must have exactly one query without a sink, and no EXPLAIN",
             ));
@@ -124,11 +124,11 @@ pub(crate) fn query(script: &str, connectors: &'static dyn Connectors) -> Result
             Some(&node) => Ok((plan, node)),
             None => {
                 let at = sqlparser::tokenizer::Location::new(1, 1);
-                Err(Refusal::new(at, "the script must end with a query"))
+                Err(PlanError::new(at, "the script must end with a query"))
             }
         }
     })
-    .map_err(|refusal| refusal.shown(script))
+    .map_err(|error| error.shown(script))
 }
 
 /// Plans a script and formats the plan as a tree.
@@ -140,13 +140,13 @@ pub(crate) fn explain(script: &str, connectors: &'static dyn Connectors) -> Resu
             .0
             .explain())
     })
-    .map_err(|refusal| refusal.shown(script))
+    .map_err(|error| error.shown(script))
 }
 
-fn on_large_stack<T: Send>(work: impl FnOnce() -> Result<T, Refusal> + Send) -> Result<T, Refusal> {
+fn on_large_stack<T: Send>(work: impl FnOnce() -> Result<T, PlanError> + Send) -> Result<T, PlanError> {
     let busy = |_| {
         let start = sqlparser::tokenizer::Location::new(1, 1);
-        Refusal::new(
+        PlanError::new(
             start,
             "failed to start the planner thread; the host may have reached its thread limit",
         )
@@ -166,7 +166,7 @@ fn on_large_stack<T: Send>(work: impl FnOnce() -> Result<T, Refusal> + Send) -> 
     })
 }
 
-fn over_budget(Exceeded { limit, at }: Exceeded) -> Refusal {
+fn over_budget(Exceeded { limit, at }: Exceeded) -> PlanError {
     let message = match limit {
         Limit::Memory => format!(
             "script is too complex: planning exceeds {} MiB; CASE x WHEN, BETWEEN and NULLIF copy their \
@@ -177,5 +177,5 @@ fn over_budget(Exceeded { limit, at }: Exceeded) -> Refusal {
             format!("type is too large: it has more than {TYPE_FIELDS_MAX} fields, including nested ones")
         }
     };
-    Refusal::new(at, message)
+    PlanError::new(at, message)
 }

@@ -6,11 +6,11 @@ use sqlparser::ast::{
 };
 
 use super::aggregate::{is_aggregate, is_ordered};
-use super::error::Refusal;
+use super::error::PlanError;
 use crate::expr::accepted;
 
 /// Rejects a modifier that the function `name` would ignore.
-pub(super) fn check(name: &str, call: &Call) -> Result<(), Refusal> {
+pub(super) fn check(name: &str, call: &Call) -> Result<(), PlanError> {
     // No `..`, so that a new field in the parser's AST fails to compile here.
     let Call {
         name: _,
@@ -80,7 +80,7 @@ pub(super) fn check(name: &str, call: &Call) -> Result<(), Refusal> {
         ),
     ];
     match ignored.iter().find(|(is_there, _)| *is_there) {
-        Some((_, what)) if !accepted::is_accepted() => Err(Refusal::new(
+        Some((_, what)) if !accepted::is_accepted() => Err(PlanError::new(
             call.name.span(),
             format!("{name} does not support {what}"),
         )),

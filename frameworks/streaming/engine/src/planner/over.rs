@@ -11,7 +11,7 @@ use self::frame::{frame, is_clock, spec_of};
 use super::aggregate::{self, AggregateCall};
 use super::builder::Planner;
 use super::collect::{CallArguments, compose};
-use super::error::Refusal;
+use super::error::PlanError;
 use super::expr::Binder;
 use super::relation::{self, NUMBER, OVERS, Ranking, Relation, Windows};
 use crate::batch::{DataType, Field, Schema};
@@ -81,14 +81,14 @@ type OverFunctionCall = (OverFunction, Vec<Expr>, DataType);
 
 impl Binder<'_> {
     /// `function(...) OVER (PARTITION BY ... ORDER BY ...)`
-    pub(super) fn over(&mut self, name: &str, call: &Call, over: &WindowType) -> Result<Expr, Refusal> {
+    pub(super) fn over(&mut self, name: &str, call: &Call, over: &WindowType) -> Result<Expr, PlanError> {
         let span = call.name.span();
         let Some(overs) = self.overs.take() else {
             let message = format!(
                 "{name} with OVER is only allowed in SELECT and QUALIFY, and cannot be nested; use its result \
                  in an outer query"
             );
-            return Err(Refusal::new(span, message));
+            return Err(PlanError::new(span, message));
         };
         let ranking = self.ranking.take();
         let first = ranking.as_deref().and_then(Option::as_ref);
@@ -106,9 +106,9 @@ impl Binder<'_> {
         spec: &WindowSpec,
         first: Option<&Ranking>,
         overs: &mut Overs,
-    ) -> Result<Expr, Refusal> {
+    ) -> Result<Expr, PlanError> {
         let span = call.name.span();
-        let refuse = |message: String| Refusal::new(span, message);
+        let refuse = |message: String| PlanError::new(span, message);
         let Ranking {
             partition, mut order, ..
         } = self.ranking_of(spec, span)?;
@@ -167,14 +167,14 @@ impl Binder<'_> {
     }
 
     /// Binds the first ROW_NUMBER of a SELECT. It is deferred, because a bound on it turns it into a top-N node.
-    pub(super) fn number(&mut self, over: &WindowType, span: Span) -> Result<Expr, Refusal> {
+    pub(super) fn number(&mut self, over: &WindowType, span: Span) -> Result<Expr, PlanError> {
         let named = self.overs.as_ref().map_or(&[][..], |overs| &overs.named[..]);
         let spec = spec_of(over, named, span)?;
         let slot = self.ranking.take();
         let ranking = self.ranking_of(&spec, span)?;
         if ranking.order.is_empty() {
             let message = "ROW_NUMBER requires ORDER BY: OVER (PARTITION BY ... ORDER BY ...)";
-            return Err(Refusal::new(span, message));
+            return Err(PlanError::new(span, message));
         }
         self.ranking = slot;
         if let Some(slot) = &mut self.ranking {
@@ -184,7 +184,7 @@ impl Binder<'_> {
     }
 
     /// The partition and the order of a window.
-    fn ranking_of(&mut self, spec: &WindowSpec, span: Span) -> Result<Ranking, Refusal> {
+    fn ranking_of(&mut self, spec: &WindowSpec, span: Span) -> Result<Ranking, PlanError> {
         let partition = spec.partition_by.iter().map(|expr| self.bind(expr));
         let (partition, mut order) = (partition.collect::<Result<_, _>>()?, Vec::new());
         for by in &spec.order_by {
@@ -286,7 +286,7 @@ fn due(
     order: &[(usize, Descending)],
     window: Option<usize>,
     event_time: Option<usize>,
-) -> Result<Due, Refusal> {
+) -> Result<Due, PlanError> {
     let reads_to_end = calls.iter().find(|call| lookahead(call) == Some(Bound::Unbounded));
     let by = &calls[0].order;
     if by.iter().any(|(by, _)| is_clock(by)) {
@@ -303,7 +303,7 @@ fn due(
                 "ORDER BY PROCTIME() cannot be combined with DESC or other sort keys",
             ),
         };
-        return Err(Refusal::new(call.span, message));
+        return Err(PlanError::new(call.span, message));
     }
     Ok(match (window, order.first()) {
         (Some(end), _) => Due::Window(end),
@@ -321,7 +321,7 @@ impl Planner {
         relation: &mut Relation,
         mut wanted: Vec<BoundOver>,
         scope: &str,
-    ) -> Result<(), Refusal> {
+    ) -> Result<(), PlanError> {
         if let Windows::Pending(_) = relation.windows {
             let exprs = wanted.iter_mut().flat_map(BoundOver::exprs);
             let mut moved: Vec<Expr> = exprs.map(|expr| expr.clone()).collect();
@@ -335,7 +335,7 @@ impl Planner {
     }
 
     /// Plans the deferred ROW_NUMBER of a relation, if it has one.
-    pub(super) fn numbered(&mut self, relation: &mut Relation, scope: &str) -> Result<(), Refusal> {
+    pub(super) fn numbered(&mut self, relation: &mut Relation, scope: &str) -> Result<(), PlanError> {
         let Some(ranking) = relation.ranking.take() else {
             return Ok(());
         };
@@ -349,7 +349,7 @@ impl Planner {
         if waits && !self.is_bounded(relation.node) {
             let message =
                 "ROW_NUMBER over an unbounded input requires a limit in the outer query, such as WHERE n <= 10";
-            return Err(Refusal::new(span, message));
+            return Err(PlanError::new(span, message));
         }
         Ok(())
     }
@@ -360,7 +360,7 @@ impl Planner {
         relation: &mut Relation,
         wanted: &[BoundOver],
         scope: &str,
-    ) -> Result<Vec<Expr>, Refusal> {
+    ) -> Result<Vec<Expr>, PlanError> {
         let mut found: Vec<Option<usize>> = vec![None; wanted.len()];
         // Calls with lookahead get their own nodes, after the others, because their output has no event time.
         let waits = |place: &usize| lookahead(&wanted[*place]).is_some();
@@ -394,7 +394,7 @@ impl Planner {
         wanted: &[BoundOver],
         together: &[usize],
         scope: &str,
-    ) -> Result<Vec<usize>, Refusal> {
+    ) -> Result<Vec<usize>, PlanError> {
         let first = &wanted[together[0]];
         let mut exprs = first.partition.clone();
         exprs.extend(first.order.iter().map(|(by, _)| by.clone()).filter(|by| !is_clock(by)));

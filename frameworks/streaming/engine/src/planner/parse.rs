@@ -1,6 +1,6 @@
-//! From text to statements. Queries and expressions are sqlparser's; what declares sources and sinks is our own grammar.
+//! The script parser. `sqlparser` parses queries and expressions; the DDL for sources and sinks has its own grammar.
 //!
-//! Nothing that is parsed is deep: whoever walks through it may do so by recursion.
+//! The depth of the syntax tree is limited, so that later passes can recurse safely.
 
 mod tokens;
 
@@ -10,20 +10,19 @@ use sqlparser::keywords::Keyword;
 use sqlparser::parser::{Parser, ParserError};
 use sqlparser::tokenizer::{Location, Token, TokenWithSpan, Tokenizer};
 
-use self::tokens::{charged, shallow, short_lists, within_windows, without_emit};
-use super::error::{Refusal, listed};
+use self::tokens::{charge_budget, check_list_lengths, check_nesting_depth, drop_emit_changes, drop_table_keyword};
+use super::error::{PlanError, listed};
 use super::foreign::with_dialect_hint;
 use super::types::parse_type;
 use crate::expr::accepted;
 
-/// The longest script, in bytes.
 pub(super) const BYTES_MAX: usize = 1 << 20;
 const RECURSION_MAX: usize = 50;
-/// What we take of the language that sqlparser knows.
+/// The `sqlparser` dialect of streaming SQL.
 #[derive(Debug)]
-struct Streams;
+struct StreamingDialect;
 
-impl Dialect for Streams {
+impl Dialect for StreamingDialect {
     fn is_identifier_start(&self, character: char) -> bool {
         character.is_alphabetic() || character == '_'
     }
@@ -52,7 +51,7 @@ impl Dialect for Streams {
         true
     }
 
-    /// CAST, so that it takes the types that declarations take, and the JSON constructors.
+    /// Parses CAST with the same type syntax as DDL, and the JSON constructors.
     fn parse_prefix(&self, parser: &mut Parser<'_>) -> Option<Result<Expr, ParserError>> {
         let kind = match &parser.peek_token_ref().token {
             Token::Word(word) if word.keyword == Keyword::CAST => CastKind::Cast,
@@ -80,12 +79,11 @@ impl Dialect for Streams {
     }
 }
 
-/// A statement of a script.
 #[derive(Debug)]
 pub(super) enum Statement {
     /// CREATE SOURCE or CREATE TABLE.
     Source(Declaration),
-    /// CREATE SINK, with what is written to it if it says AS.
+    /// CREATE SINK, with its AS query if it has one.
     Sink(Declaration, Option<Box<Query>>),
     /// CREATE VIEW.
     View {
@@ -94,7 +92,7 @@ pub(super) enum Statement {
         options: Vec<Setting>,
         query: Box<Query>,
     },
-    /// SET, for all statements.
+    /// SET, which applies to the whole script.
     Set(Setting),
     /// INSERT INTO.
     Insert {
@@ -102,15 +100,15 @@ pub(super) enum Statement {
         columns: Vec<Ident>,
         query: Box<Query>,
     },
-    /// A query whose rows go nowhere: only to be explained.
+    /// A query without a sink.
     Query(Box<Query>, Location),
 }
 
-/// A source, a table or a sink.
+/// The declaration of a source, table or sink.
 #[derive(Debug, Clone)]
 pub(super) struct Declaration {
     pub(super) name: Ident,
-    /// Whether it says CREATE TABLE.
+    /// True for CREATE TABLE.
     pub(super) table: bool,
     pub(super) columns: Vec<Column>,
     pub(super) watermark: Option<WatermarkFor>,
@@ -118,18 +116,17 @@ pub(super) struct Declaration {
     pub(super) options: Vec<Setting>,
 }
 
-/// A column of a declaration.
 #[derive(Debug, Clone)]
 pub(super) struct Column {
     pub(super) name: Ident,
     pub(super) kind: ColumnKind,
-    /// Whether `*` leaves it out.
+    /// True if `*` omits it.
     pub(super) hidden: bool,
 }
 
 #[derive(Debug, Clone)]
 pub(super) enum ColumnKind {
-    /// A column of the records.
+    /// A physical column.
     Plain {
         data_type: DataType,
         not_null: bool,
@@ -155,36 +152,35 @@ pub(super) struct Setting {
     pub(super) at: Location,
 }
 
-/// A script, in parts.
+/// A parsed script.
 #[derive(Debug)]
 pub(super) struct Script {
     pub(super) statements: Vec<Statement>,
-    /// Whether a statement says EXPLAIN.
+    /// The position of the first EXPLAIN.
     pub(super) explain: Option<Location>,
 }
 
-/// Takes a script apart.
-pub(super) fn parse(script: &str) -> Result<Script, Refusal> {
+pub(super) fn parse(script: &str) -> Result<Script, PlanError> {
     if script.len() > BYTES_MAX {
-        let message = format!("the script has {} bytes: at most {BYTES_MAX} are read", script.len());
-        return Err(Refusal::new(Location::new(1, 1), message));
+        let message = format!("script is too long: {} bytes, the maximum is {BYTES_MAX}", script.len());
+        return Err(PlanError::new(Location::new(1, 1), message));
     }
     let mut tokens = Vec::new();
-    Tokenizer::new(&Streams, script)
-        .tokenize_with_location_into_buf_with_mapper(&mut tokens, charged)
-        .map_err(|error| Refusal::new(error.location, error.message))?;
+    Tokenizer::new(&StreamingDialect, script)
+        .tokenize_with_location_into_buf_with_mapper(&mut tokens, charge_budget)
+        .map_err(|error| PlanError::new(error.location, error.message))?;
     let end = tokens.last().map_or(Location::new(1, 1), |token| token.span.end);
-    // Each blank is a token, so indentation would take more memory than the statements.
+    // Every space is a token, so indentation would take more memory than the statements.
     let is_blank = |token: &TokenWithSpan| matches!(token.token, Token::Whitespace(_));
     tokens.dedup_by(|next, before| is_blank(next) && is_blank(before));
     tokens.shrink_to_fit();
-    shallow(&tokens)?;
+    check_nesting_depth(&tokens)?;
     if !accepted::is_accepted() {
-        short_lists(&tokens)?;
+        check_list_lengths(&tokens)?;
     }
-    let parser = Parser::new(&Streams).with_recursion_limit(RECURSION_MAX);
-    let mut reading = Reading {
-        parser: parser.with_tokens_with_locations(without_emit(within_windows(tokens.clone()))),
+    let parser = Parser::new(&StreamingDialect).with_recursion_limit(RECURSION_MAX);
+    let mut reading = ScriptParser {
+        parser: parser.with_tokens_with_locations(drop_emit_changes(drop_table_keyword(tokens.clone()))),
         end,
         explain: None,
     };
@@ -197,32 +193,33 @@ pub(super) fn parse(script: &str) -> Result<Script, Refusal> {
     })
 }
 
-struct Reading<'a> {
+struct ScriptParser<'a> {
     parser: Parser<'a>,
-    /// Where the script ends.
+    /// The end of the script.
     end: Location,
     explain: Option<Location>,
 }
 
-impl Reading<'_> {
-    fn statements(&mut self) -> Result<Vec<Statement>, Refusal> {
+impl ScriptParser<'_> {
+    fn statements(&mut self) -> Result<Vec<Statement>, PlanError> {
         let mut statements = Vec::new();
         loop {
-            while self.parser.consume_token(&Token::SemiColon) || self.without_meaning()? {}
+            while self.parser.consume_token(&Token::SemiColon) || self.skip_ignored_statement()? {}
             if self.parser.peek_token_ref().token == Token::EOF {
                 return Ok(statements);
             }
             statements.push(self.statement()?);
             if !self.parser.consume_token(&Token::SemiColon) && self.parser.peek_token_ref().token != Token::EOF {
-                return Err(self.unexpected("the end of the statement, or ;"));
+                return Err(self.unexpected("`;` or the end of the script"));
             }
         }
     }
 
-    /// Passes over a statement that other engines want and that changes nothing here, and says whether there was one: the
-    /// bounds of a set of statements, since all statements of a script are one job, DROP ... IF EXISTS, since a script
-    /// begins with nothing, and DROP VIEW, since no view outlives its script.
-    fn without_meaning(&mut self) -> Result<bool, Refusal> {
+    /// Skips a statement that other engines need and that has no effect here. Returns true if there was one:
+    /// - statement set delimiters, because a script is always one job
+    /// - DROP ... IF EXISTS, because a script starts with an empty catalog
+    /// - DROP VIEW, because views do not outlive the script
+    fn skip_ignored_statement(&mut self) -> Result<bool, PlanError> {
         const BOUNDS: [&[&str]; 7] = [
             &["EXECUTE", "STATEMENT", "SET", "BEGIN"],
             &["EXECUTE", "STATEMENT", "SET"],
@@ -258,23 +255,23 @@ impl Reading<'_> {
             return self.session_setting().map(|()| true);
         }
         bound.iter().for_each(|_| drop(self.parser.next_token()));
-        // The statements of a set may follow its first words at once.
+        // No semicolon is needed after the start of a statement set.
         match bound[0] {
             "END" | "COMMIT" => self.ended().map(|()| true),
             _ => Ok(true),
         }
     }
 
-    /// `SET 'key' = 'value'` of Flink's and ksqlDB's clients.
-    fn session_setting(&mut self) -> Result<(), Refusal> {
+    /// Parses `SET 'key' = 'value'` of the Flink and ksqlDB clients.
+    fn session_setting(&mut self) -> Result<(), PlanError> {
         let at = self.here();
         self.parser.next_token();
         let (key, value) = self.setting()?;
-        super::flink::session(&key, &value).map_err(|message| Refusal::new(at, message))?;
+        super::flink::session(&key, &value).map_err(|message| PlanError::new(at, message))?;
         self.ended()
     }
 
-    /// A word that is not in quotes, in capitals; nothing where there is none.
+    /// Peeks at an unquoted word, in upper case. Returns an empty string for any other token.
     fn word(&self, place: usize) -> String {
         match &self.parser.peek_nth_token_ref(place).token {
             Token::Word(word) if word.quote_style.is_none() => word.value.to_ascii_uppercase(),
@@ -282,14 +279,14 @@ impl Reading<'_> {
         }
     }
 
-    fn ended(&self) -> Result<(), Refusal> {
+    fn ended(&self) -> Result<(), PlanError> {
         match self.parser.peek_token_ref().token {
             Token::SemiColon | Token::EOF => Ok(()),
-            _ => Err(self.unexpected("the end of the statement, or ;")),
+            _ => Err(self.unexpected("`;` or the end of the script")),
         }
     }
 
-    /// Passes over these words, if they come next.
+    /// Consumes these words if they come next.
     fn skip(&mut self, words: &[&str]) -> bool {
         let there = words.iter().enumerate().all(|(place, word)| self.word(place) == *word);
         if there {
@@ -298,7 +295,7 @@ impl Reading<'_> {
         there
     }
 
-    fn statement(&mut self) -> Result<Statement, Refusal> {
+    fn statement(&mut self) -> Result<Statement, PlanError> {
         let at = self.here();
         if self.parser.parse_keyword(Keyword::EXPLAIN) {
             self.skip(&["PLAN", "FOR"]);
@@ -329,9 +326,9 @@ impl Reading<'_> {
         }
     }
 
-    fn create(&mut self) -> Result<Statement, Refusal> {
+    fn create(&mut self) -> Result<Statement, PlanError> {
         self.skip(&["OR", "REPLACE"]);
-        // These differ elsewhere in how long they live. Here a job has all that its script declares.
+        // TEMPORARY and MATERIALIZED make no difference: everything that a script declares lives as long as its job.
         let _ = self.skip(&["TEMPORARY"]) || self.skip(&["TEMP"]);
         if self.word(1) == "VIEW" {
             self.skip(&["MATERIALIZED"]);
@@ -371,7 +368,7 @@ impl Reading<'_> {
             }
             word => {
                 let declaration = self.declaration(name, word == "TABLE")?;
-                // CREATE TABLE ... AS SELECT makes what it writes to.
+                // CREATE TABLE ... AS SELECT declares a sink.
                 match declaration.table && self.parser.parse_keyword(Keyword::AS) {
                     true => Ok(Statement::Sink(declaration, Some(self.query()?))),
                     false => Ok(Statement::Source(declaration)),
@@ -380,7 +377,7 @@ impl Reading<'_> {
         }
     }
 
-    fn insert(&mut self) -> Result<Statement, Refusal> {
+    fn insert(&mut self) -> Result<Statement, PlanError> {
         self.keyword(Keyword::INTO)?;
         let sink = self.ident("the name of a sink")?;
         let columns = self.names()?;
@@ -388,7 +385,7 @@ impl Reading<'_> {
         Ok(Statement::Insert { sink, columns, query })
     }
 
-    fn declaration(&mut self, name: Ident, table: bool) -> Result<Declaration, Refusal> {
+    fn declaration(&mut self, name: Ident, table: bool) -> Result<Declaration, PlanError> {
         let mut declaration = Declaration {
             name,
             table,
@@ -403,7 +400,7 @@ impl Reading<'_> {
                 if self.parser.consume_token(&Token::Comma) {
                     continue;
                 }
-                self.token(&Token::RParen, ", or )")?;
+                self.token(&Token::RParen, "`,` or `)`")?;
                 break;
             }
         }
@@ -425,8 +422,8 @@ impl Reading<'_> {
         Ok(declaration)
     }
 
-    /// Settings in parentheses.
-    fn settings(&mut self) -> Result<Vec<Setting>, Refusal> {
+    /// Parses a parenthesized list of options.
+    fn settings(&mut self) -> Result<Vec<Setting>, PlanError> {
         let mut settings = Vec::new();
         self.token(&Token::LParen, "(")?;
         loop {
@@ -436,13 +433,13 @@ impl Reading<'_> {
             if self.parser.consume_token(&Token::Comma) {
                 continue;
             }
-            self.token(&Token::RParen, ", or )")?;
+            self.token(&Token::RParen, "`,` or `)`")?;
             return Ok(settings);
         }
     }
 
-    /// A column, or something else that stands among the columns.
-    fn element(&mut self, declaration: &mut Declaration) -> Result<(), Refusal> {
+    /// Parses a column, a watermark or a primary key.
+    fn element(&mut self, declaration: &mut Declaration) -> Result<(), PlanError> {
         let at = self.here();
         if self.skip(&["CONSTRAINT"]) {
             self.ident("the name of a constraint")?;
@@ -456,7 +453,7 @@ impl Reading<'_> {
                 self.keyword(Keyword::AS)?;
                 let expr = self.expr()?;
                 if declaration.watermark.is_some() {
-                    return Err(Refusal::new(at, "there is a watermark already: a source has one"));
+                    return Err(PlanError::new(at, "a source can have only one watermark"));
                 }
                 declaration.watermark = Some(WatermarkFor { column, expr, at });
             }
@@ -474,7 +471,7 @@ impl Reading<'_> {
         Ok(())
     }
 
-    fn column(&mut self, declaration: &mut Declaration) -> Result<Column, Refusal> {
+    fn column(&mut self, declaration: &mut Declaration) -> Result<Column, PlanError> {
         let name = self.ident("a column, WATERMARK FOR, or PRIMARY KEY")?;
         if self.parser.parse_keyword(Keyword::AS) {
             let kind = ColumnKind::Computed(Box::new(self.expr()?));
@@ -514,13 +511,18 @@ impl Reading<'_> {
         })
     }
 
-    fn data_type(&mut self) -> Result<DataType, Refusal> {
+    fn data_type(&mut self) -> Result<DataType, PlanError> {
         let data_type = parse_type(&mut self.parser);
         data_type.map_err(|error| self.parse_error(error))
     }
 
-    /// `name TYPE METADATA [FROM 'key'] [VIRTUAL]`: what a connector knows of a record beside its value.
-    fn metadata(&mut self, name: Ident, data_type: DataType, declaration: &mut Declaration) -> Result<Column, Refusal> {
+    /// Parses the metadata column `name TYPE METADATA [FROM 'key'] [VIRTUAL]`.
+    fn metadata(
+        &mut self,
+        name: Ident,
+        data_type: DataType,
+        declaration: &mut Declaration,
+    ) -> Result<Column, PlanError> {
         let at = self.here();
         let key = match self.parser.parse_keyword(Keyword::FROM) {
             false => name.value.clone(),
@@ -528,12 +530,12 @@ impl Reading<'_> {
                 Token::SingleQuotedString(key) => key,
                 _ => {
                     self.parser.prev_token();
-                    return Err(self.unexpected("a text in single quotes"));
+                    return Err(self.unexpected("a string in single quotes"));
                 }
             },
         };
         self.skip(&["VIRTUAL"]);
-        let (column, of) = super::flink::metadata(&key).map_err(|message| Refusal::new(at, message))?;
+        let (column, of) = super::flink::metadata(&key).map_err(|message| PlanError::new(at, message))?;
         let column = Ident::with_span(name.span, column.to_owned());
         if declaration.columns.iter().all(|known| known.name.value != column.value) {
             let kind = ColumnKind::Plain {
@@ -562,26 +564,26 @@ impl Reading<'_> {
     }
 
     /// `COMMENT 'text'`
-    fn comment(&mut self) -> Result<(), Refusal> {
+    fn comment(&mut self) -> Result<(), PlanError> {
         if self.skip(&["COMMENT"]) {
             match self.parser.next_token().token {
                 Token::SingleQuotedString(_) => {}
                 _ => {
                     self.parser.prev_token();
-                    return Err(self.unexpected("a text in single quotes"));
+                    return Err(self.unexpected("a string in single quotes"));
                 }
             }
         }
         Ok(())
     }
 
-    /// Other engines want these words behind a key; they change nothing.
+    /// Skips NOT ENFORCED, which other engines require after a key.
     fn not_enforced(&mut self) {
         let _ = self.parser.parse_keywords(&[Keyword::NOT, Keyword::ENFORCED]);
     }
 
     /// `key = 'value'`. The key may have dots, and may be quoted.
-    fn setting(&mut self) -> Result<(String, String), Refusal> {
+    fn setting(&mut self) -> Result<(String, String), PlanError> {
         let mut key = String::new();
         while self.parser.peek_token_ref().token != Token::Eq {
             match self.parser.next_token().token {
@@ -605,14 +607,14 @@ impl Reading<'_> {
             }
             _ => {
                 self.parser.prev_token();
-                return Err(self.unexpected("a text in single quotes, a number, TRUE or FALSE"));
+                return Err(self.unexpected("a string in single quotes, a number, TRUE or FALSE"));
             }
         };
         Ok((key, value))
     }
 
-    /// Names in parentheses, if there are any.
-    fn names(&mut self) -> Result<Vec<Ident>, Refusal> {
+    /// Parses an optional parenthesized list of names.
+    fn names(&mut self) -> Result<Vec<Ident>, PlanError> {
         let mut names = Vec::new();
         if !self.parser.consume_token(&Token::LParen) {
             return Ok(names);
@@ -622,12 +624,12 @@ impl Reading<'_> {
             if self.parser.consume_token(&Token::Comma) {
                 continue;
             }
-            self.token(&Token::RParen, ", or )")?;
+            self.token(&Token::RParen, "`,` or `)`")?;
             return Ok(names);
         }
     }
 
-    fn ident(&mut self, expected: &str) -> Result<Ident, Refusal> {
+    fn ident(&mut self, expected: &str) -> Result<Ident, PlanError> {
         let token = self.parser.peek_token_ref().clone();
         match token.token {
             Token::Word(word) => {
@@ -638,26 +640,26 @@ impl Reading<'_> {
         }
     }
 
-    fn token(&mut self, token: &Token, expected: &str) -> Result<(), Refusal> {
+    fn token(&mut self, token: &Token, expected: &str) -> Result<(), PlanError> {
         match self.parser.consume_token(token) {
             true => Ok(()),
             false => Err(self.unexpected(expected)),
         }
     }
 
-    fn keyword(&mut self, keyword: Keyword) -> Result<(), Refusal> {
+    fn keyword(&mut self, keyword: Keyword) -> Result<(), PlanError> {
         match self.parser.parse_keyword(keyword) {
             true => Ok(()),
             false => Err(self.unexpected(&format!("{keyword:?}"))),
         }
     }
 
-    fn expr(&mut self) -> Result<Expr, Refusal> {
+    fn expr(&mut self) -> Result<Expr, PlanError> {
         let expr = self.parser.parse_expr();
         expr.map_err(|error| self.parse_error(error))
     }
 
-    fn query(&mut self) -> Result<Box<Query>, Refusal> {
+    fn query(&mut self) -> Result<Box<Query>, PlanError> {
         let query = self.parser.parse_query();
         query.map_err(|error| self.parse_error(error))
     }
@@ -670,21 +672,21 @@ impl Reading<'_> {
         }
     }
 
-    fn unexpected(&self, expected: &str) -> Refusal {
+    fn unexpected(&self, expected: &str) -> PlanError {
         let found = match &self.parser.peek_token_ref().token {
-            Token::EOF => "the end".to_owned(),
+            Token::EOF => "the end of the script".to_owned(),
             token => format!("`{token}`"),
         };
-        Refusal::new(self.here(), format!("expected {expected}, but here is {found}"))
+        PlanError::new(self.here(), format!("expected {expected}, found {found}"))
     }
 
-    /// sqlparser says the place at the end of its text.
-    fn parse_error(&self, error: ParserError) -> Refusal {
+    /// Converts a `sqlparser` error, which has its position at the end of the message.
+    fn parse_error(&self, error: ParserError) -> PlanError {
         let text = match error {
             ParserError::ParserError(text) | ParserError::TokenizerError(text) => text,
             ParserError::RecursionLimitExceeded => {
-                let message = format!("this is nested too deeply: at most {RECURSION_MAX} levels are read");
-                return Refusal::new(self.here(), message);
+                let message = format!("query is nested too deeply; the maximum is {RECURSION_MAX} levels");
+                return PlanError::new(self.here(), message);
             }
         };
         let (message, at) = match text.rsplit_once(" at Line: ") {
@@ -701,32 +703,32 @@ impl Reading<'_> {
             .strip_prefix("Expected: ")
             .and_then(|rest| rest.rsplit_once(", found: "))
         {
-            Some((expected, "EOF")) => format!("expected {expected}, but here is the end"),
-            Some((expected, found)) => format!("expected {expected}, but here is `{found}`"),
+            Some((expected, "EOF")) => format!("expected {expected}, found the end of the script"),
+            Some((expected, found)) => format!("expected {expected}, found `{found}`"),
             None => message,
         };
-        Refusal::new(at, message)
+        PlanError::new(at, message)
     }
 }
 
 const STATEMENTS: &str = "CREATE SOURCE, CREATE TABLE, CREATE SINK, CREATE VIEW, INSERT INTO ... SELECT, or EXPLAIN";
 
-/// What a name of a declaration must be like: it names files, metrics and state.
-pub(super) fn plain_name(ident: &Ident) -> Result<String, Refusal> {
+/// Validates a declared name, which is used in the names of files, metrics and state.
+pub(super) fn plain_name(ident: &Ident) -> Result<String, PlanError> {
     let plain = |character: char| character.is_ascii_alphanumeric() || character == '_' || character == '-';
     if ident.value.len() <= 100 && !ident.value.is_empty() && ident.value.chars().all(plain) {
         return Ok(ident.value.clone());
     }
-    let message = format!("{ident} cannot be a name: up to 100 of a-z, A-Z, 0-9, _ and - can");
-    Err(Refusal::new(ident.span, message))
+    let message = format!("invalid name {ident}: use at most 100 characters from a-z, A-Z, 0-9, _ and -");
+    Err(PlanError::new(ident.span, message))
 }
 
-/// Finds what an identifier names: exactly, or else without regard to case, unless it is quoted.
+/// Resolves an identifier: by an exact match or, unless it is quoted, case-insensitively.
 pub(super) fn find<'a, T>(
     ident: &Ident,
     what: &str,
     among: impl IntoIterator<Item = (&'a str, T)> + Clone,
-) -> Result<T, Refusal> {
+) -> Result<T, PlanError> {
     let exact = among.clone().into_iter().find(|(name, _)| *name == ident.value);
     if let Some((_, found)) = exact {
         return Ok(found);
@@ -739,12 +741,15 @@ pub(super) fn find<'a, T>(
             let names = listed(among.into_iter().map(|(name, _)| name));
             let message = match (names.is_empty(), what) {
                 (true, "sink") => {
-                    format!("there is no sink {ident}: CREATE SINK {ident} WITH (connector = 'print') makes one")
+                    format!(
+                        "unknown sink `{ident}`; declare it first, as in CREATE SINK {ident} WITH (connector = \
+                     'print')"
+                    )
                 }
-                (true, _) => format!("there is no {what} {ident}, nor any other"),
-                (false, _) => format!("there is no {what} {ident}; there is: {names}"),
+                (true, _) => format!("unknown {what} `{ident}`; none is declared"),
+                (false, _) => format!("unknown {what} `{ident}`; available: {names}"),
             };
-            Err(Refusal::new(ident.span, message))
+            Err(PlanError::new(ident.span, message))
         }
     }
 }

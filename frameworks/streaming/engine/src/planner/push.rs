@@ -9,14 +9,15 @@ use super::volatile::{is_random, is_volatile};
 use crate::expr::{Expr, accepted};
 use crate::plan::{JoinKind, Kind, Node, Plan};
 
-/// Inlining a projection can double a condition. It stops moving before it grows past this many nodes.
+/// Inlining a projection can double the size of a condition. Pushdown stops before it exceeds this many expression
+/// nodes.
 const INLINED_NODES_MAX: usize = 1_000;
 
-/// Moves the conditions of a plan. Nodes may have other places afterwards; `roots` follow them.
+/// Pushes the filters of a plan down. Node indexes may change; `roots` are updated.
 pub(super) fn push(plan: Plan, roots: &mut BTreeSet<usize>) -> Plan {
-    let mut pushing = Pushing { nodes: plan.nodes };
+    let mut pushing = Pushdown { nodes: plan.nodes };
     let mut place = 0;
-    // What is pushed becomes a new node at the end, whose turn comes again.
+    // A pushed filter is appended as a new node, so the loop visits it again.
     while place < pushing.nodes.len() {
         pushing.filter(place);
         place += 1;
@@ -24,17 +25,17 @@ pub(super) fn push(plan: Plan, roots: &mut BTreeSet<usize>) -> Plan {
     pushing.ordered(roots)
 }
 
-struct Pushing {
+struct Pushdown {
     nodes: Vec<Node>,
 }
 
-/// What of a condition can be looked at in an input, over that one's columns.
-struct Below {
+/// The conditions that are pushed to one input, over that input's columns.
+struct PushedConditions {
     port: usize,
     conditions: Vec<Expr>,
 }
 
-impl Pushing {
+impl Pushdown {
     fn filter(&mut self, place: usize) {
         let Kind::Filter(condition) = &self.nodes[place].kind else {
             return;
@@ -50,8 +51,8 @@ impl Pushing {
         }
         let mut conditions = Vec::new();
         conjuncts(condition.clone(), &mut conditions);
-        let mut below: Vec<Below> = (0..self.nodes[input].inputs.len())
-            .map(|port| Below {
+        let mut below: Vec<PushedConditions> = (0..self.nodes[input].inputs.len())
+            .map(|port| PushedConditions {
                 port,
                 conditions: Vec::new(),
             })
@@ -66,7 +67,7 @@ impl Pushing {
                 below[port].conditions.push(condition);
             }
         }
-        for Below { port, conditions } in below {
+        for PushedConditions { port, conditions } in below {
             self.add(place, input, port, conditions);
         }
         match all(left) {
@@ -78,7 +79,7 @@ impl Pushing {
         }
     }
 
-    /// Filters an input of a node.
+    /// Adds a filter on an input of a node.
     fn add(&mut self, filter: usize, node: usize, port: usize, conditions: Vec<Expr>) {
         let mut parts = Vec::new();
         conditions
@@ -100,7 +101,7 @@ impl Pushing {
         self.nodes[node].inputs[port] = self.nodes.len() - 1;
     }
 
-    /// A condition on what a node gives, as conditions on its inputs that say the same together; none if there are none.
+    /// Rewrites a condition on a node's output to equivalent conditions on its inputs. Empty if that is not possible.
     fn below(&self, place: usize, condition: &Expr) -> Vec<(usize, Expr)> {
         let node = &self.nodes[place];
         let only = |columns: &dyn Fn(usize) -> bool| !uses(condition, |column| !columns(column));
@@ -127,7 +128,7 @@ impl Pushing {
                 return vec![(0, condition.clone())];
             }
             Kind::Latest { keys } if only(&|column| keys.contains(&column)) => return vec![(0, condition.clone())],
-            // What is about no column must not keep a group from being there.
+            // A constant condition must stay above the aggregate, which may emit a row for empty input.
             Kind::Aggregate { keys, late: false, .. }
                 if only(&|column| column < keys.len()) && uses(condition, |_| true) =>
             {
@@ -151,7 +152,7 @@ impl Pushing {
         }
     }
 
-    /// The nodes with inputs before those who use them.
+    /// Sorts the nodes topologically.
     fn ordered(self, roots: &mut BTreeSet<usize>) -> Plan {
         let mut places = vec![None; self.nodes.len()];
         let mut nodes = Vec::with_capacity(self.nodes.len());

@@ -1,29 +1,29 @@
-//! What a query, a source or a view is while a script is planned: a node, and columns that are computed of what the node gives
-//! out. Nothing is computed before something needs it, so that a subquery costs nothing by itself.
+//! Relations: the planner's view of a query, source or view, as a node and column expressions over its output.
+//! Expressions are only materialized when needed, so a subquery by itself adds no nodes.
 
 use sqlparser::ast::Ident;
 use sqlparser::tokenizer::Span;
 
-use super::error::{Refusal, listed};
+use super::error::{PlanError, listed};
 use crate::batch::{DataType, EVENT_TIME};
 use crate::expr::{Expr, Function, Value};
 use crate::plan::{Descending, Window};
 
-/// The columns of windows that rows are not in yet.
+/// Placeholder columns for the bounds of a deferred window.
 pub(super) const WINDOW_START: usize = 1 << 40;
 pub(super) const WINDOW_END: usize = WINDOW_START + 1;
-/// The number of a row that is not counted yet.
+/// The placeholder column for a deferred ROW_NUMBER.
 pub(super) const NUMBER: usize = WINDOW_START + 2;
-/// The first column of those that stand for aggregates.
+/// The first placeholder column for aggregates.
 pub(super) const AGGREGATES: usize = WINDOW_START + 3;
 
-/// The first column of those that stand for functions with OVER.
+/// The first placeholder column for OVER calls.
 pub(super) const OVERS: usize = 1 << 41;
 
-/// The first column of those that stand for queries that are values.
-pub(super) const SINGLES: usize = 1 << 42;
+/// The first placeholder column for subqueries in expressions.
+pub(super) const SUBQUERIES: usize = 1 << 42;
 
-/// Rows with names for their columns.
+/// A node and the named columns that are computed from it.
 #[derive(Debug, Clone)]
 pub(super) struct Relation {
     pub(super) node: usize,
@@ -34,15 +34,14 @@ pub(super) struct Relation {
     pub(super) table: Vec<usize>,
 }
 
-/// A column of a relation.
 #[derive(Debug, Clone)]
 pub(super) struct Column {
-    /// The name or alias of the table that it is of.
+    /// The name or alias of its table.
     pub(super) table: Option<String>,
     pub(super) name: String,
-    /// Over the columns of the node.
+    /// An expression over the node's columns.
     pub(super) expr: Expr,
-    /// Whether `*` leaves it out.
+    /// True if `*` omits it.
     pub(super) hidden: bool,
 }
 
@@ -57,37 +56,37 @@ impl Column {
     }
 }
 
-/// Which windows the rows are in.
+/// The window assignment of a relation's rows.
 #[derive(Debug, Clone)]
 pub(super) enum Windows {
     None,
-    /// They are to be put into windows, by whoever groups them or looks at the bounds. Those are the columns [`WINDOW_START`]
-    /// and [`WINDOW_END`] until then.
+    /// Deferred until the rows are grouped or the bounds are used. Until then, the bounds are the columns
+    /// [`WINDOW_START`] and [`WINDOW_END`].
     Pending(Box<Pending>),
-    /// Columns of the node say it.
+    /// The bounds are columns of the node.
     Columns(Bounds),
 }
 
-/// Windows into which rows are to be put.
+/// A deferred window assignment.
 #[derive(Debug, Clone)]
 pub(super) struct Pending {
     pub(super) window: Window,
     pub(super) lateness_ms: i64,
-    /// Where rows go that are too late.
+    /// The sink for late rows.
     pub(super) late: Option<Ident>,
 }
 
-/// Windows in which rows are.
+/// The columns that hold the window bounds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Bounds {
-    /// None where it is to be computed of the end.
+    /// `None` if the start must be computed from the end.
     pub(super) start: Option<usize>,
     pub(super) end: usize,
     pub(super) shape: Shape,
 }
 
 impl Bounds {
-    /// Whether an expression is the start of the window.
+    /// Returns true if an expression is the window start.
     pub(super) fn is_start(&self, expr: &Expr) -> bool {
         match (self.start, self.shape, expr.as_call()) {
             (Some(start), ..) => expr.as_column() == Some(start),
@@ -99,12 +98,12 @@ impl Bounds {
     }
 }
 
-/// How the windows lie that rows are in.
+/// The size and alignment of assigned windows.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Shape {
-    /// Their ends are `end_ms` after multiples of `slide_ms`.
+    /// Windows end `end_ms` after multiples of `slide_ms`.
     Fixed { size_ms: i64, slide_ms: i64, end_ms: i64 },
-    /// They end anywhere.
+    /// The ends are not aligned.
     Session,
 }
 
@@ -127,7 +126,7 @@ impl Shape {
     }
 }
 
-/// How rows are numbered by ROW_NUMBER, before it is known how many of them are wanted.
+/// A ROW_NUMBER that is deferred until it is known whether a limit applies to it.
 #[derive(Debug, Clone)]
 pub(super) struct Ranking {
     pub(super) partition: Vec<Expr>,
@@ -141,7 +140,7 @@ impl Relation {
         self.columns.iter().filter(|column| !column.hidden)
     }
 
-    /// The same under another name.
+    /// Sets the table name of all columns.
     pub(super) fn named(mut self, table: &str) -> Relation {
         for column in &mut self.columns {
             column.table = Some(table.to_owned());
@@ -149,7 +148,7 @@ impl Relation {
         self
     }
 
-    /// Replaces parts of what the columns are computed of.
+    /// Rewrites the expressions of the columns and of the ranking.
     pub(super) fn replace(&mut self, mut replace: impl FnMut(&Expr) -> Option<Expr>) {
         for column in &mut self.columns {
             column.expr = column.expr.replaced(&mut replace);
@@ -163,24 +162,24 @@ impl Relation {
     }
 }
 
-/// The start of a window that rows are not in yet.
+/// The start of a deferred window.
 pub(super) fn window_start() -> Expr {
     Expr::column_of(WINDOW_START, "window_start", EVENT_TIME, false)
 }
 
-/// The end of a window that rows are not in yet.
+/// The end of a deferred window.
 pub(super) fn window_end() -> Expr {
     Expr::column_of(WINDOW_END, "window_end", EVENT_TIME, false)
 }
 
-/// The last moment of a window.
-pub(super) fn last_moment(end: Expr) -> Expr {
+/// Returns the last millisecond of a window.
+pub(super) fn last_millisecond(end: Expr) -> Expr {
     let last = Expr::arithmetic(Function::Subtract, end, Expr::literal(Value::Interval(1)));
     last.unwrap_or_else(|_| Expr::null(EVENT_TIME))
 }
 
-/// Whether an expression is the last moment of a window whose end is in a column.
-pub(super) fn is_last_moment(expr: &Expr, end: usize) -> bool {
+/// Returns true if an expression is the last millisecond of the window whose end is in column `end`.
+pub(super) fn is_last_millisecond(expr: &Expr, end: usize) -> bool {
     match expr.as_call() {
         Some((Function::Subtract, [of, by])) => {
             of.as_column() == Some(end) && by.as_literal() == Some(&Value::Interval(1))
@@ -189,26 +188,28 @@ pub(super) fn is_last_moment(expr: &Expr, end: usize) -> bool {
     }
 }
 
-/// The number of a row that is not counted yet.
+/// The value of a deferred ROW_NUMBER.
 pub(super) fn number() -> Expr {
     Expr::column_of(NUMBER, "row_number", DataType::Int64, false)
 }
 
-/// Whether an expression looks at one of the columns.
+/// Returns true if an expression references a column that `columns` accepts.
 pub(super) fn uses(expr: &Expr, columns: impl Fn(usize) -> bool) -> bool {
     let mut found = false;
     expr.each_column(&mut |column| found |= columns(column));
     found
 }
 
-/// Finds a column by its name, or by its table's name and its own.
-pub(super) fn column<'a>(columns: &'a [Column], path: &[Ident]) -> Result<&'a Column, Refusal> {
+/// Resolves `column` or `table.column`.
+pub(super) fn column<'a>(columns: &'a [Column], path: &[Ident]) -> Result<&'a Column, PlanError> {
     let (table, name) = match path {
         [name] => (None, name),
         [table, name] => (Some(table), name),
         _ => {
             let at = path.first().map_or(Span::empty(), |ident| ident.span);
-            return Err(Refusal::new(at, "a column is named `column` or `table.column`").unresolved(path));
+            return Err(
+                PlanError::new(at, "too many name parts; expected `column` or `table.column`").unresolved(path),
+            );
         }
     };
     let same = |ident: &Ident, name: &str, exact: bool| {
@@ -225,7 +226,7 @@ pub(super) fn column<'a>(columns: &'a [Column], path: &[Ident]) -> Result<&'a Co
             .iter()
             .filter(|column| same(name, &column.name, exact) && of_table(column, false));
         let mut found: Vec<&Column> = found.collect();
-        // What everybody sees comes before what must be asked for.
+        // Visible columns take precedence over hidden ones.
         if found.iter().any(|column| !column.hidden) {
             found.retain(|column| !column.hidden);
         }
@@ -237,8 +238,8 @@ pub(super) fn column<'a>(columns: &'a [Column], path: &[Ident]) -> Result<&'a Co
                 let tables = found
                     .iter()
                     .filter_map(|column| Some(format!("{}.{name}", column.table.as_ref()?)));
-                let message = format!("{name} may be one of several columns: {}", listed(tables));
-                return Err(Refusal::new(name.span, message));
+                let message = format!("column `{name}` is ambiguous; candidates: {}", listed(tables));
+                return Err(PlanError::new(name.span, message));
             }
         }
     }
@@ -250,11 +251,11 @@ pub(super) fn column<'a>(columns: &'a [Column], path: &[Ident]) -> Result<&'a Co
         Some(table) if names.is_empty() => {
             let mut tables: Vec<&str> = columns.iter().filter_map(|column| column.table.as_deref()).collect();
             tables.dedup();
-            format!("there is no table {table} here; there is: {}", listed(tables))
+            format!("unknown table or alias `{table}`; available: {}", listed(tables))
         }
-        _ if names.is_empty() => format!("there is no column {name}: there is none at all here"),
-        Some(table) => format!("{table} has no column {name}; it has: {}", listed(names)),
-        None => format!("there is no column {name}; there is: {}", listed(names)),
+        _ if names.is_empty() => format!("unknown column `{name}`; no columns are in scope here"),
+        Some(table) => format!("`{table}` has no column `{name}`; available: {}", listed(names)),
+        None => format!("unknown column `{name}`; available: {}", listed(names)),
     };
-    Err(Refusal::new(name.span, message).unresolved(path))
+    Err(PlanError::new(name.span, message).unresolved(path))
 }

@@ -1,4 +1,4 @@
-//! Queries: SELECT and what goes around it.
+//! Planning of queries: WITH, SELECT, ORDER BY and LIMIT.
 
 mod items;
 
@@ -7,26 +7,26 @@ use sqlparser::ast::{
     Query, Select, SelectFlavor, SetExpr, Spanned, TableAlias, TableAliasColumnDef, Value as SqlValue, With,
 };
 
-use self::items::Asked;
+use self::items::SelectList;
 use super::builder::{Planner, check_column_count, conjuncts};
 use super::domain::check_aggregates;
-use super::error::Refusal;
+use super::error::PlanError;
 use super::expr::{Binder, add_order};
 use super::grouping::{self, GroupingSet};
 use super::over::BoundOver;
-use super::relation::{Column, NUMBER, OVERS, Relation, SINGLES, WINDOW_END, WINDOW_START, Windows, number, uses};
+use super::relation::{Column, NUMBER, OVERS, Relation, SUBQUERIES, WINDOW_END, WINDOW_START, Windows, number, uses};
 use crate::expr::{Comparison, Expr, Value, accepted};
 
 /// The name of the hidden column that holds the condition of QUALIFY.
 const QUALIFY: &str = "QUALIFY ";
 
-/// What WITH has named, from the outside in.
-pub(super) type Near = [(String, Relation)];
+/// The common table expressions in scope, outermost first.
+pub(super) type Ctes = [(String, Relation)];
 
 impl Planner {
-    /// Plans a query. The names of its steps begin with `scope`.
-    pub(super) fn query(&mut self, query: &Query, near: &Near, scope: &str) -> Result<Relation, Refusal> {
-        // No `..` in this file: a field that the parser gains must be obeyed or refused.
+    /// Plans a query. The names of its nodes start with `scope`.
+    pub(super) fn query(&mut self, query: &Query, near: &Ctes, scope: &str) -> Result<Relation, PlanError> {
+        // No `..` in this file, so that a new field in the parser's AST must be handled or rejected.
         let Query {
             with,
             body,
@@ -45,9 +45,9 @@ impl Planner {
             || format_clause.is_some()
             || !pipe_operators.is_empty();
         if is_foreign {
-            return Err(Refusal::new(
+            return Err(PlanError::new(
                 query.span(),
-                "a query is made of WITH, SELECT, UNION ALL, ORDER BY and LIMIT",
+                "unsupported clause; a query may use WITH, SELECT, set operations, ORDER BY and LIMIT",
             ));
         }
         let known = self.with(with.as_ref(), near, scope)?;
@@ -59,13 +59,13 @@ impl Planner {
         self.first_rows(relation, query, order, 0, scope)
     }
 
-    /// Plans the queries of WITH. Returns them behind those that were named before.
+    /// Plans the common table expressions of WITH, and appends them to those in scope.
     pub(super) fn with(
         &mut self,
         with: Option<&With>,
-        near: &Near,
+        near: &Ctes,
         scope: &str,
-    ) -> Result<Vec<(String, Relation)>, Refusal> {
+    ) -> Result<Vec<(String, Relation)>, PlanError> {
         let mut known = near.to_vec();
         let Some(with) = with else { return Ok(known) };
         let With {
@@ -74,11 +74,11 @@ impl Planner {
             cte_tables,
         } = with;
         if *recursive {
-            let message = "WITH RECURSIVE is not supported: a query names those before it";
-            return Err(Refusal::new(with.span(), message));
+            let message = "WITH RECURSIVE is not supported";
+            return Err(PlanError::new(with.span(), message));
         }
         for table in cte_tables {
-            // MATERIALIZED is a hint that changes no row.
+            // MATERIALIZED is only a hint.
             let Cte {
                 alias,
                 query,
@@ -98,9 +98,8 @@ impl Planner {
                 is_foreign |= data_type.is_some();
             }
             if is_foreign && !accepted::is_accepted() {
-                let message =
-                    "WITH takes a name, column names without types, and a query: WITH t (a, b) AS (SELECT ...)";
-                return Err(Refusal::new(name.span, message));
+                let message = "unsupported WITH syntax; expected WITH t (a, b) AS (SELECT ...), without column types";
+                return Err(PlanError::new(name.span, message));
             }
             let inner = format!("{scope}.{}", name.value);
             let mut relation = self.query(query, &known, &inner)?;
@@ -119,24 +118,24 @@ impl Planner {
         order: &[OrderByExpr],
         keys: usize,
         scope: &str,
-    ) -> Result<Relation, Refusal> {
-        let is_cut = is_cut(query);
+    ) -> Result<Relation, PlanError> {
+        let has_limit = has_limit(query);
         let is_first_of_each =
             matches!(&*query.body, SetExpr::Select(select) if matches!(select.distinct, Some(Distinct::On(_))));
-        if !is_cut && (order.is_empty() || is_first_of_each) {
-            return Ok(without_added(relation));
+        if !has_limit && (order.is_empty() || is_first_of_each) {
+            return Ok(without_sort_columns(relation));
         }
-        // All rows are wanted, in their order, where nothing says how many.
-        let rows = if is_cut { limit(query) } else { Some(usize::MAX) };
+        // ORDER BY without LIMIT sorts all rows.
+        let rows = if has_limit { limit(query) } else { Some(usize::MAX) };
         let (Some(rows), Some(before), false) = (rows, offset(query), order.is_empty()) else {
-            return Err(Refusal::new(query.span(), LIMIT));
+            return Err(PlanError::new(query.span(), LIMIT));
         };
         let relation = self.materialize_deferred(relation, scope)?;
         let mut by = Vec::with_capacity(order.len());
         for ast in order {
-            add_order(chosen(&relation, &ast.expr)?, ast, &mut by)?;
+            add_order(resolve_sort_key(&relation, &ast.expr)?, ast, &mut by)?;
         }
-        let mut relation = without_added(relation);
+        let mut relation = without_sort_columns(relation);
         let partition = relation.shown().skip(relation.shown().count() - keys);
         let partition = partition.map(|key| key.expr.clone()).collect();
         if before == 0 {
@@ -153,15 +152,15 @@ impl Planner {
         Ok(relation)
     }
 
-    /// Plans a SELECT. Hidden columns are added for what rows are ordered by, if that is not selected.
+    /// Plans a SELECT. Sort keys that are not selected become hidden columns.
     pub(super) fn select(
         &mut self,
         select: &Select,
         order: &[OrderByExpr],
-        near: &Near,
+        near: &Ctes,
         scope: &str,
-    ) -> Result<Relation, Refusal> {
-        supported(select)?;
+    ) -> Result<Relation, PlanError> {
+        reject_unsupported_clauses(select)?;
         let sets = grouping::sets_of(select)?;
         if let [only] = &sets[..]
             && !only.is_explicit
@@ -171,10 +170,10 @@ impl Planner {
         }
         let mut parts = Vec::with_capacity(sets.len());
         if accepted::is_version_1() {
-            // Version 1 has the steps of OVER and DISTINCT once for each grouping set.
+            // Planner version 1 has separate OVER and DISTINCT nodes for each grouping set.
             if let Some(qualify) = &select.qualify {
-                let message = "QUALIFY over grouping sets needs planner version 2: run the job again without state";
-                return Err(Refusal::new(qualify.span(), message));
+                let message = "QUALIFY with grouping sets requires planner version 2; run the job again without state";
+                return Err(PlanError::new(qualify.span(), message));
             }
             for set in &sets {
                 let selected = self.selected(select, &[], set, near, scope)?;
@@ -201,23 +200,23 @@ impl Planner {
         select: &Select,
         order: &[OrderByExpr],
         set: &GroupingSet,
-        near: &Near,
+        near: &Ctes,
         scope: &str,
-    ) -> Result<Selected, Refusal> {
+    ) -> Result<Selected, PlanError> {
         self.count_select(select.span())?;
         let mut relation = self.from(select, near, scope)?;
         let keys = self.group_by(select, set, &mut relation, scope)?;
         // Subqueries are planned first, since the types of the expressions depend on theirs.
         let find = |relation: &Relation| {
             let mut queries = Vec::new();
-            let _ = Asked::of(select, order, relation, Some(&mut queries));
+            let _ = SelectList::of(select, order, relation, Some(&mut queries));
             queries
         };
-        let singles = self.singles(&mut relation, find, near, scope)?;
-        let mut asked = Asked::of(select, order, &relation, None)?;
+        let subqueries = self.subqueries(&mut relation, find, near, scope)?;
+        let mut asked = SelectList::of(select, order, &relation, None)?;
         check_column_count(asked.items.len(), select.span())?;
         let outer = (set.is_explicit && !accepted::is_version_1()).then(|| asked.split_off_outer());
-        let Asked {
+        let SelectList {
             items,
             mut having,
             mut wanted,
@@ -225,19 +224,19 @@ impl Planner {
             mut overs,
         } = asked;
         check_aggregates(&relation, &wanted, near, select.span())?;
-        self.join_aggregated_singles(&mut relation, &singles, &mut wanted, scope)?;
+        self.join_aggregated_subqueries(&mut relation, &subqueries, &mut wanted, scope)?;
         let spans: Vec<_> = items.iter().map(|item| item.span).collect();
         let mut columns: Vec<Column> = items.into_iter().map(items::Item::column).collect();
         if keys.is_grouped || !wanted.is_empty() || having.is_some() {
             let span = spans.first().copied().unwrap_or(select.span());
             if keys.by.is_none() && matches!(relation.windows, Windows::Pending(_)) {
-                let message = "the rows of a window are put together by GROUP BY window_start, window_end";
-                return Err(Refusal::new(select.span(), message));
+                let message = "aggregating over a window function requires GROUP BY window_start, window_end";
+                return Err(PlanError::new(select.span(), message));
             }
             let grouped = self
                 .grouped(&relation, keys, &columns, wanted, scope)
                 .map_err(|refusal| refusal.or_at(span))?;
-            // From here on, expressions read the groups and no longer their rows.
+            // From here on, expressions are over the groups instead of the input rows.
             let mut others: Vec<&mut Expr> = having.iter_mut().collect();
             if let Some(ranking) = &mut ranking {
                 others.extend(&mut ranking.partition);
@@ -246,7 +245,9 @@ impl Planner {
             others.extend(overs.iter_mut().flat_map(BoundOver::exprs));
             let own = columns.iter_mut().map(|column| &mut column.expr).zip(spans);
             for (expr, span) in own.chain(others.into_iter().map(|expr| (expr, span))) {
-                *expr = grouped.rewritten(expr).map_err(|message| Refusal::new(span, message))?;
+                *expr = grouped
+                    .rewritten(expr)
+                    .map_err(|message| PlanError::new(span, message))?;
             }
             (relation.node, relation.windows) = (grouped.node, grouped.windows);
         }
@@ -255,7 +256,7 @@ impl Planner {
         relation.table.clear();
         self.add_empty_groups(&mut relation, select, near, scope)?;
         let others = having.iter_mut().chain(overs.iter_mut().flat_map(BoundOver::exprs));
-        self.join_singles(&mut relation, &singles, others.collect(), scope)?;
+        self.join_subqueries(&mut relation, &subqueries, others.collect(), scope)?;
         let mut parts = Vec::new();
         having.into_iter().for_each(|having| conjuncts(having, &mut parts));
         relation.node = self.filter(relation.node, parts, scope)?;
@@ -269,7 +270,7 @@ impl Planner {
         select: &Select,
         order: &[OrderByExpr],
         scope: &str,
-    ) -> Result<Relation, Refusal> {
+    ) -> Result<Relation, PlanError> {
         let (mut relation, span) = (selected.relation, select.span());
         if !selected.overs.is_empty() {
             self.overs_of(&mut relation, selected.overs, scope)
@@ -277,9 +278,8 @@ impl Planner {
         }
         let stray = |column: &Column| uses(&column.expr, |column| column == WINDOW_START || column == WINDOW_END);
         if !matches!(relation.windows, Windows::Pending(_)) && relation.columns.iter().any(stray) {
-            let message =
-                "the bounds of a window are there where there is one: FROM TUMBLE(...), or GROUP BY TUMBLE(...)";
-            return Err(Refusal::new(span, message));
+            let message = "window bounds require a window: use FROM TUMBLE(...) or GROUP BY TUMBLE(...)";
+            return Err(PlanError::new(span, message));
         }
         if let Some(qualify) = &select.qualify {
             let mut conditions = Vec::new();
@@ -296,19 +296,19 @@ impl Planner {
             Some(Distinct::Distinct) if is_unique_by_number(&relation) => {}
             Some(Distinct::Distinct) => {
                 self.numbered(&mut relation, scope).map_err(|refusal| {
-                    let message = "DISTINCT needs the ROW_NUMBER of every row, and the input has no end: bound the number in \
-                                   this SELECT, like QUALIFY n <= 10";
-                    Refusal::new(refusal.at, message)
+                    let message = "DISTINCT with ROW_NUMBER over an unbounded input requires a limit in the same SELECT, \
+                     such as QUALIFY n <= 10";
+                    PlanError::new(refusal.at, message)
                 })?;
                 self.distinct(&mut relation, scope)
                     .map_err(|refusal| refusal.or_at(span))?;
             }
             Some(Distinct::On(exprs)) => {
                 relation = self.materialize_deferred(relation, scope)?;
-                let by = exprs.iter().map(|ast| chosen(&relation, ast));
-                let (by, mut first) = (by.collect::<Result<Vec<Expr>, Refusal>>()?, Vec::new());
+                let by = exprs.iter().map(|ast| resolve_sort_key(&relation, ast));
+                let (by, mut first) = (by.collect::<Result<Vec<Expr>, PlanError>>()?, Vec::new());
                 for ast in order.iter().filter(|ast| !exprs.contains(&ast.expr)) {
-                    add_order(chosen(&relation, &ast.expr)?, ast, &mut first)?;
+                    add_order(resolve_sort_key(&relation, &ast.expr)?, ast, &mut first)?;
                 }
                 self.rank(&mut relation, by, first, 1, scope)?;
             }
@@ -320,27 +320,27 @@ impl Planner {
 /// The rows of a SELECT after HAVING.
 struct Selected {
     relation: Relation,
-    /// The functions with OVER that its columns still need.
+    /// The OVER calls that are not planned yet.
     overs: Vec<BoundOver>,
-    /// For one of several grouping sets: what is computed of their union.
+    /// For one of several grouping sets: the part that is computed over their union.
     outer: Option<items::Outer>,
 }
 
-/// Whether an expression reads a function with OVER.
+/// Returns true if an expression uses an OVER call.
 fn has_over(expr: &Expr) -> bool {
-    uses(expr, |column| column == NUMBER || (OVERS..SINGLES).contains(&column))
+    uses(expr, |column| column == NUMBER || (OVERS..SUBQUERIES).contains(&column))
 }
 
-/// Whether the columns include a ROW_NUMBER and its whole partition, so that no two rows are equal.
+/// Returns true if the columns include a ROW_NUMBER and its whole partition, so that all rows are distinct.
 fn is_unique_by_number(relation: &Relation) -> bool {
     let is_shown = |expr: &Expr| relation.shown().any(|column| column.expr == *expr);
     let ranking = relation.ranking.as_ref();
     ranking.is_some_and(|ranking| is_shown(&number()) && ranking.partition.iter().all(is_shown))
 }
 
-/// Refuses the clauses of other SQL dialects.
-fn supported(select: &Select) -> Result<(), Refusal> {
-    // Hints change no row. The flags only record the order in which clauses were written.
+/// Rejects the clauses of other SQL dialects.
+fn reject_unsupported_clauses(select: &Select) -> Result<(), PlanError> {
+    // Hints do not affect results. The flags only record the order of the clauses.
     let Select {
         select_token: _,
         optimizer_hints: _,
@@ -368,43 +368,46 @@ fn supported(select: &Select) -> Result<(), Refusal> {
         flavor,
     } = select;
     let foreign = [
-        (top.is_some(), "TOP; there is ORDER BY ... LIMIT"),
-        (into.is_some(), "SELECT INTO; there is INSERT INTO"),
+        (top.is_some(), "TOP; use ORDER BY ... LIMIT"),
+        (into.is_some(), "SELECT INTO; use INSERT INTO"),
         (!lateral_views.is_empty(), "LATERAL VIEW"),
-        (prewhere.is_some(), "PREWHERE; there is WHERE"),
+        (prewhere.is_some(), "PREWHERE; use WHERE"),
         (!connect_by.is_empty(), "CONNECT BY"),
         (!cluster_by.is_empty() || !distribute_by.is_empty(), "CLUSTER BY"),
-        (!sort_by.is_empty(), "SORT BY; there is ORDER BY ... LIMIT"),
-        (select_modifiers.is_some(), "modifier of SELECT but DISTINCT"),
+        (!sort_by.is_empty(), "SORT BY; use ORDER BY ... LIMIT"),
+        (select_modifiers.is_some(), "a SELECT modifier other than DISTINCT"),
         (exclude.is_some(), "EXCLUDE; list the columns"),
-        (value_table_mode.is_some(), "SELECT AS STRUCT; there is ROW(...)"),
+        (value_table_mode.is_some(), "SELECT AS STRUCT; use ROW(...)"),
         (*flavor != SelectFlavor::Standard, "FROM before SELECT"),
     ];
     match foreign.iter().find(|(there, _)| *there) {
-        Some((_, what)) => Err(Refusal::new(select.span(), format!("there is no {what}"))),
+        Some((_, what)) => Err(PlanError::new(select.span(), format!("unsupported syntax: {what}"))),
         None => Ok(()),
     }
 }
 
-/// What is said of a LIMIT that says not enough.
-const LIMIT: &str = "LIMIT takes a whole number from 1, and ORDER BY says which rows are the first";
+/// The error for an invalid LIMIT.
+const LIMIT: &str = "LIMIT requires a positive integer and an ORDER BY";
 
-/// Whether a query says how many rows are wanted.
-pub(super) fn is_cut(query: &Query) -> bool {
+/// Returns true if a query has LIMIT, OFFSET or FETCH.
+pub(super) fn has_limit(query: &Query) -> bool {
     query.limit_clause.is_some() || query.fetch.is_some()
 }
 
-/// What rows are ordered by.
-pub(super) fn order_of(query: &Query) -> Result<&[OrderByExpr], Refusal> {
+/// Returns the ORDER BY items of a query.
+pub(super) fn order_of(query: &Query) -> Result<&[OrderByExpr], PlanError> {
     let Some(order) = &query.order_by else { return Ok(&[]) };
     let OrderBy { kind, interpolate } = order;
     match (kind, interpolate) {
         (OrderByKind::Expressions(exprs), None) if !exprs.is_empty() => Ok(exprs),
-        _ => Err(Refusal::new(order.span(), "ORDER BY names what rows are ordered by")),
+        _ => Err(PlanError::new(
+            order.span(),
+            "unsupported ORDER BY; expected a list of expressions",
+        )),
     }
 }
 
-/// The values of LIMIT and OFFSET; None for a form that is not supported.
+/// Returns the values of LIMIT and OFFSET, or `None` for an unsupported form.
 fn limit_and_offset(query: &Query) -> Option<(Option<&Ast>, Option<&Ast>)> {
     match &query.limit_clause {
         None => Some((None, None)),
@@ -432,13 +435,13 @@ pub(super) fn limit(query: &Query) -> Option<usize> {
                 quantity,
             }),
         ) => quantity.as_ref().map_or(Some(1), whole_number)?,
-        (None, None) if is_cut(query) => usize::MAX,
+        (None, None) if has_limit(query) => usize::MAX,
         _ => return None,
     };
     (rows > 0).then_some(rows)
 }
 
-/// The number of rows that OFFSET passes over.
+/// The number of rows that OFFSET skips.
 pub(super) fn offset(query: &Query) -> Option<usize> {
     limit_and_offset(query)?.1.map_or(Some(0), whole_number)
 }
@@ -453,22 +456,27 @@ pub(super) fn whole_number(ast: &Ast) -> Option<usize> {
     }
 }
 
-/// What the column is called that is added for something that rows are ordered by.
-fn added(ast: &Ast) -> String {
+/// Returns the name of the hidden column for a sort key.
+fn sort_column_name(ast: &Ast) -> String {
     format!("ORDER BY {ast}")
 }
 
-/// What is ordered by: a column by its number, or what it says of the result, or of the rows that this is made of.
-fn chosen(relation: &Relation, ast: &Ast) -> Result<Expr, Refusal> {
-    // Stored jobs of version 1 order by the number as a constant.
+/// Resolves a sort key: a position, a hidden sort column, or an expression over the result.
+fn resolve_sort_key(relation: &Relation, ast: &Ast) -> Result<Expr, PlanError> {
+    // Stored jobs of planner version 1 treat the position as a constant.
     if let Some(place) = whole_number(ast).filter(|_| !accepted::is_accepted()) {
         let column = place.checked_sub(1).and_then(|place| relation.shown().nth(place));
-        let message = || format!("there is no column {place}: there are {}", relation.shown().count());
+        let message = || {
+            format!(
+                "position {place} is not in the select list, which has {} columns",
+                relation.shown().count()
+            )
+        };
         return column
             .map(|column| column.expr.clone())
-            .ok_or_else(|| Refusal::new(ast.span(), message()));
+            .ok_or_else(|| PlanError::new(ast.span(), message()));
     }
-    let name = added(ast);
+    let name = sort_column_name(ast);
     match relation
         .columns
         .iter()
@@ -479,18 +487,17 @@ fn chosen(relation: &Relation, ast: &Ast) -> Result<Expr, Refusal> {
     }
 }
 
-/// The same without the columns that were added for the order.
-fn without_added(mut relation: Relation) -> Relation {
-    relation.columns.retain(|column| !is_added(column));
+/// Removes the hidden sort columns.
+fn without_sort_columns(mut relation: Relation) -> Relation {
+    relation.columns.retain(|column| !is_sort_column(column));
     relation
 }
 
-/// Whether a column was added for the order.
-pub(super) fn is_added(column: &Column) -> bool {
+pub(super) fn is_sort_column(column: &Column) -> bool {
     column.hidden && column.name.starts_with("ORDER BY ")
 }
 
-/// A name without quotes.
+/// Returns a name without quotes.
 pub(super) fn plain_text(name: &ObjectName) -> String {
     let part = |part: &sqlparser::ast::ObjectNamePart| match part.as_ident() {
         Some(ident) => ident.value.clone(),
@@ -499,14 +506,14 @@ pub(super) fn plain_text(name: &ObjectName) -> String {
     name.0.iter().map(part).collect::<Vec<_>>().join(".")
 }
 
-/// The number of rows that a comparison with a row's number lets through; None if it is another one.
-pub(super) fn rows_wanted(condition: &Expr) -> Option<i64> {
+/// Returns the limit that a comparison puts on ROW_NUMBER, or `None` for any other condition.
+pub(super) fn row_number_limit(condition: &Expr) -> Option<i64> {
     use crate::expr::{Comparison, Function};
     let (Function::Compare(comparison), [left, right]) = condition.as_call()? else {
         return None;
     };
     let number = |expr: &Expr| expr.as_column() == Some(super::relation::NUMBER);
-    // The literal may have been made as wide as the number.
+    // The literal may have been widened to BIGINT.
     let literal = |expr: &Expr| match expr.as_literal()? {
         Value::Int(value) => Some(i64::from(*value)),
         Value::BigInt(value) => Some(*value),

@@ -1,4 +1,4 @@
-//! Rows of several queries together: UNION, EXCEPT and INTERSECT.
+//! Set operations: UNION, EXCEPT and INTERSECT.
 
 use std::sync::Arc;
 
@@ -8,21 +8,21 @@ use sqlparser::tokenizer::Span;
 use super::aggregate::AggregateCall;
 use super::builder::Planner;
 use super::column_type::storable;
-use super::error::Refusal;
-use super::group::Named;
+use super::error::PlanError;
+use super::group::NamedAggregate;
 use super::relation::{AGGREGATES, Column, Relation, Windows, number};
-use super::select::Near;
+use super::select::Ctes;
 use crate::batch::{DataType, Field, Schema};
 use crate::expr::{Comparison, Expr, Value, common_type, type_name};
 use crate::plan::Kind;
 
 impl Planner {
-    /// One SELECT, or what joins several.
-    pub(super) fn set(&mut self, body: &SetExpr, near: &Near, scope: &str) -> Result<Relation, Refusal> {
+    /// Plans a query body: a SELECT, VALUES or a set operation.
+    pub(super) fn set(&mut self, body: &SetExpr, near: &Ctes, scope: &str) -> Result<Relation, PlanError> {
         let (op, set_quantifier, sides) = match body {
             SetExpr::Select(select) => return self.select(select, &[], near, scope),
             SetExpr::Query(query) => return self.query(query, near, scope),
-            // ROW(...) and VALUE are other spellings of the same.
+            // ROW(...) and VALUE are only alternative spellings.
             SetExpr::Values(Values {
                 explicit_row: _,
                 value_keyword: _,
@@ -35,22 +35,25 @@ impl Planner {
                 right,
             } => (op, *set_quantifier, [&**left, &**right]),
             SetExpr::Insert(_) | SetExpr::Update(_) | SetExpr::Delete(_) | SetExpr::Merge(_) | SetExpr::Table(_) => {
-                return Err(Refusal::new(body.span(), "a query begins with SELECT, VALUES or WITH"));
+                return Err(PlanError::new(
+                    body.span(),
+                    "a query must start with SELECT, VALUES or WITH",
+                ));
             }
         };
         let all = match set_quantifier {
             SetQuantifier::All => true,
             SetQuantifier::None | SetQuantifier::Distinct => false,
             SetQuantifier::ByName | SetQuantifier::AllByName | SetQuantifier::DistinctByName => {
-                let message = format!("columns are joined by their places: {op}, or {op} ALL");
-                return Err(Refusal::new(body.span(), message));
+                let message = format!("BY NAME is not supported; {op} and {op} ALL match columns by position");
+                return Err(PlanError::new(body.span(), message));
             }
         };
         match op {
             SetOperator::Union => {}
-            SetOperator::Intersect => return self.compared(sides, true, all, body.span(), near, scope),
+            SetOperator::Intersect => return self.intersect_or_except(sides, true, all, body.span(), near, scope),
             SetOperator::Except | SetOperator::Minus => {
-                return self.compared(sides, false, all, body.span(), near, scope);
+                return self.intersect_or_except(sides, false, all, body.span(), near, scope);
             }
         }
         let mut parts = Vec::new();
@@ -62,17 +65,16 @@ impl Planner {
         Ok(relation)
     }
 
-    /// The rows that are on both sides, or on the left one alone. They are put together, each with its side, and grouped by all
-    /// that they have.
-    fn compared(
+    /// Plans INTERSECT or EXCEPT: tags each row with its side, takes the union, and groups by all columns.
+    fn intersect_or_except(
         &mut self,
         sides: [&SetExpr; 2],
         is_both: bool,
         all: bool,
         span: Span,
-        near: &Near,
+        near: &Ctes,
         scope: &str,
-    ) -> Result<Relation, Refusal> {
+    ) -> Result<Relation, PlanError> {
         let mut parts = Vec::new();
         for (side, body) in (0..).zip(sides) {
             let relation = self.set(body, near, scope)?;
@@ -81,7 +83,7 @@ impl Planner {
                 .map_err(|refusal| refusal.or_at(body.span()))?;
             relation.columns.retain(|column| !column.hidden);
             if all {
-                // The second of some equal rows has the second of the other side as its like.
+                // With ALL, the n-th duplicate matches the n-th duplicate of the other side.
                 let by = relation.columns.iter().map(|column| column.expr.clone()).collect();
                 relation.columns.push(Column::new("number", number()));
                 self.rank(&mut relation, by, Vec::new(), usize::MAX, scope)?;
@@ -94,15 +96,15 @@ impl Planner {
         let mut relation = self.union(parts, span, scope)?;
         let side = relation.columns.pop().map(|column| column.expr);
         let by: Vec<Expr> = relation.columns.iter().map(|column| column.expr.clone()).collect();
-        let bound = |name: &str| -> Result<Named, Refusal> {
+        let bound = |name: &str| -> Result<NamedAggregate, PlanError> {
             let wanted = AggregateCall::new(name, side.iter().cloned().collect(), false, None);
-            let wanted = wanted.map_err(|message| Refusal::new(span, message))?;
+            let wanted = wanted.map_err(|message| PlanError::new(span, message))?;
             Ok((name.to_lowercase(), wanted))
         };
         let grouped = self
             .group(&relation, Some(by), &[bound("MIN")?, bound("MAX")?], scope)
             .map_err(|refusal| refusal.or_at(span))?;
-        let refuse = |message: String| Refusal::new(span, message);
+        let refuse = |message: String| PlanError::new(span, message);
         for column in &mut relation.columns {
             column.expr = grouped.rewritten(&column.expr).map_err(refuse)?;
         }
@@ -124,15 +126,15 @@ impl Planner {
         Ok(relation)
     }
 
-    /// The queries that a chain of equal UNIONs joins.
+    /// Flattens a chain of UNIONs with the same quantifier.
     fn parts(
         &mut self,
         body: &SetExpr,
         wanted: SetQuantifier,
-        near: &Near,
+        near: &Ctes,
         scope: &str,
         parts: &mut Vec<Relation>,
-    ) -> Result<(), Refusal> {
+    ) -> Result<(), PlanError> {
         if let SetExpr::SetOperation {
             op: SetOperator::Union,
             set_quantifier,
@@ -152,29 +154,40 @@ impl Planner {
         Ok(())
     }
 
-    pub(super) fn union(&mut self, parts: Vec<Relation>, span: Span, scope: &str) -> Result<Relation, Refusal> {
+    pub(super) fn union(&mut self, parts: Vec<Relation>, span: Span, scope: &str) -> Result<Relation, PlanError> {
         let shown: Vec<Vec<&Column>> = parts.iter().map(|part| part.shown().collect()).collect();
         let mut fields = Vec::new();
         for (place, column) in shown[0].iter().enumerate() {
             let (mut common, mut nullable) = (column.expr.data_type().clone(), false);
             for columns in &shown {
                 if columns.len() != shown[0].len() {
-                    let message = format!("one side has {} columns, another {}", shown[0].len(), columns.len());
-                    return Err(Refusal::new(span, message));
+                    let message = format!(
+                        "each query of a set operation must have the same number of columns, found {} and {}",
+                        shown[0].len(),
+                        columns.len()
+                    );
+                    return Err(PlanError::new(span, message));
                 }
                 let other = columns[place].expr.data_type();
                 common = common_type(&common, other).ok_or_else(|| {
                     let (one, other) = (type_name(&common), type_name(other));
-                    Refusal::new(
+                    PlanError::new(
                         span,
-                        format!("{} is {one} on one side and {other} on another", column.name),
+                        format!(
+                            "column `{}` has incompatible types in a set operation: {one} and {other}",
+                            column.name
+                        ),
                     )
                 })?;
                 nullable |= columns[place].expr.nullable() || *other != common;
             }
             if !storable(&common) {
-                let message = format!("{} is {} on all sides: CAST it", column.name, type_name(&common));
-                return Err(Refusal::new(span, message));
+                let message = format!(
+                    "column `{}` has type {} in all queries of a set operation; use CAST to give it a column type",
+                    column.name,
+                    type_name(&common)
+                );
+                return Err(PlanError::new(span, message));
             }
             fields.push(Field::new(&column.name, common, nullable));
         }
@@ -190,7 +203,7 @@ impl Planner {
         let times = inputs.iter().map(|input| self.nodes[*input].event_time);
         let first = self.nodes[inputs[0]].event_time;
         let event_time = first.filter(|_| times.clone().all(|time| time == first));
-        // Rows stay in their windows if those are the same on all sides.
+        // The windows are preserved if all inputs have the same ones.
         let windows = self.windows_of(&parts, &inputs);
         let node = self.push(
             &format!("{scope}.union"),

@@ -1,8 +1,8 @@
-//! Subqueries in expressions.
+//! Subqueries in expressions: scalar subqueries, and placeholders for EXISTS and IN.
 //!
-//! A subquery is planned before the expression around it is bound, and stands in that expression as a placeholder. The placeholder
-//! carries the outer values that the subquery needs, so grouping and windows rewrite them like any other argument. A left join then
-//! replaces it with its value.
+//! A subquery is planned before the enclosing expression is bound, and is represented there by a placeholder. The
+//! placeholder carries the outer values that the subquery needs, so grouping and windows rewrite them like any other
+//! argument. A left join then replaces it with its value.
 
 use sqlparser::ast::{Expr as Ast, Query, Spanned};
 use sqlparser::tokenizer::Span;
@@ -11,30 +11,30 @@ use super::aggregate::AggregateCall;
 use super::builder::Planner;
 use super::correlated::{Decorrelated, Keyed, Usage};
 use super::domain::{packed, unpacked};
-use super::error::Refusal;
+use super::error::PlanError;
 use super::expr::Binder;
-use super::from::along;
+use super::from::rewrite_along;
 use super::join::Joined;
-use super::relation::{AGGREGATES, Column, Relation, SINGLES, Windows};
-use super::select::Near;
+use super::relation::{AGGREGATES, Column, Relation, SUBQUERIES, Windows};
+use super::select::Ctes;
 use super::within::{not, numbered, predicate};
 use crate::batch::DataType;
 use crate::expr::{Comparison, Expr, Function, Nested, Value};
 use crate::plan::{JoinKind, Kind, Window};
 
-/// The start of the names of the hidden columns that declare placeholders.
+/// The name prefix of the hidden columns that declare placeholders.
 const DECLARATION: &str = "subquery: ";
 
-/// A subquery that a binder found, and that is not planned yet.
+/// A subquery that the binder found and that is not planned yet.
 #[derive(Debug)]
 pub(super) struct Subquery {
     usage: Usage,
     query: Query,
 }
 
-/// A subquery that is planned, and not joined yet.
+/// A subquery that is planned but not joined yet.
 #[derive(Debug)]
-pub(super) struct Single {
+pub(super) struct PlannedSubquery {
     usage: Usage,
     plan: Decorrelated,
     span: Span,
@@ -62,20 +62,21 @@ fn placeholder(subquery: Expr, arguments: impl IntoIterator<Item = Expr>) -> Exp
     field.unwrap_or_else(|| Expr::null(data_type))
 }
 
-/// The column that numbers a placeholder, and its arguments: the outer values, then the left side of IN or ANY.
+/// Matches a placeholder. Returns its identifying column and its arguments: the outer values, then the left operand of
+/// IN or ANY.
 fn as_placeholder(expr: &Expr) -> Option<(&Expr, &[Expr])> {
     let (Function::Nested(Nested::Field(0)), [row]) = expr.as_call()? else {
         return None;
     };
     match row.as_call()? {
-        (Function::Nested(Nested::Row), [first, arguments @ ..]) if first.as_column() >= Some(SINGLES) => {
+        (Function::Nested(Nested::Row), [first, arguments @ ..]) if first.as_column() >= Some(SUBQUERIES) => {
             Some((first, arguments))
         }
         _ => None,
     }
 }
 
-/// Collects the placeholders that have none among their arguments. Returns whether the expression has any placeholder.
+/// Collects the placeholders that contain no other placeholder. Returns true if the expression has any.
 fn innermost(expr: &Expr, found: &mut Vec<Expr>) -> bool {
     let mut inside = false;
     for argument in expr.as_call().into_iter().flat_map(|(_, arguments)| arguments) {
@@ -89,16 +90,17 @@ fn innermost(expr: &Expr, found: &mut Vec<Expr>) -> bool {
 }
 
 impl Binder<'_> {
-    /// A scalar subquery.
-    pub(super) fn single(&mut self, query: &Query) -> Result<Expr, Refusal> {
+    /// Binds a scalar subquery.
+    pub(super) fn single(&mut self, query: &Query) -> Result<Expr, PlanError> {
         self.subquery(Usage::Scalar, query, Vec::new())
     }
 
-    /// EXISTS, or IN, ANY or ALL with a subquery.
-    pub(super) fn subquery_predicate(&mut self, ast: &Ast) -> Result<Expr, Refusal> {
+    /// Binds EXISTS, or IN, ANY or ALL with a subquery.
+    pub(super) fn subquery_predicate(&mut self, ast: &Ast) -> Result<Expr, PlanError> {
         let Some(predicate) = predicate(ast) else {
-            let message = "ANY and ALL compare with a subquery by = <> < <= > >=, and ANY also with an ARRAY by =";
-            return Err(Refusal::new(ast.span(), message));
+            let message =
+                "ANY and ALL require a subquery and one of = <> < <= > >=; an ARRAY is only supported with = ANY";
+            return Err(PlanError::new(ast.span(), message));
         };
         let operands = predicate.operands.iter().map(|operand| self.bind(operand));
         let operands = operands.collect::<Result<_, _>>()?;
@@ -106,7 +108,7 @@ impl Binder<'_> {
         if predicate.negated { not(truth) } else { Ok(truth) }
     }
 
-    fn subquery(&mut self, usage: Usage, query: &Query, operands: Vec<Expr>) -> Result<Expr, Refusal> {
+    fn subquery(&mut self, usage: Usage, query: &Query, operands: Vec<Expr>) -> Result<Expr, PlanError> {
         let name = declaration(usage, query);
         if let Some(known) = self.columns.iter().find(|column| column.hidden && column.name == name) {
             return Ok(match as_placeholder(&known.expr) {
@@ -115,9 +117,9 @@ impl Binder<'_> {
             });
         }
         let Some(queries) = &mut self.queries else {
-            let message = "a subquery can stand in SELECT, WHERE, HAVING, ORDER BY and the ON of an inner join: select it in a \
-                           query in FROM, and use that column here";
-            return Err(Refusal::new(query.span(), message));
+            let message = "subqueries are only allowed in SELECT, WHERE, HAVING, ORDER BY and the ON of an inner join; \
+             select it in a subquery in FROM, and use that column here";
+            return Err(PlanError::new(query.span(), message));
         };
         let query = query.clone();
         queries.push(Subquery { usage, query });
@@ -128,10 +130,10 @@ impl Binder<'_> {
     }
 }
 
-/// The subqueries in some expressions over columns that are not planned yet.
+/// Returns the unplanned subqueries that `bind` encounters.
 pub(super) fn queries_in<T>(
     columns: &[Column],
-    bind: impl FnOnce(&mut Binder<'_>) -> Result<T, Refusal>,
+    bind: impl FnOnce(&mut Binder<'_>) -> Result<T, PlanError>,
 ) -> Vec<Subquery> {
     let mut queries = Vec::new();
     let mut binder = Binder::new(columns);
@@ -147,32 +149,32 @@ impl Planner {
         &mut self,
         relation: Relation,
         condition: &Ast,
-        near: &Near,
+        near: &Ctes,
         scope: &str,
-    ) -> Result<Relation, Refusal> {
+    ) -> Result<Relation, PlanError> {
         let mut relation = self
             .materialize_deferred(relation, scope)
             .map_err(|refusal| refusal.or_at(condition.span()))?;
         let find = |relation: &Relation| queries_in(&relation.columns, |binder| binder.condition(condition));
-        let singles = self.singles(&mut relation, find, near, scope)?;
+        let subqueries = self.subqueries(&mut relation, find, near, scope)?;
         let mut condition = Binder::new(&relation.columns).condition(condition)?;
-        self.join_singles(&mut relation, &singles, vec![&mut condition], scope)?;
+        self.join_subqueries(&mut relation, &subqueries, vec![&mut condition], scope)?;
         relation.node = self.filter(relation.node, vec![condition], scope)?;
         Ok(relation)
     }
 
     /// Plans the subqueries that `find` returns, and declares their placeholders as hidden columns of the relation.
-    pub(super) fn singles(
+    pub(super) fn subqueries(
         &mut self,
         relation: &mut Relation,
         find: impl Fn(&Relation) -> Vec<Subquery>,
-        near: &Near,
+        near: &Ctes,
         scope: &str,
-    ) -> Result<Vec<Single>, Refusal> {
-        let (mut singles, outer) = (Vec::new(), relation.clone());
+    ) -> Result<Vec<PlannedSubquery>, PlanError> {
+        let (mut subqueries, outer) = (Vec::new(), relation.clone());
         // Binding may stop at a subquery whose type is unknown, before it reaches the next one.
         loop {
-            let before = singles.len();
+            let before = subqueries.len();
             for Subquery { usage, query } in find(relation) {
                 let name = declaration(usage, &query);
                 if relation.columns.iter().any(|column| column.name == name) {
@@ -183,25 +185,28 @@ impl Planner {
                 let data_type = match (usage, &plan.types[..]) {
                     (Usage::Scalar, [data_type]) => data_type.clone(),
                     (Usage::Scalar, types) => {
-                        let message = format!("a scalar subquery has one column; this one has {}", types.len());
-                        return Err(Refusal::new(span, message));
+                        let message = format!(
+                            "a scalar subquery must return one column, but this one returns {}",
+                            types.len()
+                        );
+                        return Err(PlanError::new(span, message));
                     }
                     _ => DataType::Boolean,
                 };
-                let subquery = Expr::column_of(SINGLES + singles.len(), "subquery", data_type, true);
+                let subquery = Expr::column_of(SUBQUERIES + subqueries.len(), "subquery", data_type, true);
                 relation.columns.push(Column {
                     hidden: true,
                     ..Column::new(name, placeholder(subquery, plan.outer.clone()))
                 });
-                singles.push(Single { usage, plan, span });
+                subqueries.push(PlannedSubquery { usage, plan, span });
             }
-            if singles.len() == before {
-                return Ok(singles);
+            if subqueries.len() == before {
+                return Ok(subqueries);
             }
         }
     }
 
-    /// Whether a node emits one row at most.
+    /// Returns true if a node emits at most one row.
     pub(super) fn has_one_row(&self, node: usize) -> bool {
         let node = &self.nodes[node];
         match &node.kind {
@@ -220,13 +225,13 @@ impl Planner {
     }
 
     /// Joins the subqueries in the arguments of aggregates, before the rows are grouped.
-    pub(super) fn join_aggregated_singles(
+    pub(super) fn join_aggregated_subqueries(
         &mut self,
         relation: &mut Relation,
-        singles: &[Single],
+        subqueries: &[PlannedSubquery],
         wanted: &mut [AggregateCall],
         scope: &str,
-    ) -> Result<(), Refusal> {
+    ) -> Result<(), PlanError> {
         let inside = wanted
             .iter_mut()
             .flat_map(|wanted| wanted.argument.iter_mut().chain(&mut wanted.filter));
@@ -234,29 +239,29 @@ impl Planner {
         if !inside.iter().any(|expr| innermost(expr, &mut Vec::new())) {
             return Ok(());
         }
-        if let (Windows::Pending(_), [first, ..]) = (&relation.windows, singles) {
-            let message =
-                "an aggregate of a window cannot contain a subquery: select it in the query that the window reads";
-            return Err(Refusal::new(first.span, message));
+        if let (Windows::Pending(_), [first, ..]) = (&relation.windows, subqueries) {
+            let message = "a subquery is not allowed in the argument of a window aggregate; select it in the window's \
+                 input query";
+            return Err(PlanError::new(first.span, message));
         }
-        self.join_singles(relation, singles, inside, scope)
+        self.join_subqueries(relation, subqueries, inside, scope)
     }
 
     /// Joins a relation with the subqueries that its columns and `others` use, and replaces their placeholders there.
-    pub(super) fn join_singles(
+    pub(super) fn join_subqueries(
         &mut self,
         relation: &mut Relation,
-        singles: &[Single],
+        subqueries: &[PlannedSubquery],
         mut others: Vec<&mut Expr>,
         scope: &str,
-    ) -> Result<(), Refusal> {
-        if singles.is_empty() {
+    ) -> Result<(), PlanError> {
+        if subqueries.is_empty() {
             return Ok(());
         }
         relation.columns.retain(|column| !is_declaration(column));
         if let Windows::Pending(_) = relation.windows {
             let mut moved = others.iter().map(|expr| (**expr).clone()).collect();
-            along(relation, &mut moved, |relation| self.assign_windows(relation, scope))?;
+            rewrite_along(relation, &mut moved, |relation| self.assign_windows(relation, scope))?;
             others.iter_mut().zip(moved).for_each(|(expr, moved)| **expr = moved);
         }
         relation.table.clear();
@@ -272,12 +277,12 @@ impl Planner {
             }
             let each = found.iter().filter_map(|expr| {
                 let (subquery, arguments) = as_placeholder(expr)?;
-                Some((subquery.as_column()? - SINGLES, arguments, expr))
+                Some((subquery.as_column()? - SUBQUERIES, arguments, expr))
             });
             let Some((number, arguments, next)) = each.min_by_key(|(number, ..)| *number) else {
                 return Ok(());
             };
-            let Single { usage, plan, span } = &singles[number];
+            let PlannedSubquery { usage, plan, span } = &subqueries[number];
             let value = match usage {
                 Usage::Scalar => self.join_scalar(relation, plan, arguments, *span, &scope),
                 _ => self.mark_join(relation, *usage, plan, arguments, &scope),
@@ -299,7 +304,7 @@ impl Planner {
         outer: &[Expr],
         span: Span,
         scope: &str,
-    ) -> Result<Expr, Refusal> {
+    ) -> Result<Expr, PlanError> {
         if let Some(lookup) = plan.as_lookup() {
             return self.lookup_value(relation, lookup, outer, scope);
         }
@@ -315,7 +320,7 @@ impl Planner {
         if !value.nullable() {
             return Ok(Expr::call("COALESCE", vec![joined[0].clone(), empty])?);
         }
-        // The value replaces its column, so later steps need not keep the key as well.
+        // The value replaces its column, so later nodes need not keep the key as well.
         let value = Expr::case(vec![(joined[1].clone().is_null(), empty)], Some(joined[0].clone()))?;
         let place = joined[0].as_column().unwrap_or_default();
         let schema = self.schema(relation.node);
@@ -335,7 +340,7 @@ impl Planner {
         outer: &[Expr],
         span: Span,
         scope: &str,
-    ) -> Result<Expr, Refusal> {
+    ) -> Result<Expr, PlanError> {
         let value = &rows.relation.columns[0].expr;
         let aggregates = vec![
             ("value", "MIN", Some(packed(value)), None),
@@ -345,7 +350,7 @@ impl Planner {
         let joined = self.join_keyed(relation, &summary, outer, scope)?;
         let several = Expr::compare(Comparison::Greater, joined[1].clone(), Expr::literal(Value::Int(1)))?;
         let message = format!(
-            "the scalar subquery in line {} returned more than one row: use an aggregate, or ORDER BY ... LIMIT 1",
+            "the scalar subquery in line {} returned more than one row; use an aggregate, or ORDER BY ... LIMIT 1",
             span.start.line
         );
         let check = not(several.is(true)?)?.asserted(message);
@@ -353,14 +358,14 @@ impl Planner {
         Ok(unpacked(joined[0].clone(), value.data_type()))
     }
 
-    /// Aggregates the rows of each key. An aggregate is the name of its column, its function, its argument and its filter.
+    /// Aggregates the rows of each key. Each aggregate is given as column name, function, argument and filter.
     pub(super) fn summarize(
         &mut self,
         rows: &Keyed,
         aggregates: Vec<(&str, &str, Option<Expr>, Option<Expr>)>,
         scope: &str,
-    ) -> Result<Keyed, Refusal> {
-        let refuse = |message| Refusal::new(Span::empty(), message);
+    ) -> Result<Keyed, PlanError> {
+        let refuse = |message| PlanError::new(Span::empty(), message);
         let (mut wanted, mut columns) = (Vec::new(), Vec::new());
         for (name, function, argument, filter) in aggregates {
             let aggregate =
@@ -395,14 +400,15 @@ impl Planner {
         rows: &Keyed,
         outer: &[Expr],
         scope: &str,
-    ) -> Result<Vec<Expr>, Refusal> {
+    ) -> Result<Vec<Expr>, PlanError> {
         let (left, right) = sides(outer, &rows.relation);
         let on = rows.condition(&left, &right)?;
         let mut joined = self.left_join(relation, outer, rows.relation.clone(), on, scope)?;
         Ok(joined.exprs.split_off(outer.len()))
     }
 
-    /// Left-joins another relation. `on` numbers `arguments` and then its columns. The columns of the left node keep their places.
+    /// Left-joins another relation. `on` numbers `arguments` first, then its columns. The left node's column indexes do
+    /// not change.
     pub(super) fn left_join(
         &mut self,
         relation: &mut Relation,
@@ -410,7 +416,7 @@ impl Planner {
         right: Relation,
         on: Vec<Expr>,
         scope: &str,
-    ) -> Result<Joined, Refusal> {
+    ) -> Result<Joined, PlanError> {
         let left = Joined::new(with_columns(relation, arguments));
         let joined = self.join(left, right, JoinKind::Left, on, Span::empty(), scope)?;
         relation.node = joined.node;
@@ -420,7 +426,7 @@ impl Planner {
     }
 }
 
-/// The rows of a relation with other columns.
+/// Returns the same node with other columns.
 pub(super) fn with_columns(relation: &Relation, exprs: &[Expr]) -> Relation {
     Relation {
         columns: exprs.iter().map(|expr| Column::new("", expr.clone())).collect(),
@@ -429,7 +435,7 @@ pub(super) fn with_columns(relation: &Relation, exprs: &[Expr]) -> Relation {
     }
 }
 
-/// Both sides of a join, numbered as its condition needs them.
+/// Numbers the columns of both sides as a join condition needs them.
 pub(super) fn sides(left: &[Expr], right: &Relation) -> (Vec<Expr>, Vec<Expr>) {
     let number =
         |(place, expr): (usize, &Expr)| Expr::column_of(place, "outer", expr.data_type().clone(), expr.nullable());

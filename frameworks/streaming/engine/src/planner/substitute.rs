@@ -1,18 +1,18 @@
-//! Values for the parameters of a script: what differs from one run to the next, such as paths.
+//! Substitution of script parameters such as `${path}`.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use sqlparser::tokenizer::Location;
 
 use super::SqlError;
-use super::error::{Refusal, listed};
+use super::error::{PlanError, listed};
 use super::parse::BYTES_MAX;
 
-/// Where in a script a character stands.
+/// The lexical context of a character.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Within {
+enum LexicalContext {
     Statement,
-    /// A text or a name in quotes of this kind.
+    /// A string or identifier in these quotes.
     Quotes(char),
     /// `-- ...`
     Line,
@@ -20,8 +20,8 @@ enum Within {
     Block,
 }
 
-/// Puts values in the place of a script's parameters, `${name}`. Within quotes a value is taken as it is, whatever it holds;
-/// elsewhere it is read as SQL. Comments stay as they are.
+/// Replaces the `${name}` parameters of a script by their values. Inside quotes a value is escaped; elsewhere it is
+/// inserted as SQL. Comments are left unchanged.
 ///
 /// ```
 /// use proffer_stream_engine::sql;
@@ -33,28 +33,30 @@ enum Within {
 /// ```
 ///
 /// # Errors
-/// A parameter has no value, or a value no parameter.
+/// A parameter has no value, or a value is unused.
 pub fn substitute(script: &str, values: &BTreeMap<String, String>) -> Result<String, SqlError> {
     let (mut text, mut used) = (String::with_capacity(script.len()), BTreeSet::new());
-    let (mut within, mut at, mut rest) = (Within::Statement, Location::new(1, 1), script);
+    let (mut within, mut at, mut rest) = (LexicalContext::Statement, Location::new(1, 1), script);
     while let Some(character) = rest.chars().next() {
-        let refuse = |message: String| Err(Refusal::new(at, message).shown(script));
+        let refuse = |message: String| Err(PlanError::new(at, message).shown(script));
         let mut taken = character.len_utf8();
-        match parameter(rest).filter(|_| matches!(within, Within::Statement | Within::Quotes(_))) {
+        match parameter(rest).filter(|_| matches!(within, LexicalContext::Statement | LexicalContext::Quotes(_))) {
             Some(name) => {
                 let Some(value) = values.get(name) else {
                     let known = match values.is_empty() {
-                        true => "none has one".to_owned(),
-                        false => format!("there is one for: {}", listed(values.keys())),
+                        true => "no values were given".to_owned(),
+                        false => format!("values were given for: {}", listed(values.keys())),
                     };
-                    return refuse(format!("the parameter {name} has no value; {known}"));
+                    return refuse(format!("parameter `{name}` has no value; {known}"));
                 };
                 match within {
-                    Within::Quotes(quote) => text.push_str(&value.replace(quote, &format!("{quote}{quote}"))),
+                    LexicalContext::Quotes(quote) => text.push_str(&value.replace(quote, &format!("{quote}{quote}"))),
                     _ => text.push_str(value),
                 }
                 if text.len() > BYTES_MAX {
-                    return refuse(format!("with its values the script has more than {BYTES_MAX} bytes"));
+                    return refuse(format!(
+                        "script exceeds {BYTES_MAX} bytes after substituting its parameters"
+                    ));
                 }
                 used.insert(name);
                 taken = name.len() + "${}".len();
@@ -73,14 +75,14 @@ pub fn substitute(script: &str, values: &BTreeMap<String, String>) -> Result<Str
     }
     match values.keys().find(|name| !used.contains(name.as_str())) {
         Some(name) => {
-            let message = format!("there is a value for {name}, but no ${{{name}}} in the script");
-            Err(Refusal::new(Location::new(1, 1), message).shown(script))
+            let message = format!("a value is given for `{name}`, but the script has no parameter ${{{name}}}");
+            Err(PlanError::new(Location::new(1, 1), message).shown(script))
         }
         None => Ok(text),
     }
 }
 
-/// The name of the parameter that a text begins with.
+/// Returns the name of the parameter at the start of `text`.
 fn parameter(text: &str) -> Option<&str> {
     let text = text.strip_prefix("${")?;
     let end = text.find(|character: char| !character.is_ascii_alphanumeric() && character != '_')?;
@@ -89,19 +91,19 @@ fn parameter(text: &str) -> Option<&str> {
     (!digits && !name.is_empty()).then_some(name)
 }
 
-/// Where the next character stands, and how many bytes belong together here.
-fn follow(within: Within, rest: &str) -> (Within, usize) {
+/// Returns the next context, and the length in bytes of the delimiter that switches to it.
+fn follow(within: LexicalContext, rest: &str) -> (LexicalContext, usize) {
     match within {
-        Within::Statement if rest.starts_with("--") => (Within::Line, 2),
-        Within::Statement if rest.starts_with("/*") => (Within::Block, 2),
-        Within::Statement => match rest.chars().next() {
-            Some(quote @ ('\'' | '"')) => (Within::Quotes(quote), 1),
+        LexicalContext::Statement if rest.starts_with("--") => (LexicalContext::Line, 2),
+        LexicalContext::Statement if rest.starts_with("/*") => (LexicalContext::Block, 2),
+        LexicalContext::Statement => match rest.chars().next() {
+            Some(quote @ ('\'' | '"')) => (LexicalContext::Quotes(quote), 1),
             _ => (within, 0),
         },
-        // A quote that is doubled ends the text and begins it again.
-        Within::Quotes(quote) if rest.starts_with(quote) => (Within::Statement, 1),
-        Within::Line if rest.starts_with('\n') => (Within::Statement, 1),
-        Within::Block if rest.starts_with("*/") => (Within::Statement, 2),
+        // A doubled quote ends the string and starts it again.
+        LexicalContext::Quotes(quote) if rest.starts_with(quote) => (LexicalContext::Statement, 1),
+        LexicalContext::Line if rest.starts_with('\n') => (LexicalContext::Statement, 1),
+        LexicalContext::Block if rest.starts_with("*/") => (LexicalContext::Statement, 2),
         _ => (within, 0),
     }
 }

@@ -1,32 +1,32 @@
-//! Upsert normalization. The records of a TABLE and the rows of a window with lateness replace earlier rows. A step that would count
-//! replaced rows gets a copy of its input that reads a [`Kind::Latest`] instead.
+//! Upsert normalization. The records of a TABLE and the rows of a window with lateness replace earlier rows. A node
+//! that would count replaced rows gets a copy of its input that reads a [`Kind::Latest`] instead.
 //!
-//! The copy starts directly behind the table or window, because a later projection may drop the key, and a filter that a newer row
-//! fails must still remove the older one.
+//! The copy starts directly after the table or window, because a later projection may drop the key, and a filter that a
+//! newer row fails must still remove the older one.
 
 mod view;
 
 use std::collections::{BTreeMap, HashMap};
 
 use super::builder::Planner;
-use super::error::Refusal;
+use super::error::PlanError;
 use crate::capabilities::{self, Accepts};
 use crate::expr::accepted;
 use crate::plan::{DEBEZIUM, JoinKind, Kind, Node, Properties, SinkSpec, UpdateMode, Upserts, Window};
 
-/// The producers of upserts whose current rows a step needs.
+/// The producers of upserts whose current rows a node needs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Origins {
     /// Tables and windows with lateness.
     All,
     Tables,
     BoundedTables,
-    /// The records of Debezium describe changes, and are never rows of a result.
+    /// Debezium records describe changes, and are never result rows themselves.
     Debezium,
 }
 
 impl Origins {
-    /// The key by which the rows of a node replace each other, if the node is one of these origins.
+    /// Returns the upsert key of a node, if the node is one of these origins.
     fn key_of(self, node: &Node) -> Option<Vec<usize>> {
         match &node.kind {
             Kind::Source(spec) if !spec.primary_key.is_empty() => {
@@ -44,7 +44,7 @@ impl Origins {
         }
     }
 
-    /// What a step needs at an input.
+    /// Returns the origins that must be normalized for one input of a node.
     fn needed(kind: &Kind, port: usize, input: &Properties) -> Option<Origins> {
         match (kind.upserts(port), kind) {
             (Upserts::Miscounts, _) => Some(Origins::All),
@@ -55,7 +55,8 @@ impl Origins {
         }
     }
 
-    /// A plain sink gets every upsert as a row. A sink that keeps a result gets changes wherever upserts would leave stale rows in it.
+    /// An append-only sink gets every upsert as a row. A sink that materializes a result gets a changelog wherever
+    /// upserts would leave stale rows in it.
     fn of_sink(spec: &SinkSpec, input: &Properties) -> Origins {
         let needs_changes = match (capabilities::accepts(&spec.schema, &spec.options), input.mode) {
             (Accepts::Rows, _) => false,
@@ -69,7 +70,7 @@ impl Origins {
         }
     }
 
-    /// As [`Origins::needed`], for planner version 1, whose jobs have no state for more.
+    /// Like [`Origins::needed`], for planner version 1, whose jobs have no state for further normalization.
     fn needed_by_version_1(kind: &Kind, port: usize) -> Option<Origins> {
         match kind {
             kind if kind.waits_for_the_end() => Some(Origins::Tables),
@@ -81,7 +82,7 @@ impl Origins {
     }
 }
 
-/// Whether replacing a row at an input replaces the rows that a step made of it.
+/// Returns true if replacing a row at this input replaces the rows that the node derived from it.
 fn passes_updates(kind: &Kind, port: usize) -> bool {
     match kind {
         Kind::Join { .. } => true,
@@ -92,12 +93,12 @@ fn passes_updates(kind: &Kind, port: usize) -> bool {
     }
 }
 
-/// For each node, the node that gives its current rows.
+/// For each node, the node that produces its current rows.
 type Copies = BTreeMap<Origins, BTreeMap<usize, usize>>;
 
 impl Planner {
-    /// Gives every step that needs them the current rows of its inputs instead of upserts.
-    pub(super) fn normalize_upserts(&mut self, updates: bool) -> Result<(), Refusal> {
+    /// Replaces upsert inputs by their current rows, for every node that needs them.
+    pub(super) fn normalize_upserts(&mut self, updates: bool) -> Result<(), PlanError> {
         let is_version_1 = accepted::is_version_1();
         if !is_version_1 {
             self.avoid_self_lookups();
@@ -117,7 +118,7 @@ impl Planner {
                     None => input,
                 };
             }
-            // A join asks for the last rows of a view of a table. They are made of the last rows of the table.
+            // A join needs the latest rows of a view of a table. Derive them from the latest rows of the table.
             if let (Kind::Latest { .. }, &[input]) = (&self.nodes[place].kind, &self.nodes[place].inputs[..])
                 && !matches!(self.nodes[input].kind, Kind::Source(_))
             {
@@ -126,7 +127,7 @@ impl Planner {
         }
         for number in 0..self.roots.len() {
             let root = self.roots[number];
-            // Without updates, the current rows of an unbounded table would never come.
+            // Without updates, an unbounded table would never emit its current rows.
             if !is_version_1 && (updates || properties[root].unbounded.is_none()) {
                 self.roots[number] = self.current_rows(root, Origins::Debezium, &mut copies)?;
             }
@@ -135,8 +136,8 @@ impl Planner {
         self.hoist_views()
     }
 
-    /// A node that gives the rows of another one, except those that were made of replaced rows.
-    fn current_rows(&mut self, place: usize, origins: Origins, copies: &mut Copies) -> Result<usize, Refusal> {
+    /// Returns a node with the output of `place`, minus the rows that derive from replaced rows.
+    fn current_rows(&mut self, place: usize, origins: Origins, copies: &mut Copies) -> Result<usize, PlanError> {
         if let Some(known) = copies.entry(origins).or_default().get(&place) {
             return Ok(*known);
         }
@@ -163,7 +164,7 @@ impl Planner {
         Ok(made)
     }
 
-    /// State is found by names, so a copy takes the name of its original if nothing reads that any more.
+    /// State is identified by node name, so a copy takes over the name of an original that is no longer read.
     fn inherit_names(&mut self, copies: Copies) {
         let sinks = (0..self.nodes.len()).filter(|place| matches!(self.nodes[*place].kind, Kind::Sink(_)));
         let needed = self.reached(sinks.chain(self.roots.iter().copied()).collect(), |_, _| true);
@@ -176,7 +177,7 @@ impl Planner {
         }
     }
 
-    /// The nodes that `open` read, directly or not, through the inputs that `follows` accepts.
+    /// Marks the nodes upstream of `open`, following only the inputs that `follows` accepts.
     fn reached(&self, mut open: Vec<usize>, follows: impl Fn(&Kind, usize) -> bool) -> Vec<bool> {
         let mut reached = vec![false; self.nodes.len()];
         while let Some(place) = open.pop() {
@@ -193,7 +194,8 @@ impl Planner {
         reached
     }
 
-    /// A table cannot wait until it has been read itself. So a lookup of rows that are made of the same table becomes a plain join.
+    /// Turns a lookup into a regular join if its stream derives from the same table. The stream would otherwise wait
+    /// for itself to be read.
     fn avoid_self_lookups(&mut self) {
         for place in 0..self.nodes.len() {
             let node = &self.nodes[place];
@@ -219,8 +221,8 @@ impl Planner {
         }
     }
 
-    /// The name of a table that can replace rows of a node after their window has closed: an unbounded table, or any table for a
-    /// window by the wall clock.
+    /// Returns a table that can replace rows of a node after their window has closed: an unbounded table or, for a
+    /// processing-time window, any table.
     pub(super) fn changing_table(&self, place: usize, by_clock: bool) -> Option<&str> {
         let reached = self.reached(vec![place], passes_updates);
         let mut nodes = self.nodes.iter().zip(reached).filter(|(_, reached)| *reached);

@@ -1,5 +1,5 @@
-//! Makes a plan smaller that does the same: steps that are there twice are one, columns that nobody looks at are not read, and
-//! joins keep nothing that is not needed.
+//! Column pruning, after merging duplicate nodes and predicate pushdown: sources read, and joins store, only the
+//! columns that are used.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -9,23 +9,23 @@ use crate::batch::{Field, Schema, SchemaRef};
 use crate::expr::Expr;
 use crate::plan::{Aggregate, Kind, Node, Plan, SourceSpec, Watermark, Window};
 
-/// Makes a plan smaller. `roots` are nodes whose rows somebody wants beside those of the sinks; where they are afterwards is told.
+/// Optimizes a plan. `roots` are the nodes whose output is needed besides the sinks; their new indexes are returned.
 pub(super) fn trim(mut plan: Plan, roots: &[usize]) -> (Plan, Vec<usize>) {
     let mut roots: BTreeSet<usize> = roots.iter().copied().collect();
     merge(&mut plan, &roots);
     let plan = push(plan, &mut roots);
-    let mut trimming = Trimming::new(&plan, &roots);
+    let mut pruning = Pruning::new(&plan, &roots);
     for place in 0..plan.nodes.len() {
-        if trimming.wanted[place] {
-            trimming.node(&plan, place);
+        if pruning.wanted[place] {
+            pruning.node(&plan, place);
         }
     }
-    let roots = roots.iter().map(|root| trimming.places[*root]).collect();
-    (Plan { nodes: trimming.nodes }, roots)
+    let roots = roots.iter().map(|root| pruning.places[*root]).collect();
+    (Plan { nodes: pruning.nodes }, roots)
 }
 
-/// Steps of one statement that do the same become one. Those of several stay apart, so that changing one statement leaves the
-/// state of the others alone.
+/// Merges identical nodes of one statement. Nodes of different statements stay separate, so that changing one statement
+/// does not affect the state of the others.
 fn merge(plan: &mut Plan, roots: &BTreeSet<usize>) {
     let statement = |node: &Node| node.name.split('.').next().map(str::to_owned);
     for place in 0..plan.nodes.len() {
@@ -58,18 +58,18 @@ fn merge(plan: &mut Plan, roots: &BTreeSet<usize>) {
 
 type Columns = BTreeSet<usize>;
 
-struct Trimming {
-    /// Which columns of a node somebody looks at.
+struct Pruning {
+    /// The columns of each node that are used.
     needs: Vec<Columns>,
-    /// Whether somebody looks at the rows of a node at all.
+    /// True for each node whose output is used at all.
     wanted: Vec<bool>,
-    /// Whether somebody behind a node follows event time.
+    /// True for each node whose event time is used downstream.
     timed: Vec<bool>,
     /// The new plan.
     nodes: Vec<Node>,
-    /// Where a node is in it.
+    /// The new index of each node.
     places: Vec<usize>,
-    /// Which of a node's columns are left, in order.
+    /// The remaining columns of each node, in order.
     left: Vec<Vec<usize>>,
 }
 
@@ -79,10 +79,10 @@ fn columns_of(expr: &Expr, columns: &mut Columns) {
     });
 }
 
-impl Trimming {
-    fn new(plan: &Plan, roots: &BTreeSet<usize>) -> Trimming {
+impl Pruning {
+    fn new(plan: &Plan, roots: &BTreeSet<usize>) -> Pruning {
         let count = plan.nodes.len();
-        let mut trimming = Trimming {
+        let mut pruning = Pruning {
             needs: vec![Columns::new(); count],
             wanted: vec![false; count],
             timed: vec![false; count],
@@ -92,17 +92,17 @@ impl Trimming {
         };
         for (place, node) in plan.nodes.iter().enumerate().rev() {
             if matches!(node.kind, Kind::Sink(_)) || roots.contains(&place) {
-                trimming.wanted[place] = true;
-                trimming.needs[place] = (0..node.schema.fields().len()).collect();
+                pruning.wanted[place] = true;
+                pruning.needs[place] = (0..node.schema.fields().len()).collect();
             }
-            if trimming.wanted[place] {
-                trimming.inputs(plan, place);
+            if pruning.wanted[place] {
+                pruning.inputs(plan, place);
             }
         }
-        trimming
+        pruning
     }
 
-    /// Says what a node needs of its inputs.
+    /// Propagates the requirements of a node to its inputs.
     fn inputs(&mut self, plan: &Plan, place: usize) {
         let node = &plan.nodes[place];
         if let (true, Some(time)) = (self.timed[place], node.event_time) {
@@ -129,7 +129,7 @@ impl Trimming {
             self.timed[input] |= timed && !aside;
             self.needs[input].extend(needs);
         }
-        // Late rows have the columns of what the aggregate reads.
+        // Late rows have the columns of the aggregate's input.
         if let Kind::Late = node.kind {
             let aggregate = node.inputs[0];
             let input = plan.nodes[aggregate].inputs[0];
@@ -137,7 +137,7 @@ impl Trimming {
         }
     }
 
-    /// Where a column of a node is now.
+    /// Returns the new index of a column.
     fn moved(&self, node: usize, column: usize) -> usize {
         self.left[node].iter().position(|left| *left == column).unwrap_or(0)
     }
@@ -164,11 +164,11 @@ impl Trimming {
         let Some(&first) = node.inputs.first() else {
             return self.source(place, node);
         };
-        let expr = |trimming: &Trimming, expr: &Expr| expr.moved(&|column| trimming.moved(first, column));
-        let window = |trimming: &Trimming, window: &Window| {
+        let expr = |pruning: &Pruning, expr: &Expr| expr.moved(&|column| pruning.moved(first, column));
+        let window = |pruning: &Pruning, window: &Window| {
             let mut window = *window;
             if let Some(time) = window.time_mut() {
-                *time = trimming.moved(first, *time);
+                *time = pruning.moved(first, *time);
             }
             window
         };
@@ -181,7 +181,7 @@ impl Trimming {
         };
         match &node.kind {
             Kind::Source(_) | Kind::Changing(_) => {
-                unreachable!("a source has no inputs, and changes are planned later")
+                unreachable!("a source has no inputs, and changelog nodes are added later")
             }
             Kind::Sink(_) | Kind::Rejected => {
                 let all = (0..node.schema.fields().len()).collect();
@@ -212,7 +212,7 @@ impl Trimming {
             Kind::Unnest {
                 column, outer, number, ..
             } => {
-                // An array that nobody looks at any more would be there once for each of its elements.
+                // Drop unused columns: the array would otherwise be copied once for each element.
                 let width = plan.nodes[first].schema.fields().len();
                 let kept = self.needs[place].iter().copied().filter(|column| *column < width);
                 let mut left: Vec<usize> = kept.collect();
@@ -254,7 +254,7 @@ impl Trimming {
                     .map(|input| self.narrow(plan, *input, &wanted, node))
                     .collect();
                 self.add(place, node, chosen(node, &wanted), wanted, Kind::Union);
-                self.nodes.last_mut().expect("it was just added").inputs = inputs;
+                self.nodes.last_mut().expect("a node was just added").inputs = inputs;
             }
             Kind::TopN { .. } => self.first_rows(plan, place, node, chosen),
             Kind::Over {
@@ -281,7 +281,7 @@ impl Trimming {
                 let mut left = wanted.clone();
                 left.extend(width..node.schema.fields().len());
                 self.add(place, node, chosen(node, &left), left, kind);
-                self.nodes.last_mut().expect("it was just added").inputs = vec![narrow];
+                self.nodes.last_mut().expect("a node was just added").inputs = vec![narrow];
             }
             Kind::Latest { keys } => {
                 let wanted: Vec<usize> = needs_of(plan, node, &self.needs[place]).remove(0).into_iter().collect();
@@ -289,7 +289,7 @@ impl Trimming {
                 let at = |key: &usize| wanted.iter().position(|known| known == key).unwrap_or(0);
                 let keys = keys.iter().map(at).collect();
                 self.add(place, node, chosen(node, &wanted), wanted, Kind::Latest { keys });
-                self.nodes.last_mut().expect("it was just added").inputs = vec![narrow];
+                self.nodes.last_mut().expect("a node was just added").inputs = vec![narrow];
             }
             Kind::IntervalJoin { .. }
             | Kind::WindowJoin { .. }
@@ -309,7 +309,7 @@ impl Trimming {
         }
     }
 
-    /// A node that gives just these columns of an input.
+    /// Returns a node with exactly these columns of an input, adding a projection if necessary.
     fn narrow(&mut self, plan: &Plan, input: usize, wanted: &[usize], user: &Node) -> usize {
         if self.left[input] == wanted {
             return self.places[input];
@@ -369,7 +369,7 @@ impl Trimming {
         let mut left = wanted.clone();
         left.extend(number.then(|| node.schema.fields().len() - 1));
         self.add(place, node, chosen(node, &left), left, kind);
-        self.nodes.last_mut().expect("it was just added").inputs = vec![narrow];
+        self.nodes.last_mut().expect("a node was just added").inputs = vec![narrow];
     }
 
     fn join(&mut self, plan: &Plan, place: usize, node: &Node, chosen: impl Fn(&Node, &[usize]) -> SchemaRef) {
@@ -443,7 +443,7 @@ impl Trimming {
             *condition = condition.as_ref().map(|condition| condition.moved(&moved));
         }
         self.add(place, node, chosen(node, &left), left, kind);
-        self.nodes.last_mut().expect("it was just added").inputs = inputs;
+        self.nodes.last_mut().expect("a node was just added").inputs = inputs;
     }
 
     fn source(&mut self, place: usize, node: &Node) {
@@ -458,7 +458,7 @@ impl Trimming {
                 columns_of(expr, &mut needs);
             }
         }
-        // Rows without columns are counted, too; the smallest column says how many there are.
+        // Keep one column, of fixed width if possible, so that rows can still be counted.
         if needs.iter().all(|column| *column >= plain) {
             let small = spec
                 .schema
@@ -477,7 +477,7 @@ impl Trimming {
         let mut options = spec.options.clone();
         for (column, field) in spec.schema.fields().iter().enumerate() {
             if !left.contains(&column) {
-                // What a generator was told about a column that nobody wants.
+                // Drop the generator options of a pruned column.
                 let prefix = format!("fields.{}.", field.name());
                 options.retain(|key, _| !key.starts_with(&prefix));
             }
@@ -502,12 +502,12 @@ impl Trimming {
             .collect();
         self.add(place, node, Arc::new(Schema::new(fields)), left, Kind::Source(trimmed));
         if !self.timed[place] {
-            self.nodes.last_mut().expect("it was just added").event_time = None;
+            self.nodes.last_mut().expect("a node was just added").event_time = None;
         }
     }
 }
 
-/// What a node needs of each of its inputs, to give the columns that are needed of it.
+/// Returns the columns that a node needs from each input to produce the columns `own`.
 fn needs_of(plan: &Plan, node: &Node, own: &Columns) -> Vec<Columns> {
     let mut needs = vec![Columns::new(); node.inputs.len()];
     let width = |port: usize| plan.nodes[node.inputs[port]].schema.fields().len();

@@ -1,16 +1,15 @@
-//! Types as declarations and CAST name them: those that sqlparser reads, and those of other engines that stand within each other.
+//! The parser for type names in DDL and CAST. It extends `sqlparser` with the nested types of other engines.
 
 use sqlparser::ast::{ArrayElemTypeDef, DataType, Ident, MapBracketKind, StructBracketKind, StructField, TimezoneInfo};
 use sqlparser::keywords::Keyword;
 use sqlparser::parser::{Parser, ParserError};
 use sqlparser::tokenizer::Token;
 
-/// Reads a type.
 pub(super) fn parse_type(parser: &mut Parser<'_>) -> Result<DataType, ParserError> {
     let (data_type, closes) = part(parser)?;
     match closes {
         false => Ok(data_type),
-        true => parser.expected("one > less", parser.peek_token()),
+        true => parser.expected("matching < and > in the type", parser.peek_token()),
     }
 }
 
@@ -29,7 +28,7 @@ fn skip(parser: &mut Parser<'_>, words: &[&str]) -> bool {
     there
 }
 
-/// Reads a type, and says whether a `>>` behind it has closed the one around it, too.
+/// Parses a type. Also returns true if a `>>` after it has closed the enclosing type too.
 fn part(parser: &mut Parser<'_>) -> Result<(DataType, bool), ParserError> {
     let opens = matches!(parser.peek_nth_token_ref(1).token, Token::Lt | Token::LParen);
     let (mut data_type, mut closes) = match word(parser, 0).as_str() {
@@ -49,7 +48,7 @@ fn part(parser: &mut Parser<'_>) -> Result<(DataType, bool), ParserError> {
                 let (field, closed) = field(parser)?;
                 fields.push(field);
                 inner = closed;
-                // After `>>` a comma belongs to the list around this type.
+                // After `>>`, a comma belongs to the enclosing list.
                 if closed || !parser.consume_token(&Token::Comma) {
                     break;
                 }
@@ -67,7 +66,7 @@ fn part(parser: &mut Parser<'_>) -> Result<(DataType, bool), ParserError> {
             let (key, value) = (Box::new(key), Box::new(value));
             (DataType::Map(key, value, MapBracketKind::AngleBrackets), closes)
         }
-        // Moments are UTC, which is what these types mean.
+        // All timestamps are UTC, so these are the same as TIMESTAMP.
         "TIMESTAMP_LTZ" | "TIMESTAMP_NTZ" | "TIMESTAMPTZ" => {
             parser.next_token();
             if parser.consume_token(&Token::LParen) {
@@ -88,7 +87,7 @@ fn part(parser: &mut Parser<'_>) -> Result<(DataType, bool), ParserError> {
     Ok((data_type, closes))
 }
 
-/// An element, of which it may be said whether it can be NULL: here it always can.
+/// Parses an element type. NOT NULL is ignored: elements are always nullable.
 fn element(parser: &mut Parser<'_>) -> Result<(DataType, bool), ParserError> {
     let (data_type, closes) = part(parser)?;
     if !closes && !parser.parse_keywords(&[Keyword::NOT, Keyword::NULL]) {
@@ -113,7 +112,7 @@ fn field(parser: &mut Parser<'_>) -> Result<(StructField, bool), ParserError> {
     Ok((field, closes))
 }
 
-/// Passes over an opening bracket, and returns the one that closes it.
+/// Consumes an opening bracket and returns the matching closing one.
 fn open(parser: &mut Parser<'_>) -> Token {
     match parser.next_token().token {
         Token::LParen => Token::RParen,
@@ -121,7 +120,7 @@ fn open(parser: &mut Parser<'_>) -> Token {
     }
 }
 
-/// Passes over a closing bracket, unless that was closed already. Returns whether the type around it is closed, too.
+/// Consumes a closing bracket, unless it is already `closed`. Returns true if the enclosing type is closed too.
 fn close(parser: &mut Parser<'_>, end: &Token, closed: bool) -> Result<bool, ParserError> {
     if closed {
         return Ok(false);

@@ -1,11 +1,11 @@
-//! UNNEST: each element of an array as a row, beside the columns of the row that has it.
+//! UNNEST: expands an array to one row per element.
 
 use std::sync::Arc;
 
 use sqlparser::ast::{Expr as Ast, Spanned};
 
 use super::builder::Planner;
-use super::error::Refusal;
+use super::error::PlanError;
 use super::expr::Binder;
 use super::factor::Alias;
 use super::relation::{Column, Relation};
@@ -23,22 +23,22 @@ pub(super) struct Unnested<'a> {
 }
 
 impl Planner {
-    /// Gives the rows of a relation once for each element of an array.
+    /// Adds an unnest node. With `outer`, a row without elements is kept.
     pub(super) fn unnest(
         &mut self,
         mut relation: Relation,
         unnested: &Unnested<'_>,
         outer: bool,
         scope: &str,
-    ) -> Result<Relation, Refusal> {
+    ) -> Result<Relation, PlanError> {
         let span = unnested.array.span();
         let array = Binder::new(&relation.columns).bind(unnested.array)?;
         let DataType::List(item) = array.data_type().clone() else {
             let message = format!(
-                "UNNEST takes an ARRAY; this is {}. A text that is JSON becomes one by CAST(... AS ARRAY<VARCHAR>)",
+                "UNNEST expects an ARRAY, found {}; convert JSON text with CAST(... AS ARRAY<VARCHAR>)",
                 type_name(array.data_type())
             );
-            return Err(Refusal::new(span, message));
+            return Err(PlanError::new(span, message));
         };
         let (node, places) = self.as_columns(relation.node, &[array], scope)?;
         let schema = self.schema(node);
@@ -54,8 +54,12 @@ impl Planner {
         }
         let names = unnested.alias.map_or(&[][..], |alias| &alias.columns);
         if let (Some(first), true) = (names.first(), names.len() != fields.len()) {
-            let message = format!("there are {} names for {} columns", names.len(), fields.len());
-            return Err(Refusal::new(first.span, message));
+            let message = format!(
+                "{} column names are given, but UNNEST returns {} columns",
+                names.len(),
+                fields.len()
+            );
+            return Err(PlanError::new(first.span, message));
         }
         let mut all: Vec<Arc<Field>> = schema.fields().iter().cloned().collect();
         let begin = all.len();

@@ -1,7 +1,7 @@
-//! Retraction planning. Decides which steps give changes while their input goes on, checks that every step and sink behind them
-//! takes retractions, and refuses the script otherwise.
+//! Changelog planning: decides which nodes emit updates and retractions, and rejects the script unless all downstream
+//! nodes and sinks accept them.
 //!
-//! A step over bounded sources gives its rows once, at the end, unless a sink asks for every change.
+//! A node over bounded sources emits its rows once, at the end, unless a sink asks for every change.
 
 mod upserts;
 mod windows;
@@ -11,7 +11,7 @@ use std::sync::Arc;
 
 use sqlparser::tokenizer::Location;
 
-use super::error::{Refusal, listed};
+use super::error::{PlanError, listed};
 use super::volatile::is_volatile;
 use crate::batch::Schema;
 use crate::capabilities::{self, Accepts};
@@ -19,26 +19,27 @@ use crate::changes;
 use crate::expr::{Expr, Function, accepted};
 use crate::plan::{Changing, Descending, JoinKind, Kind, Node, Plan, Properties, Step, UpdateMode, Window};
 
-/// What the script says of its changes.
+/// The script's settings for changelog planning.
 #[derive(Debug, Default)]
-pub(super) struct Wishes {
-    /// Whether steps answer while their input goes on. Else they do so at its end, as for jobs of former versions.
+pub(super) struct ChangelogSettings {
+    /// True if nodes emit updates continuously. Otherwise they emit at the end of their input, as in jobs of earlier
+    /// releases.
     pub(super) updates: bool,
-    /// Where it is said what is written to each sink, in the order of its inputs.
+    /// The script position of each input of each sink.
     pub(super) places: BTreeMap<String, Vec<Location>>,
-    /// After how long state is forgotten, in milliseconds: for all statements, and for some sinks and views.
+    /// The state TTL in milliseconds: the default, and the values for single sinks and views.
     pub(super) ttl_ms: Option<i64>,
     pub(super) ttls_ms: BTreeMap<String, i64>,
 }
 
-impl Wishes {
+impl ChangelogSettings {
     fn ttl_ms(&self, step: &str) -> Option<i64> {
         let statement = step.split('.').next().unwrap_or_default();
         self.ttls_ms.get(statement).copied().or(self.ttl_ms)
     }
 }
 
-/// Reads a time like `1 day` or `90 min`, in milliseconds: at least a second.
+/// Parses a positive duration such as `1 day` or `90 min` to milliseconds.
 pub(super) fn time_to_live(text: &str) -> Option<i64> {
     let text = text.trim();
     let digits = text.len() - text.trim_start_matches(|letter: char| letter.is_ascii_digit()).len();
@@ -53,32 +54,36 @@ pub(super) fn time_to_live(text: &str) -> Option<i64> {
     number.parse::<i64>().ok()?.checked_mul(unit).filter(|ms| *ms > 0)
 }
 
-/// Makes steps give changes. Nodes have other places afterwards; those of `roots`, whose rows somebody wants, are told.
-pub(super) fn apply(plan: &Plan, roots: &[usize], wishes: &Wishes) -> Result<(Plan, Vec<usize>), Refusal> {
-    let mut planning = Planning {
+/// Rewrites a plan to use changelogs. Also returns the new indexes of `roots`.
+pub(super) fn apply(
+    plan: &Plan,
+    roots: &[usize],
+    settings: &ChangelogSettings,
+) -> Result<(Plan, Vec<usize>), PlanError> {
+    let mut planning = ChangelogPlanner {
         old: Properties::of_all(&plan.nodes),
         wanted: wanted(plan),
         plan,
-        wishes,
+        settings,
         nodes: Vec::new(),
         properties: Vec::new(),
         places: Vec::new(),
-        materialize_deferred: HashMap::new(),
+        settled: HashMap::new(),
         changelogs: HashMap::new(),
     };
     for place in 0..plan.nodes.len() {
         let made = planning.node(place)?;
         planning.places.push(made);
     }
-    let root = |root: &usize| match wishes.updates {
+    let root = |root: &usize| match settings.updates {
         true => Ok(planning.places[*root]),
-        false => planning.lasting(*root, "the query"),
+        false => planning.append_only_input(*root, "the query"),
     };
     let roots = roots.iter().map(root).collect::<Result<_, _>>()?;
     Ok(pruned(planning.nodes, roots))
 }
 
-/// The plan without the steps that no sink and no root reads.
+/// Removes the nodes that no sink and no root reads.
 fn pruned(nodes: Vec<Node>, roots: Vec<usize>) -> (Plan, Vec<usize>) {
     let mut is_read = vec![false; nodes.len()];
     for (place, node) in nodes.iter().enumerate().rev() {
@@ -98,7 +103,7 @@ fn pruned(nodes: Vec<Node>, roots: Vec<usize>) -> (Plan, Vec<usize>) {
     (Plan { nodes: kept }, roots.iter().map(|root| places[*root]).collect())
 }
 
-/// Which nodes give rows to a sink that was told to write every change, without a step between them that takes none.
+/// Marks the nodes that feed a sink that asks for every change, through nodes that all accept changes.
 fn wanted(plan: &Plan) -> Vec<bool> {
     let mut wanted = vec![false; plan.nodes.len()];
     for (place, node) in plan.nodes.iter().enumerate().rev() {
@@ -124,45 +129,45 @@ fn wanted(plan: &Plan) -> Vec<bool> {
     wanted
 }
 
-struct Planning<'a> {
+struct ChangelogPlanner<'a> {
     plan: &'a Plan,
-    wishes: &'a Wishes,
+    settings: &'a ChangelogSettings,
     /// The properties of the nodes of the old plan.
     old: Vec<Properties>,
     wanted: Vec<bool>,
     /// The new plan.
     nodes: Vec<Node>,
     properties: Vec<Properties>,
-    /// Where the nodes of the old plan are in it.
+    /// The new index of each node of the old plan.
     places: Vec<usize>,
-    /// What gives the rows of a node that are left at the end.
-    materialize_deferred: HashMap<usize, usize>,
-    /// What gives the rows of a node with its deletions or retractions.
+    /// For each changelog node, the node that emits its final rows.
+    settled: HashMap<usize, usize>,
+    /// For each old node, the node that emits its rows with deletes or retractions.
     changelogs: HashMap<usize, usize>,
 }
 
-impl<'a> Planning<'a> {
-    /// Adds what a node of the old plan becomes, and returns its place.
-    fn node(&mut self, place: usize) -> Result<usize, Refusal> {
+impl<'a> ChangelogPlanner<'a> {
+    /// Translates a node of the old plan and returns its new index.
+    fn node(&mut self, place: usize) -> Result<usize, PlanError> {
         let node = self.plan.nodes[place].clone();
         let never_settles = |input: &usize| self.is_changing(*input) && self.unbounded(*input).is_some();
-        let unwindowed = match self.wishes.updates && node.inputs.iter().any(never_settles) {
+        let unwindowed = match self.settings.updates && node.inputs.iter().any(never_settles) {
             true => self.unwindowed(&node),
             false => None,
         };
         let (node, inputs) = unwindowed.unwrap_or_else(|| (node.clone(), self.inputs(&node)));
         let changes = node.inputs.iter().any(|input| self.is_changing(*input));
         let is_unbounded = self.unbounded(place).is_some();
-        let answers = self.wishes.updates && (is_unbounded || self.wanted[place]);
-        let ttl_ms = self.wishes.ttl_ms(&node.name).filter(|_| answers && is_unbounded);
+        let answers = self.settings.updates && (is_unbounded || self.wanted[place]);
+        let ttl_ms = self.settings.ttl_ms(&node.name).filter(|_| answers && is_unbounded);
         match &node.kind {
             Kind::Sink(_) => self.sink(place),
             Kind::Filter(condition) if changes => {
-                self.repeatable(place, std::slice::from_ref(condition))?;
+                self.check_deterministic(place, std::slice::from_ref(condition))?;
                 Ok(self.passing(node, inputs))
             }
             Kind::Project(exprs) if changes => {
-                self.repeatable(place, exprs)?;
+                self.check_deterministic(place, exprs)?;
                 Ok(self.passing(node, inputs))
             }
             Kind::Union if changes => Ok(self.passing(node, inputs)),
@@ -186,7 +191,7 @@ impl<'a> Planning<'a> {
             }
             Kind::TableJoin { .. } if answers && self.is_changing(node.inputs[0]) => self.updating_lookup(place),
             Kind::TableJoin { .. } | Kind::VersionJoin { .. } => {
-                let stream = self.lasting(node.inputs[0], &node.name)?;
+                let stream = self.append_only_input(node.inputs[0], &node.name)?;
                 let inputs = vec![stream, self.changelog(node.inputs[1])];
                 Ok(self.add(Node { inputs, ..node }))
             }
@@ -219,14 +224,17 @@ impl<'a> Planning<'a> {
         }
     }
 
-    /// A step that takes no retractions, over inputs that give none.
-    fn append_only(&mut self, node: Node) -> Result<Node, Refusal> {
-        let inputs = node.inputs.iter().map(|input| self.lasting(*input, &node.name));
+    /// Connects a node that accepts no retractions to append-only inputs.
+    fn append_only(&mut self, node: Node) -> Result<Node, PlanError> {
+        let inputs = node
+            .inputs
+            .iter()
+            .map(|input| self.append_only_input(*input, &node.name));
         let inputs = inputs.collect::<Result<_, _>>()?;
         Ok(Node { inputs, ..node })
     }
 
-    /// The name of an unbounded source below a node of the old plan.
+    /// Returns an unbounded source upstream of a node of the old plan.
     fn unbounded(&self, old: usize) -> Option<&'a str> {
         Some(&self.plan.nodes[self.old[old].unbounded?].name)
     }
@@ -252,7 +260,7 @@ impl<'a> Planning<'a> {
         self.nodes.len() - 1
     }
 
-    /// Adds a step that gives changes or takes them. Where its state is not what the step had before, a suffix of its name says so.
+    /// Adds a changelog node. The name suffix distinguishes state that is incompatible with the append-only node's.
     fn changing(&mut self, old: &Node, inputs: Vec<usize>, suffix: &str, step: Step, ttl_ms: Option<i64>) -> usize {
         let stays = matches!(step, Step::First { .. });
         self.add(Node {
@@ -267,7 +275,7 @@ impl<'a> Planning<'a> {
         })
     }
 
-    /// A node that passes rows on one by one, with what happened to them.
+    /// Adds a stateless node that passes the operation column through.
     fn passing(&mut self, old: Node, inputs: Vec<usize>) -> usize {
         let kind = match old.kind {
             Kind::Project(mut exprs) => {
@@ -286,7 +294,7 @@ impl<'a> Planning<'a> {
         })
     }
 
-    /// A node that puts columns behind those of its input, and so behind what happened to the rows, which is moved to the end again.
+    /// Adds a node that appends columns, and a projection that moves the operation column back to the end.
     fn widened(&mut self, old: &Node) -> usize {
         let inputs = self.inputs(old);
         let operation = self.nodes[inputs[0]].schema.fields().len() - 1;
@@ -320,21 +328,27 @@ impl<'a> Planning<'a> {
         })
     }
 
-    /// Refuses what is computed anew when a row is taken back, and would be something else then.
-    fn repeatable(&self, place: usize, exprs: &[Expr]) -> Result<(), Refusal> {
+    /// Rejects non-deterministic expressions, whose value would differ when the row is retracted.
+    fn check_deterministic(&self, place: usize, exprs: &[Expr]) -> Result<(), PlanError> {
         match exprs.iter().find(|expr| is_volatile(expr)) {
             None => Ok(()),
             Some(expr) => {
                 let message = format!(
-                    "{expr} is something else when a row is taken back, and these rows change: compute it of the rows of a \
-                     source, before they are grouped or joined"
+                    "{expr} is non-deterministic and cannot be applied to updating rows; compute it on the \
+                     source rows, before grouping or joining"
                 );
-                Err(Refusal::new(self.written_at(place), message))
+                Err(PlanError::new(self.script_position(place), message))
             }
         }
     }
 
-    fn group(&mut self, place: usize, node: &Node, inputs: Vec<usize>, ttl_ms: Option<i64>) -> Result<usize, Refusal> {
+    fn group(
+        &mut self,
+        place: usize,
+        node: &Node,
+        inputs: Vec<usize>,
+        ttl_ms: Option<i64>,
+    ) -> Result<usize, PlanError> {
         let changes = self.retracts(inputs[0]);
         let Kind::Aggregate {
             window,
@@ -343,14 +357,15 @@ impl<'a> Planning<'a> {
             ..
         } = &node.kind
         else {
-            unreachable!("only aggregates are given here")
+            unreachable!("the caller matched an aggregate")
         };
         if changes && let Some(wrong) = aggregates.iter().find(|aggregate| !aggregate.function.takes_back()) {
             let message = format!(
-                "{} without an event time goes by arrival, and these rows are retracted: use MIN_BY(x, by) or MAX_BY(x, by)",
+                "{} without an event time depends on arrival order and cannot be applied to updating rows; use \
+                 MIN_BY(x, by) or MAX_BY(x, by)",
                 wrong.function.name()
             );
-            return Err(Refusal::new(self.written_at(place), message));
+            return Err(PlanError::new(self.script_position(place), message));
         }
         if aggregates.is_empty() && !changes {
             let step = Step::First {
@@ -383,7 +398,7 @@ impl<'a> Planning<'a> {
             ..
         } = &node.kind
         else {
-            unreachable!("only first rows are given here")
+            unreachable!("the caller matched a top-N node")
         };
         if let ([(time, Descending(false))], 1, false) = (&order[..], *n, changes)
             && self.is_arrival(node.inputs[0], *time)
@@ -408,7 +423,7 @@ impl<'a> Planning<'a> {
         }
     }
 
-    /// Whether a column is the time at which a row was processed.
+    /// Returns true if a column is the processing time.
     fn is_arrival(&self, old: usize, column: usize) -> bool {
         let node = &self.plan.nodes[old];
         match &node.kind {
@@ -422,7 +437,7 @@ impl<'a> Planning<'a> {
         }
     }
 
-    /// The step for a join that needs no retractions, because the end of an input decides which rows have a partner.
+    /// Plans a join that needs no retractions, because the end of a bounded input decides which rows are unmatched.
     fn bounded_join(&self, node: &Node, answers: bool) -> Option<Step> {
         let Kind::Join {
             left_keys,
@@ -451,7 +466,7 @@ impl<'a> Planning<'a> {
         })
     }
 
-    fn join(&mut self, place: usize, node: &Node, inputs: Vec<usize>, ttl_ms: Option<i64>) -> Result<usize, Refusal> {
+    fn join(&mut self, place: usize, node: &Node, inputs: Vec<usize>, ttl_ms: Option<i64>) -> Result<usize, PlanError> {
         let Kind::Join {
             left_keys,
             right_keys,
@@ -459,9 +474,9 @@ impl<'a> Planning<'a> {
             condition,
         } = &node.kind
         else {
-            unreachable!("only joins are given here")
+            unreachable!("the caller matched a join")
         };
-        self.repeatable(place, condition.as_slice())?;
+        self.check_deterministic(place, condition.as_slice())?;
         let stays = *outer == JoinKind::Inner && !inputs.iter().any(|input| self.retracts(*input));
         let step = Step::Join {
             left_keys: left_keys.clone(),
@@ -477,21 +492,22 @@ impl<'a> Planning<'a> {
         Ok(made)
     }
 
-    /// The rows of a node of the old plan, for somebody who takes none back: those that are left at the end, if there is one.
-    fn lasting(&mut self, old: usize, taker: &str) -> Result<usize, Refusal> {
+    /// Returns the output of an old node for an append-only consumer. A changelog is reduced to its final rows if it is
+    /// bounded, and rejected otherwise.
+    fn append_only_input(&mut self, old: usize, consumer: &str) -> Result<usize, PlanError> {
         let place = self.places[old];
         if !self.retracts(place) {
             return Ok(place);
         }
         if let Some(source) = self.unbounded(old) {
-            let message = self.refusal(place, source, taker);
-            return Err(Refusal::new(self.written_at(old), message));
+            let message = self.append_only_error(place, source, consumer);
+            return Err(PlanError::new(self.script_position(old), message));
         }
-        if let Some(known) = self.materialize_deferred.get(&place) {
+        if let Some(known) = self.settled.get(&place) {
             return Ok(*known);
         }
         let node = &self.nodes[place];
-        let materialize_deferred = Node {
+        let settled = Node {
             name: format!("{}.settled", node.name),
             inputs: vec![place],
             schema: changes::without(&node.schema),
@@ -501,34 +517,34 @@ impl<'a> Planning<'a> {
                 ttl_ms: None,
             }),
         };
-        let made = self.add(materialize_deferred);
-        self.materialize_deferred.insert(place, made);
+        let made = self.add(settled);
+        self.settled.insert(place, made);
         Ok(made)
     }
 
-    fn sink(&mut self, place: usize) -> Result<usize, Refusal> {
+    fn sink(&mut self, place: usize) -> Result<usize, PlanError> {
         let node = self.plan.nodes[place].clone();
         let Kind::Sink(spec) = &node.kind else {
-            unreachable!("only sinks are given here")
+            unreachable!("the caller matched a sink")
         };
         let accepts = capabilities::accepts(&spec.schema, &spec.options);
         let asks = capabilities::asks_for_changes(&spec.options);
         let mut inputs = Vec::with_capacity(node.inputs.len());
         for (port, &old) in node.inputs.iter().enumerate() {
             let input = self.places[old];
-            let at = self.wishes.places.get(&spec.name).and_then(|places| places.get(port));
+            let at = self.settings.places.get(&spec.name).and_then(|places| places.get(port));
             let at = at.copied().unwrap_or(Location::new(0, 0));
             let source = self.unbounded(old);
             inputs.push(match (&accepts, source) {
                 _ if !self.retracts(input) => input,
-                (_, None) if !asks => self.lasting(old, &spec.name)?,
+                (_, None) if !asks => self.append_only_input(old, &spec.name)?,
                 (Accepts::Rows, source) => {
-                    let message = self.refusal(input, source.unwrap_or("its input"), &spec.name);
-                    return Err(Refusal::new(at, message));
+                    let message = self.append_only_error(input, source.unwrap_or("its input"), &spec.name);
+                    return Err(PlanError::new(at, message));
                 }
                 (Accepts::Keys(keys), _) => {
-                    self.one_row_each(input, keys, &spec.name)
-                        .map_err(|message| Refusal::new(at, message))?;
+                    self.check_unique_key(input, keys, &spec.name)
+                        .map_err(|message| PlanError::new(at, message))?;
                     let adjacent = self.properties[input].adjacent.as_ref();
                     let in_order = adjacent.is_some_and(|own| own.iter().all(|key| keys.contains(key)));
                     self.deliver(&spec.name, input, Some(keys.clone()), in_order)
@@ -554,30 +570,30 @@ impl<'a> Planning<'a> {
         self.changing(&old, vec![input], "", step, None)
     }
 
-    /// Makes sure that a sink with one row for each key is given no more.
-    fn one_row_each(&self, input: usize, keys: &[usize], sink: &str) -> Result<(), String> {
+    /// Checks that the input of an upsert sink is unique by the sink's key.
+    fn check_unique_key(&self, input: usize, keys: &[usize], sink: &str) -> Result<(), String> {
         if self.properties[input].is_unique_by(keys) {
             return Ok(());
         }
         let schema = &self.nodes[input].schema;
         let names = |columns: &[usize]| listed(columns.iter().map(|column| schema.field(*column).name()));
-        let way = match self.properties[input].keys.first() {
+        let hint = match self.properties[input].keys.first() {
             Some(own) => {
                 let own = names(own);
-                format!("they are told apart by {own}: key = '{own}'")
+                format!("its rows are unique by {own}, so use key = '{own}'")
             }
-            None => "nothing that it selects tells them apart: select the columns of GROUP BY, or the keys of both sides of a \
-                     join"
-                .to_owned(),
+            None => {
+                "it has no unique key, so select the GROUP BY columns, or the keys of both sides of a join".to_owned()
+            }
         };
         Err(format!(
-            "{sink} has one row for each {}, and the query may have several: {way}",
+            "sink `{sink}` has the key {}, but the query may return several rows per key; {hint}",
             names(keys)
         ))
     }
 
-    /// What is said of rows that change to somebody who takes none back.
-    fn refusal(&self, place: usize, source: &str, taker: &str) -> String {
+    /// Builds the error for a changelog that reaches an append-only consumer.
+    fn append_only_error(&self, place: usize, source: &str, consumer: &str) -> String {
         let mut node = &self.nodes[place];
         while matches!(
             node.kind,
@@ -597,34 +613,35 @@ impl<'a> Planning<'a> {
             let input = &self.nodes[node.inputs[0]].schema;
             listed(columns.iter().map(|column| input.field(*column).name()))
         };
-        let (what, way) = match step {
+        let (what, hint) = match step {
             None => (
                 "a window with lateness".to_owned(),
-                "Without lateness, the row of a window is final",
+                "remove the lateness to make window results final",
             ),
             Some(Step::Join { .. }) => (
                 "a join".to_owned(),
-                "Compare the event times of both sides, like b.ts BETWEEN a.ts AND a.ts + INTERVAL '1' HOUR, or their windows. A \
-                 table that does not change can be read with bounded = TRUE",
+                "bound the event times of both sides, as in b.ts BETWEEN a.ts AND a.ts + INTERVAL '1' HOUR, \
+                 join equal windows, or read a static table with bounded = TRUE",
             ),
             Some(Step::Top { .. }) => (
-                "the choice of the first rows".to_owned(),
-                "The first rows of each window stay: ROW_NUMBER() OVER (PARTITION BY window_start, window_end ...)",
+                "a top-N query".to_owned(),
+                "rank within windows, as in ROW_NUMBER() OVER (PARTITION BY window_start, window_end ...)",
             ),
-            Some(Step::Latest { .. }) => ("a TABLE".to_owned(), "A SOURCE has every row that comes"),
+            Some(Step::Latest { .. }) => (
+                "a TABLE".to_owned(),
+                "declare it as a SOURCE to read every record as a new row",
+            ),
             Some(Step::Group { keys, .. }) if !keys.is_empty() => {
                 let by = names(keys, node);
-                let way = match by.contains("window_") {
-                    true => {
-                        "Its windows are of rows that change; a SOURCE has rows that stay, and so have windows of it"
-                    }
-                    false => "GROUP BY a window as well, such as TUMBLE(ts, INTERVAL '1' MINUTE)",
+                let hint = match by.contains("window_") {
+                    true => "windows over a table produce updates, so declare the input as a SOURCE",
+                    false => "also group by a window, such as TUMBLE(ts, INTERVAL '1' MINUTE)",
                 };
-                (format!("GROUP BY {by}"), way)
+                (format!("GROUP BY {by}"), hint)
             }
             _ => (
-                "an aggregate of all rows".to_owned(),
-                "GROUP BY a window, such as TUMBLE(ts, INTERVAL '1' MINUTE)",
+                "an aggregate without GROUP BY".to_owned(),
+                "group by a window, such as TUMBLE(ts, INTERVAL '1' MINUTE)",
             ),
         };
         let schema = &self.nodes[place].schema;
@@ -634,14 +651,14 @@ impl<'a> Planning<'a> {
             |own| listed(own.iter().map(|column| schema.field(*column).name())),
         );
         format!(
-            "{taker} takes rows that stay as they are, and {what} changes its rows as long as {source} goes on. {way}; or write to a \
-             sink that takes changes: one with operation = 'op', which adds a column that says what happened, or kafka with \
-             key = '{key}'"
+            "{consumer} requires append-only input, but {what} over the unbounded source {source} produces \
+             updates; {hint}; or write to a sink that accepts updates: one with operation = 'op', which adds a \
+             column with the kind of change, or kafka with key = '{key}'"
         )
     }
 
-    /// Where it is said what becomes of a node's rows.
-    fn written_at(&self, old: usize) -> Location {
+    /// Returns the script position of the first INSERT downstream of a node.
+    fn script_position(&self, old: usize) -> Location {
         let mut reached = vec![false; self.plan.nodes.len()];
         reached[old] = true;
         for (place, node) in self.plan.nodes.iter().enumerate().skip(old + 1) {
@@ -650,7 +667,7 @@ impl<'a> Planning<'a> {
             };
             reached[place] = true;
             if let Kind::Sink(spec) = &node.kind
-                && let Some(at) = self.wishes.places.get(&spec.name).and_then(|places| places.get(port))
+                && let Some(at) = self.settings.places.get(&spec.name).and_then(|places| places.get(port))
             {
                 return *at;
             }

@@ -1,4 +1,4 @@
-//! Rows that stand in the script: VALUES, and the one of a SELECT without FROM.
+//! VALUES, and the single row of a SELECT without FROM.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -7,31 +7,33 @@ use sqlparser::ast::{Expr as Ast, Parens, Spanned};
 use sqlparser::tokenizer::Span;
 
 use super::builder::{Planner, check_column_count};
-use super::error::Refusal;
+use super::error::PlanError;
 use super::expr::Binder;
 use super::relation::{Column, Relation, Windows};
 use crate::batch::{DataType, Field, Schema};
 use crate::expr::{Comparison, Expr, Value, common_type, type_name};
 use crate::plan::{Kind, SourceSpec};
 
-/// How many rows stand in a script at most: more are a file.
 const ROWS_MAX: usize = 1_000;
 
 impl Planner {
     /// `VALUES (1, 'a'), (2, 'b')`
-    pub(super) fn values(&mut self, rows: &[Parens<Vec<Ast>>], span: Span, scope: &str) -> Result<Relation, Refusal> {
+    pub(super) fn values(&mut self, rows: &[Parens<Vec<Ast>>], span: Span, scope: &str) -> Result<Relation, PlanError> {
         if rows.len() > ROWS_MAX {
-            let message = format!("VALUES has {ROWS_MAX} rows at most: more are read from a file");
-            return Err(Refusal::new(span, message));
+            let message = format!("VALUES supports at most {ROWS_MAX} rows; read larger data from a file");
+            return Err(PlanError::new(span, message));
         }
         let width = rows.first().map_or(0, |row| row.len());
         check_column_count(width, span)?;
         let mut columns: Vec<Vec<Expr>> = vec![Vec::new(); width];
         for row in rows {
             if row.len() != width {
-                let message = format!("the first row has {width} columns, and this one {}", row.len());
+                let message = format!(
+                    "all rows of VALUES must have the same length: the first has {width} columns, this one has {}",
+                    row.len()
+                );
                 let at = row.first().map_or(span, Ast::span);
-                return Err(Refusal::new(at, message));
+                return Err(PlanError::new(at, message));
             }
             for (column, value) in columns.iter_mut().zip(row.iter()) {
                 column.push(Binder::new(&[]).bind(value)?);
@@ -40,22 +42,22 @@ impl Planner {
         let (node, number) = self.numbers(rows.len(), scope)?;
         let mut found = Vec::with_capacity(width);
         for (place, values) in (1..).zip(columns) {
-            let value = chosen(&number, values).map_err(|message| Refusal::new(span, message))?;
+            let value = value_by_row_number(&number, values).map_err(|message| PlanError::new(span, message))?;
             found.push(Column::new(format!("column_{place}"), value));
         }
         Ok(Relation {
             columns: found,
-            ..nothing_of(node)
+            ..empty_relation(node)
         })
     }
 
-    /// One row without columns.
-    pub(super) fn one_row(&mut self, scope: &str) -> Result<Relation, Refusal> {
-        Ok(nothing_of(self.numbers(1, scope)?.0))
+    /// Adds a source of one row without columns.
+    pub(super) fn one_row(&mut self, scope: &str) -> Result<Relation, PlanError> {
+        Ok(empty_relation(self.numbers(1, scope)?.0))
     }
 
-    /// So many rows, and the number that each has, from 0.
-    fn numbers(&mut self, rows: usize, scope: &str) -> Result<(usize, Expr), Refusal> {
+    /// Adds a source of `rows` rows. Returns it and its column of row numbers, from 0.
+    fn numbers(&mut self, rows: usize, scope: &str) -> Result<(usize, Expr), PlanError> {
         let schema = Arc::new(Schema::new(vec![Field::new("number", DataType::Int64, false)]));
         let count = rows.to_string();
         let options = [("connector", "generator"), ("kind", "sequence"), ("rows", &*count)];
@@ -80,7 +82,7 @@ impl Planner {
     }
 }
 
-fn nothing_of(node: usize) -> Relation {
+fn empty_relation(node: usize) -> Relation {
     Relation {
         node,
         columns: Vec::new(),
@@ -90,20 +92,20 @@ fn nothing_of(node: usize) -> Relation {
     }
 }
 
-/// The value of the row with a number.
-fn chosen(number: &Expr, values: Vec<Expr>) -> Result<Expr, String> {
+/// Builds a CASE that selects a value by the row number.
+fn value_by_row_number(number: &Expr, values: Vec<Expr>) -> Result<Expr, String> {
     let mut common = DataType::Null;
     for value in &values {
         common = common_type(&common, value.data_type()).ok_or_else(|| {
             let (one, other) = (type_name(&common), type_name(value.data_type()));
-            format!("a column of VALUES is {one} in one row and {other} in another: CAST it")
+            format!("a column of VALUES has the incompatible types {one} and {other}; use CAST")
         })?;
     }
     if common == DataType::Null {
         return Ok(Expr::null(common));
     }
     let mut values = values.into_iter().map(|value| value.cast_to(&common));
-    let last = values.next_back().ok_or("VALUES has at least one row")?;
+    let last = values.next_back().ok_or("VALUES requires at least one row")?;
     let mut branches = Vec::new();
     for (place, value) in (0..).zip(values) {
         let is_it = Expr::compare(Comparison::Equal, number.clone(), Expr::literal(Value::BigInt(place)));

@@ -1,29 +1,28 @@
 //! The choice of a planner version: by `SET planner_version`, or by the state that a job continues with.
 //!
-//! Programs plan a script before a snapshot is read. So a plan carries its script, and [`for_state`] makes `Plan::graph` plan it
-//! again where the state has another version.
+//! Programs plan a script before a snapshot is read. So a plan carries its script, and [`for_state`] makes
+//! `Plan::graph` plan it again if the state has another version.
 
 use std::cell::Cell;
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use super::error::Refusal;
+use super::error::PlanError;
 use super::parse::Statement;
 use crate::capabilities::Connectors;
 use crate::expr::accepted::{self, PlannerVersion};
 use crate::plan::{Kind, Plan};
 
-/// The name of the setting.
 pub(super) const SETTING: &str = "planner_version";
 /// The key of an [`Origin`] in the metadata of a sink's output schema. No rows have that schema, and `Plan` has no private fields.
 const ORIGIN: &str = "proffer.origin";
 
-/// A script was planned with another version than that of the job's state.
+/// A script was planned with a different version than the job's state.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "the job's state has planner version {state}, and its script has version {script}; \
-     write `SET planner_version = {state};` in the script, or run the job again without state",
+    "the job's state has planner version {state}, but its script has version {script}; add `SET \
+     planner_version = {state};` to the script, or run the job again without state",
     state = state.number(),
     script = script.number()
 )]
@@ -90,7 +89,7 @@ pub fn for_state<T>(
 }
 
 /// Selects the version for all statements: that of the first such setting, or else that of the job's state.
-pub(super) fn select(statements: &[Statement]) -> Result<(), Refusal> {
+pub(super) fn select(statements: &[Statement]) -> Result<(), PlanError> {
     let setting = statements.iter().find_map(|statement| match statement {
         Statement::Set(setting) if setting.key == SETTING => Some(setting),
         _ => None,
@@ -98,7 +97,7 @@ pub(super) fn select(statements: &[Statement]) -> Result<(), Refusal> {
     let named = setting.map(|setting| {
         let version = setting.value.parse().ok().and_then(PlannerVersion::from_number);
         let newest = PlannerVersion::CURRENT.number();
-        version.ok_or_else(|| Refusal::new(setting.at, format!("{SETTING}: expected a number from 1 to {newest}")))
+        version.ok_or_else(|| PlanError::new(setting.at, format!("{SETTING}: expected a number from 1 to {newest}")))
     });
     if let Some(version) = named.transpose()?.or_else(state_version) {
         accepted::set_planner_version(version);
@@ -127,7 +126,7 @@ impl Origin {
         let Some(sink) = plan.nodes.iter_mut().find(|node| matches!(node.kind, Kind::Sink(_))) else {
             return;
         };
-        let text = serde_json::to_string(self).expect("it has only text and numbers");
+        let text = serde_json::to_string(self).expect("an origin has only strings and numbers");
         Arc::make_mut(&mut sink.schema).metadata.insert(ORIGIN.to_owned(), text);
     }
 
@@ -142,7 +141,7 @@ impl Origin {
     }
 }
 
-/// Returns the plan to lower instead of this one, where the job's state has another version.
+/// Returns the plan to lower instead of this one, if the job's state has another version.
 pub(crate) fn replanned(plan: &Plan, connectors: &'static dyn Connectors) -> Option<Plan> {
     SCOPE.get()?;
     let origin = Origin::of(plan)?;

@@ -1,4 +1,4 @@
-//! Volatile functions: RAND(), UUID() and NOW() give another result whenever they are evaluated.
+//! Volatile functions: RAND(), UUID() and NOW() return a different result on each evaluation.
 //!
 //! The planner copies expressions: a column of a view is inlined wherever it is named, and BETWEEN compares its operand twice. To give
 //! each call one value for each row, the call is computed into a column before it is copied. Two forms of a call support this:
@@ -10,7 +10,7 @@ use std::sync::Arc;
 use sqlparser::tokenizer::Span;
 
 use super::builder::Planner;
-use super::error::Refusal;
+use super::error::PlanError;
 use super::relation::{Column, Relation, Windows};
 use crate::batch::{Field, Schema, SchemaRef};
 use crate::expr::{Expr, Function, Value, accepted};
@@ -27,7 +27,8 @@ pub(super) fn identified(expr: Expr, at: Span) -> Expr {
     }
 }
 
-/// Whether two expressions are equal but for the identity of their calls. This is how SELECT names an expression of GROUP BY.
+/// Returns true if two expressions are equal except for the identity of their calls. This matches SELECT items to GROUP
+/// BY keys.
 pub(super) fn is_written_alike(one: &Expr, other: &Expr) -> bool {
     let written =
         |expr: &Expr| expr.replaced(&mut |part| is_random_call(part).then(|| part.with_arguments(Vec::new())));
@@ -42,7 +43,7 @@ fn is_volatile_call(expr: &Expr) -> bool {
     is_random_call(expr) || matches!(expr.as_call(), Some((Function::Now, [])))
 }
 
-/// The volatile calls in some expressions, each as often as it stands there.
+/// Returns all occurrences of volatile calls.
 fn calls<'a>(exprs: impl IntoIterator<Item = &'a Expr>) -> Vec<&'a Expr> {
     let (mut found, mut open): (Vec<&Expr>, Vec<&Expr>) = (Vec::new(), exprs.into_iter().collect());
     while let Some(expr) = open.pop() {
@@ -56,12 +57,12 @@ fn calls<'a>(exprs: impl IntoIterator<Item = &'a Expr>) -> Vec<&'a Expr> {
     found
 }
 
-/// Whether an expression calls RAND() or UUID().
+/// Returns true if an expression calls RAND() or UUID().
 pub(super) fn is_random(expr: &Expr) -> bool {
     calls([expr]).into_iter().any(is_random_call)
 }
 
-/// Whether an expression may have another result if it is evaluated again for the same row.
+/// Returns true if an expression may have another result when it is evaluated again for the same row.
 pub(super) fn is_volatile(expr: &Expr) -> bool {
     !calls([expr]).is_empty()
 }
@@ -81,7 +82,7 @@ pub(super) fn copied<'a>(exprs: impl IntoIterator<Item = &'a Expr>) -> Vec<Expr>
         .collect()
 }
 
-/// The different volatile calls in some expressions.
+/// Returns the distinct volatile calls.
 fn distinct_calls<'a>(exprs: impl IntoIterator<Item = &'a Expr>) -> Vec<Expr> {
     let mut found: Vec<Expr> = Vec::new();
     for call in calls(exprs).into_iter().filter(|_| !accepted::is_version_1()) {
@@ -92,7 +93,7 @@ fn distinct_calls<'a>(exprs: impl IntoIterator<Item = &'a Expr>) -> Vec<Expr> {
     found
 }
 
-/// What stands for a volatile call whose value is in a column.
+/// Returns the replacement for a volatile call whose value is stored in a column.
 fn stored(call: &Expr, column: Expr) -> Expr {
     match is_random_call(call) {
         true => column,
@@ -100,7 +101,7 @@ fn stored(call: &Expr, column: Expr) -> Expr {
     }
 }
 
-/// Makes a source compute the volatile calls in its computed columns, behind the columns of its `output`.
+/// Makes a source evaluate the volatile calls of its computed columns, and appends them to `output`.
 pub(super) fn store_at_source(spec: &mut SourceSpec, output: &mut SchemaRef, columns: &mut [Column]) {
     for call in distinct_calls(columns.iter().map(|column| &column.expr)) {
         let name = call.to_string();
@@ -117,7 +118,7 @@ pub(super) fn store_at_source(spec: &mut SourceSpec, output: &mut SchemaRef, col
 
 impl Planner {
     /// Computes the volatile calls in the columns of a relation, so that every later use reads the same value.
-    pub(super) fn store_volatile(&mut self, relation: &mut Relation, scope: &str) -> Result<(), Refusal> {
+    pub(super) fn store_volatile(&mut self, relation: &mut Relation, scope: &str) -> Result<(), PlanError> {
         let calls = distinct_calls(relation.columns.iter().map(|column| &column.expr));
         let has_random = calls.iter().any(is_random_call);
         // The processing time of a TABLE's row is that of the lookup.
@@ -137,8 +138,13 @@ impl Planner {
         Ok(())
     }
 
-    /// Computes the calls that were copied within some conditions. Returns the node that the conditions are then about.
-    pub(super) fn store_copied(&mut self, node: usize, conditions: &mut [Expr], scope: &str) -> Result<usize, Refusal> {
+    /// Materializes the calls that were copied within `conditions`. Returns the node that the conditions now refer to.
+    pub(super) fn store_copied(
+        &mut self,
+        node: usize,
+        conditions: &mut [Expr],
+        scope: &str,
+    ) -> Result<usize, PlanError> {
         let calls = copied(&*conditions);
         if calls.is_empty() {
             return Ok(node);
@@ -150,13 +156,13 @@ impl Planner {
         Ok(node)
     }
 
-    /// Adds a column for each call. Returns the new node, and what replaces the calls.
+    /// Adds a column for each call. Returns the new node and a function that replaces the calls.
     fn store_calls(
         &mut self,
         node: usize,
         calls: Vec<Expr>,
         scope: &str,
-    ) -> Result<(usize, impl FnMut(&Expr) -> Option<Expr> + use<>), Refusal> {
+    ) -> Result<(usize, impl FnMut(&Expr) -> Option<Expr> + use<>), PlanError> {
         let (node, places) = self.as_columns(node, &calls, scope)?;
         let schema = self.schema(node);
         let replace = move |expr: &Expr| {

@@ -4,10 +4,12 @@ use sqlparser::ast::{Expr as Ast, FunctionArg, FunctionArgExpr, Ident, Spanned};
 use sqlparser::tokenizer::Span;
 
 use super::builder::Planner;
-use super::error::{Refusal, listed};
+use super::error::{PlanError, listed};
 use super::expr::Binder;
 use super::literal::{Length, length_of};
-use super::relation::{Column, Pending, Relation, Windows, is_last_moment, last_moment, window_end, window_start};
+use super::relation::{
+    Column, Pending, Relation, Windows, is_last_millisecond, last_millisecond, window_end, window_start,
+};
 use crate::batch::EVENT_TIME;
 use crate::expr::{Expr, Function, accepted};
 use crate::plan::{Kind, Node, Window};
@@ -27,7 +29,7 @@ pub(super) fn bound(name: &str) -> Option<Expr> {
         _ if !is_window(window) => None,
         "START" => Some(window_start()),
         "END" => Some(window_end()),
-        "ROWTIME" => Some(last_moment(window_end())),
+        "ROWTIME" => Some(last_millisecond(window_end())),
         _ => None,
     }
 }
@@ -41,7 +43,7 @@ pub(super) struct Given<'a> {
 }
 
 impl<'a> Given<'a> {
-    pub(super) fn new(name: &'a str, arguments: &'a [FunctionArg], span: Span) -> Result<Given<'a>, Refusal> {
+    pub(super) fn new(name: &'a str, arguments: &'a [FunctionArg], span: Span) -> Result<Given<'a>, PlanError> {
         let mut given = Given {
             name,
             unnamed: std::collections::VecDeque::new(),
@@ -56,7 +58,7 @@ impl<'a> Given<'a> {
                     arg: FunctionArgExpr::Expr(expr),
                     ..
                 } => given.named.push((name, expr)),
-                _ => return Err(Refusal::new(span, usage(name))),
+                _ => return Err(PlanError::new(span, usage(name))),
             }
         }
         Ok(given)
@@ -84,10 +86,10 @@ impl<'a> Given<'a> {
     }
 
     /// Checks that nothing is left.
-    pub(super) fn finish(&self, usage: &str) -> Result<(), Refusal> {
+    pub(super) fn finish(&self, usage: &str) -> Result<(), PlanError> {
         let left = self.named.first().map(|(name, _)| name.span);
         match left.or_else(|| self.unnamed.front().map(|ast| ast.span())) {
-            Some(at) => Err(Refusal::new(at, format!("this is too much: {usage}")).or_at(self.span)),
+            Some(at) => Err(PlanError::new(at, format!("this is too much: {usage}")).or_at(self.span)),
             None => Ok(()),
         }
     }
@@ -100,29 +102,29 @@ impl<'a> Given<'a> {
         Some(self.named.remove(place).1)
     }
 
-    pub(super) fn span_ms(&self, ast: &Ast) -> Result<i64, Refusal> {
+    pub(super) fn span_ms(&self, ast: &Ast) -> Result<i64, PlanError> {
         match ast {
             Ast::Interval(interval) => match length_of(interval)? {
                 Length::Ms(ms) if ms >= 0 => Ok(ms),
-                Length::Ms(_) => Err(Refusal::new(ast.span(), "this must not be negative")),
-                Length::Months(_) => Err(Refusal::new(
+                Length::Ms(_) => Err(PlanError::new(ast.span(), "this must not be negative")),
+                Length::Months(_) => Err(PlanError::new(
                     ast.span(),
                     "months have no fixed length: such windows are made by TUMBLE(table, ts, INTERVAL '1' MONTH) in FROM",
                 )),
             },
-            _ => Err(Refusal::new(
+            _ => Err(PlanError::new(
                 ast.span(),
                 format!("an interval stands here: {}", usage(self.name)),
             )),
         }
     }
 
-    fn length(&mut self, name: &str) -> Result<i64, Refusal> {
+    fn length(&mut self, name: &str) -> Result<i64, PlanError> {
         let ast = self
             .next(name)
-            .ok_or_else(|| Refusal::new(self.span, usage(self.name)))?;
+            .ok_or_else(|| PlanError::new(self.span, usage(self.name)))?;
         match self.span_ms(ast)? {
-            0 => Err(Refusal::new(
+            0 => Err(PlanError::new(
                 ast.span(),
                 format!("the {name} of a window must be more than 0"),
             )),
@@ -151,13 +153,13 @@ impl Planner {
         relation: &mut Relation,
         span: Span,
         scope: &str,
-    ) -> Result<bool, Refusal> {
+    ) -> Result<bool, PlanError> {
         let is_table = self.changing_table(relation.node, false).is_some() && !accepted::is_accepted();
         let time = Given::new(name, arguments, span)?.next("time");
         let time = time.and_then(|time| Binder::new(&relation.columns).bind(named_time(time).ok()?).ok());
         // A join may have the event time of one side, and windows of another time.
         let is_event_time = |column: usize| {
-            let is_time = |time: &Expr| time.as_column() == Some(column) || is_last_moment(time, column);
+            let is_time = |time: &Expr| time.as_column() == Some(column) || is_last_millisecond(time, column);
             accepted::is_version_1() || time.as_ref().is_some_and(is_time)
         };
         let is_late =
@@ -189,7 +191,7 @@ impl Planner {
         relation: &mut Relation,
         span: Span,
         scope: &str,
-    ) -> Result<(), Refusal> {
+    ) -> Result<(), PlanError> {
         if self.variable_length_windows(name, arguments, relation, span, scope)? {
             return Ok(());
         }
@@ -198,12 +200,12 @@ impl Planner {
         if !matches!(pending.window, Window::Tumble { .. } | Window::Hop { .. }) {
             let message =
                 format!("{name} has no windows of rows that change, as these do: TUMBLE, HOP and CUMULATE have");
-            return Err(Refusal::new(span, message));
+            return Err(PlanError::new(span, message));
         }
         if pending.lateness_ms > 0 || pending.late.is_some() {
             let message =
                 "these rows change, and so do their windows: no row is late, and lateness and late say nothing";
-            return Err(Refusal::new(span, message));
+            return Err(PlanError::new(span, message));
         }
         relation.windows = Windows::Pending(Box::new(pending));
         self.assign_windows(relation, scope)
@@ -230,7 +232,7 @@ impl Planner {
         relation: &mut Relation,
         span: Span,
         scope: &str,
-    ) -> Result<Pending, Refusal> {
+    ) -> Result<Pending, PlanError> {
         let event_time = self.nodes[relation.node].event_time;
         let ends = event_time.filter(|_| self.window_ends.contains(&relation.node));
         let mut pending = read(
@@ -250,12 +252,12 @@ impl Planner {
                 "a window counts rows, and those of the TABLE {table} may be replaced when it was given out: declared as a SOURCE, \
                  {table} has all rows that come; a TABLE that is read to its end can have windows by event time"
             );
-            return Err(Refusal::new(span, message));
+            return Err(PlanError::new(span, message));
         }
         if let (Some(end), Some(time)) = (ends, pending.window.time_mut()) {
             // What came of a window belongs to its last moment: its end is in the next one.
             let end = Expr::column(&self.schema(relation.node), end);
-            let (node, places) = self.as_columns(relation.node, &[last_moment(end)], scope)?;
+            let (node, places) = self.as_columns(relation.node, &[last_millisecond(end)], scope)?;
             (relation.node, *time) = (node, places[0]);
         }
         Ok(pending)
@@ -271,16 +273,16 @@ fn read(
     node: &Node,
     ends: bool,
     span: Span,
-) -> Result<Pending, Refusal> {
+) -> Result<Pending, PlanError> {
     let mut given = Given::new(name, arguments, span)?;
-    let time_ast = given.next("time").ok_or_else(|| Refusal::new(span, usage(name)))?;
+    let time_ast = given.next("time").ok_or_else(|| PlanError::new(span, usage(name)))?;
     let time = time_column(time_ast, columns, node, ends)?;
     let window = match (name, time) {
         ("TUMBLE", None) => Window::Processing {
             size_ms: given.length("size")?,
         },
         (_, None) => {
-            return Err(Refusal::new(
+            return Err(PlanError::new(
                 time_ast.span(),
                 "by the wall clock there are TUMBLE windows alone",
             ));
@@ -303,7 +305,7 @@ fn read(
     let lateness = given.by_name("lateness");
     let lateness_ms = lateness.map(|ast| given.span_ms(ast)).transpose()?.unwrap_or(0);
     if let (Some(ast), Window::Session { .. } | Window::Processing { .. }) = (lateness, window) {
-        return Err(Refusal::new(
+        return Err(PlanError::new(
             ast.span(),
             "TUMBLE and HOP have a lateness; these windows have none",
         ));
@@ -315,17 +317,20 @@ fn read(
             let text = value.value.clone().into_string();
             text.map(|text| Ident::with_span(value.span, text))
         }
-        Some(other) => return Err(Refusal::new(other.span(), "the name of a sink stands here")),
+        Some(other) => return Err(PlanError::new(other.span(), "the name of a sink stands here")),
     };
     if let Some((name, _)) = given.named.first() {
         let known = listed(["size", "slide", "gap", "offset", "lateness", "late"]);
-        return Err(Refusal::new(
+        return Err(PlanError::new(
             name.span,
             format!("a window has no {name}; it has: {known}"),
         ));
     }
     if let Some(extra) = given.unnamed.front() {
-        return Err(Refusal::new(extra.span(), format!("this is too much: {}", usage(name))));
+        return Err(PlanError::new(
+            extra.span(),
+            format!("this is too much: {}", usage(name)),
+        ));
     }
     Ok(Pending {
         window,
@@ -334,10 +339,10 @@ fn read(
     })
 }
 
-fn hop(given: &mut Given<'_>, time: usize) -> Result<Window, Refusal> {
+fn hop(given: &mut Given<'_>, time: usize) -> Result<Window, PlanError> {
     let (slide_ms, size_ms) = (given.length("slide")?, given.length("size")?);
     if slide_ms > size_ms {
-        return Err(Refusal::new(
+        return Err(PlanError::new(
             given.span,
             "the step is longer than the window; the step comes first, then the size",
         ));
@@ -348,7 +353,7 @@ fn hop(given: &mut Given<'_>, time: usize) -> Result<Window, Refusal> {
     }
     if size_ms / part > STEPS_MAX {
         let message = format!("the size of a window is at most {STEPS_MAX} times what it has in common with its step");
-        return Err(Refusal::new(given.span, message));
+        return Err(PlanError::new(given.span, message));
     }
     Ok(Window::Hop {
         time,
@@ -358,12 +363,12 @@ fn hop(given: &mut Given<'_>, time: usize) -> Result<Window, Refusal> {
 }
 
 /// What DESCRIPTOR names, where it stands.
-fn named_time(ast: &Ast) -> Result<&Ast, Refusal> {
+fn named_time(ast: &Ast) -> Result<&Ast, PlanError> {
     match ast {
         Ast::Function(call) if call.name.to_string().eq_ignore_ascii_case("DESCRIPTOR") => {
             match super::expr::arguments(call)?[..] {
                 [column] => Ok(column),
-                _ => Err(Refusal::new(call.name.span(), "DESCRIPTOR names one column")),
+                _ => Err(PlanError::new(call.name.span(), "DESCRIPTOR names one column")),
             }
         }
         other => Ok(other),
@@ -371,7 +376,7 @@ fn named_time(ast: &Ast) -> Result<&Ast, Refusal> {
 }
 
 /// The column of the node that holds the event time; none for the wall clock.
-pub(super) fn time_column(ast: &Ast, columns: &[Column], node: &Node, ends: bool) -> Result<Option<usize>, Refusal> {
+pub(super) fn time_column(ast: &Ast, columns: &[Column], node: &Node, ends: bool) -> Result<Option<usize>, PlanError> {
     let time = Binder::new(columns).bind(named_time(ast)?)?;
     if matches!(time.as_call(), Some((Function::Now, _))) {
         return Ok(None);
@@ -379,9 +384,9 @@ pub(super) fn time_column(ast: &Ast, columns: &[Column], node: &Node, ends: bool
     let Some(event_time) = node.event_time else {
         let message = "these rows have no event time; a source has one by WATERMARK FOR ts AS ts - INTERVAL '4' SECOND, and \
                        windows by the wall clock are of PROCTIME()";
-        return Err(Refusal::new(ast.span(), message));
+        return Err(PlanError::new(ast.span(), message));
     };
-    let is_time = |expr: &Expr| expr.as_column() == Some(event_time) || (ends && is_last_moment(expr, event_time));
+    let is_time = |expr: &Expr| expr.as_column() == Some(event_time) || (ends && is_last_millisecond(expr, event_time));
     if is_time(&time) {
         return Ok(Some(event_time));
     }
@@ -390,7 +395,7 @@ pub(super) fn time_column(ast: &Ast, columns: &[Column], node: &Node, ends: bool
         || node.schema.field(event_time).name().clone(),
         |column| column.name.clone(),
     );
-    Err(Refusal::new(
+    Err(PlanError::new(
         ast.span(),
         format!("windows are of the event time, which is {known} here"),
     ))

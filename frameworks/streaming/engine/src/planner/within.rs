@@ -9,11 +9,11 @@ use sqlparser::tokenizer::Span;
 
 use super::builder::Planner;
 use super::correlated::{Decorrelated, Keyed, Usage};
-use super::error::Refusal;
+use super::error::PlanError;
 use super::expr::Binder;
 use super::join::Joined;
 use super::relation::{Column, Relation};
-use super::select::Near;
+use super::select::Ctes;
 use super::single::{queries_in, sides, with_columns};
 use crate::batch::DataType;
 use crate::expr::{Comparison, Expr, Function, Value, accepted};
@@ -118,9 +118,9 @@ impl Planner {
         &mut self,
         relation: Relation,
         within: &Within<'_>,
-        near: &Near,
+        near: &Ctes,
         scope: &str,
-    ) -> Result<Relation, Refusal> {
+    ) -> Result<Relation, PlanError> {
         let is_nested = |ast: &Ast| !queries_in(&relation.columns, |binder| binder.bind(ast)).is_empty();
         let is_join = matches!(within.usage, Usage::Exists | Usage::Any(Comparison::Equal));
         if !is_join || within.operands.iter().any(is_nested) {
@@ -134,9 +134,9 @@ impl Planner {
         &mut self,
         relation: Relation,
         within: &Within<'_>,
-        near: &Near,
+        near: &Ctes,
         scope: &str,
-    ) -> Result<Relation, Refusal> {
+    ) -> Result<Relation, PlanError> {
         let mut relation = self.materialize_deferred(relation, scope)?;
         let scope = &format!("{scope}.in");
         if (within.usage, within.negated) == (Usage::Exists, true)
@@ -147,7 +147,7 @@ impl Planner {
         }
         let operands = within.operands.iter();
         let operands = operands.map(|operand| Binder::new(&relation.columns).bind(operand));
-        let operands = operands.collect::<Result<Vec<Expr>, Refusal>>()?;
+        let operands = operands.collect::<Result<Vec<Expr>, PlanError>>()?;
         let plan = match self.filter_lookup(within, &operands, &relation, near) {
             Some(plan) => plan,
             None => self.decorrelate_rows(within.query, within.usage, &relation.columns, near, scope)?,
@@ -190,7 +190,7 @@ impl Planner {
         right: Relation,
         on: Vec<Expr>,
         scope: &str,
-    ) -> Result<Relation, Refusal> {
+    ) -> Result<Relation, PlanError> {
         // An inner join may exchange its sides, so the columns go through it.
         let mut left = with_columns(&relation, arguments);
         left.columns.splice(0..0, relation.columns.iter().cloned());
@@ -222,7 +222,7 @@ impl Planner {
         plan: &Decorrelated,
         arguments: &[Expr],
         scope: &str,
-    ) -> Result<Expr, Refusal> {
+    ) -> Result<Expr, PlanError> {
         let arguments = &checked(usage, plan, arguments)?;
         if let Some(lookup) = plan.as_lookup() {
             return self.lookup_truth(relation, usage, lookup, arguments, scope);
@@ -246,7 +246,7 @@ impl Planner {
         relation: &Relation,
         arguments: &[Expr],
         scope: &str,
-    ) -> Result<Keyed, Refusal> {
+    ) -> Result<Keyed, PlanError> {
         let (outer, operands) = arguments.split_at(plan.outer.len());
         let mut rows = self.keyed_rows(plan, relation, outer, scope)?;
         let values = rows.values().len();
@@ -265,7 +265,7 @@ impl Planner {
         relation: &Relation,
         arguments: &[Expr],
         scope: &str,
-    ) -> Result<Keyed, Refusal> {
+    ) -> Result<Keyed, PlanError> {
         let mut rows = self.comparable_rows(plan, relation, arguments, scope)?;
         self.distinct(&mut rows.relation, scope)?;
         Ok(rows)
@@ -278,7 +278,7 @@ impl Planner {
         rows: &Keyed,
         arguments: &[Expr],
         scope: &str,
-    ) -> Result<Expr, Refusal> {
+    ) -> Result<Expr, PlanError> {
         let on = match_condition(rows, arguments)?;
         let mut right = rows.relation.clone();
         // A column that is compared by `=` is NULL only without a match.
@@ -301,7 +301,7 @@ impl Planner {
         arguments: &[Expr],
         count_rows: bool,
         scope: &str,
-    ) -> Result<Expr, Refusal> {
+    ) -> Result<Expr, PlanError> {
         let (outer, operands) = arguments.split_at(rows.keys);
         let ([operand], [value]) = (operands, rows.values()) else {
             return self.join_partial_match(relation, rows, arguments, scope);
@@ -326,7 +326,7 @@ impl Planner {
         rows: &Keyed,
         arguments: &[Expr],
         scope: &str,
-    ) -> Result<Expr, Refusal> {
+    ) -> Result<Expr, PlanError> {
         let (left, right) = sides(arguments, &rows.relation);
         let (operands, values) = (&left[rows.keys..], &right[..rows.values().len()]);
         let mut unknown = truth(false);
@@ -361,7 +361,7 @@ impl Planner {
         rows: &Keyed,
         arguments: &[Expr],
         scope: &str,
-    ) -> Result<Expr, Refusal> {
+    ) -> Result<Expr, PlanError> {
         let (outer, operand) = (&arguments[..rows.keys], &arguments[rows.keys]);
         let value = &rows.values()[0].expr;
         let extremes: &[&str] = match comparison {
@@ -386,7 +386,7 @@ impl Planner {
 }
 
 /// Checks that the subquery has a column for each operand. An operand that is a plain NULL gets the type of its column.
-fn checked(usage: Usage, plan: &Decorrelated, arguments: &[Expr]) -> Result<Vec<Expr>, Refusal> {
+fn checked(usage: Usage, plan: &Decorrelated, arguments: &[Expr]) -> Result<Vec<Expr>, PlanError> {
     let mut arguments = arguments.to_vec();
     let Usage::Any(comparison) = usage else {
         return Ok(arguments);
@@ -396,11 +396,11 @@ fn checked(usage: Usage, plan: &Decorrelated, arguments: &[Expr]) -> Result<Vec<
         let (left, right) = (operands.len(), plan.types.len());
         let message =
             format!("the left side and the subquery need the same number of columns; they have {left} and {right}");
-        return Err(Refusal::new(Span::empty(), message));
+        return Err(PlanError::new(Span::empty(), message));
     }
     if operands.len() > 1 && comparison != Comparison::Equal {
         let message = "a row value is compared with a subquery by IN, NOT IN, = ANY or <> ALL";
-        return Err(Refusal::new(Span::empty(), message));
+        return Err(PlanError::new(Span::empty(), message));
     }
     for (operand, data_type) in operands.iter_mut().zip(&plan.types) {
         if operand.as_literal() == Some(&Value::Null) {
@@ -414,7 +414,7 @@ fn checked(usage: Usage, plan: &Decorrelated, arguments: &[Expr]) -> Result<Vec<
 }
 
 /// The join condition under which a row has the outer values as its keys, and the operands as its values.
-fn match_condition(rows: &Keyed, arguments: &[Expr]) -> Result<Vec<Expr>, Refusal> {
+fn match_condition(rows: &Keyed, arguments: &[Expr]) -> Result<Vec<Expr>, PlanError> {
     let (left, right) = sides(arguments, &rows.relation);
     let mut on = rows.condition(&left, &right)?;
     for (operand, value) in left[rows.keys..].iter().zip(right) {
@@ -424,17 +424,17 @@ fn match_condition(rows: &Keyed, arguments: &[Expr]) -> Result<Vec<Expr>, Refusa
 }
 
 /// Whether comparing an operand with some rows, of which some are NULL, gives a NULL.
-fn is_unknown(operand: &Expr, nulls: &Expr, rows: &Expr) -> Result<Expr, Refusal> {
+fn is_unknown(operand: &Expr, nulls: &Expr, rows: &Expr) -> Result<Expr, PlanError> {
     let by_operand = Expr::and(operand.clone().is_null(), is_positive(rows)?)?;
     Ok(Expr::or(is_positive(nulls)?, by_operand)?)
 }
 
-fn is_positive(count: &Expr) -> Result<Expr, Refusal> {
+fn is_positive(count: &Expr) -> Result<Expr, PlanError> {
     Ok(Expr::compare(Comparison::Greater, count.clone(), Expr::literal(Value::Int(0)))?.is(true)?)
 }
 
 /// TRUE if `found`, else NULL if `unknown`, else FALSE.
-pub(super) fn three_valued(found: Expr, unknown: Expr) -> Result<Expr, Refusal> {
+pub(super) fn three_valued(found: Expr, unknown: Expr) -> Result<Expr, PlanError> {
     Ok(Expr::or(found, Expr::and(unknown, Expr::null(DataType::Boolean))?)?)
 }
 
@@ -442,7 +442,7 @@ pub(super) fn truth(value: bool) -> Expr {
     Expr::literal(Value::Boolean(value))
 }
 
-pub(super) fn not(condition: Expr) -> Result<Expr, Refusal> {
+pub(super) fn not(condition: Expr) -> Result<Expr, PlanError> {
     match condition.as_call() {
         Some((Function::Not, [inner])) => Ok(inner.clone()),
         _ => Ok(condition.opposite()?),
@@ -485,6 +485,6 @@ pub(super) fn numbered(columns: &[Column], first: usize) -> Vec<Column> {
     each.collect()
 }
 
-pub(super) fn equal(value: Expr, key: Expr, span: Span) -> Result<Expr, Refusal> {
-    Expr::compare(Comparison::Equal, value, key).map_err(|error| Refusal::new(span, error.message))
+pub(super) fn equal(value: Expr, key: Expr, span: Span) -> Result<Expr, PlanError> {
+    Expr::compare(Comparison::Equal, value, key).map_err(|error| PlanError::new(span, error.message))
 }

@@ -10,7 +10,7 @@ use crate::batch::{DataType, EVENT_TIME};
 use crate::expr::{Expr, Function, Value, accepted, common_type};
 use crate::plan::{Bound, Descending, Frame};
 use crate::planner::correlated::KEY_WINDOW;
-use crate::planner::error::Refusal;
+use crate::planner::error::PlanError;
 use crate::planner::expr::Binder;
 use crate::planner::literal::{Length, length_of};
 
@@ -18,8 +18,9 @@ use crate::planner::literal::{Length, length_of};
 const DISTANCE_MAX: i32 = 100_000;
 const DAY_MS: i64 = 86_400_000;
 
-/// The window of OVER, merged with the named windows that it builds on. Each of these may build on an earlier one.
-pub(super) fn spec_of(over: &WindowType, named: &[NamedWindowDefinition], span: Span) -> Result<WindowSpec, Refusal> {
+/// Resolves the window of OVER by merging it with the named windows that it references. A named window may reference an
+/// earlier one.
+pub(super) fn spec_of(over: &WindowType, named: &[NamedWindowDefinition], span: Span) -> Result<WindowSpec, PlanError> {
     let find = |name: &str| {
         named
             .iter()
@@ -36,8 +37,9 @@ pub(super) fn spec_of(over: &WindowType, named: &[NamedWindowDefinition], span: 
     let mut visible = named.len();
     while let Some(name) = spec.window_name.take() {
         let Some(place) = find(&name.value).filter(|place| *place < visible) else {
-            let message = format!("there is no window {name}: WINDOW {name} AS (PARTITION BY ... ORDER BY ...)");
-            return Err(Refusal::new(name.span, message).or_at(span));
+            let message =
+                format!("window `{name}` is not defined; add WINDOW {name} AS (PARTITION BY ... ORDER BY ...)");
+            return Err(PlanError::new(name.span, message).or_at(span));
         };
         let WindowSpec {
             window_name,
@@ -73,7 +75,7 @@ pub(super) fn is_clock(expr: &Expr) -> bool {
 }
 
 /// The frame of an aggregate. The key of RANGE in `order` is cast to a type that holds the distances.
-pub(super) fn frame(spec: &WindowSpec, order: &mut [(Expr, Descending)], span: Span) -> Result<Frame, Refusal> {
+pub(super) fn frame(spec: &WindowSpec, order: &mut [(Expr, Descending)], span: Span) -> Result<Frame, PlanError> {
     let Some(WindowFrame {
         units,
         start_bound,
@@ -86,31 +88,34 @@ pub(super) fn frame(spec: &WindowSpec, order: &mut [(Expr, Descending)], span: S
             _ => Frame::Before { peers: true },
         });
     };
-    let refuse = |message: &str| Refusal::new(span, message);
+    let refuse = |message: &str| PlanError::new(span, message);
     let bounds = [start_bound, end_bound.as_ref().unwrap_or(&WindowFrameBound::CurrentRow)];
     let [start, end] = bounds.map(Edge::of);
     if start.side > end.side || start.side == Side::Last || end.side == Side::First {
         return Err(refuse(
-            "this frame ends before it starts: PRECEDING comes before CURRENT ROW, and that before FOLLOWING",
+            "the window frame starts after it ends; PRECEDING must come before CURRENT ROW, and CURRENT ROW \
+             before FOLLOWING",
         ));
     }
     let distances = [start.distance()?, end.distance()?];
     let measures = *units == WindowFrameUnits::Range && distances.iter().any(Option::is_some);
     if measures && order.iter().any(|(by, _)| is_clock(by)) {
-        return Err(refuse("by the wall clock there are ROWS, and no RANGE"));
+        return Err(refuse(
+            "RANGE with an offset is not supported with processing time; use ROWS",
+        ));
     }
     if let (true, [Some(length), None], Side::Current, Some((time, Descending(false)))) =
         (measures, &distances, end.side, order.first())
         && let Some(Value::Interval(ms @ 0..)) = length.as_literal()
         && *time.data_type() == EVENT_TIME
     {
-        // The column is known when the step is planned.
+        // The column is filled in when the node is added.
         return Ok(Frame::Span { ms: *ms, time: 0 });
     }
     let mut key_type = DataType::Null;
     if measures {
         let Some((key, _)) = order.last_mut().filter(|_| spec.order_by.len() == 1) else {
-            return Err(refuse("RANGE with a distance goes with ORDER BY one expression"));
+            return Err(refuse("RANGE with an offset requires exactly one ORDER BY expression"));
         };
         let numbers = distances.iter().flatten().map(Expr::data_type);
         key_type = numbers.fold(key.data_type().clone(), |key, other| {
@@ -160,13 +165,13 @@ impl Edge<'_> {
         Edge { side, distance }
     }
 
-    fn distance(&self) -> Result<Option<Expr>, Refusal> {
+    fn distance(&self) -> Result<Option<Expr>, PlanError> {
         let bind = |ast: &Ast| match ast {
             Ast::Interval(interval) => match length_of(interval)? {
                 Length::Ms(ms) => Ok(Expr::literal(Value::Interval(ms))),
-                Length::Months(_) => Err(Refusal::new(
+                Length::Months(_) => Err(PlanError::new(
                     ast.span(),
-                    "months differ in length: give the frame in days",
+                    "a RANGE offset cannot be in months or years, whose length varies; use days",
                 )),
             },
             _ => Binder::new(&[]).bind(ast),
@@ -191,10 +196,11 @@ impl Edge<'_> {
         if units != WindowFrameUnits::Range {
             return match distance.as_literal() {
                 Some(Value::Int(count @ 0..=DISTANCE_MAX)) => Ok(counted(*count)),
-                _ => Err("ROWS and GROUPS take a constant from 0 to 100000"),
+                _ => Err("the offset of ROWS or GROUPS must be a constant between 0 and 100000"),
             };
         }
-        let wrong = "RANGE takes a constant from 0: a number for ORDER BY a number, an INTERVAL for a TIMESTAMP, whole days for a DATE";
+        let wrong = "a RANGE offset must be a non-negative constant that matches the ORDER BY type: a number for a number, \
+         an INTERVAL for a TIMESTAMP, whole days for a DATE";
         let fits = common_type(key, distance.data_type()).as_ref() == Some(key);
         let distance = if fits { distance.cast_to(key) } else { distance };
         let smallest_units = match (distance.as_literal().ok_or(wrong)?, key) {
@@ -204,7 +210,7 @@ impl Edge<'_> {
             (Value::Int(value), _) if fits => (*value).into(),
             (Value::BigInt(value), _) if fits => *value,
             (Value::Decimal { digits, .. }, _) if fits => {
-                i64::try_from(*digits).map_err(|_| "this distance of RANGE has more than 18 digits")?
+                i64::try_from(*digits).map_err(|_| "the RANGE offset has more than 18 digits")?
             }
             (Value::Interval(ms), key) if *key == EVENT_TIME => *ms,
             (Value::Interval(ms), DataType::Date32) if ms % DAY_MS == 0 => ms / DAY_MS,

@@ -5,16 +5,16 @@ use sqlparser::keywords::Keyword;
 use sqlparser::tokenizer::{Token, TokenWithSpan};
 
 use crate::expr::budget;
-use crate::planner::error::Refusal;
+use crate::planner::error::PlanError;
 
-/// How deep parentheses and operators may be nested.
+/// Limit on the nesting of parentheses and operators.
 const DEPTH_MAX: usize = 250;
 
-/// The most entries of the lists at one level of parentheses. The planner compares columns and keys with each other.
+/// Limit on the list entries at one level of parentheses. The planner compares columns and keys pairwise.
 const ENTRIES_MAX: usize = 5_000;
 
-/// Counts what a token becomes for the budget: two copies of it, the blanks around it, and its share of the syntax tree.
-pub(super) fn charged(token: TokenWithSpan) -> TokenWithSpan {
+/// Charges the memory budget for a token: two copies, the surrounding whitespace, and its share of the syntax tree.
+pub(super) fn charge_budget(token: TokenWithSpan) -> TokenWithSpan {
     let tree_bytes = match &token.token {
         Token::Whitespace(_) => return token,
         Token::Word(word) if matches!(word.keyword, Keyword::SELECT | Keyword::VALUES) => {
@@ -27,30 +27,30 @@ pub(super) fn charged(token: TokenWithSpan) -> TokenWithSpan {
     token
 }
 
-/// What is open at one level of parentheses.
+/// The nesting that one level of parentheses contributes.
 #[derive(Debug, Clone, Copy, Default)]
-struct Open {
-    /// Itself, and the operators since the last comma: each nests what is before it.
+struct NestingLevel {
+    /// The parenthesis itself, and the operators since the last comma. Each operator nests its left operand.
     operators: usize,
-    /// The queries that are joined by UNION and its like.
+    /// The set operators, such as UNION.
     queries: usize,
 }
 
-/// Refuses what is nested deeply: parentheses, and operators that follow each other.
-pub(super) fn shallow(tokens: &[TokenWithSpan]) -> Result<(), Refusal> {
-    let mut open = vec![Open::default()];
+/// Rejects deep nesting, by parentheses or by chains of operators.
+pub(super) fn check_nesting_depth(tokens: &[TokenWithSpan]) -> Result<(), PlanError> {
+    let mut open = vec![NestingLevel::default()];
     let mut depth = 0;
     for token in tokens {
         let outermost = open.len() == 1;
-        let here = open.last_mut().expect("the outermost stays");
+        let here = open.last_mut().expect("the outermost level is never popped");
         let before = here.operators + here.queries;
         match &token.token {
-            Token::LParen | Token::LBracket => open.push(Open {
+            Token::LParen | Token::LBracket => open.push(NestingLevel {
                 operators: 1,
                 queries: 0,
             }),
             Token::RParen | Token::RBracket if !outermost => drop(open.pop()),
-            Token::SemiColon => *here = Open::default(),
+            Token::SemiColon => *here = NestingLevel::default(),
             Token::Comma => here.operators = usize::from(!outermost),
             Token::Word(word) if matches!(word.keyword, Keyword::UNION | Keyword::EXCEPT | Keyword::INTERSECT) => {
                 here.queries += 1;
@@ -67,18 +67,18 @@ pub(super) fn shallow(tokens: &[TokenWithSpan]) -> Result<(), Refusal> {
         }
         if depth > DEPTH_MAX {
             let message = format!(
-                "this is nested too deeply: at most {DEPTH_MAX} operators and parentheses follow each other; many \
-                 comparisons of one value are written `x IN (...)`"
+                "expression is nested too deeply: the maximum is {DEPTH_MAX} chained operators and \
+                 parentheses; write many comparisons of one value as `x IN (...)`"
             );
-            return Err(Refusal::new(token.span, message));
+            return Err(PlanError::new(token.span, message));
         }
     }
     Ok(())
 }
 
-/// Refuses a list with too many entries. Only the budget limits the values of IN and of ARRAY.
-pub(super) fn short_lists(tokens: &[TokenWithSpan]) -> Result<(), Refusal> {
-    // The commas at each open level; none where they are not counted.
+/// Rejects a list with too many entries. The values of IN and ARRAY are limited only by the budget.
+pub(super) fn check_list_lengths(tokens: &[TokenWithSpan]) -> Result<(), PlanError> {
+    // The number of commas at each open level, or `None` where they are not counted.
     let mut levels = vec![Some(0)];
     let mut follows_in = false;
     for token in tokens {
@@ -98,8 +98,8 @@ pub(super) fn short_lists(tokens: &[TokenWithSpan]) -> Result<(), Refusal> {
             _ => {}
         }
         if levels.last().is_some_and(|commas| *commas >= Some(ENTRIES_MAX)) {
-            let message = format!("this list is too long: it has at most {ENTRIES_MAX} entries");
-            return Err(Refusal::new(token.span, message));
+            let message = format!("list is too long; the maximum is {ENTRIES_MAX} entries");
+            return Err(PlanError::new(token.span, message));
         }
         follows_in = keyword == Keyword::IN;
     }
@@ -114,10 +114,10 @@ fn nests(keyword: Keyword) -> bool {
     )
 }
 
-/// In `TUMBLE(TABLE bid, ...)` and its like drops the word TABLE, which sqlparser does not know there.
-pub(super) fn within_windows(tokens: Vec<TokenWithSpan>) -> Vec<TokenWithSpan> {
+/// Removes the keyword TABLE from calls such as `TUMBLE(TABLE bid, ...)`, where `sqlparser` does not accept it.
+pub(super) fn drop_table_keyword(tokens: Vec<TokenWithSpan>) -> Vec<TokenWithSpan> {
     let mut kept: Vec<TokenWithSpan> = Vec::with_capacity(tokens.len());
-    // Whether the last tokens were the name of a window and a parenthesis.
+    // Whether the preceding tokens were a window function's name, and its opening parenthesis.
     let (mut named, mut opened) = (false, false);
     for token in tokens {
         match &token.token {
@@ -140,8 +140,8 @@ pub(super) fn within_windows(tokens: Vec<TokenWithSpan>) -> Vec<TokenWithSpan> {
     kept
 }
 
-/// Drops EMIT CHANGES, which ksqlDB wants: rows go on as they come.
-pub(super) fn without_emit(tokens: Vec<TokenWithSpan>) -> Vec<TokenWithSpan> {
+/// Removes ksqlDB's EMIT CHANGES, which is the default here.
+pub(super) fn drop_emit_changes(tokens: Vec<TokenWithSpan>) -> Vec<TokenWithSpan> {
     let is = |token: &TokenWithSpan, name: &str| matches!(&token.token, Token::Word(word) if word.value.eq_ignore_ascii_case(name));
     let mut kept: Vec<TokenWithSpan> = Vec::with_capacity(tokens.len());
     for token in tokens {

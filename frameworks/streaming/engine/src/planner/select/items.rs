@@ -6,21 +6,21 @@ use sqlparser::ast::{
 };
 use sqlparser::tokenizer::Span;
 
-use super::{QUALIFY, added, has_over, plain_text, whole_number};
+use super::{QUALIFY, has_over, plain_text, sort_column_name, whole_number};
 use crate::expr::{Expr, Value, accepted};
 use crate::planner::aggregate::AggregateCall;
-use crate::planner::error::Refusal;
+use crate::planner::error::PlanError;
 use crate::planner::expr::Binder;
 use crate::planner::over::{BoundOver, Overs};
 use crate::planner::relation::{self, Column, Ranking, Relation, uses};
 use crate::planner::single::Subquery;
 
-/// A column that is asked for.
+/// An item of the select list.
 pub(super) struct Item {
     name: String,
     expr: Expr,
     pub(super) span: Span,
-    /// Whether it is only for ORDER BY, DISTINCT ON or QUALIFY.
+    /// True if it is only needed for ORDER BY, DISTINCT ON or QUALIFY.
     hidden: bool,
 }
 
@@ -33,8 +33,8 @@ impl Item {
     }
 }
 
-/// What a SELECT asks for, beside the rows that it looks at.
-pub(super) struct Asked {
+/// The bound select list and HAVING of a SELECT, with the aggregates and OVER calls that they use.
+pub(super) struct SelectList {
     pub(super) items: Vec<Item>,
     pub(super) having: Option<Expr>,
     pub(super) wanted: Vec<AggregateCall>,
@@ -42,14 +42,14 @@ pub(super) struct Asked {
     pub(super) overs: Vec<BoundOver>,
 }
 
-impl Asked {
+impl SelectList {
     /// `queries` collects the subqueries that are not planned yet.
     pub(super) fn of(
         select: &Select,
         order: &[OrderByExpr],
         relation: &Relation,
         queries: Option<&mut Vec<Subquery>>,
-    ) -> Result<Asked, Refusal> {
+    ) -> Result<SelectList, PlanError> {
         let (mut wanted, mut ranking) = (Vec::new(), None);
         let mut overs = Overs {
             named: select.named_window.clone(),
@@ -63,7 +63,7 @@ impl Asked {
             queries,
         };
         let mut items = items(select, relation, &mut binder)?;
-        // A column of the result has a name here as well, if none of the rows has it.
+        // Aliases of the select list are also in scope, unless an input column has the same name.
         let mut columns = relation.columns.clone();
         for item in items.iter().filter(|item| !item.hidden) {
             if columns
@@ -96,10 +96,10 @@ impl Asked {
             && having.as_ref().is_some_and(has_over)
             && !accepted::is_accepted()
         {
-            let message = "HAVING is computed before functions with OVER: filter by them with QUALIFY";
-            return Err(Refusal::new(ast.span(), message));
+            let message = "window functions are not allowed in HAVING; use QUALIFY";
+            return Err(PlanError::new(ast.span(), message));
         }
-        Ok(Asked {
+        Ok(SelectList {
             items,
             having,
             wanted,
@@ -108,7 +108,8 @@ impl Asked {
         })
     }
 
-    /// Splits off what needs the rows of all grouping sets. The items that are left are its inputs: the largest parts without OVER.
+    /// Splits off the part that needs the rows of all grouping sets. The remaining items are its inputs: the maximal
+    /// subexpressions without OVER.
     pub(super) fn split_off_outer(&mut self) -> Outer {
         let mut outer = Outer {
             items: std::mem::take(&mut self.items),
@@ -123,7 +124,7 @@ impl Asked {
                 let known = self.items.iter().position(|item| item.expr == *part);
                 let place = known.unwrap_or_else(|| {
                     self.items.push(Item {
-                        name: free(name, &self.items),
+                        name: unique_name(name, &self.items),
                         expr: part.clone(),
                         span,
                         hidden: false,
@@ -159,7 +160,7 @@ impl Asked {
     }
 }
 
-/// The part of a SELECT that is computed of the union of its grouping sets.
+/// The part of a SELECT that is computed over the union of its grouping sets.
 pub(super) struct Outer {
     items: Vec<Item>,
     ranking: Option<Ranking>,
@@ -167,7 +168,7 @@ pub(super) struct Outer {
 }
 
 impl Outer {
-    /// The columns of the SELECT over the union, and the functions with OVER that they need.
+    /// Returns the SELECT's columns over the union, and the OVER calls that they need.
     pub(super) fn over(mut self, mut union: Relation) -> (Relation, Vec<BoundOver>) {
         let inputs = std::mem::replace(&mut union.columns, self.items.into_iter().map(Item::column).collect());
         let mut input = |expr: &Expr| Some(inputs.get(expr.as_column()?)?.expr.clone());
@@ -180,13 +181,13 @@ impl Outer {
     }
 }
 
-/// What rows are told apart or ordered by that is no column of the result.
+/// Binds the keys of DISTINCT ON and ORDER BY that are not result columns.
 fn ordered_by(
     select: &Select,
     order: &[OrderByExpr],
     items: &[Item],
     binder: &mut Binder<'_>,
-) -> Result<Vec<Item>, Refusal> {
+) -> Result<Vec<Item>, PlanError> {
     let result: Vec<Column> = items
         .iter()
         .filter(|item| !item.hidden)
@@ -197,25 +198,25 @@ fn ordered_by(
         Some(Distinct::On(exprs)) => exprs,
     };
     let all = first_of.iter().chain(order.iter().map(|by| &by.expr));
-    // A name of the result comes before one of the rows that it is made of.
+    // A result column takes precedence over an input column of the same name.
     let others = all.filter(|ast| whole_number(ast).is_none() && Binder::new(&result).bind(ast).is_err());
     let item = |ast: &Ast| {
         Ok(Item {
-            name: added(ast),
+            name: sort_column_name(ast),
             expr: binder.bind(ast)?,
             span: ast.span(),
             hidden: true,
         })
     };
-    // After DISTINCT, rows can only be ordered by what is selected.
+    // After DISTINCT, only selected expressions can be sort keys.
     let is_known = |item: &Item| {
         select.distinct != Some(Distinct::Distinct) || result.iter().any(|column| column.expr == item.expr)
     };
-    let others = others.map(item).collect::<Result<Vec<Item>, Refusal>>()?;
+    let others = others.map(item).collect::<Result<Vec<Item>, PlanError>>()?;
     Ok(others.into_iter().filter(is_known).collect())
 }
 
-fn items(select: &Select, relation: &Relation, binder: &mut Binder<'_>) -> Result<Vec<Item>, Refusal> {
+fn items(select: &Select, relation: &Relation, binder: &mut Binder<'_>) -> Result<Vec<Item>, PlanError> {
     let mut items: Vec<Item> = Vec::new();
     let everything = |options: &WildcardAdditionalOptions, table: Option<&ObjectName>, items: &mut Vec<Item>| {
         let WildcardAdditionalOptions {
@@ -235,7 +236,10 @@ fn items(select: &Select, relation: &Relation, binder: &mut Binder<'_>) -> Resul
             && opt_rename.is_none()
             && opt_alias.is_none();
         if !plain {
-            return Err(Refusal::new(span, "* stands alone, without EXCEPT and its like"));
+            return Err(PlanError::new(
+                span,
+                "modifiers of *, such as EXCEPT, are not supported; list the columns",
+            ));
         }
         let of = |column: &&Column| match table {
             None => true,
@@ -253,7 +257,10 @@ fn items(select: &Select, relation: &Relation, binder: &mut Binder<'_>) -> Resul
         }));
         match items.len() > before {
             true => Ok(()),
-            false => Err(Refusal::new(span, "there is no such table here")),
+            false => Err(PlanError::new(
+                span,
+                "* matches no columns; check the table name and the FROM clause",
+            )),
         }
     };
     for item in &select.projection {
@@ -269,9 +276,9 @@ fn items(select: &Select, relation: &Relation, binder: &mut Binder<'_>) -> Resul
                 continue;
             }
             _ => {
-                return Err(Refusal::new(
+                return Err(PlanError::new(
                     item.span(),
-                    "a column is an expression, with a name behind AS",
+                    "unsupported select item; expected an expression with an optional AS alias",
                 ));
             }
         };
@@ -280,8 +287,8 @@ fn items(select: &Select, relation: &Relation, binder: &mut Binder<'_>) -> Resul
             (Some(alias), _) => alias.value.clone(),
             (None, Ast::Identifier(name)) => declared(relation, std::slice::from_ref(name)),
             (None, Ast::CompoundIdentifier(path)) => declared(relation, path),
-            (None, Ast::Function(call)) => free(&plain_text(&call.name).to_lowercase(), &items),
-            (None, _) => free(&format!("column_{}", items.len() + 1), &items),
+            (None, Ast::Function(call)) => unique_name(&plain_text(&call.name).to_lowercase(), &items),
+            (None, _) => unique_name(&format!("column_{}", items.len() + 1), &items),
         };
         let span = ast.span();
         let span = if span == Span::empty() { item.span() } else { span };
@@ -295,15 +302,15 @@ fn items(select: &Select, relation: &Relation, binder: &mut Binder<'_>) -> Resul
     Ok(items)
 }
 
-/// A name for a column that was given none, with a number if it is taken.
-fn free(name: &str, items: &[Item]) -> String {
+/// Returns a name for a column without an alias, with a numeric suffix if it is taken.
+fn unique_name(name: &str, items: &[Item]) -> String {
     let taken = |name: &str| items.iter().any(|item| item.name == name);
     let numbered = (2..).map(|number| format!("{name}_{number}"));
     let mut names = std::iter::once(name.to_owned()).chain(numbered);
     names.find(|name| !taken(name)).unwrap_or_default()
 }
 
-/// A column's name as it was declared.
+/// Returns a column's name with the case of its declaration.
 fn declared(relation: &Relation, path: &[Ident]) -> String {
     match relation::column(&relation.columns, path) {
         Ok(column) => column.name.clone(),

@@ -1,7 +1,7 @@
 //! Views of a TABLE: filters and projections over it, which still have one row for each primary key.
 //!
-//! A lookup in such a view reads the table itself. The filters become conditions of the join, and the projections follow it. So they
-//! see only the row that counts, after deletions and unchanged values were applied.
+//! A lookup in such a view reads the table itself. The filters become join conditions, and the projections follow the
+//! join. So they see only the current row, after deletes and unchanged values were applied.
 
 use std::sync::Arc;
 
@@ -11,11 +11,11 @@ use crate::batch::{Field, Schema};
 use crate::expr::{CallError, Expr, accepted};
 use crate::plan::{JoinKind, Kind, projected};
 use crate::planner::builder::{Planner, all};
-use crate::planner::error::Refusal;
+use crate::planner::error::PlanError;
 use crate::planner::relation::{Relation, Windows};
 use crate::planner::volatile::is_random;
 
-/// Inlining can double an expression at each step. A view with a larger expression is joined like any other query.
+/// Inlining can double an expression at each node. A view with a larger expression is joined like any other query.
 const INLINED_NODES_MAX: usize = 1_000;
 
 /// A node in terms of the columns of its table.
@@ -30,7 +30,7 @@ fn inlined(expr: &Expr, columns: &[Expr]) -> Expr {
 }
 
 impl Planner {
-    /// The columns of a relation's node that are the primary key of a TABLE, if the relation is a view of it.
+    /// If the relation is a view of a TABLE, returns the columns of its node that hold the primary key.
     pub(in crate::planner) fn table_key(&self, relation: &Relation) -> Option<Vec<usize>> {
         if accepted::is_version_1() || relation.ranking.is_some() || !matches!(relation.windows, Windows::None) {
             return None;
@@ -44,7 +44,7 @@ impl Planner {
         }
     }
 
-    /// The TABLE of which a node is a view.
+    /// Returns the TABLE that a node is a view of.
     pub(super) fn table_below(&self, mut place: usize) -> Option<usize> {
         loop {
             match &self.nodes[place].kind {
@@ -55,7 +55,7 @@ impl Planner {
         }
     }
 
-    /// A node as a view of its table, if it is one and `accepts` takes each of its expressions.
+    /// Expresses a node as a view of its table, if `accepts` holds for all resulting expressions.
     fn view(&self, place: usize, accepts: impl Fn(&Expr) -> bool) -> Option<View> {
         let table = self.table_below(place)?;
         let steps = std::iter::successors(Some(place), |step| self.nodes[*step].inputs.first().copied());
@@ -79,7 +79,7 @@ impl Planner {
     }
 
     /// Makes every lookup in a view read the table itself.
-    pub(super) fn hoist_views(&mut self) -> Result<(), Refusal> {
+    pub(super) fn hoist_views(&mut self) -> Result<(), PlanError> {
         for place in 0..self.nodes.len() {
             let node = &self.nodes[place];
             if matches!(node.kind, Kind::TableJoin { .. } | Kind::VersionJoin { .. })
@@ -92,7 +92,7 @@ impl Planner {
         Ok(())
     }
 
-    fn hoist(&mut self, place: usize, view: &View) -> Result<(), Refusal> {
+    fn hoist(&mut self, place: usize, view: &View) -> Result<(), PlanError> {
         let mut join = self.nodes[place].clone();
         let width = self.nodes[join.inputs[0]].schema.fields().len();
         let in_table = |column: &mut usize| *column = view.columns[*column].as_column().unwrap_or_default();
@@ -128,7 +128,7 @@ impl Planner {
         if is_outer {
             let key = Expr::column(&schema, width + right_keys[0]);
             for column in &mut columns[width..] {
-                *column = null_without(&key, column).map_err(|error| Refusal::new(Span::empty(), error.message))?;
+                *column = null_without(&key, column).map_err(|error| PlanError::new(Span::empty(), error.message))?;
             }
         }
         join.inputs[1] = view.table;
@@ -144,7 +144,7 @@ impl Planner {
     }
 }
 
-/// A column of the view that is NULL where the lookup found no row, and so no key.
+/// Makes a view column NULL where the lookup found no row, which a NULL key indicates.
 fn null_without(key: &Expr, column: &Expr) -> Result<Expr, CallError> {
     match column.as_column() {
         Some(_) => Ok(column.clone()),

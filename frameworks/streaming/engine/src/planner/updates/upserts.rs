@@ -1,15 +1,15 @@
-//! The steps that turn upserts into current rows: the deletions of a table, and the retractions of a window with lateness.
+//! Nodes that turn upserts into changelogs: the deletes of a table, and the retractions of a window with lateness.
 
 use std::sync::Arc;
 
-use super::Planning;
+use super::ChangelogPlanner;
 use crate::batch::DataType;
 use crate::changes;
 use crate::expr::{Comparison, Expr, Value};
 use crate::plan::{Kind, Node, Plan, Step};
-use crate::planner::error::Refusal;
+use crate::planner::error::PlanError;
 
-/// The first node at or below `place` that is neither a filter nor a projection.
+/// Returns the first node at or upstream of `place` that is neither a filter nor a projection.
 fn origin(plan: &Plan, mut place: usize) -> usize {
     while let Kind::Filter(_) | Kind::Project(_) = plan.nodes[place].kind {
         place = plan.nodes[place].inputs[0];
@@ -17,15 +17,15 @@ fn origin(plan: &Plan, mut place: usize) -> usize {
     place
 }
 
-impl Planning<'_> {
-    /// Whether some step needs the current rows of a node.
+impl ChangelogPlanner<'_> {
+    /// Returns true if some node needs the current rows of this one.
     pub(super) fn is_normalized(&self, old: usize) -> bool {
         let reads = |node: &Node| matches!(node.kind, Kind::Latest { .. }) && origin(self.plan, node.inputs[0]) == old;
         self.plan.nodes.iter().any(reads)
     }
 
-    /// Adds a window with lateness that retracts its old row before it gives a corrected one. Returns a node without the
-    /// retractions, for sinks that get every row.
+    /// Adds a window with lateness that retracts its old row before it emits a corrected one. Returns a node without
+    /// the retractions, for append-only sinks.
     pub(super) fn retracting_window(&mut self, old: usize, window: Node) -> usize {
         let (name, plain, event_time) = (window.name.clone(), Arc::clone(&window.schema), window.event_time);
         let schema = changes::with(&plain);
@@ -53,11 +53,11 @@ impl Planning<'_> {
         })
     }
 
-    /// The last row of each key: as changes if the step `answers` while its input goes on, otherwise at the end.
+    /// Keeps the latest row of each key: as a changelog with `answers`, and otherwise at the end of the input.
     pub(super) fn latest(&mut self, node: Node, keys: Vec<usize>, answers: bool) -> usize {
         let input = self.changelog(node.inputs[0]);
         match self.plan.nodes[origin(self.plan, node.inputs[0])].kind {
-            // A window knows its old rows, so no second copy of them is kept.
+            // A window already retracts its old rows, so no second copy is stored.
             Kind::Aggregate { .. } => input,
             _ if answers => self.changing(&node, vec![input], "", Step::Latest { keys }, None),
             _ => self.add(Node {
@@ -67,7 +67,7 @@ impl Planning<'_> {
         }
     }
 
-    /// The rows of a node together with the deletions or retractions of its origin, if that has any.
+    /// Returns a node that also emits the deletes or retractions of its origin, if that has any.
     pub(super) fn changelog(&mut self, old: usize) -> usize {
         if let Some(known) = self.changelogs.get(&old) {
             return *known;
@@ -95,8 +95,9 @@ impl Planning<'_> {
         made
     }
 
-    /// Joins rows that change with a table. Both sides are kept, since a retraction must find the partner that its row had.
-    pub(super) fn updating_lookup(&mut self, place: usize) -> Result<usize, Refusal> {
+    /// Joins a changelog with a table. Both sides are stored, because a retraction must find the match that its row
+    /// had.
+    pub(super) fn updating_lookup(&mut self, place: usize) -> Result<usize, PlanError> {
         let node = self.plan.nodes[place].clone();
         let Kind::TableJoin {
             left_keys,
@@ -105,9 +106,9 @@ impl Planning<'_> {
             condition,
         } = node.kind.clone()
         else {
-            unreachable!("only lookups are given here")
+            unreachable!("the caller matched a table join")
         };
-        self.repeatable(place, condition.as_slice())?;
+        self.check_deterministic(place, condition.as_slice())?;
         let table = Node {
             name: format!("{}.latest", node.name),
             inputs: vec![node.inputs[1]],

@@ -1,16 +1,16 @@
-//! Windowed steps over rows that are retracted without end. No watermark closes such a window, so its bounds become plain keys of a
-//! step that takes retractions.
+//! Windowed nodes over an unbounded changelog. No watermark closes such a window, so its bounds become ordinary keys of
+//! a node that accepts retractions.
 
 use std::sync::Arc;
 
-use super::Planning;
+use super::ChangelogPlanner;
 use crate::batch::{EVENT_TIME, Field, Schema};
 use crate::expr::{Comparison, Expr, Function, Value};
 use crate::plan::{Kind, Node, Window};
 use crate::planner::builder::all;
 
-impl Planning<'_> {
-    /// The step without its window, and its inputs in the new plan. None if the step has no such form.
+impl ChangelogPlanner<'_> {
+    /// Returns the equivalent node without a window, and its inputs in the new plan. `None` if there is no such node.
     pub(super) fn unwindowed(&mut self, node: &Node) -> Option<(Node, Vec<usize>)> {
         let width = self.plan.nodes[node.inputs[0]].schema.fields().len();
         let with = |keys: &[usize], (start, end): (usize, usize)| [keys, &[start, end]].concat();
@@ -92,7 +92,7 @@ impl Planning<'_> {
         Some((Node { kind, ..node.clone() }, inputs))
     }
 
-    /// Adds a step that gives each input row of an aggregate once for each of its windows.
+    /// Adds the window assignment for the input of an aggregate.
     fn assigned(&mut self, aggregate: &Node, window: Window) -> usize {
         let mut fields = self.plan.nodes[aggregate.inputs[0]].schema.fields().to_vec();
         fields.extend(["window_start", "window_end"].map(|name| Arc::new(Field::new(name, EVENT_TIME, false))));
