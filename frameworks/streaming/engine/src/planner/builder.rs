@@ -6,13 +6,13 @@ use std::sync::Arc;
 use sqlparser::ast::Ident;
 use sqlparser::tokenizer::{Location, Span};
 
+use super::changelog::{self, ChangelogSettings, time_to_live};
+use super::column_pruning::trim;
 use super::column_type::storable;
 use super::error::PlanError;
 use super::parse::{Declaration, Setting, Statement, find, plain_name};
 use super::relation::{Bounds, Relation, Shape, WINDOW_END, WINDOW_START, Windows, is_last_millisecond};
-use super::trim::trim;
-use super::updates::{self, ChangelogSettings, time_to_live};
-use super::{flink, version};
+use super::{flink_options, version};
 use crate::batch::{EVENT_TIME, Field, Schema, SchemaRef};
 use crate::capabilities::Connectors;
 use crate::expr::{Expr, Function, Value, type_name};
@@ -140,7 +140,7 @@ impl Planner {
         }
         self.normalize_upserts(self.settings.updates)?;
         let (plan, roots) = trim(Plan { nodes: self.nodes }, &self.roots);
-        updates::apply(&plan, &roots, &self.settings)
+        changelog::apply(&plan, &roots, &self.settings)
     }
 
     /// Returns true if another node, a sink or a query without a sink reads the node.
@@ -200,7 +200,7 @@ impl Planner {
 
     /// Sets the state TTL of one sink or view, or of the whole job if `statement` is `None`.
     pub(super) fn set_state_ttl(&mut self, statement: Option<&str>, setting: &Setting) -> Result<(), PlanError> {
-        if ![STATE_TTL, flink::STATE_TTL].contains(&&*setting.key) {
+        if ![STATE_TTL, flink_options::STATE_TTL].contains(&&*setting.key) {
             let message = format!("unknown setting `{}`; supported here: {STATE_TTL}", setting.key);
             return Err(PlanError::new(setting.at, message));
         }

@@ -6,13 +6,13 @@ use std::sync::Arc;
 use sqlparser::ast::{Ident, Spanned};
 use sqlparser::tokenizer::{Location, Span};
 
+use super::binder::Binder;
 use super::builder::{Planner, STATE_TTL, Sink, check_column_count};
 use super::column_type::{data_type, storable};
 use super::error::PlanError;
-use super::expr::Binder;
 use super::parse::{ColumnKind, Declaration, Setting, find, plain_name};
 use super::relation::{Column, Relation, Windows};
-use super::{flink, volatile};
+use super::{flink_options, volatile};
 use crate::batch::{EVENT_TIME, Field, Schema};
 use crate::expr::{Expr, Function, Value, type_name};
 use crate::options::OptionError;
@@ -20,7 +20,7 @@ use crate::plan::{DEBEZIUM, Kind, Node, SinkSpec, SourceSpec, Watermark};
 
 impl Planner {
     pub(super) fn source(&mut self, declaration: &Declaration) -> Result<(), PlanError> {
-        let declaration = &flink::translated(declaration, flink::Role::Source)?;
+        let declaration = &flink_options::translated(declaration, flink_options::Role::Source)?;
         check_column_count(declaration.columns.len(), declaration.name.span)?;
         let name = plain_name(&declaration.name)?;
         let mut fields: Vec<Field> = Vec::new();
@@ -144,7 +144,7 @@ impl Planner {
     }
 
     pub(super) fn sink(&mut self, declaration: &Declaration) -> Result<(), PlanError> {
-        let declaration = &flink::translated(declaration, flink::Role::Sink)?;
+        let declaration = &flink_options::translated(declaration, flink_options::Role::Sink)?;
         check_column_count(declaration.columns.len(), declaration.name.span)?;
         let mut fields: Vec<Field> = Vec::new();
         for column in &declaration.columns {

@@ -3,19 +3,19 @@
 use sqlparser::ast::{Expr as Ast, FunctionArg, FunctionArgExpr, Join, Query, Select, Spanned, TableWithJoins};
 use sqlparser::tokenizer::Span;
 
+use super::binder::Binder;
 use super::builder::{Planner, conjuncts};
-use super::correlated::{self, Usage};
+use super::decorrelation::{self, Usage};
 use super::error::PlanError;
-use super::expr::Binder;
-use super::factor::{Alias, Factor, Rows, join_of};
 use super::join::Joined;
 use super::join_order::{Constraint, FromItem};
 use super::relation::{Column, NUMBER, Relation, WINDOW_START, Windows, uses, window_end, window_start};
+use super::scalar_subquery::queries_in;
 use super::select::{Ctes, plain_text, row_number_limit};
-use super::single::queries_in;
+use super::table_factor::{Alias, Factor, Rows, join_of};
 use super::unnest::Unnested;
 use super::volatile::is_volatile;
-use super::{relation, window, within};
+use super::{relation, subquery_predicate, window};
 use crate::expr::{Expr, Function, Value, accepted};
 use crate::plan::{Descending, JoinKind, Kind};
 
@@ -31,7 +31,7 @@ impl Planner {
     /// Plans the FROM and WHERE of a SELECT.
     pub(super) fn from(&mut self, select: &Select, near: &Ctes, scope: &str) -> Result<Relation, PlanError> {
         let (partners, selection) = match &select.selection {
-            Some(condition) => within::taken_apart(condition),
+            Some(condition) => subquery_predicate::taken_apart(condition),
             None => (Vec::new(), None),
         };
         let mut parts = self.parts_of(&select.from, selection.as_ref(), near, scope)?;
@@ -197,14 +197,14 @@ impl Planner {
         if let Ok(relation) = self.attempt(|planner| planner.query(query, near, scope)) {
             return Ok((relation, Vec::new()));
         }
-        let outer = within::numbered(&columns_of(&tables.parts), 0);
+        let outer = subquery_predicate::numbered(&columns_of(&tables.parts), 0);
         let mut plan = self.decorrelate_rows(query, Usage::Lateral, &outer, near, scope)?;
         let mut rows = match plan.rows {
-            correlated::Rows::Keyed(rows) => *rows,
+            decorrelation::Rows::Keyed(rows) => *rows,
             _ => {
                 // The domain is taken from the joined tables.
                 let before = self.joined_so_far(tables, query.span(), scope)?;
-                let outer = within::numbered(&before.columns, 0);
+                let outer = subquery_predicate::numbered(&before.columns, 0);
                 plan = self.decorrelate_rows(query, Usage::Lateral, &outer, near, scope)?;
                 let joined = Joined::new(before.clone());
                 let values: Vec<Expr> = plan.outer.iter().map(|value| joined.over(value)).collect();
@@ -213,7 +213,7 @@ impl Planner {
                 rows
             }
         };
-        let columns = within::numbered(&rows.relation.columns, columns_of(&tables.parts).len());
+        let columns = subquery_predicate::numbered(&rows.relation.columns, columns_of(&tables.parts).len());
         let columns: Vec<Expr> = columns.into_iter().map(|column| column.expr).collect();
         let on = rows.condition(&plan.outer, &columns);
         let keys = rows.relation.columns.iter_mut().rev().take(rows.keys);
@@ -477,15 +477,15 @@ fn columns_of(parts: &[FromItem<'_>]) -> Vec<Column> {
 
 /// Returns the conjuncts that use only the tables in `parts` and are safe to evaluate twice.
 fn known_part(condition: &Ast, parts: &[FromItem<'_>]) -> Option<Ast> {
-    let columns = within::numbered(&columns_of(parts), 0);
+    let columns = subquery_predicate::numbered(&columns_of(parts), 0);
     let mut conditions = Vec::new();
-    within::conjuncts(condition, &mut conditions);
+    subquery_predicate::conjuncts(condition, &mut conditions);
     let is_known = |part: &&Ast| {
         Binder::new(&columns)
             .condition(part)
             .is_ok_and(|expr| !is_volatile(&expr))
     };
-    within::all_of(conditions.into_iter().filter(is_known).cloned())
+    subquery_predicate::all_of(conditions.into_iter().filter(is_known).cloned())
 }
 
 /// Takes the conjuncts with subqueries out of a condition.
@@ -494,13 +494,13 @@ fn without_queries(condition: Option<Ast>, parts: &[FromItem<'_>]) -> (Option<As
     let mut conditions = Vec::new();
     condition
         .iter()
-        .for_each(|condition| within::conjuncts(condition, &mut conditions));
+        .for_each(|condition| subquery_predicate::conjuncts(condition, &mut conditions));
     let has_queries = |part: &&Ast| !queries_in(&columns, |binder| binder.condition(part)).is_empty();
     let (asking, plain): (Vec<&Ast>, Vec<&Ast>) = conditions.into_iter().partition(has_queries);
     let asking: Vec<Ast> = asking.into_iter().cloned().collect();
     match asking.is_empty() {
         true => (condition, asking),
-        false => (within::all_of(plain.into_iter().cloned()), asking),
+        false => (subquery_predicate::all_of(plain.into_iter().cloned()), asking),
     }
 }
 

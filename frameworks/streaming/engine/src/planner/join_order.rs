@@ -10,10 +10,10 @@ use std::ops::Range;
 use sqlparser::ast::{Expr as Ast, Ident};
 use sqlparser::tokenizer::Span;
 
+use super::binder::Binder;
 use super::builder::{Planner, conjuncts};
 use super::disjunction::{branches, factored, implied};
 use super::error::PlanError;
-use super::expr::Binder;
 use super::join::Joined;
 use super::join_keys::equated;
 use super::relation::{self, Column, Relation};

@@ -8,11 +8,11 @@ use sqlparser::ast::{Function as Call, NamedWindowDefinition, NullTreatment, Spa
 use sqlparser::tokenizer::Span;
 
 use self::frame::{frame, is_clock, spec_of};
-use super::aggregate::{self, AggregateCall};
+use super::aggregate_call::{CallArguments, compose};
+use super::aggregate_function::{self, AggregateCall};
+use super::binder::Binder;
 use super::builder::Planner;
-use super::collect::{CallArguments, compose};
 use super::error::PlanError;
-use super::expr::Binder;
 use super::relation::{self, NUMBER, OVERS, Ranking, Relation, Windows};
 use crate::batch::{DataType, Field, Schema};
 use crate::expr::{Expr, Value, accepted, common_type};
@@ -112,7 +112,7 @@ impl Binder<'_> {
         let Ranking {
             partition, mut order, ..
         } = self.ranking_of(spec, span)?;
-        let aggregates = name == "NTH_VALUE" || aggregate::is_aggregate(name) && !name.starts_with("GROUPING");
+        let aggregates = name == "NTH_VALUE" || aggregate_function::is_aggregate(name) && !name.starts_with("GROUPING");
         if !aggregates && !requires_over(name) {
             return Err(refuse(format!(
                 "OVER is only supported for aggregate functions and {}, not for {name}",

@@ -11,9 +11,9 @@ use sqlparser::parser::{Parser, ParserError};
 use sqlparser::tokenizer::{Location, Token, TokenWithSpan, Tokenizer};
 
 use self::tokens::{charge_budget, check_list_lengths, check_nesting_depth, drop_emit_changes, drop_table_keyword};
+use super::dialect_hints::with_dialect_hint;
 use super::error::{PlanError, listed};
-use super::foreign::with_dialect_hint;
-use super::types::parse_type;
+use super::type_parser::parse_type;
 use crate::expr::accepted;
 
 pub(super) const BYTES_MAX: usize = 1 << 20;
@@ -56,7 +56,7 @@ impl Dialect for StreamingDialect {
         let kind = match &parser.peek_token_ref().token {
             Token::Word(word) if word.keyword == Keyword::CAST => CastKind::Cast,
             Token::Word(word) if word.keyword == Keyword::TRY_CAST => CastKind::TryCast,
-            _ => return super::json::parse(parser, self),
+            _ => return super::json_constructor::parse(parser, self),
         };
         if parser.peek_nth_token_ref(1).token != Token::LParen {
             return None;
@@ -246,7 +246,7 @@ impl ScriptParser<'_> {
         if bound[0] == "SET" {
             let own = match &self.parser.peek_nth_token_ref(1).token {
                 Token::Word(_) => self.parser.peek_nth_token_ref(2).token == Token::Eq,
-                Token::SingleQuotedString(key) => !key.contains('.') || key == super::flink::STATE_TTL,
+                Token::SingleQuotedString(key) => !key.contains('.') || key == super::flink_options::STATE_TTL,
                 _ => false,
             };
             if own {
@@ -267,7 +267,7 @@ impl ScriptParser<'_> {
         let at = self.here();
         self.parser.next_token();
         let (key, value) = self.setting()?;
-        super::flink::session(&key, &value).map_err(|message| PlanError::new(at, message))?;
+        super::flink_options::session(&key, &value).map_err(|message| PlanError::new(at, message))?;
         self.ended()
     }
 
@@ -410,7 +410,7 @@ impl ScriptParser<'_> {
             let columns = self.names()?;
             let value = columns.iter().map(|column| column.value.as_str()).collect::<Vec<_>>();
             declaration.options.push(Setting {
-                key: super::flink::PARTITIONED_BY.to_owned(),
+                key: super::flink_options::PARTITIONED_BY.to_owned(),
                 value: value.join(","),
                 at,
             });
@@ -535,7 +535,7 @@ impl ScriptParser<'_> {
             },
         };
         self.skip(&["VIRTUAL"]);
-        let (column, of) = super::flink::metadata(&key).map_err(|message| PlanError::new(at, message))?;
+        let (column, of) = super::flink_options::metadata(&key).map_err(|message| PlanError::new(at, message))?;
         let column = Ident::with_span(name.span, column.to_owned());
         if declaration.columns.iter().all(|known| known.name.value != column.value) {
             let kind = ColumnKind::Plain {

@@ -8,13 +8,13 @@ use sqlparser::ast::{
 };
 
 use self::items::SelectList;
+use super::binder::{Binder, add_order};
 use super::builder::{Planner, check_column_count, conjuncts};
-use super::domain::check_aggregates;
 use super::error::PlanError;
-use super::expr::{Binder, add_order};
-use super::grouping::{self, GroupingSet};
+use super::group_by::{self, GroupingSet};
 use super::over::BoundOver;
 use super::relation::{Column, NUMBER, OVERS, Relation, SUBQUERIES, WINDOW_END, WINDOW_START, Windows, number, uses};
+use super::subquery_domain::check_aggregates;
 use crate::expr::{Comparison, Expr, Value, accepted};
 
 /// The name of the hidden column that holds the condition of QUALIFY.
@@ -161,7 +161,7 @@ impl Planner {
         scope: &str,
     ) -> Result<Relation, PlanError> {
         reject_unsupported_clauses(select)?;
-        let sets = grouping::sets_of(select)?;
+        let sets = group_by::sets_of(select)?;
         if let [only] = &sets[..]
             && !only.is_explicit
         {

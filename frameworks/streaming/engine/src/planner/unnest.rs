@@ -4,11 +4,11 @@ use std::sync::Arc;
 
 use sqlparser::ast::{Expr as Ast, Spanned};
 
+use super::binder::Binder;
 use super::builder::Planner;
 use super::error::PlanError;
-use super::expr::Binder;
-use super::factor::Alias;
 use super::relation::{Column, Relation};
+use super::table_factor::Alias;
 use crate::batch::{DataType, Field, Schema};
 use crate::expr::{Expr, type_name};
 use crate::plan::Kind;

@@ -6,9 +6,9 @@ use std::sync::Arc;
 use sqlparser::ast::{Expr as Ast, Parens, Spanned};
 use sqlparser::tokenizer::Span;
 
+use super::binder::Binder;
 use super::builder::{Planner, check_column_count};
 use super::error::PlanError;
-use super::expr::Binder;
 use super::relation::{Column, Relation, Windows};
 use crate::batch::{DataType, Field, Schema};
 use crate::expr::{Comparison, Expr, Value, common_type, type_name};

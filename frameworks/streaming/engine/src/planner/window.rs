@@ -3,9 +3,9 @@
 use sqlparser::ast::{Expr as Ast, FunctionArg, FunctionArgExpr, Ident, Spanned};
 use sqlparser::tokenizer::Span;
 
+use super::binder::Binder;
 use super::builder::Planner;
 use super::error::{PlanError, listed};
-use super::expr::Binder;
 use super::literal::{Length, length_of};
 use super::relation::{
     Column, Pending, Relation, Windows, is_last_millisecond, last_millisecond, window_end, window_start,
@@ -366,7 +366,7 @@ fn hop(given: &mut Given<'_>, time: usize) -> Result<Window, PlanError> {
 fn named_time(ast: &Ast) -> Result<&Ast, PlanError> {
     match ast {
         Ast::Function(call) if call.name.to_string().eq_ignore_ascii_case("DESCRIPTOR") => {
-            match super::expr::arguments(call)?[..] {
+            match super::binder::arguments(call)?[..] {
                 [column] => Ok(column),
                 _ => Err(PlanError::new(call.name.span(), "DESCRIPTOR names one column")),
             }

@@ -9,9 +9,9 @@ use sqlparser::tokenizer::Span;
 use crate::batch::{DataType, EVENT_TIME};
 use crate::expr::{Expr, Function, Value, accepted, common_type};
 use crate::plan::{Bound, Descending, Frame};
-use crate::planner::correlated::KEY_WINDOW;
+use crate::planner::binder::Binder;
+use crate::planner::decorrelation::KEY_WINDOW;
 use crate::planner::error::PlanError;
-use crate::planner::expr::Binder;
 use crate::planner::literal::{Length, length_of};
 
 /// The largest distance of ROWS and GROUPS.

@@ -8,12 +8,12 @@ use sqlparser::tokenizer::Span;
 
 use super::{QUALIFY, has_over, plain_text, sort_column_name, whole_number};
 use crate::expr::{Expr, Value, accepted};
-use crate::planner::aggregate::AggregateCall;
+use crate::planner::aggregate_function::AggregateCall;
+use crate::planner::binder::Binder;
 use crate::planner::error::PlanError;
-use crate::planner::expr::Binder;
 use crate::planner::over::{BoundOver, Overs};
 use crate::planner::relation::{self, Column, Ranking, Relation, uses};
-use crate::planner::single::Subquery;
+use crate::planner::scalar_subquery::Subquery;
 
 /// An item of the select list.
 pub(super) struct Item {

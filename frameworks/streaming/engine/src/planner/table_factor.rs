@@ -8,9 +8,9 @@ use sqlparser::ast::{
 use sqlparser::ast::{FunctionArg, FunctionArgExpr, ObjectName};
 use sqlparser::tokenizer::Span;
 
+use super::call_modifiers;
 use super::error::PlanError;
 use super::join_order::Constraint;
-use super::modifiers;
 use super::select::plain_text;
 use crate::expr::accepted;
 use crate::plan::JoinKind;
@@ -216,7 +216,7 @@ fn wrapped_function(expr: &Ast, span: Span) -> Result<Rows<'_>, PlanError> {
     if let Ast::Function(call) = expr
         && let FunctionArguments::List(list) = &call.args
     {
-        modifiers::check(&plain_text(&call.name).to_ascii_uppercase(), call)?;
+        call_modifiers::check(&plain_text(&call.name).to_ascii_uppercase(), call)?;
         unsupported(span, &[(call.over.is_some(), "OVER after a table function")])?;
         return function(&call.name, &list.args, false, span);
     }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use sqlparser::ast::Ident;
 use sqlparser::tokenizer::Span;
 
-use super::aggregate::AggregateCall;
+use super::aggregate_function::AggregateCall;
 use super::builder::Planner;
 use super::error::PlanError;
 use super::relation::{

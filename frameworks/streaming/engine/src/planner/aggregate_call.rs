@@ -6,10 +6,10 @@ use sqlparser::ast::{
     NullTreatment, OrderByExpr, Spanned,
 };
 
-use super::aggregate::{self, AggregateCall};
+use super::aggregate_function::{self, AggregateCall};
+use super::binder::{Binder, is_star};
+use super::call_modifiers::null_treatment;
 use super::error::PlanError;
-use super::expr::{Binder, is_star};
-use super::modifiers::null_treatment;
 use super::relation::AGGREGATES;
 use crate::batch::DataType;
 use crate::expr::{CallError, Expr, Function as Scalar, Value, accepted, list_of, percentile, type_name};
@@ -95,10 +95,10 @@ impl Binder<'_> {
             }
         }
         let mut order = Vec::new();
-        for by in by.into_iter().filter(|_| aggregate::is_ordered(name)) {
+        for by in by.into_iter().filter(|_| aggregate_function::is_ordered(name)) {
             self.ordered(by, &mut order)?;
         }
-        let filter = call.filter.as_ref().filter(|_| aggregate::is_aggregate(name));
+        let filter = call.filter.as_ref().filter(|_| aggregate_function::is_aggregate(name));
         Ok(CallArguments {
             values,
             order,

@@ -7,17 +7,17 @@
 use sqlparser::ast::{Expr as Ast, Query, Spanned};
 use sqlparser::tokenizer::Span;
 
-use super::aggregate::AggregateCall;
+use super::aggregate_function::AggregateCall;
+use super::binder::Binder;
 use super::builder::Planner;
-use super::correlated::{Decorrelated, Keyed, Usage};
-use super::domain::{packed, unpacked};
+use super::decorrelation::{Decorrelated, Keyed, Usage};
 use super::error::PlanError;
-use super::expr::Binder;
 use super::from::rewrite_along;
 use super::join::Joined;
 use super::relation::{AGGREGATES, Column, Relation, SUBQUERIES, Windows};
 use super::select::Ctes;
-use super::within::{not, numbered, predicate};
+use super::subquery_domain::{packed, unpacked};
+use super::subquery_predicate::{not, numbered, predicate};
 use crate::batch::DataType;
 use crate::expr::{Comparison, Expr, Function, Nested, Value};
 use crate::plan::{JoinKind, Kind, Window};

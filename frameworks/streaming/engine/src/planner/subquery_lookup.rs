@@ -3,15 +3,15 @@
 
 use sqlparser::ast::{GroupByExpr, Ident, Query, Select, SelectItem, SetExpr, Spanned};
 
+use super::binder::Binder;
 use super::builder::{Planner, all, conjuncts};
-use super::correlated::{Decorrelated, Rows, Usage, scoped};
+use super::decorrelation::{Decorrelated, Rows, Usage, scoped};
 use super::error::PlanError;
-use super::expr::Binder;
-use super::factor::{self, Factor};
 use super::relation::{Relation, Windows, uses};
+use super::scalar_subquery::sides;
 use super::select::{Ctes, has_limit};
-use super::single::sides;
-use super::within::{Within, not, three_valued, truth};
+use super::subquery_predicate::{Within, not, three_valued, truth};
+use super::table_factor::{self, Factor};
 use crate::expr::{Comparison, Expr, Function, accepted, common_type};
 use crate::plan::Kind;
 
@@ -174,7 +174,7 @@ impl Planner {
         };
         if let Some(condition) = &select.selection {
             let mut parts = Vec::new();
-            super::within::conjuncts(condition, &mut parts);
+            super::subquery_predicate::conjuncts(condition, &mut parts);
             for part in parts {
                 conjuncts(Expr::and(truth(true), bind(part)?).ok()?, &mut conditions);
             }
@@ -263,7 +263,7 @@ fn plain_select(query: &Query) -> Option<(&Select, &Ident, &str)> {
         && select.qualify.is_none();
     let [from] = &select.from[..] else { return None };
     let factor = Factor::of(&from.relation).ok()?;
-    let factor::Rows::Named { name, as_of: None } = factor.rows else {
+    let table_factor::Rows::Named { name, as_of: None } = factor.rows else {
         return None;
     };
     let renames = factor.alias.as_ref().is_some_and(|alias| !alias.columns.is_empty());

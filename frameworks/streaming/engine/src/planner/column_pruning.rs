@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use super::push::push;
+use super::predicate_pushdown::push;
 use crate::batch::{Field, Schema, SchemaRef};
 use crate::expr::Expr;
 use crate::plan::{Aggregate, Kind, Node, Plan, SourceSpec, Watermark, Window};

@@ -3,7 +3,7 @@
 //! A correlated subquery is planned once for all outer rows. It gets key columns that hold the outer values of each of
 //! its rows, and its GROUP BY, DISTINCT, OVER and LIMIT are evaluated per key. There are two sources of keys:
 //! - If the only outer references are in equalities `inner = outer` of its WHERE, the inner sides are the keys.
-//! - Otherwise the subquery is joined with its domain, the distinct outer values, which become the keys: see `domain`.
+//! - Otherwise the subquery is joined with its domain, the distinct outer values, which become the keys: see `subquery_domain`.
 
 use sqlparser::ast::{
     BinaryOperator, Distinct, Expr as Ast, GroupByExpr, Ident, NamedWindowDefinition, NamedWindowExpr, OrderBy,
@@ -11,14 +11,14 @@ use sqlparser::ast::{
     WindowSpec,
 };
 
+use super::binder::Binder;
 use super::builder::Planner;
-use super::domain::{Dependent, outer_column};
 use super::error::PlanError;
-use super::expr::Binder;
-use super::lookup::Lookup;
 use super::relation::{Column, Relation, uses};
 use super::select::{Ctes, has_limit, limit, offset, order_of};
-use super::within::{all_of, conjuncts, numbered};
+use super::subquery_domain::{Dependent, outer_column};
+use super::subquery_lookup::Lookup;
+use super::subquery_predicate::{all_of, conjuncts, numbered};
 use crate::batch::DataType;
 use crate::expr::{Comparison, Expr, Value, accepted};
 use crate::plan::{Function, Kind};

@@ -7,14 +7,14 @@
 use sqlparser::ast::{BinaryOperator, Expr as Ast, InTarget, Query, Spanned, UnaryOperator};
 use sqlparser::tokenizer::Span;
 
+use super::binder::Binder;
 use super::builder::Planner;
-use super::correlated::{Decorrelated, Keyed, Usage};
+use super::decorrelation::{Decorrelated, Keyed, Usage};
 use super::error::PlanError;
-use super::expr::Binder;
 use super::join::Joined;
 use super::relation::{Column, Relation};
+use super::scalar_subquery::{queries_in, sides, with_columns};
 use super::select::Ctes;
-use super::single::{queries_in, sides, with_columns};
 use crate::batch::DataType;
 use crate::expr::{Comparison, Expr, Function, Value, accepted};
 use crate::plan::JoinKind;

@@ -9,8 +9,8 @@ use sqlparser::keywords::Keyword;
 use sqlparser::parser::{Parser, ParserError};
 use sqlparser::tokenizer::Token;
 
+use super::binder::Binder;
 use super::error::PlanError;
-use super::expr::Binder;
 use super::select::plain_text;
 use crate::batch::DataType;
 use crate::expr::{Expr, Library};

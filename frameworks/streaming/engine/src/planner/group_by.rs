@@ -5,11 +5,11 @@ use std::collections::HashSet;
 use sqlparser::ast::{Expr as Ast, Function as Call, FunctionArguments, GroupByExpr, Select, SelectItem, Spanned};
 use sqlparser::tokenizer::Span;
 
-use super::aggregate::AggregateCall;
+use super::aggregate_function::AggregateCall;
+use super::aggregation::{Grouped, NamedAggregate};
+use super::binder::Binder;
 use super::builder::Planner;
 use super::error::PlanError;
-use super::expr::Binder;
-use super::group::{Grouped, NamedAggregate};
 use super::relation::{self, AGGREGATES, Column, Relation, WINDOW_START, Windows, uses, window_end, window_start};
 use super::select::whole_number;
 use super::window;

@@ -7,13 +7,13 @@ use sqlparser::ast::{
 };
 use sqlparser::tokenizer::Span;
 
-use super::aggregate::{self, AggregateCall};
+use super::aggregate_function::{self, AggregateCall};
 use super::column_type::data_type;
 use super::error::PlanError;
 use super::literal::{Length, length_of, literal, no_unit};
 use super::over::{Overs, requires_over};
 use super::relation::{self, Column, Ranking};
-use super::single::Subquery;
+use super::scalar_subquery::Subquery;
 use super::window;
 use crate::batch::{DataType, EVENT_TIME};
 use crate::expr::{CallError, Comparison, Expr, Function, Part, Unit, Value, accepted, budget, unit};
@@ -522,10 +522,10 @@ impl<'a> Binder<'a> {
     fn function(&mut self, call: &Call) -> Result<Expr, PlanError> {
         let name = call.name.to_string().to_ascii_uppercase();
         let span = call.name.span();
-        if super::json::is_constructor(&name) {
+        if super::json_constructor::is_constructor(&name) {
             return self.json_constructor(&name, call);
         }
-        super::modifiers::check(&name, call)?;
+        super::call_modifiers::check(&name, call)?;
         if let Some(over) = &call.over {
             let numbers = name == "ROW_NUMBER" && self.ranking.as_ref().is_some_and(|ranking| ranking.is_none());
             return match numbers {
@@ -540,7 +540,7 @@ impl<'a> Binder<'a> {
         if let Some(bound) = window::bound(&name) {
             return Ok(bound);
         }
-        if aggregate::is_aggregate(&name) {
+        if aggregate_function::is_aggregate(&name) {
             return self.aggregate(&name, call);
         }
         if window::is_window(&name) {

@@ -5,11 +5,11 @@ use std::sync::Arc;
 use sqlparser::ast::{SetExpr, SetOperator, SetQuantifier, Spanned, Values};
 use sqlparser::tokenizer::Span;
 
-use super::aggregate::AggregateCall;
+use super::aggregate_function::AggregateCall;
+use super::aggregation::NamedAggregate;
 use super::builder::Planner;
 use super::column_type::storable;
 use super::error::PlanError;
-use super::group::NamedAggregate;
 use super::relation::{AGGREGATES, Column, Relation, Windows, number};
 use super::select::Ctes;
 use crate::batch::{DataType, Field, Schema};

@@ -5,7 +5,7 @@ use sqlparser::ast::{
     NullTreatment, Spanned,
 };
 
-use super::aggregate::{is_aggregate, is_ordered};
+use super::aggregate_function::{is_aggregate, is_ordered};
 use super::error::PlanError;
 use crate::expr::accepted;
 

@@ -10,15 +10,15 @@ use sqlparser::ast::{
 };
 use sqlparser::tokenizer::Span;
 
-use super::aggregate::AggregateCall;
+use super::aggregate_function::AggregateCall;
+use super::binder::Binder;
 use super::builder::Planner;
-use super::correlated::{Decorrelated, Keyed, Rows, group_keys, key_name, same_key};
+use super::decorrelation::{Decorrelated, Keyed, Rows, group_keys, key_name, same_key};
 use super::error::PlanError;
-use super::expr::Binder;
 use super::relation::{self, Column, Relation, Windows, uses};
+use super::scalar_subquery::{sides, with_columns};
 use super::select::{Ctes, has_limit, order_of};
-use super::single::{sides, with_columns};
-use super::within::truth;
+use super::subquery_predicate::truth;
 use crate::batch::DataType;
 use crate::encoding::json_nested::is_nested;
 use crate::expr::{Expr, Value};
