@@ -6,24 +6,24 @@
 
 mod batcher;
 mod charset;
+mod column_lookup;
 mod csv;
 mod json;
+mod line_reader;
 mod lines;
-mod names;
 mod raw;
-mod reader;
 pub(crate) mod unavailable;
 
 use std::fmt;
 use std::sync::Arc;
 
-use self::batcher::Blank;
-pub(crate) use self::batcher::unmarked;
+use self::batcher::BlankLines;
+pub(crate) use self::batcher::strip_bom;
 pub use self::batcher::{BATCH_BYTES_MAX, Batcher};
 use self::charset::Charset;
 pub use self::json::ArrayLines;
+pub use self::line_reader::LineReader;
 pub use self::lines::{Lines, Mark, Piece};
-pub use self::reader::LineReader;
 use crate::batch::{DataType, Field, RecordBatch, SchemaRef};
 pub use crate::encoding::json_path::Step;
 use crate::encoding::patterns::Patterns;
@@ -168,7 +168,7 @@ enum Format {
     Json(Timestamps, Patterns),
     /// Change data capture; only for sources.
     Debezium(json::DebeziumOptions),
-    Csv(csv::Settings),
+    Csv(csv::Dialect),
     Raw,
 }
 
@@ -176,7 +176,7 @@ impl Format {
     fn parse(options: &mut Options) -> Result<Format, OptionError> {
         match options.text("format").as_deref() {
             None | Some("json") => Ok(Format::Json(Timestamps::parse(options)?, Patterns::parse(options)?)),
-            Some("csv") => Ok(Format::Csv(csv::Settings::parse(options)?)),
+            Some("csv") => Ok(Format::Csv(csv::Dialect::parse(options)?)),
             Some("debezium") => Ok(Format::Debezium(json::DebeziumOptions::parse(options)?)),
             Some("raw") => Ok(Format::Raw),
             Some(_) => Err(OptionError::new(
@@ -271,7 +271,7 @@ impl Decoding {
     }
 
     /// The CSV dialect, if quoted fields can contain newlines.
-    fn quotes(&self) -> Option<&csv::Settings> {
+    fn quotes(&self) -> Option<&csv::Dialect> {
         match &self.format {
             Format::Csv(settings) => Some(settings).filter(|settings| settings.quote().is_some()),
             Format::Json(..) | Format::Debezium(_) | Format::Raw => None,
@@ -279,11 +279,11 @@ impl Decoding {
     }
 
     /// The blank lines to skip.
-    fn blank(&self) -> Blank {
+    fn blank(&self) -> BlankLines {
         match &self.format {
-            Format::Json(..) | Format::Debezium(_) => Blank::Space,
+            Format::Json(..) | Format::Debezium(_) => BlankLines::Space,
             Format::Csv(settings) if self.columns.declared().fields().len() > 1 => settings.blank(),
-            Format::Csv(_) | Format::Raw => Blank::Never,
+            Format::Csv(_) | Format::Raw => BlankLines::Never,
         }
     }
 

@@ -36,7 +36,7 @@ impl CopyTracker {
     }
 
     /// Classifies the files of a listing. Returns the splits that cannot be classified yet.
-    pub(super) fn look(&mut self, files: &[(String, PathBuf, Metadata)]) -> HashSet<String> {
+    pub(super) fn classify(&mut self, files: &[(String, PathBuf, Metadata)]) -> HashSet<String> {
         let is_first = self.classified.is_empty();
         if is_first {
             // Files that exist at the start of the job were never read, even if they are copies.

@@ -223,8 +223,8 @@ mod tests {
         for (text, hint) in [
             ("access.log", "absolute"),
             ("/a/../b", "`..`"),
-            ("/a/**", "name of a file"),
-            ("/", "name of a file"),
+            ("/a/**", "file name"),
+            ("/", "file name"),
         ] {
             assert!(Pattern::parse(text).unwrap_err().contains(hint), "{text}");
         }

@@ -121,7 +121,7 @@ mod tests {
         assert_eq!(parse("land, n").unwrap().split(&batch).len(), 3);
         assert_eq!(
             parse("country").unwrap_err().expected,
-            "names of columns with commas between them, from n, land"
+            "comma-separated column names out of n, land"
         );
     }
 }

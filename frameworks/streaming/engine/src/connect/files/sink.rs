@@ -17,7 +17,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use super::parquet::{self, ParquetBuffer};
 use super::partition::Partitions;
-use super::staged::{Entry, Staged, read_handle, sync_directory, trouble, write_handle};
+use super::staged::{HandleEntry, StagedFile, io_error, read_handle, sync_directory, write_handle};
 use crate::batch::{RecordBatch, SchemaRef};
 use crate::connect::{ConnectError, OptionError, Options, Sink, SinkContext};
 use crate::format::{Encoder, Encoding, Records};
@@ -141,13 +141,13 @@ pub(in crate::connect) struct FileSink {
     /// `None` for Parquet.
     encoder: Option<Box<dyn Encoder>>,
     /// The open file of each partition.
-    open_files: BTreeMap<PathBuf, Staged>,
+    open_files: BTreeMap<PathBuf, StagedFile>,
     /// The files that were rolled in this epoch.
-    rolled: Vec<Staged>,
+    rolled: Vec<StagedFile>,
     number: u64,
     records: Records,
     /// Files that earlier attempts staged and the restored snapshot lists, by hidden path.
-    restored: BTreeMap<PathBuf, Entry>,
+    restored: BTreeMap<PathBuf, HandleEntry>,
     ended: bool,
     /// True once the directory has been created.
     has_directory: bool,
@@ -161,7 +161,7 @@ impl FileSink {
         }
         let name = format!("{}.{}{}.{}", self.stem, self.number, self.uid, self.extension);
         self.number += 1;
-        let mut staged = Staged::create(
+        let mut staged = StagedFile::create(
             &self.config.directory.join(partition),
             &name,
             self.attempt,
@@ -200,7 +200,7 @@ impl FileSink {
     }
 
     /// Rolls the files that `which` selects.
-    fn finish(&mut self, which: impl Fn(&Staged) -> bool) {
+    fn finish(&mut self, which: impl Fn(&StagedFile) -> bool) {
         let which = self.open_files.iter().filter(|(_, staged)| which(staged));
         let which: Vec<_> = which.map(|(partition, _)| partition.clone()).collect();
         let files = which.iter().filter_map(|partition| self.open_files.remove(partition));
@@ -211,7 +211,7 @@ impl FileSink {
     fn undo(&mut self, written: &[(PathBuf, u64)]) -> Result<(), ConnectError> {
         for (partition, before) in written {
             if let Some(staged) = self.open_files.get_mut(partition) {
-                staged.cut(*before)?;
+                staged.truncate(*before)?;
             }
         }
         Ok(())
@@ -283,7 +283,7 @@ impl Sink for FileSink {
                 .mode
                 .for_directories()
                 .create_directories(&self.config.directory);
-            has_directory.map_err(|error| trouble("create", &self.config.directory, error))?;
+            has_directory.map_err(|error| io_error("create", &self.config.directory, error))?;
             self.has_directory = true;
         }
         let (ended, roll_after) = (self.ended, self.config.roll_after);
@@ -291,7 +291,7 @@ impl Sink for FileSink {
         if self.rolled.is_empty() && self.open_files.is_empty() {
             return Ok(None);
         }
-        self.rolled.iter_mut().try_for_each(Staged::close)?;
+        self.rolled.iter_mut().try_for_each(StagedFile::close)?;
         let whole = self.rolled.iter().map(|staged| (true, staged));
         let open_files = self.open_files.values().map(|staged| (false, staged));
         let handle = write_handle(self.attempt, whole.chain(open_files))?;
@@ -311,7 +311,7 @@ impl Sink for FileSink {
                     .and_modify(|known| known.join(entry))
                     .or_insert_with(|| entry.clone());
             } else if entry.whole {
-                entry.show()?;
+                entry.publish()?;
                 directories.extend(entry.directory());
             }
         }
@@ -319,7 +319,7 @@ impl Sink for FileSink {
     }
 
     fn sweep(&mut self) -> Result<(), ConnectError> {
-        self.restored.values().try_for_each(Entry::recover)?;
+        self.restored.values().try_for_each(HandleEntry::recover)?;
         self.restored.clear();
         let mut left = Vec::new();
         let listed = files(&self.config.directory, &mut |path| {
@@ -330,13 +330,13 @@ impl Sink for FileSink {
         match listed {
             // The first write reports a missing directory.
             Err(error) if !matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::NotADirectory) => {
-                return Err(trouble("list", &self.config.directory, error));
+                return Err(io_error("list", &self.config.directory, error));
             }
             _ => {}
         }
         for path in left {
             match fs::remove_file(&path) {
-                Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(trouble("remove", &path, error)),
+                Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(io_error("remove", &path, error)),
                 _ => {}
             }
         }

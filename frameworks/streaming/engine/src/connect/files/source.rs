@@ -1,7 +1,7 @@
-//! The files that a pattern names, each a split: read to their ends, or followed while they grow.
+//! The file source. Each file that matches a glob is a split, which is either read to its end or tailed.
 //!
-//! A log that is rotated keeps its identity and is read on under its new name, whether a pattern matches that or not. Every
-//! worker looks for itself; a file is read by the worker that its split's name gives it to.
+//! A rotated log keeps its identity, and is read on under its new name, even if that no longer matches. Every worker
+//! lists the files itself, and reads those whose split names are assigned to it.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::fs;
@@ -21,20 +21,20 @@ use super::source_file::SourceFile;
 use crate::connect::{ConnectError, Discovered, Intake, OptionError, Options, Outlook, Progress, Source, Split};
 use crate::format::{Columns, Decoding};
 
-/// Looking takes at most 2 % of the time.
-const PAUSE: u32 = 50;
+/// The pause after a listing, as a multiple of its duration. Listing thus takes at most 2 % of the time.
+const LISTING_PAUSE_FACTOR: u32 = 50;
 
-/// What a source of files was asked for.
+/// The options of a file source.
 #[derive(Debug)]
 pub(in crate::connect) struct SourceConfig {
     pattern: Pattern,
     path: String,
     content: Content,
-    /// Whether files are read to their ends only, and no others are looked for then.
+    /// True if files are listed once, and read only to their current end.
     bounded: bool,
 }
 
-/// What is in the files.
+/// The file format.
 #[derive(Debug)]
 enum Content {
     Lines(Decoding),
@@ -55,12 +55,12 @@ impl SourceConfig {
         })
     }
 
-    pub(in crate::connect) fn open(self) -> Files {
-        Files {
+    pub(in crate::connect) fn open(self) -> FileSource {
+        FileSource {
             config: self,
-            names: Names::default(),
+            names: SharedListing::default(),
             begun: Vec::new(),
-            look_at: Instant::now(),
+            list_at: Instant::now(),
             listed_at: Instant::now(),
             arrivals: ArrivalTracker::default(),
             discovered: Discovered::default(),
@@ -72,24 +72,24 @@ impl SourceConfig {
     }
 }
 
-/// What a source shares with its open files, by split.
+/// The latest listing, shared between a source and its open files.
 #[derive(Debug, Clone, Default)]
-pub(super) struct Names(Arc<Mutex<Listed>>);
+pub(super) struct SharedListing(Arc<Mutex<Listing>>);
 
 #[derive(Debug, Default)]
-struct Listed {
+struct Listing {
     /// The paths of the last listing.
     paths: HashMap<String, PathBuf>,
-    /// Files that could not be decoded: their size and modification time, and when they first failed with those.
+    /// Files that failed to decode: their size and modification time, and when they first failed with those.
     failures: HashMap<String, ((u64, Option<SystemTime>), Instant)>,
 }
 
-impl Names {
-    fn lock(&self) -> MutexGuard<'_, Listed> {
+impl SharedListing {
+    fn lock(&self) -> MutexGuard<'_, Listing> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// What a file is called now, if the pattern matches it.
+    /// The current path of a split, if the pattern matches it.
     pub(super) fn get(&self, split: &str) -> Option<PathBuf> {
         self.lock().paths.get(split).cloned()
     }
@@ -105,31 +105,31 @@ impl Names {
         first.1.elapsed()
     }
 
-    /// How many files are open, about.
+    /// The approximate number of open files.
     pub(super) fn users(&self) -> usize {
         Arc::strong_count(&self.0) - 1
     }
 }
 
-/// The source.
+/// Discovers and opens the files of a source.
 #[derive(Debug)]
-pub(in crate::connect) struct Files {
+pub(in crate::connect) struct FileSource {
     config: SourceConfig,
-    names: Names,
-    /// What earlier attempts have begun to read: it is read on, whatever it is called now.
+    names: SharedListing,
+    /// The splits that earlier attempts started. They are finished regardless of their current names.
     begun: Vec<String>,
-    look_at: Instant,
+    list_at: Instant,
     listed_at: Instant,
     arrivals: ArrivalTracker,
     discovered: Discovered,
     missing: Option<String>,
     compressed: CompressedLogs,
     copies: CopyTracker,
-    /// The error that was logged last.
+    /// The last logged error.
     warned: String,
 }
 
-impl Source for Files {
+impl Source for FileSource {
     fn begun(&mut self, splits: &[&str]) {
         self.begun = splits.iter().map(|split| (*split).to_owned()).collect();
     }
@@ -144,16 +144,16 @@ impl Source for Files {
 
     fn discover(&mut self) -> Result<Discovered, ConnectError> {
         let now = Instant::now();
-        if now >= self.look_at {
-            self.discovered = self.look()?;
+        if now >= self.list_at {
+            self.discovered = self.list()?;
             self.listed_at = now;
-            self.look_at = now + now.elapsed() * PAUSE;
+            self.list_at = now + now.elapsed() * LISTING_PAUSE_FACTOR;
         }
         Ok(self.discovered.clone())
     }
 
     fn prepare_last_look(&mut self) -> bool {
-        self.look_at = Instant::now();
+        self.list_at = Instant::now();
         true
     }
 
@@ -178,9 +178,9 @@ impl Source for Files {
 
     fn open(&mut self, split: &str, position: Option<&[u8]>) -> Result<Box<dyn Split>, ConnectError> {
         let identity = FileId::parse(split);
-        let identity = identity.ok_or_else(|| ConnectError::gone(format!("{split:?} names no file")))?;
+        let identity = identity.ok_or_else(|| ConnectError::gone(format!("invalid file split name {split:?}")))?;
         if position.is_none() && (self.compressed.is_copy(split) || self.copies.is_known_copy(split)) {
-            return Ok(Box::new(ReadBefore));
+            return Ok(Box::new(SkippedCopy));
         }
         let source_file = SourceFile::new(identity, self.names.clone());
         let SourceConfig { content, bounded, .. } = &self.config;
@@ -191,11 +191,11 @@ impl Source for Files {
     }
 }
 
-/// A file whose rows were read under another name.
+/// An empty split, for a copy of a file that was already read.
 #[derive(Debug)]
-struct ReadBefore;
+struct SkippedCopy;
 
-impl Split for ReadBefore {
+impl Split for SkippedCopy {
     fn read(&mut self, _: usize, _: &mut Intake) -> Result<Progress, ConnectError> {
         Ok(Progress::End)
     }
@@ -205,8 +205,8 @@ impl Split for ReadBefore {
     }
 }
 
-impl Files {
-    fn look(&mut self) -> Result<Discovered, ConnectError> {
+impl FileSource {
+    fn list(&mut self) -> Result<Discovered, ConnectError> {
         let GlobMatches { paths, mut error } = self.config.pattern.find();
         let (mut names, mut compressed, mut directory) = (BTreeMap::new(), Vec::new(), None);
         let mut plain = Vec::new();
@@ -232,7 +232,7 @@ impl Files {
         self.arrivals.update(&plain);
         let may_be_copied = matches!(self.config.content, Content::Lines(_)) && self.config.pattern.may_match_copies();
         let waiting = match may_be_copied {
-            true => self.copies.look(&plain),
+            true => self.copies.classify(&plain),
             false => HashSet::new(),
         };
         let plain = plain.into_iter().filter(|(split, ..)| !waiting.contains(split));
@@ -240,27 +240,31 @@ impl Files {
         for (split, path, metadata) in compressed {
             match self.compressed.classify(&split, path, &metadata, &paths) {
                 Ok(Classification::Wait) => {}
-                // One that is gone is none.
+                // Skip a file that has vanished.
                 Err(gone) if gone.kind() == io::ErrorKind::NotFound => {}
                 Ok(_) | Err(_) => drop(names.insert(split, path.clone())),
             }
         }
         if let Some(error) = error {
-            // What can be read is followed. Reading to the end means everything.
+            // An unbounded source follows the files that it can list. A bounded one needs all of them.
             if self.config.bounded || names.is_empty() {
                 return Err(ConnectError::again(
-                    format!("cannot look for {}", self.config.path),
+                    format!("failed to list {}", self.config.path),
                     error,
                 ));
             }
             let error = error.to_string();
             if self.warned != error {
-                tracing::warn!(path = self.config.path, error, "cannot look everywhere for files");
+                tracing::warn!(
+                    path = self.config.path,
+                    error,
+                    "failed to list some directories of a file source"
+                );
                 self.warned = error;
             }
         }
         self.missing = match names.is_empty() && self.begun.is_empty() {
-            true => self.nothing_there(directory)?,
+            true => self.describe_no_match(directory)?,
             false => None,
         };
         let mut splits: Vec<String> = names.keys().cloned().collect();
@@ -274,18 +278,18 @@ impl Files {
         })
     }
 
-    /// What is to be said where there is no file. Followed files may come later, but somebody may have mistyped their name.
-    fn nothing_there(&self, found: Option<PathBuf>) -> Result<Option<String>, ConnectError> {
+    /// The status for a pattern without matches. Files may still arrive, but the path may also be mistyped.
+    fn describe_no_match(&self, found: Option<PathBuf>) -> Result<Option<String>, ConnectError> {
         let (path, directory) = (&self.config.path, self.config.pattern.directory());
         let what = match found {
             Some(found) if self.config.pattern.is_plain() => {
-                let hint = format!("{path}/* names the files in it");
+                let hint = format!("use {path}/* to read the files in it");
                 return Err(ConnectError::hopeless(
                     format!("{} is a directory", found.display()),
                     hint,
                 ));
             }
-            Some(_) => format!("there are only directories at {path}: {path}/* names the files in them"),
+            Some(_) => format!("{path} matches only directories: use {path}/* to read the files in them"),
             None if directory.is_dir() => format!("there is no file {path} yet"),
             None => format!("there is no directory {} yet", directory.display()),
         };

@@ -1,4 +1,4 @@
-//! A file that nobody sees yet, and what a snapshot says of it.
+//! Staged files of the file sink, and their entries in commit handles.
 
 use std::collections::BTreeSet;
 use std::fs::{self, File};
@@ -12,28 +12,28 @@ use crate::connect::ConnectError;
 use crate::modes::Mode;
 use crate::state::codec::{Reader, put_bytes};
 
-/// A file that is being written.
+/// A hidden file that is being written.
 #[derive(Debug)]
-pub(super) struct Staged {
+pub(super) struct StagedFile {
     hidden: PathBuf,
-    shown: PathBuf,
+    final_path: PathBuf,
     file: File,
     bytes: u64,
     since: Instant,
-    /// Where it is Parquet, what is not in the file yet.
+    /// For Parquet, the data that is still in memory.
     pub(super) parquet: Option<ParquetBuffer>,
     unwritten: Vec<u8>,
 }
 
-impl Staged {
-    /// Begins a file that is to be called `name`.
-    pub(super) fn create(directory: &Path, name: &str, attempt: u64, mode: Mode) -> Result<Staged, ConnectError> {
+impl StagedFile {
+    /// Creates the hidden file that will be published as `name`.
+    pub(super) fn create(directory: &Path, name: &str, attempt: u64, mode: Mode) -> Result<StagedFile, ConnectError> {
         let hidden = directory.join(format!(".{name}.{attempt}.part"));
         let created = mode.for_directories().create_directories(directory);
         let created = created.and_then(|()| mode.open(File::options().create_new(true), &hidden));
-        Ok(Staged {
-            file: created.map_err(|error| trouble("create", &hidden, error))?,
-            shown: directory.join(name),
+        Ok(StagedFile {
+            file: created.map_err(|error| io_error("create", &hidden, error))?,
+            final_path: directory.join(name),
             hidden,
             bytes: 0,
             since: Instant::now(),
@@ -42,44 +42,44 @@ impl Staged {
         })
     }
 
-    /// How large it is.
+    /// The size, including buffered data.
     pub(super) fn bytes(&self) -> u64 {
         self.bytes + self.parquet.as_ref().map_or(0, ParquetBuffer::bytes)
     }
 
-    /// Since when it is there.
+    /// The creation time.
     pub(super) fn since(&self) -> Instant {
         self.since
     }
 
-    /// Removes what was begun in vain.
+    /// Deletes the file after a failed start.
     pub(super) fn remove(self) {
         let _ = fs::remove_file(&self.hidden);
     }
 
-    /// Writes all of the bytes or, where it fails, none.
+    /// Appends all of `bytes` or, on failure, none.
     pub(super) fn append(&mut self, bytes: &[u8]) -> Result<(), ConnectError> {
         if let Err(error) = self.file.write_all(bytes) {
-            self.cut(self.bytes)?;
-            return Err(trouble("write", &self.hidden, error));
+            self.truncate(self.bytes)?;
+            return Err(io_error("write", &self.hidden, error));
         }
         self.bytes += bytes.len() as u64;
         Ok(())
     }
 
-    /// Takes back what was written behind a place.
-    pub(super) fn cut(&mut self, bytes: u64) -> Result<(), ConnectError> {
-        let cut = self
+    /// Truncates the file to `bytes`.
+    pub(super) fn truncate(&mut self, bytes: u64) -> Result<(), ConnectError> {
+        let truncate = self
             .file
             .set_len(bytes)
             .and_then(|()| self.file.seek(SeekFrom::Start(bytes)));
-        // What is behind the end now would be in the middle of what follows.
-        cut.map_err(|error| ConnectError::lost(format!("cannot cut {}", self.hidden.display()), error))?;
+        // Not retriable: the leftover bytes would end up in the middle of the file.
+        truncate.map_err(|error| ConnectError::lost(format!("failed to truncate {}", self.hidden.display()), error))?;
         self.bytes = bytes;
         Ok(())
     }
 
-    /// Writes the file that was made in memory.
+    /// Flushes a Parquet file from memory to disk.
     pub(super) fn close(&mut self) -> Result<(), ConnectError> {
         if let Some(parquet) = self.parquet.take() {
             self.unwritten = parquet.finish()?;
@@ -93,70 +93,70 @@ impl Staged {
     }
 }
 
-/// What a handle says of a file.
+/// A file in a commit handle.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Entry {
-    /// Whether it has ended, and is to be shown when the snapshot counts.
+pub(super) struct HandleEntry {
+    /// True if the file is complete, and is published by the commit.
     pub(super) whole: bool,
     bytes: u64,
     pub(super) hidden: PathBuf,
-    shown: PathBuf,
+    final_path: PathBuf,
 }
 
-impl Entry {
+impl HandleEntry {
     fn write(&self, bytes: &mut Vec<u8>) {
         bytes.push(u8::from(self.whole));
         bytes.extend_from_slice(&self.bytes.to_le_bytes());
         put_bytes(bytes, self.hidden.as_os_str().as_encoded_bytes());
-        put_bytes(bytes, self.shown.as_os_str().as_encoded_bytes());
+        put_bytes(bytes, self.final_path.as_os_str().as_encoded_bytes());
     }
 
-    fn read(reader: &mut Reader<'_>) -> Option<Entry> {
-        let mut entry = Entry {
+    fn read(reader: &mut Reader<'_>) -> Option<HandleEntry> {
+        let mut entry = HandleEntry {
             whole: reader.u8()? == 1,
             bytes: reader.u64()?,
             hidden: PathBuf::new(),
-            shown: PathBuf::new(),
+            final_path: PathBuf::new(),
         };
-        for path in [&mut entry.hidden, &mut entry.shown] {
+        for path in [&mut entry.hidden, &mut entry.final_path] {
             *path = std::str::from_utf8(reader.bytes()?).ok()?.into();
         }
         Some(entry)
     }
 
-    /// Takes over what a later snapshot says of the same file.
-    pub(super) fn join(&mut self, other: &Entry) {
+    /// Merges the entry of a later handle for the same file.
+    pub(super) fn join(&mut self, other: &HandleEntry) {
         self.whole |= other.whole;
         self.bytes = self.bytes.max(other.bytes);
     }
 
-    /// The directory that has the file.
+    /// The directory that contains the file.
     pub(super) fn directory(&self) -> Option<&Path> {
-        self.shown.parent()
+        self.final_path.parent()
     }
 
-    /// Gives a hidden file its name. It may have it already, and whoever reads the files may have taken it away since.
-    pub(super) fn show(&self) -> Result<(), ConnectError> {
-        match fs::rename(&self.hidden, &self.shown) {
-            Err(error) if error.kind() != io::ErrorKind::NotFound => Err(trouble("rename", &self.hidden, error)),
+    /// Renames the file to its final name. Idempotent: it may be published already, and even removed by a consumer.
+    pub(super) fn publish(&self) -> Result<(), ConnectError> {
+        match fs::rename(&self.hidden, &self.final_path) {
+            Err(error) if error.kind() != io::ErrorKind::NotFound => Err(io_error("rename", &self.hidden, error)),
             _ => Ok(()),
         }
     }
 
-    /// Shows a file of an earlier attempt without what no snapshot has.
+    /// Publishes the committed part of a file from an earlier attempt.
     pub(super) fn recover(&self) -> Result<(), ConnectError> {
         if !self.whole {
-            self.take_over()?;
+            self.fence()?;
         }
-        self.show()?;
+        self.publish()?;
         self.directory().map_or(Ok(()), sync_directory)
     }
 
-    /// Gives the hidden name to a copy of what the snapshot has: a worker that was stopped or cut off may wake up yet, and go on
-    /// writing to the file that it has open.
-    fn take_over(&self) -> Result<(), ConnectError> {
+    /// Replaces the hidden file by a copy of its committed prefix. This fences a paused or partitioned worker, which
+    /// may still write to the file that it has open.
+    fn fence(&self) -> Result<(), ConnectError> {
         let mut copy = self.hidden.clone().into_os_string();
-        // What is left of it belongs to no attempt, and is removed by the next.
+        // Attempt 0 does not exist, so the next attempt removes a leftover copy.
         copy.push(".0.part");
         let copied = File::open(&self.hidden).and_then(|file| {
             let mode = Mode::Exact(file.metadata()?.mode() & 0o777);
@@ -166,33 +166,33 @@ impl Entry {
             fs::rename(&copy, &self.hidden)
         });
         match copied {
-            // An attempt before this one has shown it.
+            // An earlier attempt has published it.
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
             Err(error) => {
                 let _ = fs::remove_file(&copy);
-                Err(trouble("copy", &self.hidden, error))
+                Err(io_error("copy", &self.hidden, error))
             }
             Ok(()) => Ok(()),
         }
     }
 }
 
-/// Makes files durable and names them. Each comes with whether it has ended.
+/// Syncs files, and encodes their commit handle. Each file comes with a flag for whether it is complete.
 pub(super) fn write_handle<'a>(
     attempt: u64,
-    files: impl Iterator<Item = (bool, &'a Staged)>,
+    files: impl Iterator<Item = (bool, &'a StagedFile)>,
 ) -> Result<Vec<u8>, ConnectError> {
     let mut handle = attempt.to_le_bytes().to_vec();
     let mut directories = BTreeSet::new();
     for (whole, staged) in files {
         let synced = staged.file.sync_data();
-        synced.map_err(|error| trouble("sync", &staged.hidden, error))?;
+        synced.map_err(|error| io_error("sync", &staged.hidden, error))?;
         directories.extend(staged.hidden.parent());
-        let entry = Entry {
+        let entry = HandleEntry {
             whole,
             bytes: staged.bytes,
             hidden: staged.hidden.clone(),
-            shown: staged.shown.clone(),
+            final_path: staged.final_path.clone(),
         };
         entry.write(&mut handle);
     }
@@ -200,23 +200,23 @@ pub(super) fn write_handle<'a>(
     Ok(handle)
 }
 
-/// The attempt of a handle, and its files.
-pub(super) fn read_handle(handle: &[u8]) -> Option<(u64, Vec<Entry>)> {
+/// Decodes a commit handle into its attempt and files.
+pub(super) fn read_handle(handle: &[u8]) -> Option<(u64, Vec<HandleEntry>)> {
     let mut reader = Reader(handle);
     let attempt = reader.u64()?;
     let mut entries = Vec::new();
     while !reader.is_empty() {
-        entries.push(Entry::read(&mut reader)?);
+        entries.push(HandleEntry::read(&mut reader)?);
     }
     Some((attempt, entries))
 }
 
-pub(super) fn trouble(what: &str, path: &Path, error: io::Error) -> ConnectError {
-    ConnectError::again(format!("cannot {what} {}", path.display()), error)
+pub(super) fn io_error(what: &str, path: &Path, error: io::Error) -> ConnectError {
+    ConnectError::again(format!("failed to {what} {}", path.display()), error)
 }
 
-/// Makes the names in a directory durable.
+/// Makes the entries of a directory durable.
 pub(super) fn sync_directory(path: &Path) -> Result<(), ConnectError> {
     let synced = File::open(path).and_then(|directory| directory.sync_all());
-    synced.map_err(|error| trouble("sync", path, error))
+    synced.map_err(|error| io_error("sync", path, error))
 }

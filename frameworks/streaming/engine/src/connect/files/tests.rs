@@ -165,7 +165,7 @@ fn a_truncated_log_is_read_from_its_start_again() {
     assert_eq!(
         reader.rejected,
         [format!(
-            "cut off: the file was truncated: {}:8 (line 2)",
+            "incomplete line: the file was truncated: {}:8 (line 2)",
             path.display()
         )]
     );
@@ -264,7 +264,7 @@ fn what_is_not_there_yet_is_told_and_not_taken_for_the_end() {
     fs::remove_file(inner.join("a")).unwrap();
     let positions = reader.positions;
     let mut reader = Reader::new(&[("path", &path), ("bounded", "true")], positions.clone());
-    assert!(reader.read().unwrap_err().to_string().contains("is gone"));
+    assert!(reader.read().unwrap_err().to_string().contains("no longer exists"));
     let mut reader = Reader::new(&[("path", &path)], positions);
     assert!(reader.read().unwrap().is_empty());
 }
@@ -646,7 +646,7 @@ fn a_file_that_is_not_what_the_job_takes_it_for_ends_the_job_unless_others_may_c
         let error = rows_of(&path, &CSV).unwrap_err();
         assert!(matches!(error, ConnectError::Hopeless { .. }), "{error}");
         let told = proffer_errors::with_causes(&error);
-        assert_eq!(told, format!("{}: its header is wrong: {why}", path.display()));
+        assert_eq!(told, format!("{}: invalid header: {why}", path.display()));
 
         let followed = [("path", path.to_str().unwrap()), CSV[0], CSV[1]];
         let mut reader = Reader::new(&followed, BTreeMap::new());

@@ -1,4 +1,4 @@
-//! Stands for `parquet.rs` in programs that are built without that feature.
+//! A stub for `parquet.rs` in builds without the feature `parquet`.
 
 use super::source_file::SourceFile;
 use crate::batch::{RecordBatch, SchemaRef};
@@ -12,7 +12,7 @@ pub(super) fn columns(_: &Columns) -> Result<Columns, OptionError> {
     ))
 }
 
-/// There are none.
+/// Uninhabited.
 #[derive(Debug)]
 pub(super) enum ParquetRows {}
 
@@ -37,7 +37,7 @@ impl Split for ParquetRows {
     }
 }
 
-/// There are none.
+/// Uninhabited.
 #[derive(Debug)]
 pub(super) enum ParquetBuffer {}
 
@@ -62,6 +62,6 @@ impl ParquetBuffer {
 fn refused(columns: &Columns) -> ConnectError {
     match self::columns(columns) {
         Err(error) => ConnectError::gone(error.to_string()),
-        Ok(_) => ConnectError::gone("there is no Parquet"),
+        Ok(_) => ConnectError::gone("this program was built without Parquet"),
     }
 }

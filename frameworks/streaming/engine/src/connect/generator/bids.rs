@@ -1,4 +1,4 @@
-//! The bids that the engine is measured with: four numbers a row, uniformly spread keys, 100 rows per millisecond of event
+//! The generator kind `bids`, for benchmarks: four numbers per row, uniform keys, and 100 rows per millisecond of event
 //! time.
 //!
 //! With `h = splitmix64(n)` of row `n`: `auction = h mod keys`, `bidder = (h >> 20) & 0xffff`, `price = 1 + ((h >> 40) &
@@ -8,8 +8,8 @@ use std::sync::Arc;
 
 use arrow_array::{ArrayRef, Int64Array, TimestampMillisecondArray};
 
-use super::Maker;
-use super::numbers::{Modulus, Numbers, splitmix};
+use super::RowGenerator;
+use super::numbers::{Modulus, RowNumbers, splitmix};
 use crate::batch::{DataType, EVENT_TIME, SchemaRef};
 use crate::connect::{OptionError, Options};
 
@@ -24,7 +24,7 @@ enum Column {
     Emitted,
 }
 
-/// Makes bids.
+/// Generates bids.
 #[derive(Debug)]
 pub(super) struct Bids {
     columns: Vec<Column>,
@@ -34,7 +34,7 @@ pub(super) struct Bids {
 
 impl Bids {
     pub(super) fn parse(schema: &SchemaRef, splits: u64, options: &mut Options) -> Result<Bids, OptionError> {
-        let expected = "a whole number from 1";
+        let expected = "a positive integer";
         let keys = options.parsed("keys", expected)?.unwrap_or(KEYS);
         if keys == 0 {
             return Err(OptionError::new("keys", expected));
@@ -50,7 +50,7 @@ impl Bids {
         })
     }
 
-    fn column(&self, column: Column, numbers: &Numbers, hashes: &[u64]) -> ArrayRef {
+    fn column(&self, column: Column, numbers: &RowNumbers, hashes: &[u64]) -> ArrayRef {
         match column {
             Column::Auction => integers(hashes, |hash| self.keys.of(hash)),
             Column::Bidder => integers(hashes, |hash| (hash >> 20) & 0xffff),
@@ -65,8 +65,8 @@ impl Bids {
     }
 }
 
-impl Maker for Bids {
-    fn columns(&self, numbers: &Numbers) -> Vec<ArrayRef> {
+impl RowGenerator for Bids {
+    fn columns(&self, numbers: &RowNumbers) -> Vec<ArrayRef> {
         let hashes: Vec<u64> = numbers.all().map(splitmix).collect();
         let column = |column: &Column| self.column(*column, numbers, &hashes);
         self.columns.iter().map(column).collect()
@@ -81,7 +81,8 @@ fn column(name: &str, data_type: &DataType) -> Result<Column, OptionError> {
         "emitted" => (Column::Emitted, DataType::Int64),
         "ts" => (Column::Time, EVENT_TIME),
         _ => {
-            let expected = "columns from auction, bidder, price, emitted (BIGINT) and ts (TIMESTAMP), for kind bids";
+            let expected =
+                "one of the columns of kind bids: auction, bidder, price, emitted (BIGINT) or ts (TIMESTAMP)";
             return Err(OptionError::new(name, expected));
         }
     };

@@ -1,15 +1,15 @@
-//! Rows of any schema: every column random, a sequence, or the wall clock.
+//! The generator kinds `random` and `sequence`, for any schema. Each column is random, a sequence, or the current time.
 //!
-//! `fields.NAME.kind` is `random`, `sequence` or `now`. A sequence has `start` and `step`; a random number lies from `min` to
-//! `max`, both included; a random text has `length` letters.
+//! `fields.NAME.kind` is `random`, `sequence` or `now`. A sequence has `start` and `step`. A random number is between
+//! `min` and `max`, inclusive. A random string has `length` letters.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use arrow_array::{ArrayRef, BooleanArray, Float64Array, Int64Array, StringArray};
 
-use super::Maker;
-use super::numbers::{Dice, Numbers};
+use super::RowGenerator;
+use super::numbers::{RowNumbers, RowRng};
 use crate::batch::{DataType, Field, SchemaRef};
 use crate::connect::{OptionError, Options};
 
@@ -31,7 +31,7 @@ struct Column {
     salt: u64,
 }
 
-/// Makes rows of any schema.
+/// Generates rows of any schema.
 #[derive(Debug)]
 pub(super) struct Fields {
     columns: Vec<Column>,
@@ -39,7 +39,7 @@ pub(super) struct Fields {
 
 impl Fields {
     pub(super) fn parse(schema: &SchemaRef, sequence: bool, options: &mut Options) -> Result<Fields, OptionError> {
-        let mut given = Given(options.prefixed("fields."));
+        let mut given = FieldOptions(options.prefixed("fields."));
         let columns = schema.fields().iter().map(|field| column(field, sequence, &mut given));
         let columns = columns.collect::<Result<_, _>>()?;
         given.finish(schema)?;
@@ -47,16 +47,16 @@ impl Fields {
     }
 }
 
-impl Maker for Fields {
-    fn columns(&self, numbers: &Numbers) -> Vec<ArrayRef> {
+impl RowGenerator for Fields {
+    fn columns(&self, numbers: &RowNumbers) -> Vec<ArrayRef> {
         self.columns.iter().map(|column| column.make(numbers)).collect()
     }
 }
 
-/// The options of fields that are left to be read.
-struct Given(BTreeMap<String, String>);
+/// The `fields.*` options that have not been consumed yet.
+struct FieldOptions(BTreeMap<String, String>);
 
-impl Given {
+impl FieldOptions {
     fn take<T: std::str::FromStr>(
         &mut self,
         field: &Field,
@@ -77,15 +77,15 @@ impl Given {
         };
         let names: Vec<&str> = schema.fields().iter().map(|field| field.name().as_str()).collect();
         let expected = format!(
-            "fields.NAME. with a name from {}, and behind it kind, or what the kind and type of that field have of \
-             start, step, min, max, length",
+            "fields.NAME.OPTION, where NAME is one of {}, and OPTION is kind or whichever of start, step, min, \
+             max and length applies to the field",
             names.join(", ")
         );
         Err(OptionError::new(format!("fields.{key}"), expected))
     }
 }
 
-fn column(field: &Field, sequence: bool, given: &mut Given) -> Result<Column, OptionError> {
+fn column(field: &Field, sequence: bool, given: &mut FieldOptions) -> Result<Column, OptionError> {
     let key = || format!("fields.{}.kind", field.name());
     let default = if sequence { "sequence" } else { "random" };
     let kind: Option<String> = given.take(field, "kind", "")?;
@@ -93,10 +93,15 @@ fn column(field: &Field, sequence: bool, given: &mut Given) -> Result<Column, Op
     let kind = match kind.as_deref().unwrap_or(default) {
         _ if field.name() == "emitted" && *field.data_type() == DataType::Int64 && !named => Kind::Emitted,
         "sequence" if number(field.data_type()) => Kind::Sequence {
-            start: given.take(field, "start", "a whole number")?.unwrap_or(0),
-            step: given.take(field, "step", "a whole number")?.unwrap_or(1),
+            start: given.take(field, "start", "an integer")?.unwrap_or(0),
+            step: given.take(field, "step", "an integer")?.unwrap_or(1),
         },
-        "sequence" if named => return Err(OptionError::new(key(), "random: this type has no sequence")),
+        "sequence" if named => {
+            return Err(OptionError::new(
+                key(),
+                "random, because this type does not support sequences",
+            ));
+        }
         "sequence" | "random" => random(field, given)?,
         "now" if matches!(field.data_type(), DataType::Timestamp(..)) => Kind::Now,
         _ => {
@@ -121,7 +126,7 @@ fn number(data_type: &DataType) -> bool {
         )
 }
 
-fn random(field: &Field, given: &mut Given) -> Result<Kind, OptionError> {
+fn random(field: &Field, given: &mut FieldOptions) -> Result<Kind, OptionError> {
     Ok(match field.data_type() {
         DataType::Boolean => Kind::Booleans,
         DataType::Utf8 | DataType::Binary => Kind::Texts {
@@ -134,8 +139,8 @@ fn random(field: &Field, given: &mut Given) -> Result<Kind, OptionError> {
             Kind::Floats { min, max }
         }
         other if number(other) => {
-            let min: i64 = given.take(field, "min", "a whole number")?.unwrap_or(0);
-            let max: i64 = given.take(field, "max", "a whole number")?.unwrap_or(min.max(99));
+            let min: i64 = given.take(field, "min", "an integer")?.unwrap_or(0);
+            let max: i64 = given.take(field, "max", "an integer")?.unwrap_or(min.max(99));
             ordered(field, min <= max)?;
             let span = max.abs_diff(min).saturating_add(1);
             Kind::Integers { min, span }
@@ -149,8 +154,8 @@ fn random(field: &Field, given: &mut Given) -> Result<Kind, OptionError> {
     })
 }
 
-fn length(field: &Field, given: &mut Given) -> Result<usize, OptionError> {
-    let expected = "a whole number up to 65536";
+fn length(field: &Field, given: &mut FieldOptions) -> Result<usize, OptionError> {
+    let expected = "an integer up to 65536";
     let length = given.take(field, "length", expected)?.unwrap_or(16);
     match length <= 65_536 {
         true => Ok(length),
@@ -163,15 +168,15 @@ fn ordered(field: &Field, ordered: bool) -> Result<(), OptionError> {
     ordered.then_some(()).ok_or_else(wrong)
 }
 
-/// Columns differ by name, so that asking for fewer of them changes none.
+/// The salt depends only on the column name, so projection does not change the values.
 fn salt(name: &str) -> u64 {
     name.bytes()
         .fold(0, |salt, byte| super::numbers::splitmix(salt ^ u64::from(byte)))
 }
 
 impl Column {
-    fn make(&self, numbers: &Numbers) -> ArrayRef {
-        let dice = |number| Dice::new(number, self.salt);
+    fn make(&self, numbers: &RowNumbers) -> ArrayRef {
+        let rng = |number| RowRng::new(number, self.salt);
         match self.kind {
             Kind::Sequence { start, step } => self.cast(
                 numbers
@@ -181,18 +186,18 @@ impl Column {
             Kind::Integers { min, span } => self.cast(
                 numbers
                     .all()
-                    .map(|number| min.wrapping_add(dice(number).below(span) as i64)),
+                    .map(|number| min.wrapping_add(rng(number).below(span) as i64)),
             ),
             Kind::Floats { min, max } => {
-                let floats = numbers.all().map(|number| min + dice(number).unit() * (max - min));
+                let floats = numbers.all().map(|number| min + rng(number).unit() * (max - min));
                 self.cast_array(&(Arc::new(Float64Array::from_iter_values(floats)) as ArrayRef))
             }
             Kind::Booleans => {
-                let flips = numbers.all().map(|number| Some(dice(number).below(2) == 1));
+                let flips = numbers.all().map(|number| Some(rng(number).below(2) == 1));
                 Arc::new(flips.collect::<BooleanArray>())
             }
             Kind::Texts { length } => {
-                let texts = numbers.all().map(|number| text(dice(number), length));
+                let texts = numbers.all().map(|number| text(rng(number), length));
                 self.cast_array(&(Arc::new(StringArray::from_iter_values(texts)) as ArrayRef))
             }
             Kind::Now => self.cast(std::iter::repeat_n(now_ms(), numbers.count)),
@@ -201,7 +206,7 @@ impl Column {
     }
 
     fn cast(&self, values: impl Iterator<Item = i64>) -> ArrayRef {
-        // For a TIME a number is the seconds since midnight.
+        // For a TIME, the number is the seconds since midnight.
         let is_time = matches!(self.data_type, DataType::Time64(_));
         let values = values.map(|value| {
             if is_time {
@@ -213,15 +218,15 @@ impl Column {
         self.cast_array(&(Arc::new(Int64Array::from_iter_values(values)) as ArrayRef))
     }
 
-    /// A number that its type cannot have becomes NULL.
+    /// A value out of the type's range becomes NULL.
     fn cast_array(&self, values: &ArrayRef) -> ArrayRef {
         arrow_cast::cast(values, &self.data_type)
             .unwrap_or_else(|_| arrow_array::new_null_array(&self.data_type, values.len()))
     }
 }
 
-fn text(mut dice: Dice, length: usize) -> String {
-    (0..length).map(|_| char::from(b'a' + dice.below(26) as u8)).collect()
+fn text(mut rng: RowRng, length: usize) -> String {
+    (0..length).map(|_| char::from(b'a' + rng.below(26) as u8)).collect()
 }
 
 fn now_ms() -> i64 {

@@ -1,51 +1,51 @@
-//! A source of generated rows, for tests and benchmarks. The same options give the same rows, on every worker.
+//! The `generator` source, for tests and benchmarks. It is deterministic: the same options produce the same rows on
+//! every worker.
 //!
-//! Row `n` of a table depends only on `n`. The splits take turns: split `s` of `S` has the rows `s`, `s + S`, `s + 2 S`
-//! and so on. A position is the number of rows that a split has given.
+//! Row `n` depends only on `n`. Splits are interleaved: split `s` of `S` has the rows `s`, `s + S`, `s + 2 S` and so
+//! on. A position is the number of rows that a split has produced.
 
 mod bids;
 mod fields;
 mod nexmark;
 mod numbers;
-mod pace;
+mod rate_limit;
 
 use std::sync::Arc;
 
-use self::numbers::Numbers;
-use self::pace::{Pace, Ticker};
+use self::numbers::RowNumbers;
+use self::rate_limit::{RateLimiter, Ticker};
 use super::{ConnectError, Discovered, Intake, OptionError, Options, Progress, Source, SourceContext, Split};
 use crate::batch::{RecordBatch, SchemaRef};
 
-/// Makes the columns of the rows with given numbers.
-trait Maker: std::fmt::Debug + Send + Sync {
-    fn columns(&self, numbers: &Numbers) -> Vec<arrow_array::ArrayRef>;
+/// Generates the columns for a range of row numbers.
+trait RowGenerator: std::fmt::Debug + Send + Sync {
+    fn columns(&self, numbers: &RowNumbers) -> Vec<arrow_array::ArrayRef>;
 }
 
-/// What a generator was asked for.
+/// The options of a generator.
 #[derive(Debug)]
 pub(super) struct Config {
     schema: SchemaRef,
-    maker: Arc<dyn Maker>,
+    generator: Arc<dyn RowGenerator>,
     rows: u64,
     splits: u64,
     rate: Option<f64>,
 }
 
 impl Config {
-    /// Reads the options of a generator.
     pub(super) fn parse(schema: &SchemaRef, options: &mut Options) -> Result<Config, OptionError> {
-        let whole = "a whole number from 1";
+        let whole = "a positive integer";
         let positive = |number: &u64| *number > 0;
-        let rows = options.parsed("rows", "a whole number")?;
+        let rows = options.parsed("rows", "a non-negative integer")?;
         let splits = options.parsed("splits", whole)?.unwrap_or(1);
         if !positive(&splits) || splits > 4_096 {
-            return Err(OptionError::new("splits", "a whole number from 1 to 4096"));
+            return Err(OptionError::new("splits", "an integer from 1 to 4096"));
         }
         let rate = options.parsed("rate", "rows per second")?;
         if rate.is_some_and(|rate: f64| !(rate > 0.0 && rate.is_finite())) {
-            return Err(OptionError::new("rate", "rows per second, more than 0"));
+            return Err(OptionError::new("rate", "a positive number of rows per second"));
         }
-        let maker: Arc<dyn Maker> = match options.text("kind").as_deref() {
+        let generator: Arc<dyn RowGenerator> = match options.text("kind").as_deref() {
             Some("bids") => Arc::new(bids::Bids::parse(schema, splits, options)?),
             Some("nexmark") => Arc::new(nexmark::Nexmark::parse(schema, options)?),
             None | Some("random") => Arc::new(fields::Fields::parse(schema, false, options)?),
@@ -54,14 +54,13 @@ impl Config {
         };
         Ok(Config {
             schema: schema.clone(),
-            maker,
+            generator,
             rows: rows.unwrap_or(u64::MAX),
             splits,
             rate,
         })
     }
 
-    /// Opens the source.
     pub(super) fn open(self, context: &SourceContext) -> Generator {
         Generator {
             _ticker: self.rate.map(|_| Ticker::start(context.waker.clone())),
@@ -70,7 +69,7 @@ impl Config {
     }
 }
 
-/// The source.
+/// A source of generated rows.
 #[derive(Debug)]
 pub(super) struct Generator {
     config: Config,
@@ -91,52 +90,54 @@ impl Source for Generator {
         let number = number.ok_or_else(|| ConnectError::gone(format!("generator has no split {split:?}")))?;
         let next = match position {
             None => 0,
-            Some(position) => position
-                .try_into()
-                .map(u64::from_le_bytes)
-                .map_err(|error| ConnectError::lost("position of a generator is not 8 bytes", error))?,
+            Some(position) => position.try_into().map(u64::from_le_bytes).map_err(|error| {
+                ConnectError::lost(
+                    "failed to restore a generator: its stored position is not 8 bytes long",
+                    error,
+                )
+            })?,
         };
-        Ok(Box::new(Part {
+        Ok(Box::new(GeneratorSplit {
             schema: self.config.schema.clone(),
-            maker: Arc::clone(&self.config.maker),
+            generator: Arc::clone(&self.config.generator),
             number,
             splits,
             next,
             end: rows.saturating_sub(number).div_ceil(splits),
             endless: rows == u64::MAX,
-            pace: rate.map(|rate| Pace::new(rate / splits as f64, next)),
+            pace: rate.map(|rate| RateLimiter::new(rate / splits as f64, next)),
         }))
     }
 }
 
-/// One split.
+/// Generates the rows of one split.
 #[derive(Debug)]
-struct Part {
+struct GeneratorSplit {
     schema: SchemaRef,
-    maker: Arc<dyn Maker>,
+    generator: Arc<dyn RowGenerator>,
     number: u64,
     splits: u64,
     next: u64,
     end: u64,
     endless: bool,
-    pace: Option<Pace>,
+    pace: Option<RateLimiter>,
 }
 
-impl Split for Part {
+impl Split for GeneratorSplit {
     fn read(&mut self, rows_max: usize, intake: &mut Intake) -> Result<Progress, ConnectError> {
         if self.next >= self.end {
             return Ok(Progress::End);
         }
-        let due = self.pace.as_ref().map_or(u64::MAX, Pace::due).min(self.end);
+        let due = self.pace.as_ref().map_or(u64::MAX, RateLimiter::due).min(self.end);
         let count = due.saturating_sub(self.next).min(rows_max as u64);
         if count == 0 {
             return Ok(Progress::Waiting);
         }
-        let numbers = Numbers::new(self.next, count as usize, self.number, self.splits);
-        let columns = self.maker.columns(&numbers);
+        let numbers = RowNumbers::new(self.next, count as usize, self.number, self.splits);
+        let columns = self.generator.columns(&numbers);
         let rows = arrow_array::RecordBatchOptions::new().with_row_count(Some(numbers.count));
         let batch = RecordBatch::try_new_with_options(self.schema.clone(), columns, &rows)
-            .map_err(|error| ConnectError::lost("generator made rows that are not of its schema", error))?;
+            .map_err(|error| ConnectError::lost("generated rows do not match the schema", error))?;
         intake.bytes += batch.get_array_memory_size() as u64;
         intake.batches.push(batch);
         self.next += count;
@@ -147,9 +148,9 @@ impl Split for Part {
         self.endless
     }
 
-    /// What is there of made-up rows are those that are due, and without a rate those that were given.
+    /// Ends after the rows that are due by the rate or, without a rate, at once.
     fn drain(&mut self) {
-        let due = self.pace.as_ref().map_or(self.next, Pace::due);
+        let due = self.pace.as_ref().map_or(self.next, RateLimiter::due);
         self.end = self.end.min(due.max(self.next));
     }
 
@@ -158,7 +159,7 @@ impl Split for Part {
     }
 }
 
-impl Part {
+impl GeneratorSplit {
     fn idle(&self) -> Progress {
         match self.next >= self.end {
             true => Progress::End,

@@ -1,15 +1,15 @@
-//! The three tables of the Nexmark benchmark: of every 50 events one is a person, three are auctions, and 46 are bids.
+//! The three tables of the Nexmark benchmark. Of every 50 events, one is a person, three are auctions, and 46 are bids.
 //!
-//! Which row a table has at which place follows from the event's number, and so do the ids of the persons and auctions
-//! that exist by then: rows of one table name rows of the others whichever worker makes them. Half of the bids are for a
-//! hot auction, three quarters of them by a hot bidder, and three quarters of the auctions are of a hot seller.
+//! Each row, and the ids of the persons and auctions that exist by then, follow from the event number. So references
+//! between tables are consistent across workers. Half of the bids are for a hot auction, three quarters are by a hot
+//! bidder, and three quarters of the auctions have a hot seller.
 
 use std::sync::Arc;
 
 use arrow_array::{ArrayRef, Int64Array, StringArray, TimestampMillisecondArray};
 
-use super::Maker;
-use super::numbers::{Dice, Numbers};
+use super::RowGenerator;
+use super::numbers::{RowNumbers, RowRng};
 use crate::batch::{DataType, EVENT_TIME, SchemaRef};
 use crate::connect::{OptionError, Options};
 
@@ -21,7 +21,7 @@ const BIDS: u64 = EVENTS - PERSONS - AUCTIONS;
 const FIRST_ID: u64 = 1_000;
 const FIRST_CATEGORY: u64 = 10;
 const CATEGORIES: u64 = 5;
-/// Ids up to this far ahead of those that exist are named too.
+/// Rows may refer to ids up to this far ahead of the existing ones.
 const LEAD: u64 = 10;
 /// Ids that are a multiple of this are hot.
 const HOT: u64 = 100;
@@ -64,7 +64,7 @@ enum Table {
 type Number = fn(&Nexmark, u64) -> u64;
 type Text = fn(&Nexmark, u64, &mut String);
 
-/// How a column is made of the number of its event.
+/// Computes a column from the event number.
 #[derive(Debug, Clone, Copy)]
 enum Column {
     Number(Number),
@@ -73,7 +73,7 @@ enum Column {
     Emitted,
 }
 
-/// Makes one of the tables.
+/// Generates one Nexmark table.
 #[derive(Debug)]
 pub(super) struct Nexmark {
     table: Table,
@@ -90,7 +90,7 @@ impl Nexmark {
         ];
         let table = options.choice("table", &tables)?;
         let table = table.ok_or_else(|| OptionError::new("table", "one of bid, auction, person"))?;
-        let expected = "events per second of event time, a whole number from 1";
+        let expected = "a positive integer of events per second of event time";
         let event_rate = options.parsed("event_rate", expected)?.unwrap_or(EVENT_RATE);
         if event_rate == 0 {
             return Err(OptionError::new("event_rate", expected));
@@ -103,7 +103,7 @@ impl Nexmark {
         })
     }
 
-    /// The event that row `row` of the table is.
+    /// The event number of row `row` of the table.
     fn event(&self, row: u64) -> u64 {
         let (share, offset) = match self.table {
             Table::Person => (PERSONS, 0),
@@ -118,7 +118,7 @@ impl Nexmark {
         (START_MS as u64).wrapping_add(since as u64)
     }
 
-    fn column(&self, column: Column, numbers: &Numbers, events: &[u64]) -> ArrayRef {
+    fn column(&self, column: Column, numbers: &RowNumbers, events: &[u64]) -> ArrayRef {
         let numbers_of = |make: Number| -> Vec<i64> { events.iter().map(|event| make(self, *event) as i64).collect() };
         match column {
             Column::Number(make) => Arc::new(Int64Array::from(numbers_of(make))),
@@ -140,8 +140,8 @@ impl Nexmark {
     }
 }
 
-impl Maker for Nexmark {
-    fn columns(&self, numbers: &Numbers) -> Vec<ArrayRef> {
+impl RowGenerator for Nexmark {
+    fn columns(&self, numbers: &RowNumbers) -> Vec<ArrayRef> {
         let events: Vec<u64> = numbers.all().map(|row| self.event(row)).collect();
         let column = |column: &Column| self.column(*column, numbers, &events);
         self.columns.iter().map(column).collect()
@@ -187,13 +187,13 @@ fn bid_column(name: &str) -> Result<Column, OptionError> {
 fn auction_column(name: &str) -> Result<Column, OptionError> {
     Ok(match name {
         "id" => Column::Number(|_, event| FIRST_ID + auctions_until(event)),
-        "item_name" => Column::Text(|_, event, text| letters(&mut Dice::new(event, 10), 20, text)),
-        "description" => Column::Text(|_, event, text| letters(&mut Dice::new(event, 11), 100, text)),
+        "item_name" => Column::Text(|_, event, text| letters(&mut RowRng::new(event, 10), 20, text)),
+        "description" => Column::Text(|_, event, text| letters(&mut RowRng::new(event, 11), 100, text)),
         "initial_bid" => Column::Number(|_, event| price(event, 12)),
         "reserve" => Column::Number(|_, event| price(event, 12) + price(event, 13)),
         "expires" => Column::Time(expires),
         "seller" => Column::Number(|_, event| auction_seller(event)),
-        "category" => Column::Number(|_, event| FIRST_CATEGORY + Dice::new(event, 15).below(CATEGORIES)),
+        "category" => Column::Number(|_, event| FIRST_CATEGORY + RowRng::new(event, 15).below(CATEGORIES)),
         _ => {
             let known = "id, item_name, description, initial_bid, reserve, date_time, expires, seller, category, extra, \
                          emitted";
@@ -218,7 +218,7 @@ fn person_column(name: &str) -> Result<Column, OptionError> {
 }
 
 fn unknown(name: &str, known: &str) -> OptionError {
-    OptionError::new(name, format!("columns from {known}, for this table of kind nexmark"))
+    OptionError::new(name, format!("one of the columns of this Nexmark table: {known}"))
 }
 
 /// The number of the last person that exists at an event, from 0.
@@ -236,11 +236,11 @@ fn auctions_until(event: u64) -> u64 {
 }
 
 fn bid_auction(event: u64) -> u64 {
-    let (dice, last) = (&mut Dice::new(event, 1), auctions_until(event));
-    let auction = match dice.below(2) {
+    let (rng, last) = (&mut RowRng::new(event, 1), auctions_until(event));
+    let auction = match rng.below(2) {
         0 => {
             let first = last.saturating_sub(AUCTIONS_OPEN);
-            first + dice.below(last - first + 1 + LEAD)
+            first + rng.below(last - first + 1 + LEAD)
         }
         _ => last / HOT * HOT,
     };
@@ -248,111 +248,111 @@ fn bid_auction(event: u64) -> u64 {
 }
 
 fn bid_bidder(event: u64) -> u64 {
-    let dice = &mut Dice::new(event, 2);
-    let person = match dice.below(4) {
-        0 => some_person(event, dice),
+    let rng = &mut RowRng::new(event, 2);
+    let person = match rng.below(4) {
+        0 => some_person(event, rng),
         _ => persons_until(event) / HOT * HOT + 1,
     };
     FIRST_ID + person
 }
 
 fn auction_seller(event: u64) -> u64 {
-    let dice = &mut Dice::new(event, 14);
-    let person = match dice.below(4) {
-        0 => some_person(event, dice),
+    let rng = &mut RowRng::new(event, 14);
+    let person = match rng.below(4) {
+        0 => some_person(event, rng),
         _ => persons_until(event) / HOT * HOT,
     };
     FIRST_ID + person
 }
 
-fn some_person(event: u64, dice: &mut Dice) -> u64 {
+fn some_person(event: u64, rng: &mut RowRng) -> u64 {
     let persons = persons_until(event) + 1;
     let active = persons.min(PERSONS_ACTIVE);
-    persons - active + dice.below(active + LEAD)
+    persons - active + rng.below(active + LEAD)
 }
 
-/// From 100 to 100 million, each order of magnitude as likely as the next.
+/// A log-uniform price from 100 to 100 million.
 fn price(event: u64, salt: u64) -> u64 {
-    (10_f64.powf(Dice::new(event, salt).unit() * 6.0) * 100.0) as u64
+    (10_f64.powf(RowRng::new(event, salt).unit() * 6.0) * 100.0) as u64
 }
 
-/// An auction ends after about as many events as there are while others are open, so that about 100 are open.
+/// The expiry time, chosen so that about 100 auctions are open at once.
 fn expires(nexmark: &Nexmark, event: u64) -> u64 {
     let opens = nexmark.time_ms(event);
     let horizon = nexmark.time_ms(event.saturating_add(AUCTIONS_OPEN * EVENTS / AUCTIONS)) - opens;
-    opens + 1 + Dice::new(event, 16).below((horizon * 2).max(1))
+    opens + 1 + RowRng::new(event, 16).below((horizon * 2).max(1))
 }
 
 fn channel(event: u64, text: &mut String) {
-    let dice = &mut Dice::new(event, 4);
-    match dice.below(2) {
+    let rng = &mut RowRng::new(event, 4);
+    match rng.below(2) {
         0 => {
             text.push_str("channel-");
-            decimal(dice.below(CHANNELS), text);
+            decimal(rng.below(CHANNELS), text);
         }
-        _ => text.push_str(HOT_CHANNELS[dice.below(4) as usize]),
+        _ => text.push_str(HOT_CHANNELS[rng.below(4) as usize]),
     }
 }
 
 fn url(event: u64, text: &mut String) {
-    let dice = &mut Dice::new(event, 4);
+    let rng = &mut RowRng::new(event, 4);
     text.push_str("https://www.nexmark.com/");
-    if dice.below(2) == 0 {
-        let channel = dice.below(CHANNELS);
-        letters(&mut Dice::new(channel, 5), 5, text);
+    if rng.below(2) == 0 {
+        let channel = rng.below(CHANNELS);
+        letters(&mut RowRng::new(channel, 5), 5, text);
         text.push_str("/item.htm?query=1&channel_id=");
         decimal(channel, text);
     } else {
-        letters(&mut Dice::new(dice.below(4), 6), 5, text);
+        letters(&mut RowRng::new(rng.below(4), 6), 5, text);
         text.push_str("/item.htm?query=1");
     }
 }
 
 fn person_name(event: u64, text: &mut String) {
-    let dice = &mut Dice::new(event, 20);
-    text.push_str(FIRST_NAMES[dice.below(FIRST_NAMES.len() as u64) as usize]);
+    let rng = &mut RowRng::new(event, 20);
+    text.push_str(FIRST_NAMES[rng.below(FIRST_NAMES.len() as u64) as usize]);
     text.push(' ');
-    text.push_str(LAST_NAMES[dice.below(LAST_NAMES.len() as u64) as usize]);
+    text.push_str(LAST_NAMES[rng.below(LAST_NAMES.len() as u64) as usize]);
 }
 
 fn email(event: u64, text: &mut String) {
-    let dice = &mut Dice::new(event, 21);
-    letters(dice, 7, text);
+    let rng = &mut RowRng::new(event, 21);
+    letters(rng, 7, text);
     text.push('@');
-    letters(dice, 5, text);
+    letters(rng, 5, text);
     text.push_str(".com");
 }
 
 fn credit_card(event: u64, text: &mut String) {
-    let dice = &mut Dice::new(event, 22);
+    let rng = &mut RowRng::new(event, 22);
     for group in 0..4 {
         if group > 0 {
             text.push(' ');
         }
-        decimal(1_000 + dice.below(9_000), text);
+        decimal(1_000 + rng.below(9_000), text);
     }
 }
 
 fn city(event: u64) -> (&'static str, &'static str) {
-    CITIES[Dice::new(event, 23).below(CITIES.len() as u64) as usize]
+    CITIES[RowRng::new(event, 23).below(CITIES.len() as u64) as usize]
 }
 
-/// Fills a row up to about the size that rows of its table have in the benchmark.
+/// Pads a row to about the size that the benchmark specifies for its table.
 fn extra(table: Table, event: u64, text: &mut String) {
     let length = match table {
         Table::Person => 100,
         Table::Auction => 320,
         Table::Bid => 50,
     };
-    letters(&mut Dice::new(event, 7), length, text);
+    letters(&mut RowRng::new(event, 7), length, text);
 }
 
 /// From 3/4 to 5/4 of `length` letters.
-fn letters(dice: &mut Dice, length: u64, text: &mut String) {
-    let mut left = length - length / 4 + dice.below(length / 2 + 1);
+fn letters(rng: &mut RowRng, length: u64, text: &mut String) {
+    let mut left = length - length / 4 + rng.below(length / 2 + 1);
     while left > 0 {
-        let mut bits = dice.bits();
-        // 60 bits are 12 letters of the 26 that 5 bits cover, the first six of them twice.
+        let mut bits = rng.bits();
+        // 60 bits yield 12 letters of 5 bits each. The first six letters are twice as likely.
         for _ in 0..left.min(12) {
             text.push(char::from(b'a' + (bits % 32 % 26) as u8));
             bits >>= 5;

@@ -1,21 +1,21 @@
-//! The numbers of the rows of one batch, and pseudo-random bits that depend on nothing else.
+//! Row numbers of a batch, and pseudo-random numbers derived only from them.
 
 use std::sync::Arc;
 
 use arrow_array::{ArrayRef, Int64Array};
 
-/// The rows `index..index + count` of a split: row `i` has the number `split + i * splits`.
+/// The rows `index..index + count` of a split. Row `i` has the number `split + i * splits`.
 #[derive(Debug, Clone)]
-pub(super) struct Numbers {
+pub(super) struct RowNumbers {
     pub(super) index: u64,
     pub(super) count: usize,
     first: u64,
     step: u64,
 }
 
-impl Numbers {
-    pub(super) fn new(index: u64, count: usize, split: u64, splits: u64) -> Numbers {
-        Numbers {
+impl RowNumbers {
+    pub(super) fn new(index: u64, count: usize, split: u64, splits: u64) -> RowNumbers {
+        RowNumbers {
             index,
             count,
             first: split.wrapping_add(index.wrapping_mul(splits)),
@@ -23,13 +23,12 @@ impl Numbers {
         }
     }
 
-    /// The numbers of the rows.
     pub(super) fn all(&self) -> impl Iterator<Item = u64> + use<> {
         let (first, step) = (self.first, self.step);
         (0..self.count as u64).map(move |at| first.wrapping_add(at.wrapping_mul(step)))
     }
 
-    /// A column of the instant at which the batch is made, in nanoseconds of the monotonic clock.
+    /// A column with the current time, in nanoseconds of the monotonic clock.
     pub(super) fn emitted(&self) -> ArrayRef {
         let now = rustix::time::clock_gettime(rustix::time::ClockId::Monotonic);
         let nanoseconds = now.tv_sec * 1_000_000_000 + now.tv_nsec;
@@ -46,7 +45,7 @@ pub(super) fn splitmix(state: u64) -> u64 {
     z ^ (z >> 31)
 }
 
-/// Remainders of a divisor that is known only at run time, by a multiplication instead of a division.
+/// Fast modulo for a run-time divisor, by multiplication with its reciprocal.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Modulus {
     divisor: u64,
@@ -54,7 +53,7 @@ pub(super) struct Modulus {
 }
 
 impl Modulus {
-    /// `divisor` is not 0.
+    /// `divisor` must not be 0.
     pub(super) fn new(divisor: u64) -> Modulus {
         Modulus {
             divisor,
@@ -73,28 +72,28 @@ impl Modulus {
     }
 }
 
-/// A sequence of pseudo-random numbers of one row.
+/// A pseudo-random generator, seeded for one row.
 #[derive(Debug)]
-pub(super) struct Dice(u64);
+pub(super) struct RowRng(u64);
 
-impl Dice {
-    /// The dice of row `number`; `salt` tells what they are thrown for.
-    pub(super) fn new(number: u64, salt: u64) -> Dice {
-        Dice(splitmix(number ^ salt.rotate_left(32)))
+impl RowRng {
+    /// Seeds the generator for row `number`. `salt` selects an independent sequence.
+    pub(super) fn new(number: u64, salt: u64) -> RowRng {
+        RowRng(splitmix(number ^ salt.rotate_left(32)))
     }
 
-    /// Any number.
+    /// 64 random bits.
     pub(super) fn bits(&mut self) -> u64 {
         self.0 = self.0.wrapping_add(0x9E37_79B9_7F4A_7C15);
         splitmix(self.0)
     }
 
-    /// A number below `end`, which is not 0.
+    /// A number below `end`, which must not be 0.
     pub(super) fn below(&mut self, end: u64) -> u64 {
         ((u128::from(self.bits()) * u128::from(end)) >> 64) as u64
     }
 
-    /// A number from 0 to 1, without 1.
+    /// A number in [0, 1).
     pub(super) fn unit(&mut self) -> f64 {
         (self.bits() >> 11) as f64 / (1_u64 << 53) as f64
     }

@@ -1,4 +1,4 @@
-//! Records over HTTP: a source that takes what is posted to it, and a sink that posts.
+//! The `http` connector: a source that accepts POST requests, and a sink that sends them.
 
 mod sink;
 mod source;

@@ -1,7 +1,7 @@
-//! Posts rows, batch by batch, until each was answered with a status of success.
+//! The HTTP sink: posts each batch, and retries until it gets a 2xx response.
 //!
-//! Rows are sent before a snapshot has them, so that after a restart those behind it come again. Headers say enough to throw
-//! out what came before: see `docs/streaming-connectors.md`.
+//! Delivery is at least once: rows are sent before their snapshot is committed, so a restart can repeat them. Request
+//! headers let the receiver deduplicate; see `docs/streaming-connectors.md`.
 
 use std::time::{Duration, SystemTime};
 
@@ -20,11 +20,11 @@ use crate::connect::{ConnectError, OptionError, Options, Sink, SinkContext};
 use crate::format::{Encoder, Encoding, Records};
 use crate::job_id;
 
-const AGAIN_AFTER: Duration = Duration::from_millis(100);
-const AGAIN_AFTER_MAX: Duration = Duration::from_secs(10);
-const ANSWER_MAX: Duration = Duration::from_secs(30);
+const RETRY_BACKOFF: Duration = Duration::from_millis(100);
+const RETRY_BACKOFF_MAX: Duration = Duration::from_secs(10);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// What a sink over HTTP was asked for.
+/// The options of an HTTP sink.
 #[derive(Debug)]
 pub(in crate::connect) struct SinkConfig {
     uri: Uri,
@@ -50,7 +50,7 @@ impl SinkConfig {
             let key = format!("headers.{name}");
             let parsed = (name.parse::<HeaderName>().ok(), value.parse::<HeaderValue>().ok());
             let (Some(name), Some(value)) = parsed else {
-                return Err(OptionError::new(key, "a name and a value of a header of HTTP"));
+                return Err(OptionError::new(key, "a valid HTTP header name and value"));
             };
             headers.insert(name, value);
         }
@@ -67,7 +67,7 @@ impl SinkConfig {
             ("proffer-attempt", context.attempt.to_string()),
             ("proffer-restored-epoch", context.restored.to_string()),
         ] {
-            // Names of sinks may have letters that no header can.
+            // Sink names may contain characters that are invalid in a header.
             let value: String = value
                 .chars()
                 .map(|c| if matches!(c, ' '..='~') { c } else { '_' })
@@ -93,21 +93,21 @@ impl SinkConfig {
     }
 }
 
-/// The sink.
+/// Encodes batches, and queues them for the background thread.
 #[derive(Debug)]
 pub(in crate::connect) struct HttpSink {
     encoder: Box<dyn Encoder>,
-    /// Whether each request begins with the names of the columns.
+    /// True if each body starts with a header line.
     header: bool,
-    outbox: Outbox<Parcel>,
+    outbox: Outbox<QueuedRequest>,
     epoch: u64,
     number: u64,
     _background: Background,
 }
 
-/// What becomes a request.
+/// A queued request.
 #[derive(Debug)]
-struct Parcel {
+struct QueuedRequest {
     epoch: u64,
     number: u64,
     body: Bytes,
@@ -122,7 +122,7 @@ impl Sink for HttpSink {
             }
             self.encoder.encode(batch, &mut records);
             self.number += 1;
-            Parcel {
+            QueuedRequest {
                 epoch: self.epoch,
                 number: self.number,
                 body: records.bytes().to_vec().into(),
@@ -143,50 +143,50 @@ impl Sink for HttpSink {
 
 type Failure = Box<dyn std::error::Error + Send + Sync>;
 
-/// What goes on in the thread beside the worker's.
+/// The background task that sends the requests.
 struct Poster {
     config: SinkConfig,
     client: Client,
 }
 
 impl Poster {
-    async fn run(self, mut outgoing: Outgoing<Parcel>) {
-        while let Some(parcel) = outgoing.next().await {
-            let mut again_after = AGAIN_AFTER;
+    async fn run(self, mut outgoing: Outgoing<QueuedRequest>) {
+        while let Some(queued) = outgoing.next().await {
+            let mut backoff = RETRY_BACKOFF;
             loop {
-                let posted = timeout(ANSWER_MAX, self.post(&parcel)).await;
+                let posted = timeout(RESPONSE_TIMEOUT, self.post(&queued)).await;
                 let (why, later): (Failure, _) = match posted {
                     Ok(Ok(None)) => break,
                     Ok(Ok(Some((status, later)))) => (status.into(), later),
                     Ok(Err(error)) => (error, None),
-                    Err(_) => ("no answer in time".into(), None),
+                    Err(_) => ("the request timed out".into(), None),
                 };
-                outgoing.trouble(format!("cannot post to {}", self.config.uri), &why);
-                tokio::time::sleep(later.unwrap_or(again_after)).await;
-                again_after = (again_after * 2).min(AGAIN_AFTER_MAX);
+                outgoing.trouble(format!("failed to post to {}", self.config.uri), &why);
+                tokio::time::sleep(later.unwrap_or(backoff)).await;
+                backoff = (backoff * 2).min(RETRY_BACKOFF_MAX);
             }
             outgoing.delivered();
         }
     }
 
-    /// Posts, and returns what was answered if it was no success, with how long to wait where that was said.
-    async fn post(&self, parcel: &Parcel) -> Result<Option<(String, Option<Duration>)>, Failure> {
-        let mut request = Request::new(Full::new(parcel.body.clone()));
+    /// Sends one request. For a non-2xx response, returns the error text and the `Retry-After` delay.
+    async fn post(&self, queued: &QueuedRequest) -> Result<Option<(String, Option<Duration>)>, Failure> {
+        let mut request = Request::new(Full::new(queued.body.clone()));
         *request.method_mut() = Method::POST;
         *request.uri_mut() = self.config.uri.clone();
         *request.headers_mut() = self.config.headers.clone();
         let headers = request.headers_mut();
-        headers.insert("proffer-epoch", parcel.epoch.into());
-        headers.insert("proffer-batch", parcel.number.into());
-        let response = self.client.send(request, ANSWER_MAX).await?;
+        headers.insert("proffer-epoch", queued.epoch.into());
+        headers.insert("proffer-batch", queued.number.into());
+        let response = self.client.send(request, RESPONSE_TIMEOUT).await?;
         let (status, later) = (response.status(), retry_after(&response));
-        // The connection serves again when the answer was read.
+        // Read the body, so that the connection can be reused.
         response.into_body().collect().await?;
-        Ok((!status.is_success()).then(|| (format!("the answer was {status}"), later)))
+        Ok((!status.is_success()).then(|| (format!("the server responded with {status}"), later)))
     }
 }
 
-/// How long the server asks to be left alone: seconds, or until a date (RFC 9110, 10.2.3).
+/// The `Retry-After` delay, given in seconds or as a date (RFC 9110, 10.2.3).
 fn retry_after<T>(response: &Response<T>) -> Option<Duration> {
     let text = response.headers().get(RETRY_AFTER)?.to_str().ok()?;
     let wait = match text.parse() {
@@ -196,7 +196,7 @@ fn retry_after<T>(response: &Response<T>) -> Option<Duration> {
             .duration_since(SystemTime::now())
             .ok()?,
     };
-    Some(wait.clamp(AGAIN_AFTER, AGAIN_AFTER_MAX))
+    Some(wait.clamp(RETRY_BACKOFF, RETRY_BACKOFF_MAX))
 }
 
 #[cfg(test)]
@@ -210,8 +210,8 @@ mod tests {
             ("3", Some(Duration::from_secs(3))),
             ("11", ten),
             ("Fri, 01 Jan 2100 00:00:00 GMT", ten),
-            // Nobody is asked again without a pause.
-            ("0", Some(AGAIN_AFTER)),
+            // There is always a minimum delay.
+            ("0", Some(RETRY_BACKOFF)),
             ("Sat, 01 Jan 2000 00:00:00 GMT", None),
             ("soon", None),
         ] {

@@ -1,7 +1,8 @@
-//! Takes records that are posted: each request has lines, and is answered when they were read, or when they are safe.
+//! The HTTP source: accepts records as the lines of POST requests. A request is acknowledged when it has been read, or
+//! when its snapshot is committed.
 //!
-//! Requests that wait for the worker have a bounded number of bytes together. Whoever comes when those are used up waits, and
-//! is asked to come again after a while.
+//! The total size of queued requests is bounded. When the queue is full, a request waits for a while, and then gets 503
+//! with `Retry-After`.
 
 use std::borrow::Cow;
 use std::collections::VecDeque;
@@ -29,21 +30,21 @@ use crate::format::{ArrayLines, Columns, Decoding, LineReader, Mark};
 
 const SPLIT: &str = "http";
 const CONNECTIONS_MAX: usize = 1_024;
-const AGAIN_AFTER: Duration = Duration::from_secs(1);
-/// How long a client may take for a request.
-const RECEIVE_MAX: Duration = Duration::from_secs(60);
+const RETRY_BACKOFF: Duration = Duration::from_secs(1);
+/// The timeout for receiving a request.
+const RECEIVE_TIMEOUT: Duration = Duration::from_secs(60);
 const KIB: usize = 1_024;
 
-/// What a source over HTTP was asked for.
+/// The options of an HTTP source.
 #[derive(Debug, Clone)]
 pub(in crate::connect) struct SourceConfig {
     address: Address,
     decoding: Decoding,
-    /// Whether a request is answered when its records are in a snapshot that counts.
+    /// True if a request is acknowledged only when its records are in a committed snapshot.
     committed: bool,
     body_bytes_max: usize,
     queue_bytes_max: usize,
-    /// How long a request waits for a place before it is refused.
+    /// How long a request waits for queue space before it is rejected.
     wait: Duration,
 }
 
@@ -79,7 +80,7 @@ impl SourceConfig {
     }
 }
 
-/// The source. It has one split, so that one worker listens.
+/// The HTTP source. It has a single split, so only one worker listens.
 #[derive(Debug)]
 pub(in crate::connect) struct HttpSource {
     config: SourceConfig,
@@ -96,21 +97,21 @@ impl Source for HttpSource {
 
     fn open(&mut self, _split: &str, _position: Option<&[u8]>) -> Result<Box<dyn Split>, ConnectError> {
         let (requests, received) = mpsc::unbounded_channel();
-        let trouble = Arc::default();
+        let listen_error = Arc::default();
         let server = Arc::new(Server {
-            room: Arc::new(Semaphore::new(self.config.queue_bytes_max.div_ceil(KIB))),
+            capacity: Arc::new(Semaphore::new(self.config.queue_bytes_max.div_ceil(KIB))),
             config: self.config.clone(),
             requests,
             waker: self.waker.clone(),
-            trouble: Arc::clone(&trouble),
+            listen_error: Arc::clone(&listen_error),
         });
         Ok(Box::new(Requests {
             config: self.config.clone(),
             received,
-            trouble,
+            listen_error,
             reading: None,
             read: 0,
-            unanswered: VecDeque::new(),
+            unacknowledged: VecDeque::new(),
             _background: Background::start("http", server.run())?,
         }))
     }
@@ -118,33 +119,33 @@ impl Source for HttpSource {
 
 /// A request that was received.
 #[derive(Debug)]
-struct Posted {
+struct ReceivedRequest {
     body: Bytes,
     answer: oneshot::Sender<()>,
-    /// Its part of the bytes that may wait.
-    room: OwnedSemaphorePermit,
+    /// Its share of the queue capacity.
+    capacity: OwnedSemaphorePermit,
 }
 
-type Trouble = Arc<Mutex<Option<io::Error>>>;
+type ListenError = Arc<Mutex<Option<io::Error>>>;
 
-/// What goes on in the thread beside the worker's.
+/// The HTTP server, which runs on a background thread.
 struct Server {
     config: SourceConfig,
-    requests: mpsc::UnboundedSender<Posted>,
-    room: Arc<Semaphore>,
+    requests: mpsc::UnboundedSender<ReceivedRequest>,
+    capacity: Arc<Semaphore>,
     waker: Waker,
-    trouble: Trouble,
+    listen_error: ListenError,
 }
 
-type Answer = Response<Full<Bytes>>;
+type HttpResponse = Response<Full<Bytes>>;
 
-fn answer(status: StatusCode, text: &str) -> Answer {
+fn answer(status: StatusCode, text: &str) -> HttpResponse {
     let mut response = Response::new(Full::from(text.to_owned()));
     *response.status_mut() = status;
     response
 }
 
-fn answer_with(status: StatusCode, text: &str, header: HeaderName, value: &'static str) -> Answer {
+fn answer_with(status: StatusCode, text: &str, header: HeaderName, value: &'static str) -> HttpResponse {
     let mut response = answer(status, text);
     response
         .headers_mut()
@@ -157,22 +158,22 @@ impl Server {
         loop {
             let error = match self.config.address.listen().await {
                 Ok(listener) => {
-                    self.tell(None);
+                    self.set_listen_error(None);
                     self.accept(&listener).await
                 }
                 Err(error) => error,
             };
-            self.tell(Some(error));
-            tokio::time::sleep(AGAIN_AFTER).await;
+            self.set_listen_error(Some(error));
+            tokio::time::sleep(RETRY_BACKOFF).await;
         }
     }
 
-    fn tell(&self, trouble: Option<io::Error>) {
-        *self.trouble.lock().unwrap_or_else(PoisonError::into_inner) = trouble;
+    fn set_listen_error(&self, listen_error: Option<io::Error>) {
+        *self.listen_error.lock().unwrap_or_else(PoisonError::into_inner) = listen_error;
         self.waker.wake();
     }
 
-    /// Serves connections until none can be accepted any more.
+    /// Serves connections until `accept` fails.
     async fn accept(self: &Arc<Self>, listener: &Listener) -> io::Error {
         let places = Arc::new(Semaphore::new(CONNECTIONS_MAX));
         loop {
@@ -189,31 +190,36 @@ impl Server {
                 });
                 let served = http1::Builder::new()
                     .timer(TokioTimer::new())
-                    .header_read_timeout(RECEIVE_MAX)
+                    .header_read_timeout(RECEIVE_TIMEOUT)
                     .serve_connection(TokioIo::new(stream), service);
                 if let Err(error) = served.await {
-                    tracing::debug!(peer, error = %error, "connection of a source broke");
+                    tracing::debug!(peer, error = %error, "connection to the HTTP source failed");
                 }
                 drop(place);
             });
         }
     }
 
-    async fn take(&self, request: Request<Incoming>) -> Answer {
+    async fn take(&self, request: Request<Incoming>) -> HttpResponse {
         if !matches!(*request.method(), Method::POST | Method::PUT) {
-            return answer_with(StatusCode::METHOD_NOT_ALLOWED, "post records\n", ALLOW, "POST, PUT");
+            return answer_with(
+                StatusCode::METHOD_NOT_ALLOWED,
+                "use POST or PUT to send records\n",
+                ALLOW,
+                "POST, PUT",
+            );
         }
         if request.headers().contains_key(CONTENT_ENCODING) {
             return answer(
                 StatusCode::UNSUPPORTED_MEDIA_TYPE,
-                "expected records without a content-encoding\n",
+                "Content-Encoding is not supported: send the records uncompressed\n",
             );
         }
         let bytes_max = self.config.body_bytes_max;
         let too_large = || {
             answer(
                 StatusCode::PAYLOAD_TOO_LARGE,
-                &format!("expected at most {bytes_max} bytes\n"),
+                &format!("the request body exceeds the limit of {bytes_max} bytes\n"),
             )
         };
         let size = request.body().size_hint();
@@ -222,23 +228,28 @@ impl Server {
         }
         let size = size.upper().and_then(|size| usize::try_from(size).ok());
         let blocks = size.unwrap_or(bytes_max).min(bytes_max).div_ceil(KIB) as u32;
-        let room = Arc::clone(&self.room).acquire_many_owned(blocks);
-        let Ok(Ok(room)) = timeout(self.config.wait, room).await else {
-            let text = "more than can be read now: come again\n";
+        let capacity = Arc::clone(&self.capacity).acquire_many_owned(blocks);
+        let Ok(Ok(capacity)) = timeout(self.config.wait, capacity).await else {
+            let text = "the source's queue is full: retry later\n";
             return answer_with(StatusCode::SERVICE_UNAVAILABLE, text, RETRY_AFTER, "1");
         };
         let body = Limited::new(request.into_body(), bytes_max).collect();
-        let body = match timeout(RECEIVE_MAX, body).await {
+        let body = match timeout(RECEIVE_TIMEOUT, body).await {
             Ok(Ok(body)) => body.to_bytes(),
             Ok(Err(error)) if error.is::<LengthLimitError>() => return too_large(),
             Ok(Err(error)) => return answer(StatusCode::BAD_REQUEST, &format!("{error}\n")),
-            Err(_) => return answer(StatusCode::REQUEST_TIMEOUT, "too slow\n"),
+            Err(_) => {
+                return answer(
+                    StatusCode::REQUEST_TIMEOUT,
+                    "timed out while receiving the request body\n",
+                );
+            }
         };
         let (done, answered) = oneshot::channel();
-        let posted = Posted {
+        let posted = ReceivedRequest {
             body,
             answer: done,
-            room,
+            capacity,
         };
         let sent = self.requests.send(posted).is_ok();
         self.waker.wake();
@@ -249,36 +260,36 @@ impl Server {
     }
 }
 
-/// A request of which records are being read.
+/// A request that is being decoded.
 #[derive(Debug)]
-struct Reading {
+struct OpenRequest {
     reader: LineReader,
     answer: oneshot::Sender<()>,
-    room: OwnedSemaphorePermit,
-    /// Whether there was anything in it.
+    capacity: OwnedSemaphorePermit,
+    /// True if it contained any record.
     some: bool,
 }
 
-/// The one split: all requests. A position is the number of those that were read.
+/// The single split of all requests. Its position is the number of requests read.
 #[derive(Debug)]
 struct Requests {
     config: SourceConfig,
-    received: mpsc::UnboundedReceiver<Posted>,
-    trouble: Trouble,
-    reading: Option<Reading>,
+    received: mpsc::UnboundedReceiver<ReceivedRequest>,
+    listen_error: ListenError,
+    reading: Option<OpenRequest>,
     read: u64,
-    /// Those that wait for a snapshot, by their numbers.
-    unanswered: VecDeque<(u64, oneshot::Sender<()>)>,
+    /// The requests that wait for a commit, with their numbers.
+    unacknowledged: VecDeque<(u64, oneshot::Sender<()>)>,
     _background: Background,
 }
 
 impl Requests {
-    /// The request of which the next records are.
-    fn next(&mut self, intake: &mut Intake) -> Option<Reading> {
+    /// Returns the partly read request, or starts the next one.
+    fn next(&mut self, intake: &mut Intake) -> Option<OpenRequest> {
         if let Some(reading) = self.reading.take() {
             return Some(reading);
         }
-        let Posted { body, answer, room } = self.received.try_recv().ok()?;
+        let ReceivedRequest { body, answer, capacity } = self.received.try_recv().ok()?;
         intake.bytes += body.len() as u64;
         let mut reader = LineReader::new(&self.config.decoding);
         match self.config.decoding.is_array(&body) {
@@ -292,26 +303,26 @@ impl Requests {
             false => reader.lines.put(&body),
         }
         reader.lines.end();
-        Some(Reading {
+        Some(OpenRequest {
             reader,
             answer,
-            room,
+            capacity,
             some: false,
         })
     }
 
-    fn finish(&mut self, reading: Reading) {
-        drop(reading.room);
+    fn finish(&mut self, reading: OpenRequest) {
+        drop(reading.capacity);
         self.read += 1;
         if self.config.committed && reading.some {
-            self.unanswered.push_back((self.read, reading.answer));
+            self.unacknowledged.push_back((self.read, reading.answer));
         } else {
             let _ = reading.answer.send(());
         }
     }
 }
 
-/// An array as lines; as it is where it does not end.
+/// Converts a JSON array to lines. Returns the body unchanged if the array is not closed.
 fn array_lines(body: &Bytes) -> Cow<'_, [u8]> {
     let mut lines = Vec::with_capacity(body.len());
     match ArrayLines::new(&**body).read_to_end(&mut lines) {
@@ -324,12 +335,12 @@ impl Split for Requests {
     fn read(&mut self, rows_max: usize, intake: &mut Intake) -> Result<Progress, ConnectError> {
         let before = (intake.batches.len(), intake.rejected.len());
         let Some(mut reading) = self.next(intake) else {
-            return match &*self.trouble.lock().unwrap_or_else(PoisonError::into_inner) {
+            return match &*self.listen_error.lock().unwrap_or_else(PoisonError::into_inner) {
                 None => Ok(Progress::Waiting),
                 Some(error) => {
                     let error = io::Error::new(error.kind(), error.to_string());
                     Err(ConnectError::again(
-                        format!("cannot listen at {}", self.config.address),
+                        format!("failed to listen on {}", self.config.address),
                         error,
                     ))
                 }
@@ -338,7 +349,7 @@ impl Split for Requests {
         let number = self.read + 1;
         let place = |mark| format!("request {number}:{mark}");
         let more = reading.reader.read(rows_max, place, intake).unwrap_or_else(|unfit| {
-            // Nobody knows what its lines are.
+            // Without a valid header, the whole request is rejected.
             intake.rejected.push(Rejected::new(
                 &unfit,
                 place(Mark::BEGINNING),
@@ -363,8 +374,8 @@ impl Split for Requests {
         let Ok(read) = position.try_into().map(u64::from_le_bytes) else {
             return;
         };
-        while self.unanswered.front().is_some_and(|(number, _)| *number <= read) {
-            if let Some((_, answer)) = self.unanswered.pop_front() {
+        while self.unacknowledged.front().is_some_and(|(number, _)| *number <= read) {
+            if let Some((_, answer)) = self.unacknowledged.pop_front() {
                 let _ = answer.send(());
             }
         }

@@ -1,27 +1,27 @@
-//! When brokers have appended the records of a partition, for topics in which that is the time of a record.
+//! Broker timestamps for topics with `LogAppendTime`.
 //!
-//! The client library knows only when the producer made a record. But brokers find the first record that is not older than a moment, and
-//! tell its time. Appended records are in the order of their times, so one question for each change of the time is enough.
+//! The client library returns only the producer's timestamp. But ListOffsets finds the first record at or after a time,
+//! and returns its timestamp. Append times never decrease, so one request for each distinct timestamp is enough.
 
-/// The offset and the time of a record.
-type Stamp = (i64, i64);
+/// The offset and timestamp of a record.
+type OffsetTime = (i64, i64);
 
-/// The last record whose time is known.
+/// The last record whose append time is known.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Known(Stamp);
+pub(super) struct LastAppendTime(OffsetTime);
 
-/// The times of records of one partition, in order. They are given with their offsets, and when they were made. `find` gives the first
-/// record that is not older than a moment, if there is one.
+/// Returns the append times of `records`, which are (offset, producer timestamp) pairs of one partition, in order.
+/// `find` looks up the first record at or after a time.
 pub(super) async fn times_of<E>(
-    known: &mut Option<Known>,
-    records: &[Stamp],
-    find: impl AsyncFn(i64) -> Result<Option<Stamp>, E>,
+    known: &mut Option<LastAppendTime>,
+    records: &[OffsetTime],
+    find: impl AsyncFn(i64) -> Result<Option<OffsetTime>, E>,
 ) -> Result<Vec<i64>, E> {
     let Some(&(first, made)) = records.first() else {
         return Ok(Vec::new());
     };
     let mut time = match *known {
-        Some(Known((offset, time))) if offset < first => time,
+        Some(LastAppendTime((offset, time))) if offset < first => time,
         _ => time_at(first, made, &find).await?,
     };
     let mut next = find(time + 1).await?;
@@ -32,14 +32,19 @@ pub(super) async fn times_of<E>(
             next = find(time + 1).await?;
         }
         times.push(time);
-        *known = Some(Known((offset, time)));
+        *known = Some(LastAppendTime((offset, time)));
     }
     Ok(times)
 }
 
-/// The time of one record, which as a rule is soon behind the moment at which it was made.
-async fn time_at<E>(offset: i64, made: i64, find: &impl AsyncFn(i64) -> Result<Option<Stamp>, E>) -> Result<i64, E> {
-    // The time of a record that is not behind this one and not older than a moment: then neither is this one.
+/// Finds the append time of one record by exponential and binary search. It is usually shortly after the producer
+/// timestamp `made`.
+async fn time_at<E>(
+    offset: i64,
+    made: i64,
+    find: &impl AsyncFn(i64) -> Result<Option<OffsetTime>, E>,
+) -> Result<i64, E> {
+    // If a record at or before `offset` has a time at or after `moment`, so has this one.
     let reached = async |moment: i64| {
         let found = find(moment).await?;
         Ok::<_, E>(found.filter(|(from, _)| *from <= offset).map(|(_, time)| time))
@@ -67,7 +72,7 @@ async fn time_at<E>(offset: i64, made: i64, find: &impl AsyncFn(i64) -> Result<O
             step = step.saturating_mul(2);
         }
     }
-    // It is from `low` on, and before `high`.
+    // The time is in `low..high`.
     while low + 1 < high {
         let middle = low + (high - low) / 2;
         match reached(middle).await? {
@@ -87,7 +92,7 @@ mod tests {
 
     use super::*;
 
-    /// Reads a partition whose records have these times, in parts of such a length, and counts the questions.
+    /// Reads a partition with the append times `log`, in chunks of `part`, and counts the requests.
     fn read(log: &[i64], from: usize, part: usize, made: impl Fn(i64) -> i64) -> (Vec<i64>, usize) {
         let questions = Cell::new(0);
         let find = async |moment: i64| {
@@ -95,7 +100,7 @@ mod tests {
             let found = log.iter().position(|time| *time >= moment);
             Ok::<_, Infallible>(found.map(|offset| (offset as i64, log[offset])))
         };
-        let records: Vec<Stamp> = (from..)
+        let records: Vec<OffsetTime> = (from..)
             .zip(&log[from..])
             .map(|(offset, time)| (offset as i64, made(*time)))
             .collect();

@@ -17,31 +17,31 @@ use super::tunnel::Tunnel;
 use crate::connect::{ConnectError, OptionError, Options};
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
-/// How long an answer may take. A reader on a slow link raises this.
+/// The initial request timeout. A reader on a slow link raises it.
 pub(super) const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Who a client is to the brokers.
+/// The SASL mechanism.
 #[derive(Clone)]
-enum Login {
+enum SaslMechanism {
     Plain,
     Scram256,
     Scram512,
 }
 
-/// Where a password is.
+/// The source of a password.
 #[derive(Clone)]
 enum Secret {
     Given(String),
     File(String),
 }
 
-/// The brokers, and what they want to see.
+/// The bootstrap brokers, and the security settings for them.
 #[derive(Clone)]
 pub(super) struct Cluster {
     brokers: String,
     client_id: String,
     tls: Option<Tls>,
-    sasl: Option<(Login, String, Secret)>,
+    sasl: Option<(SaslMechanism, String, Secret)>,
 }
 
 #[derive(Debug, Clone, Default)]
@@ -73,7 +73,7 @@ impl fmt::Debug for Cluster {
 }
 
 impl Cluster {
-    /// Takes `brokers`, `client_id`, and what begins with `tls` and `sasl`.
+    /// Parses `brokers`, `client_id`, and the `tls*` and `sasl*` options.
     pub(super) fn parse(options: &mut Options) -> Result<Cluster, OptionError> {
         let expected = "host:port of one or more brokers, separated by commas";
         let brokers = options.required("brokers", expected)?;
@@ -92,12 +92,12 @@ impl Cluster {
         })
     }
 
-    /// The brokers, as they were given.
+    /// The bootstrap brokers, as configured.
     pub(super) fn brokers(&self) -> &str {
         &self.brokers
     }
 
-    /// Connects to one of the brokers, and learns of the others.
+    /// Connects to a bootstrap broker, and fetches the cluster metadata.
     pub(super) async fn connect(&self, request_timeout: Duration) -> Result<Client, ConnectError> {
         let builder = |tls| Ok(self.builder(tls)?.request_timeout(request_timeout));
         let error = match builder(self.tls.as_ref().map(Tls::config))?.connect().await {
@@ -115,9 +115,15 @@ impl Cluster {
 
     async fn connect_through_tunnel(&self, builder: KafkaBuilder, tls: &Tls) -> Result<Client, ConnectError> {
         let config = tls.tunnel_config();
-        let config = config.map_err(|error| ConnectError::lost("cannot read the files of `tls`", error))?;
+        let config = config.map_err(|error| {
+            ConnectError::lost(
+                "failed to read the certificate or key files of the `tls` options",
+                error,
+            )
+        })?;
         let tunnel = Tunnel::open(config, CONNECT_TIMEOUT).await;
-        let tunnel = tunnel.map_err(|error| ConnectError::again("cannot listen on loopback", error))?;
+        let tunnel = tunnel
+            .map_err(|error| ConnectError::again("failed to listen on loopback for the Kafka TLS tunnel", error))?;
         match builder.proxy(tunnel.proxy.clone()).connect().await {
             Ok(kafka) => Ok(Client {
                 kafka,
@@ -131,7 +137,7 @@ impl Cluster {
     }
 
     fn not_connected(&self, error: KrafkaError) -> ConnectError {
-        let what = format!("cannot connect to Kafka at {}", self.brokers);
+        let what = format!("failed to connect to Kafka at {}", self.brokers);
         match refusal(&error) {
             Some(refusal) => ConnectError::lost(what, refusal),
             None => failed(what, error),
@@ -156,15 +162,15 @@ impl Cluster {
             Secret::Given(password) => password.clone(),
             Secret::File(path) => {
                 let text = fs::read_to_string(path);
-                let text =
-                    text.map_err(|error| ConnectError::lost(format!("cannot read sasl.password_file {path}"), error))?;
+                let text = text
+                    .map_err(|error| ConnectError::lost(format!("failed to read sasl.password_file {path}"), error))?;
                 text.trim_end_matches(['\r', '\n']).to_owned()
             }
         };
         let login = match login {
-            Login::Plain => AuthConfig::sasl_plain(user, password),
-            Login::Scram256 => AuthConfig::sasl_scram_sha256(user, password),
-            Login::Scram512 => AuthConfig::sasl_scram_sha512(user, password),
+            SaslMechanism::Plain => AuthConfig::sasl_plain(user, password),
+            SaslMechanism::Scram256 => AuthConfig::sasl_scram_sha256(user, password),
+            SaslMechanism::Scram512 => AuthConfig::sasl_scram_sha512(user, password),
         };
         Ok(Some(match tls {
             Some(tls) => login.with_tls(tls),
@@ -180,16 +186,21 @@ impl Tls {
         let certificate = match (options.text("tls.certificate"), options.text("tls.key")) {
             (Some(certificate), Some(key)) => Some((certificate, key)),
             (None, None) => None,
-            (Some(_), None) => return Err(OptionError::new("tls.key", "the key's file, beside tls.certificate")),
+            (Some(_), None) => {
+                return Err(OptionError::new(
+                    "tls.key",
+                    "the path of the private key, because tls.certificate is set",
+                ));
+            }
             (None, Some(_)) => {
                 return Err(OptionError::new(
                     "tls.certificate",
-                    "the certificate's file, beside tls.key",
+                    "the path of the certificate, because tls.key is set",
                 ));
             }
         };
         if !wanted && (ca.is_some() || certificate.is_some()) {
-            return Err(OptionError::new("tls", "true, beside other options of TLS"));
+            return Err(OptionError::new("tls", "true, because other tls options are set"));
         }
         Ok(wanted.then_some(Tls { ca, certificate }))
     }
@@ -215,7 +226,7 @@ impl Tls {
     }
 }
 
-/// Why a broker's certificate was refused, if that is the cause of the error.
+/// The reason why a broker's certificate was rejected, if that caused the error.
 fn refusal(error: &KrafkaError) -> Option<String> {
     let mut causes = std::iter::successors(error.source(), |&cause| cause.source());
     causes.find_map(|cause| {
@@ -226,11 +237,11 @@ fn refusal(error: &KrafkaError) -> Option<String> {
     })
 }
 
-fn sasl(options: &mut Options) -> Result<Option<(Login, String, Secret)>, OptionError> {
+fn sasl(options: &mut Options) -> Result<Option<(SaslMechanism, String, Secret)>, OptionError> {
     let logins = [
-        ("plain", Login::Plain),
-        ("scram-sha-256", Login::Scram256),
-        ("scram-sha-512", Login::Scram512),
+        ("plain", SaslMechanism::Plain),
+        ("scram-sha-256", SaslMechanism::Scram256),
+        ("scram-sha-512", SaslMechanism::Scram512),
     ];
     let login = options.choice("sasl", &logins)?;
     let user = options.text("sasl.user");
@@ -238,21 +249,26 @@ fn sasl(options: &mut Options) -> Result<Option<(Login, String, Secret)>, Option
         (Some(password), None) => Some(Secret::Given(password)),
         (None, Some(path)) => Some(Secret::File(path)),
         (None, None) => None,
-        (Some(_), Some(_)) => return Err(OptionError::new("sasl.password", "nothing, beside sasl.password_file")),
+        (Some(_), Some(_)) => {
+            return Err(OptionError::new(
+                "sasl.password",
+                "no value, because sasl.password_file is set",
+            ));
+        }
     };
     match (login, user, secret) {
         (Some(login), Some(user), Some(secret)) => Ok(Some((login, user, secret))),
         (None, None, None) => Ok(None),
         (None, _, _) => Err(OptionError::new("sasl", "one of plain, scram-sha-256, scram-sha-512")),
-        (_, None, _) => Err(OptionError::new("sasl.user", "a name, beside sasl")),
+        (_, None, _) => Err(OptionError::new("sasl.user", "a user name, because sasl is set")),
         (_, _, None) => Err(OptionError::new(
             "sasl.password_file",
-            "the file of the password, beside sasl",
+            "the path of the password file, because sasl is set",
         )),
     }
 }
 
-/// An error of the client library, by whether a retry may succeed.
+/// Classifies an error of the client library as retriable or not.
 pub(super) fn failed(what: impl Into<String>, error: KrafkaError) -> ConnectError {
     match error.is_retriable() || matches!(error, KrafkaError::DeliveryTimeout { .. }) {
         true => ConnectError::again(what, error),
@@ -260,7 +276,7 @@ pub(super) fn failed(what: impl Into<String>, error: KrafkaError) -> ConnectErro
     }
 }
 
-/// Whether an error says that a topic does not exist.
+/// Returns true if the error means that a topic does not exist.
 pub(super) fn is_unknown_topic(error: &KrafkaError) -> bool {
     match error {
         KrafkaError::Broker { code, .. } => *code == ErrorCode::UnknownTopicOrPartition,
@@ -268,9 +284,9 @@ pub(super) fn is_unknown_topic(error: &KrafkaError) -> bool {
     }
 }
 
-/// Takes a number of milliseconds, more than 0.
+/// Parses a positive number of milliseconds.
 pub(super) fn duration(key: &'static str, options: &mut Options) -> Result<Option<Duration>, OptionError> {
-    let expected = "a number of milliseconds from 1";
+    let expected = "a positive number of milliseconds";
     let ms = options.parsed(key, expected)?;
     if ms == Some(0) {
         return Err(OptionError::new(key, expected));

@@ -1,17 +1,16 @@
-//! Apache Kafka, and servers that speak its protocol: topics as a source, and a topic as a sink that shows each epoch
-//! once.
+//! The `kafka` connector: a source of topics, and a sink with exactly-once delivery through transactions.
 //!
-//! On each worker the client library has a thread of its own ([`reader`], [`writer`]). The worker's thread decodes and
+//! On each worker, the client library runs on its own thread ([`reader`], [`writer`]). The worker thread decodes and
 //! encodes. Nothing outside this module uses the library.
 //!
 //! ```text
-//! topic/partition ──▶ reader: fetches ahead, within bounds ──▶ split: rows ──▶ dataflow
-//! dataflow ──▶ sink: records ──▶ writer: the transaction of the epoch ──▶ prepared, then named in the snapshot ──▶ committed
+//! topic/partition ──▶ reader: bounded prefetching ──▶ split: rows ──▶ dataflow
+//! dataflow ──▶ sink: records ──▶ writer: the transaction of the epoch ──▶ prepared, stored in the snapshot ──▶ committed
 //! ```
 
 mod append_times;
 mod cluster;
-mod columns;
+mod metadata_columns;
 mod position;
 mod reader;
 mod sink;

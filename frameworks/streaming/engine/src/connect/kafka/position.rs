@@ -1,24 +1,23 @@
-//! How far a partition was read, as snapshots have it.
+//! The stored position of a Kafka partition.
 
 use crate::connect::ConnectError;
 use crate::state::codec::Reader;
 
-/// A topic's id: it has another one when it was removed and made again. All zeros where the brokers do not say.
+/// A topic id, which changes when the topic is deleted and recreated. All zeros if the brokers do not report one.
 pub(super) type TopicId = [u8; 16];
 
-/// How far a partition was read.
+/// The read position in a partition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Position {
     /// The offset of the next record.
     pub(super) next: i64,
-    /// The offset at which a source with an end stops.
+    /// The end offset of a bounded source.
     pub(super) end: Option<i64>,
-    /// The topic that these offsets are of.
+    /// The topic that the offsets belong to.
     pub(super) topic: TopicId,
 }
 
 impl Position {
-    /// The same as bytes.
     pub(super) fn to_bytes(self) -> Vec<u8> {
         let mut bytes = Vec::with_capacity(32);
         bytes.extend_from_slice(&self.next.to_le_bytes());
@@ -27,7 +26,6 @@ impl Position {
         bytes
     }
 
-    /// From bytes that were a position.
     pub(super) fn from_bytes(bytes: &[u8]) -> Result<Position, ConnectError> {
         let mut reader = Reader(bytes);
         let mut read = || {
@@ -36,15 +34,17 @@ impl Position {
             let end = (end >= 0).then_some(end);
             reader.is_empty().then_some(Position { next, end, topic })
         };
-        read().ok_or_else(|| ConnectError::gone("a position in a partition is not 32 bytes"))
+        read().ok_or_else(|| {
+            ConnectError::gone("failed to restore a Kafka source: a stored position is not 32 bytes long")
+        })
     }
 
-    /// Whether these are offsets of a topic: they are not when it was removed and made again.
+    /// Returns false if the topic was recreated since these offsets were stored.
     pub(super) fn is_of(&self, topic: &TopicId) -> bool {
         self.topic == *topic || self.topic == [0; 16] || *topic == [0; 16]
     }
 
-    /// Whether nothing more is to be read.
+    /// Returns true if a bounded source has reached its end offset.
     pub(super) fn is_at_end(&self) -> bool {
         self.end.is_some_and(|end| self.next >= end)
     }

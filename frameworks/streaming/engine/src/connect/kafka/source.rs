@@ -8,7 +8,7 @@ use krafka::ConsumerRecord;
 use regex::Regex;
 
 use super::cluster::{Cluster, duration};
-use super::columns::Layout;
+use super::metadata_columns::Layout;
 use super::position::Position;
 use super::reader::{Feed, Next, Settings, Start, Tap, Topics, parts};
 use crate::connect::{

@@ -14,8 +14,8 @@ use crate::connect::outbox::{Outbox, Outgoing, outbox};
 use crate::connect::{ConnectError, OptionError, Options, Sink};
 use crate::format::{Encoder, Encoding, Records};
 
-const AGAIN_AFTER: Duration = Duration::from_millis(50);
-const AGAIN_AFTER_MAX: Duration = Duration::from_secs(2);
+const RETRY_BACKOFF: Duration = Duration::from_millis(50);
+const RETRY_BACKOFF_MAX: Duration = Duration::from_secs(2);
 
 /// What a sink of sockets was asked for.
 #[derive(Debug)]
@@ -71,12 +71,12 @@ struct Sender {
 impl Sender {
     async fn run(mut self, mut outgoing: Outgoing<Records>) {
         while let Some(records) = outgoing.next().await {
-            let mut again_after = AGAIN_AFTER;
+            let mut backoff = RETRY_BACKOFF;
             while let Err(error) = self.send(records.bytes()).await {
                 self.stream = None;
                 outgoing.trouble(format!("cannot send to {}", self.address), &error);
-                tokio::time::sleep(again_after).await;
-                again_after = (again_after * 2).min(AGAIN_AFTER_MAX);
+                tokio::time::sleep(backoff).await;
+                backoff = (backoff * 2).min(RETRY_BACKOFF_MAX);
             }
             outgoing.delivered();
         }

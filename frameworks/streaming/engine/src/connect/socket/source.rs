@@ -23,8 +23,8 @@ const CHUNK_BYTES: usize = 64 << 10;
 const CHUNKS_MAX: usize = 32;
 const TURN_BYTES: u64 = 1 << 20;
 const CONNECTIONS_MAX: usize = 256;
-const AGAIN_AFTER: Duration = Duration::from_millis(100);
-const AGAIN_AFTER_MAX: Duration = Duration::from_secs(2);
+const RETRY_BACKOFF: Duration = Duration::from_millis(100);
+const RETRY_BACKOFF_MAX: Duration = Duration::from_secs(2);
 const SPLIT: &str = "socket";
 
 /// What a source of sockets was asked for.
@@ -128,24 +128,24 @@ struct Receiver {
 
 impl Receiver {
     async fn run(self) {
-        let mut again_after = AGAIN_AFTER;
+        let mut backoff = RETRY_BACKOFF;
         for connection in 0.. {
             let done = match self.config.listen {
                 true => self.listen().await,
                 false => self.connect(connection).await,
             };
-            again_after = match done {
+            backoff = match done {
                 Ok(()) if self.config.bounded => return,
-                Ok(()) => AGAIN_AFTER,
+                Ok(()) => RETRY_BACKOFF,
                 Err(error) => {
                     let verb = if self.config.listen { "listen at" } else { "connect to" };
                     self.trouble
                         .set(Some((format!("cannot {verb} {}", self.config.address), error)));
                     self.waker.wake();
-                    (again_after * 2).min(AGAIN_AFTER_MAX)
+                    (backoff * 2).min(RETRY_BACKOFF_MAX)
                 }
             };
-            tokio::time::sleep(again_after).await;
+            tokio::time::sleep(backoff).await;
         }
     }
 

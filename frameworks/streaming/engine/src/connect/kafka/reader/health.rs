@@ -1,7 +1,8 @@
 //! Detection of silent partitions and slow links.
 //!
-//! The client library only logs a failed fetch, and keeps asking a dead leader until its metadata expires. A broker leaves
-//! partitions without new records out of its answers. So an idle partition looks like an unreachable one until it is probed.
+//! The client library only logs a failed fetch, and keeps using a dead leader until its metadata expires. Brokers omit
+//! partitions without new records from their responses. So an idle partition looks like an unreachable one until it is
+//! probed.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -14,14 +15,14 @@ use super::queues::Opening;
 use super::{Connection, LATEST, Reader, Start, parts};
 use crate::connect::kafka::cluster::REQUEST_TIMEOUT;
 
-/// How long a partition may be silent before its leader is asked for its end.
+/// How long a partition may be silent before its end offset is requested.
 pub(super) const PROBE_INTERVAL: Duration = Duration::from_secs(1);
 const REQUEST_TIMEOUT_MAX: Duration = Duration::from_secs(640);
 /// A raised request timeout is reset when fetches have been quick for this long.
 const RESET_AFTER: Duration = Duration::from_secs(600);
 
 impl Reader {
-    /// Asks for the ends of silent partitions, and for new leaders where that fails.
+    /// Requests the end offsets of silent partitions, and refreshes the metadata where that fails.
     pub(super) async fn probe(&mut self) {
         if Instant::now() < self.probe_at {
             return;
@@ -62,13 +63,14 @@ impl Reader {
         let refresh = kafka_metadata(&self.connection.client).force_refresh(Some(&topics));
         let refreshed = timeout(REQUEST_TIMEOUT, refresh).await;
         if let Err(error) = refreshed.unwrap_or_else(|_| Err(KrafkaError::timeout("Metadata"))) {
-            tracing::debug!(%error, "cannot refresh the metadata of Kafka");
+            tracing::debug!(%error, "failed to refresh Kafka metadata");
         }
     }
 
-    /// Doubles the request timeout after a fetch that has used all of it, if the brokers can be reached.
+    /// Doubles the request timeout after a fetch timed out, if the brokers are reachable.
     ///
-    /// The library limits the duration of a request, not its silence. Without this, a large answer never passes a slow link.
+    /// The library has a total timeout, not an idle timeout. Without this, a large response could never pass a slow
+    /// link.
     pub(super) async fn adapt_timeout(&mut self, fetch_time: Duration) {
         let present = self.connection.request_timeout;
         if fetch_time >= REQUEST_TIMEOUT / 2 {
@@ -86,7 +88,7 @@ impl Reader {
         let Ok(connection) = Connection::open(&self.settings, wanted).await else {
             return;
         };
-        tracing::info!(timeout = ?wanted, "changes the timeout of requests to Kafka");
+        tracing::info!(timeout = ?wanted, "changed the Kafka request timeout");
         std::mem::replace(&mut self.connection, connection).close().await;
         self.assigned.clear();
         let state = &mut *self.shared.state();

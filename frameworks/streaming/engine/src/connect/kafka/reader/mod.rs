@@ -26,7 +26,7 @@ use tokio::time::Instant;
 use self::health::PROBE_INTERVAL;
 use self::queues::{Chunk, LastLook, Opening, Queue, Shared, Trouble, bytes};
 pub(super) use self::queues::{Next, Tap};
-use super::append_times::{Known, times_of};
+use super::append_times::{LastAppendTime, times_of};
 use super::cluster::{Client, Cluster, REQUEST_TIMEOUT, failed, is_unknown_topic};
 use super::position::{Position, TopicId};
 use crate::connect::{ConnectError, Waker};
@@ -245,7 +245,7 @@ struct Reader {
     known: BTreeMap<String, TopicId>,
     assigned: BTreeMap<String, Vec<i32>>,
     /// When records of partitions were appended, by split.
-    appended: BTreeMap<String, Known>,
+    appended: BTreeMap<String, LastAppendTime>,
     /// Partitions that cannot be read as things are; tried again after each look.
     hopeless: Vec<Opening>,
     look_at: Instant,

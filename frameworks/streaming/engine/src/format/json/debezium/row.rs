@@ -9,7 +9,7 @@ use crate::changes::{BEFORE, DELETES};
 use crate::encoding::json_nested::Node;
 use crate::encoding::json_write::put_text;
 use crate::encoding::text;
-use crate::format::names::{Meaning, Names};
+use crate::format::column_lookup::{ColumnLookup, NameMatch};
 use crate::format::{Columns, Unfit};
 use crate::options::OptionError;
 
@@ -20,7 +20,7 @@ const MEMBERS_MAX: usize = 4_096;
 
 /// The columns to extract from an object.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Part {
+pub(super) enum RowPart {
     /// All columns of a row that is inserted or replaced.
     Row,
     /// The primary key before an update, for the columns [`BEFORE`].
@@ -34,7 +34,7 @@ pub(super) enum Part {
 #[derive(Debug)]
 pub(super) struct RowWriter {
     columns: Vec<Column>,
-    names: Names,
+    names: ColumnLookup,
     /// The most recently used one comes first.
     layouts: Vec<Layout>,
     values: ValueWriter,
@@ -90,7 +90,7 @@ impl RowWriter {
                 .zip(options.encodings(declared)?)
                 .map(column)
                 .collect(),
-            names: Names::new(&Columns::all(declared)),
+            names: ColumnLookup::new(&Columns::all(declared)),
             layouts: Vec::new(),
             values: ValueWriter::new(options.timestamps),
             ends: [":false}", ":true}"].map(|end| [&quoted(DELETES), end.as_bytes()].concat()),
@@ -125,13 +125,13 @@ impl RowWriter {
     }
 
     /// Merges `parts` into one JSON object.
-    pub(super) fn write(&mut self, parts: &[(Part, &[u8])]) -> Result<&[u8], Unfit> {
+    pub(super) fn write(&mut self, parts: &[(RowPart, &[u8])]) -> Result<&[u8], Unfit> {
         self.values.json.clear();
         self.values.json.push(b'{');
         let mut deletes = false;
         for &(part, object) in parts {
             let keys = self.write_part(part, object)?;
-            deletes = matches!(part, Part::DeletedRow | Part::DeletedKey);
+            deletes = matches!(part, RowPart::DeletedRow | RowPart::DeletedKey);
             if deletes && keys < self.columns.iter().filter(|column| column.before.is_some()).count() {
                 return Err(Unfit::new(
                     "a deletion lacks the primary key: declare the database's key, or set REPLICA IDENTITY FULL there",
@@ -143,7 +143,7 @@ impl RowWriter {
     }
 
     /// Appends members, each followed by a comma. Returns the number of non-NULL primary key columns.
-    fn write_part(&mut self, part: Part, object: &[u8]) -> Result<usize, Unfit> {
+    fn write_part(&mut self, part: RowPart, object: &[u8]) -> Result<usize, Unfit> {
         let malformed = |_| Unfit::new("the row is not a JSON object");
         let mut members = Members::new(object).map_err(malformed)?;
         let (mut expected, mut keys) = (0, 0);
@@ -157,8 +157,8 @@ impl RowWriter {
             };
             keys += usize::from(column.before.is_some() && value != b"null");
             let name = match (part, &column.before) {
-                (Part::OldKey, Some(before)) => before,
-                (Part::Row | Part::DeletedRow, _) | (Part::DeletedKey, Some(_)) if column.is_wanted => name,
+                (RowPart::OldKey, Some(before)) => before,
+                (RowPart::Row | RowPart::DeletedRow, _) | (RowPart::DeletedKey, Some(_)) if column.is_wanted => name,
                 _ => continue,
             };
             self.values.json.extend_from_slice(name);
@@ -180,7 +180,7 @@ impl RowWriter {
         let name = name.as_ref().and_then(Node::scalar).unwrap_or_default();
         let column = match self.names.find(name.as_bytes()) {
             // Names that begin with NUL are reserved for the engine.
-            Meaning::Column(column) | Meaning::Like(column) if !name.starts_with('\0') => Some(column),
+            NameMatch::Column(column) | NameMatch::CaseInsensitive(column) if !name.starts_with('\0') => Some(column),
             _ => None,
         };
         let encoding = match (encoding.field(name), column) {

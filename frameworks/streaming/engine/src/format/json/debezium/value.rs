@@ -29,7 +29,7 @@ const BITS_PADDED_MAX: usize = 4_096;
 
 /// The reason why a value is rejected.
 #[derive(Debug, Clone, Copy)]
-enum Problem {
+enum ValueError {
     Mistyped,
     TimestampUnit,
     TimeUnit,
@@ -58,18 +58,18 @@ impl ValueWriter {
     pub(super) fn column(&mut self, value: &[u8], encoding: &Encoding, field: &Field) -> Result<(), Unfit> {
         let target = field.data_type();
         let written = if unavailable::is_in_json(value) {
-            unavailable::write_json(target, &mut self.json).ok_or(Problem::Unavailable)
+            unavailable::write_json(target, &mut self.json).ok_or(ValueError::Unavailable)
         } else if is_plain(value, encoding, target) {
             self.json.extend_from_slice(value);
             Ok(())
         } else {
-            let node = Node::read(text::utf8(value)?).ok_or(Problem::Mistyped);
+            let node = Node::read(text::utf8(value)?).ok_or(ValueError::Mistyped);
             node.and_then(|node| self.value(&node, encoding, target))
         };
         written.map_err(|problem| problem.reason(field))
     }
 
-    fn value(&mut self, node: &Node<'_>, encoding: &Encoding, target: &DataType) -> Result<(), Problem> {
+    fn value(&mut self, node: &Node<'_>, encoding: &Encoding, target: &DataType) -> Result<(), ValueError> {
         match (&node.kind, target) {
             (Kind::Null, _) => self.json.extend_from_slice(b"null"),
             (Kind::List(elements), DataType::List(item)) => {
@@ -101,7 +101,7 @@ impl ValueWriter {
                 let plain = self.scalar(node, encoding, target)?;
                 // Within an ARRAY or a ROW, the JSON decoder would make it NULL.
                 if !fits(plain.as_bytes(), target) {
-                    return Err(Problem::Mistyped);
+                    return Err(ValueError::Mistyped);
                 }
                 put_text(&plain, &mut self.json);
             }
@@ -115,7 +115,7 @@ impl ValueWriter {
     }
 
     /// Converts a scalar to the text that a column of type `target` parses.
-    fn scalar(&self, node: &Node<'_>, encoding: &Encoding, target: &DataType) -> Result<String, Problem> {
+    fn scalar(&self, node: &Node<'_>, encoding: &Encoding, target: &DataType) -> Result<String, ValueError> {
         let given = node.scalar().unwrap_or(node.text);
         let is_text = matches!(node.kind, Kind::Text(_));
         let count = text::integer(text::whole(given.as_bytes()));
@@ -126,7 +126,7 @@ impl ValueWriter {
             digits
         };
         let converted = match (encoding, target, count) {
-            (Encoding::Text, DataType::Binary, _) => return Err(Problem::BytesAsText),
+            (Encoding::Text, DataType::Binary, _) => return Err(ValueError::BytesAsText),
             (Encoding::Bytes | Encoding::Bits { .. } | Encoding::Unknown, DataType::Binary, _) if is_text => {
                 Some(given.to_owned())
             }
@@ -139,7 +139,7 @@ impl ValueWriter {
                 variable_scale_decimal(node).map(trimmed)
             }
             (Encoding::Unknown, ..) if target.is_numeric() && is_text && looks_like_decimal(given) => {
-                return Err(Problem::DecimalScale);
+                return Err(ValueError::DecimalScale);
             }
             (Encoding::Text | Encoding::Unknown, DataType::Float64, _) => Some(special_double(given).to_owned()),
             // A numeric column receives the raw count.
@@ -148,17 +148,17 @@ impl ValueWriter {
             (Encoding::Time(unit), _, Some(count)) => time(count, *unit),
             (Encoding::Date, _, Some(count)) => date(count),
             (_, &EVENT_TIME, _) => Some(self.untyped_timestamp(given)?),
-            (_, &TIME, Some(_)) => return Err(Problem::TimeUnit),
+            (_, &TIME, Some(_)) => return Err(ValueError::TimeUnit),
             (_, DataType::Date32, Some(count)) if !is_text && self.timestamps != Timestamps::Iso => date(count),
             // `IsoDate` ends with a Z.
             (_, DataType::Date32, _) => Some(given.trim_end_matches('Z').to_owned()),
             _ => Some(given.to_owned()),
         };
-        converted.ok_or(Problem::Mistyped)
+        converted.ok_or(ValueError::Mistyped)
     }
 
     /// Converts a timestamp without a schema: a string, or a number in the table's default unit.
-    fn untyped_timestamp(&self, given: &str) -> Result<String, Problem> {
+    fn untyped_timestamp(&self, given: &str) -> Result<String, ValueError> {
         let count = match given {
             "infinity" => Some(i64::MAX),
             "-infinity" => Some(i64::MIN),
@@ -170,7 +170,7 @@ impl ValueWriter {
         let Some(ms) = self.timestamps.number(text::whole(given.as_bytes())) else {
             return text::timestamp(given.as_bytes())
                 .map(|ms| ms.to_string())
-                .ok_or(Problem::Mistyped);
+                .ok_or(ValueError::Mistyped);
         };
         let day = ms.div_euclid(DAY);
         let is_plausible = match self.timestamps {
@@ -181,7 +181,7 @@ impl ValueWriter {
             // Tables use the first and the last day for "always" and "never".
             _ => ms.unsigned_abs() < PLAUSIBLE_MS || day == FIRST_DAY || day == LAST_DAY,
         };
-        is_plausible.then(|| ms.to_string()).ok_or(Problem::TimestampUnit)
+        is_plausible.then(|| ms.to_string()).ok_or(ValueError::TimestampUnit)
     }
 }
 
@@ -322,25 +322,25 @@ fn bits(base64: &str, length: usize, target: &DataType) -> Option<String> {
     }
 }
 
-impl Problem {
+impl ValueError {
     fn reason(self, field: &Field) -> Unfit {
         let name = field.name();
         let remedy = |what: &str| format!("enable schemas in the converter, or set 'type.{name}' to {what}");
         let reason = match self {
-            Problem::Mistyped => format!("not a value of {}", type_name(field.data_type())),
-            Problem::TimestampUnit => format!(
+            ValueError::Mistyped => format!("not a value of {}", type_name(field.data_type())),
+            ValueError::TimestampUnit => format!(
                 "the number is implausible in the unit of `timestamps`: {}",
                 remedy("Timestamp, MicroTimestamp or NanoTimestamp")
             ),
-            Problem::TimeUnit => format!("a time without a unit: {}", remedy("Time, MicroTime or NanoTime")),
-            Problem::DecimalScale => format!(
+            ValueError::TimeUnit => format!("a time without a unit: {}", remedy("Time, MicroTime or NanoTime")),
+            ValueError::DecimalScale => format!(
                 "a binary decimal without a scale: {} and declare the database's DECIMAL(p, s), or use decimal.handling.mode=string",
                 remedy("Decimal")
             ),
-            Problem::BytesAsText => {
+            ValueError::BytesAsText => {
                 "a string, not bytes: declare VARCHAR, or use binary.handling.mode=bytes".to_owned()
             }
-            Problem::Unavailable => format!(
+            ValueError::Unavailable => format!(
                 "Debezium omitted an unchanged TOAST value, which a {} column cannot represent: declare \
                  VARCHAR, or set REPLICA IDENTITY FULL in the database",
                 type_name(field.data_type())

@@ -7,7 +7,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use super::file_id::FileId;
-use super::source::Names;
+use super::source::SharedListing;
 use crate::connect::ConnectError;
 
 /// An unchanged file counts as corrupt after it has failed to decode for this long.
@@ -21,12 +21,12 @@ type Cause = Box<dyn std::error::Error + Send + Sync>;
 #[derive(Debug)]
 pub(super) struct SourceFile {
     identity: FileId,
-    names: Names,
+    names: SharedListing,
     pub(super) path: PathBuf,
 }
 
 impl SourceFile {
-    pub(super) fn new(identity: FileId, names: Names) -> SourceFile {
+    pub(super) fn new(identity: FileId, names: SharedListing) -> SourceFile {
         SourceFile {
             identity,
             names,
@@ -35,14 +35,14 @@ impl SourceFile {
     }
 
     /// A retriable I/O error.
-    pub(super) fn trouble(&self, error: impl Into<Cause>) -> ConnectError {
+    pub(super) fn io_error(&self, error: impl Into<Cause>) -> ConnectError {
         ConnectError::again(format!("failed to read {}", self.path.display()), error)
     }
 
     /// Classifies an error of the operating system or of a decompressor.
     pub(super) fn unreadable(&self, error: io::Error, bounded: bool) -> ConnectError {
         match error.kind() {
-            _ if error.raw_os_error().is_some() => self.trouble(error),
+            _ if error.raw_os_error().is_some() => self.io_error(error),
             io::ErrorKind::UnexpectedEof => self.incomplete(error, bounded),
             _ => self.damaged(error, bounded),
         }
@@ -63,7 +63,7 @@ impl SourceFile {
         let metadata = std::fs::metadata(&self.path);
         match metadata.is_ok_and(|metadata| self.names.failing_for(self.identity.split(), &metadata) >= timeout) {
             true => self.mismatch(what, error, bounded),
-            false => self.trouble(error),
+            false => self.io_error(error),
         }
     }
 
@@ -91,7 +91,7 @@ impl SourceFile {
                 // The path now refers to another file.
                 Ok(_) => {}
                 Err(error) if error.kind() == io::ErrorKind::NotFound => {}
-                Err(error) => return Err(self.trouble(error)),
+                Err(error) => return Err(self.io_error(error)),
             }
         }
         Ok(None)

@@ -1,4 +1,4 @@
-//! How fast rows are made when a rate is asked for.
+//! Rate limiting for the generator.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -6,35 +6,35 @@ use std::time::{Duration, Instant};
 
 use crate::connect::Waker;
 
-/// How often rows are made.
+/// The interval at which the worker is woken.
 const TICK: Duration = Duration::from_micros(500);
 
-/// Says how many rows of a split are due.
+/// Computes how many rows of a split are due.
 #[derive(Debug)]
-pub(super) struct Pace {
+pub(super) struct RateLimiter {
     start: Instant,
     first: u64,
     per_second: f64,
 }
 
-impl Pace {
-    /// From now on, and from row `first` of the split on.
-    pub(super) fn new(per_second: f64, first: u64) -> Pace {
-        Pace {
+impl RateLimiter {
+    /// Starts now, at row `first` of the split.
+    pub(super) fn new(per_second: f64, first: u64) -> RateLimiter {
+        RateLimiter {
             start: Instant::now(),
             first,
             per_second,
         }
     }
 
-    /// The row behind the last that is due.
+    /// The exclusive end of the rows that are due.
     pub(super) fn due(&self) -> u64 {
         let due = self.start.elapsed().as_secs_f64() * self.per_second;
         self.first.saturating_add(due as u64)
     }
 }
 
-/// Wakes a worker at every tick for as long as it lives.
+/// Wakes a worker at every tick, until it is dropped.
 #[derive(Debug)]
 pub(super) struct Ticker {
     stopped: Arc<AtomicBool>,
@@ -50,9 +50,9 @@ impl Ticker {
                 waker.wake();
             }
         };
-        // Without the thread the worker still asks every 20 ms.
+        // Without the thread, the worker still polls every 20 ms.
         if let Err(error) = std::thread::Builder::new().name("generator".into()).spawn(tick) {
-            tracing::warn!(error = %error, "cannot start the ticker of a generator");
+            tracing::warn!(error = %error, "failed to start the ticker thread of a generator");
         }
         Ticker { stopped }
     }

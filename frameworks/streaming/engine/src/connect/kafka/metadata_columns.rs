@@ -1,0 +1,215 @@
+//! Metadata columns of a Kafka source: topic, partition, offset, timestamp, key and headers.
+
+use std::sync::Arc;
+
+use arrow_array::{
+    Array, ArrayRef, BinaryArray, BooleanArray, Int32Array, Int64Array, RecordBatchOptions, StringArray,
+    TimestampMillisecondArray, make_array, new_null_array,
+};
+use krafka::ConsumerRecord;
+
+use crate::batch::{DataType, EVENT_TIME, Field, RecordBatch, Schema, SchemaRef};
+use crate::connect::{DELETES, OptionError};
+use crate::format::{Columns, Unfit};
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum MetadataColumn {
+    Topic,
+    Partition,
+    Offset,
+    Timestamp,
+    Key,
+    Headers,
+    Deletes,
+}
+
+/// The timestamp of a record that has none.
+const NO_TIMESTAMP: i64 = -1;
+
+fn metadata_column(name: &str) -> Option<MetadataColumn> {
+    Some(match name {
+        "kafka_topic" => MetadataColumn::Topic,
+        "kafka_partition" => MetadataColumn::Partition,
+        "kafka_offset" => MetadataColumn::Offset,
+        "kafka_timestamp" => MetadataColumn::Timestamp,
+        "kafka_key" => MetadataColumn::Key,
+        "kafka_headers" => MetadataColumn::Headers,
+        DELETES => MetadataColumn::Deletes,
+        _ => return None,
+    })
+}
+
+impl MetadataColumn {
+    fn data_type(self) -> DataType {
+        match self {
+            MetadataColumn::Topic | MetadataColumn::Key | MetadataColumn::Headers => DataType::Utf8,
+            MetadataColumn::Partition => DataType::Int32,
+            MetadataColumn::Offset => DataType::Int64,
+            MetadataColumn::Timestamp => EVENT_TIME,
+            MetadataColumn::Deletes => DataType::Boolean,
+        }
+    }
+
+    fn column(self, data_type: &DataType, records: &[ConsumerRecord]) -> ArrayRef {
+        match self {
+            MetadataColumn::Topic => Arc::new(StringArray::from_iter_values(
+                records.iter().map(|record| &*record.topic),
+            )),
+            MetadataColumn::Partition => Arc::new(Int32Array::from_iter_values(
+                records.iter().map(|record| record.partition),
+            )),
+            MetadataColumn::Offset => {
+                Arc::new(Int64Array::from_iter_values(records.iter().map(|record| record.offset)))
+            }
+            MetadataColumn::Timestamp => {
+                let time = |record: &ConsumerRecord| Some(record.timestamp).filter(|time| *time != NO_TIMESTAMP);
+                Arc::new(TimestampMillisecondArray::from_iter(records.iter().map(time)))
+            }
+            MetadataColumn::Key if *data_type == DataType::Binary => Arc::new(BinaryArray::from_iter(
+                records.iter().map(|record| record.key.as_deref()),
+            )),
+            MetadataColumn::Key => Arc::new(StringArray::from_iter(records.iter().map(ConsumerRecord::key_str))),
+            MetadataColumn::Headers => Arc::new(StringArray::from_iter_values(records.iter().map(headers))),
+            MetadataColumn::Deletes => {
+                let deletes = records.iter().map(|record| Some(record.is_tombstone()));
+                Arc::new(deletes.collect::<BooleanArray>())
+            }
+        }
+    }
+}
+
+/// The headers as a JSON object. For duplicate names, the last one wins.
+fn headers(record: &ConsumerRecord) -> String {
+    let header = |(name, value): &(String, Option<bytes::Bytes>)| {
+        let value = value.as_ref().map(|value| String::from_utf8_lossy(value).into_owned());
+        (name.clone(), value.into())
+    };
+    serde_json::Value::Object(record.headers.iter().map(header).collect()).to_string()
+}
+
+/// Maps each column to the record's value or to its metadata.
+#[derive(Debug, Clone)]
+pub(super) struct Layout {
+    schema: SchemaRef,
+    /// `None` for the columns that come from the value, in order.
+    metadata_columns: Vec<Option<MetadataColumn>>,
+}
+
+impl Layout {
+    /// Separates a source's metadata columns from its value columns, which are returned. `values_delete` is true if the
+    /// value format itself marks deletions.
+    pub(super) fn new(columns: &Columns, values_delete: bool) -> Result<(Layout, Columns), OptionError> {
+        let metadata_column = |name: &str| {
+            metadata_column(name)
+                .filter(|metadata_column| !values_delete || *metadata_column != MetadataColumn::Deletes)
+        };
+        let declared = columns.declared().fields().iter();
+        for field in declared.clone() {
+            check(field)?;
+        }
+        let values: Vec<_> = declared
+            .filter(|field| metadata_column(field.name()).is_none())
+            .cloned()
+            .collect();
+        let wanted = columns.wanted().fields().iter();
+        let place = |name: &str| values.iter().position(|field| field.name() == name);
+        let used: Vec<usize> = wanted.clone().filter_map(|field| place(field.name())).collect();
+        let layout = Layout {
+            schema: Arc::clone(columns.wanted()),
+            metadata_columns: wanted.map(|field| metadata_column(field.name())).collect(),
+        };
+        Ok((layout, Columns::new(&Arc::new(Schema::new(values)), &used)))
+    }
+
+    /// Returns true if no metadata column is used.
+    pub(super) fn is_plain(&self) -> bool {
+        self.metadata_columns.iter().all(Option::is_none)
+    }
+
+    fn place(&self, metadata_column: MetadataColumn) -> Option<usize> {
+        self.metadata_columns
+            .iter()
+            .position(|known| *known == Some(metadata_column))
+    }
+
+    /// Returns true if the record is a tombstone that the table uses as a deletion.
+    pub(super) fn deletes(&self, record: &ConsumerRecord) -> bool {
+        record.is_tombstone() && self.place(MetadataColumn::Deletes).is_some() && self.check(record).is_ok()
+    }
+
+    /// Returns true if `kafka_timestamp` is used.
+    pub(super) fn has_times(&self) -> bool {
+        self.place(MetadataColumn::Timestamp).is_some()
+    }
+
+    /// Checks that a record's metadata fits the column types.
+    pub(super) fn check(&self, record: &ConsumerRecord) -> Result<(), Unfit> {
+        let needed = |place: usize| !self.schema.field(place).is_nullable();
+        if record.timestamp == NO_TIMESTAMP && self.place(MetadataColumn::Timestamp).is_some_and(needed) {
+            return Err(Unfit::new("kafka_timestamp: no value, but the column is NOT NULL"));
+        }
+        let Some(place) = self.place(MetadataColumn::Key) else {
+            return Ok(());
+        };
+        match &record.key {
+            Some(_) if *self.schema.field(place).data_type() == DataType::Binary => Ok(()),
+            Some(key) if std::str::from_utf8(key).is_err() => Err(Unfit::new("kafka_key: not UTF-8")),
+            None if needed(place) => Err(Unfit::new("kafka_key: no value, but the column is NOT NULL")),
+            _ => Ok(()),
+        }
+    }
+
+    /// Builds deletion rows for tombstones. Only their metadata columns are meaningful.
+    pub(super) fn deletions(&self, records: &[ConsumerRecord]) -> RecordBatch {
+        let fields = self.schema.fields().iter().zip(&self.metadata_columns);
+        let values = fields
+            .filter(|(_, metadata_column)| metadata_column.is_none())
+            .map(|(field, _)| {
+                let nothing = new_null_array(field.data_type(), records.len());
+                let zeros = || nothing.to_data().into_builder().nulls(None).build().map(make_array);
+                match field.is_nullable() {
+                    true => nothing,
+                    false => zeros().expect("a NULL array has valid zeroed values"),
+                }
+            });
+        self.build_batch(&values.collect::<Vec<_>>(), records)
+    }
+
+    /// Combines decoded values with the metadata of their records.
+    pub(super) fn join(&self, values: &RecordBatch, records: &[ConsumerRecord]) -> RecordBatch {
+        self.build_batch(values.columns(), records)
+    }
+
+    fn build_batch(&self, values: &[ArrayRef], records: &[ConsumerRecord]) -> RecordBatch {
+        let mut values = values.iter();
+        let column = |(metadata_column, field): (&Option<MetadataColumn>, &Arc<Field>)| match metadata_column {
+            Some(metadata_column) => metadata_column.column(field.data_type(), records),
+            None => Arc::clone(values.next().expect("there is a decoded column for each value column")),
+        };
+        let columns = self
+            .metadata_columns
+            .iter()
+            .zip(self.schema.fields())
+            .map(column)
+            .collect();
+        let rows = RecordBatchOptions::new().with_row_count(Some(records.len()));
+        RecordBatch::try_new_with_options(Arc::clone(&self.schema), columns, &rows)
+            .expect("the types were validated, and each row has a record")
+    }
+}
+
+fn check(field: &Field) -> Result<(), OptionError> {
+    match metadata_column(field.name()) {
+        Some(MetadataColumn::Key) if *field.data_type() == DataType::Binary => Ok(()),
+        Some(metadata_column) if metadata_column.data_type() != *field.data_type() => {
+            let expected = format!("the type {}", crate::expr::type_name(&metadata_column.data_type()));
+            Err(OptionError::new(field.name(), expected))
+        }
+        None if field.name().starts_with("kafka_") => {
+            let expected =
+                "one of kafka_topic, kafka_partition, kafka_offset, kafka_timestamp, kafka_key, kafka_headers";
+            Err(OptionError::new(field.name(), expected))
+        }
+        _ => Ok(()),
+    }
+}
