@@ -1,4 +1,4 @@
-//! What a scheduler does at its turn, and while another one is active.
+//! Activation and standby of the services scheduler.
 
 use std::mem;
 use std::net::SocketAddr;
@@ -20,58 +20,58 @@ use crate::{
     web_ui,
 };
 
-/// How long a scheduler stands by before it says what waits for that.
-const STANDBY_SILENCE: Duration = Duration::from_secs(2);
+/// How long a standby scheduler waits before it warns that its initial services are pending.
+const STANDBY_WARNING_DELAY: Duration = Duration::from_secs(2);
 
-/// A scheduler that may become the active one. Its control port tells who is so meanwhile.
+/// A standby scheduler that can become active. Its control port redirects to the active one.
 pub type Seat = program::Seat<ServicesProgram>;
 
-/// A running scheduler. Dropping it ends the scheduler like `kill -9` does: its instances go on.
+/// A running scheduler. Dropping it stops the scheduler like `kill -9`: its instances keep running.
 pub type Handle = program::Handle<ServicesProgram>;
 
-/// The program around the scheduler of services.
+/// The [`Program`] of the services scheduler.
 #[derive(Debug)]
 pub struct ServicesProgram {
     config: Config,
-    /// Services that the first turn begins with.
+    /// The services to apply at the first activation.
     specs: Vec<ServiceSpec>,
-    /// Since when they wait for another scheduler; nothing once that was said.
+    /// The start of the standby period; `None` after the warning.
     waiting: Option<Instant>,
-    /// What finders of instances are told here; by another scheduler while that is the active one.
+    /// The discovery directory, from this scheduler or mirrored from the active one.
     known: watch::Sender<LatestDirectory>,
     dns: Option<dns::Server>,
     mirror: Option<Mirror>,
 }
 
-/// Repeats for the DNS server what the active scheduler tells.
+/// The task that mirrors the active scheduler's directory for the DNS server.
 #[derive(Debug)]
 struct Mirror {
     active: String,
-    repeating: JoinHandle<()>,
+    task: JoinHandle<()>,
 }
 
 impl Drop for Mirror {
     fn drop(&mut self) {
-        self.repeating.abort();
+        self.task.abort();
     }
 }
 
-/// Begins to listen; [`Seat::lead`] makes a scheduler of it.
+/// Opens the control port. [`Seat::lead`] then starts the scheduler.
 pub async fn listen(config: Config) -> Result<Seat, Error> {
     listen_with(config, Vec::new()).await
 }
 
-/// The same for a scheduler that makes services when it is its turn for the first time.
+/// Like [`listen`], with services to apply at the first activation.
 pub(crate) async fn listen_with(config: Config, specs: Vec<ServiceSpec>) -> Result<Seat, Error> {
     let address = config.program.control;
     let listener = proffer_http::listen(address);
     let listener = listener.map_err(|source| program::Error::Listen { address, source })?;
     let listener = listener.tap_io(|stream| close_if_stalled(stream, discovery::http::WRITE_TIMEOUT));
-    let (known, told) = watch::channel(None);
+    let (known, guard) = watch::channel(None);
     let names = config
         .dns
         .as_ref()
-        .map(|dns| dns::Server::start(dns, &config.program.role, told));
+        .map(|dns| dns::Server::start(dns, &config.program.role, guard));
     let program = ServicesProgram {
         specs,
         waiting: Some(Instant::now()),
@@ -83,38 +83,38 @@ pub(crate) async fn listen_with(config: Config, specs: Vec<ServiceSpec>) -> Resu
     Ok(Seat::at(listener, config.program, program)?)
 }
 
-/// Lets the kernel close a connection whose peer takes nothing of an answer for so long.
+/// Sets `TCP_USER_TIMEOUT`, so that the kernel closes a connection whose peer stops reading.
 fn close_if_stalled(stream: &TcpStream, stall: Duration) {
     let stall_ms = u32::try_from(stall.as_millis()).unwrap_or(u32::MAX);
     if let Err(error) = rustix::net::sockopt::set_tcp_user_timeout(stream, stall_ms) {
-        tracing::debug!(%error, "time limit of a connection not set");
+        tracing::debug!(%error, "failed to set the write timeout of a connection");
     }
 }
 
 impl ServicesProgram {
-    /// Where the DNS server listens, where there is one.
+    /// The address of the DNS server, if enabled.
     pub fn dns(&self) -> Option<SocketAddr> {
         self.dns.as_ref().map(dns::Server::address)
     }
 
-    /// Opens what survives, where the masters keep it, or in a directory.
+    /// Opens the store.
     async fn open(&self, turn: &Turn) -> Result<(Store, Recovered), Error> {
         let namespace = match &self.config.state {
             StateLocation::Directory(path) => return Ok(Store::directory(path)?),
             StateLocation::Masters(namespace) => namespace,
         };
         let opened = insist(|| Store::replicated(turn.masters(), namespace, turn.fence().clone())).await?;
-        tracing::info!("this scheduler is the active one");
+        tracing::info!("this scheduler is now active");
         Ok(opened)
     }
 
-    /// Begins to repeat what an active scheduler tells of instances, where somebody asks for them here.
-    fn repeat(&mut self, active: &str) {
+    /// Starts mirroring the directory of the scheduler at `active`, if the DNS server is enabled.
+    fn start_mirror(&mut self, active: &str) {
         let is_repeated = self.mirror.as_ref().is_some_and(|mirror| mirror.active == active);
         if self.dns.is_some() && !is_repeated {
             self.mirror = Some(Mirror {
                 active: active.to_owned(),
-                repeating: tokio::spawn(discovery::mirror(
+                task: tokio::spawn(discovery::mirror(
                     active.to_owned(),
                     self.config.program.masters.clone(),
                     State::of(self.config.program.masters.clone(), &*self.config.program.namespace),
@@ -124,13 +124,16 @@ impl ServicesProgram {
         }
     }
 
-    /// Says after a while that services wait.
+    /// Warns once that the initial services are pending.
     fn warn_of_waiting(&mut self) {
-        let is_late = self.waiting.is_some_and(|since| since.elapsed() >= STANDBY_SILENCE);
+        let is_late = self
+            .waiting
+            .is_some_and(|since| since.elapsed() >= STANDBY_WARNING_DELAY);
         if is_late && !self.specs.is_empty() {
             self.waiting = None;
             tracing::warn!(
-                "another scheduler of this name is active, so the services of --service wait; `proffer service run FILE` starts them there"
+                "another scheduler with this name is active, so the --service files are not applied yet; use \
+                 `proffer service run FILE` to apply them now"
             );
         }
     }
@@ -144,7 +147,7 @@ impl Program for ServicesProgram {
     async fn begin(&mut self, turn: &mut Turn) -> Result<(Driver<Services>, Remote), Error> {
         let (mut store, mut recovered) = self.open(turn).await?;
         if turn.is_anew() {
-            tracing::warn!("the framework was removed: a new one starts all services again");
+            tracing::warn!("the framework was removed; registering a new one and restarting all services");
             recovered.framework_id = None;
             for launch in recovered.launches.drain(..) {
                 store.forget(&launch.task_id)?;
@@ -160,22 +163,22 @@ impl Program for ServicesProgram {
         let options = Options::new(masters.clone(), services.description())
             .framework_id(framework_id.map(Into::into))
             .known_tasks(known)
-            // They are kept before they are launched.
+            // Launches are stored first, so there are no unknown tasks to wait for.
             .reconcile_patience(Duration::ZERO);
         let driver = Driver::new(services, options);
         self.mirror = None;
-        let told = Told(self.known.clone());
+        let guard = ClearDirectoryOnDrop(self.known.clone());
         let follows = discovery::follow(catalogue.clone(), self.known.clone());
         let listens = scheduler::poll_liveness(masters.clone(), catalogue.clone(), driver.sender());
         let heartbeats = scheduler::heartbeats(driver.sender());
-        let tells = web_ui::follow(catalogue.clone(), driver.publisher());
+        let publishes = web_ui::follow(catalogue.clone(), driver.publisher());
         turn.spawn(async {
-            let _told = told;
+            let _guard = guard;
             tokio::select! {
                 () = follows => {}
                 () = listens => {}
                 () = heartbeats => {}
-                () = tells => {}
+                () = publishes => {}
             }
         });
         let remote = Remote::new(driver.sender(), catalogue, self.known.subscribe(), masters, role);
@@ -192,7 +195,7 @@ impl Program for ServicesProgram {
             match remote.put(spec).await {
                 // A revoked role must not stop the services of the others.
                 Err(RequestError::Change(ChangeError::Forbidden(reason))) => {
-                    tracing::error!(service, reason, "a service of --service is refused");
+                    tracing::error!(service, reason, "failed to apply a --service file");
                 }
                 result => _ = result?,
             }
@@ -202,7 +205,7 @@ impl Program for ServicesProgram {
 
     fn stand_by(&mut self, active: Option<&str>) {
         if let Some(active) = active {
-            self.repeat(active);
+            self.start_mirror(active);
             self.warn_of_waiting();
         }
     }
@@ -212,10 +215,10 @@ impl Program for ServicesProgram {
     }
 }
 
-/// Whoever asks for instances waits from the end of a scheduler until the next one tells.
-struct Told(watch::Sender<LatestDirectory>);
+/// Clears the directory when the scheduler stops, so that clients wait for the next one.
+struct ClearDirectoryOnDrop(watch::Sender<LatestDirectory>);
 
-impl Drop for Told {
+impl Drop for ClearDirectoryOnDrop {
     fn drop(&mut self) {
         self.0.send_replace(None);
     }
@@ -225,14 +228,14 @@ impl Drop for Told {
 mod tests {
     use super::*;
 
-    /// Its kernel goes on answering, so this is not what the limit is best known for.
+    /// The peer's kernel still acknowledges probes, which is not the best-known case of `TCP_USER_TIMEOUT`.
     #[tokio::test]
     async fn a_reader_that_takes_nothing_is_left() {
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
         let _reader = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
         let (mut stream, _) = listener.accept().await.unwrap();
         close_if_stalled(&stream, Duration::from_millis(100));
-        let mut answer = tokio::io::repeat(b'x');
+        let mut answer = tokio::io::start_mirror(b'x');
         let sent = tokio::time::timeout(Duration::from_secs(60), tokio::io::copy(&mut answer, &mut stream)).await;
         assert_eq!(sent.unwrap().unwrap_err().kind(), std::io::ErrorKind::TimedOut);
     }

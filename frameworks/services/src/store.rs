@@ -1,8 +1,7 @@
-//! What survives the scheduler: its framework id, the versions of its services, how often their instances were replaced, and the
-//! tasks that it launched.
+//! The scheduler's persistent state: the framework id, service versions, restart counts, volumes and launches.
 //!
-//! A launch is kept before its ACCEPT is sent, so that no process launches an instance of which an earlier one has a task.
-//! It is kept by the masters ([`Replicated`]), or in a directory of this host ([`Directory`]).
+//! A launch is stored before its ACCEPT is sent, so that a later scheduler never launches a duplicate. The state is in
+//! the masters ([`Replicated`]) or in a local directory ([`Directory`]).
 
 mod directory;
 mod namespace;
@@ -25,12 +24,12 @@ pub use namespace::Namespace;
 pub(crate) use replicated::FRAMEWORK_ID;
 pub use replicated::Replicated;
 
-/// Where it is kept.
+/// The location of the persistent state.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum StateLocation {
-    /// In a directory of this host.
+    /// A local directory.
     Directory(PathBuf),
-    /// By the masters.
+    /// A namespace in the masters' state.
     Masters(Namespace),
 }
 
@@ -41,49 +40,49 @@ impl StateLocation {
     }
 }
 
-/// Why it cannot be kept, or found.
+/// A failure to read or write the state.
 #[derive(Debug, thiserror::Error)]
 pub enum StoreError {
-    /// A step on the file system failed.
-    #[error("{action} {}", .path.display())]
+    /// A file system operation failed.
+    #[error("failed to {action} {}", .path.display())]
     Io {
-        /// What was tried.
+        /// The operation.
         action: &'static str,
-        /// With which file.
+        /// The file.
         path: PathBuf,
-        /// Why it failed.
+        /// The cause.
         source: io::Error,
     },
     /// Another process uses the directory.
-    #[error("another process uses the state directory {}", .0.display())]
+    #[error("the state directory {} is in use by another process", .0.display())]
     Locked(PathBuf),
-    /// A file says something that cannot be understood.
-    #[error("{} cannot be understood: {reason}", .path.display())]
+    /// A stored value cannot be parsed.
+    #[error("failed to parse {}: {reason}", .path.display())]
     Corrupt {
         /// The file, or the key.
         path: PathBuf,
-        /// What is wrong with it.
+        /// The parse error.
         reason: String,
     },
-    /// Another process wrote it.
-    #[error("another scheduler is active now: it has changed `{0}` of the masters' state")]
+    /// Another scheduler has written this key.
+    #[error("another scheduler is now active: it has changed `{0}` in the masters' state")]
     Overtaken(String),
-    /// A specification is longer than a value of the masters' state may be.
-    #[error("the specification has {bytes} bytes as JSON; up to {max} are kept by the masters")]
+    /// A specification exceeds the masters' size limit for a value.
+    #[error("the specification has {bytes} bytes as JSON, but the masters store at most {max}")]
     TooLong {
-        /// Its length.
+        /// Its size.
         bytes: usize,
-        /// How long it may be.
+        /// The limit.
         max: usize,
     },
-    /// The masters did not do it.
-    #[error("{action} `{key}` of the masters' state")]
+    /// A request to the masters failed.
+    #[error("failed to {action} `{key}` in the masters' state")]
     State {
-        /// What was tried.
+        /// The operation.
         action: &'static str,
-        /// With which key.
+        /// The key.
         key: String,
-        /// Why it failed.
+        /// The cause.
         source: StateError,
     },
 }
@@ -98,49 +97,47 @@ impl From<LeadershipError> for StoreError {
     }
 }
 
-/// What an earlier process left.
+/// The state that a previous scheduler stored.
 #[derive(Debug, Default)]
 pub struct Recovered {
-    /// The id of the framework, once it was registered.
+    /// The framework id, once registered.
     pub framework_id: Option<String>,
     /// The versions of the services.
     pub services: Vec<Versions>,
-    /// How often instances were replaced, by service.
+    /// The restart counts, by service.
     pub restarts: BTreeMap<String, u64>,
-    /// Where persistent volumes lie.
+    /// The persistent volumes.
     pub volume_sets: Vec<VolumeSet>,
-    /// The tasks that were not known to have ended, in the order of their launches.
+    /// The non-terminal tasks, in launch order.
     pub launches: Vec<Launch>,
 }
 
-/// All that a running scheduler knows of what is to survive it.
+/// The in-memory copy of the persistent state.
 #[derive(Debug)]
 pub(crate) struct LiveState<'a> {
-    /// The versions of the services.
     pub(crate) services: &'a BTreeMap<String, Versions>,
-    /// Where persistent volumes lie.
     pub(crate) volume_sets: Vec<&'a VolumeSet>,
-    /// The tasks that are not known to have ended.
+    /// The non-terminal tasks.
     pub(crate) launches: Vec<&'a Launch>,
 }
 
-/// What survives a running scheduler.
+/// The persistent state of a running scheduler.
 #[derive(Debug)]
 pub enum Store {
-    /// In a directory of this host.
+    /// In a local directory.
     Directory(Directory),
-    /// By the masters.
+    /// In the masters' state.
     Masters(Box<Replicated>),
 }
 
 impl Store {
-    /// Opens a directory of this host, and tells what an earlier process left.
+    /// Opens and loads a local directory.
     pub(crate) fn directory(path: &Path) -> Result<(Self, Recovered), StoreError> {
         let (directory, recovered) = Directory::open(path)?;
         Ok((Self::Directory(directory), recovered))
     }
 
-    /// Opens what the masters keep, for the active scheduler.
+    /// Opens and loads the masters' state, as the active scheduler.
     pub(crate) async fn replicated(
         masters: &Masters,
         namespace: &Namespace,
@@ -150,7 +147,7 @@ impl Store {
         Ok((Self::Masters(Box::new(replicated)), recovered))
     }
 
-    /// Keeps the id of the framework.
+    /// Stores the framework id.
     pub async fn save_framework_id(&mut self, id: &str) -> Result<(), StoreError> {
         match self {
             Self::Directory(directory) => directory.save_framework_id(id),
@@ -158,7 +155,7 @@ impl Store {
         }
     }
 
-    /// Keeps the versions of a service.
+    /// Stores the versions of a service.
     pub async fn save_service(&mut self, versions: &Versions) -> Result<(), StoreError> {
         match self {
             Self::Directory(directory) => directory.save_service(versions),
@@ -166,7 +163,7 @@ impl Store {
         }
     }
 
-    /// Drops a service.
+    /// Deletes a service.
     pub async fn delete_service(&mut self, id: &str) -> Result<(), StoreError> {
         match self {
             Self::Directory(directory) => directory.delete_service(id),
@@ -174,23 +171,23 @@ impl Store {
         }
     }
 
-    /// Keeps launches; when it returns they survive.
-    pub async fn launching(&mut self, launches: &[Launch]) -> Result<(), StoreError> {
+    /// Stores launches durably.
+    pub async fn save_launches(&mut self, launches: &[Launch]) -> Result<(), StoreError> {
         match self {
-            Self::Directory(directory) => directory.launching(launches),
-            Self::Masters(replicated) => replicated.launching(launches).await,
+            Self::Directory(directory) => directory.save_launches(launches),
+            Self::Masters(replicated) => replicated.save_launches(launches).await,
         }
     }
 
-    /// Replaces stored launches. Each has to be the latest of its instance.
+    /// Replaces stored launches. Each must be the latest of its instance.
     pub(crate) async fn replace_launches(&mut self, launches: &[Launch]) -> Result<(), StoreError> {
         match self {
             Self::Directory(directory) => directory.replace_launches(launches),
-            Self::Masters(replicated) => replicated.launching(launches).await,
+            Self::Masters(replicated) => replicated.save_launches(launches).await,
         }
     }
 
-    /// Keeps where persistent volumes lie.
+    /// Stores a volume set.
     pub async fn save_volume_set(&mut self, volume_set: &VolumeSet) -> Result<(), StoreError> {
         match self {
             Self::Directory(directory) => directory.save_volume_set(volume_set),
@@ -198,7 +195,7 @@ impl Store {
         }
     }
 
-    /// Drops what is known of persistent volumes that are no more.
+    /// Deletes a volume set.
     pub async fn delete_volume_set(&mut self, id: &str) -> Result<(), StoreError> {
         match self {
             Self::Directory(directory) => directory.delete_volume_set(id),
@@ -206,7 +203,7 @@ impl Store {
         }
     }
 
-    /// Keeps how often instances of a service were replaced. What is lost of this does no harm.
+    /// Stores a service's restart count. A lost write is harmless.
     pub fn save_restarts(&mut self, service: &str, restarts: u64) -> Result<(), StoreError> {
         match self {
             Self::Directory(directory) => directory.save_restarts(service, restarts),
@@ -217,7 +214,8 @@ impl Store {
         }
     }
 
-    /// Drops a task that has ended. What is lost of this does no harm: reconciliation tells of the end again.
+    /// Deletes the launch of a terminated task. A lost write is harmless, because reconciliation reports the
+    /// termination again.
     pub fn forget(&mut self, task_id: &str) -> Result<(), StoreError> {
         match self {
             Self::Directory(directory) => directory.forget(task_id),
@@ -228,7 +226,7 @@ impl Store {
         }
     }
 
-    /// Writes again what the masters have lost since it was written, as after they were restored from a backup.
+    /// Rewrites the state that the masters lost in a restore from a backup.
     pub(crate) async fn repair(&mut self, known: LiveState<'_>) -> Result<(), StoreError> {
         match self {
             Self::Directory(_) => Ok(()),
@@ -236,14 +234,14 @@ impl Store {
         }
     }
 
-    /// The scheduler ends. What it knows is remembered in this process, should it become the active one again.
+    /// Keeps a snapshot in this process when the scheduler stops, in case it becomes active again.
     pub(crate) fn remember(&mut self, known: LiveState<'_>) {
         if let Self::Masters(replicated) = self {
             replicated.remember(known);
         }
     }
 
-    /// Drops all, as the framework is no more. A directory stays as it is.
+    /// Deletes all state after a teardown. A local directory is left unchanged.
     pub async fn clear(&mut self) -> Result<(), StoreError> {
         match self {
             Self::Directory(_) => Ok(()),

@@ -1,14 +1,14 @@
-//! Templates: what an instance is told of itself and of the others, in its command, environment and files.
+//! Placeholders in an instance's command, environment and files.
 //!
-//! `{{name}}` stands for a value, `{{{{` for two braces. Names are checked when a specification is read, so that a
-//! template that was accepted can be filled. Values are those at the launch of an instance.
+//! `{{name}}` expands to a value, and `{{{{` to two braces. Names are checked when a specification is parsed, so an
+//! accepted template always expands. Values are fixed at launch.
 //!
 //! | name | value |
 //! |---|---|
 //! | `service`, `task`, `version` | the id of the service, of the task, and the version of the specification |
-//! | `instance`, `instances` | the index of the instance, and how many are wanted |
+//! | `instance`, `instances` | the index of the instance, and the desired number of instances |
 //! | `host`, `agent` | the host name and the id of the agent |
-//! | `attribute.NAME` | an attribute of the agent; nothing where it has none |
+//! | `attribute.NAME` | an attribute of the agent; empty if it has none |
 //! | `port.NAME` | a port of the instance |
 //! | `peers.NAME` | `host:port` of that port of every other instance that has one, by index, separated by commas |
 
@@ -16,7 +16,7 @@ use proffer_proto::Rejection;
 
 use crate::agent_metadata::{AgentMetadata, PortAssignment};
 
-/// What templates are filled with.
+/// The values of placeholders.
 #[derive(Clone, Copy, Debug)]
 pub struct InstanceContext<'a> {
     /// The id of the service.
@@ -27,19 +27,19 @@ pub struct InstanceContext<'a> {
     pub task: &'a str,
     /// The index of the instance.
     pub instance: u32,
-    /// How many instances are wanted.
+    /// The desired number of instances.
     pub instances: u32,
-    /// Where it runs.
+    /// Its agent.
     pub machine: &'a AgentMetadata,
     /// Its ports.
     pub ports: &'a [PortAssignment],
-    /// The indices, hosts and ports of all instances, by index; this one may be among them.
+    /// The index, host and ports of each instance, in index order. It may include this instance.
     pub peers: &'a [(u32, &'a str, &'a [PortAssignment])],
 }
 
-/// A name that may stand in a template.
+/// A placeholder.
 #[derive(Clone, Debug, PartialEq, Eq)]
-enum Name<'a> {
+enum Placeholder<'a> {
     Service,
     Version,
     Task,
@@ -52,30 +52,29 @@ enum Name<'a> {
     Peers(&'a str),
 }
 
-/// A part of a template.
 enum Part<'a> {
     Text(&'a str),
-    Value(Name<'a>),
+    Value(Placeholder<'a>),
 }
 
-/// Checks that a template can be filled.
+/// Checks that all placeholders are valid.
 pub(crate) fn check(field: &str, template: &str, ports: &[&str]) -> Result<(), Rejection> {
     for part in parts(template) {
         let part = part.map_err(|problem| Rejection::new(field, problem, accepted(ports)))?;
-        if let Part::Value(Name::Port(name) | Name::Peers(name)) = part
+        if let Part::Value(Placeholder::Port(name) | Placeholder::Peers(name)) = part
             && !ports.contains(&name)
         {
-            let problem = format!("names the port `{name}` in a template");
+            let problem = format!("has a placeholder for the unknown port `{name}`");
             return Err(Rejection::new(field, problem, accepted(ports)));
         }
     }
     Ok(())
 }
 
-/// Counts the placeholders of a template, and those of them that list peers.
+/// Returns the number of placeholders, and the number of `peers` placeholders.
 pub(crate) fn count(template: &str) -> (usize, usize) {
     parts(template).fold((0, 0), |(all, peers), part| match part {
-        Ok(Part::Value(name)) => (all + 1, peers + usize::from(matches!(name, Name::Peers(_)))),
+        Ok(Part::Value(name)) => (all + 1, peers + usize::from(matches!(name, Placeholder::Peers(_)))),
         _ => (all, peers),
     })
 }
@@ -91,20 +90,20 @@ fn accepted(ports: &[&str]) -> String {
     accepted
 }
 
-/// Fills a template. One that was never checked is left as it is where it cannot be filled.
-pub fn fill(template: &str, facts: &InstanceContext<'_>) -> String {
+/// Expands the placeholders. An invalid template is returned unchanged.
+pub fn fill(template: &str, context: &InstanceContext<'_>) -> String {
     let mut filled = String::with_capacity(template.len());
     for part in parts(template) {
         match part {
             Ok(Part::Text(text)) => filled.push_str(text),
-            Ok(Part::Value(name)) => filled.push_str(&name.value(facts)),
+            Ok(Part::Value(name)) => filled.push_str(&name.value(context)),
             Err(_) => return template.to_owned(),
         }
     }
     filled
 }
 
-/// The parts of a template, or what is wrong with it.
+/// Splits a template into text and placeholders.
 fn parts(template: &str) -> impl Iterator<Item = Result<Part<'_>, String>> {
     let mut rest = template;
     std::iter::from_fn(move || {
@@ -115,7 +114,7 @@ fn parts(template: &str) -> impl Iterator<Item = Result<Part<'_>, String>> {
             (Ok(Part::Text("{{")), after)
         } else if let Some(inside) = rest.strip_prefix("{{") {
             match inside.split_once("}}") {
-                Some((name, after)) => (Name::read(name.trim()).map(Part::Value), after),
+                Some((name, after)) => (Placeholder::read(name.trim()).map(Part::Value), after),
                 None => (Err("has `{{` without `}}`".to_owned()), ""),
             }
         } else {
@@ -127,7 +126,7 @@ fn parts(template: &str) -> impl Iterator<Item = Result<Part<'_>, String>> {
     })
 }
 
-impl<'a> Name<'a> {
+impl<'a> Placeholder<'a> {
     fn read(text: &'a str) -> Result<Self, String> {
         Ok(match text {
             "service" => Self::Service,
@@ -141,29 +140,31 @@ impl<'a> Name<'a> {
                 Some(("attribute", name)) if !name.is_empty() => Self::Attribute(name),
                 Some(("port", name)) => Self::Port(name),
                 Some(("peers", name)) => Self::Peers(name),
-                _ => return Err(format!("has `{{{{{text}}}}}`, which stands for nothing")),
+                _ => return Err(format!("has the unknown placeholder `{{{{{text}}}}}`")),
             },
         })
     }
 
-    fn value(&self, facts: &InstanceContext<'_>) -> String {
+    fn value(&self, context: &InstanceContext<'_>) -> String {
         match self {
-            Self::Service => facts.service.to_owned(),
-            Self::Version => facts.version.to_string(),
-            Self::Task => facts.task.to_owned(),
-            Self::Instance => facts.instance.to_string(),
-            Self::Instances => facts.instances.to_string(),
-            Self::Host => facts.machine.hostname.clone(),
-            Self::Agent => facts.machine.agent_id.clone(),
-            Self::Attribute(name) => facts.machine.value(name).unwrap_or_default().to_owned(),
-            Self::Port(name) => port(facts.ports, name).map(|port| port.to_string()).unwrap_or_default(),
+            Self::Service => context.service.to_owned(),
+            Self::Version => context.version.to_string(),
+            Self::Task => context.task.to_owned(),
+            Self::Instance => context.instance.to_string(),
+            Self::Instances => context.instances.to_string(),
+            Self::Host => context.machine.hostname.clone(),
+            Self::Agent => context.machine.agent_id.clone(),
+            Self::Attribute(name) => context.machine.value(name).unwrap_or_default().to_owned(),
+            Self::Port(name) => port(context.ports, name)
+                .map(|port| port.to_string())
+                .unwrap_or_default(),
             Self::Peers(name) => {
                 let address = |(index, host, ports): &(u32, &str, &[PortAssignment])| {
-                    let known = *index != facts.instance && !host.is_empty();
+                    let known = *index != context.instance && !host.is_empty();
                     let port = port(ports, name).filter(|_| known)?;
                     Some(format!("{host}:{port}"))
                 };
-                facts.peers.iter().filter_map(address).collect::<Vec<_>>().join(",")
+                context.peers.iter().filter_map(address).collect::<Vec<_>>().join(",")
             }
         }
     }
@@ -192,7 +193,7 @@ mod tests {
             attributes: [("rack".to_owned(), "r1".to_owned())].into(),
         };
         let (first, second) = (ports(1), ports(2));
-        let facts = InstanceContext {
+        let context = InstanceContext {
             service: "web",
             version: 4,
             task: "web.2.x",
@@ -221,7 +222,7 @@ mod tests {
             ("{{{{service}}", "{{service}}"),
             ("{{{{{{host}}", "{{h7"),
         ] {
-            assert_eq!(fill(template, &facts), filled, "{template}");
+            assert_eq!(fill(template, &context), filled, "{template}");
             check("command", template, &["http"]).unwrap();
         }
     }

@@ -1,15 +1,15 @@
-//! The versions of a service: what was wanted when, and which of it was done.
+//! The version history of a service, and rollback.
 //!
-//! The version of a specification grows with every change that is accepted, so that whoever changes it can say what it was
-//! when he looked. Instances have the version in which what an instance is changed last: one that had been there before
-//! comes back under its own number, so that instances which still have it are right again.
+//! The specification version grows with every accepted change, which allows optimistic concurrency control. Instances
+//! carry the *instance version*: the last version that changed the instances themselves. Returning to an earlier
+//! instance definition reuses its number, so instances that still have it are not replaced.
 
 use serde::{Deserialize, Serialize};
 
 use crate::proxy_labels::Claimed;
 use crate::spec::ServiceSpec;
 
-/// So many versions are remembered.
+/// The maximum length of the history.
 pub const HISTORY_MAX: usize = 20;
 
 /// One version of a service.
@@ -17,44 +17,44 @@ pub const HISTORY_MAX: usize = 20;
 pub struct Version {
     /// Its number.
     pub version: u64,
-    /// The version that instances have.
+    /// The version that its instances carry.
     #[serde(default)]
     pub instance_version: u64,
-    /// When it was accepted, in milliseconds since the epoch.
+    /// When it was accepted, as Unix time in milliseconds.
     #[serde(default)]
     pub at_ms: u64,
-    /// Who asked for it, as they said; nobody where it came by itself.
+    /// The author; `None` for an automatic change.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub by: Option<String>,
-    /// Why it is an older one again, where that came by itself.
+    /// The reason, if it is an automatic rollback.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub reverts: Option<String>,
-    /// Whether all instances were ready once as they are in it; nothing where it was kept by a scheduler that did not write that down.
+    /// True if all its instances have been ready; `None` if an older release stored it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub done: Option<bool>,
-    /// What was wanted.
+    /// The specification.
     pub spec: ServiceSpec,
 }
 
-/// All that is remembered of a service.
+/// The current version and history of a service.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Versions {
-    /// What is wanted now.
+    /// The current version.
     #[serde(flatten)]
     pub current: Version,
-    /// The last version of which all instances were ready.
+    /// The last version whose instances were all ready.
     #[serde(default)]
     pub stable: Option<u64>,
-    /// Grows from one service to the next that is made; 0 where it was kept by a scheduler that did not write that down.
+    /// The creation sequence number; 0 if an older release stored the service.
     #[serde(default)]
     pub created: u64,
-    /// When it claimed the host names and listeners that it did not have at its creation.
+    /// The order of proxy host names and listeners that were claimed after creation.
     #[serde(default, skip_serializing_if = "Claimed::is_empty")]
     pub claimed: Claimed,
-    /// The first index of the instances that serve: see [`SIDE`](crate::plan::SIDE).
+    /// The first index of the serving side: see [`SIDE`](crate::plan::SIDE).
     #[serde(default)]
     pub base: u32,
-    /// What was wanted before, oldest first.
+    /// The earlier versions, oldest first.
     #[serde(default)]
     pub history: Vec<Version>,
 }
@@ -62,15 +62,15 @@ pub struct Versions {
 /// A change of a service.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Change {
-    /// Another specification.
+    /// Apply a new specification.
     Spec(Box<ServiceSpec>),
-    /// Another number of instances.
+    /// Change the number of instances.
     Scale(u32),
-    /// All instances anew, with the specification as it is.
+    /// Replace all instances without changing the specification.
     Restart,
-    /// An earlier version; where none is named, the latest with other instances that was done.
+    /// Roll back to a version; by default the latest successful one with different instances.
     Rollback(Option<u64>),
-    /// The version that was done last, or the previous one if none was, because of this.
+    /// Roll back automatically, for this reason, to the last stable version or else the previous one.
     Revert(String),
 }
 
@@ -95,9 +95,9 @@ impl Versions {
         }
     }
 
-    /// The versions after a change, which gets this number; `None` where there is no such version to go back to.
+    /// Applies a change as `version`. Returns `None` if a rollback has no target.
     pub fn after(&self, change: Change, version: u64, at_ms: u64) -> Option<Self> {
-        let anew = change == Change::Restart;
+        let is_restart = change == Change::Restart;
         let reverts = match &change {
             Change::Revert(reason) => Some(reason.clone()),
             _ => None,
@@ -114,7 +114,7 @@ impl Versions {
                 let stable = self.revert_target();
                 let stable = stable.filter(|stable| stable.instance_version != self.current.instance_version)?;
                 ServiceSpec {
-                    // How many are wanted is no part of what failed.
+                    // A rollback keeps the current instance count.
                     instances: self.current.spec.instances,
                     ..stable.spec.clone()
                 }
@@ -123,7 +123,7 @@ impl Versions {
         let mut all = std::iter::once(&self.current).chain(self.history.iter().rev());
         // A failed restart has the same specification as the version that it is reverted to.
         let reverted = reverts.as_ref().and(self.revert_target());
-        let known = reverted.or_else(|| all.find(|known| !anew && known.spec.same_instance(&spec)));
+        let known = reverted.or_else(|| all.find(|known| !is_restart && known.spec.same_instance(&spec)));
         let instance_version = known.map_or(version, |known| known.instance_version);
         let done = known.map_or(Some(false), |known| known.done);
         let mut history = self.history.clone();
@@ -153,14 +153,14 @@ impl Versions {
         })
     }
 
-    /// Names the scheduler's role in the versions that have none. A specification that begins to name this role then restarts nothing.
+    /// Sets the scheduler's role in the versions that have none, so that naming this role later restarts nothing.
     pub(crate) fn pin_role(&mut self, of_scheduler: &str) {
         for version in self.history.iter_mut().chain([&mut self.current]) {
             version.spec.role.get_or_insert_with(|| of_scheduler.to_owned());
         }
     }
 
-    /// The same with the current version done: all its instances are ready.
+    /// Marks the current version as stable.
     pub fn settled(&self) -> Self {
         let mut settled = self.clone();
         settled.stable = Some(self.current.version);
@@ -168,18 +168,18 @@ impl Versions {
         settled
     }
 
-    /// Whether the current instances are those of the last version that worked.
+    /// Returns true if the current instances equal those of the last stable version.
     pub fn is_stable(&self) -> bool {
         let stable = self.stable.and_then(|stable| self.past(Some(stable)));
         stable.is_some_and(|stable| stable.instance_version == self.current.instance_version)
     }
 
-    /// The version that a failed update goes back to: the last one that worked, or the previous one if none did.
+    /// The target of an automatic rollback: the last stable version, or else the previous one.
     pub(crate) fn revert_target(&self) -> Option<&Version> {
         self.past(self.stable)
     }
 
-    /// The version that a change goes back to, where it goes back.
+    /// The version that a change rolls back to, if any.
     pub fn target(&self, change: &Change) -> Option<u64> {
         match change {
             Change::Rollback(wanted) => self.past(*wanted).map(|past| past.version),
@@ -188,14 +188,14 @@ impl Versions {
         }
     }
 
-    /// A version that is remembered; without a number the latest of which instances were others than now, and which was done. Where none
-    /// was, one that at least did not fail.
+    /// Finds a version in the history. Without a number, picks the latest successful one with different instances, or
+    /// else one that at least did not fail.
     fn past(&self, version: Option<u64>) -> Option<&Version> {
         let mut past = self.history.iter().rev().chain([&self.current]);
         if let Some(version) = version {
             return past.find(|past| past.version == version);
         }
-        // What came after it says whether it was reverted.
+        // A version failed if its successor is an automatic rollback.
         let next = |index: usize| self.history.get(index + 1).unwrap_or(&self.current);
         let past = self.history.iter().enumerate().rev();
         let others = past.filter(|(_, past)| past.instance_version != self.current.instance_version);
@@ -205,7 +205,7 @@ impl Versions {
         done.or(others.first()).copied()
     }
 
-    /// The numbers that may be gone back to.
+    /// The versions available for a rollback.
     pub fn numbers(&self) -> Vec<u64> {
         self.history.iter().map(|past| past.version).collect()
     }
@@ -288,7 +288,7 @@ mod tests {
             assert_eq!(back.current.spec, *spec(expected, 2));
         }
         assert_eq!(now.target(&Change::Rollback(Some(3))), Some(3), "who names it gets it");
-        // Of what an older scheduler kept it is known only what was reverted.
+        // For versions from an older release, only the rollbacks are known.
         let mut old = reverted.clone();
         old.history.iter_mut().for_each(|past| past.done = None);
         assert_eq!(old.target(&Change::Rollback(None)), Some(1));

@@ -1,4 +1,4 @@
-//! What a caller sees of services: those of the roles that it may list, and their contents only where it may read.
+//! The visibility filter: a caller sees the services of roles that it may list, and their contents only with `read`.
 
 use std::collections::BTreeMap;
 
@@ -8,7 +8,7 @@ use crate::catalogue::{Catalogue, SchedulerStats, ServiceStatus};
 use crate::versions::Versions;
 
 impl Catalogue {
-    /// The part that the caller may see.
+    /// Filters the catalogue for a caller.
     pub(crate) fn seen_by(&self, asker: &Asker) -> Self {
         let services = self.services.iter();
         let services = services.filter_map(|(id, service)| Some((id.clone(), service.seen_by(asker)?)));
@@ -39,7 +39,7 @@ impl ServiceStatus {
 }
 
 impl Versions {
-    /// The versions that the caller may see. Each counts by its own role, because a service can move.
+    /// Filters the history for a caller. Each version is checked by its own role, because a service can change roles.
     pub(crate) fn seen_by(mut self, asker: &Asker, default_role: &str) -> Option<Self> {
         self.history
             .retain(|past| asker.lists_in(past.spec.role_or(default_role)));

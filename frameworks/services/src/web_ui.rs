@@ -1,4 +1,4 @@
-//! What the masters are told of services, for the web pages and `proffer status`.
+//! Publishes the status of services to the masters, for the web UI and `proffer status`.
 
 use std::cmp::Reverse;
 use std::time::Duration;
@@ -12,18 +12,18 @@ use tokio::sync::watch;
 use crate::catalogue::{Catalogue, Instance, ServiceStatus, State, UpdateState};
 use crate::plan::restart_backoff::{FREQUENT_RESTARTS, RESTART_WINDOW};
 
-/// The kind of all of them.
+/// The workload kind of services.
 const KIND: &str = "service";
 
-/// The shortest time between two looks at what has changed.
+/// The minimum interval between publications.
 const INTERVAL: Duration = Duration::from_millis(250);
 
-/// Tells the masters of services until nobody makes catalogues any more.
+/// Publishes each change until the catalogue's sender is dropped.
 pub(crate) async fn follow(mut catalogue: watch::Receiver<Catalogue>, publisher: Publisher) {
     loop {
         {
             let catalogue = catalogue.borrow_and_update();
-            // The masters refuse a whole call in which one subject has a role that is not granted.
+            // The masters reject the whole call if one service has a role that is not granted.
             let services = catalogue
                 .services
                 .iter()
@@ -37,8 +37,8 @@ pub(crate) async fn follow(mut catalogue: watch::Receiver<Catalogue>, publisher:
     }
 }
 
-/// How a service does.
-struct Told {
+/// The health summary of a service.
+struct HealthSummary {
     condition: Condition,
     state: &'static str,
     text: String,
@@ -48,7 +48,7 @@ struct Told {
 
 fn subject(id: &str, service: &ServiceStatus) -> Subject {
     let wanted = if service.removed { 0 } else { service.spec.instances };
-    let told = told(id, service, wanted);
+    let summarize = summarize(id, service, wanted);
     let figure = |name: &str, value: f64| Figure {
         name: name.to_owned(),
         value,
@@ -67,9 +67,9 @@ fn subject(id: &str, service: &ServiceStatus) -> Subject {
         kind: KIND.to_owned(),
         name: id.to_owned(),
         role: Some(service.role.clone()),
-        condition: Some(told.condition.into()),
-        state: Some(told.state.to_owned()),
-        text: Some(told.text),
+        condition: Some(summarize.condition.into()),
+        state: Some(summarize.state.to_owned()),
+        text: Some(summarize.text),
         since: None,
         figures: vec![
             figure("ready", service.ready.into()),
@@ -82,90 +82,89 @@ fn subject(id: &str, service: &ServiceStatus) -> Subject {
         parts: instances.into_iter().map(part).collect(),
         path: Some(format!("/v1/services/{id}")),
         details: Some(details.to_string()),
-        finding: told.finding.map(str::to_owned),
-        reason: told.reason,
+        finding: summarize.finding.map(str::to_owned),
+        reason: summarize.reason,
     }
 }
 
-fn told(id: &str, service: &ServiceStatus, wanted: u32) -> Told {
+fn summarize(id: &str, service: &ServiceStatus, wanted: u32) -> HealthSummary {
     let (ready, update) = (service.ready, &service.update);
     let is_short = ready < wanted;
-    let says = |condition, state, text: String| Told {
+    let summary = |condition, state, text: String| HealthSummary {
         condition,
         state,
         text,
         finding: None,
         reason: None,
     };
-    let fails = |state, text: String, reason: &str| Told {
+    let fails = |state, text: String, reason: &str| HealthSummary {
         finding: Some("service-failing"),
         reason: Some(reason.to_owned()),
-        ..says(Condition::Bad, state, text)
+        ..summary(Condition::Bad, state, text)
     };
     if service.removed {
         let left = service.instances.len();
-        return says(
+        return summary(
             Condition::Changing,
             "ending",
-            format!("{id} ends: {left} instances are left."),
+            format!("{id} is stopping: {left} instances remain."),
         );
     }
     let silent = service.instances.iter().find(|instance| instance.silent);
     let silent = silent.map(|instance| match &service.outage {
         Some(outage) => {
             let (silent, agents) = (outage.silent, outage.agents);
-            format!("{silent} of {agents} agents with instances are silent: replacements wait for them.")
+            format!(
+                "{silent} of {agents} agents with instances are unresponsive; replacements are postponed until \
+             they return."
+            )
         }
-        None => format!("The agent {} does not answer.", instance.host),
+        None => format!("Agent {} is unresponsive.", instance.host),
     });
     if let Some(reason) = silent.as_ref().filter(|_| ready == 0 && is_short) {
-        return fails("no answer", format!("{id} has no instance that answers."), reason);
+        return fails("no answer", format!("{id} has no responsive instance."), reason);
     }
     if let Some(reason) = &update.reverts {
-        return fails("reverted", format!("A roll-out of {id} was reverted."), reason);
+        return fails("reverted", format!("An update of {id} was rolled back."), reason);
     }
     if update.state == UpdateState::Paused {
         let reason = update.reason.as_deref().unwrap_or_default();
-        return fails("paused", format!("The roll-out of {id} is paused."), reason);
+        return fails("paused", format!("The update of {id} is paused."), reason);
     }
     let failing: Vec<&Instance> = service.instances.iter().filter(|one| one.crash_looping).collect();
     if let Some(first) = failing.first() {
         let text = match failing.len() {
-            1 => format!("An instance of {id} fails again and again."),
-            several => format!("{several} instances of {id} fail again and again."),
+            1 => format!("An instance of {id} is in a crash loop."),
+            several => format!("{several} instances of {id} are in a crash loop."),
         };
         return fails("crash-loops", text, first.last_end.as_deref().unwrap_or_default());
     }
     let restarting = service.instances.iter().filter(|one| restarts_frequently(one));
     if let Some(worst) = restarting.max_by_key(|one| one.recent_restarts) {
         let (index, times, minutes) = (worst.index, worst.recent_restarts, RESTART_WINDOW / 60_000);
-        let text = format!("{id} restarts frequently: instance {index} ended {times} times in {minutes} minutes.");
-        return Told {
+        let text = format!("{id} restarts frequently: instance {index} exited {times} times in {minutes} minutes.");
+        return HealthSummary {
             finding: Some("service-restarts"),
             reason: worst.last_end.clone(),
-            ..says(Condition::Troubled, "restarts", text)
+            ..summary(Condition::Troubled, "restarts", text)
         };
     }
     let text = match wanted {
-        1 if is_short => format!("{id} has no instance that is ready."),
+        1 if is_short => format!("{id} has no ready instance."),
         _ => format!("{id} has {ready} of {wanted} instances."),
     };
     let rolls = update.state == UpdateState::Rolling;
-    let told = match (is_short, rolls) {
-        (_, true) if ready == 0 && update.outdated == 0 => says(Condition::Changing, "starting", text),
-        (_, true) => says(Condition::Changing, "rolls out", text),
-        (true, false) => says(Condition::Troubled, "too few", text),
-        (false, false) if wanted == 0 => says(
-            Condition::Away,
-            "no instances",
-            format!("{id} is to have no instances."),
-        ),
-        (false, false) => says(Condition::Good, "works", text),
+    let summarize = match (is_short, rolls) {
+        (_, true) if ready == 0 && update.outdated == 0 => summary(Condition::Changing, "starting", text),
+        (_, true) => summary(Condition::Changing, "rolls out", text),
+        (true, false) => summary(Condition::Troubled, "too few", text),
+        (false, false) if wanted == 0 => summary(Condition::Away, "no instances", format!("{id} is scaled to zero.")),
+        (false, false) => summary(Condition::Good, "works", text),
     };
-    Told {
+    HealthSummary {
         finding: is_short.then_some("service-short"),
         reason: silent.filter(|_| is_short),
-        ..told
+        ..summarize
     }
 }
 
@@ -203,7 +202,7 @@ mod tests {
     use super::*;
     use crate::discovery::directory::tests::web;
 
-    /// A service of which so many instances are wanted.
+    /// The published status of a service with `wanted` instances.
     fn told_of(ready: &[bool], wanted: u32, change: impl FnOnce(&mut ServiceStatus)) -> Subject {
         let mut catalogue = web(ready);
         let service = catalogue.services.get_mut("web").unwrap();

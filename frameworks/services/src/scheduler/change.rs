@@ -81,7 +81,7 @@ impl Services {
         for volume_set in decisions.placed.iter().filter_map(|placed| placed.volumes.as_ref()) {
             self.store.save_volume_set(&volume_set.0).await?;
         }
-        self.store.launching(launches).await
+        self.store.save_launches(launches).await
     }
 
     /// A lost write is harmless: the scheduler rediscovers that the volumes exist or are obsolete.

@@ -389,12 +389,12 @@ fn every_rejection_names_its_field() {
         (
             "{id: a, command: x, sidecars: [{name: b, command: x}], files: [{path: shared/f, content: c}]}",
             "files.path",
-            "outside of `shared`",
+            "outside `shared`",
         ),
         (
             "{id: a, command: x, shared_disk: 5}",
             "shared_disk",
-            "`sidecars` with it",
+            "together with `sidecars`",
         ),
     ] {
         let rejection = ServiceSpec::from_yaml(text).expect_err(text);

@@ -1,16 +1,16 @@
-//! Checks that values of many fields share.
+//! Validators that many fields share.
 
 use proffer_proto::Rejection;
 
-/// The longest id of a service or name of a port: that of a DNS label.
+/// The size limit of a DNS label, which applies to service ids and port names.
 const LABEL_BYTES_MAX: usize = 63;
 
 const LABEL_ACCEPTED: &str = "1 to 63 of a-z, 0-9 and -, neither beginning nor ending with -";
 
-/// The longest text of a command, an argument or a variable.
+/// The size limit of a command, an argument or a variable.
 pub(super) const TEXT_BYTES_MAX: usize = 128 * 1024;
 
-/// Checks an id of a service or a name of a port.
+/// Checks that a service id or port name is a DNS label.
 pub(crate) fn label(field: &str, label: &str) -> Result<(), Rejection> {
     let characters = label
         .bytes()
@@ -22,10 +22,14 @@ pub(crate) fn label(field: &str, label: &str) -> Result<(), Rejection> {
     Ok(())
 }
 
-/// Checks the length of a text.
+/// Checks the length of a string, and rejects NUL bytes.
 pub(super) fn text(field: &str, text: &str, bytes_min: usize, bytes_max: usize) -> Result<(), Rejection> {
     if text.contains('\0') {
-        return Err(Rejection::new(field, "contains a zero byte", "text without zero bytes"));
+        return Err(Rejection::new(
+            field,
+            "contains a NUL byte",
+            "a string without NUL bytes",
+        ));
     }
     if text.len() < bytes_min || text.len() > bytes_max {
         let problem = format!("has {} bytes", text.len());
@@ -38,7 +42,7 @@ pub(super) fn text(field: &str, text: &str, bytes_min: usize, bytes_max: usize) 
     Ok(())
 }
 
-/// Checks a number.
+/// Checks the range of a number.
 pub(super) fn within(field: &str, value: f64, min: f64, max: f64) -> Result<(), Rejection> {
     if (min..=max).contains(&value) {
         return Ok(());
@@ -64,7 +68,7 @@ pub(super) fn sandbox_path(field: &str, path: &str) -> Result<(), Rejection> {
     if is_normalized(path) {
         return Ok(());
     }
-    let accepted = "a path below the sandbox such as `conf/app.conf`, without `.`, `..` and empty parts";
+    let accepted = "a relative path in the sandbox such as `conf/app.conf`, without `.`, `..` or empty segments";
     Err(Rejection::new(field, format!("is {path:?}"), accepted))
 }
 
@@ -75,9 +79,9 @@ pub(super) fn file_path(field: &str, path: &str, has_image: bool) -> Result<(), 
     };
     text(field, path, 1, 4096)?;
     let accepted = if !has_image {
-        "a path below the sandbox such as `conf/app.conf`; an absolute path needs `image`"
+        "a relative path in the sandbox such as `conf/app.conf`; an absolute path needs `image`"
     } else if !is_normalized(relative) || matches!(relative.split('/').next(), Some("proc" | "sys" | "dev")) {
-        "a path outside of /proc, /sys and /dev, without `.`, `..` and empty parts"
+        "a path outside /proc, /sys and /dev, without `.`, `..` or empty segments"
     } else {
         return Ok(());
     };

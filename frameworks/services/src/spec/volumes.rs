@@ -1,4 +1,4 @@
-//! What is mounted into an instance: directories of the host, its own that outlive it, and files that the specification holds.
+//! The `volumes` and `files` fields: host paths, persistent volumes and inline files.
 
 use proffer_proto::Rejection;
 use serde::{Deserialize, Serialize};
@@ -8,42 +8,42 @@ use super::fields::FieldReader;
 use super::problems::Problems;
 use super::values::{at_most, file_path, sandbox_path, text, within};
 
-/// The most volumes and files of one service: what an agent mounts.
+/// The limit on volumes and files together, which is the agent's mount limit.
 pub const MOUNTS_MAX: usize = 32;
 
-/// The most that all files of a service hold together, in bytes.
+/// The total size limit of a service's inline files.
 pub const FILES_BYTES_MAX: usize = 512 * 1024;
 
-/// A directory that an instance sees, or a file of the host.
+/// A host path or persistent volume to mount.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 pub struct VolumeSpec {
-    /// What it is.
+    /// The source.
     #[serde(flatten)]
     pub source: VolumeSource,
-    /// Where the instance sees it: a path in its sandbox, or an absolute one that is there.
+    /// The mount point: a path in the sandbox, or an existing absolute path.
     pub path: String,
-    /// Whether the instance may change it.
+    /// The access mode.
     pub mode: Mode,
 }
 
-/// What a volume is.
+/// The source of a volume.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum VolumeSource {
-    /// A file or directory of the agent's host: an absolute path that the agent lends (`--host-volumes`).
+    /// An absolute path on the agent's host, which `--host-volumes` must allow.
     Host(String),
-    /// A directory of the instance's own, which outlives its tasks.
+    /// A persistent volume.
     Persistent(PersistentVolume),
 }
 
-/// A directory of an instance's own, which outlives its tasks.
+/// A directory that belongs to one instance and outlives its tasks.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize)]
 pub struct PersistentVolume {
-    /// How much it holds, in MiB, when it is made.
+    /// The size in MiB.
     pub size: f64,
 }
 
-/// Whether a volume may be changed.
+/// The access mode of a volume.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Mode {
@@ -53,12 +53,12 @@ pub enum Mode {
     Rw,
 }
 
-/// A file whose content is in the specification.
+/// A file with inline content.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct FileSpec {
-    /// Where the instance finds it: a path in its sandbox, or an absolute path in its image.
+    /// A path in the sandbox, or an absolute path in the image.
     pub path: String,
-    /// What it holds.
+    /// The content.
     pub content: String,
 }
 
@@ -67,8 +67,8 @@ impl VolumeSpec {
         let mut fields = FieldReader::of(value)?;
         let has_image = fields.has("image");
         if has_image {
-            let accepted = "`host` or `persistent`; `image` beside `volumes` is for the whole instance";
-            fields.refuse("image", Rejection::new("image", "is not there yet", accepted));
+            let accepted = "`host` or `persistent`; to run from an image, set `image` on the service";
+            fields.refuse("image", Rejection::new("image", "is not supported", accepted));
         }
         let missing = !fields.has("host") && !fields.has("persistent") && !has_image;
         let host = fields.optional("host", "an absolute path on the agent's host");
@@ -100,7 +100,7 @@ impl VolumeSpec {
         fields.end(volume)
     }
 
-    /// The size of a persistent one, in MiB.
+    /// The size in MiB, if the volume is persistent.
     pub fn persistent_mib(&self) -> Option<f64> {
         match &self.source {
             VolumeSource::Host(_) => None,
@@ -143,7 +143,7 @@ pub(super) fn validate(volumes: &[VolumeSpec], files: &[FileSpec], has_image: bo
     let mut problems = Problems::from(at_most("volumes", volumes.len(), MOUNTS_MAX));
     problems.note(at_most("files", files.len(), MOUNTS_MAX));
     if volumes.len() + files.len() > MOUNTS_MAX {
-        let problem = format!("makes {} mounts with `volumes`", volumes.len() + files.len());
+        let problem = format!("gives {} mounts together with `volumes`", volumes.len() + files.len());
         let accepted = format!("up to {MOUNTS_MAX} volumes and files together");
         problems.note(Rejection::new("files", problem, accepted));
     }
@@ -160,19 +160,19 @@ pub(super) fn validate(volumes: &[VolumeSpec], files: &[FileSpec], has_image: bo
     }
     let bytes: usize = files.iter().map(|file| file.content.len()).sum();
     if bytes > FILES_BYTES_MAX {
-        let accepted = format!("up to {FILES_BYTES_MAX} bytes in all files together; larger ones as `artifacts`");
-        problems.note(Rejection::new("files", format!("holds {bytes} bytes"), accepted));
+        let accepted = format!("up to {FILES_BYTES_MAX} bytes in all files together; use `artifacts` for larger files");
+        problems.note(Rejection::new("files", format!("has {bytes} bytes"), accepted));
     }
     problems
 }
 
 fn only_once<'a>(paths: &mut Vec<&'a str>, path: &'a str) -> Result<(), Rejection> {
     if paths.contains(&path) {
-        let problem = format!("is {path:?} a second time");
+        let problem = format!("repeats {path:?}");
         return Err(Rejection::new(
             "path",
             problem,
-            "every path once in `volumes` and `files`",
+            "unique paths across `volumes` and `files`",
         ));
     }
     paths.push(path);

@@ -1,17 +1,17 @@
-//! A directory of this host keeps it.
+//! The store in a local directory (`--state-dir`).
 //!
 //! ```text
 //! <state-dir>/
 //!   lock                  held by the one process that may use the directory
 //!   framework-id
 //!   services/<id>.json    {"version": 3, "spec": {...}, "history": [...], ...}: its versions
-//!   homes/<id>.json       where the persistent volumes of an instance lie
-//!   restarts/<id>         how often instances of a service were replaced
+//!   homes/<id>.json       the persistent volumes of an instance
+//!   restarts/<id>         the restart count of a service
 //!   tasks.log             one JSON object a line: {"launch": {...}} or {"forget": "<task id>"}
 //! ```
 //!
-//! A launch is on disk before its ACCEPT is sent, so that no process launches an instance of which an earlier one has a
-//! task. A line that is lost after the end of a task does no harm: reconciliation tells of the end again.
+//! A launch is synced to disk before its ACCEPT is sent. A lost `forget` line is harmless, because reconciliation
+//! reports the termination again.
 
 use std::collections::{BTreeMap, HashMap};
 use std::fs::{self, File, OpenOptions};
@@ -30,9 +30,9 @@ use crate::versions::Versions;
 
 use super::{Recovered, StoreError};
 
-/// The scheduler's entries in the directory. They are private: specifications have environments and files.
+/// The scheduler's entries in the directory. They are private, because specifications contain environments and files.
 const OWN: [&str; 6] = ["lock", "framework-id", "services", "homes", "restarts", "tasks.log"];
-/// The log is written anew when it has so many lines that say nothing any more.
+/// The log is compacted when it has this many obsolete lines.
 const STALE_LINES_MAX: usize = 4_096;
 
 /// The state directory of a running scheduler.
@@ -40,7 +40,7 @@ const STALE_LINES_MAX: usize = 4_096;
 pub struct Directory {
     directory: PathBuf,
     log: File,
-    /// The launches in the log that were not forgotten, by their order.
+    /// The live launches in the log, by sequence number.
     live: BTreeMap<u64, Launch>,
     order: HashMap<String, u64>,
     next: u64,
@@ -50,13 +50,13 @@ pub struct Directory {
 
 #[derive(Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-enum Line<'a> {
+enum LogLine<'a> {
     Launch(std::borrow::Cow<'a, Launch>),
     Forget(String),
 }
 
 impl Directory {
-    /// Opens the directory, and makes it where it is missing.
+    /// Opens the directory, creating it if needed.
     pub fn open(directory: &Path) -> Result<(Self, Recovered), StoreError> {
         let [services, volume_sets, restarts] = ["services", "homes", "restarts"].map(|name| directory.join(name));
         for path in [directory, &services, &volume_sets, &restarts] {
@@ -64,14 +64,14 @@ impl Directory {
         }
         let lock = lock(directory)?;
         if let Err(error) = modes::protect_state(directory, &OWN) {
-            tracing::warn!(path = %directory.display(), %error, "cannot make the state directory private; tasks may be able to read it");
+            tracing::warn!(path = %directory.display(), %error, "failed to make the state directory private; tasks may be able to read it");
         }
         let launches = read_log(&directory.join("tasks.log"))?;
         let recovered = Recovered {
             framework_id: read_framework_id(&directory.join("framework-id"))?,
             services: read_services(&services)?,
             restarts: read_restarts(&restarts)?,
-            volume_sets: read_homes(&volume_sets)?,
+            volume_sets: read_volume_sets(&volume_sets)?,
             launches: launches.clone(),
         };
         let path = directory.join("tasks.log");
@@ -97,25 +97,22 @@ impl Directory {
         Ok((store, recovered))
     }
 
-    /// Keeps the id of the framework.
     pub(super) fn save_framework_id(&self, id: &str) -> Result<(), StoreError> {
         write_atomically(&self.directory.join("framework-id"), id.as_bytes())
     }
 
-    /// Keeps the versions of a service.
     pub(super) fn save_service(&self, versions: &Versions) -> Result<(), StoreError> {
         let path = self.service_path(&versions.current.spec.id);
         let text = serde_json::to_vec_pretty(versions).map_err(|error| failed("encode", &path)(error.into()))?;
         write_atomically(&path, &text)
     }
 
-    /// Drops a specification.
     pub(super) fn delete_service(&self, id: &str) -> Result<(), StoreError> {
         remove(&self.service_path(id))?;
         remove(&self.restarts_path(id))
     }
 
-    /// Keeps how often instances of a service were replaced. That comes with each failure, so nobody waits for the disk.
+    /// Stores a restart count without syncing, because this runs at every failure.
     pub(super) fn save_restarts(&self, id: &str, restarts: u64) -> Result<(), StoreError> {
         let path = self.restarts_path(id);
         let temporary = path.with_file_name(format!(".{id}"));
@@ -124,28 +121,24 @@ impl Directory {
         fs::rename(&temporary, &path).map_err(failed("replace", &path))
     }
 
-    /// Keeps where persistent volumes lie.
     pub(super) fn save_volume_set(&self, volume_set: &VolumeSet) -> Result<(), StoreError> {
-        let path = self.home_path(&volume_set.id);
+        let path = self.volume_set_path(&volume_set.id);
         let text = serde_json::to_vec_pretty(volume_set).map_err(|error| failed("encode", &path)(error.into()))?;
         write_atomically(&path, &text)
     }
 
-    /// Drops what is known of persistent volumes that are no more.
     pub(super) fn delete_volume_set(&self, id: &str) -> Result<(), StoreError> {
-        remove(&self.home_path(id))
+        remove(&self.volume_set_path(id))
     }
 
-    /// Keeps launches; when it returns they are on disk.
-    pub(super) fn launching(&mut self, launches: &[Launch]) -> Result<(), StoreError> {
+    /// Appends launches and syncs the log.
+    pub(super) fn save_launches(&mut self, launches: &[Launch]) -> Result<(), StoreError> {
         let mut lines = Vec::new();
         for launch in launches {
-            push_line(&mut lines, &Line::Launch(std::borrow::Cow::Borrowed(launch)));
+            push_line(&mut lines, &LogLine::Launch(std::borrow::Cow::Borrowed(launch)));
         }
         self.append(&lines)?;
-        self.log
-            .sync_data()
-            .map_err(failed("write to disk", &self.log_path()))?;
+        self.log.sync_data().map_err(failed("sync", &self.log_path()))?;
         for launch in launches {
             self.remember(launch.clone());
         }
@@ -163,14 +156,14 @@ impl Directory {
         self.compact()
     }
 
-    /// Drops a task that has ended.
+    /// Records that a task has terminated.
     pub(super) fn forget(&mut self, task_id: &str) -> Result<(), StoreError> {
         let Some(order) = self.order.remove(task_id) else {
             return Ok(());
         };
         self.live.remove(&order);
         let mut line = Vec::new();
-        push_line(&mut line, &Line::Forget(task_id.to_owned()));
+        push_line(&mut line, &LogLine::Forget(task_id.to_owned()));
         self.append(&line)?;
         self.lines += 1;
         if self.lines.saturating_sub(self.live.len()) > STALE_LINES_MAX {
@@ -190,12 +183,12 @@ impl Directory {
         self.log.write_all(lines).map_err(failed("append to", &self.log_path()))
     }
 
-    /// Writes the log anew with what still says something.
+    /// Rewrites the log with only the live launches.
     fn compact(&mut self) -> Result<(), StoreError> {
         let path = self.log_path();
         let mut lines = Vec::new();
         for launch in self.live.values() {
-            push_line(&mut lines, &Line::Launch(std::borrow::Cow::Borrowed(launch)));
+            push_line(&mut lines, &LogLine::Launch(std::borrow::Cow::Borrowed(launch)));
         }
         write_atomically(&path, &lines)?;
         self.log = OpenOptions::new()
@@ -210,7 +203,7 @@ impl Directory {
         self.directory.join("tasks.log")
     }
 
-    fn home_path(&self, id: &str) -> PathBuf {
+    fn volume_set_path(&self, id: &str) -> PathBuf {
         self.directory.join("homes").join(format!("{id}.json"))
     }
 
@@ -250,7 +243,7 @@ fn read_framework_id(path: &Path) -> Result<Option<String>, StoreError> {
 fn read_services(directory: &Path) -> Result<Vec<Versions>, StoreError> {
     let mut services: Vec<Versions> = read_all(directory)?;
     for versions in &mut services {
-        // What was written before there were two numbers.
+        // Older releases stored no `instance_version`.
         if versions.current.instance_version == 0 {
             versions.current.instance_version = versions.current.version;
         }
@@ -259,11 +252,11 @@ fn read_services(directory: &Path) -> Result<Vec<Versions>, StoreError> {
     Ok(services)
 }
 
-fn read_homes(directory: &Path) -> Result<Vec<VolumeSet>, StoreError> {
+fn read_volume_sets(directory: &Path) -> Result<Vec<VolumeSet>, StoreError> {
     read_all(directory)
 }
 
-/// How often instances were replaced, by service. What a power cut has left of a number is no number.
+/// Reads the restart counts. A file that a power loss has corrupted is ignored.
 fn read_restarts(directory: &Path) -> Result<BTreeMap<String, u64>, StoreError> {
     let mut restarts = BTreeMap::new();
     for entry in fs::read_dir(directory).map_err(failed("read the directory", directory))? {
@@ -276,7 +269,7 @@ fn read_restarts(directory: &Path) -> Result<BTreeMap<String, u64>, StoreError> 
     Ok(restarts)
 }
 
-/// What the JSON files of a directory say.
+/// Parses all JSON files in a directory.
 fn read_all<T: DeserializeOwned>(directory: &Path) -> Result<Vec<T>, StoreError> {
     let mut all = Vec::new();
     for entry in fs::read_dir(directory).map_err(failed("read the directory", directory))? {
@@ -301,7 +294,7 @@ fn remove(path: &Path) -> Result<(), StoreError> {
     }
 }
 
-/// The launches that were not forgotten. A last line without its end was never acted on.
+/// Reads the live launches. An incomplete last line is ignored, because it was never acted on.
 fn read_log(path: &Path) -> Result<Vec<Launch>, StoreError> {
     let text = match fs::read(path) {
         Ok(text) => text,
@@ -321,11 +314,11 @@ fn read_log(path: &Path) -> Result<Vec<Launch>, StoreError> {
             reason: format!("line {}: {error}", number + 1),
         })?;
         match line {
-            Line::Launch(launch) => {
+            LogLine::Launch(launch) => {
                 order.insert(launch.task_id.clone(), number);
                 launches.insert(number, launch.into_owned());
             }
-            Line::Forget(task_id) => {
+            LogLine::Forget(task_id) => {
                 order.remove(&task_id).and_then(|number| launches.remove(&number));
             }
         }
@@ -333,12 +326,12 @@ fn read_log(path: &Path) -> Result<Vec<Launch>, StoreError> {
     Ok(launches.into_values().collect())
 }
 
-fn push_line(lines: &mut Vec<u8>, line: &Line<'_>) {
-    serde_json::to_writer(&mut *lines, line).expect("a line has only text and numbers in it");
+fn push_line(lines: &mut Vec<u8>, line: &LogLine<'_>) {
+    serde_json::to_writer(&mut *lines, line).expect("a log line is serializable");
     lines.push(b'\n');
 }
 
-/// Replaces a file in one step that a power loss does not undo.
+/// Replaces a file atomically and durably.
 fn write_atomically(path: &Path, bytes: &[u8]) -> Result<(), StoreError> {
     atomic::write_private(path, bytes).map_err(failed("replace", path))
 }
@@ -347,7 +340,7 @@ fn sync_directory(path: &Path) -> Result<(), StoreError> {
     let parent = path.parent().unwrap_or(path);
     File::open(parent)
         .and_then(|directory| directory.sync_all())
-        .map_err(failed("write to disk", parent))
+        .map_err(failed("sync", parent))
 }
 
 fn failed(action: &'static str, path: &Path) -> impl FnOnce(io::Error) -> StoreError {
@@ -402,7 +395,7 @@ mod tests {
         store.delete_service("old").unwrap();
         store.delete_service("never").unwrap();
         store
-            .launching(&[launch("web.0.b"), launch("web.1.a"), launch("web.2.c")])
+            .save_launches(&[launch("web.0.b"), launch("web.1.a"), launch("web.2.c")])
             .unwrap();
         store.forget("web.1.a").unwrap();
         store.forget("web.9.z").unwrap();
@@ -421,7 +414,7 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("tasks.log");
         let (mut store, _) = Directory::open(directory.path()).unwrap();
-        store.launching(&[launch("web.0.a")]).unwrap();
+        store.save_launches(&[launch("web.0.a")]).unwrap();
         drop(store);
         let mut text = fs::read(&path).unwrap();
         text.extend(b"{\"launch\":{\"task_");

@@ -1,4 +1,4 @@
-//! Where the masters keep the state of a scheduler, and what this process remembers of it.
+//! A namespace in the masters' state, with this process's last snapshot of it.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -12,18 +12,18 @@ use crate::plan::volume_sets::VolumeSet;
 use crate::versions::Versions;
 
 use super::LiveState;
-use super::replicated::Written;
+use super::replicated::WrittenKeys;
 
-/// A namespace of the masters' state. Clones share what this process remembers of it.
+/// A namespace in the masters' state. Clones share the snapshot.
 #[derive(Clone)]
 pub struct Namespace {
     name: String,
-    memory: Memory,
+    snapshot: SharedSnapshot,
 }
 
 impl Namespace {
-    pub(super) fn memory(&self) -> &Memory {
-        &self.memory
+    pub(super) fn snapshot(&self) -> &SharedSnapshot {
+        &self.snapshot
     }
 }
 
@@ -31,7 +31,7 @@ impl From<String> for Namespace {
     fn from(name: String) -> Self {
         Self {
             name,
-            memory: Memory::default(),
+            snapshot: SharedSnapshot::default(),
         }
     }
 }
@@ -58,20 +58,20 @@ impl PartialEq for Namespace {
 
 impl Eq for Namespace {}
 
-/// What the last scheduler of this process knew when it ended.
-pub(super) type Memory = Arc<Mutex<Option<Remembered>>>;
+/// The snapshot from the last scheduler in this process.
+pub(super) type SharedSnapshot = Arc<Mutex<Option<StateSnapshot>>>;
 
-/// All that a scheduler knew of what is to survive it.
+/// A stopped scheduler's copy of the persistent state.
 #[derive(Clone, Debug)]
-pub(super) struct Remembered {
-    pub(super) written: Written,
+pub(super) struct StateSnapshot {
+    pub(super) written: WrittenKeys,
     pub(super) services: BTreeMap<String, Versions>,
     volume_sets: Vec<VolumeSet>,
     launches: Vec<Launch>,
 }
 
-impl Remembered {
-    pub(super) fn new(written: Written, known: LiveState<'_>) -> Self {
+impl StateSnapshot {
+    pub(super) fn new(written: WrittenKeys, known: LiveState<'_>) -> Self {
         Self {
             written,
             services: known.services.clone(),

@@ -1,21 +1,21 @@
-//! The masters keep it: whoever runs the scheduler next, on whatever host, finds it there.
+//! The store in the masters' replicated state, which lets a scheduler fail over to any host.
 //!
 //! ```text
-//! leader                which scheduler is the active one
+//! leader                the active scheduler
 //! framework-id
 //! service/<id>          the versions of a service
-//! past/<id>/<version>   one of them that has no room there
+//! past/<id>/<version>   a version that does not fit into `service/<id>`
 //! task/<task id>        a launch
-//! home/<id>             where the persistent volumes of an instance lie
-//! restarts/<id>         how often instances of a service were replaced
+//! home/<id>             the persistent volumes of an instance
+//! restarts/<id>         the restart count of a service
 //! ```
 //!
-//! Only the active scheduler writes, and it looks whether it still is that before it acts on what it wrote: see
-//! [`leadership`](proffer_sdk::leadership). When it opens all this it writes the services again as they are, so that what its
-//! predecessor knows of them is worth nothing any more.
+//! Only the active scheduler writes, and it checks its fence before it acts on a write: see
+//! [`leadership`](proffer_sdk::leadership). On opening, it rewrites the services unchanged, so that a predecessor's
+//! compare-and-set fails.
 
-mod later;
-mod mend;
+mod repair;
+mod write_behind;
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::path::PathBuf;
@@ -31,8 +31,8 @@ use crate::plan::Launch;
 use crate::plan::volume_sets::VolumeSet;
 use crate::versions::{Version, Versions};
 
-use self::later::Later;
-use super::namespace::{Memory, Namespace};
+use self::write_behind::WriteBehind;
+use super::namespace::{Namespace, SharedSnapshot};
 use super::{Recovered, StoreError};
 
 /// The key of the framework's id.
@@ -40,50 +40,50 @@ pub(crate) const FRAMEWORK_ID: &str = "framework-id";
 const SERVICE: &str = "service/";
 const PAST: &str = "past/";
 const TASK: &str = "task/";
-const HOME: &str = "home/";
+const VOLUME_SET: &str = "home/";
 const RESTARTS: &str = "restarts/";
 
-/// The longest value that the masters take.
+/// The masters' size limit for a value.
 const VALUE_BYTES_MAX: usize = 1024 * 1024;
 
-/// What is kept of a service.
+/// The stored form of a service.
 #[derive(Serialize, Deserialize)]
-struct Kept {
+struct StoredService {
     #[serde(flatten)]
     versions: Versions,
-    /// The version that is kept under a key of its own.
+    /// The version that is stored under its own `past/` key.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     apart: Option<u64>,
 }
 
-/// The state of a scheduler that the masters keep.
+/// The store in the masters' state.
 #[derive(Debug)]
 pub struct Replicated {
     state: State,
     fence: Fence,
-    written: Written,
-    later: Later,
-    memory: Memory,
+    written: WrittenKeys,
+    write_behind: WriteBehind,
+    snapshot: SharedSnapshot,
 }
 
-/// What this scheduler has written, as far as that says whether it is still there.
+/// A record of this scheduler's writes, for compare-and-set and for detecting a restore.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Written {
-    /// The framework's id, and the version that it has there.
+pub(super) struct WrittenKeys {
+    /// The framework id, and the version of its key.
     id: String,
     id_version: u64,
-    /// The versions that the keys of services have there: who does not know the last one may not write.
+    /// The version of each service key, which the next write must match.
     services: HashMap<String, u64>,
-    /// The versions that are kept under keys of their own, by service.
+    /// The versions under `past/` keys, by service.
     apart: HashMap<String, u64>,
-    /// The tasks that are kept.
+    /// The ids of the stored tasks.
     live: HashSet<String>,
-    /// How often instances were replaced, by service.
+    /// The restart counts, by service.
     restarts: BTreeMap<String, u64>,
 }
 
 impl Replicated {
-    /// Opens it, as the active scheduler. Fails where no master answers in time.
+    /// Opens the store as the active scheduler. Fails if no master responds in time.
     pub(crate) async fn open(
         masters: Masters,
         namespace: &Namespace,
@@ -91,27 +91,27 @@ impl Replicated {
     ) -> Result<(Self, Recovered), StoreError> {
         let state = State::of(masters, &**namespace);
         let mut replicated = Self {
-            later: Later::start(state.clone(), fence.clone()),
+            write_behind: WriteBehind::start(state.clone(), fence.clone()),
             state,
             fence,
-            written: Written::default(),
-            memory: namespace.memory().clone(),
+            written: WrittenKeys::default(),
+            snapshot: namespace.snapshot().clone(),
         };
-        replicated.recall().await?;
+        replicated.repair_from_snapshot().await?;
         let recovered = replicated.read().await?;
         Ok((replicated, recovered))
     }
 
-    /// Reads all that is there, and claims it.
+    /// Loads all state, and claims the services.
     async fn read(&mut self) -> Result<Recovered, StoreError> {
         let state = &self.state;
         let id = state.get(FRAMEWORK_ID).await.map_err(failed("get", FRAMEWORK_ID))?;
         let services = leadership::claim(state, SERVICE).await;
         let services = services.map_err(failed("claim", SERVICE))?;
         let mut tasks = state.list(TASK).await.map_err(failed("list", TASK))?;
-        // Versions only grow, so this is their order.
+        // Versions only grow, so this restores the launch order.
         tasks.sort_by_key(|entry| entry.version);
-        let volume_sets = state.list(HOME).await.map_err(failed("list", HOME))?;
+        let volume_sets = state.list(VOLUME_SET).await.map_err(failed("list", VOLUME_SET))?;
         let restarts = state.list(RESTARTS).await.map_err(failed("list", RESTARTS))?;
         let restarts = restarts.iter().filter_map(|entry| {
             let service = entry.key.strip_prefix(RESTARTS)?.to_owned();
@@ -126,7 +126,7 @@ impl Replicated {
         }
         let mut apart = HashMap::new();
         let services = services.iter().map(|entry| {
-            let Kept {
+            let StoredService {
                 mut versions,
                 apart: one,
             } = parse(&entry.key, &entry.value)?;
@@ -140,7 +140,7 @@ impl Replicated {
         });
         let services = services.collect::<Result<Vec<Versions>, StoreError>>()?;
         for key in past.keys() {
-            // Its service was not kept any more with it.
+            // No service refers to it any more.
             state.delete(key).await.map_err(failed("delete", key))?;
         }
         let launches = tasks.iter().map(|entry| parse(&entry.key, &entry.value));
@@ -155,7 +155,7 @@ impl Replicated {
             services,
             launches: launches.collect::<Result<Vec<Launch>, _>>()?,
         };
-        self.written = Written {
+        self.written = WrittenKeys {
             id: recovered.framework_id.clone().unwrap_or_default(),
             id_version,
             services: written,
@@ -179,11 +179,11 @@ impl Replicated {
         Ok(self.fence.check().await?)
     }
 
-    /// Writes over what this process wrote or read last, and over nothing else.
+    /// Writes with compare-and-set against the last version that this process saw.
     pub(super) async fn save_service(&mut self, versions: &Versions) -> Result<(), StoreError> {
         let id = &versions.current.spec.id;
         let key = format!("{SERVICE}{id}");
-        let (value, apart) = shortened(versions.clone())?;
+        let (value, apart) = encode_within_limit(versions.clone())?;
         let before = self.written.apart.get(id).copied();
         if let Some(past) = apart.as_ref().filter(|past| before != Some(past.version)) {
             self.put(&past_key(id, past.version), encode(past)).await?;
@@ -196,7 +196,7 @@ impl Replicated {
                 if let Err(StoreError::Overtaken(_)) = checked
                     && expected == 0
                 {
-                    // The one that took over has not seen it.
+                    // The new active scheduler has not seen this service, so undo the write.
                     let _ = self.state.compare_and_delete(&key, version).await;
                 }
                 self.written.services.insert(key, version);
@@ -206,7 +206,7 @@ impl Replicated {
                     None => self.written.apart.remove(id),
                 };
                 if let Some(before) = before.filter(|before| apart != Some(*before)) {
-                    self.later.delete(past_key(id, before));
+                    self.write_behind.delete(past_key(id, before));
                 }
                 checked
             }
@@ -219,14 +219,14 @@ impl Replicated {
         let expected = self.written.services.get(&key).copied().unwrap_or_default();
         let outcome = self.state.compare_and_delete(&key, expected).await;
         match outcome.map_err(failed("delete", &key))? {
-            // Where an answer was lost, it is as it should be.
+            // If the response was lost, a missing key still means success.
             Outcome::Done { .. } | Outcome::Conflict { present: None } | Outcome::Unknown { present: None } => {
                 self.written.services.remove(&key);
                 if let Some(version) = self.written.apart.remove(id) {
-                    self.later.delete(past_key(id, version));
+                    self.write_behind.delete(past_key(id, version));
                 }
                 if self.written.restarts.remove(id).is_some() {
-                    self.later.delete(format!("{RESTARTS}{id}"));
+                    self.write_behind.delete(format!("{RESTARTS}{id}"));
                 }
                 Ok(self.fence.check().await?)
             }
@@ -234,8 +234,8 @@ impl Replicated {
         }
     }
 
-    /// All at the same time: the masters write them together.
-    pub(super) async fn launching(&mut self, launches: &[Launch]) -> Result<(), StoreError> {
+    /// Writes concurrently, so that the masters can batch the writes.
+    pub(super) async fn save_launches(&mut self, launches: &[Launch]) -> Result<(), StoreError> {
         let keys = launches.iter().map(|launch| format!("{TASK}{}", launch.task_id));
         let puts = keys
             .zip(launches)
@@ -249,31 +249,31 @@ impl Replicated {
     }
 
     pub(super) async fn save_volume_set(&self, volume_set: &VolumeSet) -> Result<(), StoreError> {
-        self.put(&format!("{HOME}{}", volume_set.id), encode(volume_set))
+        self.put(&format!("{VOLUME_SET}{}", volume_set.id), encode(volume_set))
             .await?;
         Ok(self.fence.check().await?)
     }
 
     pub(super) async fn delete_volume_set(&self, id: &str) -> Result<(), StoreError> {
-        let key = format!("{HOME}{id}");
+        let key = format!("{VOLUME_SET}{id}");
         self.state.delete(&key).await.map_err(failed("delete", &key))
     }
 
     pub(super) fn save_restarts(&mut self, id: &str, restarts: u64) {
         self.written.restarts.insert(id.to_owned(), restarts);
-        self.later.put(format!("{RESTARTS}{id}"), encode(&restarts));
+        self.write_behind.put(format!("{RESTARTS}{id}"), encode(&restarts));
     }
 
     pub(super) fn forget(&mut self, task_id: &str) {
         if !self.written.live.remove(task_id) {
             return;
         }
-        self.later.delete(format!("{TASK}{task_id}"));
+        self.write_behind.delete(format!("{TASK}{task_id}"));
     }
 
     pub(super) async fn clear(&mut self) -> Result<(), StoreError> {
-        self.written = Written::default();
-        self.later.settle().await;
+        self.written = WrittenKeys::default();
+        self.write_behind.flush().await;
         let keys = self.state.keys("").await.map_err(failed("list", ""))?;
         let deletes = keys.iter().map(async |key| {
             let deleted = self.state.delete(&key.name).await;
@@ -288,10 +288,10 @@ impl Replicated {
     }
 }
 
-/// What is too long for the masters is kept without the oldest of its past. Where the version that was done last has no room beside the
-/// current one, it is returned, to be kept by itself.
-fn shortened(versions: Versions) -> Result<(Vec<u8>, Option<Version>), StoreError> {
-    let mut kept = Kept { versions, apart: None };
+/// Encodes a service within the size limit by dropping its oldest history. If even the stable version does not fit next
+/// to the current one, returns it to be stored separately.
+fn encode_within_limit(versions: Versions) -> Result<(Vec<u8>, Option<Version>), StoreError> {
+    let mut kept = StoredService { versions, apart: None };
     let mut apart = None;
     loop {
         let value = encode(&kept);
@@ -319,7 +319,7 @@ fn past_key(id: &str, version: u64) -> String {
 }
 
 fn encode(value: &impl serde::Serialize) -> Vec<u8> {
-    serde_json::to_vec(value).expect("it has only text and numbers in it")
+    serde_json::to_vec(value).expect("stored values are serializable")
 }
 
 fn parse<T: DeserializeOwned>(key: &str, value: &[u8]) -> Result<T, StoreError> {
@@ -349,9 +349,9 @@ mod tests {
                 .after(Change::Spec(Box::new(spec(version))), version, 0)
                 .unwrap();
         }
-        let (value, apart) = shortened(versions).unwrap();
+        let (value, apart) = encode_within_limit(versions).unwrap();
         assert!(value.len() <= 1 << 20 && apart.is_none());
-        let kept = parse::<Kept>("web", &value).unwrap().versions;
+        let kept = parse::<StoredService>("web", &value).unwrap().versions;
         let past: Vec<u64> = kept.history.iter().map(|past| past.version).collect();
         assert_eq!((past, kept.current.version), (vec![1, 4, 5, 6, 7, 8, 9], 10));
     }

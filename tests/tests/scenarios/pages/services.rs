@@ -54,7 +54,7 @@ async fn a_service_is_followed_and_scaled_on_its_page() -> anyhow::Result<()> {
         .await?;
     services.scale(1).await?;
     browser.click_text("Scale web").await?;
-    browser.until_text("somebody else").await?;
+    browser.until_text("changed concurrently").await?;
     services.running(1).await?;
 
     // Navigate from the output of one instance to that of the other.

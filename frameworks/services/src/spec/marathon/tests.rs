@@ -476,7 +476,7 @@ fn documents_with_one_application_are_that_and_others_say_what_they_are() {
         "apps": [{"id": "/shop/web", "cmd": "x", "dependencies": ["/shop/db"], "gpus": 1}]}"#;
     let text = refusal(group);
     for part in [
-        "a group of Marathon with 2 applications (/shop/web, /shop/db/kv)",
+        "a Marathon group with 2 applications (/shop/web, /shop/db/kv)",
         "`apps[0].dependencies`",
         "`apps[0].gpus`",
         "`groups[0].dependencies`",
@@ -486,7 +486,7 @@ fn documents_with_one_application_are_that_and_others_say_what_they_are() {
     let all = read(group).unwrap().applications;
     let ids: Vec<_> = all.iter().map(|one| one.draft().id.as_str()).collect();
     assert_eq!(ids, ["shop-web", "shop-db-kv"]);
-    assert!(refusal(r#"{"id": "pod", "containers": [], "networks": []}"#).contains("pods of Marathon"));
+    assert!(refusal(r#"{"id": "pod", "containers": [], "networks": []}"#).contains("Marathon pods"));
 }
 
 #[test]

@@ -117,15 +117,15 @@ const BEYOND: &[&str] = &[
     "0 to max_ms",
     "not 0",
     "without `.`",
-    "zero bytes",
+    "NUL",
     "is set by Proffer",
     "`minimum_healthy` below 1",
     "`strategy: ",
     "less than `update.progress_deadline_seconds`",
-    "`sidecars` with it",
-    "outside of `shared`",
-    "beside `sidecars`",
-    "beside `init`",
+    "together with `sidecars`",
+    "outside `shared`",
+    "for a service with `sidecars`",
+    "`init` together with",
 ];
 
 fn schema() -> Value {

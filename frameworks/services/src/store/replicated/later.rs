@@ -1,4 +1,4 @@
-//! Writes that nobody waits for: what is lost of them does no harm.
+//! A write-behind queue for writes whose loss is harmless.
 
 use std::collections::BTreeMap;
 
@@ -7,20 +7,20 @@ use proffer_sdk::leadership::Fence;
 use proffer_sdk::state::{State, StateError};
 use tokio::sync::{mpsc, oneshot};
 
-/// Carries writes out in their order, those that come together at the same time.
+/// Applies queued writes in order, in batches.
 #[derive(Debug)]
-pub(super) struct Later(mpsc::UnboundedSender<Order>);
+pub(super) struct WriteBehind(mpsc::UnboundedSender<Command>);
 
 #[derive(Debug)]
-enum Order {
-    /// A key gets a value, or is deleted.
+enum Command {
+    /// A put, or a delete if the value is `None`.
     Write(String, Option<Vec<u8>>),
-    /// Somebody wants to know when all that was ordered before is done.
-    Tell(oneshot::Sender<()>),
+    /// Signals when all earlier writes are done.
+    Flush(oneshot::Sender<()>),
 }
 
-impl Later {
-    /// Goes on until it is dropped, and then with what is left.
+impl WriteBehind {
+    /// Spawns the writer, which drains the queue after this is dropped.
     pub(super) fn start(state: State, fence: Fence) -> Self {
         let (sender, mut orders) = mpsc::unbounded_channel();
         tokio::spawn(async move {
@@ -29,8 +29,8 @@ impl Later {
                 let mut next = Some(order);
                 while let Some(order) = next {
                     match order {
-                        Order::Write(key, value) => drop(writes.insert(key, value)),
-                        Order::Tell(done) => waiting.push(done),
+                        Command::Write(key, value) => drop(writes.insert(key, value)),
+                        Command::Flush(done) => waiting.push(done),
                     }
                     next = orders.try_recv().ok();
                 }
@@ -44,41 +44,41 @@ impl Later {
     }
 
     pub(super) fn put(&self, key: String, value: Vec<u8>) {
-        let _ = self.0.send(Order::Write(key, Some(value)));
+        let _ = self.0.send(Command::Write(key, Some(value)));
     }
 
     pub(super) fn delete(&self, key: String) {
-        let _ = self.0.send(Order::Write(key, None));
+        let _ = self.0.send(Command::Write(key, None));
     }
 
-    /// Waits until all is done that was ordered.
-    pub(super) async fn settle(&self) {
+    /// Waits for all queued writes.
+    pub(super) async fn flush(&self) {
         let (done, told) = oneshot::channel();
-        let _ = self.0.send(Order::Tell(done));
+        let _ = self.0.send(Command::Flush(done));
         let _ = told.await;
     }
 }
 
-/// What was counted goes before the tasks that it was counted of: whoever finds a task again counts its end again.
+/// Restart counts are written before their tasks are deleted, because a task that is recovered gets counted again.
 async fn write(state: &State, fence: &Fence, writes: BTreeMap<String, Option<Vec<u8>>>) {
     let (puts, deletes): (Vec<_>, Vec<_>) = writes.into_iter().partition(|(_, value)| value.is_some());
-    // What another scheduler has counted since is not written over.
+    // Do not overwrite the counts of a newer scheduler.
     if !puts.is_empty() && fence.check().await.is_ok() {
         let puts = puts.into_iter().map(async |(key, value)| {
             let put = state.put(&key, value.unwrap_or_default()).await;
-            tell(&key, put.map(drop));
+            log_failure(&key, put.map(drop));
         });
         join_all(puts).await;
     }
     let deletes = deletes
         .into_iter()
-        .map(async |(key, _)| tell(&key, state.delete(&key).await));
+        .map(async |(key, _)| log_failure(&key, state.delete(&key).await));
     join_all(deletes).await;
 }
 
-fn tell(key: &str, written: Result<(), StateError>) {
+fn log_failure(key: &str, written: Result<(), StateError>) {
     if let Err(error) = written {
         let error = &error as &dyn std::error::Error;
-        tracing::warn!(key, error, "the masters still have an older value");
+        tracing::warn!(key, error, "background write to the masters' state failed");
     }
 }

@@ -1,20 +1,20 @@
-//! Masters that were restored from a backup have lost what was written since: a scheduler that still knows it writes it again.
+//! Repair of the store after the masters were restored from a backup. See [`proffer_sdk::restore`] for the rules.
 //!
-//! Such masters also name the scheduler that was active when the backup was made. A later one finds itself replaced then, and has to
-//! become the active one again. What it knew is remembered in its process meanwhile.
+//! Restored masters name the scheduler that was active at the time of the backup. A later one is then replaced and must
+//! become active again. Its process keeps a snapshot of the state meanwhile.
 
 use futures_util::future::try_join_all;
 use proffer_sdk::restore::KeyVersions;
 
-use super::{FRAMEWORK_ID, HOME, RESTARTS, Replicated, SERVICE, StoreError, TASK, Written, encode, failed};
+use super::{FRAMEWORK_ID, RESTARTS, Replicated, SERVICE, StoreError, TASK, VOLUME_SET, WrittenKeys, encode, failed};
 use crate::store::LiveState;
-use crate::store::namespace::Remembered;
+use crate::store::namespace::StateSnapshot;
 
-/// Restored masters go on with versions that are further than this above those of the backup.
-const RESTORED: u64 = 1 << 39;
+/// After a restore, versions continue more than this above those of the backup.
+const RESTORE_VERSION_GAP: u64 = 1 << 39;
 
-impl Written {
-    /// The latest version that this scheduler has written and nobody else may.
+impl WrittenKeys {
+    /// The highest version among the claimed keys.
     fn newest(&self) -> u64 {
         let services = self.services.values().copied();
         services.chain([self.id_version]).max().unwrap_or_default()
@@ -22,9 +22,8 @@ impl Written {
 }
 
 impl Replicated {
-    /// Writes again what is not there as it was written, and deletes again what was deleted. Versions only grow but for a restore, so that
-    /// a lower one is from before.
-    pub(in crate::store) async fn mend(&mut self, known: LiveState<'_>) -> Result<(), StoreError> {
+    /// Repeats the writes and deletions that were lost.
+    pub(in crate::store) async fn repair(&mut self, known: LiveState<'_>) -> Result<(), StoreError> {
         self.fence.check().await?;
         let stored = KeyVersions::list(&self.state).await.map_err(failed("list", ""))?;
         let mut lost = 0;
@@ -54,14 +53,14 @@ impl Replicated {
                 self.state.delete(key).await.map_err(failed("delete", key))?;
                 lost += 1;
             } else {
-                self.later.delete(key.to_owned());
+                self.write_behind.delete(key.to_owned());
             }
         }
         let launches = known.launches.into_iter();
         let launches = launches.map(|launch| (format!("{TASK}{}", launch.task_id), encode(launch)));
         let volume_sets = known.volume_sets.into_iter();
-        let volume_sets = volume_sets.map(|volume_set| (format!("{HOME}{}", volume_set.id), encode(volume_set)));
-        // What is known of a home may have changed since: where anything was lost all of them are written.
+        let volume_sets = volume_sets.map(|volume_set| (format!("{VOLUME_SET}{}", volume_set.id), encode(volume_set)));
+        // A volume set may have changed without a recorded version, so after any loss all are rewritten.
         let volume_sets = volume_sets.filter(|(key, _): &(String, _)| lost > 0 || stored.get(key).is_none());
         let puts = launches.filter(|(key, _)| stored.get(key).is_none()).chain(volume_sets);
         let puts: Vec<_> = puts.map(async |(key, value)| self.put(&key, value).await).collect();
@@ -73,15 +72,15 @@ impl Replicated {
                 "rewrote state that the masters lost in a restore from a backup"
             );
             for (id, restarts) in &self.written.restarts {
-                self.later.put(format!("{RESTARTS}{id}"), encode(restarts));
+                self.write_behind.put(format!("{RESTARTS}{id}"), encode(restarts));
             }
         }
         Ok(())
     }
 
-    /// Writes again what the last scheduler of this process knew, if the masters have lost it and nobody else was active since.
-    pub(super) async fn recall(&mut self) -> Result<(), StoreError> {
-        let Some(mut remembered) = self.memory.lock().clone() else {
+    /// Repairs the store from this process's snapshot, unless another scheduler has been active since.
+    pub(super) async fn repair_from_snapshot(&mut self) -> Result<(), StoreError> {
+        let Some(mut remembered) = self.snapshot.lock().clone() else {
             return Ok(());
         };
         let stored = KeyVersions::list(&self.state).await.map_err(failed("list", ""))?;
@@ -89,35 +88,37 @@ impl Replicated {
         let newest = remembered.written.newest();
         if latest <= newest {
             self.written = remembered.written.clone();
-            if let Err(error) = self.mend(remembered.known()).await {
+            if let Err(error) = self.repair(remembered.known()).await {
                 // The next attempt continues after the writes that succeeded.
                 remembered.written = self.written.clone();
-                *self.memory.lock() = Some(remembered);
+                *self.snapshot.lock() = Some(remembered);
                 return Err(error);
             }
-        } else if latest - newest > RESTORED {
-            tell_missing(&remembered, &stored);
+        } else if latest - newest > RESTORE_VERSION_GAP {
+            warn_about_lost_services(&remembered, &stored);
         }
-        *self.memory.lock() = None;
+        *self.snapshot.lock() = None;
         Ok(())
     }
 
-    /// The scheduler ends, and may become the active one again.
+    /// Takes the snapshot when the scheduler stops.
     pub(in crate::store) fn remember(&self, known: LiveState<'_>) {
-        // Without its id a framework has nothing, or was torn down.
-        let remembered = Remembered::new(self.written.clone(), known);
-        *self.memory.lock() = (!self.written.id.is_empty()).then_some(remembered);
+        // A framework without an id has no state, or was torn down.
+        let remembered = StateSnapshot::new(self.written.clone(), known);
+        *self.snapshot.lock() = (!self.written.id.is_empty()).then_some(remembered);
     }
 }
 
-/// Another scheduler went on from a backup: what it did not know is not written over what it did since.
-fn tell_missing(remembered: &Remembered, stored: &KeyVersions) {
+/// Warns about services that were lost, when another scheduler has continued from the backup and its writes must not be
+/// undone.
+fn warn_about_lost_services(remembered: &StateSnapshot, stored: &KeyVersions) {
     let is_there = |id: &&String| stored.get(&format!("{SERVICE}{id}")).is_some();
     let missing: Vec<&String> = remembered.services.keys().filter(|id| !is_there(id)).collect();
     if !missing.is_empty() {
         tracing::warn!(
             services = ?missing,
-            "another scheduler went on from a backup of the masters, in which these services are not: start them again if they are wanted"
+            "another scheduler continued from a backup of the masters that lacks these services; run them \
+             again if they are still needed"
         );
     }
 }
@@ -146,7 +147,7 @@ mod tests {
         ids.iter().map(|id| ((*id).to_owned(), first(id))).collect()
     }
 
-    /// Keeps services, and ends as a scheduler that was replaced.
+    /// Stores services, and stops like a scheduler that was replaced.
     async fn work(store: &mut Replicated, ids: &[&str]) {
         let services = services(ids);
         for versions in services.values() {
@@ -167,7 +168,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_scheduler_that_leads_again_writes_what_restored_masters_have_lost() {
-        // The backup is from before the last scheduler.
+        // The backup predates the last scheduler.
         let (master, backup) = (FakeMaster::start().await, FakeMaster::start().await);
         let (mut before, _) = open(&backup, &"x".to_owned().into()).await;
         before.save_framework_id("f1").await.unwrap();
@@ -182,12 +183,12 @@ mod tests {
         work(&mut store, &["web", "new"]).await;
         let (mut store, recovered) = open(&backup, &namespace).await;
         assert_eq!(ids(&recovered), ["new", "web"]);
-        store.later.settle().await;
+        store.write_behind.flush().await;
         let restarts = store.state.get("restarts/web").await.unwrap().unwrap();
         assert_eq!(restarts.value, "7");
         work(&mut store, &["web", "new"]).await;
 
-        // What another scheduler has done since is not undone.
+        // The changes of another scheduler are not undone.
         let (mut other, _) = open(&backup, &"x".to_owned().into()).await;
         other.delete_service("new").await.unwrap();
         work(&mut other, &["newer"]).await;
