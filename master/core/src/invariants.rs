@@ -1,4 +1,4 @@
-//! What holds of a master after every step. Checked in tests and in the simulator; too slow for every step in service.
+//! Invariants that hold after every step. Tests and the simulator check them; that is too slow for production.
 
 use std::collections::BTreeSet;
 
@@ -13,71 +13,74 @@ use crate::cluster::frameworks::StreamState;
 use crate::master::Master;
 use crate::state::agent::Phase;
 
-/// So many pairs of claims and agents are asked about.
+/// `check_all_offered` is skipped above this many agent and framework role pairs.
 const EXPLAINED_MAX: usize = 500;
 
-/// Says what is broken.
+/// Checks all invariants.
 ///
 /// # Errors
-/// A sentence about the first thing that does not hold.
+/// A description of the first violation.
 pub fn check(master: &Master) -> Result<(), String> {
-    owned(master)?;
+    check_framework_state(master)?;
     let Some(leader) = &master.leader else { return Ok(()) };
-    limited(leader)?;
-    conserved(leader)?;
-    exclusive(leader)?;
-    within_limits(master, leader)?;
-    explained(leader)?;
+    check_pending_writes(leader)?;
+    check_resources_conserved(leader)?;
+    check_offers(leader)?;
+    check_quota_limits(master, leader)?;
+    check_all_offered(leader)?;
     optimistic::check(leader)?;
     revocable::check(leader)?;
     inverse_offers::check(leader)?;
-    tasks_known_once(leader)?;
-    durable(master, leader)?;
-    laid_out(master, leader)?;
+    check_tasks(leader)?;
+    check_matches_registry(master, leader)?;
+    check_layouts(master, leader)?;
     streams(leader)?;
     leader.gangs.check(leader)?;
     leader.allocator().check()
 }
 
-/// What frameworks keep adds up, and no framework keeps anything once it is removed.
-fn owned(master: &Master) -> Result<(), String> {
+/// The framework state's size is correct, and no removed framework has a namespace.
+fn check_framework_state(master: &Master) -> Result<(), String> {
     let state = &master.registry.state;
     if let Some(left) = state.namespaces().find(|name| !master.registry.is_open(name)) {
-        return Err(format!("{left} is left of a framework that is removed"));
+        return Err(format!("namespace {left} belongs to a removed framework"));
     }
     state.check()
 }
 
-/// What is on its way adds up, and whatever comes of it has room.
-fn limited(leader: &LeaderState) -> Result<(), String> {
+/// The accounting of pending writes is correct.
+fn check_pending_writes(leader: &LeaderState) -> Result<(), String> {
     let writes = leader.pending.values().filter_map(|pending| match pending {
         Pending::Write(write) => Some(write.growth),
         _ => None,
     });
     let (count, growth) = writes.fold((0, 0), |(count, sum), growth| (count + 1, sum + growth));
-    let under_way = &leader.state.under_way;
-    if (count, growth) != (under_way.len(), under_way.growth) {
+    let pending_writes = &leader.state.pending_writes;
+    if (count, growth) != (pending_writes.len(), pending_writes.growth) {
         return Err(format!(
-            "{count} writes on their way may add {growth} bytes, not {}",
-            under_way.growth
+            "{count} pending writes may add {growth} bytes, but {} are recorded",
+            pending_writes.growth
         ));
     }
     leader.state.check()
 }
 
-/// For every agent: offered + allocated + free = total, and what claims hold is the sum of that.
-fn conserved(leader: &LeaderState) -> Result<(), String> {
+/// For every agent, offered + allocated + free = total. The allocations of framework roles match.
+fn check_resources_conserved(leader: &LeaderState) -> Result<(), String> {
     for (slot, agent) in leader.agents.iter() {
         let (used, has_overlap) = agent_usage::count(leader, slot);
         let own = &leader.agent_usage[slot];
         if used != own.used {
             return Err(format!(
-                "agent {} counts {} as used instead of {used}",
+                "agent {} records {} as used instead of {used}",
                 agent.id, own.used
             ));
         }
         if has_overlap && !own.has_overlap {
-            return Err(format!("agent {} uses something twice unnoticed", agent.id));
+            return Err(format!(
+                "agent {} uses a resource twice, but its overlap flag is clear",
+                agent.id
+            ));
         }
         let expected = agent_usage::free(leader, slot);
         let Some(free) = leader.allocator().free(slot) else {
@@ -121,14 +124,14 @@ fn conserved(leader: &LeaderState) -> Result<(), String> {
         }
         held.add(&revocable::promised(leader, slot));
         if held != leader.allocator().held(slot) {
-            return Err(format!("what role {} holds is miscounted", framework_role.role));
+            return Err(format!("the allocation of role {} is miscounted", framework_role.role));
         }
     }
     Ok(())
 }
 
-/// No role is offered anything of which it has more than its limit.
-fn within_limits(master: &Master, leader: &LeaderState) -> Result<(), String> {
+/// A role that exceeds a limit has no offers of that resource.
+fn check_quota_limits(master: &Master, leader: &LeaderState) -> Result<(), String> {
     for quota in master.registry.roles.quotas() {
         let consumed = leader.allocator().consumed(&quota.role);
         for (resource, limit) in &quota.limits {
@@ -148,8 +151,8 @@ fn within_limits(master: &Master, leader: &LeaderState) -> Result<(), String> {
     Ok(())
 }
 
-/// There is a reason for everything that is not offered. Not looked for in clusters that are too large for that.
-fn explained(leader: &LeaderState) -> Result<(), String> {
+/// Everything that could be offered is offered. Skipped in large clusters.
+fn check_all_offered(leader: &LeaderState) -> Result<(), String> {
     if leader.framework_roles.iter().count() * leader.agents.iter().count() > EXPLAINED_MAX {
         return Ok(());
     }
@@ -166,8 +169,8 @@ fn explained(leader: &LeaderState) -> Result<(), String> {
     Ok(())
 }
 
-/// An offer is in the lists of its agent and framework and in no other, and both are there to answer it.
-fn exclusive(leader: &LeaderState) -> Result<(), String> {
+/// Every offer is listed with exactly its agent and framework, and both are connected.
+fn check_offers(leader: &LeaderState) -> Result<(), String> {
     for (number, offer) in &leader.offers {
         let framework = &leader.frameworks[offer.framework];
         let agent = &leader.agents[offer.agent];
@@ -176,10 +179,16 @@ fn exclusive(leader: &LeaderState) -> Result<(), String> {
             return Err(format!("{number:?} is not listed with its agent and framework"));
         }
         if framework.stream().is_none() {
-            return Err(format!("{number:?} is open, but framework {} is away", framework.id));
+            return Err(format!(
+                "{number:?} is outstanding, but framework {} is disconnected",
+                framework.id
+            ));
         }
         if agent.connection().is_none() {
-            return Err(format!("{number:?} is open, but agent {} is away", agent.id));
+            return Err(format!(
+                "{number:?} is outstanding, but agent {} is disconnected",
+                agent.id
+            ));
         }
     }
     let by_agent: usize = leader
@@ -198,9 +207,9 @@ fn exclusive(leader: &LeaderState) -> Result<(), String> {
     Ok(())
 }
 
-/// A task is listed once with its framework and once with its agent; an ended one holds nothing. Nothing is left of a task
-/// on an agent that is not counted on.
-fn tasks_known_once(leader: &LeaderState) -> Result<(), String> {
+/// Every task is listed once with its framework and once with its agent, and a terminal one holds no resources.
+/// Unreachable and recovered agents have no orphans or executors.
+fn check_tasks(leader: &LeaderState) -> Result<(), String> {
     for (slot, task) in leader.tasks.iter() {
         let id = &task.record.id();
         if leader.frameworks[task.framework].tasks.get(id) != Some(slot) {
@@ -220,7 +229,7 @@ fn tasks_known_once(leader: &LeaderState) -> Result<(), String> {
             && matches!(agent.phase, Phase::Unreachable { .. } | Phase::Recovered)
         {
             return Err(format!(
-                "something is left of a task on agent {}, or an executor, which is away",
+                "agent {} is unreachable or recovered, but has orphans or executors",
                 agent.id
             ));
         }
@@ -233,20 +242,23 @@ fn tasks_known_once(leader: &LeaderState) -> Result<(), String> {
         .map(|(_, framework)| framework.tasks.len())
         .sum();
     if by_agent != tasks || by_framework != tasks {
-        return Err("a forgotten task is still listed".to_owned());
+        return Err("a completed task is still listed".to_owned());
     }
     Ok(())
 }
 
-/// Every agent and framework that is spoken of is in the registry, and no change of it is there that it does not show.
-fn durable(master: &Master, leader: &LeaderState) -> Result<(), String> {
+/// The leader's agents and frameworks match the registry.
+fn check_matches_registry(master: &Master, leader: &LeaderState) -> Result<(), String> {
     for (_, agent) in leader.agents.iter() {
         let Some(known) = master.registry.agents.get(&agent.id) else {
             return Err(format!("agent {} is not in the registry", agent.id));
         };
         let unreachable = matches!(agent.phase, Phase::Unreachable { .. });
         if unreachable != known.unreachable_ms.is_some() && !agent.in_flight {
-            return Err(format!("agent {} is unreachable in one place only", agent.id));
+            return Err(format!(
+                "the leader and the registry disagree on whether agent {} is unreachable",
+                agent.id
+            ));
         }
     }
     for (_, framework) in leader.frameworks.iter() {
@@ -258,26 +270,25 @@ fn durable(master: &Master, leader: &LeaderState) -> Result<(), String> {
         }
     }
     if leader.agents.iter().count() != master.registry.agents.len() {
-        return Err("an agent of the registry is not known".to_owned());
+        return Err("the leader is missing an agent of the registry".to_owned());
     }
     if leader.frameworks.iter().count() != master.registry.frameworks.len() {
-        return Err("a framework of the registry is not known".to_owned());
+        return Err("the leader is missing a framework of the registry".to_owned());
     }
     let listed = leader.agent_ids.values();
     if listed.len() != leader.agents.iter().count() {
-        return Err("an agent has no id, or two".to_owned());
+        return Err("the index of agent ids is inconsistent".to_owned());
     }
     Ok(())
 }
 
-/// What the leader knows of reservations and volumes is what the registry has; each volume is there once, and what is held
-/// for operations is listed with its agent.
-fn laid_out(master: &Master, leader: &LeaderState) -> Result<(), String> {
+/// The leader's layouts match the registry, volumes are unique, and parked resources are listed with their agent.
+fn check_layouts(master: &Master, leader: &LeaderState) -> Result<(), String> {
     for (_, agent) in leader.agents.iter() {
         let known = master.registry.agents.get(&agent.id);
         let layout = known.and_then(|known| known.layout.clone()).unwrap_or_default();
         if layout != agent.layout {
-            return Err(format!("agent {} has another layout than in the registry", agent.id));
+            return Err(format!("the layout of agent {} differs from the registry", agent.id));
         }
         let mut volumes = BTreeSet::new();
         for entry in &agent.converted {
@@ -292,7 +303,7 @@ fn laid_out(master: &Master, leader: &LeaderState) -> Result<(), String> {
         let declared = Resources::from_wire(&agent.info.resources).unwrap_or_default();
         if agent.total.clone().to_declared() != declared.unallocate() {
             return Err(format!(
-                "agent {} does not have what it declares: {}",
+                "the total of agent {} differs from its declared resources: {}",
                 agent.id, agent.total
             ));
         }
@@ -303,18 +314,18 @@ fn laid_out(master: &Master, leader: &LeaderState) -> Result<(), String> {
         .map(|(slot, _)| leader.agent_usage[slot].parked.len())
         .sum();
     if listed != leader.parked.len() {
-        return Err("what is held for an operation is not listed with its agent".to_owned());
+        return Err("parked resources are not listed with their agent".to_owned());
     }
     Ok(())
 }
 
-/// Streams and connections lead to who has them.
+/// Streams and connections point to their owners.
 fn streams(leader: &LeaderState) -> Result<(), String> {
     for (stream, state) in &leader.streams {
         if let StreamState::Open(slot) = state
             && leader.frameworks.get(*slot).and_then(|framework| framework.stream()) != Some(*stream)
         {
-            return Err(format!("stream {stream} leads to a framework that does not have it"));
+            return Err(format!("stream {stream} points to a framework that does not own it"));
         }
     }
     for (_, framework) in leader.frameworks.iter() {
@@ -322,7 +333,7 @@ fn streams(leader: &LeaderState) -> Result<(), String> {
             .stream()
             .is_some_and(|stream| !leader.streams.contains_key(&stream))
         {
-            return Err(format!("the stream of framework {} is forgotten", framework.id));
+            return Err(format!("the stream of framework {} is not indexed", framework.id));
         }
     }
     for (connection, slot) in leader.connections.sorted() {
@@ -330,7 +341,7 @@ fn streams(leader: &LeaderState) -> Result<(), String> {
             && leader.agents.get(*slot).and_then(|agent| agent.connection()) != Some(*connection)
         {
             return Err(format!(
-                "connection {connection} leads to an agent that does not have it"
+                "connection {connection} points to an agent that does not own it"
             ));
         }
     }

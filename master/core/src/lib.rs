@@ -1,25 +1,25 @@
-//! What the master decides: registry, agents, frameworks, offers, tasks, the allocator, and the replicated state of
-//! frameworks.
+//! The master's deterministic state machine: registry, agents, frameworks, offers, tasks, the allocator and the
+//! replicated framework state.
 //!
-//! `Master::step` takes the time and one [`Input`], and appends what must be done to [`Effects`]. This crate and all
-//! crates below it have no I/O, clock, thread or random source: the same inputs give the same effects.
+//! `Master::step` takes the time and one [`Input`], and appends the resulting [`Effects`]. This crate and its
+//! dependencies have no I/O, clock, thread or random source, so the same inputs give the same effects.
 //!
-//! Life of a master: `new`, `restore` from the last snapshot, then `step` with each committed change. While it leads,
-//! it also gets everything else. A follower answers every call with `Answer::NotLeader`.
+//! Create a master with `new`, `restore` the last snapshot, and call `step` for each committed change. A leader also
+//! gets all other inputs. A follower responds to calls with `Answer::NotLeader`.
 //!
-//! | folder | what it holds |
+//! | folder | contents |
 //! |---|---|
-//! | `base` | the registry, settings, ids, time, plain records |
-//! | `allocation` | who is offered what |
+//! | `state` | the registry, configuration, inputs and effects, ids, timers, plain records |
+//! | `allocation` | offers, the allocator, quota, gangs, revocable resources |
 //! | `cluster` | the life cycles of agents, frameworks, tasks and executors |
-//! | `calls` | the calls of schedulers and operators, and who may make them |
+//! | `calls` | scheduler and operator calls, authorization, read-only views |
 //!
 //! Each folder imports only itself and those above it in this table.
 //!
-//! *Durable before visible*: only `Input::Committed` changes the registry. Nobody outside hears of a change that was
-//! only proposed. `master/ARCHITECTURE.md` has more.
+//! *Durable before visible*: only `Input::Committed` changes the registry, and a change is not announced before it is
+//! committed. See `master/ARCHITECTURE.md`.
 
-/// Who may make which call.
+/// Authorization: the permissions that calls require.
 pub mod access {
     pub use crate::calls::authorization::{
         ALL, METHODS, Permissions, Refusal, RequiredPermission, WITHOUT_CREDENTIAL, agent_operator, covers, executor,

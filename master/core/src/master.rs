@@ -1,4 +1,4 @@
-//! The state of a master, and the one function that changes it.
+//! The master's state machine and its `step` function.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -35,18 +35,18 @@ pub struct Master {
     pub(crate) registry: Registry,
     history: EventHistory,
     applied: u64,
-    /// The latest time that was told: time never goes back while a master leads.
+    /// The latest time from the driver. It never decreases during a leadership term.
     now: Timestamp,
-    /// How many proposals this core has made.
+    /// The number of proposals so far.
     proposed: u64,
-    /// How often this core has asked whether it leads.
-    asked: u64,
-    /// Everything that only a leader knows; `None` on followers.
+    /// The number of leadership checks so far.
+    leadership_checks: u64,
+    /// The leader's state. `None` on followers.
     pub(crate) leader: Option<Box<LeaderState>>,
 }
 
 impl Master {
-    /// A follower with an empty registry.
+    /// Creates a follower with an empty registry.
     pub fn new(config: Config) -> Self {
         Master {
             config,
@@ -55,88 +55,88 @@ impl Master {
             applied: 0,
             now: Timestamp::default(),
             proposed: 0,
-            asked: 0,
+            leadership_checks: 0,
             leader: None,
         }
     }
 
-    /// The settings.
+    /// Returns the configuration.
     pub fn config(&self) -> &Config {
         &self.config
     }
 
-    /// Replaces the registry by a snapshot. Only for followers: what a leader knows beside it is dropped.
+    /// Replaces the registry with a snapshot. Only for followers, because it drops the leader state.
     pub fn restore(&mut self, registry: wire::Registry) {
         self.registry = Registry::from_wire(registry);
         self.applied = 0;
         self.leader = None;
     }
 
-    /// Takes over what operators are told of a change that the registry has already.
+    /// Adds the event of an already applied change to the history.
     pub fn recall(&mut self, index: u64, change: &wire::Change) {
         self.history.add(index, change);
     }
 
-    /// The number of the latest event that operators are told of; 0 where there is none.
+    /// Returns the number of the latest event in the history, or 0.
     pub fn last_event(&self) -> u64 {
         self.history.last()
     }
 
-    /// The whole registry, for a snapshot. Costs next to nothing, however large it is.
+    /// Returns a snapshot of the registry. This is cheap at any size.
     pub fn image(&self) -> RegistrySnapshot {
         self.registry.image()
     }
 
-    /// The whole registry as a message.
+    /// Returns the whole registry as a protobuf message.
     pub fn registry(&self) -> wire::Registry {
         self.registry.image().to_wire()
     }
 
-    /// The masters of the group, by their ids.
+    /// Returns the masters of the group, by id.
     pub fn members(&self) -> &BTreeMap<u64, wire::Member> {
         self.registry.members.present()
     }
 
-    /// The ids of masters that left, oldest first: of the last [`REMOVED_MEMBERS_MAX`](crate::REMOVED_MEMBERS_MAX).
+    /// Returns the ids of the last [`REMOVED_MEMBERS_MAX`](crate::REMOVED_MEMBERS_MAX) removed masters, oldest first.
     pub fn removed_members(&self) -> &VecDeque<u64> {
         self.registry.members.removed()
     }
 
-    /// Who may call the cluster. A change makes a new one, so holders notice it by the pointer.
+    /// Returns the access control data. A change replaces the `Arc`, so holders can detect it by comparing pointers.
     pub fn access(&self) -> &Arc<Access> {
         &self.registry.access
     }
 
-    /// A secret that tasks can name, as it was encrypted.
+    /// Returns the encrypted value of a secret.
     pub fn secret(&self, name: &str) -> Option<&Bytes> {
         let entry = self.registry.state.get(proffer_proto::secrets::NAMESPACE, name);
         entry.map(|entry| &entry.value)
     }
 
-    /// Who subscribed as a framework, the last time that somebody did.
+    /// Returns the caller that last subscribed as this framework.
     pub fn caller_of(&self, framework: &FrameworkId) -> Option<&Caller> {
         let leader = self.leader.as_deref()?;
         let slot = leader.framework_ids.get(framework)?;
         leader.frameworks[*slot].caller.as_ref()
     }
 
-    /// The registry's level: what a later level introduced must not be proposed.
+    /// Returns the registry level. Changes from a higher level must not be proposed.
     pub fn level(&self) -> u32 {
         self.registry.level()
     }
 
-    /// True while this master leads.
+    /// Returns true if this master is the leader.
     pub fn is_leader(&self) -> bool {
         self.leader.is_some()
     }
 
-    /// The pause before the next `Input::Probe`; none while no offer has to age.
+    /// Returns the delay before the next `Input::Probe`, or `None` if no offer needs to age.
     pub fn next_probe(&self) -> Option<Duration> {
-        let leader = self.leader.as_deref().filter(|leading| !leader.offers.is_empty())?;
+        let leader = self.leader.as_deref().filter(|leader| !leader.offers.is_empty())?;
         leader.offer_clock.next_probe(&self.config)
     }
 
-    /// The cluster as it is now; none while this master does not lead. Costs next to nothing, however large the cluster is.
+    /// Returns a read-only view of the cluster, or `None` on followers. This is cheap at any size.
     pub fn view(&self) -> Option<View> {
         let leader = self.leader.as_deref()?;
         let known = Known {
@@ -148,10 +148,10 @@ impl Master {
         Some(View::new(leader, &known))
     }
 
-    /// Applies one input. What must be done about it is appended to `effects`, in the order in which it must be done.
+    /// Applies one input, and appends its effects in the order in which they must be carried out.
     pub fn step(&mut self, now: Timestamp, input: Input, effects: &mut Effects) {
         self.now = match input {
-            // Nothing that is timed is left.
+            // These inputs discard all timers, so the time may go back.
             Input::BecameLeader { .. } | Input::ClockSet => now,
             _ => self.now.max(now),
         };
@@ -166,11 +166,11 @@ impl Master {
             Input::ClockSet => self.start_over(effects),
             input => match self.parts(effects) {
                 Some((leader, mut step)) => handle(leader, &mut step, input),
-                None => refuse(&self.registry, input, effects),
+                None => handle_on_follower(&self.registry, input, effects),
             },
         }
         if let Some((leader, mut step)) = self.parts(effects) {
-            pending_calls::go_on(leader, &mut step);
+            pending_calls::resume_deferred(leader, &mut step);
             request_forwarding::review(leader, &mut step);
             drain::review(leader, &mut step);
             allocation::review(leader, &mut step);
@@ -179,7 +179,7 @@ impl Master {
         }
     }
 
-    /// The parts that handlers work on; `None` on followers.
+    /// Splits the master into the arguments of a handler. Returns `None` on followers.
     fn parts<'a>(&'a mut self, effects: &'a mut Effects) -> Option<(&'a mut LeaderState, Step<'a>)> {
         let leader = self.leader.as_deref_mut()?;
         let step = Step {
@@ -187,7 +187,7 @@ impl Master {
             registry: &self.registry,
             history: &self.history,
             proposed: &mut self.proposed,
-            asked: &mut self.asked,
+            leadership_checks: &mut self.leadership_checks,
             now: self.now,
             effects,
         };
@@ -218,20 +218,20 @@ impl Master {
             pending_calls::committed(leader, &mut step, pending, (index, &applied));
         } else if let Some(proposal) = proposal.and_then(|id| leader.proposals.remove(&id)) {
             proposals::committed(leader, &mut step, proposal);
-        } else if !framework_state::is_apart(change) {
+        } else if !framework_state::is_independent(change) {
             self.start_over(effects);
         }
     }
 
-    /// The registry changed behind the leader's back (a change that it took for dropped, or one of an earlier term), or its clock
-    /// was set: what it knows beside the registry may be wrong, so it lets everyone come anew.
+    /// Rebuilds the leader state, so that all agents and schedulers reconnect. Needed after a clock jump, or after an
+    /// unexpected registry change: one that was reported as dropped, or one from an earlier term.
     fn start_over(&mut self, effects: &mut Effects) {
         let Some(leader) = &mut self.leader else { return };
         let (incarnation, made) = (leader.incarnation.clone(), std::mem::take(&mut leader.made));
         self.become_leader(incarnation, made, effects);
     }
 
-    /// Ids are made from the incarnation and how many were made in it.
+    /// Builds the leader state from the registry. New ids use `incarnation` and continue from `made`.
     fn become_leader(&mut self, incarnation: String, made: Counters, effects: &mut Effects) {
         self.lost_leadership(effects);
         let allocation = Allocation::new(BaseState::new(incarnation, made, self.now), &self.config);
@@ -244,7 +244,7 @@ impl Master {
         }
     }
 
-    /// Forgets what only a leader knows, and sends everyone to the new one.
+    /// Drops the leader state, fails pending calls and closes all streams.
     fn lost_leadership(&mut self, effects: &mut Effects) {
         let Some(leader) = self.leader.take() else { return };
         for request in pending_calls::waiting(&leader) {
@@ -263,7 +263,7 @@ impl Master {
     }
 }
 
-/// Sets the driver's timer if something is due before it.
+/// Sets the driver's timer if an earlier wake-up is needed.
 fn arm(leader: &mut LeaderState, step: &mut Step<'_>) {
     allocation::set_timers(leader, step);
     if let Some(at) = leader.timers.arm() {
@@ -271,7 +271,7 @@ fn arm(leader: &mut LeaderState, step: &mut Step<'_>) {
     }
 }
 
-/// Does all that is due.
+/// Runs all due timers.
 fn tick(leader: &mut LeaderState, step: &mut Step<'_>) {
     leader.timers.tick(step.now);
     while let Some(timer) = leader.timers.pop_due(step.now) {
@@ -290,7 +290,7 @@ fn tick(leader: &mut LeaderState, step: &mut Step<'_>) {
             Timer::InverseOffer(agent, framework) => evacuation::expired(leader, agent, framework),
             Timer::Filters => offers::expire_filters(leader, step.now),
             Timer::Workloads(framework) => publish::expire(leader, step, framework),
-            Timer::Asks => request_forwarding::expire(leader, step),
+            Timer::ForwardedRequests => request_forwarding::expire(leader, step),
         }
     }
 }
@@ -358,8 +358,8 @@ fn handle(leader: &mut LeaderState, step: &mut Step<'_>, input: Input) {
     }
 }
 
-/// A follower sends everyone to the leader, but for what it can say itself.
-fn refuse(registry: &Registry, input: Input, effects: &mut Effects) {
+/// Handles an input on a follower. Everything that needs the leader is redirected.
+fn handle_on_follower(registry: &Registry, input: Input, effects: &mut Effects) {
     match input {
         Input::Access { request, caller, call } => {
             let answer = authorization::call_anywhere(registry, &caller, &call);

@@ -1,7 +1,7 @@
-//! Sums about the cluster, for those who watch whether it is well.
+//! Cluster metrics.
 //!
-//! They are added up when somebody asks, so they cost nothing while nobody does. Agents and tasks are counted outside the
-//! core's thread: 100,000 tasks would hold it up for ten milliseconds. Only what would be forgotten is counted as it happens.
+//! They are computed on request, so they cost nothing otherwise. Agents and tasks are counted off the core's thread,
+//! because 100,000 tasks would block it for 10 ms. Only counters whose data would be lost are updated as events happen.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -16,103 +16,103 @@ use crate::state::slots::{AgentSlot, FrameworkRoleSlot, Slots, TaskSlot};
 use crate::state::task::Task;
 use crate::state::time::Timestamp;
 
-/// Thousandths by the names of resources.
+/// Thousandths by resource name.
 pub type Amounts = BTreeMap<String, u64>;
 
-/// A drain is late when it lasts so much longer than the tasks' grace.
+/// A drain is late once it lasts this much longer than its grace period.
 const DRAIN_LATE: Duration = Duration::from_secs(60);
 
-/// What a leader knows of the cluster at one moment.
+/// The leader's metrics at one point in time.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct ClusterMetrics {
-    /// Agents, by where they stand.
+    /// Agent counts by state.
     pub agents: AgentCounts,
-    /// When they were taken.
+    /// The time of the measurement.
     pub at: Timestamp,
-    /// The agents that do not answer and are not yet unreachable, and since when.
+    /// Agents that do not respond but are not yet unreachable, and since when.
     pub silent: Vec<(AgentId, Timestamp)>,
-    /// Frameworks, by where they stand.
+    /// Framework counts by state.
     pub frameworks: FrameworkCounts,
-    /// The frameworks that are held back.
+    /// The frameworks counted in [`FrameworkCounts::held_back`].
     pub held_back: Vec<FrameworkId>,
-    /// Tasks that are not forgotten, by state.
+    /// Tasks that have not completed, by state.
     pub tasks: BTreeMap<TaskState, u64>,
-    /// Tasks whose framework has no scheduler now.
+    /// Tasks whose framework is disconnected.
     pub tasks_unattended: u64,
-    /// Tasks that were launched since the election.
+    /// Tasks launched since the election.
     pub tasks_launched: u64,
-    /// Tasks that have ended since the election and were acknowledged, by their last state.
+    /// Tasks completed (terminal and acknowledged) since the election, by state.
     pub tasks_ended: BTreeMap<TaskState, u64>,
-    /// Offers that are not answered.
+    /// Outstanding offers.
     pub offers: u64,
-    /// Offers that were made since the election.
+    /// Offers made since the election.
     pub offers_made: u64,
-    /// Registry changes that are not committed.
+    /// Pending registry proposals.
     pub proposals: u64,
-    /// Size of the state that frameworks keep.
+    /// The size of the framework state.
     pub state_bytes: u64,
-    /// The most that it may have.
+    /// The size limit of the framework state.
     pub state_bytes_max: u64,
-    /// What the agents have that are not given up.
+    /// The resources of all agents that are not unreachable.
     pub capacity: Amounts,
-    /// What is known of each role that a framework has or an operator gave a quota.
+    /// Metrics for each role that has a framework or a quota.
     pub roles: BTreeMap<String, RoleMetrics>,
 }
 
-/// How many agents there are. Each is in one of the first four.
+/// Agent counts. The first four are disjoint and cover all agents.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct AgentCounts {
-    /// With a connection.
+    /// Connected.
     pub connected: u64,
-    /// Whose connection broke a moment ago.
+    /// Disconnected, and not yet timed out.
     pub disconnected: u64,
-    /// Not heard of since the election.
+    /// Not reregistered since the election.
     pub recovered: u64,
-    /// Given up for now.
+    /// Marked unreachable.
     pub unreachable: u64,
-    /// Of which operators let nothing be offered.
+    /// Deactivated by an operator.
     pub deactivated: u64,
     /// Not unreachable, and with a broken default network.
     pub network_failed: u64,
-    /// Whose disks are full.
+    /// With a full disk.
     pub disk_full: u64,
-    /// On which tasks are being ended.
+    /// Draining.
     pub draining: u64,
-    /// Of these, those whose tasks should have ended a minute ago.
+    /// Draining for more than a minute beyond the grace period.
     pub draining_late: u64,
 }
 
-/// How many frameworks there are. Each is in one of the first three.
+/// Framework counts. The first three are disjoint and cover all frameworks.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct FrameworkCounts {
-    /// With a scheduler.
+    /// Connected.
     pub connected: u64,
-    /// Whose scheduler left.
+    /// Disconnected.
     pub disconnected: u64,
-    /// Not heard of since the election.
+    /// Not resubscribed since the election.
     pub recovered: u64,
-    /// That are offered less than their share, because they held offers that others waited for, or read too slowly.
+    /// Penalized for hoarding offers, or paused for reading events too slowly.
     pub held_back: u64,
 }
 
-/// What a role has, without the roles below it.
+/// The metrics of one role, excluding its descendants.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct RoleMetrics {
     /// In use by tasks and executors.
     pub allocated: Amounts,
-    /// In offers that are not answered.
+    /// In outstanding offers.
     pub offered: Amounts,
-    /// What of its quota is in use, with the roles below it; empty without quota.
+    /// Quota consumption, including descendants. Empty without quota.
     pub consumed: Amounts,
-    /// What its quota guarantees.
+    /// The quota guarantees.
     pub guarantees: Amounts,
-    /// What its quota limits it to.
+    /// The quota limits.
     pub limits: Amounts,
-    /// Frameworks that want offers in this role, and have none.
+    /// The number of frameworks that want offers in this role and have none.
     pub waiting: u64,
 }
 
-/// Sums in which agents and tasks are not counted yet.
+/// Metrics whose agents and tasks are not counted yet.
 #[derive(Debug)]
 pub struct PendingMetrics {
     metrics: ClusterMetrics,
@@ -122,14 +122,14 @@ pub struct PendingMetrics {
 }
 
 impl PendingMetrics {
-    /// Counts them, as they were then. Any thread may.
+    /// Counts the agents and tasks of the snapshot. Can run on any thread.
     pub fn count(self) -> ClusterMetrics {
         let mut metrics = self.metrics;
         for (_, agent) in self.agents.iter() {
             metrics.agents.add(agent, metrics.at);
             let silent_since = match &agent.phase {
                 Phase::Recovered | Phase::Disconnected => Some(agent.away_since),
-                // The latest ping may still be on its way.
+                // The latest ping may still be in flight.
                 Phase::Attached(link) if link.unanswered > 1 => {
                     Some(metrics.at.minus(self.ping_interval * (link.unanswered - 1)))
                 }
@@ -154,7 +154,7 @@ impl PendingMetrics {
 }
 
 impl Master {
-    /// Sums about the cluster; none while this master does not lead.
+    /// Collects the cluster metrics. Returns `None` on followers.
     pub fn metrics(&self, now: Timestamp) -> Option<PendingMetrics> {
         let leader = self.leader.as_deref()?;
         let mut metrics = ClusterMetrics {

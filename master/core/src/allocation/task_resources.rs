@@ -7,7 +7,7 @@ use crate::allocation::{Allocation, agent_usage, demand, evacuation, offer_prefe
 use crate::state::change_tracking::TrackedChange;
 use crate::state::slots::{AgentSlot, FrameworkRoleSlot, FrameworkSlot, TaskSlot};
 use crate::state::task::{BackfillState, Task};
-use crate::state::task_record::Record;
+use crate::state::task_record::TaskRecord;
 
 /// Records a launched task, and allocates its resources, which have no allocation role here.
 pub(crate) fn launch(
@@ -44,7 +44,7 @@ pub(crate) fn insert(
         framework_role,
         resources,
         held: false,
-        record: Record::new(wire),
+        record: TaskRecord::new(wire),
         reported,
         pending: None,
         acknowledged: None,

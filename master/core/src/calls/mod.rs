@@ -26,11 +26,11 @@ use std::ops::{Deref, DerefMut};
 use crate::cluster::Cluster;
 use crate::state::input::ProposalId;
 use authorization::Access;
-use framework_state::State;
+use framework_state::StateCalls;
 use operator_events::Subscribers;
 use pending_calls::Pending;
-use request_forwarding::Asks;
-use roles::Roles;
+use request_forwarding::ForwardedRequests;
+use roles::RoleUpdates;
 
 /// All state that a leader has besides the registry: the [`Cluster`] and the pending calls. It is rebuilt after an
 /// election, from the registry and from reconnecting agents and schedulers.
@@ -39,11 +39,11 @@ pub(crate) struct LeaderState {
     pub(crate) cluster: Cluster,
     /// The pending proposals of calls.
     pub(crate) pending: BTreeMap<ProposalId, Pending>,
-    pub(crate) roles: Roles,
-    pub(crate) state: State,
+    pub(crate) roles: RoleUpdates,
+    pub(crate) state: StateCalls,
     pub(crate) subscribers: Subscribers,
     pub(crate) access: Access,
-    pub(crate) asks: Asks,
+    pub(crate) forwarded: ForwardedRequests,
 }
 
 impl Deref for LeaderState {
@@ -65,11 +65,11 @@ impl LeaderState {
         LeaderState {
             cluster,
             pending: BTreeMap::new(),
-            roles: Roles::default(),
-            state: State::default(),
+            roles: RoleUpdates::default(),
+            state: StateCalls::default(),
             subscribers: Subscribers::default(),
             access: Access::default(),
-            asks: Asks::default(),
+            forwarded: ForwardedRequests::default(),
         }
     }
 }

@@ -35,11 +35,12 @@ fn dispatch(
         return Err(Rejection::missing("type"));
     };
     let Ok(kind) = Type::try_from(number) else {
-        let problem = format!("is {number}, which is not a call type");
+        // Released command lines look for "no type of call" to detect a master that lacks a call.
+        let problem = format!("is {number}, which is no type of call");
         return Err(Rejection::new("type", problem, "a type of the operator API"));
     };
     if let Some((agent, order)) = operations::order(&call, request)? {
-        order.give(leader, step, &agent);
+        order.start(leader, step, &agent);
         return Ok(());
     }
     match kind {
@@ -168,7 +169,7 @@ fn dispatch(
 
 /// Parses the calls that set quotas and weights.
 #[allow(deprecated)]
-fn order_about_roles(kind: Type, call: &Call) -> Result<Option<roles::Order>, Rejection> {
+fn order_about_roles(kind: Type, call: &Call) -> Result<Option<roles::RoleUpdate>, Rejection> {
     let missing = |field: &str| Rejection::missing(field);
     let order = match kind {
         Type::UpdateQuota => {

@@ -1,11 +1,11 @@
-//! Calls that wait: for a change of the registry that they proposed, or until no other change of their agent is on its way.
+//! Calls that wait for their own registry change, or for another pending change of their agent.
 
 use proffer_proto::access::answer;
 use proffer_proto::registry::Event;
 use proffer_proto::registry::change::Body;
 
 use crate::calls::framework_state::{self, Write};
-use crate::calls::operations::{self, Converting};
+use crate::calls::operations::{self, PendingConversion};
 use crate::calls::{LeaderState, authorization, roles};
 use crate::cluster::deferred::Continuation;
 use crate::cluster::{agents, proposals};
@@ -15,16 +15,16 @@ use crate::state::registry::Applied;
 use crate::state::slots::AgentSlot;
 use crate::state::step::Step;
 
-/// What a change is for that a call proposed.
+/// The purpose of a change that a call proposed.
 #[derive(Debug)]
 pub(crate) enum Pending {
-    /// Operations make other resources of the agent's.
-    Convert(AgentSlot, Box<Converting>),
+    /// Operations convert an agent's resources.
+    Convert(AgentSlot, Box<PendingConversion>),
     /// An operator sets quotas or weights of these roles.
     Roles(RequestId, Vec<String>),
-    /// A write of the frameworks' state.
+    /// A write to the framework state.
     Write(Box<Write>),
-    /// An administrator changes who may call; the answer is ready.
+    /// An administrator changes access control. Holds the prepared response.
     Access(RequestId, Box<answer::Body>),
 }
 
@@ -50,7 +50,7 @@ pub(crate) fn propose(
     leader.pending.insert(id, pending);
 }
 
-/// The change is in the registry, by the log entry `index`.
+/// Continues a call whose change was committed at log `index`.
 pub(crate) fn committed(
     leader: &mut LeaderState,
     step: &mut Step<'_>,
@@ -65,7 +65,7 @@ pub(crate) fn committed(
     }
 }
 
-/// The change will not be committed, although this master still leads: whoever waits is told to try again.
+/// Handles a change that was dropped although this master still leads. The caller is asked to retry.
 pub(crate) fn dropped(leader: &mut LeaderState, step: &mut Step<'_>, pending: Pending) {
     if let Some(request) = pending.request() {
         step.effects.answer(request, Answer::NotLeader);
@@ -81,8 +81,8 @@ pub(crate) fn dropped(leader: &mut LeaderState, step: &mut Step<'_>, pending: Pe
     }
 }
 
-/// Goes on with the calls that waited for a change of an agent which is settled now.
-pub(crate) fn go_on(leader: &mut LeaderState, step: &mut Step<'_>) {
+/// Resumes the calls whose agent no longer has a pending change.
+pub(crate) fn resume_deferred(leader: &mut LeaderState, step: &mut Step<'_>) {
     while let Some((id, continuation)) = leader.due.pop_front() {
         let slot = leader.agent_ids.get(&id).copied();
         if let Some(slot) = slot {
@@ -90,7 +90,7 @@ pub(crate) fn go_on(leader: &mut LeaderState, step: &mut Step<'_>) {
         }
         match continuation {
             Continuation::Accept(parked, pending_accept) => operations::resume(leader, step, parked, pending_accept),
-            Continuation::Convert(order) => order.give(leader, step, &id),
+            Continuation::Convert(order) => order.start(leader, step, &id),
         }
         if let Some(slot) = slot.filter(|slot| leader.agents.get(*slot).is_some_and(|agent| !agent.in_flight)) {
             agents::run_deferred(leader, step, slot);
@@ -98,7 +98,7 @@ pub(crate) fn go_on(leader: &mut LeaderState, step: &mut Step<'_>) {
     }
 }
 
-/// Every request that waits for something.
+/// Returns all requests that have no response yet.
 pub(crate) fn waiting(leader: &LeaderState) -> impl Iterator<Item = RequestId> {
     let proposed = leader.pending.values().filter_map(Pending::request);
     proposed
@@ -106,5 +106,5 @@ pub(crate) fn waiting(leader: &LeaderState) -> impl Iterator<Item = RequestId> {
         .chain(leader.roles.waiting())
         .chain(leader.state.waiting())
         .chain(leader.access.waiting())
-        .chain(leader.asks.waiting())
+        .chain(leader.forwarded.waiting())
 }

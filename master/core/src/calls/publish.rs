@@ -1,4 +1,4 @@
-//! PUBLISH: what a scheduler tells of what it runs, and whether it takes requests.
+//! PUBLISH: a scheduler publishes its workloads, and whether it handles forwarded requests.
 
 use std::sync::Arc;
 
@@ -15,14 +15,14 @@ use crate::state::input::RequestId;
 use crate::state::slots::FrameworkSlot;
 use crate::state::step::Step;
 use crate::state::timers::Timer;
-use crate::state::workloads::KEPT;
+use crate::state::workloads::WORKLOAD_TTL;
 
 const KIND_BYTES_MAX: usize = 32;
 const NAME_BYTES_MAX: usize = 255;
 const SUBJECT_BYTES_MAX: usize = 64 << 10;
 const FRAMEWORK_BYTES_MAX: usize = 16 << 20;
 
-/// A scheduler's PUBLISH.
+/// Handles PUBLISH.
 pub(crate) fn publish(
     leader: &mut LeaderState,
     step: &mut Step<'_>,
@@ -42,20 +42,20 @@ pub(crate) fn publish(
     for (index, subject) in call.subjects.into_iter().enumerate() {
         let bytes = subjects.bytes_with(&subject);
         if bytes > FRAMEWORK_BYTES_MAX {
-            let problem = format!("makes {bytes} bytes of all that the framework published");
+            let problem = format!("brings the framework's published data to {bytes} bytes");
             let rejection = Rejection::new("", problem, format!("{FRAMEWORK_BYTES_MAX} bytes"));
             return Err(rejection.at(index).within("subjects"));
         }
         subjects.put(subject, step.now);
     }
     if leader.timers.at(Timer::Workloads(slot)).is_none() {
-        leader.timers.set(Timer::Workloads(slot), step.now.plus(KEPT));
+        leader.timers.set(Timer::Workloads(slot), step.now.plus(WORKLOAD_TTL));
     }
     step.effects.answer(request, Answer::Accepted);
     Ok(())
 }
 
-/// Forgets what a scheduler has not published again for long.
+/// Removes workloads that the scheduler has not republished in time.
 pub(crate) fn expire(leader: &mut LeaderState, step: &Step<'_>, slot: FrameworkSlot) {
     let Some(framework) = leader.frameworks.get_mut(slot) else {
         return;
@@ -85,7 +85,7 @@ fn check(leader: &LeaderState, step: &Step<'_>, slot: FrameworkSlot, subject: &S
     let Some(role) = subject.role.as_deref() else {
         return Ok(());
     };
-    // A role may be on its way into the framework's description.
+    // The role may be in a pending update of the `FrameworkInfo`.
     let caller = framework.caller.as_ref();
     let may_have = caller.is_some_and(|caller| Permissions::of(&step.registry.access, caller).may(Right::Run, role));
     if framework.framework_roles.contains_key(role) || may_have {

@@ -1,4 +1,5 @@
-//! Events that frameworks report, such as deployments: few and small, as every master keeps them.
+//! REPORT: events from frameworks, such as deployments. They are rate-limited and small, because every master stores
+//! them.
 
 use std::time::Duration;
 
@@ -18,12 +19,13 @@ const KIND_BYTES_MAX: usize = 32;
 const SUBJECT_BYTES_MAX: usize = 255;
 const MESSAGE_BYTES_MAX: usize = 1024;
 
-/// A framework may report so many events at once,
+/// The burst size of the rate limit.
 const BURST: u32 = 100;
-/// and one more each time that this has passed.
+/// The interval at which one more event is allowed.
 const INTERVAL: Duration = Duration::from_secs(1);
 
-/// Whether a framework may report an event now; `idle_at` is when it may have reported nothing at all, for what counts now.
+/// Returns true if the rate limit allows an event now. `idle_at` is the time at which the full burst is available
+/// again.
 fn is_allowed(idle_at: &mut Timestamp, now: Timestamp) -> bool {
     let next = (*idle_at).max(now).plus(INTERVAL);
     let allowed = next.since(now) <= INTERVAL * BURST;
@@ -33,7 +35,7 @@ fn is_allowed(idle_at: &mut Timestamp, now: Timestamp) -> bool {
     allowed
 }
 
-/// A scheduler's REPORT. The caller is not told that too much is dropped: it could do nothing about it.
+/// Handles REPORT. Events over the rate limit are dropped silently, since the caller could do nothing about it.
 pub(crate) fn report(
     leader: &mut LeaderState,
     step: &mut Step<'_>,

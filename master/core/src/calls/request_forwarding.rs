@@ -1,7 +1,7 @@
-//! ASK and ANSWER: requests that masters hand on to schedulers.
+//! ASK and ANSWER: HTTP requests that the master forwards to a scheduler.
 //!
-//! A request goes to the scheduler on its stream of events, and its answer comes back as a call. So whoever reaches the masters reaches
-//! every scheduler, and the masters alone decide who may ask for what.
+//! The request goes out on the scheduler's event stream, and the response comes back as a call. So a client that
+//! reaches the masters reaches every scheduler, and the masters alone authorize the request.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -24,48 +24,48 @@ use crate::state::timers::Timer;
 
 const PATH_BYTES_MAX: usize = 8 << 10;
 const BODY_BYTES_MAX: usize = 2 << 20;
-/// So many requests wait for one scheduler,
+/// The maximum number of pending requests per scheduler.
 const WAITING_MAX: usize = 256;
-/// with so much in their bodies: a scheduler for which much waits is disconnected.
+/// The size limit for their bodies. A larger backlog would get the scheduler disconnected.
 const WAITING_BYTES_MAX: usize = 8 << 20;
-/// The only encoding that answers may have.
+/// The only content encoding allowed in responses.
 const GZIP: &str = "gzip";
 const TIMEOUT: Duration = Duration::from_secs(30);
 const TIMEOUT_MAX: Duration = Duration::from_secs(120);
 
-/// The requests that schedulers have not answered.
+/// The forwarded requests that await a response.
 #[derive(Debug, Default)]
-pub(crate) struct Asks {
-    /// How many there have been.
+pub(crate) struct ForwardedRequests {
+    /// The number of requests so far, which is also the last id.
     count: u64,
-    open: BTreeMap<FrameworkSlot, Open>,
+    open: BTreeMap<FrameworkSlot, SchedulerRequests>,
 }
 
-/// Those of one scheduler.
+/// The pending requests of one scheduler.
 #[derive(Debug)]
-struct Open {
-    /// Where they went. With the stream they are over.
+struct SchedulerRequests {
+    /// The stream that they were sent on. They fail when it ends.
     stream: StreamId,
-    waiting: BTreeMap<u64, Waiting>,
+    waiting: BTreeMap<u64, PendingRequest>,
     bytes: usize,
 }
 
 #[derive(Debug)]
-struct Waiting {
+struct PendingRequest {
     request: RequestId,
     until: Timestamp,
     bytes: usize,
 }
 
-impl Asks {
-    /// Every caller who waits for a scheduler.
+impl ForwardedRequests {
+    /// Returns the requests of all waiting callers.
     pub(crate) fn waiting(&self) -> impl Iterator<Item = RequestId> {
         let all = self.open.values().flat_map(|open| open.waiting.values());
         all.map(|waiting| waiting.request)
     }
 }
 
-/// An operator's ASK.
+/// Handles an operator's ASK.
 pub(crate) fn ask(
     leader: &mut LeaderState,
     step: &mut Step<'_>,
@@ -98,20 +98,20 @@ pub(crate) fn ask(
         }
     };
     let bytes = call.body().len();
-    let open = leader.asks.open.entry(slot).or_insert_with(|| Open {
+    let open = leader.forwarded.open.entry(slot).or_insert_with(|| SchedulerRequests {
         stream,
         waiting: BTreeMap::new(),
         bytes: 0,
     });
     if open.waiting.len() >= WAITING_MAX || open.bytes + bytes > WAITING_BYTES_MAX {
         step.effects
-            .answer(request, refused("has not answered many other requests; try again"));
+            .answer(request, refused("has too many unanswered requests; try again"));
         return Ok(());
     }
-    leader.asks.count += 1;
-    let (id, until) = (leader.asks.count, step.now.plus(timeout));
+    leader.forwarded.count += 1;
+    let (id, until) = (leader.forwarded.count, step.now.plus(timeout));
     open.bytes += bytes;
-    open.waiting.insert(id, Waiting { request, until, bytes });
+    open.waiting.insert(id, PendingRequest { request, until, bytes });
     let event = scheduler::event::Ask {
         id,
         method: call.method,
@@ -121,8 +121,8 @@ pub(crate) fn ask(
         ..asker
     };
     step.effects.send_event(stream, scheduler_events::ask(event));
-    if leader.timers.at(Timer::Asks).is_none_or(|at| at > until) {
-        leader.timers.set(Timer::Asks, until);
+    if leader.timers.at(Timer::ForwardedRequests).is_none_or(|at| at > until) {
+        leader.timers.set(Timer::ForwardedRequests, until);
     }
     Ok(())
 }
@@ -131,12 +131,12 @@ fn check(call: &call::Ask) -> Result<Duration, Rejection> {
     let is_method = !call.method.is_empty() && call.method.len() <= 16;
     if !is_method || !call.method.bytes().all(|byte| byte.is_ascii_uppercase()) {
         let problem = format!("is {:?}", call.method.chars().take(16).collect::<String>());
-        return Err(Rejection::new("method", problem, "a method of HTTP, such as GET"));
+        return Err(Rejection::new("method", problem, "an HTTP method, such as GET"));
     }
     let is_path = call.path.starts_with('/') && call.path.len() <= PATH_BYTES_MAX;
     if !is_path || !call.path.bytes().all(|byte| byte.is_ascii_graphic()) {
         let accepted = format!("`/` and up to {PATH_BYTES_MAX} visible ASCII characters");
-        return Err(Rejection::new("path", "is no path", accepted));
+        return Err(Rejection::new("path", "is not a valid path", accepted));
     }
     if call.body().len() > BODY_BYTES_MAX {
         let problem = format!("has {} bytes", call.body().len());
@@ -156,7 +156,7 @@ fn check(call: &call::Ask) -> Result<Duration, Rejection> {
         })
 }
 
-/// A scheduler's ANSWER. Nobody may wait for it any more.
+/// Handles a scheduler's ANSWER. It is dropped if the request has already failed.
 pub(crate) fn answer(
     leader: &mut LeaderState,
     step: &mut Step<'_>,
@@ -168,11 +168,11 @@ pub(crate) fn answer(
         return Err(Rejection::new(
             "status",
             format!("is {}", call.status),
-            "a status of HTTP",
+            "an HTTP status code",
         ));
     }
     step.effects.answer(request, Answer::Accepted);
-    let Some(open) = leader.asks.open.get_mut(&slot) else {
+    let Some(open) = leader.forwarded.open.get_mut(&slot) else {
         return Ok(());
     };
     let Some(waiting) = open.waiting.remove(&call.id) else {
@@ -180,7 +180,7 @@ pub(crate) fn answer(
     };
     open.bytes -= waiting.bytes;
     if open.waiting.is_empty() {
-        leader.asks.open.remove(&slot);
+        leader.forwarded.open.remove(&slot);
     }
     let response = Response {
         r#type: Some(response::Type::Ask as i32),
@@ -197,10 +197,10 @@ pub(crate) fn answer(
     Ok(())
 }
 
-/// Tells those who wait for a scheduler that has left. It may have done before what they wanted.
+/// Fails the requests of schedulers that have disconnected. The requests may already have taken effect.
 pub(crate) fn review(leader: &mut LeaderState, step: &mut Step<'_>) {
-    let LeaderState { asks, cluster, .. } = leader;
-    asks.open.retain(|slot, open| {
+    let LeaderState { forwarded, cluster, .. } = leader;
+    forwarded.open.retain(|slot, open| {
         let present = cluster.frameworks.get(*slot).and_then(|framework| framework.stream());
         let is_there = present == Some(open.stream);
         if !is_there {
@@ -213,10 +213,10 @@ pub(crate) fn review(leader: &mut LeaderState, step: &mut Step<'_>) {
     });
 }
 
-/// Some may have waited for too long.
+/// Fails the requests that have timed out.
 pub(crate) fn expire(leader: &mut LeaderState, step: &mut Step<'_>) {
     let mut next: Option<Timestamp> = None;
-    leader.asks.open.retain(|_, open| {
+    leader.forwarded.open.retain(|_, open| {
         let late = open.waiting.extract_if(.., |_, waiting| waiting.until <= step.now);
         for (_, waiting) in late {
             open.bytes -= waiting.bytes;
@@ -228,6 +228,6 @@ pub(crate) fn expire(leader: &mut LeaderState, step: &mut Step<'_>) {
         !open.waiting.is_empty()
     });
     if let Some(next) = next {
-        leader.timers.set(Timer::Asks, next);
+        leader.timers.set(Timer::ForwardedRequests, next);
     }
 }

@@ -1,4 +1,4 @@
-//! REQUEST: what a framework says it waits for.
+//! REQUEST: a framework declares its demand.
 
 use proffer_proto::resources::Resources;
 use proffer_proto::v1::scheduler::call::Request;
@@ -12,10 +12,10 @@ use crate::state::input::RequestId;
 use crate::state::slots::FrameworkSlot;
 use crate::state::step::Step;
 
-/// More shapes than these are not taken of one framework: each is asked of every agent.
+/// The limit per framework, because every shape is checked against every agent.
 const SHAPES_MAX: usize = 64;
 
-/// A scheduler's REQUEST.
+/// Handles REQUEST.
 pub(crate) fn request(
     leader: &mut LeaderState,
     step: &mut Step<'_>,
@@ -24,7 +24,7 @@ pub(crate) fn request(
     call: &Request,
 ) -> Result<(), Rejection> {
     if call.requests.len() > SHAPES_MAX {
-        let problem = format!("holds {} requests", call.requests.len());
+        let problem = format!("contains {} requests", call.requests.len());
         return Err(Rejection::new("requests", problem, format!("up to {SHAPES_MAX}")));
     }
     let mut wanted = Vec::new();
@@ -39,7 +39,7 @@ pub(crate) fn request(
 
 fn check(leader: &LeaderState, slot: FrameworkSlot, request: &v1::Request) -> Result<RequestedShape, Rejection> {
     if request.resources.is_empty() {
-        return Err(Rejection::new("resources", "is empty", "what is wanted at least"));
+        return Err(Rejection::new("resources", "is empty", "the minimum resources wanted"));
     }
     let resources = Resources::from_wire(&request.resources).map_err(|rejection| rejection.within("resources"))?;
     let mut roles = resources.iter().map(|entry| entry.key().allocation_role());
@@ -55,7 +55,7 @@ fn check(leader: &LeaderState, slot: FrameworkSlot, request: &v1::Request) -> Re
             .is_some_and(|framework_role| leader.framework_roles[*framework_role].subscribed)
     };
     if let Some(role) = role.filter(|role| !is_role(role)) {
-        let problem = format!("is {role:?}, which is no role of the framework");
+        let problem = format!("is {role:?}, which is not a role of the framework");
         return Err(Rejection::new(
             "resources[0].allocation_info.role",
             problem,
@@ -67,7 +67,7 @@ fn check(leader: &LeaderState, slot: FrameworkSlot, request: &v1::Request) -> Re
         Some(id) => match leader.agent_ids.get(id) {
             Some(agent) => Some(*agent),
             None => {
-                let problem = format!("is {:?}, which names no agent", id.value);
+                let problem = format!("is {:?}, which is not a known agent", id.value);
                 return Err(Rejection::new("agent_id", problem, "the id of an admitted agent"));
             }
         },

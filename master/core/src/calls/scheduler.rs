@@ -1,4 +1,4 @@
-//! The calls of schedulers, but SUBSCRIBE: who may call, and which handler it is for.
+//! Dispatches the calls of the scheduler API, except SUBSCRIBE.
 
 use proffer_proto::v1::scheduler::Call;
 use proffer_proto::v1::scheduler::call::{Message, Shutdown, Type};
@@ -17,7 +17,7 @@ use crate::state::input::{ConnectionId, RequestId, StreamId};
 use crate::state::slots::{FrameworkRoleSlot, FrameworkSlot};
 use crate::state::step::Step;
 
-/// Any call but SUBSCRIBE.
+/// Handles any call except SUBSCRIBE.
 pub(crate) fn call(
     leader: &mut LeaderState,
     step: &mut Step<'_>,
@@ -39,7 +39,7 @@ pub(crate) fn call(
     }
 }
 
-/// The framework whose scheduler calls.
+/// Returns the calling framework, after checking its subscription and stream id.
 fn caller(
     leader: &LeaderState,
     step: &Step<'_>,
@@ -54,15 +54,15 @@ fn caller(
         return Err(Answer::NotSubscribed("the framework is not subscribed".to_owned()));
     };
     if stream != Some(current) {
-        let problem = "is missing, or names another stream than the framework's present one";
-        let accepted = "the `mesos-stream-id` that the latest SUBSCRIBE was answered with";
+        let problem = "is missing, or is not the framework's current stream";
+        let accepted = "the `mesos-stream-id` from the response to the latest SUBSCRIBE";
         let rejection = Rejection::new("mesos-stream-id", problem, accepted);
         return Err(Answer::WrongStream(rejection.to_string()));
     }
     Ok(slot)
 }
 
-/// Handlers answer by themselves, except where this returns an error.
+/// The handlers send the response themselves, unless this returns an error.
 fn dispatch(
     leader: &mut LeaderState,
     step: &mut Step<'_>,
@@ -120,7 +120,7 @@ fn dispatch(
             let payload = call.shutdown.ok_or_else(|| missing("shutdown"))?;
             shutdown(leader, step, slot, request, payload).map_err(|error| error.within("shutdown"))?;
         }
-        // A hint that Mesos takes note of, and no more.
+        // As in Mesos, the call is accepted and ignored.
         Type::Request if leader.frameworks[slot].speaks_mesos() => step.effects.answer(request, Answer::Accepted),
         Type::Request => {
             let payload = call.request.ok_or_else(|| missing("request"))?;
@@ -130,7 +130,7 @@ fn dispatch(
         Type::UpdateFramework => {
             let mut payload = call.update_framework.ok_or_else(|| missing("update_framework"))?;
             let framework = &leader.frameworks[slot];
-            // SUBSCRIBE has filled in the default, which the scheduler does not know.
+            // SUBSCRIBE filled in the default user, which the scheduler does not know.
             if payload.framework_info.user.is_empty() {
                 payload.framework_info.user.clone_from(&framework.info.user);
             }
@@ -141,7 +141,7 @@ fn dispatch(
             frameworks::update(leader, step, slot, request, *payload);
         }
         Type::Subscribe => {
-            let accepted = "another call; SUBSCRIBE opens a stream of its own";
+            let accepted = "another call; SUBSCRIBE must open a new stream";
             return Err(Rejection::new("type", "is SUBSCRIBE", accepted).into());
         }
         Type::Unknown => {
@@ -221,7 +221,7 @@ fn answer_inverse(
     inverse_offers::answer(leader, step, slot, request, ids, accepted, refusal)
 }
 
-/// The claims of the roles that are named; all where none is.
+/// Returns the named framework roles, or all of them if none is named.
 fn framework_roles(
     leader: &LeaderState,
     slot: FrameworkSlot,
@@ -241,7 +241,7 @@ fn framework_roles(
         {
             Some(framework_role) => framework_roles.push(*framework_role),
             None => {
-                let problem = format!("is {role:?}, which is no role of the framework");
+                let problem = format!("is {role:?}, which is not a role of the framework");
                 let field = format!("roles[{index}]");
                 let rejection = Rejection::new(field, problem, "a role of the framework");
                 return Err(CallError::NoEffect(rejection));
@@ -261,12 +261,12 @@ fn suppress(leader: &mut LeaderState, slot: FrameworkSlot, framework_roles: &[Fr
     framework_roles::refresh(leader, slot);
 }
 
-/// The stream of an agent that a call names; `None` while the agent is away.
+/// Returns the connection of the named agent, or `None` while it is disconnected.
 fn connection_of(leader: &LeaderState, id: &v1::AgentId) -> Result<Option<ConnectionId>, CallError> {
     match leader.agent_ids.get(id) {
         Some(agent) => Ok(leader.agents[*agent].connection()),
         None => {
-            let problem = format!("is {:?}, which names no agent", id.value);
+            let problem = format!("is {:?}, which is not a known agent", id.value);
             let rejection = Rejection::new("agent_id", problem, "the id of an admitted agent");
             Err(CallError::NoEffect(rejection))
         }

@@ -27,7 +27,7 @@ use crate::state::input::RequestId;
 use crate::state::slots::{AgentSlot, FrameworkSlot, TaskSlot};
 use crate::state::step::Step;
 use crate::state::task::Task;
-use crate::state::task_record::{self, Record};
+use crate::state::task_record::{self, TaskRecord};
 use crate::state::{scheduler_events, send};
 
 /// Handles RECONCILE for the named tasks, or for all non-terminal ones if none is named.
@@ -120,10 +120,10 @@ fn known(cluster: &Cluster, step: &Step<'_>, slot: TaskSlot) -> TaskStatus {
         };
     }
     // Use the state that was last sent, so that the framework never sees states out of order.
-    of_record(step, &task.record, task.record.told().unwrap_or(task.state()))
+    of_record(step, &task.record, task.record.sent_state().unwrap_or(task.state()))
 }
 
-fn of_record(step: &Step<'_>, record: &Record, state: TaskState) -> TaskStatus {
+fn of_record(step: &Step<'_>, record: &TaskRecord, state: TaskState) -> TaskStatus {
     let mut task = record.task();
     let reason = Some(Reason::Reconciliation);
     let status = scheduler_events::by_master(step.now, &task.task_id, state, reason, "the latest state of the task");

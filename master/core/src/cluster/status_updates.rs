@@ -60,7 +60,7 @@ pub(crate) fn status_update(cluster: &mut Cluster, step: &mut Step<'_>, agent: A
             false
         }
         None => {
-            task.record.tell(Some(status.state), status.uuid.clone());
+            task.record.mark_sent(Some(status.state), status.uuid.clone());
             task.pending = Some(status.encode_to_vec().into());
             true
         }
@@ -152,7 +152,7 @@ pub(crate) fn acknowledge(
     send_acknowledgement(cluster, step, framework, agent, call.task_id, call.uuid.clone());
     let Some(task) = task else { return };
     let state = &mut cluster.tasks[task];
-    let ended = state.record.told().is_some_and(TaskState::is_terminal);
+    let ended = state.record.sent_state().is_some_and(TaskState::is_terminal);
     state.pending = None;
     state.record.acknowledge();
     state.acknowledged = call.uuid.try_into().ok();

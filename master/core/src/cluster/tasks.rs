@@ -179,7 +179,7 @@ fn resume(cluster: &mut Cluster, step: &mut Step<'_>, slot: TaskSlot, mut wire: 
     let state = wire.state();
     task.advance(state);
     task.reported = true;
-    task.record.tell(wire.status_update_state, wire.status_update_uuid);
+    task.record.mark_sent(wire.status_update_state, wire.status_update_uuid);
     if task.state().is_terminal() {
         task_resources::release(cluster, slot);
         return;

@@ -6,13 +6,13 @@ use proffer_proto::v1::TaskId;
 
 use crate::state::lookup::Lookup;
 use crate::state::registry::SharedMap;
-use crate::state::task_record::Record;
+use crate::state::task_record::TaskRecord;
 
 /// Terminal tasks whose last update was acknowledged, oldest first.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct CompletedTasks {
     /// Keyed by completion sequence number.
-    tasks: SharedMap<u64, Arc<(TaskId, Record)>>,
+    tasks: SharedMap<u64, Arc<(TaskId, TaskRecord)>>,
     /// The number of evicted tasks, which is the sequence number of the oldest entry.
     evicted: u64,
     /// The sequence number of each id. If an id was reused, the latest.
@@ -21,7 +21,7 @@ pub(crate) struct CompletedTasks {
 
 impl CompletedTasks {
     /// Adds a task, and evicts the oldest ones beyond `max`.
-    pub(crate) fn push(&mut self, id: TaskId, record: Record, max: usize) {
+    pub(crate) fn push(&mut self, id: TaskId, record: TaskRecord, max: usize) {
         let position = self.evicted + self.tasks.len() as u64;
         self.positions.insert(id.clone(), position);
         self.tasks.insert(position, Arc::new((id, record.archived())));
@@ -41,7 +41,7 @@ impl CompletedTasks {
     }
 
     /// Returns the latest task with this id. There can be several if an agent reported a completed task again.
-    pub(crate) fn get(&self, id: &TaskId) -> Option<&Record> {
+    pub(crate) fn get(&self, id: &TaskId) -> Option<&TaskRecord> {
         let task = self.tasks.get(self.positions.get(id)?)?;
         Some(&task.1)
     }
@@ -55,11 +55,11 @@ impl CompletedTasks {
         self.tasks.iter().map(|(position, _)| *position)
     }
 
-    pub(crate) fn at(&self, position: u64) -> Option<&Record> {
+    pub(crate) fn at(&self, position: u64) -> Option<&TaskRecord> {
         self.tasks.get(&position).map(|task| &task.1)
     }
 
-    pub(crate) fn records(&self) -> impl Iterator<Item = &Record> {
+    pub(crate) fn records(&self) -> impl Iterator<Item = &TaskRecord> {
         self.tasks.values().map(|task| &task.1)
     }
 
@@ -91,14 +91,14 @@ mod tests {
     fn a_task_is_found_by_its_id_until_it_is_forgotten() {
         let mut completed = CompletedTasks::default();
         for (id, name) in [("a", "1"), ("b", "2"), ("a", "3"), ("c", "4")] {
-            completed.push(id.into(), Record::new(task(id, name)), 3);
+            completed.push(id.into(), TaskRecord::new(task(id, name)), 3);
         }
         let name = |id: &str| completed.get(&id.into()).map(|record| record.task().name);
         assert_eq!(name("a").as_deref(), Some("3"), "the last of one id");
         assert_eq!(name("b").as_deref(), Some("2"));
         assert_eq!(name("c").as_deref(), Some("4"));
         for name in ["5", "6"] {
-            completed.push(name.into(), Record::new(task(name, name)), 3);
+            completed.push(name.into(), TaskRecord::new(task(name, name)), 3);
         }
         assert!(!completed.contains(&"a".into()) && !completed.contains(&"b".into()));
         assert_eq!(completed.records().count(), 3);

@@ -16,7 +16,7 @@ pub(crate) struct Step<'a> {
     pub(crate) registry: &'a Registry,
     pub(crate) history: &'a EventHistory,
     pub(crate) proposed: &'a mut u64,
-    pub(crate) asked: &'a mut u64,
+    pub(crate) leadership_checks: &'a mut u64,
     pub(crate) now: Timestamp,
     pub(crate) effects: &'a mut Effects,
 }

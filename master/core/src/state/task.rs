@@ -7,7 +7,7 @@ use proffer_proto::v1::{self, KillPolicy, TaskState};
 
 use crate::state::sequence_numbers::GangNumber;
 use crate::state::slots::{AgentSlot, FrameworkRoleSlot, FrameworkSlot};
-use crate::state::task_record::Record;
+use crate::state::task_record::TaskRecord;
 
 /// A task that has not completed.
 #[derive(Debug, Clone)]
@@ -20,7 +20,7 @@ pub(crate) struct Task {
     /// True while the resources count as in use.
     pub(crate) held: bool,
     /// The state is UNREACHABLE while the agent is, even if the framework is sent TASK_LOST.
-    pub(crate) record: Record,
+    pub(crate) record: TaskRecord,
     /// True once the agent has reported the task.
     pub(crate) reported: bool,
     /// The unacknowledged update. It is stored encoded, which takes one allocation instead of one per string.

@@ -1,38 +1,39 @@
-//! What is known of a task for people and its scheduler, kept small.
+//! Compact storage of a task's protobuf message and status history.
 //!
-//! Of a task the master needs little to decide: where it is, what it holds, its state. The rest is read when somebody asks, and
-//! there are many tasks; so it is kept in its encoded form, a fifth of what the message takes as values. A status is appended
-//! to it: of a message's encoded parts the later add to the former.
+//! Decisions need only a task's agent, resources and state. The rest is read on request, and there are many tasks, so
+//! it is stored encoded, at a fifth of the decoded size. A status is appended to the encoding, since protobuf merges
+//! concatenated fields.
 //!
-//! Large statuses are kept [abridged](abridge), and so is a large task once it has ended. Schedulers get every update whole.
+//! Large statuses are [abridged](abridge), and so is a large task once it has completed. Schedulers still get every
+//! update in full.
 
 use proffer_proto::abridge::{self, STATUS_BYTES_MAX};
 use proffer_proto::limits::SMALL_METADATA_BYTES_MAX;
 use proffer_proto::v1::{ExecutorId, Task, TaskId, TaskState, TaskStatus};
 use prost::Message as _;
 
-/// How many of the latest statuses of a task are kept.
+/// The number of recent statuses kept per task.
 const STATUSES_MAX: u8 = 16;
 
-/// The 16 bytes by which an update is known; others are cut or filled up.
+/// A status uuid, truncated or padded to 16 bytes.
 type Uuid = [u8; 16];
 
-/// All that a task's message says.
+/// The contents of a `Task` message.
 #[derive(Debug, Clone)]
-pub(crate) struct Record {
+pub(crate) struct TaskRecord {
     state: TaskState,
-    /// The state of the update that was sent last.
-    told: Option<i32>,
-    /// By what that update is known, until it is acknowledged.
+    /// The state of the last update sent.
+    sent_state: Option<i32>,
+    /// The uuid of that update, until it is acknowledged.
     unacknowledged: Option<Vec<u8>>,
     /// The uuid and state of the latest status.
     latest: Option<(Option<Uuid>, i32)>,
     statuses: u8,
-    /// The message without what is above, but for the statuses.
+    /// The encoded message, including the statuses, without the fields above.
     encoded: Vec<u8>,
 }
 
-impl Record {
+impl TaskRecord {
     pub(crate) fn new(mut task: Task) -> Self {
         while task.statuses.len() > usize::from(STATUSES_MAX) {
             task.statuses.remove(0);
@@ -43,12 +44,12 @@ impl Record {
             .filter(|status| status.encoded_len() > STATUS_BYTES_MAX);
         large.for_each(abridge::status);
         let state = task.state();
-        let told = task.status_update_state.take();
+        let sent_state = task.status_update_state.take();
         let unacknowledged = task.status_update_uuid.take();
-        let latest = task.statuses.last().map(known_by);
+        let latest = task.statuses.last().map(identity_of);
         Self {
             state,
-            told,
+            sent_state,
             unacknowledged,
             latest,
             statuses: task.statuses.len() as u8,
@@ -56,7 +57,7 @@ impl Record {
         }
     }
 
-    /// The record as it is kept after the task has ended.
+    /// Returns the record for the history of completed tasks.
     pub(crate) fn archived(self) -> Self {
         if self.encoded.len() <= SMALL_METADATA_BYTES_MAX {
             return self;
@@ -66,27 +67,27 @@ impl Record {
         Self::new(task)
     }
 
-    /// The message.
+    /// Decodes the message.
     pub(crate) fn task(&self) -> Task {
-        // What was encoded here can be decoded.
+        // Decoding cannot fail, because the bytes were encoded here.
         let task = Task::decode(self.encoded.as_slice()).unwrap_or_default();
         Task {
             state: self.state as i32,
-            status_update_state: self.told,
+            status_update_state: self.sent_state,
             status_update_uuid: self.unacknowledged.clone(),
             ..task
         }
     }
 
-    /// Appends the message, as it is encoded, without making it.
+    /// Appends the encoded message without decoding it.
     pub(crate) fn write(&self, out: &mut Vec<u8>) {
         let parts = self.parts();
         out.extend_from_slice(parts.before_state);
         prost::encoding::int32::encode(STATE_TAG, &(self.state as i32), out);
         out.extend_from_slice(parts.up_to_statuses);
         out.extend_from_slice(parts.later_statuses);
-        if let Some(told) = &self.told {
-            prost::encoding::int32::encode(TOLD_TAG, told, out);
+        if let Some(sent_state) = &self.sent_state {
+            prost::encoding::int32::encode(SENT_STATE_TAG, sent_state, out);
         }
         if let Some(uuid) = &self.unacknowledged {
             prost::encoding::bytes::encode(UUID_TAG, uuid, out);
@@ -94,22 +95,24 @@ impl Record {
         out.extend_from_slice(parts.after_statuses);
     }
 
-    /// How many bytes that are.
+    /// Returns the number of bytes that `write` appends.
     pub(crate) fn length(&self) -> usize {
-        let told = self.told.as_ref();
+        let sent_state = self.sent_state.as_ref();
         let uuid = self.unacknowledged.as_ref();
         self.parts().length()
             + prost::encoding::int32::encoded_len(STATE_TAG, &(self.state as i32))
-            + told.map_or(0, |told| prost::encoding::int32::encoded_len(TOLD_TAG, told))
+            + sent_state.map_or(0, |sent_state| {
+                prost::encoding::int32::encoded_len(SENT_STATE_TAG, sent_state)
+            })
             + uuid.map_or(0, |uuid| prost::encoding::bytes::encoded_len(UUID_TAG, uuid))
     }
 
-    /// The memory that is read when it is written.
+    /// Returns the stored encoding.
     pub(crate) fn stored(&self) -> &[u8] {
         &self.encoded
     }
 
-    /// Its encoded parts without the state.
+    /// Splits the encoding around the state field.
     fn parts(&self) -> Parts<'_> {
         let mut rest = Fields(&self.encoded);
         let before_state = rest.while_tag(|tag| tag < STATE_TAG);
@@ -124,14 +127,13 @@ impl Record {
         }
     }
 
-    /// The id of the task.
     pub(crate) fn id(&self) -> TaskId {
-        Named::decode(self.encoded.as_slice()).unwrap_or_default().task_id
+        TaskIds::decode(self.encoded.as_slice()).unwrap_or_default().task_id
     }
 
-    /// The id of the task's executor. A task without one has its own id as that of its executor.
+    /// Returns the id of the task's executor, or the task id if it has none.
     pub(crate) fn executor(&self) -> String {
-        let named = Named::decode(self.encoded.as_slice()).unwrap_or_default();
+        let named = TaskIds::decode(self.encoded.as_slice()).unwrap_or_default();
         named.executor_id.map_or(named.task_id.value, |id| id.value)
     }
 
@@ -143,27 +145,28 @@ impl Record {
         self.state = state;
     }
 
-    /// The state of the update that was sent last, where one was.
-    pub(crate) fn told(&self) -> Option<TaskState> {
-        self.told.map(|state| TaskState::try_from(state).unwrap_or_default())
+    /// Returns the state of the last update sent, if any.
+    pub(crate) fn sent_state(&self) -> Option<TaskState> {
+        self.sent_state
+            .map(|state| TaskState::try_from(state).unwrap_or_default())
     }
 
-    /// By what the update is known that waits for its acknowledgement.
+    /// Returns the uuid of the unacknowledged update.
     pub(crate) fn unacknowledged(&self) -> Option<&Vec<u8>> {
         self.unacknowledged.as_ref()
     }
 
-    /// An update of such a state is sent, or was by an earlier master, and waits for its acknowledgement under this uuid.
-    pub(crate) fn tell(&mut self, state: Option<i32>, uuid: Option<Vec<u8>>) {
-        (self.told, self.unacknowledged) = (state, uuid);
+    /// Records that an update was sent, by this master or an earlier one, and awaits its acknowledgement.
+    pub(crate) fn mark_sent(&mut self, state: Option<i32>, uuid: Option<Vec<u8>>) {
+        (self.sent_state, self.unacknowledged) = (state, uuid);
     }
 
-    /// The update that was sent last is acknowledged.
+    /// Marks the last update as acknowledged.
     pub(crate) fn acknowledge(&mut self) {
         self.unacknowledged = None;
     }
 
-    /// Adds what was last said of the task to a status that the master makes.
+    /// Fills a master-generated status with details from the task's latest status.
     pub(crate) fn describe(&self, status: &mut TaskStatus) {
         let mut task = self.task();
         let latest = task.statuses.pop().unwrap_or_default();
@@ -171,9 +174,9 @@ impl Record {
         complete(status, latest);
     }
 
-    /// Remembers a status for people, once. Says whether it is new.
+    /// Adds a status to the history. Returns false for a duplicate.
     pub(crate) fn add(&mut self, status: &TaskStatus) -> bool {
-        let latest = Some(known_by(status));
+        let latest = Some(identity_of(status));
         if self.latest == latest {
             return false;
         }
@@ -207,7 +210,7 @@ impl Record {
     }
 }
 
-/// Adds what another status says of the same task and this one does not: how its checks went, its container and its labels.
+/// Fills in a status's missing health, check status, container status and labels from another status.
 pub(crate) fn complete(status: &mut TaskStatus, known: TaskStatus) {
     status.healthy = status.healthy.or(known.healthy);
     status.check_status = status.check_status.or(known.check_status);
@@ -215,18 +218,19 @@ pub(crate) fn complete(status: &mut TaskStatus, known: TaskStatus) {
     status.labels = status.labels.take().or(known.labels);
 }
 
-/// The numbers of `state`, `statuses`, `status_update_state` and `status_update_uuid` in `Task` (mesos/v1/mesos.proto).
+/// The field numbers of `state`, `statuses`, `status_update_state` and `status_update_uuid` in `Task`
+/// (mesos/v1/mesos.proto).
 const STATE_TAG: u32 = 6;
 const STATUSES_TAG: u32 = 8;
-const TOLD_TAG: u32 = 9;
+const SENT_STATE_TAG: u32 = 9;
 const UUID_TAG: u32 = 10;
 
-/// What a record holds in encoded form, in this order.
+/// The sections of a record's encoding, in storage order.
 struct Parts<'a> {
     before_state: &'a [u8],
     up_to_statuses: &'a [u8],
     after_statuses: &'a [u8],
-    /// Those that were added.
+    /// The statuses appended after the record was created.
     later_statuses: &'a [u8],
 }
 
@@ -236,11 +240,11 @@ impl Parts<'_> {
     }
 }
 
-/// Encoded fields, as they were written here.
+/// A cursor over encoded protobuf fields.
 struct Fields<'a>(&'a [u8]);
 
 impl<'a> Fields<'a> {
-    /// Takes the fields at the beginning whose numbers are wanted.
+    /// Consumes and returns the leading fields whose numbers match.
     fn while_tag(&mut self, is_wanted: impl Fn(u32) -> bool) -> &'a [u8] {
         let all = self.0;
         while let Some((_, length)) = self.first().filter(|(tag, _)| is_wanted(*tag)) {
@@ -249,7 +253,7 @@ impl<'a> Fields<'a> {
         &all[..all.len() - self.0.len()]
     }
 
-    /// The number and the length of the first field.
+    /// Returns the number and the encoded length of the first field.
     fn first(&self) -> Option<(u32, usize)> {
         let mut rest = self.0;
         let key = prost::encoding::decode_varint(&mut rest).ok()?;
@@ -266,16 +270,16 @@ impl<'a> Fields<'a> {
     }
 }
 
-/// A `Task` of which only the ids are read.
+/// A `Task` of which only the ids are decoded.
 #[derive(Clone, PartialEq, prost::Message)]
-struct Named {
+struct TaskIds {
     #[prost(message, required, tag = "2")]
     task_id: TaskId,
     #[prost(message, optional, tag = "4")]
     executor_id: Option<ExecutorId>,
 }
 
-fn known_by(status: &TaskStatus) -> (Option<Uuid>, i32) {
+fn identity_of(status: &TaskStatus) -> (Option<Uuid>, i32) {
     let uuid = status.uuid.as_ref().map(|uuid| {
         let mut key = Uuid::default();
         let length = uuid.len().min(key.len());
@@ -313,7 +317,7 @@ mod tests {
             user: Some("nobody".to_owned()),
             ..Task::default()
         };
-        let mut record = Record::new(task.clone());
+        let mut record = TaskRecord::new(task.clone());
         assert_eq!(record.task(), task);
         assert_eq!(record.id(), task.task_id);
         record.add(&status(3, TaskState::TaskRunning));
@@ -332,7 +336,7 @@ mod tests {
 
     #[test]
     fn large_statuses_and_large_ended_tasks_are_abridged() {
-        let mut record = Record::new(Task {
+        let mut record = TaskRecord::new(Task {
             name: "n".repeat(100_000),
             task_id: "t".into(),
             ..Task::default()
@@ -358,7 +362,7 @@ mod tests {
 
     #[test]
     fn the_latest_statuses_are_kept_each_once() {
-        let mut record = Record::new(Task::default());
+        let mut record = TaskRecord::new(Task::default());
         for number in 0..20 {
             record.add(&status(number, TaskState::TaskRunning));
             record.add(&status(number, TaskState::TaskRunning));

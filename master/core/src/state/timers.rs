@@ -1,4 +1,4 @@
-//! What is due when. The driver has one timer; this is the list behind it.
+//! The core's timers, multiplexed onto the driver's single timer.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -6,47 +6,48 @@ use crate::state::sequence_numbers::GangNumber;
 use crate::state::slots::{AgentSlot, FrameworkSlot};
 use crate::state::time::Timestamp;
 
-/// What may come due; each at most once at a time.
+/// Identifies a timer. Each is set at most once at a time.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Timer {
     /// The next ping of an attached agent.
     Ping(AgentSlot),
-    /// An agent that is away is unreachable from then on.
+    /// The timeout of a disconnected agent.
     AgentAway(AgentSlot),
-    /// What is left of an agent's draining is proposed again.
+    /// The retry of a dropped drain proposal.
     Drain(AgentSlot),
     /// The next heartbeat to a connected framework.
     Heartbeat(FrameworkSlot),
-    /// A disconnected framework is removed, or its disconnection has to be proposed again.
+    /// The failover deadline of a framework, or the retry of its proposal.
     FrameworkAway(FrameworkSlot),
-    /// Offers are taken back, or looked at whether they are held too long.
+    /// The next offer deadline or hoarding check.
     Offers,
-    /// A framework that held offers too long is tried again.
+    /// The end of a framework's hoarding penalty.
     Trust(FrameworkSlot),
-    /// A gang that was not launched until then is given up.
+    /// The deadline of a waiting gang.
     Gang(GangNumber),
-    /// All agents are looked at for the gangs that wait.
+    /// The next full scan for waiting gangs.
     GangScan,
-    /// What is lent is looked at again.
+    /// The next scan of revocable resources.
     Revocable,
-    /// What was lent on an agent is taken back by force.
+    /// The end of a preemption's grace period, or a kill retry.
     Preemption(AgentSlot),
-    /// A framework that declined an inverse offer is asked again.
+    /// The expiry of the filter on a declined inverse offer.
     InverseOffer(AgentSlot, FrameworkSlot),
-    /// A refusal of an offer ends.
+    /// The next expiry of an offer filter.
     Filters,
-    /// What a framework published may be too old.
+    /// The next expiry of a published workload.
     Workloads(FrameworkSlot),
-    /// A scheduler may have taken too long to answer a request.
-    Asks,
+    /// The next timeout of a forwarded request.
+    ForwardedRequests,
 }
 
 impl Timer {
-    /// Those that each step asks for are kept apart from the thousands of agents and frameworks.
+    /// Selects the lookup table. The global timers, which every step reads, are kept apart from the thousands of
+    /// per-object ones.
     fn table(self) -> usize {
         usize::from(matches!(
             self,
-            Timer::Offers | Timer::GangScan | Timer::Revocable | Timer::Filters | Timer::Asks
+            Timer::Offers | Timer::GangScan | Timer::Revocable | Timer::Filters | Timer::ForwardedRequests
         ))
     }
 }
@@ -55,14 +56,14 @@ impl Timer {
 #[derive(Debug, Default)]
 pub(crate) struct Timers {
     due: BTreeSet<(Timestamp, Timer)>,
-    /// By [`Timer::table`].
+    /// Indexed by [`Timer::table`].
     set: [BTreeMap<Timer, Timestamp>; 2],
-    /// What the driver's timer is set to.
+    /// The current setting of the driver's timer.
     armed: Option<Timestamp>,
 }
 
 impl Timers {
-    /// Sets a timer, or moves it.
+    /// Sets or reschedules a timer.
     pub(crate) fn set(&mut self, timer: Timer, at: Timestamp) {
         if let Some(before) = self.set[timer.table()].insert(timer, at) {
             self.due.remove(&(before, timer));
@@ -80,7 +81,7 @@ impl Timers {
         self.due.first().map(|(at, _)| *at)
     }
 
-    /// What the driver's timer is to be set to, where something is due before it. A timer that turns out too early is set anew
+    /// Returns the new time for the driver's timer if it must fire earlier. A timer that fires too early is set again
     /// at its tick.
     pub(crate) fn arm(&mut self) -> Option<Timestamp> {
         let next = self.next()?;
@@ -91,17 +92,17 @@ impl Timers {
         Some(next)
     }
 
-    /// The driver's timer may have gone off.
+    /// Disarms the driver's timer if it has fired.
     pub(crate) fn tick(&mut self, now: Timestamp) {
         self.armed.take_if(|armed| *armed <= now);
     }
 
-    /// When a timer is due, if it is set.
+    /// Returns the due time of a timer, if it is set.
     pub(crate) fn at(&self, timer: Timer) -> Option<Timestamp> {
         self.set[timer.table()].get(&timer).copied()
     }
 
-    /// Takes out the first timer that is due.
+    /// Removes and returns the first due timer.
     pub(crate) fn pop_due(&mut self, now: Timestamp) -> Option<Timer> {
         let (at, timer) = *self.due.first()?;
         if at > now {

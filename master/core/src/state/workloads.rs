@@ -1,4 +1,5 @@
-//! What the scheduler of a framework has published of what it runs. It is in memory only, and shared with all who read.
+//! The workloads that a scheduler has published (`Subject` in the API). They are kept in memory only, and shared with
+//! readers.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -9,22 +10,22 @@ use prost::Message as _;
 
 use crate::state::time::Timestamp;
 
-/// What was not published again for so long is forgotten.
-pub(crate) const KEPT: Duration = Duration::from_secs(3600);
+/// A workload expires unless it is republished within this time.
+pub(crate) const WORKLOAD_TTL: Duration = Duration::from_secs(3600);
 
-/// The report of a removal may arrive after the removal. The roles of this many removed subjects are kept for it.
+/// The report of a removal may arrive after the removal, so the roles of this many removed workloads are kept.
 const REMOVED_MAX: usize = 128;
 
-/// What a scheduler has published, by kind and name.
+/// A framework's published workloads, by kind and name.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Workloads {
     by_name: BTreeMap<Arc<str>, Published>,
     bytes: usize,
-    /// Names and roles of removed subjects, oldest first.
+    /// The names and roles of removed workloads, oldest first.
     removed: VecDeque<Arc<(String, Option<String>)>>,
 }
 
-/// Something that a scheduler runs.
+/// One published workload.
 #[derive(Debug, Clone)]
 pub(crate) struct Published {
     pub(crate) subject: Arc<Subject>,
@@ -32,13 +33,13 @@ pub(crate) struct Published {
     bytes: usize,
 }
 
-/// Kinds have no spaces.
+/// The key is unambiguous, because kinds contain no spaces.
 fn key(kind: &str, name: &str) -> String {
     format!("{kind} {name}")
 }
 
 impl Workloads {
-    /// How many bytes there would be with this subject.
+    /// Returns the total size after adding or replacing this workload.
     pub(crate) fn bytes_with(&self, subject: &Subject) -> usize {
         let before = self.by_name.get(&*key(&subject.kind, &subject.name));
         self.bytes - before.map_or(0, |published| published.bytes) + subject.encoded_len()
@@ -71,8 +72,8 @@ impl Workloads {
         Some(published)
     }
 
-    /// The role of the subject that a report names. Only the report of a removal can be about a removed subject: any other is
-    /// about a new one of that name, perhaps of another role.
+    /// Returns the role of the workload that a report names. Only a removal report can refer to a removed workload. Any
+    /// other refers to a new one of that name, whose role may differ.
     pub(crate) fn role_of(&self, name: &str, is_removal: bool) -> Option<&str> {
         if let Some(published) = self.iter().find(|published| published.subject.name == name) {
             return published.subject.role.as_deref();
@@ -81,13 +82,13 @@ impl Workloads {
         removed.1.as_deref()
     }
 
-    /// Forgets what is too old, and tells when something is next.
+    /// Removes expired workloads, and returns the time of the next expiry.
     pub(crate) fn expire(&mut self, now: Timestamp) -> Option<Timestamp> {
-        let is_old = |published: &Published| now.since(published.at) >= KEPT;
+        let is_old = |published: &Published| now.since(published.at) >= WORKLOAD_TTL;
         let old = self.by_name.extract_if(.., |_, published| is_old(published));
         self.bytes -= old.map(|(_, published)| published.bytes).sum::<usize>();
         let oldest = self.by_name.values().map(|published| published.at).min();
-        oldest.map(|oldest| oldest.plus(KEPT))
+        oldest.map(|oldest| oldest.plus(WORKLOAD_TTL))
     }
 
     pub(crate) fn iter(&self) -> impl Iterator<Item = &Published> {
@@ -118,8 +119,8 @@ mod tests {
         subjects.put(short.clone(), Timestamp(5));
         subjects.put(subject("db", "x"), Timestamp(7));
         assert_eq!(subjects.bytes, short.encoded_len() + subject("db", "x").encoded_len());
-        let next = subjects.expire(Timestamp(5).plus(KEPT));
-        assert_eq!(next, Some(Timestamp(7).plus(KEPT)));
+        let next = subjects.expire(Timestamp(5).plus(WORKLOAD_TTL));
+        assert_eq!(next, Some(Timestamp(7).plus(WORKLOAD_TTL)));
         subjects.remove("service", "db");
         assert_eq!((subjects.bytes, subjects.iter().count()), (0, 0));
     }

@@ -24,7 +24,7 @@ fn a_request_goes_to_the_scheduler_and_its_answer_comes_back() {
          > 6ms f1 answers 1 200
            answer accepted
          > 7ms f1 answers 3 99
-           answer rejected: `answer.status` is 99; accepted: a status of HTTP",
+           answer rejected: `answer.status` is 99; accepted: an HTTP status code",
     );
 }
 
@@ -57,7 +57,7 @@ fn who_asks_is_told_when_there_will_be_no_answer() {
          > 1301ms operator requests f1 GET /health
            answer refused: the scheduler of f1 takes no requests through the masters
          > 1302ms operator requests f1 get /health
-           answer rejected: `ask.method` is "get"; accepted: a method of HTTP, such as GET
+           answer rejected: `ask.method` is "get"; accepted: an HTTP method, such as GET
          > 1303ms operator requests f1 GET health
            answer rejected: `ask.path` is no path; accepted: `/` and up to 8192 visible ASCII characters
          > 1304ms operator requests f1 GET /health timeout=0

@@ -92,9 +92,9 @@ fn an_operation_that_cannot_be_done_changes_nothing_and_those_that_need_it_fail(
            f1 <- offers o1 a1 cpus{allocated to web}:4;disk{allocated to web}:100;mem{allocated to web}:1024
          > 1ms f1 accepts o1 do=reserve@op1:cpus(web!),5+reserve@op2:cpus(other!),1+create@op3:disk(web!)#v1,5+unreserve:cpus(web!),1+launch:t1:cpus(web!),1+launch:t2:cpus,1 refuse=0
            answer accepted
-           f1 <- operation op1 ERROR on a1: `accept.operations[0]` needs cpus:5, which is more than what is left of the offers; accepted: at most cpus:4;disk:100;mem:1024
+           f1 <- operation op1 ERROR on a1: `accept.operations[0]` needs cpus:5, which exceeds the remaining offered resources; accepted: at most cpus:4;disk:100;mem:1024
            f1 <- operation op2 ERROR on a1: `accept.operations[1].reserve.resources[0].reservations` reserves for \"other\"; accepted: \"web\", the role that the resources are offered to
-           f1 <- operation op3 ERROR on a1: `accept.operations[2]` needs disk(web){reserved}:5, which is more than what is left of the offers; accepted: at most cpus:4;disk:100;mem:1024
+           f1 <- operation op3 ERROR on a1: `accept.operations[2]` needs disk(web){reserved}:5, which exceeds the remaining offered resources; accepted: at most cpus:4;disk:100;mem:1024
            f1 <- update t1 ERROR on a1 (task_invalid): `accept.operations[4].launch.task_infos[0].resources` are cpus(web){reserved}:1, which exceeds the remaining offered resources; accepted: at most cpus:4;disk:100;mem:1024
            a1 <- launch f1/t2 cpus{allocated to web}:1
            f1 <- offers o2 a1 cpus{allocated to web}:3;disk{allocated to web}:100;mem{allocated to web}:1024
@@ -104,13 +104,13 @@ fn an_operation_that_cannot_be_done_changes_nothing_and_those_that_need_it_fail(
            f1 <- operation op4 DROPPED: `accept.offer_ids[0]` is \"m1-O1\", which is not an outstanding offer
          > 3ms f1 accepts o2 do=reserve@op5:cpus(web!),1+reserve@op5:cpus(web!),1 refuse=0
            answer accepted
-           f1 <- operation op5 ERROR on a1: `accept.operations[1].id` is \"op5\", the id of an operation that is not acknowledged; accepted: an id that is new within the framework
+           f1 <- operation op5 ERROR on a1: `accept.operations[1].id` is \"op5\", which an unacknowledged operation already has; accepted: an id that is new within the framework
            propose lay out a1 #1 [cpus(web){reserved}:1] by op5
            a1 <- layout #1 [cpus(web){reserved}:1]
            f1 <- offers o3 a1 cpus{allocated to web}:2;cpus(web){reserved, allocated to web}:1;disk{allocated to web}:100;mem{allocated to web}:1024
          > 4ms f1 accepts o3 do=reserve@op5:cpus(web!),1 refuse=0
            answer accepted
-           f1 <- operation op5 ERROR on a1: `accept.operations[0].id` is \"op5\", the id of an operation that is not acknowledged; accepted: an id that is new within the framework",
+           f1 <- operation op5 ERROR on a1: `accept.operations[0].id` is \"op5\", which an unacknowledged operation already has; accepted: an id that is new within the framework",
     );
 }
 
@@ -136,8 +136,8 @@ fn a_dropped_change_of_an_operation_changes_nothing() {
            answer accepted
            f1 <- operation op1 PENDING on a1
          > 3ms drop
-           f1 <- operation op1 DROPPED on a1: the masters could not agree on the operation
-           f1 <- update t1 LOST on a1 (agent_disconnected): the masters could not agree on the operation
+           f1 <- operation op1 DROPPED on a1: the masters failed to commit the operation
+           f1 <- update t1 LOST on a1 (agent_disconnected): the masters failed to commit the operation
            f1 <- offers o2 a1 cpus{allocated to web}:4;mem{allocated to web}:1024
          > 4ms f1 reconciles-operations op1 op1@a1
            answer accepted
@@ -262,13 +262,13 @@ fn a_volume_in_use_is_not_destroyed() {
            propose lay out a1 #1 [disk(web){reserved}:30;disk(web){reserved, volume v1}:20]
            a1 <- layout #1 [disk(web){reserved}:30;disk(web){reserved, volume v1}:20]
            a1 <- launch f1/t1 cpus{allocated to web}:1;disk(web){reserved, volume v1, allocated to web}:20
-           f1 <- operation op1 ERROR on a1: `accept.operations[3]` needs disk(web){reserved, volume v1}:20, which is more than what is left of the offers; accepted: at most cpus:3;disk:50;disk(web){reserved}:30;mem:1024
+           f1 <- operation op1 ERROR on a1: `accept.operations[3]` needs disk(web){reserved, volume v1}:20, which exceeds the remaining offered resources; accepted: at most cpus:3;disk:50;disk(web){reserved}:30;mem:1024
            f1 <- offers o2 a1 cpus{allocated to web}:3;disk{allocated to web}:50;disk(web){reserved, allocated to web}:30;mem{allocated to web}:1024
          > 2ms operator has a1 destroy:disk(web!)#v1,20
-           answer rejected: `destroy_volumes` needs disk(web){reserved, volume v1}:20, and not all of it is free; accepted: what no task uses, which is nothing at the time
+           answer rejected: `destroy_volumes` needs disk(web){reserved, volume v1}:20, but not all of it is free; accepted: resources that no task uses; at present there are none
          > 3ms f1 accepts o2 do=create@op2:disk(web!)#v1,10 refuse=0
            answer accepted
-           f1 <- operation op2 ERROR on a1: `accept.operations[0].create.volumes[0].disk.persistence.id` is \"v1\", a volume that the role \"web\" has on the agent; accepted: an id that is new there
+           f1 <- operation op2 ERROR on a1: `accept.operations[0].create.volumes[0].disk.persistence.id` is \"v1\", a volume that role \"web\" already has on the agent; accepted: an id that is unique for the role on the agent
          > 4ms a1 updates f1/t1 FINISHED #1
            f1 <- update t1 FINISHED on a1 #1
            f1 <- offers o3 a1 cpus{allocated to web}:4;disk{allocated to web}:50;disk(web){reserved, allocated to web}:30;disk(web){reserved, volume v1, allocated to web}:20;mem{allocated to web}:1024
@@ -316,11 +316,11 @@ fn reservations_are_refined_and_moved() {
            a1 <- layout #4 [cpus(a/b){reserved}:1;cpus(a/b){reserved}:1;cpus(a/b){reserved}:1]
            answer accepted
          > 5ms operator has a1 move:cpus(a/b!),1:cpus(a|),1
-           answer rejected: `reserve.source` is cpus(a|):1, other resources than those to be reserved; accepted: what cpus(a/b){reserved}:1 is made of, in its present reservation
+           answer rejected: `reserve.source` is cpus(a|):1, which differs from the resources to be reserved; accepted: the resources of cpus(a/b){reserved}:1 with their current reservation
          > 6ms operator gets GET_AGENTS
            answer GET_AGENTS; a1 active=true total [cpus(a):1;cpus(a/b){reserved}:1;cpus(a/b){reserved}:1;cpus(a/b){reserved}:1;mem:1024] allocated [] offered []
          > 7ms operator has a1 unreserve:cpus(a),1
-           answer rejected: `unreserve.resources[0].reservations` is not reserved dynamically; accepted: what RESERVE reserved; a static reservation is the agent's own
+           answer rejected: `unreserve.resources[0].reservations` is not reserved dynamically; accepted: resources reserved by RESERVE; static reservations are configured on the agent
          > 8ms operator has a1 unreserve:cpus(a!a/b!),1
            propose lay out a1 #5 [cpus(a/b){reserved}:1;cpus(a){reserved}:1;cpus(a/b){reserved}:1]
            a1 <- layout #5 [cpus(a/b){reserved}:1;cpus(a){reserved}:1;cpus(a/b){reserved}:1]
@@ -351,12 +351,12 @@ fn an_operators_reservation_takes_back_the_offers_that_hold_it() {
            answer accepted
            a1 <- launch f1/t1 cpus{allocated to web}:1;mem{allocated to web}:32
          > 3ms operator has a1 reserve:cpus(other!),1
-           answer rejected: `reserve_resources` needs cpus:1, and not all of it is free; accepted: what no task uses: at most mem:992
+           answer rejected: `reserve_resources` needs cpus:1, but not all of it is free; accepted: resources that no task uses: at most mem:992
          > 4ms operator has a9 reserve:cpus(other!),1
            answer rejected: `reserve_resources.agent_id` is \"a9\", which is not a known agent; accepted: the id of an admitted agent
          > 5ms a1 disconnects
          > 6ms operator has a1 reserve:mem(other!),1
-           answer refused: agent m1-A0001 is away",
+           answer refused: agent m1-A0001 is disconnected",
     );
 }
 
@@ -501,7 +501,7 @@ fn a_framework_that_is_removed_leaves_its_reservations() {
          > 4ms commit
            a1 <- layout #1 [cpus(web){reserved}:1]
            a1 <- launch f1/t1 cpus(web){reserved, allocated to web}:1
-           answer rejected: `unreserve_resources` needs cpus(web){reserved}:1, and not all of it is free; accepted: what no task uses: at most cpus:3;mem:1024
+           answer rejected: `unreserve_resources` needs cpus(web){reserved}:1, but not all of it is free; accepted: resources that no task uses: at most cpus:3;mem:1024
          > 5ms commit
            answer accepted
            close f1
@@ -530,7 +530,7 @@ fn old_agents_and_old_registries_have_no_reservations() {
            f1 <- offers o1 a1 cpus{allocated to web}:4;mem{allocated to web}:1024
          > 1ms f1 accepts o1 do=reserve@op1:cpus(web!),1 refuse=0
            answer accepted
-           f1 <- operation op1 ERROR on a1: `accept.operations[0].type` cannot be done: changing reservations or volumes requires registry level 3, but the cluster stays at level 1 until all masters support a higher one; accepted: LAUNCH or LAUNCH_GROUP for the time being
+           f1 <- operation op1 ERROR on a1: `accept.operations[0].type` cannot be applied: changing reservations or volumes requires registry level 3, but the cluster stays at level 1 until all masters support a higher one; accepted: only LAUNCH or LAUNCH_GROUP for now
          > 2ms operator has a1 reserve:cpus(web!),1
            answer refused: changing reservations or volumes requires registry level 3, but the cluster stays at level 1 until all masters support a higher one
          > 3ms level 3
@@ -539,7 +539,7 @@ fn old_agents_and_old_registries_have_no_reservations() {
            a2 <- registered as m1-A0002
            f1 <- offers o2 a2 cpus{allocated to web}:4;mem{allocated to web}:1024
          > 5ms operator has a2 reserve:cpus(web!),1
-           answer refused: agent m1-A0002 is of a version that reserves nothing and makes no volumes: it lacks the capability AGENT_OPERATION_FEEDBACK
+           answer refused: agent m1-A0002 does not support reservations or volumes: it lacks the capability AGENT_OPERATION_FEEDBACK
          > 6ms a3 registers cpus(web!):4;mem:1024
            a3 <- rejected: `register.agent.resources` contain cpus(web){reserved}:4, which only operations can create; accepted: resources without dynamic reservations or persistent volumes, which the masters track themselves
            close a3",

@@ -369,7 +369,7 @@ fn a_task_of_a_shared_scheduler_gets_no_secret_reservation_or_volume_of_another_
     assert!(!launches("t2", "cpus,1", "b/password"));
     assert!(!launches("t3", "cpus(b),1", "a/password"));
     assert!(!launches("t4", "cpus,1;disk(b)#v1,10", "a/password"));
-    assert_eq!(world.out.matches("more than what is left").count(), 2, "{}", world.out);
+    assert_eq!(world.out.matches("exceeds the remaining").count(), 2, "{}", world.out);
     world.line("3ms f1 gangs g1 t5:cpus(b),1 role=a");
     assert_eq!(world.tasks("f1").len(), 1, "{}", world.out);
 }

@@ -17,9 +17,9 @@ fn quotas_of_several_roles_change_together_or_not_at_all() {
          > 3ms operator gets GET_QUOTA
            answer GET_QUOTA; ads [cpus:4;ports:2] to [cpus:6] allocated [] offered [] reserved []; ads/etl [cpus:3] to [] allocated [] offered [] reserved []; web [] to [ports:5] allocated [] offered [] reserved []
          > 4ms operator quotas ads/etl=cpus,5/ web=cpus,1/
-           answer rejected: `update_quota.quota_configs[0].guarantees[\"cpus\"]` is 5, which makes 5 for the roles below \"ads\", whose own guarantee is 4; accepted: guarantees of cpus of \"ads\" of 5 or more, or less in the roles below it
+           answer rejected: `update_quota.quota_configs[0].guarantees[\"cpus\"]` is 5, which brings the child roles of \"ads\" to 5, but its own guarantee is 4; accepted: a cpus guarantee of at least 5 for \"ads\", or smaller guarantees for its child roles
          > 5ms operator quotas ads=cpus,2/ web=cpus,1/
-           answer rejected: `update_quota.quota_configs[0].guarantees[\"cpus\"]` is 2, less than the 3 that the roles below \"ads\" are guaranteed; accepted: guarantees of cpus of \"ads\" of 3 or more, or less in the roles below it
+           answer rejected: `update_quota.quota_configs[0].guarantees[\"cpus\"]` is 2, less than the 3 guaranteed to the child roles of \"ads\"; accepted: a cpus guarantee of at least 3 for \"ads\", or smaller guarantees for its child roles
          > 6ms operator quotas ads=/ ads/etl=/
            propose quotas ads [] to [], ads/etl [] to []
            answer accepted
@@ -35,7 +35,7 @@ fn what_no_force_helps_is_rejected() {
          > 1ms operator quotas ads=cpus,4/cpus,3 force=yes
            answer rejected: `update_quota.quota_configs[0].guarantees[\"cpus\"]` is 4, more than the limit of 3; accepted: a guarantee that is not above the limit of the same resource
          > 2ms operator quotas ads/etl=cpus,4/ force=yes
-           answer rejected: `update_quota.quota_configs[0].guarantees[\"cpus\"]` is 4, which makes 4 for the roles below \"ads\", whose own guarantee is 0; accepted: guarantees of cpus of \"ads\" of 4 or more, or less in the roles below it
+           answer rejected: `update_quota.quota_configs[0].guarantees[\"cpus\"]` is 4, which brings the child roles of \"ads\" to 4, but its own guarantee is 0; accepted: a cpus guarantee of at least 4 for \"ads\", or smaller guarantees for its child roles
          > 3ms operator quotas ads=ports,1.5/
            answer rejected: `update_quota.quota_configs[0].guarantees[\"ports\"].value` is 1.5; accepted: a whole number of ports
          > 4ms operator quotas ads=cpus,-1/
@@ -67,16 +67,16 @@ fn guarantees_beyond_the_cluster_and_limits_below_the_use_need_force() {
          > 2ms operator quotas ads=/cpus,2 dry-run=yes
            answer UPDATE_QUOTA; ads forcible: update_quota.quota_configs[0].limits[\"cpus\"] is 2, less than the 3 in use or reserved; accepted: 3 or more, until tasks of \"ads\" have ended
          > 3ms operator quotas ads=/cpus,2
-           answer refused: `update_quota.quota_configs[0].limits[\"cpus\"]` is 2, less than the 3 in use or reserved; accepted: 3 or more, until tasks of \"ads\" have ended; with `force` it is set all the same
+           answer refused: `update_quota.quota_configs[0].limits[\"cpus\"]` is 2, less than the 3 in use or reserved; accepted: 3 or more, until tasks of \"ads\" have ended; use `force` to set it anyway
          > 4ms operator quotas ads=/cpus,2 force=yes
            propose quotas ads [] to [cpus:2]
            answer accepted
          > 5ms operator quotas ads=/cpus,2
            answer accepted
          > 6ms operator quotas ads=cpus,2/cpus,2 web=cpus,3;gpus,1/
-           answer refused: `update_quota.quota_configs[0].guarantees[\"cpus\"]` is 2, which makes 5 of cpus guaranteed to all roles, and the cluster has 4; accepted: guarantees of cpus of 4 or less together; `update_quota.quota_configs[1].guarantees[\"gpus\"]` is 1, which makes 1 of gpus guaranteed to all roles, and the cluster has 0; accepted: guarantees of gpus of 0 or less together; with `force` it is set all the same
+           answer refused: `update_quota.quota_configs[0].guarantees[\"cpus\"]` is 2, which brings all cpus to 5, but the cluster has 4; accepted: guarantees guarantees of at most cpus of 4 in total; `update_quota.quota_configs[1].guarantees[\"gpus\"]` is 1, which brings all gpus to 1, but the cluster has 0; accepted: guarantees guarantees of at most gpus of 0 in total; use `force` to set it anyway
          > 7ms operator quotas ads=cpus,2/cpus,2 web=cpus,3;gpus,1/ dry-run=yes
-           answer UPDATE_QUOTA; ads forcible: update_quota.quota_configs[0].guarantees[\"cpus\"] is 2, which makes 5 of cpus guaranteed to all roles, and the cluster has 4; accepted: guarantees of cpus of 4 or less together; web forcible: update_quota.quota_configs[1].guarantees[\"gpus\"] is 1, which makes 1 of gpus guaranteed to all roles, and the cluster has 0; accepted: guarantees of gpus of 0 or less together
+           answer UPDATE_QUOTA; ads forcible: update_quota.quota_configs[0].guarantees[\"cpus\"] is 2, which brings all cpus to 5, but the cluster has 4; accepted: guarantees guarantees of at most cpus of 4 in total; web forcible: update_quota.quota_configs[1].guarantees[\"gpus\"] is 1, which brings all gpus to 1, but the cluster has 0; accepted: guarantees guarantees of at most gpus of 0 in total
          > 8ms operator quotas ads=cpus,2/cpus,2 web=cpus,3;gpus,1/ force=yes
            propose quotas ads [cpus:2] to [cpus:2], web [cpus:3;gpus:1] to []
            answer accepted
@@ -97,9 +97,9 @@ fn weights_are_kept_and_told() {
          > 3ms operator gets GET_WEIGHTS
            answer GET_WEIGHTS; a 2; b 0.5
          > 4ms operator weights a=0 b=3
-           answer rejected: `update_weights.weight_infos[0].weight` is 0; accepted: a number from 0.001 to 1000000; 1 is what a role has that nobody gave a weight
+           answer rejected: `update_weights.weight_infos[0].weight` is 0; accepted: a number from 0.001 to 1000000; the default is 1
          > 4ms operator weights a=NaN
-           answer rejected: `update_weights.weight_infos[0].weight` is NaN; accepted: a number from 0.001 to 1000000; 1 is what a role has that nobody gave a weight
+           answer rejected: `update_weights.weight_infos[0].weight` is NaN; accepted: a number from 0.001 to 1000000; the default is 1
          > 4ms operator weights
            answer rejected: `update_weights.weight_infos` is empty; accepted: the weight of one role or more
          > 5ms operator weights a=1
@@ -135,7 +135,7 @@ fn orders_wait_for_each_other_and_are_checked_against_what_the_one_before_left()
          > 3ms operator weights a=2
          > 4ms commit
            answer accepted
-           answer rejected: `update_quota.quota_configs[0].guarantees[\"cpus\"]` is 1, which makes 1 for the roles below \"ads\", whose own guarantee is 0; accepted: guarantees of cpus of \"ads\" of 1 or more, or less in the roles below it
+           answer rejected: `update_quota.quota_configs[0].guarantees[\"cpus\"]` is 1, which brings the child roles of \"ads\" to 1, but its own guarantee is 0; accepted: a cpus guarantee of at least 1 for \"ads\", or smaller guarantees for its child roles
            propose weights a 2000
          > 5ms drop
            answer not leader
@@ -296,11 +296,11 @@ fn the_older_calls_set_a_guarantee_that_is_a_limit_too_and_take_it_away() {
          > 2ms operator sets-quota web=cpus,1
            answer rejected: `set_quota.quota_request.role` is \"web\", which has quota already; accepted: a role without quota; UPDATE_QUOTA changes one
          > 3ms operator sets-quota ads=cpus,2
-           answer refused: `set_quota.quota_request.guarantees[\"cpus\"]` is 2, which makes 5 of cpus guaranteed to all roles, and the cluster has 4; accepted: guarantees of cpus of 4 or less together; with `force` it is set all the same
+           answer refused: `set_quota.quota_request.guarantees[\"cpus\"]` is 2, which brings all cpus to 5, but the cluster has 4; accepted: guarantees guarantees of at most cpus of 4 in total; use `force` to set it anyway
          > 4ms operator sets-quota ads=ports,[1-2]
-           answer rejected: `set_quota.quota_request.guarantee` holds ports, which is no plain amount; accepted: unreserved amounts; UPDATE_QUOTA takes ports and sets by how many there are
+           answer rejected: `set_quota.quota_request.guarantee` contains ports, which is not a plain scalar; accepted: unreserved scalars; use UPDATE_QUOTA to give ports and sets as counts
          > 5ms operator sets-quota ads=cpus(web),1
-           answer rejected: `set_quota.quota_request.guarantee` holds cpus, which is no plain amount; accepted: unreserved amounts; UPDATE_QUOTA takes ports and sets by how many there are
+           answer rejected: `set_quota.quota_request.guarantee` contains cpus, which is not a plain scalar; accepted: unreserved scalars; use UPDATE_QUOTA to give ports and sets as counts
          > 6ms operator sets-quota ads
            answer rejected: `set_quota.quota_request.guarantee` is empty; accepted: one resource or more
          > 7ms operator sets-quota *=cpus,1

@@ -342,7 +342,7 @@ fn what_is_no_call_is_rejected() {
          > 1ms state gets a+b k
            answer rejected: `namespace` holds '+'; accepted: 1 to 256 bytes of `A-Z a-z 0-9 . _ - /`
          > 1ms state gets framework/f9 k
-           answer rejected: `namespace` is \"framework/f9\", but no framework with this id is registered; accepted: `framework/` and the id of a registered framework, or a name that does not begin so
+           answer rejected: `namespace` is \"framework/f9\", but no framework with this id is registered; accepted: `framework/` followed by the id of a registered framework, or a name without that prefix
          > 1ms state gets app
            answer rejected: `get.key` is empty; accepted: 1 to 1024 bytes of UTF-8 without control characters
          > 1ms state puts app k size=1048577
@@ -391,29 +391,29 @@ fn the_whole_state_is_limited() {
          > 1ms state puts app k1 size=100
            propose write app k1=<100 bytes>
          > 2ms state puts app k2 size=100
-           answer exhausted: the state of all frameworks may have 300 bytes; it has 0, 169 more are on their way, and this write needs 169
+           answer exhausted: framework state is limited to 300 bytes; 0 are in use, 169 are pending, and this write needs 169
          > 3ms commit
            answer done #2
          > 4ms state puts app k2 size=100
-           answer exhausted: the state of all frameworks may have 300 bytes; it has 169, 0 more are on their way, and this write needs 169
+           answer exhausted: framework state is limited to 300 bytes; 169 are in use, 0 are pending, and this write needs 169
          > 5ms state puts app k1 size=100
            propose write app k1=<100 bytes>
          > 5ms state puts app k1 size=100
-           answer exhausted: the state of all frameworks may have 300 bytes; it has 169, 0 more are on their way, and this write needs 169
+           answer exhausted: framework state is limited to 300 bytes; 169 are in use, 0 are pending, and this write needs 169
          > 6ms commit
            answer done #3
          > 7ms state puts app k1 size=200
            propose write app k1=<200 bytes>
          > 7ms state puts app k3
-           answer exhausted: the state of all frameworks may have 300 bytes; it has 169, 100 more are on their way, and this write needs 69
+           answer exhausted: framework state is limited to 300 bytes; 169 are in use, 100 are pending, and this write needs 69
          > 8ms commit
            answer done #4
          > 9ms state puts app k2
-           answer exhausted: the state of all frameworks may have 300 bytes; it has 269, 0 more are on their way, and this write needs 69
+           answer exhausted: framework state is limited to 300 bytes; 269 are in use, 0 are pending, and this write needs 69
          > 10ms state deletes app k1
            propose write app k1
          > 11ms state puts app k2
-           answer exhausted: the state of all frameworks may have 300 bytes; it has 269, 0 more are on their way, and this write needs 69
+           answer exhausted: framework state is limited to 300 bytes; 269 are in use, 0 are pending, and this write needs 69
          > 12ms commit
            answer done #5
          > 13ms state puts app k2 size=100
@@ -432,14 +432,14 @@ fn dropped_writes_make_room_and_their_callers_are_told() {
          > 1ms state puts app k1 size=200
            propose write app k1=<200 bytes>
          > 2ms state puts app k2 size=200
-           answer exhausted: the state of all frameworks may have 300 bytes; it has 0, 269 more are on their way, and this write needs 269
+           answer exhausted: framework state is limited to 300 bytes; 0 are in use, 269 are pending, and this write needs 269
          > 3ms drop
            answer not leader
          > 4ms state puts app k2 size=200
            propose write app k2=<200 bytes>
          > 5ms commit-dropped
          > 6ms state puts app k3 size=200
-           answer exhausted: the state of all frameworks may have 300 bytes; it has 269, 269 more are on their way, and this write needs 269",
+           answer exhausted: framework state is limited to 300 bytes; 269 are in use, 269 are pending, and this write needs 269",
     );
 }
 
@@ -585,15 +585,15 @@ fn the_state_of_a_framework_goes_with_it() {
            answer accepted
            close f1
          > 5ms state gets framework/f1 k1
-           answer rejected: `namespace` is \"framework/m1-F0001\", but no framework with this id is registered; accepted: `framework/` and the id of a registered framework, or a name that does not begin so
+           answer rejected: `namespace` is \"framework/m1-F0001\", but no framework with this id is registered; accepted: `framework/` followed by the id of a registered framework, or a name without that prefix
          > 5ms state puts framework/f1 k1 value=1
-           answer rejected: `namespace` is \"framework/m1-F0001\", but no framework with this id is registered; accepted: `framework/` and the id of a registered framework, or a name that does not begin so
+           answer rejected: `namespace` is \"framework/m1-F0001\", but no framework with this id is registered; accepted: `framework/` followed by the id of a registered framework, or a name without that prefix
          > 5ms w3 watches framework/f1
-           answer rejected: `namespace` is \"framework/m1-F0001\", but no framework with this id is registered; accepted: `framework/` and the id of a registered framework, or a name that does not begin so
+           answer rejected: `namespace` is \"framework/m1-F0001\", but no framework with this id is registered; accepted: `framework/` followed by the id of a registered framework, or a name without that prefix
          > 6ms f2 disconnects
            propose remove f2
          > 7ms state lists framework/f2
-           answer rejected: `namespace` is \"framework/m1-F0002\", but no framework with this id is registered; accepted: `framework/` and the id of a registered framework, or a name that does not begin so",
+           answer rejected: `namespace` is \"framework/m1-F0002\", but no framework with this id is registered; accepted: `framework/` followed by the id of a registered framework, or a name without that prefix",
     );
 }
 
@@ -619,13 +619,13 @@ fn what_was_on_its_way_for_a_removed_framework_is_nowhere() {
            answer accepted
            close f1
          > 5ms commit
-           answer rejected: `namespace` is \"framework/m1-F0001\", but no framework with this id is registered; accepted: `framework/` and the id of a registered framework, or a name that does not begin so
+           answer rejected: `namespace` is \"framework/m1-F0001\", but no framework with this id is registered; accepted: `framework/` followed by the id of a registered framework, or a name without that prefix
          > 6ms readable
-           answer rejected: `namespace` is \"framework/m1-F0001\", but no framework with this id is registered; accepted: `framework/` and the id of a registered framework, or a name that does not begin so
+           answer rejected: `namespace` is \"framework/m1-F0001\", but no framework with this id is registered; accepted: `framework/` followed by the id of a registered framework, or a name without that prefix
            read
          > 7ms readable
-           answer rejected: `namespace` is \"framework/m1-F0001\", but no framework with this id is registered; accepted: `framework/` and the id of a registered framework, or a name that does not begin so
-           answer rejected: `namespace` is \"framework/m1-F0001\", but no framework with this id is registered; accepted: `framework/` and the id of a registered framework, or a name that does not begin so",
+           answer rejected: `namespace` is \"framework/m1-F0001\", but no framework with this id is registered; accepted: `framework/` followed by the id of a registered framework, or a name without that prefix
+           answer rejected: `namespace` is \"framework/m1-F0001\", but no framework with this id is registered; accepted: `framework/` followed by the id of a registered framework, or a name without that prefix",
     );
 }
 

@@ -5,7 +5,7 @@
 
 use proffer_proto::resources::Resources;
 
-use super::bitsetet::BitSet;
+use super::bitset::BitSet;
 use super::hierarchical::HierarchicalAllocator;
 use super::{AgentSlot, FrameworkRoleSlot, Slot};
 

@@ -2,7 +2,7 @@
 
 use proffer_proto::resources::Resources;
 
-use super::bitsetet::BitSet;
+use super::bitset::BitSet;
 use super::eligibility::{Eligibility, FrameworkRole, Grant, Stage};
 use super::hierarchical::{Agent, HierarchicalAllocator};
 use super::resource_vector::{ResourceVector, is_plain};

@@ -12,7 +12,7 @@
 use proffer_proto::resources::{Kind, Resources};
 use proffer_proto::v1;
 
-use super::bitsetet::BitSet;
+use super::bitset::BitSet;
 use super::contention::CandidateFilter;
 use super::eligibility::{FrameworkRole, Grant, Stage, is_worth_offering};
 use super::offer_filters::OfferFilters;

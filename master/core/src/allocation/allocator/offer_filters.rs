@@ -8,7 +8,7 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 
 use proffer_proto::resources::Resources;
 
-use super::bitsetet::BitSet;
+use super::bitset::BitSet;
 use crate::state::slots::{AgentSlot, FrameworkRoleSlot, Slot};
 use crate::state::time::Timestamp;
 

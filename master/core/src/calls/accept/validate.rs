@@ -174,7 +174,7 @@ pub(crate) fn duration(duration: Option<&v1::DurationInfo>, field: &str) -> Resu
 pub(super) fn allocated(wire: &[v1::Resource], own_role: &str) -> Result<Resources, Rejection> {
     let resources = Resources::from_wire(wire).map_err(|rejection| rejection.within("resources"))?;
     for entry in &resources {
-        operations::mounted(entry).map_err(|rejection| rejection.within("resources"))?;
+        operations::check_mount(entry).map_err(|rejection| rejection.within("resources"))?;
     }
     let foreign = |role: &&str| *role != own_role;
     let roles = resources.iter().filter_map(|entry| entry.key().allocation_role());

@@ -1,4 +1,4 @@
-//! What calls about the state may hold.
+//! Validation and size limits for framework state calls.
 
 use bytes::Bytes;
 use proffer_proto::state::{List, Put};
@@ -10,13 +10,13 @@ use crate::state::registry::Registry;
 const NAMESPACE_BYTES_MAX: usize = 256;
 const KEY_BYTES_MAX: usize = 1024;
 const VALUE_BYTES_MAX: usize = 1 << 20;
-/// What encryption adds to a secret: the mark, a nonce and a tag.
+/// The size that encryption adds to a secret: a marker, a nonce and a tag.
 const SEALING_BYTES: usize = secrets::SEALED.len() + 12 + 16;
-/// How many entries are listed where no limit is given.
+/// The default page size of a listing.
 pub(super) const LIST_DEFAULT: usize = 1000;
-/// How many bytes of entries are listed at once: a message of 4 MiB has room for them.
+/// The size limit of one page, chosen to fit a 4 MiB message.
 pub(super) const LIST_BYTES_MAX: usize = (4 << 20) - 1024;
-/// What an entry takes in a message beside its key and value, at most.
+/// An upper bound for an entry's encoding overhead.
 pub(super) const ENTRY_BYTES: usize = 32;
 
 pub(super) fn namespace(registry: &Registry, namespace: &str) -> Result<(), Rejection> {
@@ -26,10 +26,10 @@ pub(super) fn namespace(registry: &Registry, namespace: &str) -> Result<(), Reje
     } else if namespace.len() > NAMESPACE_BYTES_MAX {
         format!("is {} bytes long", namespace.len())
     } else if let Some(bad) = namespace.chars().find(|c| !u8::try_from(*c).is_ok_and(good)) {
-        format!("holds {bad:?}")
+        format!("contains {bad:?}")
     } else if !registry.is_open(namespace) {
         let problem = format!("is {namespace:?}, but no framework with this id is registered");
-        let accepted = "`framework/` and the id of a registered framework, or a name that does not begin so";
+        let accepted = "`framework/` followed by the id of a registered framework, or a name without that prefix";
         return Err(Rejection::new("namespace", problem, accepted));
     } else {
         return Ok(());
@@ -50,7 +50,7 @@ fn part_of_key(field: &str, part: &str, least: usize) -> Result<(), Rejection> {
         return Err(bad_key(field, format!("is {} bytes long", part.len()), least));
     }
     match part.chars().find(|c| c.is_control()) {
-        Some(bad) => Err(bad_key(field, format!("holds {bad:?}"), least)),
+        Some(bad) => Err(bad_key(field, format!("contains {bad:?}"), least)),
         None => Ok(()),
     }
 }
@@ -69,7 +69,7 @@ pub(super) fn value(value: &Bytes) -> Result<(), Rejection> {
     Err(Rejection::new("value", problem, accepted))
 }
 
-/// What is kept among the secrets has a role, and was encrypted before it came here.
+/// Checks that a secret's name has a role, and that the transport has encrypted its value.
 pub(super) fn secret(namespace: &str, put: &Put) -> Result<(), Rejection> {
     if namespace != secrets::NAMESPACE {
         return Ok(());
@@ -79,7 +79,11 @@ pub(super) fn secret(namespace: &str, put: &Put) -> Result<(), Rejection> {
     }
     if !put.value.starts_with(secrets::SEALED) {
         let problem = "cannot be encrypted: the masters have no `cluster.key`";
-        return Err(Rejection::new("value", problem, "a secret when they have one"));
+        return Err(Rejection::new(
+            "value",
+            problem,
+            "secrets once the masters have a cluster key",
+        ));
     }
     if put.value.len() > secrets::BYTES_MAX + SEALING_BYTES {
         let accepted = format!("at most {} bytes", secrets::BYTES_MAX);

@@ -1,10 +1,10 @@
-//! The replicated state of frameworks: a small linearizable key-value store, by namespace.
+//! Framework state: a small, replicated, linearizable key-value store with namespaces.
 //!
 //! | call | how it works |
 //! |---|---|
-//! | write | It is checked, then proposed. Its condition is decided when it is applied, so every master decides the same. Then its caller gets the answer |
-//! | read | It waits until the group confirms that this master led after the read came. Then it is answered from the registry |
-//! | watch | It begins as a read. Then it reports every write that is applied |
+//! | write | Validated, then proposed. Its condition is evaluated when it is applied, so all masters agree. The response follows |
+//! | read | Waits until the group confirms that this master was the leader after the read arrived. Then served from the registry |
+//! | watch | Starts as a read, and then reports every applied write |
 
 mod limits;
 mod read;
@@ -26,16 +26,16 @@ use crate::state::input::RequestId;
 use crate::state::registry::Entry;
 use crate::state::step::Step;
 
-/// What a leader knows of the state beside the registry.
+/// The leader's pending reads, watches and writes.
 #[derive(Debug, Default)]
-pub(crate) struct State {
+pub(crate) struct StateCalls {
     reads: read::Reads,
     watches: watch::Watches,
-    pub(crate) under_way: write::UnderWay,
+    pub(crate) pending_writes: write::PendingWrites,
 }
 
-impl State {
-    /// Every request that waits for a read.
+impl StateCalls {
+    /// Returns the requests that wait for a read.
     pub(crate) fn waiting(&self) -> impl Iterator<Item = RequestId> {
         self.reads.requests()
     }
@@ -45,13 +45,13 @@ impl State {
         self.watches.close(effects);
     }
 
-    /// Says what is inconsistent inside.
+    /// Checks the internal invariants.
     pub(crate) fn check(&self) -> Result<(), String> {
         self.watches.check()
     }
 }
 
-/// A call about the state.
+/// Authorizes, validates and dispatches a state call.
 pub(crate) fn call(
     leader: &mut LeaderState,
     step: &mut Step<'_>,
@@ -89,12 +89,13 @@ fn check(registry: &crate::state::registry::Registry, call: wire::Call) -> Resul
     checked.map(|()| (call.namespace, body))
 }
 
-/// Whether the change may come without a proposal of the core: nothing that a leader knows beside the registry is made of it.
-pub(crate) fn is_apart(change: &registry::Change) -> bool {
+/// Returns true if the change may be committed without a proposal from the core, because no leader state is derived
+/// from it.
+pub(crate) fn is_independent(change: &registry::Change) -> bool {
     match &change.body {
         Some(Body::PutMember(_) | Body::RemoveMember(_) | Body::RaiseLevel(_) | Body::WriteState(_)) => true,
         Some(Body::SetAccess(_) | Body::SetPrincipals(_) | Body::SpendToken(_) | Body::RevokeCredential(_)) => true,
-        // It comes with an event.
+        // An empty change only carries an event.
         Some(Body::ForgetCompleted(forget)) => *forget == registry::ForgetCompleted::default(),
         _ => false,
     }

@@ -1,5 +1,7 @@
-//! Linearizable reads. All reads that come while a question to the group is under way share the next one: a question that
-//! was asked before a read came proves nothing for it.
+//! Linearizable reads.
+//!
+//! A leadership check that started before a read arrived proves nothing for it. So all reads that arrive during one
+//! check share the next.
 
 use proffer_proto::state::answer::Body;
 use proffer_proto::{secrets, state as wire};
@@ -13,7 +15,7 @@ use crate::state::effect::{Answer, Effect};
 use crate::state::input::{ReadId, RequestId, StreamId};
 use crate::state::step::Step;
 
-/// Something that waits for the group's word.
+/// A read that waits for a leadership check.
 #[derive(Debug)]
 pub(super) enum Read {
     Get(RequestId, String, wire::Get),
@@ -21,12 +23,12 @@ pub(super) enum Read {
     Watch(RequestId, StreamId),
 }
 
-/// The reads that wait.
+/// The waiting reads.
 #[derive(Debug, Default)]
 pub(super) struct Reads {
-    /// The question that is under way, and who asked it.
+    /// The check in progress, and the reads that it covers.
     asked: Option<(ReadId, Vec<Read>)>,
-    /// Who came after it was asked.
+    /// The reads that arrived after it started.
     next: Vec<Read>,
 }
 
@@ -44,7 +46,7 @@ impl Reads {
         asked.chain(&self.next).map(Read::request)
     }
 
-    /// Takes the reads that asked this question.
+    /// Removes and returns the reads that this check covers.
     fn take(&mut self, read: ReadId) -> Vec<Read> {
         match self.asked.take_if(|(asked, _)| *asked == read) {
             Some((_, reads)) => reads,
@@ -53,7 +55,7 @@ impl Reads {
     }
 }
 
-/// Lets a read wait.
+/// Queues a read.
 pub(super) fn ask(leader: &mut LeaderState, step: &mut Step<'_>, read: Read) {
     leader.state.reads.next.push(read);
     ask_next(leader, step);
@@ -64,13 +66,13 @@ fn ask_next(leader: &mut LeaderState, step: &mut Step<'_>) {
     if reads.asked.is_some() || reads.next.is_empty() {
         return;
     }
-    *step.asked += 1;
-    let read = ReadId(*step.asked);
+    *step.leadership_checks += 1;
+    let read = ReadId(*step.leadership_checks);
     reads.asked = Some((read, std::mem::take(&mut reads.next)));
     step.effects.push(Effect::Read { read });
 }
 
-/// The group says that this master led when it was asked: the registry has all that whoever asked may expect.
+/// Serves the reads of a successful leadership check.
 pub(crate) fn readable(leader: &mut LeaderState, step: &mut Step<'_>, read: ReadId) {
     for read in leader.state.reads.take(read) {
         match read {
@@ -82,7 +84,7 @@ pub(crate) fn readable(leader: &mut LeaderState, step: &mut Step<'_>, read: Read
     ask_next(leader, step);
 }
 
-/// The group has no answer.
+/// Fails the reads of an unsuccessful leadership check.
 pub(crate) fn unreadable(leader: &mut LeaderState, step: &mut Step<'_>, read: ReadId) {
     for read in leader.state.reads.take(read) {
         if let Read::Watch(_, stream) = read {
@@ -109,9 +111,9 @@ fn list(step: &mut Step<'_>, request: RequestId, caller: &Caller, namespace: &st
     let limit = list.limit.map_or(limits::LIST_DEFAULT, |limit| limit as usize);
     let (mut listed, mut bytes) = (wire::Listed::default(), 0);
     let state = &step.registry.state;
-    let powers = Permissions::of(&step.registry.access, caller);
+    let permissions = Permissions::of(&step.registry.access, caller);
     for (key, entry) in state.range(namespace, list.prefix(), list.after.as_deref()) {
-        if namespace == secrets::NAMESPACE && !is_managed_by(powers, key) {
+        if namespace == secrets::NAMESPACE && !is_managed_by(permissions, key) {
             continue;
         }
         let mut entry = to_wire(key, entry);

@@ -1,4 +1,4 @@
-//! Watches: every key under a prefix as it is when the watch begins, then every change, in the order in which they are applied.
+//! Watches: the current keys under a prefix, followed by every change in the order of application.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -19,9 +19,9 @@ use crate::state::step::Step;
 struct Watch {
     namespace: String,
     prefix: String,
-    /// What is there has been sent, and changes follow.
+    /// True once the initial entries have been sent.
     begun: bool,
-    /// Its stream ended before it began.
+    /// True if the stream ended before the watch began.
     ended: bool,
 }
 
@@ -29,12 +29,11 @@ struct Watch {
 #[derive(Debug, Default)]
 pub(super) struct Watches {
     streams: BTreeMap<StreamId, Watch>,
-    /// Those that have begun.
+    /// The watches that have begun.
     by_namespace: BTreeMap<String, BTreeSet<StreamId>>,
 }
 
 impl Watches {
-    /// Forgets a watch.
     pub(super) fn remove(&mut self, stream: StreamId) {
         let Some(watch) = self.streams.remove(&stream) else {
             return;
@@ -59,18 +58,18 @@ impl Watches {
         for (stream, watch) in &self.streams {
             let listed = self.by_namespace.get(&watch.namespace);
             if listed.is_some_and(|streams| streams.contains(stream)) != watch.begun {
-                return Err(format!("the watch on {stream} is in the wrong place"));
+                return Err(format!("the namespace index disagrees with the watch on {stream}"));
             }
         }
         let listed: usize = self.by_namespace.values().map(BTreeSet::len).sum();
         if listed != self.streams.values().filter(|watch| watch.begun).count() {
-            return Err("a watch that ended is still listed".to_owned());
+            return Err("an ended watch is still indexed".to_owned());
         }
         Ok(())
     }
 }
 
-/// Someone wants to watch. What is there is read as everything is read.
+/// Starts a watch. Its initial entries are a linearizable read.
 pub(crate) fn watch(
     leader: &mut LeaderState,
     step: &mut Step<'_>,
@@ -95,7 +94,7 @@ pub(crate) fn watch(
     read::ask(leader, step, Read::Watch(request, stream));
 }
 
-/// The registry has all that whoever watches may expect.
+/// Sends the initial entries once leadership is confirmed.
 pub(super) fn begin(leader: &mut LeaderState, step: &mut Step<'_>, request: RequestId, stream: StreamId) {
     let watches = &mut leader.state.watches;
     let Some(watch) = watches.streams.get_mut(&stream) else {
@@ -118,7 +117,7 @@ pub(super) fn begin(leader: &mut LeaderState, step: &mut Step<'_>, request: Requ
     listed.insert(stream);
 }
 
-/// The stream of a watch ended.
+/// Handles the end of a watch's stream.
 pub(crate) fn ended(leader: &mut LeaderState, stream: StreamId) {
     leader.access.forget(stream);
     let watches = &mut leader.state.watches;
@@ -128,7 +127,7 @@ pub(crate) fn ended(leader: &mut LeaderState, stream: StreamId) {
     }
 }
 
-/// Tells whoever watches what a change did.
+/// Notifies the watches of an applied change.
 pub(crate) fn applied(
     leader: &mut LeaderState,
     step: &mut Step<'_>,
@@ -139,12 +138,12 @@ pub(crate) fn applied(
     match (applied, &change.body) {
         (Applied::WriteResult(written), Some(Change::WriteState(write))) => {
             if let Some(event) = event(step, index, write, written) {
-                tell(&leader.state.watches, step, &write.namespace, &write.key, &event);
+                notify(&leader.state.watches, step, &write.namespace, &write.key, &event);
             }
         }
         (Applied::Cleared { namespace, keys }, _) => {
             for key in keys {
-                tell(&leader.state.watches, step, namespace, key, &deleted(key, index));
+                notify(&leader.state.watches, step, namespace, key, &deleted(key, index));
             }
             close_namespace(&mut leader.state.watches, step, namespace);
         }
@@ -170,7 +169,7 @@ fn deleted(key: &str, version: u64) -> Body {
     })
 }
 
-fn tell(watches: &Watches, step: &mut Step<'_>, namespace: &str, key: &str, event: &Body) {
+fn notify(watches: &Watches, step: &mut Step<'_>, namespace: &str, key: &str, event: &Body) {
     for stream in watches.by_namespace.get(namespace).into_iter().flatten() {
         if watches
             .streams
@@ -182,7 +181,7 @@ fn tell(watches: &Watches, step: &mut Step<'_>, namespace: &str, key: &str, even
     }
 }
 
-/// Nothing more will ever happen in the namespace.
+/// Closes the watches of a deleted namespace.
 fn close_namespace(watches: &mut Watches, step: &mut Step<'_>, namespace: &str) {
     for stream in watches.by_namespace.remove(namespace).unwrap_or_default() {
         watches.streams.remove(&stream);

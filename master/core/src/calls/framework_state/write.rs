@@ -1,8 +1,8 @@
-//! Writes: what is on its way to be applied, and the limit of the whole state.
+//! Writes to the framework state, and enforcement of its size limit.
 //!
-//! What proposed writes may add counts as used until they are settled, so that the limit holds whatever comes of them.
-//! A write that replaces an entry adds only what it has more. But where another write of the key is on its way, it is
-//! not known what will be replaced, and the whole of it counts.
+//! The possible growth of pending writes counts as used, so the limit holds whichever of them succeed. A write that
+//! replaces an entry counts only the difference. If another write to the same key is pending, the replaced size is
+//! unknown, so the whole entry counts.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -30,19 +30,19 @@ type Name = Arc<(String, String)>;
 pub(crate) struct Write {
     pub(crate) request: RequestId,
     name: Name,
-    /// How many bytes it may add.
+    /// The maximum number of bytes that it adds.
     pub(crate) growth: u64,
 }
 
-/// The writes that are not settled.
+/// The writes that are proposed and not yet applied or dropped.
 #[derive(Debug, Default)]
-pub(crate) struct UnderWay {
+pub(crate) struct PendingWrites {
     by_name: BTreeMap<Name, u32>,
-    /// How many bytes they may add together.
+    /// The sum of their possible growth, in bytes.
     pub(crate) growth: u64,
 }
 
-impl UnderWay {
+impl PendingWrites {
     fn begin(&mut self, write: &Write) {
         *self.by_name.entry(write.name.clone()).or_default() += 1;
         self.growth += write.growth;
@@ -58,7 +58,6 @@ impl UnderWay {
         }
     }
 
-    /// How many writes there are.
     pub(crate) fn len(&self) -> usize {
         self.by_name.values().map(|count| *count as usize).sum()
     }
@@ -102,17 +101,17 @@ fn begin(leader: &mut LeaderState, step: &mut Step<'_>, request: RequestId, chan
     }
     let name = Name::new((change.namespace.clone(), change.key.clone()));
     let growth = growth(leader, step, &name, change.value.as_ref());
-    let (used, coming) = (step.registry.state.bytes(), leader.state.under_way.growth);
+    let (used, coming) = (step.registry.state.bytes(), leader.state.pending_writes.growth);
     let max = step.config.state_bytes_max;
     if growth > 0 && used.saturating_add(coming).saturating_add(growth) > max {
         let why = format!(
-            "the state of all frameworks may have {max} bytes; it has {used}, {coming} more are on their way, and this write \
-             needs {growth}"
+            "framework state is limited to {max} bytes; {used} are in use, {coming} are pending, and this \
+             write needs {growth}"
         );
         return step.effects.answer(request, Answer::Exhausted(why));
     }
     let write = Write { request, name, growth };
-    leader.state.under_way.begin(&write);
+    leader.state.pending_writes.begin(&write);
     propose(
         leader,
         step,
@@ -122,11 +121,11 @@ fn begin(leader: &mut LeaderState, step: &mut Step<'_>, request: RequestId, chan
     );
 }
 
-/// How many bytes a write may add.
+/// Returns the maximum number of bytes that a write adds.
 fn growth(leader: &LeaderState, step: &Step<'_>, name: &Name, value: Option<&Bytes>) -> u64 {
     let (namespace, key) = &**name;
     let Some(value) = value else { return 0 };
-    let present = match leader.state.under_way.by_name.contains_key(name) {
+    let present = match leader.state.pending_writes.by_name.contains_key(name) {
         true => None,
         false => step.registry.state.get(namespace, key),
     };
@@ -134,9 +133,9 @@ fn growth(leader: &LeaderState, step: &Step<'_>, name: &Name, value: Option<&Byt
     cost(namespace, key, value).saturating_sub(replaced)
 }
 
-/// A write is applied, by the log entry `index`.
+/// Responds to a write that the log entry `index` has applied.
 pub(crate) fn written(leader: &mut LeaderState, step: &mut Step<'_>, write: &Write, index: u64, applied: &Applied) {
-    leader.state.under_way.end(write);
+    leader.state.pending_writes.end(write);
     let (namespace, key) = &*write.name;
     match applied {
         Applied::WriteResult(WriteResult::Conflict(present)) => {
@@ -148,7 +147,7 @@ pub(crate) fn written(leader: &mut LeaderState, step: &mut Step<'_>, write: &Wri
             let done = answer::Body::Done(wire::Done { version: index });
             super::answer(step, write.request, done);
         }
-        // The namespace went with its framework while the write was on its way.
+        // The namespace was removed with its framework while the write was pending.
         Applied::Refused | Applied::Other | Applied::Cleared { .. } => {
             let refused = limits::namespace(step.registry, namespace);
             let answer = refused.map_or_else(Answer::Rejected, |()| Answer::NotLeader);
@@ -157,7 +156,7 @@ pub(crate) fn written(leader: &mut LeaderState, step: &mut Step<'_>, write: &Wri
     }
 }
 
-/// A write will not be applied, as far as is known.
+/// Releases the reservation of a dropped write.
 pub(crate) fn dropped(leader: &mut LeaderState, write: &Write) {
-    leader.state.under_way.end(write);
+    leader.state.pending_writes.end(write);
 }

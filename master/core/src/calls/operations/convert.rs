@@ -1,4 +1,4 @@
-//! What an operation takes and what it makes of that; which ones are refused, and why.
+//! Validates reservation and volume operations, and computes the resources that they consume and produce.
 
 use std::collections::BTreeSet;
 
@@ -10,10 +10,10 @@ use proffer_proto::v1::{self, volume};
 
 use crate::cluster::resource_layout::{self, Conversion};
 
-/// Who asks.
+/// The origin of an operation.
 #[derive(Debug, Clone, Copy)]
-pub(crate) enum By<'a> {
-    /// A framework, which reserves for the role that it was offered the resources as.
+pub(crate) enum Requester<'a> {
+    /// A framework, which may reserve only for the role of its offer.
     Framework {
         role: &'a str,
         principal: Option<&'a str>,
@@ -21,7 +21,7 @@ pub(crate) enum By<'a> {
     Operator,
 }
 
-/// Whether it makes other resources of resources.
+/// Returns true if the operation converts resources, as opposed to launching tasks.
 pub(crate) fn is_conversion(operation: &Operation) -> bool {
     matches!(
         operation.r#type(),
@@ -29,13 +29,13 @@ pub(crate) fn is_conversion(operation: &Operation) -> bool {
     )
 }
 
-/// What an operation does. `volumes` are the volumes of the agent, by role and id.
+/// Validates an operation and returns its conversion. `volumes` are the agent's existing volumes, by role and id.
 ///
 /// # Errors
-/// By the path of the field within the operation.
+/// The field path is relative to the operation.
 pub(crate) fn conversion(
     operation: &Operation,
-    by: By<'_>,
+    requester: Requester<'_>,
     volumes: &BTreeSet<(String, String)>,
 ) -> Result<Conversion, Rejection> {
     match operation.r#type() {
@@ -44,33 +44,33 @@ pub(crate) fn conversion(
                 .reserve
                 .as_ref()
                 .ok_or_else(|| Rejection::missing("reserve"))?;
-            reserve(part, by).map_err(|rejection| rejection.within("reserve"))
+            reserve(part, requester).map_err(|rejection| rejection.within("reserve"))
         }
         Type::Unreserve => {
             let part = operation.unreserve.as_ref();
             let part = part.ok_or_else(|| Rejection::missing("unreserve"))?;
-            unreserve(part, by).map_err(|rejection| rejection.within("unreserve"))
+            unreserve(part, requester).map_err(|rejection| rejection.within("unreserve"))
         }
         Type::Create => {
             let part = operation.create.as_ref().ok_or_else(|| Rejection::missing("create"))?;
-            create(part, by, volumes).map_err(|rejection| rejection.within("create"))
+            create(part, requester, volumes).map_err(|rejection| rejection.within("create"))
         }
         Type::Destroy => {
             let part = operation
                 .destroy
                 .as_ref()
                 .ok_or_else(|| Rejection::missing("destroy"))?;
-            destroy(part, by).map_err(|rejection| rejection.within("destroy"))
+            destroy(part, requester).map_err(|rejection| rejection.within("destroy"))
         }
         Type::GrowVolume => {
             let part = operation.grow_volume.as_ref();
             let part = part.ok_or_else(|| Rejection::missing("grow_volume"))?;
-            grow(part, by).map_err(|rejection| rejection.within("grow_volume"))
+            grow(part, requester).map_err(|rejection| rejection.within("grow_volume"))
         }
         Type::ShrinkVolume => {
             let part = operation.shrink_volume.as_ref();
             let part = part.ok_or_else(|| Rejection::missing("shrink_volume"))?;
-            shrink(part, by).map_err(|rejection| rejection.within("shrink_volume"))
+            shrink(part, requester).map_err(|rejection| rejection.within("shrink_volume"))
         }
         other => {
             let problem = format!("is {}", other.as_str_name());
@@ -80,10 +80,10 @@ pub(crate) fn conversion(
     }
 }
 
-fn reserve(part: &operation::Reserve, by: By<'_>) -> Result<Conversion, Rejection> {
-    let produced = read(&part.resources, by, "resources")?;
+fn reserve(part: &operation::Reserve, requester: Requester<'_>) -> Result<Conversion, Rejection> {
+    let produced = read(&part.resources, requester, "resources")?;
     for (index, entry) in produced.iter().enumerate() {
-        reservable(entry, by)
+        reservable(entry, requester)
             .map_err(|rejection| rejection.within(field(&part.resources, entry, "resources", index)))?;
     }
     if part.source.is_empty() {
@@ -93,11 +93,11 @@ fn reserve(part: &operation::Reserve, by: By<'_>) -> Result<Conversion, Rejectio
             ..Conversion::default()
         });
     }
-    let consumed = read(&part.source, by, "source")?;
+    let consumed = read(&part.source, requester, "source")?;
     without_volumes(&consumed, "source")?;
     if consumed.clone().to_declared() != produced.clone().to_declared() {
-        let problem = format!("is {consumed}, other resources than those to be reserved");
-        let accepted = format!("what {produced} is made of, in its present reservation");
+        let problem = format!("is {consumed}, which differs from the resources to be reserved");
+        let accepted = format!("the resources of {produced} with their current reservation");
         return Err(Rejection::new("source", problem, accepted));
     }
     Ok(Conversion {
@@ -107,10 +107,10 @@ fn reserve(part: &operation::Reserve, by: By<'_>) -> Result<Conversion, Rejectio
     })
 }
 
-fn reservable(entry: &Entry, by: By<'_>) -> Result<(), Rejection> {
+fn reservable(entry: &Entry, requester: Requester<'_>) -> Result<(), Rejection> {
     let innermost = entry.key().reservations().last().filter(|layer| layer.dynamic);
     let Some(innermost) = innermost else {
-        let accepted = "the resource as it is to become: the innermost of its `reservations` of the type DYNAMIC";
+        let accepted = "the resource in its reserved form: the last of its `reservations` has the type DYNAMIC";
         return Err(Rejection::new("reservations", "has no dynamic reservation", accepted));
     };
     if entry.key().volume_id().is_some() {
@@ -121,7 +121,7 @@ fn reservable(entry: &Entry, by: By<'_>) -> Result<(), Rejection> {
         let accepted = "resources that are not revocable";
         return Err(Rejection::new("revocable", "is set", accepted));
     }
-    let By::Framework { role, principal } = by else {
+    let Requester::Framework { role, principal } = requester else {
         return Ok(());
     };
     if innermost.role != role {
@@ -141,14 +141,14 @@ fn reservable(entry: &Entry, by: By<'_>) -> Result<(), Rejection> {
     }
 }
 
-fn unreserve(part: &operation::Unreserve, by: By<'_>) -> Result<Conversion, Rejection> {
-    let consumed = read(&part.resources, by, "resources")?;
+fn unreserve(part: &operation::Unreserve, requester: Requester<'_>) -> Result<Conversion, Rejection> {
+    let consumed = read(&part.resources, requester, "resources")?;
     without_volumes(&consumed, "resources")?;
     for (index, entry) in consumed.iter().enumerate() {
         let innermost = entry.key().reservations().last();
         if !innermost.is_some_and(|layer| layer.dynamic) {
             let problem = "is not reserved dynamically";
-            let accepted = "what RESERVE reserved; a static reservation is the agent's own";
+            let accepted = "resources reserved by RESERVE; static reservations are configured on the agent";
             let field = field(&part.resources, entry, "resources", index);
             return Err(Rejection::new("reservations", problem, accepted).within(field));
         }
@@ -160,27 +160,34 @@ fn unreserve(part: &operation::Unreserve, by: By<'_>) -> Result<Conversion, Reje
     })
 }
 
-fn create(part: &operation::Create, by: By<'_>, volumes: &BTreeSet<(String, String)>) -> Result<Conversion, Rejection> {
+fn create(
+    part: &operation::Create,
+    requester: Requester<'_>,
+    volumes: &BTreeSet<(String, String)>,
+) -> Result<Conversion, Rejection> {
     let mut names = volumes.clone();
     for (index, message) in part.volumes.iter().enumerate() {
         let one = Resources::from_wire(std::slice::from_ref(message));
         let one = one.map_err(|rejection| rejection.within(format!("volumes[{index}]")))?;
         for entry in &one {
             let at = |rejection: Rejection| rejection.within(format!("volumes[{index}]"));
-            creatable(entry, by).map_err(at)?;
+            creatable(entry, requester).map_err(at)?;
             let name = resource_layout::volume_name(entry).ok_or_else(|| at(Rejection::missing("disk.persistence")))?;
             if names.contains(&name) {
-                let problem = format!("is {:?}, a volume that the role {:?} has on the agent", name.1, name.0);
+                let problem = format!(
+                    "is {:?}, a volume that role {:?} already has on the agent",
+                    name.1, name.0
+                );
                 return Err(at(Rejection::new(
                     "disk.persistence.id",
                     problem,
-                    "an id that is new there",
+                    "an id that is unique for the role on the agent",
                 )));
             }
             names.insert(name);
         }
     }
-    let produced = read(&part.volumes, by, "volumes")?;
+    let produced = read(&part.volumes, requester, "volumes")?;
     Ok(Conversion {
         consumed: produced.clone().to_plain_disk(),
         produced,
@@ -188,25 +195,29 @@ fn create(part: &operation::Create, by: By<'_>, volumes: &BTreeSet<(String, Stri
     })
 }
 
-fn creatable(entry: &Entry, by: By<'_>) -> Result<(), Rejection> {
+fn creatable(entry: &Entry, requester: Requester<'_>) -> Result<(), Rejection> {
     let disk = entry.key().disk();
     let Some(persistence) = disk.and_then(|disk| disk.persistence.as_ref()) else {
-        let accepted = "the volume as it is to become: with `disk.persistence.id`";
+        let accepted = "the volume to create, with `disk.persistence.id`";
         return Err(Rejection::new("disk.persistence", "is missing", accepted));
     };
     if disk.is_some_and(|disk| disk.source.is_some()) {
-        let problem = "is set, but volumes on disks of their own are not there yet";
+        let problem = "is set, but volumes on separate disks are not supported";
         return Err(Rejection::new(
             "disk.source",
             problem,
-            "volumes on the agent's plain disk",
+            "volumes on the agent's root disk",
         ));
     }
     if entry.key().is_shared() {
-        let problem = "is set, but shared volumes are not there yet";
-        return Err(Rejection::new("shared", problem, "volumes of one task at a time"));
+        let problem = "is set, but shared volumes are not supported";
+        return Err(Rejection::new(
+            "shared",
+            problem,
+            "volumes that one task uses at a time",
+        ));
     }
-    if let By::Framework { principal, .. } = by
+    if let Requester::Framework { principal, .. } = requester
         && let Some(named) = &persistence.principal
         && Some(named.as_str()) != principal
     {
@@ -217,17 +228,17 @@ fn creatable(entry: &Entry, by: By<'_>) -> Result<(), Rejection> {
             accepted,
         ));
     }
-    mounted(entry)?;
+    check_mount(entry)?;
     let mode = disk.and_then(|disk| disk.volume.as_ref()).map(v1::Volume::mode);
     if mode != Some(volume::Mode::Rw) {
-        let accepted = "RW; a task may have the volume as RO";
+        let accepted = "RW; a task may still mount the volume as RO";
         return Err(Rejection::new("disk.volume.mode", "is RO", accepted));
     }
     Ok(())
 }
 
-/// Checks where a task or the creator of a volume wants it in containers.
-pub(crate) fn mounted(entry: &Entry) -> Result<(), Rejection> {
+/// Validates the mount point of a persistent volume.
+pub(crate) fn check_mount(entry: &Entry) -> Result<(), Rejection> {
     if entry.key().volume_id().is_none() {
         return Ok(());
     }
@@ -235,23 +246,27 @@ pub(crate) fn mounted(entry: &Entry) -> Result<(), Rejection> {
         return Err(Rejection::missing("disk.volume"));
     };
     if volume.host_path.is_some() || volume.source.is_some() || volume.image.is_some() {
-        let accepted = "`container_path` and `mode` alone: the agent knows where the volume is";
-        return Err(Rejection::new("disk.volume", "says where the volume is", accepted));
+        let accepted = "only `container_path` and `mode`: the agent chooses the volume's location";
+        return Err(Rejection::new(
+            "disk.volume",
+            "sets a host path, source or image",
+            accepted,
+        ));
     }
     let path = &volume.container_path;
     let odd = path.is_empty() || path.contains('\0') || path.split('/').any(|part| part == "..");
     if odd {
         let problem = format!("is {path:?}");
-        let accepted = "a path in the container, or below the sandbox where it is relative, without `..`";
+        let accepted = "an absolute path in the container or a path relative to the sandbox, without `..`";
         return Err(Rejection::new("disk.volume.container_path", problem, accepted));
     }
     Ok(())
 }
 
-fn destroy(part: &operation::Destroy, by: By<'_>) -> Result<Conversion, Rejection> {
-    let consumed = read(&part.volumes, by, "volumes")?;
+fn destroy(part: &operation::Destroy, requester: Requester<'_>) -> Result<Conversion, Rejection> {
+    let consumed = read(&part.volumes, requester, "volumes")?;
     if let Some(other) = consumed.iter().find(|entry| entry.key().volume_id().is_none()) {
-        let problem = format!("hold {}, which is no persistent volume", other.name());
+        let problem = format!("contain {}, which is not a persistent volume", other.name());
         return Err(Rejection::new("volumes", problem, "persistent volumes"));
     }
     Ok(Conversion {
@@ -261,16 +276,16 @@ fn destroy(part: &operation::Destroy, by: By<'_>) -> Result<Conversion, Rejectio
     })
 }
 
-fn grow(part: &operation::GrowVolume, by: By<'_>) -> Result<Conversion, Rejection> {
-    let (volume, size) = one_volume(&part.volume, by)?;
-    let addition = read(std::slice::from_ref(&part.addition), by, "addition")?;
+fn grow(part: &operation::GrowVolume, requester: Requester<'_>) -> Result<Conversion, Rejection> {
+    let (volume, size) = one_volume(&part.volume, requester)?;
+    let addition = read(std::slice::from_ref(&part.addition), requester, "addition")?;
     let space = volume.clone().to_plain_disk();
     let same = |entry: &Entry| space.iter().all(|own| own.key() == entry.key());
     if addition.is_empty() || !addition.iter().all(same) {
-        let accepted = format!("disk space that is reserved like the volume, as {space} is");
+        let accepted = format!("disk space with the same reservation as the volume: {space}");
         return Err(Rejection::new("addition", format!("is {addition}"), accepted));
     }
-    let produced = resized(&part.volume, size + addition.disk(), by)?;
+    let produced = resized(&part.volume, size + addition.disk(), requester)?;
     Ok(Conversion {
         consumed: volume + addition,
         produced,
@@ -278,8 +293,8 @@ fn grow(part: &operation::GrowVolume, by: By<'_>) -> Result<Conversion, Rejectio
     })
 }
 
-fn shrink(part: &operation::ShrinkVolume, by: By<'_>) -> Result<Conversion, Rejection> {
-    let (volume, size) = one_volume(&part.volume, by)?;
+fn shrink(part: &operation::ShrinkVolume, requester: Requester<'_>) -> Result<Conversion, Rejection> {
+    let (volume, size) = one_volume(&part.volume, requester)?;
     let subtract = Scalar::from_f64(part.subtract.value).map_err(|rejection| rejection.within("subtract.value"))?;
     let left = size
         .checked_sub(subtract)
@@ -288,16 +303,16 @@ fn shrink(part: &operation::ShrinkVolume, by: By<'_>) -> Result<Conversion, Reje
         let accepted = format!("more than 0 and less than {size}, the size of the volume");
         return Err(Rejection::new("subtract.value", format!("is {subtract}"), accepted));
     };
-    let freed = resized(&part.volume, subtract, by)?.to_plain_disk();
+    let freed = resized(&part.volume, subtract, requester)?.to_plain_disk();
     Ok(Conversion {
         consumed: volume,
-        produced: resized(&part.volume, left, by)? + freed,
+        produced: resized(&part.volume, left, requester)? + freed,
         ..Conversion::default()
     })
 }
 
-fn one_volume(message: &v1::Resource, by: By<'_>) -> Result<(Resources, Scalar), Rejection> {
-    let volume = read(std::slice::from_ref(message), by, "volume")?;
+fn one_volume(message: &v1::Resource, requester: Requester<'_>) -> Result<(Resources, Scalar), Rejection> {
+    let volume = read(std::slice::from_ref(message), requester, "volume")?;
     let size = volume.disk();
     match volume.iter().next() {
         Some(entry) if entry.key().volume_id().is_some() && !entry.key().is_shared() => Ok((volume, size)),
@@ -308,33 +323,33 @@ fn one_volume(message: &v1::Resource, by: By<'_>) -> Result<(Resources, Scalar),
     }
 }
 
-/// The volume with another size.
-fn resized(message: &v1::Resource, size: Scalar, by: By<'_>) -> Result<Resources, Rejection> {
+/// Returns the volume with a new size.
+fn resized(message: &v1::Resource, size: Scalar, requester: Requester<'_>) -> Result<Resources, Rejection> {
     let resized = v1::Resource {
         scalar: Some(size.into()),
         ..message.clone()
     };
-    read(&[resized], by, "volume")
+    read(&[resized], requester, "volume")
 }
 
 fn without_volumes(resources: &Resources, field: &str) -> Result<(), Rejection> {
     match resources.iter().find_map(|entry| entry.key().volume_id()) {
         Some(id) => {
-            let problem = format!("hold the persistent volume {id:?}");
-            let accepted = "resources without volumes; DESTROY makes disk space of a volume";
+            let problem = format!("contain the persistent volume {id:?}");
+            let accepted = "resources without volumes; DESTROY the volume first";
             Err(Rejection::new(field, problem, accepted))
         }
         None => Ok(()),
     }
 }
 
-/// The resources without their allocation role, which is the framework's.
-fn read(list: &[v1::Resource], by: By<'_>, field: &str) -> Result<Resources, Rejection> {
+/// Parses resources, checks that their allocation role is the framework's, and strips it.
+fn read(list: &[v1::Resource], requester: Requester<'_>, field: &str) -> Result<Resources, Rejection> {
     let resources = Resources::from_wire(list).map_err(|rejection| rejection.within(field))?;
     if resources.is_empty() {
         return Err(Rejection::new(field, "is empty", "one or more resources"));
     }
-    if let By::Framework { role: own, .. } = by {
+    if let Requester::Framework { role: own, .. } = requester {
         let roles = resources.iter().filter_map(|entry| entry.key().allocation_role());
         if let Some(role) = roles.into_iter().find(|role| *role != own) {
             let problem = format!("are allocated to the role {role:?}");
@@ -345,7 +360,7 @@ fn read(list: &[v1::Resource], by: By<'_>, field: &str) -> Result<Resources, Rej
     Ok(resources.unallocate())
 }
 
-/// Which of the messages an entry comes from, where that can be said.
+/// Returns the field path of the message that an entry came from, as far as that can be determined.
 fn field(list: &[v1::Resource], entry: &Entry, field: &str, index: usize) -> String {
     if list.len() == 1 {
         return format!("{field}[0]");

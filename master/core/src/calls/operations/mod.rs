@@ -7,8 +7,8 @@
 //! SetLayout dropped --> DROPPED: nothing has changed
 //! ```
 //!
-//! The registry holds the truth about reservations and volumes. An agent gets all of it, not the change, and makes its
-//! disk agree. So an operation is done once, however often a master or an agent restarts in between.
+//! The registry is the source of truth for reservations and volumes. An agent receives its whole layout rather than a
+//! delta, and brings its disk in line. So an operation is idempotent across master and agent restarts.
 
 mod convert;
 mod operator;
@@ -20,7 +20,7 @@ use proffer_proto::v1::offer::Operation;
 use proffer_proto::v1::{self, OperationState};
 use proffer_proto::{Rejection, registry as wire};
 
-pub(crate) use convert::{is_conversion, mounted};
+pub(crate) use convert::{check_mount, is_conversion};
 pub(crate) use operator::order;
 
 use crate::allocation::parked_resources::{self, ParkedResources};
@@ -36,20 +36,20 @@ use crate::state::input::RequestId;
 use crate::state::sequence_numbers::ParkedNumber;
 use crate::state::slots::AgentSlot;
 use crate::state::step::Step;
-use convert::By;
+use convert::Requester;
 
-/// The level that introduced layouts.
+/// The registry level that added layouts.
 const LEVEL: u32 = 3;
 
-/// Conversions that are proposed together, and what waits for them.
+/// A batch of proposed conversions, and the call that waits for it.
 #[derive(Debug)]
-pub(crate) enum Converting {
+pub(crate) enum PendingConversion {
     Accept {
         parked: ParkedNumber,
         pending_accept: Box<PendingAccept>,
-        /// The operations that are proposed, by their places in the call.
+        /// The proposed operations, in call order.
         run: Vec<Operation>,
-        /// What is left of the offers then.
+        /// The offered resources that remain after them.
         left: Resources,
     },
     Operator {
@@ -58,24 +58,25 @@ pub(crate) enum Converting {
     },
 }
 
-impl Converting {
+impl PendingConversion {
     pub(crate) fn request(&self) -> Option<RequestId> {
         match self {
-            Converting::Operator { request, .. } => Some(*request),
-            Converting::Accept { .. } => None,
+            PendingConversion::Operator { request, .. } => Some(*request),
+            PendingConversion::Accept { .. } => None,
         }
     }
 }
 
 impl PendingAccept {
-    /// The operation that is next, where it makes other resources.
+    /// Removes and returns the next operation if it is a conversion.
     fn next_conversion(&mut self) -> Option<(usize, Operation)> {
         let (_, next) = self.operations.front()?;
         is_conversion(next).then(|| self.operations.pop_front()).flatten()
     }
 }
 
-/// Begins the conversions that come next in an ACCEPT. Gives it back where none of them can be done, so that it goes on at once.
+/// Proposes the next conversions of an ACCEPT. Returns the call if there is nothing to propose, so that it can continue
+/// immediately.
 pub(crate) fn begin(
     leader: &mut LeaderState,
     step: &mut Step<'_>,
@@ -110,7 +111,7 @@ pub(crate) fn begin(
     let all: Vec<&Conversion> = conversions.iter().collect();
     let Some(mut layout) = resource_layout::after(&leader.agents[slot], step, &all).filter(|_| !run.is_empty()) else {
         for operation in &run {
-            let message = "the books of the agent do not hold what the operation is about".to_owned();
+            let message = "the agent's recorded layout does not contain the operation's resources".to_owned();
             let (framework, state) = (pending_accept.launcher.framework, OperationState::OperationDropped);
             operation_status::report_not_applied(leader, step, framework, Some(slot), operation, state, message);
         }
@@ -130,7 +131,7 @@ pub(crate) fn begin(
     }
     let ids = run.iter().filter_map(|operation| operation.id.clone()).collect();
     let parked = park(leader, &pending_accept, ids);
-    let converting = Converting::Accept {
+    let converting = PendingConversion::Accept {
         parked,
         pending_accept,
         run,
@@ -155,7 +156,7 @@ fn park(leader: &mut LeaderState, pending_accept: &PendingAccept, operations: Ve
     parked_resources::park(leader, parked)
 }
 
-/// What the next operation does, and what it leaves of the offers.
+/// Validates the next operation. Returns its conversion and the remaining offered resources.
 fn check(
     leader: &LeaderState,
     step: &Step<'_>,
@@ -167,29 +168,25 @@ fn check(
 ) -> Result<(Conversion, Resources), Rejection> {
     let launcher = &pending_accept.launcher;
     let agent = &leader.agents[launcher.agent];
-    if let Err(why) = able(agent, step) {
-        let problem = format!("cannot be done: {why}");
-        return Err(Rejection::new(
-            "type",
-            problem,
-            "LAUNCH or LAUNCH_GROUP for the time being",
-        ));
+    if let Err(why) = check_supported(agent, step) {
+        let problem = format!("cannot be applied: {why}");
+        return Err(Rejection::new("type", problem, "only LAUNCH or LAUNCH_GROUP for now"));
     }
     if let Some(id) = &operation.id {
         let again = before.iter().any(|other| other.id.as_ref() == Some(id));
         if again || operation_status::is_used(leader, launcher.framework, id) {
-            let problem = format!("is {:?}, the id of an operation that is not acknowledged", id.value);
+            let problem = format!("is {:?}, which an unacknowledged operation already has", id.value);
             return Err(Rejection::new("id", problem, "an id that is new within the framework"));
         }
     }
-    let by = By::Framework {
+    let requester = Requester::Framework {
         role: &launcher.role,
         principal: leader.frameworks[launcher.framework].info.principal.as_deref(),
     };
-    let conversion = convert::conversion(operation, by, volumes)?;
+    let conversion = convert::conversion(operation, requester, volumes)?;
     let Some(rest) = left.checked_sub(&conversion.consumed) else {
         let problem = format!(
-            "needs {}, which is more than what is left of the offers",
+            "needs {}, which exceeds the remaining offered resources",
             conversion.consumed
         );
         return Err(Rejection::new("", problem, format!("at most {left}")));
@@ -198,20 +195,19 @@ fn check(
     Ok((conversion, rest))
 }
 
-/// Why operations cannot be done on the agent at all.
-fn able(agent: &Agent, step: &Step<'_>) -> Result<(), String> {
+/// Checks that the registry level and the agent support conversions.
+fn check_supported(agent: &Agent, step: &Step<'_>) -> Result<(), String> {
     feature_level::check_at(step, LEVEL, "changing reservations or volumes")?;
     if agent.follows_layouts() {
         return Ok(());
     }
     Err(format!(
-        "agent {} is of a version that reserves nothing and makes no volumes: it lacks the capability \
-         AGENT_OPERATION_FEEDBACK",
+        "agent {} does not support reservations or volumes: it lacks the capability AGENT_OPERATION_FEEDBACK",
         agent.id
     ))
 }
 
-/// The roles and ids of the volumes of an agent.
+/// Returns the role and id of each volume on an agent.
 fn volumes(agent: &Agent) -> BTreeSet<(String, String)> {
     agent
         .converted
@@ -227,11 +223,11 @@ fn note(volumes: &mut BTreeSet<(String, String)>, conversion: &Conversion) {
     volumes.extend(conversion.produced.iter().filter_map(resource_layout::volume_name));
 }
 
-/// The registry has the layout: the resources are what they became.
-pub(crate) fn committed(leader: &mut LeaderState, step: &mut Step<'_>, slot: AgentSlot, converting: Converting) {
+/// Applies a committed layout, and continues the waiting call.
+pub(crate) fn committed(leader: &mut LeaderState, step: &mut Step<'_>, slot: AgentSlot, converting: PendingConversion) {
     leader.agents[slot].in_flight = false;
     match converting {
-        Converting::Accept {
+        PendingConversion::Accept {
             parked,
             mut pending_accept,
             left,
@@ -246,7 +242,7 @@ pub(crate) fn committed(leader: &mut LeaderState, step: &mut Step<'_>, slot: Age
                 accept::resume(leader, step, pending_accept);
             }
         }
-        Converting::Operator { parked, request } => {
+        PendingConversion::Operator { parked, request } => {
             parked_resources::unpark(leader, parked);
             resource_layout::take(leader, step, slot);
             resource_layout::send(leader, step, slot);
@@ -258,17 +254,17 @@ pub(crate) fn committed(leader: &mut LeaderState, step: &mut Step<'_>, slot: Age
     }
 }
 
-/// The log refused the layout: nothing has changed. The caller tells who waits for an answer, and settles the agent.
-pub(crate) fn dropped(leader: &mut LeaderState, step: &mut Step<'_>, slot: AgentSlot, converting: Converting) {
+/// Handles a dropped layout, which changes nothing. The caller responds to the request and resumes the agent's queue.
+pub(crate) fn dropped(leader: &mut LeaderState, step: &mut Step<'_>, slot: AgentSlot, converting: PendingConversion) {
     match converting {
-        Converting::Accept {
+        PendingConversion::Accept {
             parked,
             mut pending_accept,
             run,
             ..
         } => {
             if pending_accept::release(leader, parked, &mut pending_accept) {
-                let message = "the masters could not agree on the operation";
+                let message = "the masters failed to commit the operation";
                 for operation in &run {
                     let (framework, state) = (pending_accept.launcher.framework, OperationState::OperationDropped);
                     operation_status::report_not_applied(
@@ -284,13 +280,13 @@ pub(crate) fn dropped(leader: &mut LeaderState, step: &mut Step<'_>, slot: Agent
                 pending_accept::abandon(leader, step, &pending_accept, message);
             }
         }
-        Converting::Operator { parked, .. } => {
+        PendingConversion::Operator { parked, .. } => {
             parked_resources::unpark(leader, parked);
         }
     }
 }
 
-/// What waited in the agent's queue is next.
+/// Resumes an ACCEPT that waited in the agent's queue.
 pub(crate) fn resume(
     leader: &mut LeaderState,
     step: &mut Step<'_>,

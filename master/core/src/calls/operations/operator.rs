@@ -1,7 +1,7 @@
-//! What operators reserve and make: RESERVE_RESOURCES, UNRESERVE_RESOURCES, CREATE_VOLUMES, DESTROY_VOLUMES, GROW_VOLUME,
-//! SHRINK_VOLUME.
+//! Operator calls for reservations and volumes: RESERVE_RESOURCES, UNRESERVE_RESOURCES, CREATE_VOLUMES,
+//! DESTROY_VOLUMES, GROW_VOLUME and SHRINK_VOLUME.
 //!
-//! An operator need not wait for offers: those that hold what is asked for are taken back.
+//! An operator needs no offer. Offers that hold the requested resources are rescinded.
 
 use std::collections::BTreeSet;
 
@@ -11,8 +11,8 @@ use proffer_proto::v1::master::call::Type;
 use proffer_proto::v1::offer::{Operation, operation};
 use proffer_proto::{Rejection, v1};
 
-use super::convert::{self, By};
-use super::{Converting, able, volumes};
+use super::convert::{self, Requester};
+use super::{PendingConversion, check_supported, volumes};
 use crate::allocation::parked_resources::{self, ParkedResources};
 use crate::allocation::{agent_usage, offers};
 use crate::calls::LeaderState;
@@ -24,7 +24,7 @@ use crate::state::input::RequestId;
 use crate::state::slots::AgentSlot;
 use crate::state::step::Step;
 
-/// The agent and the operation of a call; `None` for calls about something else.
+/// Extracts the agent and the operation from a call. Returns `None` for other call types.
 pub(crate) fn order(call: &Call, request: RequestId) -> Result<Option<(v1::AgentId, OperatorOperation)>, Rejection> {
     let mut operation = Operation::default();
     let missing = |field: &str| Rejection::missing(field);
@@ -89,23 +89,23 @@ pub(crate) fn order(call: &Call, request: RequestId) -> Result<Option<(v1::Agent
 }
 
 impl OperatorOperation {
-    /// Begins, or waits until no change of the agent is on its way.
-    pub(crate) fn give(self, leader: &mut LeaderState, step: &mut Step<'_>, agent: &v1::AgentId) {
+    /// Starts the operation, or queues it behind the agent's pending change.
+    pub(crate) fn start(self, leader: &mut LeaderState, step: &mut Step<'_>, agent: &v1::AgentId) {
         let Some(&slot) = leader.agent_ids.get(agent) else {
-            let problem = format!("is {:?}, which names no agent", agent.value);
+            let problem = format!("is {:?}, which is not a known agent", agent.value);
             let rejection = Rejection::new("agent_id", problem, "the id of an admitted agent").within(self.field);
             return step.effects.answer(self.request, Answer::Rejected(rejection));
         };
         let state = &mut leader.agents[slot];
         if state.connection().is_none() {
-            let message = format!("agent {agent} is away");
+            let message = format!("agent {agent} is disconnected");
             return step.effects.answer(self.request, Answer::Refused(message));
         }
         if state.in_flight {
             let continuation = Continuation::Convert(Box::new(self));
             return leader.agent_queues.push(slot, Deferred::Continue(continuation));
         }
-        if let Err(why) = able(&leader.agents[slot], step) {
+        if let Err(why) = check_supported(&leader.agents[slot], step) {
             return step.effects.answer(self.request, Answer::Refused(why));
         }
         let request = self.request;
@@ -116,26 +116,26 @@ impl OperatorOperation {
 
     fn begin(self, leader: &mut LeaderState, step: &mut Step<'_>, slot: AgentSlot) -> Result<(), Rejection> {
         let agent = &leader.agents[slot];
-        // The fields of the call are called like those of the operation.
-        let conversion = convert::conversion(&self.operation, By::Operator, &volumes(agent))?;
+        // The call's fields have the same names as the operation's.
+        let conversion = convert::conversion(&self.operation, Requester::Operator, &volumes(agent))?;
         make_room(leader, step, slot, &conversion.consumed);
         let agent = &leader.agents[slot];
         let free = agent_usage::free(leader, slot);
         if !free.contains(&conversion.consumed) {
-            let problem = format!("needs {}, and not all of it is free", conversion.consumed);
+            let problem = format!("needs {}, but not all of it is free", conversion.consumed);
             // The caller is authorized only for the roles that the call names.
             let named = conversion.consumed.iter().map(|entry| entry.key().reservation_role());
             let named: Vec<Option<&str>> = named.chain([None]).collect();
             let free = free.filter(|entry| named.contains(&entry.key().reservation_role()));
             let accepted = if free.is_empty() {
-                "what no task uses, which is nothing at the time".to_owned()
+                "resources that no task uses; at present there are none".to_owned()
             } else {
-                format!("what no task uses: at most {free}")
+                format!("resources that no task uses: at most {free}")
             };
             return Err(Rejection::new(self.field, problem, accepted));
         }
         let layout = resource_layout::after(agent, step, &[&conversion]).ok_or_else(|| {
-            let problem = "is about what the books of the agent do not hold";
+            let problem = "refers to resources that are not in the agent's recorded layout";
             Rejection::new(self.field, problem, "resources of the agent")
         })?;
         let parked = ParkedResources {
@@ -147,7 +147,7 @@ impl OperatorOperation {
             killed: BTreeSet::new(),
             is_for_gang: false,
         };
-        let converting = Converting::Operator {
+        let converting = PendingConversion::Operator {
             parked: parked_resources::park(leader, parked),
             request: self.request,
         };
@@ -157,7 +157,7 @@ impl OperatorOperation {
     }
 }
 
-/// Takes offers back until the resources are free, those first that hold some of them.
+/// Rescinds offers that overlap the wanted resources until those are free.
 fn make_room(leader: &mut LeaderState, step: &mut Step<'_>, slot: AgentSlot, wanted: &Resources) {
     for number in leader.agent_usage[slot].offers.clone() {
         if agent_usage::free(leader, slot).contains(wanted) {
@@ -173,7 +173,7 @@ fn make_room(leader: &mut LeaderState, step: &mut Step<'_>, slot: AgentSlot, wan
     }
 }
 
-/// The registry knows it.
+/// Responds to the operator after the commit.
 pub(super) fn done(step: &mut Step<'_>, request: RequestId) {
     step.effects.answer(request, Answer::Accepted);
 }

@@ -1,8 +1,8 @@
-//! Roles: the quota and weight that operators set, and what each role uses.
+//! Operator calls for roles: quotas, weights and usage.
 //!
-//! An order is checked against the registry, and against the agents and tasks that are known at that moment. Then it is
-//! proposed as one change, so all roles that it names change, or none does. The next order waits for it, and is checked
-//! against the result.
+//! An update is validated against the registry and the currently known agents and tasks. It is then proposed as one
+//! change, so it is atomic across the roles that it names. The next update waits for it, and is validated against the
+//! result.
 
 mod queries;
 mod quota_calls;
@@ -30,40 +30,40 @@ use crate::state::feature_level;
 use crate::state::input::RequestId;
 use crate::state::step::Step;
 
-/// The level of the registry that introduced quotas and weights.
+/// The registry level that added quotas and weights.
 const LEVEL: u32 = 3;
 
-/// What a leader knows beside the registry.
+/// The leader's pending role updates.
 #[derive(Debug, Default)]
-pub(crate) struct Roles {
-    /// A change is proposed; what comes meanwhile waits in the queue.
+pub(crate) struct RoleUpdates {
+    /// True while an update is pending. Further ones wait in `queue`.
     in_flight: bool,
-    queue: VecDeque<(Order, RequestId)>,
+    queue: VecDeque<(RoleUpdate, RequestId)>,
 }
 
-impl Roles {
-    /// Every request that waits for a change of another.
+impl RoleUpdates {
+    /// Returns the queued requests.
     pub(crate) fn waiting(&self) -> impl Iterator<Item = RequestId> {
         self.queue.iter().map(|(_, request)| *request)
     }
 }
 
-/// What an operator asks for; what can be checked without knowing the cluster is.
+/// An operator's update, validated as far as possible without the cluster state.
 #[derive(Debug)]
-pub(crate) enum Order {
-    Quota(quota_calls::Order),
+pub(crate) enum RoleUpdate {
+    Quota(quota_calls::QuotaUpdate),
     Weights(Vec<wire::Weight>),
 }
 
-/// An operator's order.
-pub(crate) fn order(leader: &mut LeaderState, step: &mut Step<'_>, order: Order, request: RequestId) {
+/// Validates and proposes an update.
+pub(crate) fn order(leader: &mut LeaderState, step: &mut Step<'_>, order: RoleUpdate, request: RequestId) {
     if let Err(why) = feature_level::check_at(step, LEVEL, "setting quotas or weights") {
         return step.effects.answer(request, Answer::Refused(why));
     }
     if leader.roles.in_flight {
         return leader.roles.queue.push_back((order, request));
     }
-    match carry_out(leader, step, order) {
+    match plan_change(leader, step, order) {
         Ok(Some(body)) => {
             leader.roles.in_flight = true;
             let roles = named(&body);
@@ -85,19 +85,19 @@ pub(crate) fn order(leader: &mut LeaderState, step: &mut Step<'_>, order: Order,
     }
 }
 
-/// What is to be proposed; nothing where all is so already.
-fn carry_out(leader: &LeaderState, step: &Step<'_>, order: Order) -> Result<Option<Body>, Answer> {
+/// Returns the change to propose, or `None` if nothing would change.
+fn plan_change(leader: &LeaderState, step: &Step<'_>, order: RoleUpdate) -> Result<Option<Body>, Answer> {
     let known = &step.registry.roles;
     match order {
-        Order::Weights(mut weights) => {
+        RoleUpdate::Weights(mut weights) => {
             weights.retain(|weight| known.weight(&weight.role) != weight.thousandths);
             Ok((!weights.is_empty()).then(|| Body::SetWeights(wire::SetWeights { weights })))
         }
-        Order::Quota(order) => {
+        RoleUpdate::Quota(order) => {
             order.check_presence(known)?;
-            let violations = quota_violations::violations(leader, step, &order.asked);
+            let violations = quota_violations::violations(leader, step, &order.requested);
             if order.dry_run {
-                return Err(Answer::Response(Box::new(told(violations))));
+                return Err(Answer::Response(Box::new(dry_run_response(violations))));
             }
             if let Some(first) = violations.iter().find(|violation| !violation.forcible) {
                 return Err(Answer::Rejected(first.rejection()));
@@ -105,7 +105,7 @@ fn carry_out(leader: &LeaderState, step: &Step<'_>, order: Order) -> Result<Opti
             if !violations.is_empty() && !order.force {
                 return Err(Answer::Refused(refusal(&violations)));
             }
-            let mut quotas: Vec<wire::Quota> = order.asked.into_iter().map(|asked| asked.quota).collect();
+            let mut quotas: Vec<wire::Quota> = order.requested.into_iter().map(|requested| requested.quota).collect();
             quotas.retain(|quota| match known.quota(&quota.role) {
                 Some(known) => known != quota,
                 None => !quota.guarantees.is_empty() || !quota.limits.is_empty(),
@@ -115,7 +115,7 @@ fn carry_out(leader: &LeaderState, step: &Step<'_>, order: Order) -> Result<Opti
     }
 }
 
-fn told(violations: Vec<Violation>) -> Response {
+fn dry_run_response(violations: Vec<Violation>) -> Response {
     Response {
         r#type: Some(response::Type::UpdateQuota as i32),
         update_quota: Some(response::UpdateQuota {
@@ -130,10 +130,10 @@ fn refusal(violations: &[Violation]) -> String {
         .iter()
         .map(|violation| violation.rejection().to_string())
         .collect();
-    format!("{}; with `force` it is set all the same", list.join("; "))
+    format!("{}; use `force` to set it anyway", list.join("; "))
 }
 
-/// The roles that a change is about.
+/// Returns the roles that a change affects.
 fn named(body: &Body) -> Vec<String> {
     match body {
         Body::SetQuotas(set) => set.quotas.iter().map(|quota| quota.role.clone()).collect(),
@@ -142,7 +142,7 @@ fn named(body: &Body) -> Vec<String> {
     }
 }
 
-/// The registry has what was proposed about these roles.
+/// Applies a committed update of these roles.
 pub(crate) fn committed(leader: &mut LeaderState, step: &mut Step<'_>, request: RequestId, roles: &[String]) {
     step.effects.answer(request, Answer::Accepted);
     for role in roles {
@@ -154,7 +154,7 @@ pub(crate) fn committed(leader: &mut LeaderState, step: &mut Step<'_>, request: 
     run_deferred(leader, step);
 }
 
-/// No order is on its way any more: the next one is carried out.
+/// Starts the next queued update.
 pub(crate) fn run_deferred(leader: &mut LeaderState, step: &mut Step<'_>) {
     leader.roles.in_flight = false;
     while !leader.roles.in_flight
@@ -164,16 +164,20 @@ pub(crate) fn run_deferred(leader: &mut LeaderState, step: &mut Step<'_>) {
     }
 }
 
-/// The name of a role in a field.
+/// Validates a role name.
 fn check_role(role: &str) -> Result<(), Rejection> {
     proffer_proto::roles::check(role, "role")
 }
 
-/// The name of a role in the field of a list that names each once; `seen` are those before it.
+/// Validates a role name in a list without duplicates. `seen` holds the earlier names.
 fn check_role_once<'a>(role: &'a str, seen: &mut BTreeSet<&'a str>) -> Result<(), Rejection> {
     check_role(role)?;
     if !seen.insert(role) {
-        return Err(Rejection::new("role", format!("is {role:?} again"), "each role once"));
+        return Err(Rejection::new(
+            "role",
+            format!("is a duplicate of {role:?}"),
+            "each role once",
+        ));
     }
     Ok(())
 }

@@ -1,4 +1,4 @@
-//! What operators are told of roles: GET_QUOTA, GET_WEIGHTS and GET_ROLES.
+//! Role queries: GET_QUOTA, GET_WEIGHTS and GET_ROLES.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -28,7 +28,7 @@ fn weight_of(thousandths: u64) -> f64 {
     thousandths as f64 / 1000.0
 }
 
-/// The quota of every role that has one, and what it uses of it.
+/// Returns the quota and usage of every role that has a quota.
 pub(crate) fn get_quota(allocation: &Allocation, roles: &Roles) -> GetQuota {
     let quotas = || roles.quotas();
     let named: BTreeSet<&str> = quotas().map(|quota| quota.role.as_str()).collect();
@@ -59,7 +59,7 @@ fn config_of(quota: &wire::Quota) -> QuotaConfig {
     }
 }
 
-/// The older form, which has guarantees only.
+/// Converts to the deprecated format, which has only guarantees.
 fn info_of(quota: &wire::Quota) -> QuotaInfo {
     let guarantee = |(name, amount): (&String, &u64)| v1::Resource {
         name: name.clone(),
@@ -76,7 +76,7 @@ fn info_of(quota: &wire::Quota) -> QuotaInfo {
     }
 }
 
-/// The weights that operators gave.
+/// Returns the weights that operators have set.
 pub(crate) fn get_weights(roles: &Roles) -> GetWeights {
     let info = |weight: wire::Weight| WeightInfo {
         weight: weight_of(weight.thousandths),
@@ -87,20 +87,21 @@ pub(crate) fn get_weights(roles: &Roles) -> GetWeights {
     }
 }
 
-/// What is known of a role.
+/// The frameworks and resources of one role.
 #[derive(Default)]
-struct Known<'a> {
+struct RoleSummary<'a> {
     frameworks: BTreeSet<&'a v1::FrameworkId>,
     resources: Resources,
 }
 
-/// Every role that a framework has or an operator set something of. `held` says what the tasks of a claim hold.
+/// Lists every role that a framework has, or that has a quota or weight. `held` returns the resources of a framework
+/// role's tasks.
 pub(crate) fn list<'a>(
     allocation: &Allocation,
     registry: &Roles,
     held: impl Fn(FrameworkRoleSlot) -> &'a Resources,
 ) -> Vec<v1::Role> {
-    let mut roles: BTreeMap<&str, Known<'_>> = BTreeMap::new();
+    let mut roles: BTreeMap<&str, RoleSummary<'_>> = BTreeMap::new();
     for role in registry.named() {
         roles.entry(role).or_default();
     }
@@ -125,7 +126,7 @@ pub(crate) fn list<'a>(
             roles.entry(role).or_default().resources += &offer.resources;
         }
     }
-    let role_of = |(name, known): (&str, Known<'_>)| v1::Role {
+    let role_of = |(name, known): (&str, RoleSummary<'_>)| v1::Role {
         name: name.to_owned(),
         weight: weight_of(registry.weight(name)),
         frameworks: known.frameworks.into_iter().cloned().collect(),

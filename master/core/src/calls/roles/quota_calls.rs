@@ -1,4 +1,4 @@
-//! The calls about quota: UPDATE_QUOTA, and the older SET_QUOTA and REMOVE_QUOTA.
+//! Parses the quota calls: UPDATE_QUOTA, and the deprecated SET_QUOTA and REMOVE_QUOTA.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,55 +13,55 @@ use crate::allocation::quota::usage;
 use crate::state::effect::Answer;
 use crate::state::registry::Roles;
 
-/// Resources of which there are only whole ones.
+/// Resources that come only in whole units.
 const WHOLE: [&str; 2] = ["ports", "gpus"];
 
-/// Any of the calls.
+/// The common form of the three calls.
 #[derive(Debug)]
-pub(crate) struct Order {
-    pub(super) asked: Vec<Asked>,
+pub(crate) struct QuotaUpdate {
+    pub(super) requested: Vec<RequestedQuota>,
     pub(super) force: bool,
     pub(super) dry_run: bool,
-    /// The older calls tell apart whether there is a quota.
+    /// The precondition of the deprecated calls on whether the role has a quota.
     presence: Option<Presence>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Presence {
-    /// There must be none yet.
+    /// The role must not have a quota yet.
     None,
     Some,
 }
 
-/// What a role is to have, and where in the call it stands.
+/// The requested quota of one role, and its field path in the call.
 #[derive(Debug)]
-pub(super) struct Asked {
+pub(super) struct RequestedQuota {
     pub(super) path: String,
     pub(super) quota: wire::Quota,
 }
 
-impl Asked {
-    /// The field of a resource in one of the maps.
+impl RequestedQuota {
+    /// Returns the field path of a resource in `guarantees` or `limits`.
     pub(super) fn field(&self, map: &str, resource: &str) -> String {
         format!("{}.{map}[{resource:?}]", self.path)
     }
 }
 
 /// UPDATE_QUOTA: replaces the whole quota of each role that is named.
-pub(crate) fn of_update(call: &UpdateQuota) -> Result<super::Order, Rejection> {
+pub(crate) fn of_update(call: &UpdateQuota) -> Result<super::RoleUpdate, Rejection> {
     if call.quota_configs.is_empty() {
         let rejection = Rejection::new("quota_configs", "is empty", "the quota of one role or more");
         return Err(rejection.within("update_quota"));
     }
     let mut seen = BTreeSet::new();
-    let mut asked = Vec::new();
+    let mut requested = Vec::new();
     for (index, config) in call.quota_configs.iter().enumerate() {
         let path = format!("update_quota.quota_configs[{index}]");
         let quota = of_config(config, &mut seen).map_err(|rejection| rejection.within(&path))?;
-        asked.push(Asked { path, quota });
+        requested.push(RequestedQuota { path, quota });
     }
-    Ok(super::Order::Quota(Order {
-        asked,
+    Ok(super::RoleUpdate::Quota(QuotaUpdate {
+        requested,
         force: call.force(),
         dry_run: call.dry_run(),
         presence: None,
@@ -83,7 +83,11 @@ fn amounts(map: &BTreeMap<String, value::Scalar>) -> Result<BTreeMap<String, u64
     let of = |(name, amount): (&String, &value::Scalar)| {
         let field = |rejection: Rejection| rejection.within(format!("[{name:?}].value"));
         if name.is_empty() {
-            return Err(field(Rejection::new("", "is of no resource", "names such as cpus")));
+            return Err(field(Rejection::new(
+                "",
+                "has an empty resource name",
+                "names such as cpus",
+            )));
         }
         let scalar = Scalar::from_f64(amount.value).map_err(field)?;
         if WHOLE.contains(&name.as_str()) && !scalar.thousandths().is_multiple_of(1000) {
@@ -95,19 +99,19 @@ fn amounts(map: &BTreeMap<String, value::Scalar>) -> Result<BTreeMap<String, u64
     map.iter().map(of).collect()
 }
 
-/// SET_QUOTA: a role that has no quota gets a guarantee, and a limit that is the same.
-pub(crate) fn of_request(request: &QuotaRequest) -> Result<super::Order, Rejection> {
+/// SET_QUOTA: gives a role without quota a guarantee and an equal limit.
+pub(crate) fn of_request(request: &QuotaRequest) -> Result<super::RoleUpdate, Rejection> {
     let path = "set_quota.quota_request".to_owned();
-    let quota = requested(request).map_err(|rejection| rejection.within(&path))?;
-    Ok(super::Order::Quota(Order {
-        asked: vec![Asked { path, quota }],
+    let quota = parse_request(request).map_err(|rejection| rejection.within(&path))?;
+    Ok(super::RoleUpdate::Quota(QuotaUpdate {
+        requested: vec![RequestedQuota { path, quota }],
         force: request.force(),
         dry_run: false,
         presence: Some(Presence::None),
     }))
 }
 
-fn requested(request: &QuotaRequest) -> Result<wire::Quota, Rejection> {
+fn parse_request(request: &QuotaRequest) -> Result<wire::Quota, Rejection> {
     let Some(role) = &request.role else {
         return Err(Rejection::missing("role"));
     };
@@ -118,8 +122,8 @@ fn requested(request: &QuotaRequest) -> Result<wire::Quota, Rejection> {
         let plain = usage::is_plain(entry) && entry.key().disk().is_none();
         let amount = entry.scalar().filter(|_| plain);
         let Some(amount) = amount else {
-            let problem = format!("holds {}, which is no plain amount", entry.name());
-            let accepted = "unreserved amounts; UPDATE_QUOTA takes ports and sets by how many there are";
+            let problem = format!("contains {}, which is not a plain scalar", entry.name());
+            let accepted = "unreserved scalars; use UPDATE_QUOTA to give ports and sets as counts";
             return Err(Rejection::new("guarantee", problem, accepted));
         };
         guarantees.insert(entry.name().to_owned(), amount.thousandths());
@@ -134,15 +138,15 @@ fn requested(request: &QuotaRequest) -> Result<wire::Quota, Rejection> {
     })
 }
 
-/// REMOVE_QUOTA: a role that has quota has none any more.
-pub(crate) fn of_removal(role: &str) -> Result<super::Order, Rejection> {
+/// REMOVE_QUOTA: removes an existing quota.
+pub(crate) fn of_removal(role: &str) -> Result<super::RoleUpdate, Rejection> {
     check_role(role).map_err(|rejection| rejection.within("remove_quota"))?;
     let quota = wire::Quota {
         role: role.to_owned(),
         ..wire::Quota::default()
     };
-    Ok(super::Order::Quota(Order {
-        asked: vec![Asked {
+    Ok(super::RoleUpdate::Quota(QuotaUpdate {
+        requested: vec![RequestedQuota {
             path: "remove_quota".to_owned(),
             quota,
         }],
@@ -152,10 +156,10 @@ pub(crate) fn of_removal(role: &str) -> Result<super::Order, Rejection> {
     }))
 }
 
-impl Order {
-    /// Whether there is a quota, where the call depends on it.
+impl QuotaUpdate {
+    /// Checks the precondition of the deprecated calls.
     pub(super) fn check_presence(&self, known: &Roles) -> Result<(), Answer> {
-        for Asked { path, quota } in &self.asked {
+        for RequestedQuota { path, quota } in &self.requested {
             let there = known.quota(&quota.role).is_some();
             let (problem, accepted) = match self.presence {
                 Some(Presence::None) if there => {

@@ -1,8 +1,8 @@
-//! What a change of quota would violate.
+//! Validates a quota update against the other quotas and the cluster.
 //!
-//! Of itself a quota must have no guarantee above its limit, and a role must be guaranteed what the roles below it are, together.
-//! Beyond that, `force` aside, guarantees must not promise more than the cluster has, and no limit may be set below what is
-//! in use: nothing is killed for a limit.
+//! A guarantee must never exceed its limit, and a role's guarantee must cover the sum of its children's. Unless `force`
+//! is set, guarantees must also fit the cluster's capacity, and a limit must not be lowered below current usage, since
+//! tasks are not killed to enforce it.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,12 +10,12 @@ use proffer_proto::resources::Scalar;
 use proffer_proto::v1::master::response::update_quota;
 use proffer_proto::{Rejection, registry as wire};
 
-use super::quota_calls::Asked;
+use super::quota_calls::RequestedQuota;
 use crate::allocation::quota::usage;
 use crate::calls::LeaderState;
 use crate::state::step::Step;
 
-/// One thing that would not hold.
+/// One violated rule.
 #[derive(Debug)]
 pub(super) struct Violation {
     role: String,
@@ -23,7 +23,7 @@ pub(super) struct Violation {
     field: String,
     problem: String,
     accepted: String,
-    /// It may be so where the operator insists.
+    /// True if `force` overrides it.
     pub(super) forcible: bool,
 }
 
@@ -44,7 +44,7 @@ impl Violation {
     }
 }
 
-/// Thousandths by the names of resources.
+/// Thousandths by resource name.
 type Amounts = BTreeMap<String, u64>;
 
 fn show(thousandths: u64) -> Scalar {
@@ -55,52 +55,57 @@ fn of(amounts: &Amounts, resource: &str) -> u64 {
     amounts.get(resource).copied().unwrap_or_default()
 }
 
-/// What is asked for, beside what is there already.
+/// The requested quotas on top of the existing ones.
 struct Plan<'a> {
     known: &'a crate::state::registry::Roles,
-    asked: BTreeMap<&'a str, &'a Asked>,
+    requested: BTreeMap<&'a str, &'a RequestedQuota>,
 }
 
 impl<'a> Plan<'a> {
-    /// The quota that the role is to have.
+    /// Returns the role's quota after the update.
     fn after(&self, role: &str) -> Option<&'a wire::Quota> {
-        match self.asked.get(role) {
-            Some(asked) => Some(&asked.quota),
+        match self.requested.get(role) {
+            Some(requested) => Some(&requested.quota),
             None => self.known.quota(role),
         }
     }
 
-    /// Every quota that is to be there; changed ones may be empty.
+    /// Returns all quotas after the update. Changed ones may be empty.
     fn all(&self) -> impl Iterator<Item = &'a wire::Quota> {
         let kept = self.known.quotas();
-        kept.filter(|quota| !self.asked.contains_key(quota.role.as_str()))
-            .chain(self.asked.values().map(|asked| &asked.quota))
+        kept.filter(|quota| !self.requested.contains_key(quota.role.as_str()))
+            .chain(self.requested.values().map(|requested| &requested.quota))
     }
 }
 
-/// Everything that would be violated, in the order of the call; what no force helps first.
-pub(super) fn violations(leader: &LeaderState, step: &Step<'_>, asked: &[Asked]) -> Vec<Violation> {
+/// Returns all violations in call order, with those that `force` cannot override first.
+pub(super) fn violations(leader: &LeaderState, step: &Step<'_>, requested: &[RequestedQuota]) -> Vec<Violation> {
     let plan = Plan {
         known: &step.registry.roles,
-        asked: asked.iter().map(|asked| (asked.quota.role.as_str(), asked)).collect(),
+        requested: requested
+            .iter()
+            .map(|requested| (requested.quota.role.as_str(), requested))
+            .collect(),
     };
     let mut violations = Vec::new();
-    asked.iter().for_each(|asked| above_limit(asked, &mut violations));
-    above_parent(&plan, asked, &mut violations);
-    above_capacity(&plan, leader, asked, &mut violations);
-    below_use(&plan, leader, asked, &mut violations);
+    requested
+        .iter()
+        .for_each(|requested| above_limit(requested, &mut violations));
+    above_parent(&plan, requested, &mut violations);
+    above_capacity(&plan, leader, requested, &mut violations);
+    below_use(&plan, leader, requested, &mut violations);
     violations
 }
 
-fn above_limit(asked: &Asked, violations: &mut Vec<Violation>) {
-    for (resource, guarantee) in &asked.quota.guarantees {
-        let Some(limit) = asked.quota.limits.get(resource).filter(|limit| *limit < guarantee) else {
+fn above_limit(requested: &RequestedQuota, violations: &mut Vec<Violation>) {
+    for (resource, guarantee) in &requested.quota.guarantees {
+        let Some(limit) = requested.quota.limits.get(resource).filter(|limit| *limit < guarantee) else {
             continue;
         };
         violations.push(Violation {
-            role: asked.quota.role.clone(),
+            role: requested.quota.role.clone(),
             resource: resource.clone(),
-            field: asked.field("guarantees", resource),
+            field: requested.field("guarantees", resource),
             problem: format!("is {}, more than the limit of {}", show(*guarantee), show(*limit)),
             accepted: "a guarantee that is not above the limit of the same resource".to_owned(),
             forcible: false,
@@ -108,12 +113,12 @@ fn above_limit(asked: &Asked, violations: &mut Vec<Violation>) {
     }
 }
 
-/// A role must be guaranteed what the roles right below it are.
-fn above_parent(plan: &Plan<'_>, asked: &[Asked], violations: &mut Vec<Violation>) {
+/// Checks that each role's guarantee covers its children's.
+fn above_parent(plan: &Plan<'_>, requested: &[RequestedQuota], violations: &mut Vec<Violation>) {
     let mut parents: BTreeSet<&str> = BTreeSet::new();
-    for asked in asked {
-        parents.insert(&asked.quota.role);
-        parents.extend(usage::parent(&asked.quota.role));
+    for requested in requested {
+        parents.insert(&requested.quota.role);
+        parents.extend(usage::parent(&requested.quota.role));
     }
     let mut below: BTreeMap<&str, Amounts> = BTreeMap::new();
     for quota in plan.all() {
@@ -130,35 +135,43 @@ fn above_parent(plan: &Plan<'_>, asked: &[Asked], violations: &mut Vec<Violation
         for (resource, sum) in sums {
             let guarantee = own.map_or(0, |quota| of(&quota.guarantees, &resource));
             if guarantee < sum {
-                violations.extend(blame(plan, asked, role, &resource, guarantee, sum));
+                violations.extend(blame(plan, requested, role, &resource, guarantee, sum));
             }
         }
     }
 }
 
-/// The part of the call that makes a role's guarantee less than what is guaranteed below it.
-fn blame(plan: &Plan<'_>, asked: &[Asked], role: &str, resource: &str, guarantee: u64, sum: u64) -> Option<Violation> {
+/// Attributes a too small parent guarantee to a field of the call.
+fn blame(
+    plan: &Plan<'_>,
+    requested: &[RequestedQuota],
+    role: &str,
+    resource: &str,
+    guarantee: u64,
+    sum: u64,
+) -> Option<Violation> {
     let (guarantee, sum) = (show(guarantee), show(sum));
-    let accepted = format!("guarantees of {resource} of {role:?} of {sum} or more, or less in the roles below it");
-    if let Some(own) = plan.asked.get(role) {
+    let accepted =
+        format!("a {resource} guarantee of at least {sum} for {role:?}, or smaller guarantees for its child roles");
+    if let Some(own) = plan.requested.get(role) {
         return Some(Violation {
             role: role.to_owned(),
             resource: resource.to_owned(),
             field: own.field("guarantees", resource),
-            problem: format!("is {guarantee}, less than the {sum} that the roles below {role:?} are guaranteed"),
+            problem: format!("is {guarantee}, less than the {sum} guaranteed to the child roles of {role:?}"),
             accepted,
             forcible: false,
         });
     }
-    let child = asked.iter().find(|asked| {
-        usage::parent(&asked.quota.role) == Some(role) && asked.quota.guarantees.contains_key(resource)
+    let child = requested.iter().find(|requested| {
+        usage::parent(&requested.quota.role) == Some(role) && requested.quota.guarantees.contains_key(resource)
     })?;
     Some(Violation {
         role: child.quota.role.clone(),
         resource: resource.to_owned(),
         field: child.field("guarantees", resource),
         problem: format!(
-            "is {}, which makes {sum} for the roles below {role:?}, whose own guarantee is {guarantee}",
+            "is {}, which brings the child roles of {role:?} to {sum}, but its own guarantee is {guarantee}",
             show(of(&child.quota.guarantees, resource))
         ),
         accepted,
@@ -166,8 +179,13 @@ fn blame(plan: &Plan<'_>, asked: &[Asked], role: &str, resource: &str, guarantee
     })
 }
 
-/// The guarantees of the roles on top, which hold all others, must be there.
-fn above_capacity(plan: &Plan<'_>, leader: &LeaderState, asked: &[Asked], violations: &mut Vec<Violation>) {
+/// Checks that the guarantees of the top-level roles, which include all others, fit the cluster.
+fn above_capacity(
+    plan: &Plan<'_>,
+    leader: &LeaderState,
+    requested: &[RequestedQuota],
+    violations: &mut Vec<Violation>,
+) {
     let sum = |quotas: &mut dyn Iterator<Item = &wire::Quota>| {
         let mut sums = Amounts::new();
         for quota in quotas.filter(|quota| usage::parent(&quota.role).is_none()) {
@@ -189,62 +207,61 @@ fn above_capacity(plan: &Plan<'_>, leader: &LeaderState, asked: &[Asked], violat
         if *sum <= there {
             continue;
         }
-        let raises = |asked: &&Asked| {
-            let known = plan.known.quota(&asked.quota.role);
+        let raises = |requested: &&RequestedQuota| {
+            let known = plan.known.quota(&requested.quota.role);
             let before = known.map_or(0, |quota| of(&quota.guarantees, resource));
-            usage::parent(&asked.quota.role).is_none() && of(&asked.quota.guarantees, resource) > before
+            usage::parent(&requested.quota.role).is_none() && of(&requested.quota.guarantees, resource) > before
         };
-        let Some(asked) = asked.iter().find(raises) else {
+        let Some(requested) = requested.iter().find(raises) else {
             continue;
         };
         let (sum, there) = (show(*sum), show(there));
         violations.push(Violation {
-            role: asked.quota.role.clone(),
+            role: requested.quota.role.clone(),
             resource: resource.clone(),
-            field: asked.field("guarantees", resource),
+            field: requested.field("guarantees", resource),
             problem: format!(
-                "is {}, which makes {sum} of {resource} guaranteed to all roles, and the cluster has {there}",
-                show(of(&asked.quota.guarantees, resource))
+                "is {}, which brings all guarantees of {resource} to {sum}, but the cluster has {there}",
+                show(of(&requested.quota.guarantees, resource))
             ),
-            accepted: format!("guarantees of {resource} of {there} or less together"),
+            accepted: format!("{resource} guarantees of at most {there} in total"),
             forcible: true,
         });
     }
 }
 
-/// No limit may be lowered below what is in use.
-fn below_use(plan: &Plan<'_>, leader: &LeaderState, asked: &[Asked], violations: &mut Vec<Violation>) {
+/// Checks that no limit is lowered below current usage.
+fn below_use(plan: &Plan<'_>, leader: &LeaderState, requested: &[RequestedQuota], violations: &mut Vec<Violation>) {
     let mut lowered = Vec::new();
-    for asked in asked {
-        let known = plan.known.quota(&asked.quota.role);
-        for (resource, limit) in &asked.quota.limits {
+    for requested in requested {
+        let known = plan.known.quota(&requested.quota.role);
+        for (resource, limit) in &requested.quota.limits {
             let before = known.and_then(|quota| quota.limits.get(resource));
             if before.is_none_or(|before| limit < before) {
-                lowered.push((asked, resource, *limit));
+                lowered.push((requested, resource, *limit));
             }
         }
     }
-    let roles: BTreeSet<&str> = lowered.iter().map(|(asked, ..)| asked.quota.role.as_str()).collect();
+    let roles: BTreeSet<&str> = lowered
+        .iter()
+        .map(|(requested, ..)| requested.quota.role.as_str())
+        .collect();
     if roles.is_empty() {
         return;
     }
     let used = usage::of_roles(leader, &roles);
-    for (asked, resource, limit) in lowered {
-        let role = &asked.quota.role;
-        let agent_usage = used.get(role.as_str()).map_or(0, |usage| usage.consumed(resource));
-        if agent_usage <= limit {
+    for (requested, resource, limit) in lowered {
+        let role = &requested.quota.role;
+        let in_use = used.get(role.as_str()).map_or(0, |usage| usage.consumed(resource));
+        if in_use <= limit {
             continue;
         }
         violations.push(Violation {
             role: role.clone(),
             resource: resource.clone(),
-            field: asked.field("limits", resource),
-            problem: format!(
-                "is {}, less than the {} in use or reserved",
-                show(limit),
-                show(agent_usage)
-            ),
-            accepted: format!("{} or more, until tasks of {role:?} have ended", show(agent_usage)),
+            field: requested.field("limits", resource),
+            problem: format!("is {}, less than the {} in use or reserved", show(limit), show(in_use)),
+            accepted: format!("{} or more, until tasks of {role:?} have ended", show(in_use)),
             forcible: true,
         });
     }

@@ -5,13 +5,13 @@ use std::collections::BTreeSet;
 use proffer_proto::v1::WeightInfo;
 use proffer_proto::{Rejection, registry as wire};
 
-use super::{Order, check_role_once};
+use super::{RoleUpdate, check_role_once};
 
-/// No weight is larger; one that is smaller than a thousandth is none.
+/// The largest weight. The smallest is 0.001.
 const WEIGHT_MAX: f64 = 1_000_000.0;
 
-/// The call, checked.
-pub(crate) fn of_call(infos: &[WeightInfo]) -> Result<Order, Rejection> {
+/// Validates the call.
+pub(crate) fn of_call(infos: &[WeightInfo]) -> Result<RoleUpdate, Rejection> {
     if infos.is_empty() {
         let rejection = Rejection::new("weight_infos", "is empty", "the weight of one role or more");
         return Err(rejection.within("update_weights"));
@@ -23,7 +23,7 @@ pub(crate) fn of_call(infos: &[WeightInfo]) -> Result<Order, Rejection> {
         let path = format!("update_weights.weight_infos[{index}]");
         weights.push(weight.map_err(|rejection| rejection.within(path))?);
     }
-    Ok(Order::Weights(weights))
+    Ok(RoleUpdate::Weights(weights))
 }
 
 fn of_info<'a>(info: &'a WeightInfo, seen: &mut BTreeSet<&'a str>) -> Result<wire::Weight, Rejection> {
@@ -33,7 +33,7 @@ fn of_info<'a>(info: &'a WeightInfo, seen: &mut BTreeSet<&'a str>) -> Result<wir
     check_role_once(role, seen)?;
     let thousandths = (info.weight * 1000.0).round();
     if !(1.0..=WEIGHT_MAX * 1000.0).contains(&thousandths) {
-        let accepted = format!("a number from 0.001 to {WEIGHT_MAX}; 1 is what a role has that nobody gave a weight");
+        let accepted = format!("a number from 0.001 to {WEIGHT_MAX}; the default is 1");
         return Err(Rejection::new("weight", format!("is {}", info.weight), accepted));
     }
     Ok(wire::Weight {

@@ -11,7 +11,7 @@ use prost::Message as _;
 use super::{Agent, Detail, View, encoded_task, messages};
 use crate::state::agent::Phase;
 use crate::state::slots::{AgentSlot, FrameworkSlot, Slot as _, TaskSlot};
-use crate::state::task_record::Record;
+use crate::state::task_record::TaskRecord;
 
 /// Most entries are encoded in fewer bytes.
 const ENTRY_BYTES: usize = 512;
@@ -168,7 +168,7 @@ impl View {
         }
     }
 
-    fn record(&self, entry: Entry) -> Option<&Record> {
+    fn record(&self, entry: Entry) -> Option<&TaskRecord> {
         match entry.0 {
             Place::Task(slot) => Some(&self.allocation.tasks[slot].record),
             Place::Ended(framework, place) => self.allocation.frameworks[framework].completed.at(place),
@@ -177,7 +177,7 @@ impl View {
     }
 
     /// Returns whether a task's record is its message, so that it can be copied without decoding.
-    fn is_verbatim(&self, entry: Entry, record: &Record) -> bool {
+    fn is_verbatim(&self, entry: Entry, record: &TaskRecord) -> bool {
         self.visibility.is_everything()
             || !encoded_task::has_contents(record.stored())
             || self.detail(entry) == Detail::Full
