@@ -150,7 +150,7 @@ impl Asker {
     }
 
     fn display_name(&self) -> &str {
-        self.name().unwrap_or("a caller without a credential")
+        self.name().unwrap_or("an unauthenticated caller")
     }
 }
 

@@ -22,11 +22,11 @@ const CALLS_BYTES_MAX: usize = 512 << 10;
 pub(crate) const CALL_BYTES_MAX: usize = 2 << 20;
 /// So many messages may be under way of which no call was answered, if those after the first are of at least so many calls:
 /// a caller with much to say does not wait for the way there and back, and one with little says it in few messages.
-const UNHEARD_MAX: usize = 8;
-const FULL: usize = 256;
+const BATCHES_IN_FLIGHT_MAX: usize = 8;
+const FULL_BATCH_CALLS: usize = 256;
 
 /// What the calls of a stream are about.
-pub(crate) trait Kind: fmt::Debug + Send + Sync + 'static {
+pub(crate) trait CallProtocol: fmt::Debug + Send + Sync + 'static {
     /// One call.
     type Call: fmt::Debug + Send;
     /// Its answer.
@@ -39,7 +39,7 @@ pub(crate) trait Kind: fmt::Debug + Send + Sync + 'static {
     /// About how many bytes a call takes.
     fn size(call: &Self::Call) -> usize;
     /// Whether masters take the call alone only.
-    fn is_alone(call: &Self::Call) -> bool;
+    fn is_unbatched(call: &Self::Call) -> bool;
     fn message(calls: Vec<(u64, Self::Call)>) -> Self::Calls;
     fn answers(message: Self::Answers) -> Vec<(u64, Result<Self::Answer, Refusal>)>;
     /// Opens the stream.
@@ -50,7 +50,7 @@ pub(crate) trait Kind: fmt::Debug + Send + Sync + 'static {
 
 /// Why a call has no answer.
 #[derive(Debug)]
-pub(crate) enum Lost {
+pub(crate) enum BatchError {
     /// The master refuses it.
     Refused(Status),
     /// The stream broke after it was sent.
@@ -58,59 +58,59 @@ pub(crate) enum Lost {
     /// The stream broke before it was sent.
     Unsent(Status),
     /// It is to be made alone: the master takes no streams of calls, being of an older version, or the call is too large for one.
-    Alone,
+    Unbatched,
 }
 
-type Reply<A> = oneshot::Sender<Result<A, Lost>>;
+type Reply<A> = oneshot::Sender<Result<A, BatchError>>;
 
 /// The answer to a call that has its place among those that wait.
 #[derive(Debug)]
-pub(crate) struct Answered<A>(oneshot::Receiver<Result<A, Lost>>);
+pub(crate) struct ResponseFuture<A>(oneshot::Receiver<Result<A, BatchError>>);
 
-impl<A> Future for Answered<A> {
-    type Output = Result<A, Lost>;
+impl<A> Future for ResponseFuture<A> {
+    type Output = Result<A, BatchError>;
 
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
         let answered = Pin::new(&mut self.0).poll(context);
-        answered.map(|answered| answered.unwrap_or_else(|_| Err(Lost::Broken(broken()))))
+        answered.map(|answered| answered.unwrap_or_else(|_| Err(BatchError::Broken(broken()))))
     }
 }
 
 /// The stream to one master, opened by the first call. It ends when this is dropped.
 #[derive(Debug)]
-pub(crate) struct CallStream<K: Kind> {
+pub(crate) struct CallStream<K: CallProtocol> {
     kind: Arc<K>,
     queue: Arc<Queue<K>>,
 }
 
 #[derive(Debug)]
-struct Queue<K: Kind>(Mutex<State<K>>);
+struct Queue<K: CallProtocol>(Mutex<State<K>>);
 
 #[derive(Debug)]
-struct State<K: Kind> {
+struct State<K: CallProtocol> {
     /// Calls that were not sent, with their sizes.
     waiting: VecDeque<(usize, K::Call, Reply<K::Answer>)>,
     /// Calls without answers, by their numbers.
     sent: HashMap<u64, Reply<K::Answer>>,
     /// The first numbers of messages of which no call was answered.
-    unheard: VecDeque<u64>,
+    batches_in_flight: VecDeque<u64>,
     next_number: u64,
     is_open: bool,
     /// Something was answered: the master takes streams of calls.
     is_answered: bool,
-    end: Option<End>,
+    end: Option<StreamEnd>,
     waker: Option<Waker>,
 }
 
 #[derive(Debug, Clone)]
-enum End {
+enum StreamEnd {
     /// Nobody calls any more.
-    Left,
+    Dropped,
     Unsupported,
     Broken(Status),
 }
 
-impl<K: Kind> CallStream<K> {
+impl<K: CallProtocol> CallStream<K> {
     pub(crate) fn new(kind: K) -> Self {
         CallStream {
             kind: Arc::new(kind),
@@ -118,38 +118,38 @@ impl<K: Kind> CallStream<K> {
         }
     }
 
-    /// Puts a call behind those that wait; the answer may be awaited later. [`Lost::Alone`] where it cannot be made here.
-    pub(crate) fn submit(&self, call: K::Call) -> Result<Answered<K::Answer>, Lost> {
+    /// Puts a call behind those that wait; the answer may be awaited later. [`BatchError::Unbatched`] where it cannot be made here.
+    pub(crate) fn submit(&self, call: K::Call) -> Result<ResponseFuture<K::Answer>, BatchError> {
         let size = K::size(&call);
-        if size > CALL_BYTES_MAX || K::is_alone(&call) {
-            return Err(Lost::Alone);
+        if size > CALL_BYTES_MAX || K::is_unbatched(&call) {
+            return Err(BatchError::Unbatched);
         }
         let (reply, answered) = oneshot::channel();
         if self.queue.push(size, call, reply)? {
             tokio::spawn(run(self.kind.clone(), self.queue.clone()));
         }
-        Ok(Answered(answered))
+        Ok(ResponseFuture(answered))
     }
 
-    /// Whether calls have been answered here: what is sent now is not sent back as [`Lost::Alone`].
+    /// Whether calls have been answered here: what is sent now is not sent back as [`BatchError::Unbatched`].
     pub(crate) fn is_answered(&self) -> bool {
         self.queue.lock().is_answered
     }
 
     /// Whether a call has to be made alone, being too large or of such a kind.
-    pub(crate) fn is_alone(call: &K::Call) -> bool {
-        K::is_alone(call) || K::size(call) > CALL_BYTES_MAX
+    pub(crate) fn is_unbatched(call: &K::Call) -> bool {
+        K::is_unbatched(call) || K::size(call) > CALL_BYTES_MAX
     }
 }
 
-impl<K: Kind> Drop for CallStream<K> {
+impl<K: CallProtocol> Drop for CallStream<K> {
     fn drop(&mut self) {
-        self.queue.end(End::Left);
+        self.queue.end(StreamEnd::Dropped);
     }
 }
 
 /// Carries the stream until it ends.
-async fn run<K: Kind>(kind: Arc<K>, queue: Arc<Queue<K>>) {
+async fn run<K: CallProtocol>(kind: Arc<K>, queue: Arc<Queue<K>>) {
     // Where the runtime stops, nobody else would tell those who wait.
     let _end = EndOnDrop(queue.clone());
     let status = match kind.open(Outgoing(queue.clone())).await {
@@ -164,25 +164,25 @@ async fn run<K: Kind>(kind: Arc<K>, queue: Arc<Queue<K>>) {
     };
     queue.end(match status.code() {
         // Nothing was carried out then.
-        Code::Unimplemented => End::Unsupported,
-        _ => End::Broken(status),
+        Code::Unimplemented => StreamEnd::Unsupported,
+        _ => StreamEnd::Broken(status),
     });
 }
 
-struct EndOnDrop<K: Kind>(Arc<Queue<K>>);
+struct EndOnDrop<K: CallProtocol>(Arc<Queue<K>>);
 
-impl<K: Kind> Drop for EndOnDrop<K> {
+impl<K: CallProtocol> Drop for EndOnDrop<K> {
     fn drop(&mut self) {
-        self.0.end(End::Broken(broken()));
+        self.0.end(StreamEnd::Broken(broken()));
     }
 }
 
-impl<K: Kind> Queue<K> {
+impl<K: CallProtocol> Queue<K> {
     fn new() -> Self {
         Queue(Mutex::new(State {
             waiting: VecDeque::new(),
             sent: HashMap::new(),
-            unheard: VecDeque::new(),
+            batches_in_flight: VecDeque::new(),
             next_number: 0,
             is_open: false,
             is_answered: false,
@@ -192,7 +192,7 @@ impl<K: Kind> Queue<K> {
     }
 
     /// True where the stream is to be opened.
-    fn push(&self, size: usize, call: K::Call, reply: Reply<K::Answer>) -> Result<bool, Lost> {
+    fn push(&self, size: usize, call: K::Call, reply: Reply<K::Answer>) -> Result<bool, BatchError> {
         let mut state = self.lock();
         if let Some(end) = &state.end {
             return Err(end.before_sent());
@@ -215,20 +215,20 @@ impl<K: Kind> Queue<K> {
             for (number, answer) in answers {
                 if let Some(reply) = state.sent.remove(&number) {
                     // Whoever called may have given up.
-                    let _ = reply.send(answer.map_err(|refusal| Lost::Refused(status(refusal))));
+                    let _ = reply.send(answer.map_err(|refusal| BatchError::Refused(status(refusal))));
                 }
             }
         }
         tokio::task::yield_now().await;
         let mut state = self.lock();
-        while state.unheard.front().is_some_and(|first| *first <= last) {
-            state.unheard.pop_front();
+        while state.batches_in_flight.front().is_some_and(|first| *first <= last) {
+            state.batches_in_flight.pop_front();
         }
         state.wake();
     }
 
     /// Nothing is sent or answered any more.
-    fn end(&self, end: End) {
+    fn end(&self, end: StreamEnd) {
         let mut state = self.lock();
         let end = state.end.get_or_insert(end).clone();
         let (waiting, sent) = (std::mem::take(&mut state.waiting), std::mem::take(&mut state.sent));
@@ -248,7 +248,7 @@ impl<K: Kind> Queue<K> {
     }
 }
 
-impl<K: Kind> State<K> {
+impl<K: CallProtocol> State<K> {
     fn wake(&mut self) {
         if let Some(waker) = self.waker.take() {
             waker.wake();
@@ -256,8 +256,8 @@ impl<K: Kind> State<K> {
     }
 
     fn may_send(&self) -> bool {
-        let is_full = self.waiting.len() >= FULL;
-        self.unheard.is_empty() || (is_full && self.unheard.len() < UNHEARD_MAX)
+        let is_full = self.waiting.len() >= FULL_BATCH_CALLS;
+        self.batches_in_flight.is_empty() || (is_full && self.batches_in_flight.len() < BATCHES_IN_FLIGHT_MAX)
     }
 
     /// The next message, if there is one to be sent now.
@@ -289,23 +289,23 @@ impl<K: Kind> State<K> {
         if calls.is_empty() {
             return None;
         }
-        self.unheard.push_back(first);
+        self.batches_in_flight.push_back(first);
         Some(K::message(calls))
     }
 }
 
-impl End {
-    fn before_sent(&self) -> Lost {
+impl StreamEnd {
+    fn before_sent(&self) -> BatchError {
         match self {
-            End::Unsupported => Lost::Alone,
-            End::Left => Lost::Unsent(broken()),
-            End::Broken(status) => Lost::Unsent(status.clone()),
+            StreamEnd::Unsupported => BatchError::Unbatched,
+            StreamEnd::Dropped => BatchError::Unsent(broken()),
+            StreamEnd::Broken(status) => BatchError::Unsent(status.clone()),
         }
     }
 
-    fn after_sent(&self) -> Lost {
+    fn after_sent(&self) -> BatchError {
         match self.before_sent() {
-            Lost::Unsent(status) => Lost::Broken(status),
+            BatchError::Unsent(status) => BatchError::Broken(status),
             lost => lost,
         }
     }
@@ -313,9 +313,9 @@ impl End {
 
 /// The messages of calls, for the connection.
 #[derive(Debug)]
-pub(crate) struct Outgoing<K: Kind>(Arc<Queue<K>>);
+pub(crate) struct Outgoing<K: CallProtocol>(Arc<Queue<K>>);
 
-impl<K: Kind> Stream for Outgoing<K> {
+impl<K: CallProtocol> Stream for Outgoing<K> {
     type Item = K::Calls;
 
     fn poll_next(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<K::Calls>> {
@@ -340,20 +340,20 @@ fn status(refusal: Refusal) -> Status {
 }
 
 fn broken() -> Status {
-    Status::unavailable("the stream of calls broke")
+    Status::unavailable("the call stream was closed")
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    type Answer = oneshot::Receiver<Result<u64, Lost>>;
+    type Answer = oneshot::Receiver<Result<u64, BatchError>>;
 
     /// Calls that are a name and a size, and answers that are numbers.
     #[derive(Debug)]
     struct Toy;
 
-    impl Kind for Toy {
+    impl CallProtocol for Toy {
         type Call = (&'static str, usize);
         type Answer = u64;
         type Calls = Vec<String>;
@@ -363,7 +363,7 @@ mod tests {
             call.1
         }
 
-        fn is_alone(_: &Self::Call) -> bool {
+        fn is_unbatched(_: &Self::Call) -> bool {
             false
         }
 
@@ -428,18 +428,18 @@ mod tests {
         let queue = Queue::<Toy>::new();
         let _first = push(&queue, "first", 1);
         assert_eq!(next(&queue).len(), 1);
-        let mut calls: Vec<_> = (1..FULL).map(|_| push(&queue, "k", 1)).collect();
+        let mut calls: Vec<_> = (1..FULL_BATCH_CALLS).map(|_| push(&queue, "k", 1)).collect();
         assert_eq!(next(&queue), [""; 0]);
         calls.push(push(&queue, "last", 1));
-        assert_eq!(next(&queue).len(), FULL);
-        for _ in 2..UNHEARD_MAX {
-            calls.extend((0..FULL).map(|_| push(&queue, "k", 1)));
-            assert_eq!(next(&queue).len(), FULL);
+        assert_eq!(next(&queue).len(), FULL_BATCH_CALLS);
+        for _ in 2..BATCHES_IN_FLIGHT_MAX {
+            calls.extend((0..FULL_BATCH_CALLS).map(|_| push(&queue, "k", 1)));
+            assert_eq!(next(&queue).len(), FULL_BATCH_CALLS);
         }
-        calls.extend((0..FULL).map(|_| push(&queue, "k", 1)));
+        calls.extend((0..FULL_BATCH_CALLS).map(|_| push(&queue, "k", 1)));
         assert_eq!(next(&queue), [""; 0], "so many messages are under way");
         answer(&queue, &[0]).await;
-        assert_eq!(next(&queue).len(), FULL);
+        assert_eq!(next(&queue).len(), FULL_BATCH_CALLS);
     }
 
     #[tokio::test]
@@ -466,10 +466,10 @@ mod tests {
         let mut sent = push(&queue, "a", 1);
         assert_eq!(next(&queue).len(), 1);
         let mut waiting = push(&queue, "b", 1);
-        queue.end(End::Broken(Status::unavailable("gone")));
-        assert!(matches!(sent.try_recv(), Ok(Err(Lost::Broken(status))) if status.message() == "gone"));
-        assert!(matches!(waiting.try_recv(), Ok(Err(Lost::Unsent(status))) if status.message() == "gone"));
+        queue.end(StreamEnd::Broken(Status::unavailable("gone")));
+        assert!(matches!(sent.try_recv(), Ok(Err(BatchError::Broken(status))) if status.message() == "gone"));
+        assert!(matches!(waiting.try_recv(), Ok(Err(BatchError::Unsent(status))) if status.message() == "gone"));
         let (reply, _answered) = oneshot::channel();
-        assert!(matches!(queue.push(1, ("late", 1), reply), Err(Lost::Unsent(_))));
+        assert!(matches!(queue.push(1, ("late", 1), reply), Err(BatchError::Unsent(_))));
     }
 }

@@ -13,7 +13,7 @@ use prost::Message as _;
 use tonic::metadata::{Ascii, MetadataValue};
 use tonic::{Request as Wrapped, Status, Streaming};
 
-use crate::batched_calls::{Answered, CALL_BYTES_MAX, CallStream, Kind, Lost, Outgoing};
+use crate::batched_calls::{BatchError, CALL_BYTES_MAX, CallProtocol, CallStream, Outgoing, ResponseFuture};
 use crate::cluster_channel::Line;
 use crate::masters::leader_of;
 
@@ -80,10 +80,10 @@ pub struct Calls {
 
 /// A call that the master may have already; its answer may be awaited later.
 #[derive(Debug)]
-pub(crate) struct Begun {
-    answered: Result<Answered<()>, Lost>,
+pub(crate) struct PendingCall {
+    answered: Result<ResponseFuture<()>, BatchError>,
     /// The call again, where it may have to be made alone.
-    spare: Option<Box<Call>>,
+    unbatched_copy: Option<Box<Call>>,
 }
 
 /// What every call carries.
@@ -108,7 +108,7 @@ impl Subscription {
     }
 }
 
-impl Kind for Subscription {
+impl CallProtocol for Subscription {
     /// Boxed, because many may wait.
     type Call = Box<Call>;
     type Answer = ();
@@ -119,7 +119,7 @@ impl Kind for Subscription {
         call.encoded_len()
     }
 
-    fn is_alone(_: &Box<Call>) -> bool {
+    fn is_unbatched(_: &Box<Call>) -> bool {
         false
     }
 
@@ -170,25 +170,25 @@ impl Calls {
         self.finish(begun)
     }
 
-    /// Puts a call behind those that were begun before. Those that [`Calls::overtakes`] are made at the end only.
-    pub(crate) fn begin(&self, mut call: Call) -> Begun {
+    /// Puts a call behind those that were begun before. Those that [`Calls::may_reorder`] are made at the end only.
+    pub(crate) fn begin(&self, mut call: Call) -> PendingCall {
         call.framework_id = Some(self.framework_id.clone());
         let call = Box::new(call);
-        if CallStream::<Subscription>::is_alone(&call) {
-            return Begun {
-                answered: Err(Lost::Alone),
-                spare: Some(call),
+        if CallStream::<Subscription>::is_unbatched(&call) {
+            return PendingCall {
+                answered: Err(BatchError::Unbatched),
+                unbatched_copy: Some(call),
             };
         }
-        let spare = (!self.stream.is_answered()).then(|| call.clone());
-        Begun {
+        let unbatched_copy = (!self.stream.is_answered()).then(|| call.clone());
+        PendingCall {
             answered: self.stream.submit(call),
-            spare,
+            unbatched_copy,
         }
     }
 
     /// Waits for the answer.
-    pub(crate) async fn finish(&self, begun: Begun) -> Result<(), CallError> {
+    pub(crate) async fn finish(&self, begun: PendingCall) -> Result<(), CallError> {
         let answered = match begun.answered {
             Ok(answered) => answered.await,
             Err(lost) => Err(lost),
@@ -197,20 +197,20 @@ impl Calls {
             Ok(()) => return Ok(()),
             Err(lost) => lost,
         };
-        match (lost, begun.spare) {
+        match (lost, begun.unbatched_copy) {
             // Apart, because it is rare and its future is large.
-            (Lost::Alone, Some(call)) => Box::pin(self.subscription.submit(call)).await,
-            (Lost::Refused(status) | Lost::Broken(status) | Lost::Unsent(status), _) => {
+            (BatchError::Unbatched, Some(call)) => Box::pin(self.subscription.submit(call)).await,
+            (BatchError::Refused(status) | BatchError::Broken(status) | BatchError::Unsent(status), _) => {
                 Err(CallError::from_status(&status))
             }
-            (Lost::Alone, None) => Err(CallError::Disconnected(
-                "the stream of calls is not taken any more".into(),
+            (BatchError::Unbatched, None) => Err(CallError::Disconnected(
+                "the master no longer accepts batched calls".into(),
             )),
         }
     }
 
     /// Whether a call that is begun now may be carried out before others that were begun earlier, or after others that are begun later.
-    pub(crate) fn overtakes(&self, call: &Call) -> bool {
+    pub(crate) fn may_reorder(&self, call: &Call) -> bool {
         !self.stream.is_answered() || call.encoded_len() > CALL_BYTES_MAX
     }
 

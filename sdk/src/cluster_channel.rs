@@ -24,9 +24,9 @@ const STATUS_HEADER: &str = "grpc-status";
 
 /// The cluster that the callers who share this are of: the first whose leading master answered one of them.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Cluster(Arc<OnceLock<HeaderValue>>);
+pub(crate) struct ClusterId(Arc<OnceLock<HeaderValue>>);
 
-impl Cluster {
+impl ClusterId {
     fn sign(&self, headers: &mut HeaderMap) {
         if let Some(id) = self.0.get() {
             headers.insert(CLUSTER, id.clone());
@@ -48,7 +48,7 @@ impl Cluster {
 #[derive(Debug, Clone)]
 pub struct Line {
     channel: Channel,
-    cluster: Cluster,
+    cluster: ClusterId,
     /// The caller's.
     credential: Option<Credential>,
     /// Runs [`watch_key_rotation`] until the last clone is dropped.
@@ -56,7 +56,7 @@ pub struct Line {
 }
 
 impl Line {
-    pub(crate) fn new(channel: Channel, cluster: Cluster, credential: Option<Credential>) -> Self {
+    pub(crate) fn new(channel: Channel, cluster: ClusterId, credential: Option<Credential>) -> Self {
         Line {
             channel,
             cluster,
@@ -66,7 +66,7 @@ impl Line {
     }
 
     /// Lets the credential hear of the cluster's next key, if it is of any use under that.
-    pub(crate) fn hearing_keys(self) -> Self {
+    pub(crate) fn with_key_watcher(self) -> Self {
         let credential = self.credential.clone().filter(Credential::outlives_key);
         let watcher =
             credential.map(|credential| Arc::new(JoinSet::from_iter([watch_key_rotation(self.clone(), credential)])));
@@ -126,7 +126,7 @@ mod tests {
 
     #[test]
     fn the_cluster_is_that_of_the_first_master_that_answers_and_not_of_one_that_refuses() {
-        let cluster = Cluster::default();
+        let cluster = ClusterId::default();
         let mut signed = HeaderMap::new();
         cluster.sign(&mut signed);
         assert!(signed.is_empty());

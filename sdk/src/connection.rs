@@ -116,8 +116,8 @@ impl Connector {
                         return Ok(subscription);
                     }
                     Err(Failure::Rejected(text)) => return Err(SubscribeRejected(text)),
-                    Err(Failure::Useless(failed, why)) => {
-                        tracing::debug!(master = address, ?failed, why, "cannot subscribe there");
+                    Err(Failure::TryNext(failed, why)) => {
+                        tracing::debug!(master = address, ?failed, why, "failed to subscribe at this master");
                         failed
                     }
                 };
@@ -131,12 +131,12 @@ impl Connector {
             .masters
             .line(address, self.search.connect_timeout())
             .await
-            .map_err(|error| Failure::Useless(MasterFailure::Unreachable, error.why))?;
+            .map_err(|error| Failure::TryNext(MasterFailure::Unreachable, error.why))?;
         // An answer takes one commit of the registry.
         let subscribed = tokio::time::timeout(self.search.response_timeout(), subscribe(line, call)).await;
         subscribed.unwrap_or_else(|_| {
-            let why = "no answer to SUBSCRIBE in time".to_owned();
-            Err(Failure::Useless(MasterFailure::TimedOut, why))
+            let why = "SUBSCRIBE timed out".to_owned();
+            Err(Failure::TryNext(MasterFailure::TimedOut, why))
         })
     }
 }
@@ -144,7 +144,7 @@ impl Connector {
 enum Failure {
     Rejected(String),
     /// The next master is asked.
-    Useless(MasterFailure, String),
+    TryNext(MasterFailure, String),
 }
 
 impl Failure {
@@ -153,12 +153,12 @@ impl Failure {
             (CallError::Rejected(text), _) | (CallError::NotSubscribed(text), tonic::Code::FailedPrecondition) => {
                 Failure::Rejected(text)
             }
-            (error, _) => Failure::Useless(MasterFailure::NotLeader(leader_of(status)), error.to_string()),
+            (error, _) => Failure::TryNext(MasterFailure::NotLeader(leader_of(status)), error.to_string()),
         }
     }
 
     fn broken(why: impl Into<String>) -> Self {
-        Failure::Useless(MasterFailure::NotLeader(None), why.into())
+        Failure::TryNext(MasterFailure::NotLeader(None), why.into())
     }
 }
 
@@ -175,7 +175,7 @@ async fn subscribe(line: Line, call: Call) -> Result<(Events, Calls), Failure> {
     }
     let subscribed = first.subscribed.clone();
     let subscribed = subscribed.ok_or_else(|| Failure::broken("the first event is not SUBSCRIBED"))?;
-    let stream_id = stream_id.ok_or_else(|| Failure::broken(format!("no `{STREAM_ID_METADATA}` in the answer")))?;
+    let stream_id = stream_id.ok_or_else(|| Failure::broken(format!("the response lacks `{STREAM_ID_METADATA}`")))?;
     let calls = Calls::new(client, stream_id, subscribed.framework_id.clone());
     Ok((Events::new(stream, *subscribed, first), calls))
 }
@@ -188,7 +188,7 @@ pub struct Events {
     stream: Streaming<Event>,
     subscribed: Subscribed,
     first: Option<Event>,
-    patience: Duration,
+    heartbeat_timeout: Duration,
     deadline: Instant,
 }
 
@@ -199,13 +199,13 @@ impl Events {
             .and_then(|seconds| Duration::try_from_secs_f64(seconds).ok())
             .filter(|interval| !interval.is_zero())
             .unwrap_or(HEARTBEAT);
-        let patience = interval * HEARTBEATS_MISSED_MAX;
+        let heartbeat_timeout = interval * HEARTBEATS_MISSED_MAX;
         Events {
             stream,
             subscribed,
             first: Some(first),
-            patience,
-            deadline: Instant::now() + patience,
+            heartbeat_timeout,
+            deadline: Instant::now() + heartbeat_timeout,
         }
     }
 
@@ -226,11 +226,11 @@ impl Events {
             Err(_) => {
                 return Err(Disconnected(format!(
                     "no heartbeat in {} seconds",
-                    self.patience.as_secs_f64()
+                    self.heartbeat_timeout.as_secs_f64()
                 )));
             }
         };
-        self.deadline = Instant::now() + self.patience;
+        self.deadline = Instant::now() + self.heartbeat_timeout;
         Ok(event)
     }
 

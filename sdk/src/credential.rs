@@ -16,25 +16,25 @@ use proffer_http::tls::{self, Connector};
 use proffer_identity::{Kind, Pin, Token, administrators, certificate_pem, client};
 
 /// A token in a file may be replaced while a program runs: that of an administrator is, every day.
-const READ_AGAIN_AFTER: Duration = Duration::from_secs(600);
+const RELOAD_INTERVAL: Duration = Duration::from_secs(600);
 
 /// The variable that holds a credential, or `@` and the file that does.
 pub const CREDENTIAL_VARIABLE: &str = "PROFFER_CREDENTIAL";
 
-const CONNECT_WITHIN: Duration = Duration::from_secs(5);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A credential of a person or a program. Its debug output has no secret in it.
 #[derive(Clone)]
 pub struct Credential(Arc<Shared>);
 
 struct Shared {
-    shown: Mutex<Shown>,
+    active: Mutex<ActiveToken>,
     /// The file that holds the token, if there is one.
     file: Option<PathBuf>,
 }
 
 /// What the masters are shown, and how they are known.
-struct Shown {
+struct ActiveToken {
     token: Token,
     header: HeaderValue,
     /// When the token was read.
@@ -44,7 +44,7 @@ struct Shown {
     next: Option<Pin>,
 }
 
-impl Shown {
+impl ActiveToken {
     fn of(token: Token) -> Self {
         Self {
             header: header(&token),
@@ -59,7 +59,7 @@ impl Shown {
 impl std::fmt::Debug for Credential {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Credential")
-            .field("pin", &self.shown().token.pin)
+            .field("pin", &self.active().token.pin)
             .finish_non_exhaustive()
     }
 }
@@ -86,11 +86,11 @@ impl Credential {
         if matches!(token.kind, Kind::Agent | Kind::Master) {
             let holders = token.kind.holders();
             return Err(InvalidCredential(format!(
-                "this token is for {holders} that join, not for people and programs"
+                "this is a join token for {holders}; it cannot authenticate a user or a program"
             )));
         }
         Ok(Self(Arc::new(Shared {
-            shown: Mutex::new(Shown::of(token)),
+            active: Mutex::new(ActiveToken::of(token)),
             file: text.trim().strip_prefix('@').map(PathBuf::from),
         })))
     }
@@ -128,33 +128,33 @@ impl Credential {
 
     /// The value of the header `Authorization`, for programs that speak HTTP themselves.
     pub fn authorization(&self) -> HeaderValue {
-        let mut shown = self.shown();
-        if self.0.file.is_some() && shown.read.elapsed() > READ_AGAIN_AFTER {
+        let mut active = self.active();
+        if self.0.file.is_some() && active.read.elapsed() > RELOAD_INTERVAL {
             // The token of another cluster would be sent to this one.
-            if let Some(token) = self.in_file().filter(|token| token.pin == shown.token.pin) {
-                (shown.header, shown.token) = (header(&token), token);
+            if let Some(token) = self.in_file().filter(|token| token.pin == active.token.pin) {
+                (active.header, active.token) = (header(&token), token);
             }
-            shown.read = Instant::now();
+            active.read = Instant::now();
         }
-        shown.header.clone()
+        active.header.clone()
     }
 
     /// Whether it outlives the key of its cluster. That of a task is derived from the key, and ends with it.
     pub(crate) fn outlives_key(&self) -> bool {
-        self.shown().token.kind != Kind::Task
+        self.active().token.kind != Kind::Task
     }
 
     /// Masters that were known by the present pin say which one comes next.
     pub(crate) fn expect(&self, next: Pin) {
-        let mut shown = self.shown();
-        shown.next = Some(next).filter(|next| *next != shown.token.pin);
+        let mut active = self.active();
+        active.next = Some(next).filter(|next| *next != active.token.pin);
     }
 
     /// The token for the next key of the cluster, and what knows masters by it. That of an administrator is made anew by his master.
-    pub(crate) fn successor(&self) -> Option<(Token, Connector)> {
-        let shown = self.shown();
-        let next = shown.next?;
-        let mut same = shown.token.clone();
+    pub(crate) fn rotated_token(&self) -> Option<(Token, Connector)> {
+        let active = self.active();
+        let next = active.next?;
+        let mut same = active.token.clone();
         same.pin = next;
         let new = self.in_file().filter(|token| token.pin == next);
         let token = new.or((same.kind != Kind::Administrator).then_some(same))?;
@@ -162,9 +162,9 @@ impl Credential {
     }
 
     /// A master has shown the next key: the earlier one is not trusted any more. The token's file is told so.
-    pub(crate) fn succeed(&self, token: Token) {
-        let mut shown = self.shown();
-        if shown.token.pin == token.pin {
+    pub(crate) fn adopt_rotated_token(&self, token: Token) {
+        let mut active = self.active();
+        if active.token.pin == token.pin {
             return;
         }
         let is_kept = match (&self.0.file, self.in_file()) {
@@ -173,13 +173,13 @@ impl Credential {
             _ => false,
         };
         match is_kept {
-            true => tracing::info!("the cluster has a new key"),
+            true => tracing::info!("the cluster key was rotated"),
             false => tracing::warn!(
-                "the cluster has a new key, and the token cannot be changed where it is kept: before this program is started again, run \
-                 `proffer access renew` for it"
+                "the cluster key was rotated, but the stored token could not be updated; run `proffer access \
+                 renew` for it before restarting this program"
             ),
         }
-        *shown = Shown::of(token);
+        *active = ActiveToken::of(token);
     }
 
     fn in_file(&self) -> Option<Token> {
@@ -187,31 +187,31 @@ impl Credential {
     }
 
     /// Nothing panics while it holds this lock, so a poisoned one is as good as any.
-    fn shown(&self) -> MutexGuard<'_, Shown> {
-        self.0.shown.lock().unwrap_or_else(PoisonError::into_inner)
+    fn active(&self) -> MutexGuard<'_, ActiveToken> {
+        self.0.active.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Opens connections to masters of the credential's cluster. Any other server learns nothing.
     pub(crate) fn to_masters(&self) -> Connector {
-        self.shown().masters.clone()
+        self.active().masters.clone()
     }
 
     /// The certificate of the cluster's authority, as the master at an address shows it.
     pub(crate) async fn authority_at(&self, address: &str) -> Result<String, String> {
         let who = format!("the master at {address}");
         let uri: Uri = address.parse().map_err(|error| format!("{address}: {error}"))?;
-        let opened = tokio::time::timeout(CONNECT_WITHIN, self.to_masters().open(&uri)).await;
-        let stream = opened.map_err(|_| format!("{who} does not answer"))?;
+        let opened = tokio::time::timeout(CONNECT_TIMEOUT, self.to_masters().open(&uri)).await;
+        let stream = opened.map_err(|_| format!("connection to {who} timed out"))?;
         let stream = stream.map_err(|error| tls::reason(&who, &error))?;
-        let shown = stream.get_ref().1.peer_certificates().and_then(|chain| chain.last());
-        shown
+        let active = stream.get_ref().1.peer_certificates().and_then(|chain| chain.last());
+        active
             .map(certificate_pem)
-            .ok_or_else(|| format!("{who} shows no certificate"))
+            .ok_or_else(|| format!("{who} presented no certificate"))
     }
 
     /// Opens connections to the agent of the credential's cluster that has this certificate.
     pub(crate) fn to_agent(&self, certificate: &str) -> Connector {
-        Connector::to_agent(self.shown().token.pin, certificate)
+        Connector::to_agent(self.active().token.pin, certificate)
     }
 }
 

@@ -16,20 +16,20 @@ use tokio::time::{Instant, MissedTickBehavior};
 use crate::backoff::Backoff;
 use crate::calls::{CallError, Calls, build};
 use crate::connection::{Connector, Disconnected, Events, REMOVED, SubscribeRejected, is_heartbeat};
-use crate::identity::Identity;
-use crate::offer_gate::{Gate, Heard};
+use crate::forwarded_requests::Requests;
+use crate::framework_id_store::FrameworkIdStore;
+use crate::offer_gate::{OfferGate, ProbeOutcome};
 use crate::offers::accepts;
-use crate::outgoing_calls::Lanes;
+use crate::outgoing_calls::CallQueues;
 use crate::publisher::Publisher;
 use crate::reconcile::Reconciler;
-use crate::requests::Requests;
 use crate::scheduler::{
-    Context, Ending, Offers, Options, Outbox, Scheduler, Sender, Stopper, filters, outlives_subscription,
+    Context, ExitMode, Offers, Options, Outbox, Scheduler, Sender, Stopper, filters, outlives_subscription,
 };
 use crate::tasks::launched;
 
 /// How long the calls that are still queued may take when a run ends.
-const FAREWELL_TIMEOUT: Duration = Duration::from_secs(5);
+const FLUSH_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// In the master's words.
 const REPLACED: &str = "Framework failed over";
@@ -91,10 +91,10 @@ pub struct Driver<S: Scheduler> {
     outbox: mpsc::UnboundedReceiver<Call>,
     messages: mpsc::UnboundedReceiver<S::Message>,
     /// How others want the run to end.
-    endings: (Stopper, mpsc::UnboundedReceiver<Ending>),
+    endings: (Stopper, mpsc::UnboundedReceiver<ExitMode>),
     reconciler: Reconciler,
-    gate: Gate,
-    identity: Option<Identity>,
+    gate: OfferGate,
+    identity: Option<FrameworkIdStore>,
     requests: Requests,
     /// The framework's present description, by which the control port authorizes requests.
     description: watch::Sender<FrameworkInfo>,
@@ -132,11 +132,11 @@ impl<S: Scheduler> Driver<S> {
                 Backoff::new(shortest, longest),
                 options.reconcile_interval,
             ),
-            gate: Gate::new(options.reconcile_patience, Backoff::new(shortest, longest)),
+            gate: OfferGate::new(options.reconcile_patience, Backoff::new(shortest, longest)),
             identity: options
                 .id_kept_as
                 .as_ref()
-                .map(|name| Identity::new(options.masters.clone(), name)),
+                .map(|name| FrameworkIdStore::new(options.masters.clone(), name)),
             requests: Requests::default(),
             ticks,
             kills_next: Instant::now() + options.kill_interval,
@@ -178,25 +178,25 @@ impl<S: Scheduler> Driver<S> {
     /// Runs the scheduler until it stops itself, and gives it back.
     pub async fn run(self) -> Result<S, RunError> {
         match self.run_to_end().await? {
-            (_, Ending::GiveWay) => Err(RunError::Ended(REPLACED.to_owned())),
-            (scheduler, Ending::Stop | Ending::Teardown) => Ok(scheduler),
+            (_, ExitMode::StepDown) => Err(RunError::Ended(REPLACED.to_owned())),
+            (scheduler, ExitMode::Stop | ExitMode::Teardown) => Ok(scheduler),
         }
     }
 
     /// The same; also tells how the scheduler wanted to end.
-    pub(crate) async fn run_to_end(mut self) -> Result<(S, Ending), RunError> {
+    pub(crate) async fn run_to_end(mut self) -> Result<(S, ExitMode), RunError> {
         let mut connector = Connector::new(self.options.masters.clone());
         loop {
             let (mut events, calls) = match self.subscribe(&mut connector).await? {
                 ControlFlow::Continue(subscription) => subscription,
                 ControlFlow::Break(ending) => return Ok((self.scheduler, ending)),
             };
-            let (lanes, outcomes) = Lanes::start(calls.clone());
+            let (queues, outcomes) = CallQueues::start(calls.clone());
             // The stream is kept until the farewell is over: a framework without one is away, and perhaps removed for it.
-            let disconnected = match self.serve(&mut events, &lanes, outcomes).await? {
-                ControlFlow::Break(ending) => match farewell(lanes, &calls, ending).await {
+            let disconnected = match self.serve(&mut events, &queues, outcomes).await? {
+                ControlFlow::Break(ending) => match shut_down(queues, &calls, ending).await {
                     Ok(()) => {
-                        if let (Ending::Teardown, Some(identity)) = (ending, &self.identity) {
+                        if let (ExitMode::Teardown, Some(identity)) = (ending, &self.identity) {
                             identity.forget().await;
                         }
                         return Ok((self.scheduler, ending));
@@ -211,7 +211,10 @@ impl<S: Scheduler> Driver<S> {
     }
 
     /// Finds the leader and subscribes; the scheduler's own messages and ticks go on meanwhile, and it may want to end.
-    async fn subscribe(&mut self, connector: &mut Connector) -> Result<ControlFlow<Ending, (Events, Calls)>, RunError> {
+    async fn subscribe(
+        &mut self,
+        connector: &mut Connector,
+    ) -> Result<ControlFlow<ExitMode, (Events, Calls)>, RunError> {
         let subscribe = call::Subscribe {
             framework_info: self.context.framework.clone(),
             suppressed_roles: self.context.suppressed.iter().cloned().collect(),
@@ -222,7 +225,7 @@ impl<S: Scheduler> Driver<S> {
         tokio::pin!(connecting);
         loop {
             match self.context.ending {
-                Some(ending @ (Ending::Stop | Ending::GiveWay)) => return Ok(ControlFlow::Break(ending)),
+                Some(ending @ (ExitMode::Stop | ExitMode::StepDown)) => return Ok(ControlFlow::Break(ending)),
                 // There is nothing to tear down.
                 Some(ending) if self.context.framework_id.is_none() && identity.is_none() => {
                     return Ok(ControlFlow::Break(ending));
@@ -236,8 +239,8 @@ impl<S: Scheduler> Driver<S> {
                         Ok(ControlFlow::Continue(subscription))
                     }
                     // Perhaps an earlier TEARDOWN was carried out and its answer lost: nobody takes the framework for alive.
-                    (Err(rejected), Some(ending @ Ending::Teardown)) => {
-                        tracing::warn!(reason = rejected.0, "the framework to be torn down is not accepted any more");
+                    (Err(rejected), Some(ending @ ExitMode::Teardown)) => {
+                        tracing::warn!(reason = rejected.0, "the master rejected the subscription of the framework that is being torn down");
                         Ok(ControlFlow::Break(ending))
                     }
                     (Err(rejected), _) => Err(rejected.into()),
@@ -255,9 +258,9 @@ impl<S: Scheduler> Driver<S> {
     async fn serve(
         &mut self,
         events: &mut Events,
-        lanes: &Lanes,
+        queues: &CallQueues,
         mut outcomes: mpsc::UnboundedReceiver<(Call, CallError)>,
-    ) -> Result<ControlFlow<Ending, Disconnected>, RunError> {
+    ) -> Result<ControlFlow<ExitMode, Disconnected>, RunError> {
         let publisher = self.publisher();
         publisher.subscribed();
         loop {
@@ -265,7 +268,7 @@ impl<S: Scheduler> Driver<S> {
             let gate_at = self.gate.wake_at();
             tokio::select! {
                 event = events.next() => match event {
-                    Ok(event) => self.event(event, lanes).await?,
+                    Ok(event) => self.event(event, queues).await?,
                     Err(disconnected) => return Ok(ControlFlow::Continue(disconnected)),
                 },
                 Some((call, error)) = outcomes.recv() => match error {
@@ -274,38 +277,38 @@ impl<S: Scheduler> Driver<S> {
                         return Ok(ControlFlow::Continue(Disconnected(reason)));
                     }
                 },
-                Some(call) = self.outbox.recv() => lanes.send(call),
+                Some(call) = self.outbox.recv() => queues.send(call),
                 Some(message) = self.messages.recv() => self.scheduler.message(&mut self.context, message).await,
                 () = tick(&mut self.ticks) => self.scheduler.tick(&mut self.context).await,
                 Some(ending) = self.endings.1.recv() => self.context.end(ending),
                 () = tokio::time::sleep_until(reconcile_at) => {
                     for call in self.reconciler.due(Instant::now(), &self.context.tasks) {
-                        lanes.send(call);
+                        queues.send(call);
                     }
                 }
                 () = tokio::time::sleep_until(gate_at.unwrap_or(reconcile_at)), if gate_at.is_some() => {
                     for call in self.gate.due(Instant::now()) {
-                        lanes.send(call);
+                        queues.send(call);
                     }
                     self.release().await;
                 }
-                () = tokio::time::sleep_until(self.kills_next) => self.kill_again(lanes),
-                call = publisher.next() => lanes.send(call),
+                () = tokio::time::sleep_until(self.kills_next) => self.kill_again(queues),
+                call = publisher.next() => queues.send(call),
             }
             while let Some(status) = self.own_updates.pop_front() {
-                self.update(status, lanes).await;
+                self.update(status, queues).await;
             }
             if !self.description.is_closed() && *self.description.borrow() != self.context.framework {
                 self.description.send_replace(self.context.framework.clone());
             }
-            self.send_queued(lanes);
+            self.send_queued(queues);
             if let Some(ending) = self.context.ending {
                 return Ok(ControlFlow::Break(ending));
             }
         }
     }
 
-    async fn event(&mut self, event: Event, lanes: &Lanes) -> Result<(), RunError> {
+    async fn event(&mut self, event: Event, queues: &CallQueues) -> Result<(), RunError> {
         if is_heartbeat(&event) {
             return Ok(());
         }
@@ -313,7 +316,7 @@ impl<S: Scheduler> Driver<S> {
         let context = &mut self.context;
         if let Some(subscribed) = event.subscribed {
             context.framework_id = Some(subscribed.framework_id.clone());
-            self.subscribed(lanes).await;
+            self.subscribed(queues).await;
         } else if let Some(offers) = event.offers {
             if let Some(offers) = self.gate.pass(Instant::now(), offers.offers) {
                 self.offer(offers).await;
@@ -324,9 +327,9 @@ impl<S: Scheduler> Driver<S> {
                 scheduler.rescinded(context, rescind.offer_id).await;
             }
         } else if let Some(update) = event.update {
-            self.update(update.status, lanes).await;
+            self.update(update.status, queues).await;
         } else if let Some(update) = event.update_operation_status {
-            self.operation(update.status, lanes).await;
+            self.operation(update.status, queues).await;
         } else if let Some(message) = event.message {
             scheduler.executor_message(context, message).await;
         } else if let Some(failure) = event.failure {
@@ -339,7 +342,7 @@ impl<S: Scheduler> Driver<S> {
             scheduler.error(context, &error.message).await;
             return Err(RunError::Ended(error.message));
         } else {
-            tracing::debug!(kind = ?event.r#type(), "event of a kind that the driver does not pass on");
+            tracing::debug!(kind = ?event.r#type(), "ignoring an unsupported event");
         }
         Ok(())
     }
@@ -358,7 +361,7 @@ impl<S: Scheduler> Driver<S> {
         }
     }
 
-    async fn subscribed(&mut self, lanes: &Lanes) {
+    async fn subscribed(&mut self, queues: &CallQueues) {
         let context = &mut self.context;
         // A framework that has an id already may have tasks of which this process never heard.
         let takes_over = context.framework.id.is_some();
@@ -370,7 +373,10 @@ impl<S: Scheduler> Driver<S> {
         if let Some(identity) = self.identity.as_ref().filter(|_| !self.was_registered)
             && let Err(error) = identity.keep(&framework_id).await
         {
-            tracing::error!(error = &error as &dyn std::error::Error, "id of the framework not kept");
+            tracing::error!(
+                error = &error as &dyn std::error::Error,
+                "failed to store the framework id"
+            );
         }
         if std::mem::replace(&mut self.was_registered, true) {
             self.scheduler.reregistered(context).await;
@@ -378,35 +384,30 @@ impl<S: Scheduler> Driver<S> {
             self.scheduler.registered(context, &framework_id).await;
         }
         for call in self.waiting.drain(..) {
-            lanes.send(call);
+            queues.send(call);
         }
         self.reconciler
             .subscribed(Instant::now(), &self.context.tasks, takes_over);
         if !self.context.reconciled {
             let now = Instant::now();
-            let question = self.gate.close(now);
-            for call in self
-                .reconciler
-                .due(now, &self.context.tasks)
-                .into_iter()
-                .chain([question])
-            {
-                lanes.send(call);
+            let probe = self.gate.close(now);
+            for call in self.reconciler.due(now, &self.context.tasks).into_iter().chain([probe]) {
+                queues.send(call);
             }
         }
         let open = self.context.operations.open();
         if !open.is_empty() {
-            lanes.send(build::reconcile_operations(open));
+            queues.send(build::reconcile_operations(open));
         }
-        self.kill_again(lanes);
+        self.kill_again(queues);
     }
 
     /// Tells the scheduler where it is news, and acknowledges in any case.
-    async fn update(&mut self, mut status: TaskStatus, lanes: &Lanes) {
-        match self.gate.heard(&status) {
-            Heard::Task => {}
-            Heard::Again => return lanes.send(self.gate.question()),
-            Heard::Everything => {
+    async fn update(&mut self, mut status: TaskStatus, queues: &CallQueues) {
+        match self.gate.observe(&status) {
+            ProbeOutcome::Task => {}
+            ProbeOutcome::Repeat => return queues.send(self.gate.probe()),
+            ProbeOutcome::Complete => {
                 if !std::mem::replace(&mut self.context.reconciled, true) {
                     self.scheduler.reconciled(&mut self.context).await;
                 }
@@ -418,25 +419,25 @@ impl<S: Scheduler> Driver<S> {
             status.state = TaskState::TaskDropped.into();
             status.reason = Some(task_status::Reason::GangCancelled.into());
         }
-        if self.context.tasks.is_news(&status) {
-            self.context.tasks.heard_of(&status);
+        if self.context.tasks.is_new(&status) {
+            self.context.tasks.track(&status);
             self.scheduler.update(&mut self.context, status.clone()).await;
         }
-        self.context.tasks.told(&status);
-        self.send_queued(lanes);
+        self.context.tasks.delivered(&status);
+        self.send_queued(queues);
         if let (Some(uuid), Some(agent_id)) = (status.uuid, status.agent_id) {
-            lanes.send(build::acknowledge(agent_id, status.task_id, uuid));
+            queues.send(build::acknowledge(agent_id, status.task_id, uuid));
         }
     }
 
     /// The same for operations.
-    async fn operation(&mut self, status: OperationStatus, lanes: &Lanes) {
-        if self.context.operations.is_news(&status) {
+    async fn operation(&mut self, status: OperationStatus, queues: &CallQueues) {
+        if self.context.operations.is_new(&status) {
             self.scheduler.operation(&mut self.context, status.clone()).await;
         }
-        self.send_queued(lanes);
+        self.send_queued(queues);
         if let (Some(uuid), Some(id)) = (status.uuid, status.operation_id) {
-            lanes.send(build::acknowledge_operation(status.agent_id, id, uuid.value));
+            queues.send(build::acknowledge_operation(status.agent_id, id, uuid.value));
         }
     }
 
@@ -468,20 +469,20 @@ impl<S: Scheduler> Driver<S> {
         self.keep_queued();
     }
 
-    fn kill_again(&mut self, lanes: &Lanes) {
+    fn kill_again(&mut self, queues: &CallQueues) {
         for call in self.context.tasks.kills() {
-            lanes.send(call);
+            queues.send(call);
         }
         self.kills_next = Instant::now() + self.options.kill_interval;
     }
 
     /// Sends what the handlers queued.
-    fn send_queued(&mut self, lanes: &Lanes) {
+    fn send_queued(&mut self, queues: &CallQueues) {
         for call in self.take_launches() {
-            lanes.send(call);
+            queues.send(call);
         }
         while let Ok(call) = self.outbox.try_recv() {
-            lanes.send(call);
+            queues.send(call);
         }
     }
 
@@ -515,18 +516,19 @@ impl<S: Scheduler> Driver<S> {
 async fn connect(
     connector: &mut Connector,
     mut subscribe: call::Subscribe,
-    identity: Option<&Identity>,
+    identity: Option<&FrameworkIdStore>,
 ) -> Result<((Events, Calls), Option<FrameworkId>), SubscribeRejected> {
     if let Some(identity) = identity.filter(|_| subscribe.framework_info.id.is_none()) {
         let kept = identity.read().await;
-        let kept = kept.map_err(|error| SubscribeRejected(format!("the id of the framework is not kept: {error}")))?;
+        let kept =
+            kept.map_err(|error| SubscribeRejected(format!("failed to read the stored framework id: {error}")))?;
         subscribe.framework_info.id = kept.clone();
         if kept.is_some() {
             match connector.connect(subscribe.clone()).await {
                 Err(rejected) if rejected.is_removed() => {
                     tracing::warn!(
                         reason = rejected.0,
-                        "the framework that was kept is no more: a new one begins"
+                        "the stored framework was removed; registering a new one"
                     );
                     identity.forget().await;
                     subscribe.framework_info.id = None;
@@ -540,9 +542,9 @@ async fn connect(
 }
 
 /// Sends what is queued, and TEARDOWN where it is wanted. Fails where that has to be tried again.
-async fn farewell(lanes: Lanes, calls: &Calls, ending: Ending) -> Result<(), Disconnected> {
-    lanes.finish(FAREWELL_TIMEOUT).await;
-    if ending != Ending::Teardown {
+async fn shut_down(queues: CallQueues, calls: &Calls, ending: ExitMode) -> Result<(), Disconnected> {
+    queues.finish(FLUSH_TIMEOUT).await;
+    if ending != ExitMode::Teardown {
         return Ok(());
     }
     match calls.teardown().await {

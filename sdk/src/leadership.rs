@@ -45,10 +45,10 @@ const RENEW_INTERVAL: Duration = Duration::from_secs(1);
 const LEASE: Duration = Duration::from_secs(5);
 
 /// How often one that stands by looks.
-const LOOK_INTERVAL: Duration = Duration::from_millis(250);
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 /// What is not heard of the masters for so long says nothing about the active scheduler: the waiting begins anew.
-const LOOK_GAP_MAX: Duration = Duration::from_secs(1);
+const POLL_GAP_MAX: Duration = Duration::from_secs(1);
 
 /// How long a control port may take to accept a connection.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
@@ -57,10 +57,10 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 #[derive(Debug, thiserror::Error)]
 pub enum LeadershipError {
     /// Another one is.
-    #[error("another scheduler is the active one now")]
+    #[error("another scheduler has become the active one")]
     Overtaken,
     /// The masters did not do it.
-    #[error("{action} `{LEADER}` of the masters' state")]
+    #[error("failed to {action} the key `{LEADER}` in the framework state")]
     State {
         /// What was tried.
         action: &'static str,
@@ -104,11 +104,11 @@ impl Leader {
     }
 
     fn written(&self) -> Vec<u8> {
-        serde_json::to_vec(self).expect("it has only text and numbers in it")
+        serde_json::to_vec(self).expect("the leader record serializes to JSON")
     }
 
     /// Whether its address means the same here as there.
-    fn is_near(&self) -> bool {
+    fn is_same_network(&self) -> bool {
         self.network.as_ref().is_none_or(|network| *network == own_network())
     }
 }
@@ -121,7 +121,7 @@ pub struct Candidate {
 }
 
 /// What one that stands by has seen of the active one.
-struct Watched {
+struct LeaseObservation {
     version: u64,
     since: Instant,
     looked: Instant,
@@ -141,12 +141,12 @@ impl Candidate {
     /// # Errors
     /// The masters keep no state, or refuse the namespace.
     pub async fn lead(self, mut seen: impl FnMut(Option<&Leader>)) -> Result<Lease, LeadershipError> {
-        let mut watched: Option<Watched> = None;
+        let mut watched: Option<LeaseObservation> = None;
         loop {
             let entry = match self.state.get(LEADER).await {
                 Ok(entry) => entry,
                 Err(StateError::Unavailable(why)) => {
-                    tracing::warn!(why, "no master leads yet");
+                    tracing::warn!(why, "waiting for a leading master");
                     continue;
                 }
                 Err(source) => return Err(failed("get")(source)),
@@ -162,7 +162,7 @@ impl Candidate {
             if gone && let Some(lease) = self.take(version).await? {
                 return Ok(lease);
             }
-            tokio::time::sleep(LOOK_INTERVAL).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
 
@@ -181,7 +181,7 @@ impl Candidate {
 
     /// Whether a process that was named is certainly no more.
     async fn is_dead(&self, leader: &Leader) -> bool {
-        if !leader.is_near() {
+        if !leader.is_same_network() {
             return false;
         }
         if leader.control == self.me.control {
@@ -193,14 +193,14 @@ impl Candidate {
 }
 
 /// Whether the same was seen for the whole of a lease, without a gap in which nothing was seen at all.
-fn watch(watched: &mut Option<Watched>, version: u64) -> bool {
+fn watch(watched: &mut Option<LeaseObservation>, version: u64) -> bool {
     let now = Instant::now();
     let known = watched.take().filter(|known| {
-        let unbroken = now.duration_since(known.looked) < LOOK_GAP_MAX + LOOK_INTERVAL + CONNECT_TIMEOUT;
+        let unbroken = now.duration_since(known.looked) < POLL_GAP_MAX + POLL_INTERVAL + CONNECT_TIMEOUT;
         known.version == version && unbroken
     });
     let since = known.map_or(now, |known| known.since);
-    *watched = Some(Watched {
+    *watched = Some(LeaseObservation {
         version,
         since,
         looked: now,
@@ -240,9 +240,9 @@ impl Lease {
                         self.version = entry.version;
                     }
                     Ok(_) => return,
-                    Err(error) => tracing::warn!(%error, "it is not known which scheduler is active"),
+                    Err(error) => tracing::warn!(%error, "failed to read which scheduler is active"),
                 },
-                Err(error) => tracing::warn!(%error, "the masters were not told that this scheduler lives"),
+                Err(error) => tracing::warn!(%error, "failed to renew the scheduler's lease"),
             }
         }
     }

@@ -14,7 +14,7 @@ use tonic::{Code, Response, Status};
 
 use crate::calls::is_denial;
 use crate::cluster_channel::Line;
-use crate::leader::{Connection, Leader};
+use crate::leader_connection::{Connection, Leader};
 use crate::masters::{Masters, leader_of};
 
 /// How long one master may take to say what it knows of the group.
@@ -50,10 +50,10 @@ pub enum GroupError {
     #[error("refused: {0}")]
     Refused(String),
     /// The change may have been made, or may yet be; [`GroupClient::list`] tells.
-    #[error("the group may have changed, or may yet: {0}")]
+    #[error("the outcome of the membership change is unknown: {0}")]
     Uncertain(String),
     /// No master, or no leading one, answered. Nothing was changed.
-    #[error("no master answered: {0}")]
+    #[error("no master responded: {0}")]
     Unavailable(String),
 }
 
@@ -181,12 +181,14 @@ impl GroupClient {
                     return Ok(file);
                 }
                 Ok(Err(status)) if status.code() == Code::Unimplemented => {
-                    return Err(GroupError::Refused("these masters are too old to give a backup".into()));
+                    return Err(GroupError::Refused(
+                        "these masters are too old to support backups".into(),
+                    ));
                 }
                 Ok(Err(status)) if is_denial(&status) => return Err(GroupError::Rejected(status.message().to_owned())),
                 Ok(Err(status)) => status,
                 Err(_) => {
-                    let text = format!("the backup did not come within {} s", self.patience.as_secs());
+                    let text = format!("the backup timed out after {} s", self.patience.as_secs());
                     return Err(GroupError::Unavailable(text));
                 }
             };
@@ -213,7 +215,7 @@ impl GroupClient {
                 continue;
             }
             let Ok(answered) = timeout(self.patience, submit(&connection, change.clone())).await else {
-                let text = format!("no answer within {} s", self.patience.as_secs());
+                let text = format!("no response within {} s", self.patience.as_secs());
                 return Err(GroupError::Uncertain(text));
             };
             let status = match answered {
@@ -234,7 +236,9 @@ impl GroupClient {
                 }
                 Code::FailedPrecondition => return Err(GroupError::Refused(text)),
                 Code::Unimplemented => {
-                    return Err(GroupError::Refused("these masters cannot change their group".into()));
+                    return Err(GroupError::Refused(
+                        "these masters do not support membership changes".into(),
+                    ));
                 }
                 _ => return Err(GroupError::Uncertain(text)),
             }
@@ -268,7 +272,7 @@ async fn ask_all(masters: &Masters, addresses: &[String]) -> (Option<MastersList
         .iter()
         .map(|address| ask(masters.clone(), address.clone()))
         .collect();
-    let (mut best, mut why) = (None, GroupError::Unavailable("no master answered in time".to_owned()));
+    let (mut best, mut why) = (None, GroupError::Unavailable("no master responded in time".to_owned()));
     while let Some(answer) = asked.join_next().await {
         match answer {
             Ok(Ok(list)) => best = Some(newer(best, list)),
@@ -290,7 +294,7 @@ async fn list(address: &str, line: Line) -> Result<MastersList, GroupError> {
         Ok(Ok(listed)) => Ok(listed.into_inner()),
         Ok(Err(status)) if is_denial(&status) => Err(GroupError::Rejected(status.message().to_owned())),
         Ok(Err(status)) => Err(GroupError::Unavailable(format!("{address}: {}", status.message()))),
-        Err(_) => Err(GroupError::Unavailable(format!("{address} does not answer"))),
+        Err(_) => Err(GroupError::Unavailable(format!("the request to {address} timed out"))),
     }
 }
 

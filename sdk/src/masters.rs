@@ -13,7 +13,7 @@ use proffer_identity::client::{is_other_cluster, speaks_no_tls};
 use proffer_proto::metadata;
 use tonic::transport::{Channel, Endpoint};
 
-use crate::cluster_channel::{Cluster, Line};
+use crate::cluster_channel::{ClusterId, Line};
 use crate::credential::{Credential, InvalidCredential};
 
 /// The metadata key under which a follower names the leader.
@@ -41,8 +41,8 @@ const KEEP_ALIVE_TIMEOUT: Duration = Duration::from_secs(4);
 pub struct Masters {
     addresses: Vec<String>,
     /// Shared by the clones, so that whoever learns it first learns it for all.
-    cluster: Cluster,
-    shown: Shown,
+    cluster: ClusterId,
+    source: CredentialSource,
     /// Whether a master has been reached with a credential.
     was_trusted: Arc<AtomicBool>,
     /// The addresses at which a master with another key than the credential's has answered.
@@ -51,16 +51,16 @@ pub struct Masters {
 
 /// What masters are shown.
 #[derive(Debug, Clone)]
-enum Shown {
+enum CredentialSource {
     /// What the variable `PROFFER_CREDENTIAL` says; where it says nothing, the credential of the administrator of this machine. What was
     /// found last is kept for all clones: the file is gone for a moment when its master is restored.
-    OfEnvironment(Arc<Mutex<Option<Credential>>>),
-    Given(Option<Credential>),
+    Environment(Arc<Mutex<Option<Credential>>>),
+    Explicit(Option<Credential>),
 }
 
-impl Default for Shown {
+impl Default for CredentialSource {
     fn default() -> Self {
-        Self::OfEnvironment(Arc::default())
+        Self::Environment(Arc::default())
     }
 }
 
@@ -82,7 +82,7 @@ impl Masters {
     /// Shows the masters this credential, or none, whatever the variable `PROFFER_CREDENTIAL` says.
     #[must_use]
     pub fn with_credential(mut self, credential: Option<Credential>) -> Self {
-        self.shown = Shown::Given(credential);
+        self.source = CredentialSource::Explicit(credential);
         self
     }
 
@@ -91,8 +91,8 @@ impl Masters {
     /// # Errors
     /// The variable `PROFFER_CREDENTIAL` holds no credential.
     pub fn credential(&self) -> Result<Option<Credential>, InvalidCredential> {
-        match &self.shown {
-            Shown::OfEnvironment(last) => {
+        match &self.source {
+            CredentialSource::Environment(last) => {
                 if let Some(said) = Credential::of_environment()? {
                     return Ok(Some(said));
                 }
@@ -102,7 +102,7 @@ impl Masters {
                 }
                 Ok(last.clone())
             }
-            Shown::Given(credential) => Ok(credential.clone()),
+            CredentialSource::Explicit(credential) => Ok(credential.clone()),
         }
     }
 
@@ -135,7 +135,7 @@ impl Masters {
     /// There is no credential, or no master of its cluster answers.
     pub async fn authority_certificate(&self) -> Result<String, String> {
         let credential = self.credential().map_err(|error| error.to_string())?;
-        let credential = credential.ok_or("it takes a credential to know the masters of a cluster from others")?;
+        let credential = credential.ok_or("a credential is required to verify the cluster's CA certificate")?;
         let mut problem = String::new();
         for address in &self.addresses {
             let opened = credential.authority_at(address).await;
@@ -148,8 +148,8 @@ impl Masters {
     }
 
     /// Opens a connection to one of the masters, or to one that another named; the error says which and why.
-    pub(crate) async fn line(&self, address: &str, timeout: Duration) -> Result<Line, NotOpened> {
-        let credential = self.credential().map_err(|error| NotOpened {
+    pub(crate) async fn line(&self, address: &str, timeout: Duration) -> Result<Line, ConnectError> {
+        let credential = self.credential().map_err(|error| ConnectError {
             is_foreign: false,
             has_other_key: false,
             why: error.to_string(),
@@ -161,16 +161,16 @@ impl Masters {
             Err(error) => return Err(error),
         };
         if let Some(credential) = credential
-            && let Some((token, connector)) = credential.successor()
+            && let Some((token, connector)) = credential.rotated_token()
         {
             let channel = open(address, "master", timeout, Some(connector)).await?;
-            credential.succeed(token);
+            credential.adopt_rotated_token(token);
             return Ok(self.line_of(channel, Some(credential)));
         }
         // A master that was there before left a token, and another server has its address. Once a token has led to a master, another
         // key there is one that is being replaced.
         let is_replaced = error.has_other_key && self.was_trusted.load(Ordering::Relaxed);
-        if self.is_found() && !is_replaced {
+        if self.uses_discovered_credential() && !is_replaced {
             let channel = open(address, "master", timeout, None).await?;
             return Ok(Line::new(channel, self.cluster.clone(), None));
         }
@@ -192,12 +192,16 @@ impl Masters {
         self.was_trusted.fetch_or(credential.is_some(), Ordering::Relaxed);
         let line = Line::new(channel, self.cluster.clone(), credential);
         // A token that was found is looked for again at each connection.
-        if self.is_found() { line } else { line.hearing_keys() }
+        if self.uses_discovered_credential() {
+            line
+        } else {
+            line.with_key_watcher()
+        }
     }
 
     /// Whether nobody has said what the masters are shown.
-    fn is_found(&self) -> bool {
-        matches!(self.shown, Shown::OfEnvironment(_)) && matches!(Credential::of_environment(), Ok(None))
+    fn uses_discovered_credential(&self) -> bool {
+        matches!(self.source, CredentialSource::Environment(_)) && matches!(Credential::of_environment(), Ok(None))
     }
 }
 
@@ -209,7 +213,7 @@ pub struct Unreachable(String);
 /// Why there is no connection.
 #[derive(Debug, thiserror::Error)]
 #[error("{why}")]
-pub(crate) struct NotOpened {
+pub(crate) struct ConnectError {
     /// Another server answers there than the credential is for.
     pub(crate) is_foreign: bool,
     /// It is foreign, and speaks TLS.
@@ -233,8 +237,8 @@ impl FromStr for Masters {
         let addresses = text.split(',').map(parse_address).collect::<Result<Vec<_>, _>>()?;
         Ok(Masters {
             addresses,
-            cluster: Cluster::default(),
-            shown: Shown::default(),
+            cluster: ClusterId::default(),
+            source: CredentialSource::default(),
             was_trusted: Arc::default(),
             foreign: Arc::default(),
         })
@@ -245,8 +249,8 @@ impl From<SocketAddr> for Masters {
     fn from(address: SocketAddr) -> Self {
         Masters {
             addresses: vec![address.to_string()],
-            cluster: Cluster::default(),
-            shown: Shown::default(),
+            cluster: ClusterId::default(),
+            source: CredentialSource::default(),
             was_trusted: Arc::default(),
             foreign: Arc::default(),
         }
@@ -297,8 +301,8 @@ pub(crate) async fn open(
     who: &str,
     timeout: Duration,
     connector: Option<Connector>,
-) -> Result<Channel, NotOpened> {
-    let failed = |error: tonic::transport::Error| NotOpened {
+) -> Result<Channel, ConnectError> {
+    let failed = |error: tonic::transport::Error| ConnectError {
         is_foreign: speaks_no_tls(&error),
         has_other_key: false,
         why: format!("{address}: {}", cause_of(&error)),
@@ -313,7 +317,7 @@ pub(crate) async fn open(
     let connecting = async {
         let connected = proffer_http::channel::open(endpoint, connector).await;
         connected.map_err(|error| match is_other_cluster(&error) {
-            true => NotOpened {
+            true => ConnectError {
                 is_foreign: true,
                 has_other_key: true,
                 why: tls::reason(&format!("the {who} at {address}"), &error),
@@ -321,10 +325,10 @@ pub(crate) async fn open(
             false => failed(error),
         })
     };
-    let late = || NotOpened {
+    let late = || ConnectError {
         is_foreign: false,
         has_other_key: false,
-        why: format!("{address}: no connection within {} ms", timeout.as_millis()),
+        why: format!("{address}: connection timed out after {} ms", timeout.as_millis()),
     };
     let connected = tokio::time::timeout(timeout, connecting).await;
     connected.unwrap_or_else(|_| Err(late()))

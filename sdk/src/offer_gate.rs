@@ -14,49 +14,49 @@ use crate::backoff::Backoff;
 use crate::calls::build;
 
 /// What the id of the task that never was begins with.
-pub(crate) const QUESTION: &str = "proffer-sdk-question-";
+pub(crate) const PROBE_PREFIX: &str = "proffer-sdk-question-";
 
 /// What an update means.
 #[derive(Debug)]
-pub(crate) enum Heard {
+pub(crate) enum ProbeOutcome {
     /// It is of a task.
     Task,
     /// It answers the question, which is to be asked again.
-    Again,
+    Repeat,
     /// It answers the question: the scheduler knows all tasks.
-    Everything,
+    Complete,
 }
 
 #[derive(Debug)]
-pub(crate) struct Gate {
-    question: TaskId,
-    patience: Duration,
+pub(crate) struct OfferGate {
+    probe: TaskId,
+    timeout: Duration,
     backoff: Backoff,
-    asking: Option<Asking>,
+    probing: Option<Probing>,
     held: Vec<Offer>,
 }
 
 /// While it is not known whether there are other tasks.
 #[derive(Debug)]
-struct Asking {
+struct Probing {
     /// When everything is asked for again.
     next: Instant,
     /// Until when offers are held back.
     deadline: Instant,
     /// Whether a task was told of since the last answer.
-    news: bool,
+    saw_tasks: bool,
 }
 
-impl Gate {
-    pub(crate) fn new(patience: Duration, backoff: Backoff) -> Self {
+impl OfferGate {
+    pub(crate) fn new(timeout: Duration, backoff: Backoff) -> Self {
         let unique = uuid::Uuid::new_v4().simple();
         Self {
-            question: TaskId {
-                value: format!("{QUESTION}{unique}"),
+            probe: TaskId {
+                value: format!("{PROBE_PREFIX}{unique}"),
             },
-            patience,
+            timeout,
             backoff,
-            asking: None,
+            probing: None,
             held: Vec::new(),
         }
     }
@@ -64,41 +64,45 @@ impl Gate {
     /// A subscription began, and all tasks were asked for. Gives the question that follows.
     pub(crate) fn close(&mut self, now: Instant) -> Call {
         self.backoff.reset();
-        self.asking = Some(Asking {
+        self.probing = Some(Probing {
             next: now + self.backoff.next_delay(),
-            deadline: now + self.patience,
-            news: false,
+            deadline: now + self.timeout,
+            saw_tasks: false,
         });
-        self.question()
+        self.probe()
     }
 
     /// The subscription has ended, and its offers with it.
     pub(crate) fn disconnected(&mut self) {
-        self.asking = None;
+        self.probing = None;
         self.held.clear();
     }
 
-    pub(crate) fn heard(&mut self, status: &TaskStatus) -> Heard {
-        let is_answer = status.task_id == self.question;
-        let Some(asking) = &mut self.asking else {
+    pub(crate) fn observe(&mut self, status: &TaskStatus) -> ProbeOutcome {
+        let is_answer = status.task_id == self.probe;
+        let Some(probing) = &mut self.probing else {
             // One that was asked for twice.
-            return if is_answer { Heard::Everything } else { Heard::Task };
+            return if is_answer {
+                ProbeOutcome::Complete
+            } else {
+                ProbeOutcome::Task
+            };
         };
         if !is_answer {
-            asking.news |= status.reason() == task_status::Reason::Reconciliation;
-            return Heard::Task;
+            probing.saw_tasks |= status.reason() == task_status::Reason::Reconciliation;
+            return ProbeOutcome::Task;
         }
-        if std::mem::take(&mut asking.news) {
-            return Heard::Again;
+        if std::mem::take(&mut probing.saw_tasks) {
+            return ProbeOutcome::Repeat;
         }
-        self.asking = None;
-        Heard::Everything
+        self.probing = None;
+        ProbeOutcome::Complete
     }
 
     /// The offers that may be handed over now; nothing where they are held back.
     pub(crate) fn pass(&mut self, now: Instant, offers: Vec<Offer>) -> Option<Vec<Offer>> {
-        match &self.asking {
-            Some(asking) if now < asking.deadline => {
+        match &self.probing {
+            Some(probing) if now < probing.deadline => {
                 self.held.extend(offers);
                 None
             }
@@ -115,7 +119,7 @@ impl Gate {
 
     /// What was held back, where that is over.
     pub(crate) fn release(&mut self, now: Instant) -> Vec<Offer> {
-        let holds = self.asking.as_ref().is_some_and(|asking| now < asking.deadline);
+        let holds = self.probing.as_ref().is_some_and(|probing| now < probing.deadline);
         if holds {
             Vec::new()
         } else {
@@ -125,25 +129,25 @@ impl Gate {
 
     /// When there is something to ask, or to release.
     pub(crate) fn wake_at(&self) -> Option<Instant> {
-        let asking = self.asking.as_ref()?;
-        let deadline = (!self.held.is_empty()).then_some(asking.deadline);
-        Some(deadline.map_or(asking.next, |deadline| deadline.min(asking.next)))
+        let probing = self.probing.as_ref()?;
+        let deadline = (!self.held.is_empty()).then_some(probing.deadline);
+        Some(deadline.map_or(probing.next, |deadline| deadline.min(probing.next)))
     }
 
     /// The calls to make now: agents that came back meanwhile may have brought tasks.
     pub(crate) fn due(&mut self, now: Instant) -> Vec<Call> {
-        match &mut self.asking {
-            Some(asking) if now >= asking.next => {
-                asking.next = now + self.backoff.next_delay();
-                vec![build::reconcile(Vec::new()), self.question()]
+        match &mut self.probing {
+            Some(probing) if now >= probing.next => {
+                probing.next = now + self.backoff.next_delay();
+                vec![build::reconcile(Vec::new()), self.probe()]
             }
             _ => Vec::new(),
         }
     }
 
     /// Asks how the task is that never was.
-    pub(crate) fn question(&self) -> Call {
-        build::reconcile(vec![(self.question.clone(), None)])
+    pub(crate) fn probe(&self) -> Call {
+        build::reconcile(vec![(self.probe.clone(), None)])
     }
 }
 
@@ -165,18 +169,18 @@ mod tests {
     fn offers_wait_until_nothing_is_told_between_two_answers_or_for_the_patience() {
         let start = Instant::now();
         let backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(4));
-        let mut gate = Gate::new(Duration::from_secs(10), backoff);
+        let mut gate = OfferGate::new(Duration::from_secs(10), backoff);
         let offer = |id: &str| testing::offer(id, "a1", 1.0, 64.0, 1..=2);
         assert_eq!(gate.pass(start, vec![offer("o0")]).map(|offers| offers.len()), Some(1));
 
         gate.close(start);
-        let answer = told(&gate.question);
+        let answer = told(&gate.probe);
         assert!(gate.pass(start, vec![offer("o1"), offer("o2")]).is_none());
         assert!(gate.rescind(&offer("o1").id) && !gate.rescind(&offer("o0").id));
-        assert!(matches!(gate.heard(&told(&TaskId::from("t1"))), Heard::Task));
-        assert!(matches!(gate.heard(&answer), Heard::Again));
+        assert!(matches!(gate.observe(&told(&TaskId::from("t1"))), ProbeOutcome::Task));
+        assert!(matches!(gate.observe(&answer), ProbeOutcome::Repeat));
         assert!(gate.release(start).is_empty());
-        assert!(matches!(gate.heard(&answer), Heard::Everything));
+        assert!(matches!(gate.observe(&answer), ProbeOutcome::Complete));
         assert_eq!(gate.release(start), [offer("o2")]);
         assert_eq!(gate.wake_at(), None);
 

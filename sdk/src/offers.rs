@@ -224,27 +224,27 @@ struct Agent {
     role: Option<String>,
     attributes: Vec<Attribute>,
     offer_ids: Vec<OfferId>,
-    pieces: Vec<Piece>,
+    pieces: Vec<OfferedResource>,
     placed: usize,
 }
 
 /// One offered resource and what is left of it.
 #[derive(Debug, Clone)]
-struct Piece {
+struct OfferedResource {
     offer: usize,
     resource: Resource,
-    left: Left,
+    left: Remaining,
 }
 
 #[derive(Debug, Clone)]
-enum Left {
+enum Remaining {
     Scalar(Scalar),
     Ports(Ranges),
 }
 
 /// A part of a piece that a task takes.
 #[derive(Debug)]
-enum Part {
+enum Portion {
     Scalar(Scalar),
     Ports(Ranges),
 }
@@ -323,12 +323,12 @@ impl Agent {
                 continue;
             }
             let left = match (resource.name.as_str(), &resource.scalar, &resource.ranges) {
-                ("ports", _, Some(ranges)) => Left::Ports(ports_of(ranges)),
+                ("ports", _, Some(ranges)) => Remaining::Ports(ports_of(ranges)),
                 // What is no amount is nothing.
-                (_, Some(scalar), _) => Left::Scalar(Scalar::from_f64(scalar.value).unwrap_or_default()),
+                (_, Some(scalar), _) => Remaining::Scalar(Scalar::from_f64(scalar.value).unwrap_or_default()),
                 _ => continue,
             };
-            self.pieces.push(Piece {
+            self.pieces.push(OfferedResource {
                 offer: index,
                 resource: resource.clone(),
                 left,
@@ -341,14 +341,14 @@ impl Agent {
     fn cpus_left(&self) -> u64 {
         let cpus = self.pieces.iter().filter(|piece| piece.resource.name == "cpus");
         let left = cpus.filter_map(|piece| match piece.left {
-            Left::Scalar(left) => Some(left),
-            Left::Ports(_) => None,
+            Remaining::Scalar(left) => Some(left),
+            Remaining::Ports(_) => None,
         });
         left.sum::<Scalar>().thousandths()
     }
 
     /// What the task would take of which piece, where it fits.
-    fn parts(&self, shape: &TaskShape) -> Option<Vec<(usize, Part)>> {
+    fn parts(&self, shape: &TaskShape) -> Option<Vec<(usize, Portion)>> {
         if shape.role.is_some() && shape.role != self.role {
             return None;
         }
@@ -370,30 +370,30 @@ impl Agent {
         Some(parts)
     }
 
-    fn scalar_parts(&self, name: &str, wanted: Scalar, revocable: bool) -> Option<Vec<(usize, Part)>> {
+    fn scalar_parts(&self, name: &str, wanted: Scalar, revocable: bool) -> Option<Vec<(usize, Portion)>> {
         let mut missing = wanted;
         let mut parts = Vec::new();
         for (index, piece) in self.pieces.iter().enumerate() {
             if missing.is_zero() {
                 break;
             }
-            let Left::Scalar(left) = piece.left else { continue };
+            let Remaining::Scalar(left) = piece.left else { continue };
             if piece.resource.name == name && piece.resource.revocable.is_some() == revocable && !left.is_zero() {
                 let part = left.min(missing);
                 missing = missing.saturating_sub(part);
-                parts.push((index, Part::Scalar(part)));
+                parts.push((index, Portion::Scalar(part)));
             }
         }
         missing.is_zero().then_some(parts)
     }
 
-    fn port_parts(&self, wanted: &[WantedPort], revocable: bool) -> Option<Vec<(usize, Part)>> {
+    fn port_parts(&self, wanted: &[WantedPort], revocable: bool) -> Option<Vec<(usize, Portion)>> {
         let fixed = fixed_ports(wanted)?;
         let mut any_missing = wanted.len() - fixed.len();
         let mut fixed_missing = fixed.clone();
         let mut parts = Vec::new();
         for (index, piece) in self.pieces.iter().enumerate() {
-            let Left::Ports(free) = &piece.left else { continue };
+            let Remaining::Ports(free) = &piece.left else { continue };
             if piece.resource.revocable.is_some() != revocable {
                 continue;
             }
@@ -404,13 +404,13 @@ impl Agent {
             taken.extend(fixed_missing.extract_if(.., |port| free.contains_value(*port)));
             if !taken.is_empty() {
                 let taken = Ranges::from_intervals(taken.into_iter().map(|port| (port, port)));
-                parts.push((index, Part::Ports(taken.unwrap_or_default())));
+                parts.push((index, Portion::Ports(taken.unwrap_or_default())));
             }
         }
         (any_missing == 0 && fixed_missing.is_empty()).then_some(parts)
     }
 
-    fn take(&mut self, parts: Vec<(usize, Part)>, shape: &TaskShape) -> Placement {
+    fn take(&mut self, parts: Vec<(usize, Portion)>, shape: &TaskShape) -> Placement {
         self.placed += 1;
         let mut offers = Vec::new();
         let mut resources = Vec::new();
@@ -420,7 +420,7 @@ impl Agent {
             offers.push(piece.offer);
             resources.push(piece.resource_of(&part));
             piece.subtract(&part);
-            if let Part::Ports(taken) = part {
+            if let Portion::Ports(taken) = part {
                 ports = ports.union(&taken);
             }
         }
@@ -439,22 +439,22 @@ impl Agent {
     }
 }
 
-impl Piece {
+impl OfferedResource {
     /// The part as a resource of the same kind: reservation, role and all.
-    fn resource_of(&self, part: &Part) -> Resource {
+    fn resource_of(&self, part: &Portion) -> Resource {
         let mut resource = self.resource.clone();
         match part {
-            Part::Scalar(amount) => resource.scalar = Some((*amount).into()),
-            Part::Ports(ports) => resource.ranges = Some(ports.into()),
+            Portion::Scalar(amount) => resource.scalar = Some((*amount).into()),
+            Portion::Ports(ports) => resource.ranges = Some(ports.into()),
         }
         resource
     }
 
-    fn subtract(&mut self, part: &Part) {
+    fn subtract(&mut self, part: &Portion) {
         match (&mut self.left, part) {
-            (Left::Scalar(left), Part::Scalar(amount)) => *left = left.saturating_sub(*amount),
-            (Left::Ports(free), Part::Ports(ports)) => *free = free.difference(ports),
-            _ => unreachable!("a part is of the kind of its piece"),
+            (Remaining::Scalar(left), Portion::Scalar(amount)) => *left = left.saturating_sub(*amount),
+            (Remaining::Ports(free), Portion::Ports(ports)) => *free = free.difference(ports),
+            _ => unreachable!("a portion has the same type as its offered resource"),
         }
     }
 }

@@ -29,7 +29,7 @@ use proffer_proto::v1::{
 };
 
 /// How many final statuses are remembered, so that none is told twice.
-const TOLD_MAX: usize = 1024;
+const DELIVERED_MAX: usize = 1024;
 
 /// An amount of a resource that is not reserved; `disk` and `mem` in megabytes (2^20 bytes).
 pub fn scalar(name: &str, amount: f64) -> Resource {
@@ -206,7 +206,7 @@ pub fn is_final(state: OperationState) -> bool {
 #[derive(Debug, Default)]
 pub(crate) struct OperationTable {
     open: BTreeMap<String, Option<AgentId>>,
-    told: Vec<Vec<u8>>,
+    delivered: Vec<Vec<u8>>,
 }
 
 impl OperationTable {
@@ -220,7 +220,7 @@ impl OperationTable {
     }
 
     /// Whether a status is to be told; one with a uuid is told once.
-    pub(crate) fn is_news(&mut self, status: &OperationStatus) -> bool {
+    pub(crate) fn is_new(&mut self, status: &OperationStatus) -> bool {
         if let Some(id) = &status.operation_id {
             match is_final(status.state()) {
                 true => drop(self.open.remove(&id.value)),
@@ -230,13 +230,13 @@ impl OperationTable {
             }
         }
         let Some(uuid) = &status.uuid else { return true };
-        if self.told.contains(&uuid.value) {
+        if self.delivered.contains(&uuid.value) {
             return false;
         }
-        if self.told.len() >= TOLD_MAX {
-            self.told.remove(0);
+        if self.delivered.len() >= DELIVERED_MAX {
+            self.delivered.remove(0);
         }
-        self.told.push(uuid.value.clone());
+        self.delivered.push(uuid.value.clone());
         true
     }
 

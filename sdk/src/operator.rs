@@ -14,17 +14,17 @@ use tonic::transport::Channel;
 use tonic::{Code, Streaming};
 
 use crate::calls::CallError;
-use crate::leader::{Connection, Leader};
+use crate::leader_connection::{Connection, Leader};
 use crate::masters::{Masters, leader_of, open};
 
 mod access;
-mod asking;
 mod events;
 mod explain;
-mod loans;
-mod machines;
+mod maintenance;
 mod passes;
+mod revocable;
 mod roles;
+mod scheduler_requests;
 
 pub use access::AccessClient;
 pub use passes::Passes;
@@ -32,7 +32,7 @@ pub use passes::Passes;
 pub use crate::master_group::{GroupClient, GroupError};
 
 /// Lists grow with the cluster, so an answer may be as long as gRPC allows.
-const ANSWER_BYTES_MAX: usize = u32::MAX as usize;
+const RESPONSE_BYTES_MAX: usize = u32::MAX as usize;
 /// How long a connection to an agent may take.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -198,7 +198,7 @@ impl OperatorClient {
 }
 
 async fn attempt(connection: &Connection, call: master::Call) -> Result<master::Response, (CallError, MasterFailure)> {
-    attempt_within(connection, call, connection.answer_timeout).await
+    attempt_within(connection, call, connection.response_timeout).await
 }
 
 // Boxed, so that it is compiled here and not in each crate that awaits it.
@@ -208,7 +208,7 @@ fn attempt_within(
     timeout: Duration,
 ) -> BoxFuture<'_, Result<master::Response, (CallError, MasterFailure)>> {
     Box::pin(async move {
-        let mut client = GrpcClient::new(connection.line.clone()).max_decoding_message_size(ANSWER_BYTES_MAX);
+        let mut client = GrpcClient::new(connection.line.clone()).max_decoding_message_size(RESPONSE_BYTES_MAX);
         match proffer_http::timeout(timeout, client.submit(call)).await {
             Ok(Ok(response)) => Ok(response.into_inner()),
             // An operator has no subscription: what fails a precondition cannot be done as things are.
@@ -221,7 +221,7 @@ fn attempt_within(
                 MasterFailure::NotLeader(leader_of(&status)),
             )),
             Err(_) => {
-                let error = CallError::Disconnected(format!("{} does not answer", connection.address));
+                let error = CallError::Disconnected(format!("the request to {} timed out", connection.address));
                 Err((error, MasterFailure::TimedOut))
             }
         }
@@ -267,7 +267,7 @@ impl AgentClient {
 
     fn on(channel: Channel, passes: Option<Passes>) -> Self {
         AgentClient {
-            client: AgentOperatorClient::new(channel).max_decoding_message_size(ANSWER_BYTES_MAX),
+            client: AgentOperatorClient::new(channel).max_decoding_message_size(RESPONSE_BYTES_MAX),
             authorization: None,
             passes,
         }
@@ -408,5 +408,5 @@ fn serves_at(info: &AgentInfo, pid: Option<&str>, address: &str) -> bool {
 }
 
 fn missing(field: &str) -> CallError {
-    CallError::Disconnected(format!("the answer lacks `{field}`"))
+    CallError::Disconnected(format!("the response lacks `{field}`"))
 }

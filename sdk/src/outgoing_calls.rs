@@ -10,7 +10,7 @@ use proffer_proto::v1::scheduler::{Call, call};
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 
-use crate::calls::{Begun, CallError, Calls};
+use crate::calls::{CallError, Calls, PendingCall};
 
 /// So many calls of a lane wait for their answers at a time.
 const UNANSWERED_MAX: usize = 4096;
@@ -19,19 +19,19 @@ const UNANSWERED_MAX: usize = 4096;
 pub(crate) type Outcome = (Call, CallError);
 
 /// Ends with its subscription.
-pub(crate) struct Lanes {
+pub(crate) struct CallQueues {
     ordered: mpsc::UnboundedSender<Call>,
     acknowledgements: mpsc::UnboundedSender<Call>,
     senders: JoinSet<()>,
 }
 
-impl Lanes {
+impl CallQueues {
     pub(crate) fn start(calls: Calls) -> (Self, mpsc::UnboundedReceiver<Outcome>) {
         let (outcomes, failed) = mpsc::unbounded_channel();
         let mut senders = JoinSet::new();
         let mut lane = || {
             let (sender, queue) = mpsc::unbounded_channel::<Call>();
-            let lane = Lane {
+            let lane = CallSender {
                 calls: calls.clone(),
                 outcomes: outcomes.clone(),
                 unanswered: VecDeque::new(),
@@ -43,12 +43,12 @@ impl Lanes {
             sender
         };
         let (ordered, acknowledgements) = (lane(), lane());
-        let lanes = Lanes {
+        let queues = CallQueues {
             ordered,
             acknowledgements,
             senders,
         };
-        (lanes, failed)
+        (queues, failed)
     }
 
     pub(crate) fn send(&self, call: Call) {
@@ -62,7 +62,7 @@ impl Lanes {
 
     /// Sends what is queued, for no longer than this.
     pub(crate) async fn finish(self, timeout: Duration) {
-        let Lanes {
+        let CallQueues {
             ordered,
             acknowledgements,
             mut senders,
@@ -70,28 +70,28 @@ impl Lanes {
         drop((ordered, acknowledgements));
         let all_sent = async { while senders.join_next().await.is_some() {} };
         if tokio::time::timeout(timeout, all_sent).await.is_err() {
-            tracing::warn!("some queued calls were not sent in time");
+            tracing::warn!("timed out sending the queued calls");
         }
     }
 }
 
-struct Lane {
+struct CallSender {
     calls: Calls,
     outcomes: mpsc::UnboundedSender<Outcome>,
     /// In the order in which they were begun.
-    unanswered: VecDeque<(Call, Begun)>,
+    unanswered: VecDeque<(Call, PendingCall)>,
 }
 
 /// The subscription is over.
-struct Over;
+struct SubscriptionEnded;
 
-impl Lane {
-    async fn run(mut self, mut queue: mpsc::UnboundedReceiver<Call>) -> Result<(), Over> {
+impl CallSender {
+    async fn run(mut self, mut queue: mpsc::UnboundedReceiver<Call>) -> Result<(), SubscriptionEnded> {
         while let Some(first) = queue.recv().await {
             let mut next = Some(first);
             while let Some(call) = next {
                 // An update takes effect when it is committed. Later calls may name its roles, or undo its suppression.
-                if self.calls.overtakes(&call) || call.update_framework.is_some() {
+                if self.calls.may_reorder(&call) || call.update_framework.is_some() {
                     self.settle(0).await?;
                     self.begin(call);
                     self.settle(0).await?;
@@ -112,14 +112,14 @@ impl Lane {
     }
 
     /// Waits until no more than so many calls have no answer.
-    async fn settle(&mut self, left: usize) -> Result<(), Over> {
+    async fn settle(&mut self, left: usize) -> Result<(), SubscriptionEnded> {
         while self.unanswered.len() > left
             && let Some((call, begun)) = self.unanswered.pop_front()
         {
             if let Err(error) = self.calls.finish(begun).await {
                 let over = !error.is_rejection();
                 if self.outcomes.send((call, error)).is_err() || over {
-                    return Err(Over);
+                    return Err(SubscriptionEnded);
                 }
             }
         }

@@ -36,12 +36,12 @@ pub struct Pod {
     shared_disk_mib: Option<f64>,
     networks: Vec<NetworkInfo>,
     main: Task,
-    others: Vec<Other>,
+    others: Vec<Sidecar>,
 }
 
 /// A task that is not the main one.
 #[derive(Debug, Clone, PartialEq)]
-struct Other {
+struct Sidecar {
     task: Task,
     /// Whether its end ends nobody.
     apart: bool,
@@ -134,7 +134,7 @@ impl Pod {
     }
 
     fn with(mut self, task: Task, apart: bool) -> Self {
-        self.others.push(Other { task, apart });
+        self.others.push(Sidecar { task, apart });
         self
     }
 }

@@ -110,10 +110,10 @@ pub trait Program: Sized + Send + 'static {
 #[non_exhaustive]
 pub enum Error {
     /// The process lacks what every program needs.
-    #[error("cannot start")]
+    #[error("failed to set up the runtime")]
     Start(#[source] std::io::Error),
     /// The control port cannot be had.
-    #[error("cannot listen at {address}")]
+    #[error("failed to listen on {address}")]
     Listen {
         /// Where.
         address: SocketAddr,
@@ -121,7 +121,7 @@ pub enum Error {
         source: std::io::Error,
     },
     /// The address of the control port cannot be told.
-    #[error("write {}", .path.display())]
+    #[error("failed to write {}", .path.display())]
     AddressFile {
         /// The file that was to have it.
         path: PathBuf,
@@ -129,7 +129,7 @@ pub enum Error {
         source: std::io::Error,
     },
     /// The masters do not say which process is the active one.
-    #[error("cannot read the state of an earlier scheduler")]
+    #[error("failed to elect the active scheduler")]
     Leadership(#[from] LeadershipError),
     /// The master does not want the framework.
     #[error("the scheduler cannot run")]
@@ -141,6 +141,6 @@ pub enum Error {
     #[error("another scheduler of this name has taken over")]
     Replaced,
     /// A part of the scheduler panicked.
-    #[error("the scheduler failed")]
+    #[error("the scheduler panicked")]
     Failed(#[source] tokio::task::JoinError),
 }

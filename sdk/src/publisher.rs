@@ -15,9 +15,9 @@ use tokio::time::{Instant, sleep_until};
 use crate::calls::build;
 
 /// A subject is sent at most so often.
-const PACE: Duration = Duration::from_secs(1);
+const PUBLISH_INTERVAL: Duration = Duration::from_secs(1);
 /// Masters forget what they have not heard for an hour.
-const AGAIN: Duration = Duration::from_secs(20 * 60);
+const REFRESH_INTERVAL: Duration = Duration::from_secs(20 * 60);
 /// The masters take no larger subject.
 const SUBJECT_BYTES_MAX: usize = 64 << 10;
 /// So much is sent at once, about.
@@ -65,7 +65,7 @@ struct State {
 #[derive(Debug)]
 struct Entry {
     subject: Subject,
-    is_news: bool,
+    is_new: bool,
     sent: Option<Instant>,
 }
 
@@ -79,7 +79,7 @@ impl Publisher {
     /// Tells of a subject, in place of what was told before under its kind and name. Parts that have no room are left out, from the last on.
     /// Where `since` is unset, it is when the subject was first published with its finding, or else with its condition.
     pub fn publish(&self, subject: Subject) {
-        if self.lock().put(fitting(subject)) {
+        if self.lock().put(truncate_to_limit(subject)) {
             self.0.news.notify_one();
         }
     }
@@ -99,7 +99,7 @@ impl Publisher {
         let mut changes = false;
         for subject in subjects {
             gone.remove(&subject.name);
-            changes |= state.put(fitting(subject));
+            changes |= state.put(truncate_to_limit(subject));
         }
         for name in gone {
             changes |= state.remove(kind, &name);
@@ -129,7 +129,7 @@ impl Publisher {
         state.removed.clear();
         (state.has_begun, state.is_refused) = (false, false);
         for entry in state.subjects.values_mut() {
-            (entry.is_news, entry.sent) = (true, None);
+            (entry.is_new, entry.sent) = (true, None);
         }
         drop(state);
         self.0.news.notify_one();
@@ -138,12 +138,12 @@ impl Publisher {
     /// The master refuses a call. An older one refuses the first, which has no subjects.
     pub(crate) fn refused(&self, call: &call::Publish, reason: &str) {
         if call.subjects.is_empty() {
-            tracing::debug!(reason, "the master shows nothing of what the scheduler runs");
+            tracing::debug!(reason, "the master does not support published workloads");
             self.lock().is_refused = true;
             return;
         }
         let names: Vec<&str> = call.subjects.iter().map(|subject| subject.name.as_str()).collect();
-        tracing::warn!(?names, reason, "the master does not show what the scheduler runs");
+        tracing::warn!(?names, reason, "the master rejected the published workloads");
     }
 
     /// The next call, when it is time for it. Nothing is lost where the future is dropped.
@@ -180,13 +180,13 @@ impl State {
         match self.subjects.get_mut(&key) {
             Some(entry) if entry.subject == subject => false,
             Some(entry) => {
-                (entry.subject, entry.is_news) = (subject, true);
+                (entry.subject, entry.is_new) = (subject, true);
                 true
             }
             None => {
                 let entry = Entry {
                     subject,
-                    is_news: true,
+                    is_new: true,
                     sent: None,
                 };
                 self.subjects.insert(key, entry);
@@ -220,13 +220,17 @@ impl State {
         }
         let (mut subjects, mut bytes, mut next) = (Vec::new(), 0, None::<Instant>);
         for entry in self.subjects.values_mut() {
-            let pause = if entry.is_news { PACE } else { AGAIN };
+            let pause = if entry.is_new {
+                PUBLISH_INTERVAL
+            } else {
+                REFRESH_INTERVAL
+            };
             let at = entry.sent.map_or(now, |sent| sent + pause);
             if at > now {
                 next = Some(next.map_or(at, |next| next.min(at)));
             } else if bytes < CALL_BYTES {
                 bytes += entry.subject.encoded_len();
-                (entry.is_news, entry.sent) = (false, Some(now));
+                (entry.is_new, entry.sent) = (false, Some(now));
                 subjects.push(entry.subject.clone());
             }
         }
@@ -254,7 +258,7 @@ fn now() -> TimeInfo {
 }
 
 /// The subject as masters take it.
-fn fitting(mut subject: Subject) -> Subject {
+fn truncate_to_limit(mut subject: Subject) -> Subject {
     let mut surplus = subject.encoded_len().saturating_sub(SUBJECT_BYTES_MAX);
     // Each part also has a tag, and a length of up to three bytes.
     while surplus > 0
@@ -304,7 +308,10 @@ mod tests {
         publisher.publish(subject("web", "2"));
         publisher.publish(subject("web", "3"));
         let sent = next(&publisher).await;
-        assert_eq!((begun.elapsed(), sent.subjects), (PACE, vec![subject("web", "3")]));
+        assert_eq!(
+            (begun.elapsed(), sent.subjects),
+            (PUBLISH_INTERVAL, vec![subject("web", "3")])
+        );
         publisher.publish_all("service", [subject("web", "3")]);
         let sent = next(&publisher).await;
         assert_eq!((sent.subjects.len(), &*sent.removed[0].name), (0, "db"));
@@ -313,7 +320,7 @@ mod tests {
         assert!(next(&publisher).await.takes_requests());
         assert_eq!(next(&publisher).await.subjects, [subject("web", "3")]);
         assert_eq!(next(&publisher).await.subjects.len(), 1, "masters forget");
-        assert!(begun.elapsed() > AGAIN);
+        assert!(begun.elapsed() > REFRESH_INTERVAL);
     }
 
     #[tokio::test(start_paused = true)]
@@ -336,11 +343,11 @@ mod tests {
             parts: (0..10_000).map(part).collect(),
             ..subject("web", "")
         };
-        let fits = fitting(large);
+        let fits = truncate_to_limit(large);
         assert!(fits.encoded_len() <= SUBJECT_BYTES_MAX);
         assert!(fits.parts.len() > 500, "{}", fits.parts.len());
         let details = Some("x".repeat(SUBJECT_BYTES_MAX));
-        let fits = fitting(Subject {
+        let fits = truncate_to_limit(Subject {
             details,
             ..subject("web", "text")
         });

@@ -101,7 +101,7 @@ impl Roles {
             let own = infos.find(|info| info.id.as_ref() == context.framework_id());
             self.user = own.map(|info| info.user);
         }
-        let unknown = || CallError::NotSubscribed("its framework is not subscribed".to_owned());
+        let unknown = || CallError::NotSubscribed("the framework is not subscribed".to_owned());
         self.user.clone().ok_or_else(unknown)
     }
 
@@ -133,7 +133,7 @@ impl Roles {
         }
         // Older masters refuse an update that does not repeat the user.
         if let Err(error) = self.user(context).await {
-            tracing::debug!(%error, "cannot read the framework's user");
+            tracing::debug!(%error, "failed to read the framework's user");
         }
         Some(self.describe(granted))
     }
@@ -155,7 +155,7 @@ impl Roles {
                     .name
                     .map_or_else(Asker::unrestricted, |name| Asker::new(name, me.grants))
             }
-            Err(error) => tracing::debug!(%error, "cannot read the scheduler's permissions"),
+            Err(error) => tracing::debug!(%error, "failed to read the scheduler's permissions"),
         }
     }
 

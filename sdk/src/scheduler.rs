@@ -302,35 +302,35 @@ impl<M> Sender<M> {
 
 /// How a run is to end.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Ending {
+pub(crate) enum ExitMode {
     Stop,
     Teardown,
     /// Another process has taken over.
-    GiveWay,
+    StepDown,
 }
 
 /// Ends a run from elsewhere, as [`Context::stop`] and [`Context::teardown`] do from within. Cheap to clone.
 #[derive(Debug, Clone)]
 pub struct Stopper {
-    endings: mpsc::UnboundedSender<Ending>,
+    endings: mpsc::UnboundedSender<ExitMode>,
 }
 
 impl Stopper {
-    pub(crate) fn new(endings: mpsc::UnboundedSender<Ending>) -> Self {
+    pub(crate) fn new(endings: mpsc::UnboundedSender<ExitMode>) -> Self {
         Stopper { endings }
     }
 
     /// Ends the run once the queued calls are sent. The tasks go on until the failover timeout; another process may take over.
     pub fn stop(&self) {
-        self.end(Ending::Stop);
+        self.end(ExitMode::Stop);
     }
 
     /// Ends the framework with all its tasks, then the run.
     pub fn teardown(&self) {
-        self.end(Ending::Teardown);
+        self.end(ExitMode::Teardown);
     }
 
-    fn end(&self, ending: Ending) {
+    fn end(&self, ending: ExitMode) {
         // Nobody listens only where the run has ended.
         let _ = self.endings.send(ending);
     }
@@ -349,7 +349,7 @@ pub struct Context<M> {
     pub(crate) constraints: Option<OfferConstraints>,
     pub(crate) launches: Vec<(Placement, Launch)>,
     pub(crate) outbox: Outbox,
-    pub(crate) ending: Option<Ending>,
+    pub(crate) ending: Option<ExitMode>,
     publisher: Publisher,
     sender: Sender<M>,
 }
@@ -520,16 +520,16 @@ impl<M> Context<M> {
         if let Some(constraints) = &mut self.constraints {
             constraints.role_constraints.retain(|role, _| roles.contains(role));
         }
-        self.tell();
+        self.send_framework_update();
     }
 
     /// Changes which agents are offered, by role; [`crate::wishes`] makes constraints.
     pub fn constrain(&mut self, constraints: Option<OfferConstraints>) {
         self.constraints = constraints;
-        self.tell();
+        self.send_framework_update();
     }
 
-    fn tell(&mut self) {
+    fn send_framework_update(&mut self) {
         let suppressed = self.suppressed.iter().cloned().collect();
         let update = build::update_framework(self.framework.clone(), suppressed, self.constraints.clone());
         self.queue(update);
@@ -560,26 +560,26 @@ impl<M> Context<M> {
 
     /// Ends the run once the queued calls are sent. The tasks go on until the failover timeout; another process may take over.
     pub fn stop(&mut self) {
-        self.end(Ending::Stop);
+        self.end(ExitMode::Stop);
     }
 
     /// Ends the framework with all its tasks, then the run.
     pub fn teardown(&mut self) {
-        self.end(Ending::Teardown);
+        self.end(ExitMode::Teardown);
     }
 
     /// Ends the run because another process has taken over, as a [`Fence`](crate::leadership::Fence) tells: [`crate::run`] returns an error
     /// for which [`RunError::is_replaced`](crate::RunError::is_replaced) holds.
     pub fn give_way(&mut self) {
-        self.end(Ending::GiveWay);
+        self.end(ExitMode::StepDown);
     }
 
-    pub(crate) fn end(&mut self, ending: Ending) {
+    pub(crate) fn end(&mut self, ending: ExitMode) {
         match ending {
-            Ending::Stop => {
+            ExitMode::Stop => {
                 self.ending.get_or_insert(ending);
             }
-            Ending::Teardown | Ending::GiveWay => self.ending = Some(ending),
+            ExitMode::Teardown | ExitMode::StepDown => self.ending = Some(ending),
         }
     }
 

@@ -4,7 +4,7 @@ use proffer_proto::api::state_client::StateClient;
 use proffer_proto::state::{Answers, Call, Calls, NumberedCall, Refusal, answer, call, numbered_answer};
 use tonic::{Status, Streaming};
 
-use crate::batched_calls::{Kind, Outgoing};
+use crate::batched_calls::{CallProtocol, Outgoing};
 use crate::cluster_channel::Line;
 use crate::connection::MESSAGE_BYTES_MAX;
 
@@ -12,7 +12,7 @@ use crate::connection::MESSAGE_BYTES_MAX;
 #[derive(Debug)]
 pub(crate) struct StateCalls(pub(crate) Line);
 
-impl Kind for StateCalls {
+impl CallProtocol for StateCalls {
     type Call = Call;
     /// None: the answer is of a kind that this version does not know.
     type Answer = Option<answer::Body>;
@@ -29,7 +29,7 @@ impl Kind for StateCalls {
         call.namespace.len() + body + 64
     }
 
-    fn is_alone(call: &Call) -> bool {
+    fn is_unbatched(call: &Call) -> bool {
         matches!(call.body, Some(call::Body::List(_)))
     }
 

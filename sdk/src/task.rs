@@ -341,7 +341,7 @@ impl Task {
     pub(crate) fn beside(mut self, main: &Task, placement: &Placement, resources: Vec<Resource>) -> TaskInfo {
         self.info.agent_id = placement.agent_id.clone();
         self.info.resources = resources;
-        self.tell_ports(&placement.ports, &main.port_names);
+        self.export_ports(&placement.ports, &main.port_names);
         self.set_env("HOST".into(), placement.hostname.clone());
         self.info
     }
@@ -383,7 +383,7 @@ impl Task {
 
     fn announce_ports(&mut self, ports: &[u16]) {
         let names = std::mem::take(&mut self.port_names);
-        self.tell_ports(ports, &names);
+        self.export_ports(ports, &names);
         let numbered = ports.iter().enumerate();
         let discovered = numbered.map(|(index, port)| Port {
             number: (*port).into(),
@@ -405,7 +405,7 @@ impl Task {
     }
 
     /// Tells of ports, some of which have names, in the environment.
-    fn tell_ports(&mut self, ports: &[u16], names: &[String]) {
+    fn export_ports(&mut self, ports: &[u16], names: &[String]) {
         let all: Vec<_> = ports.iter().map(u16::to_string).collect();
         let Some(first) = all.first() else { return };
         self.set_env("PORT".into(), first.clone());

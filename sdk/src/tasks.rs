@@ -67,17 +67,17 @@ impl KnownTask {
 #[derive(Debug, Default)]
 pub struct TaskTable {
     tasks: HashMap<String, Entry>,
-    uuids: Remembered<Vec<u8>>,
-    ended: Remembered<String>,
+    uuids: BoundedSet<Vec<u8>>,
+    ended: BoundedSet<String>,
     /// The tasks that were launched as members of gangs.
-    members: Remembered<String>,
+    members: BoundedSet<String>,
 }
 
 #[derive(Debug)]
 struct Entry {
     known: KnownTask,
     /// The last state and health that the scheduler was told by this process.
-    told: Option<(TaskState, Option<bool>)>,
+    delivered: Option<(TaskState, Option<bool>)>,
     /// A KILL that was asked for, sent again until the task ends.
     kill: Option<call::Kill>,
 }
@@ -105,7 +105,7 @@ impl TaskTable {
 
     pub(crate) fn insert(&mut self, known: KnownTask) {
         let entry = Entry {
-            told: None,
+            delivered: None,
             kill: None,
             known,
         };
@@ -144,7 +144,7 @@ impl TaskTable {
     ///
     /// It is not where it was told the same before: an update that is repeated because its acknowledgement was lost, an
     /// answer to reconciliation that brings nothing new, or anything after the true end of a task.
-    pub(crate) fn is_news(&self, status: &TaskStatus) -> bool {
+    pub(crate) fn is_new(&self, status: &TaskStatus) -> bool {
         if status.uuid.as_ref().is_some_and(|uuid| self.uuids.contains(uuid)) {
             return false;
         }
@@ -152,8 +152,8 @@ impl TaskTable {
             return false;
         }
         let reconciled = status.reason() == task_status::Reason::Reconciliation;
-        let told = self.tasks.get(&status.task_id.value).and_then(|entry| entry.told);
-        !(reconciled && told == Some((status.state(), status.healthy)))
+        let delivered = self.tasks.get(&status.task_id.value).and_then(|entry| entry.delivered);
+        !(reconciled && delivered == Some((status.state(), status.healthy)))
     }
 
     /// Whether an update says that a task is nowhere of which no agent was ever heard: it waited in a gang that has ended with a
@@ -168,7 +168,7 @@ impl TaskTable {
     }
 
     /// Takes note of a task before the scheduler is told of its update, so that what it does about the task is remembered.
-    pub(crate) fn heard_of(&mut self, status: &TaskStatus) {
+    pub(crate) fn track(&mut self, status: &TaskStatus) {
         if is_over(status.state()) || self.ended.contains(&status.task_id.value) {
             return;
         }
@@ -181,7 +181,7 @@ impl TaskTable {
     }
 
     /// Takes note of an update that the scheduler was told, or needed not be told.
-    pub(crate) fn told(&mut self, status: &TaskStatus) {
+    pub(crate) fn delivered(&mut self, status: &TaskStatus) {
         let state = status.state();
         if let Some(uuid) = &status.uuid {
             self.uuids.insert(uuid.clone());
@@ -197,10 +197,10 @@ impl TaskTable {
         if self.ended.contains(&status.task_id.value) {
             return;
         }
-        self.heard_of(status);
+        self.track(status);
         if let Some(entry) = self.tasks.get_mut(&status.task_id.value) {
             entry.known.state = state;
-            entry.told = Some((state, status.healthy));
+            entry.delivered = Some((state, status.healthy));
         }
     }
 }
@@ -220,21 +220,21 @@ pub(crate) fn launched(call: &Call) -> impl Iterator<Item = (&TaskId, &AgentId)>
 
 /// A set that forgets its oldest members.
 #[derive(Debug)]
-struct Remembered<T> {
+struct BoundedSet<T> {
     members: HashSet<T>,
     order: VecDeque<T>,
 }
 
-impl<T> Default for Remembered<T> {
+impl<T> Default for BoundedSet<T> {
     fn default() -> Self {
-        Remembered {
+        BoundedSet {
             members: HashSet::new(),
             order: VecDeque::new(),
         }
     }
 }
 
-impl<T: Clone + Eq + std::hash::Hash> Remembered<T> {
+impl<T: Clone + Eq + std::hash::Hash> BoundedSet<T> {
     fn contains(&self, member: &T) -> bool {
         self.members.contains(member)
     }
@@ -266,8 +266,8 @@ mod tests {
     }
 
     fn hear(table: &mut TaskTable, status: TaskStatus) -> bool {
-        let news = table.is_news(&status);
-        table.told(&status);
+        let news = table.is_new(&status);
+        table.delivered(&status);
         news
     }
 

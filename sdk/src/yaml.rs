@@ -107,7 +107,7 @@ pub fn check_limits(text: &str) -> Result<(), Rejection> {
     {
         if let Some(anchor) = redefined.as_ref().filter(|_| has_anchor(&event)) {
             let problem = format!("defines the anchor &{anchor} twice");
-            return Err(Rejection::new("", problem, "a name of its own for each anchor"));
+            return Err(Rejection::new("", problem, "a unique name for each anchor"));
         }
         let mut define = |anchor: Option<String>, size: Option<Size>| {
             let anchor = anchor?;

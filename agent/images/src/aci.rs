@@ -10,7 +10,7 @@ use serde::Deserialize;
 use crate::checksum::{self, Checksum};
 use crate::compression::decompress;
 use crate::config::Config;
-use crate::local::Part;
+use crate::local::FileRange;
 use crate::manifest;
 use crate::tar::Reader;
 
@@ -23,7 +23,7 @@ pub(crate) struct Aci {
     /// Of the file.
     pub(crate) digest: Checksum,
     pub(crate) config: Config,
-    pub(crate) part: Part,
+    pub(crate) part: FileRange,
 }
 
 #[derive(Deserialize)]
@@ -72,7 +72,7 @@ pub(crate) fn file_of(directory: &Path, name: &str, version: Option<&str>) -> Re
         !text.is_empty() && text.bytes().all(good) && text.split('/').all(|part| !matches!(part, "" | "." | ".."))
     };
     if !plain(name) || !plain(version) || version.contains('/') {
-        return Err(format!("{name:?}: is no name of an application container image"));
+        return Err(format!("invalid AppC image name {name:?}"));
     }
     let architecture = manifest::architecture();
     Ok(directory.join(format!("{name}-{version}-linux-{architecture}.aci")))
@@ -91,14 +91,14 @@ pub(crate) fn read(path: &Path, directory: Option<&Path>) -> Result<Vec<Aci>, St
 fn read_onto(path: &Path, directory: Option<&Path>, images: &mut Vec<Aci>, depth: u32) -> Result<(), String> {
     let failed = |problem: &dyn std::fmt::Display| format!("{}: {problem}", path.display());
     if depth > DEPTH_MAX {
-        return Err(failed(&"its dependencies lead nowhere"));
+        return Err(failed(&"image dependencies are cyclic or nested too deeply"));
     }
     let manifest = read_manifest(path).map_err(|error| failed(&error))?;
     if manifest.ac_kind != "ImageManifest" {
-        return Err(failed(&"is no application container image"));
+        return Err(failed(&"not an AppC image"));
     }
     if !manifest.path_whitelist.is_empty() {
-        return Err(failed(&"has a pathWhitelist, which is not supported"));
+        return Err(failed(&"pathWhitelist is not supported"));
     }
     let own = [("os", "linux"), ("arch", manifest::architecture())];
     for (name, value) in own {
@@ -107,12 +107,15 @@ fn read_onto(path: &Path, directory: Option<&Path>, images: &mut Vec<Aci>, depth
             .iter()
             .find(|label| label.name == name && label.value != value)
         {
-            return Err(failed(&format_args!("is for {}, not for {value}", other.value)));
+            return Err(failed(&format_args!(
+                "the image is built for {}, but this host is {value}",
+                other.value
+            )));
         }
     }
     for dependency in &manifest.dependencies {
         let version = dependency.labels.iter().find(|label| label.name == "version");
-        let directory = directory.ok_or_else(|| failed(&"needs other images, which belong into --image-dir"))?;
+        let directory = directory.ok_or_else(|| failed(&"the image has dependencies, which require --image-dir"))?;
         let file = file_of(
             directory,
             &dependency.image_name,
@@ -125,7 +128,7 @@ fn read_onto(path: &Path, directory: Option<&Path>, images: &mut Vec<Aci>, depth
         images.push(Aci {
             digest,
             config: config(manifest.app.unwrap_or_default()),
-            part: Part {
+            part: FileRange {
                 path: path.to_owned(),
                 offset: 0,
                 bytes,
@@ -144,7 +147,7 @@ fn read_manifest(path: &Path) -> io::Result<Manifest> {
             return Ok(serde_json::from_slice(&text)?);
         }
     }
-    Err(io::Error::other("has no manifest"))
+    Err(io::Error::other("the archive has no manifest"))
 }
 
 fn hash(path: &Path) -> io::Result<(Checksum, u64)> {

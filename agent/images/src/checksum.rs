@@ -25,7 +25,10 @@ impl FromStr for Checksum {
     fn from_str(text: &str) -> Result<Self, String> {
         let bad = || {
             let shown: String = text.chars().take(100).collect();
-            format!("`{}` is not `sha256:` and 64 hexadecimal digits", shown.escape_debug())
+            format!(
+                "invalid checksum `{}`: expected `sha256:` and 64 hexadecimal digits",
+                shown.escape_debug()
+            )
         };
         let digits = text.strip_prefix(PREFIX).ok_or_else(bad)?;
         if digits.len() != 2 * SHA256_OUTPUT_LEN || !digits.bytes().all(|digit| digit.is_ascii_hexdigit()) {

@@ -47,12 +47,12 @@ impl Compression {
         Ok(match self {
             Compression::None => Box::new(input),
             Compression::Gzip => Box::new(MultiGzDecoder::new(input)),
-            Compression::Zstd => Box::new(Frames::new(input)),
+            Compression::Zstd => Box::new(ZstdReader::new(input)),
             Compression::Xz => {
                 let limit = u32::try_from(WINDOW_BYTES_MAX >> 10).unwrap_or(u32::MAX);
                 Box::new(XzReader::new_mem_limit(input, true, limit))
             }
-            Compression::Bzip2 => return Err(io::Error::other("is compressed by bzip2, which is not supported")),
+            Compression::Bzip2 => return Err(io::Error::other("bzip2 compression is not supported")),
         })
     }
 }
@@ -69,17 +69,17 @@ pub fn decompress<'a>(mut input: impl BufRead + 'a) -> io::Result<Box<dyn Read +
 }
 
 /// A zstd file of one or several frames. Those that are to be skipped, as `pzstd` writes them, are (RFC 8878, section 3.1.2).
-struct Frames<R> {
+struct ZstdReader<R> {
     decoder: FrameDecoder,
     input: R,
     is_in_frame: bool,
 }
 
-impl<R: BufRead> Frames<R> {
+impl<R: BufRead> ZstdReader<R> {
     fn new(input: R) -> Self {
         let mut decoder = FrameDecoder::new();
         decoder.set_max_window_size(WINDOW_BYTES_MAX);
-        Frames {
+        ZstdReader {
             decoder,
             input,
             is_in_frame: false,
@@ -94,7 +94,7 @@ impl<R: BufRead> Frames<R> {
     }
 }
 
-impl<R: BufRead> Read for Frames<R> {
+impl<R: BufRead> Read for ZstdReader<R> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         loop {
             if self.is_in_frame {

@@ -38,29 +38,29 @@ impl Config {
 /// The configuration as the image has it (OCI image-spec, `config.md`).
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
-pub(crate) struct Document {
+pub(crate) struct ImageConfigFile {
     pub(crate) architecture: Option<String>,
     pub(crate) os: Option<String>,
-    config: Option<Run>,
+    config: Option<RuntimeConfig>,
     rootfs: Layers,
 }
 
 #[derive(Debug, Default, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
-struct Run {
+struct RuntimeConfig {
     user: Option<String>,
     env: Option<Vec<String>>,
     entrypoint: Option<Vec<String>>,
     cmd: Option<Vec<String>>,
     working_dir: Option<String>,
     stop_signal: Option<String>,
-    healthcheck: Option<Check>,
+    healthcheck: Option<HealthCheck>,
     exposed_ports: Option<BTreeMap<String, IgnoredAny>>,
 }
 
 #[derive(Debug, Default, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
-struct Check {
+struct HealthCheck {
     test: Option<Vec<String>>,
 }
 
@@ -70,9 +70,9 @@ struct Layers {
     diff_ids: Option<Vec<String>>,
 }
 
-impl Document {
+impl ImageConfigFile {
     pub(crate) fn parse(bytes: &[u8]) -> Result<Self, String> {
-        serde_json::from_slice(bytes).map_err(|error| format!("its configuration cannot be read: {error}"))
+        serde_json::from_slice(bytes).map_err(|error| format!("invalid image configuration: {error}"))
     }
 
     /// The checksums of the layers' archives, lowest first.

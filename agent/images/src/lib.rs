@@ -9,34 +9,34 @@
 //! containers. The agent's fetcher also uses [`transport`], [`checksum`], [`compression`] and [`tar`].
 
 mod aci;
+mod cache;
 pub mod checksum;
 pub mod compression;
 mod config;
+mod credentials;
+mod eviction;
 #[cfg(test)]
 #[path = "../../../tests/imports.rs"]
 mod imports;
 mod layer;
+mod layer_stack;
 mod local;
-mod login;
 mod manifest;
 mod name;
 mod progress;
 mod pull;
 mod registry;
-mod shelf;
-mod space;
-mod stack;
 mod store;
 pub mod tar;
 #[cfg(test)]
 mod tests;
 pub mod transport;
-mod upper;
+mod writable_layer;
 
+pub use cache::Image;
 pub use config::Config;
 pub use layer::Ids;
 pub use manifest::architecture;
 pub use name::Name;
-pub use shelf::Image;
 pub use store::{Figures, Order, Pulled, Reclaim, Settings, Source, Store};
-pub use upper::{NAMES, Place, Upper};
+pub use writable_layer::{NAMES, Place, Upper};

@@ -15,13 +15,13 @@ use crate::name::Name;
 
 /// Where a content lies in a file.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Part {
+pub(crate) struct FileRange {
     pub(crate) path: PathBuf,
     pub(crate) offset: u64,
     pub(crate) bytes: u64,
 }
 
-impl Part {
+impl FileRange {
     pub(crate) fn open(&self) -> io::Result<io::Take<BufReader<File>>> {
         let mut file = File::open(&self.path)?;
         file.seek(SeekFrom::Start(self.offset))?;
@@ -31,27 +31,27 @@ impl Part {
 
 /// An image in a file or directory.
 #[derive(Debug)]
-pub(crate) struct Local {
+pub(crate) struct LocalImage {
     path: PathBuf,
     /// What is in an archive; none for a directory.
-    contents: Option<HashMap<String, Part>>,
+    contents: Option<HashMap<String, FileRange>>,
 }
 
 /// What an image consists of.
 #[derive(Debug)]
-pub(crate) struct Described {
+pub(crate) struct ImageContents {
     /// The configuration.
     pub(crate) config: Vec<u8>,
     /// Its manifest, or else its configuration.
     pub(crate) digest: Checksum,
     /// Lowest first.
-    pub(crate) layers: Vec<Part>,
+    pub(crate) layers: Vec<FileRange>,
 }
 
 /// An entry of `manifest.json` (Docker, "Image Specification v1.2").
 #[derive(Deserialize)]
 #[serde(rename_all = "PascalCase")]
-struct Saved {
+struct DockerSaveEntry {
     config: String,
     repo_tags: Option<Vec<String>>,
     layers: Vec<String>,
@@ -85,7 +85,7 @@ pub(crate) fn find(directory: &Path, name: &Name) -> Option<(PathBuf, String)> {
     Some((path, version))
 }
 
-impl Local {
+impl LocalImage {
     /// # Errors
     /// It is no archive.
     pub(crate) fn open(path: &Path) -> Result<Self, String> {
@@ -93,7 +93,7 @@ impl Local {
             true => None,
             false => Some(contents(path).map_err(|error| error.to_string())?),
         };
-        Ok(Local {
+        Ok(LocalImage {
             path: path.to_owned(),
             contents,
         })
@@ -103,7 +103,7 @@ impl Local {
     ///
     /// # Errors
     /// What is missing or damaged.
-    pub(crate) fn describe(&self, name: &Name) -> Result<Described, String> {
+    pub(crate) fn describe(&self, name: &Name) -> Result<ImageContents, String> {
         if self.part("manifest.json").is_some() {
             return self.describe_saved(name);
         }
@@ -118,15 +118,15 @@ impl Local {
         let manifests = match (named.is_empty(), layout.manifests.len()) {
             (false, _) => named,
             (true, 1) => layout.manifests,
-            (true, _) => return Err(format!("holds several images, but none with the tag {}", name.tag())),
+            (true, _) => return Err(format!("contains several images, but none with the tag {}", name.tag())),
         };
         self.describe_one(&manifests, 0)
     }
 
-    fn describe_saved(&self, name: &Name) -> Result<Described, String> {
-        let saved: Vec<Saved> =
+    fn describe_saved(&self, name: &Name) -> Result<ImageContents, String> {
+        let saved: Vec<DockerSaveEntry> =
             serde_json::from_slice(&self.read("manifest.json")?).map_err(|error| format!("manifest.json: {error}"))?;
-        let wanted = |saved: &&Saved| {
+        let wanted = |saved: &&DockerSaveEntry| {
             let names = saved
                 .repo_tags
                 .iter()
@@ -142,17 +142,17 @@ impl Local {
             [only] => Some(only),
             _ => None,
         });
-        let found = found.ok_or_else(|| format!("holds several images, but not {name}"))?;
+        let found = found.ok_or_else(|| format!("contains several images, but not {name}"))?;
         let config = self.read(&found.config)?;
         let part = |name: &String| self.part(name).ok_or_else(|| format!("{name} is missing"));
-        Ok(Described {
+        Ok(ImageContents {
             digest: checksum::of(&config),
             config,
             layers: found.layers.iter().map(part).collect::<Result<_, _>>()?,
         })
     }
 
-    fn describe_one(&self, manifests: &[Descriptor], depth: u32) -> Result<Described, String> {
+    fn describe_one(&self, manifests: &[Descriptor], depth: u32) -> Result<ImageContents, String> {
         let chosen = match manifests {
             [only] => only,
             _ => manifest::choose(manifests)?,
@@ -160,13 +160,13 @@ impl Local {
         let bytes = self.blob(chosen)?;
         match Document::parse(&bytes)? {
             Document::Index(inner) if depth < 3 => self.describe_one(&inner, depth + 1),
-            Document::Index(_) => Err("its indexes lead nowhere".into()),
+            Document::Index(_) => Err("image indexes are nested too deeply".into()),
             Document::Manifest(manifest) => {
                 let layer = |layer: &Descriptor| {
                     let name = blob_name(&layer.digest)?;
                     self.part(&name).ok_or_else(|| format!("{name} is missing"))
                 };
-                Ok(Described {
+                Ok(ImageContents {
                     digest: checksum::of(&bytes),
                     config: self.blob(&manifest.config)?,
                     layers: manifest.layers.iter().map(layer).collect::<Result<_, _>>()?,
@@ -179,14 +179,14 @@ impl Local {
         let bytes = self.read(&blob_name(&descriptor.digest)?)?;
         match checksum::of(&bytes).to_string() == descriptor.digest {
             true => Ok(bytes),
-            false => Err(format!("{} is not what its digest says", descriptor.digest)),
+            false => Err(format!("blob {} does not match its digest", descriptor.digest)),
         }
     }
 
     fn read(&self, name: &str) -> Result<Vec<u8>, String> {
         let part = self.part(name).ok_or_else(|| format!("{name} is missing"))?;
         if part.bytes > manifest::BYTES_MAX as u64 {
-            return Err(format!("{name} is longer than {} bytes", manifest::BYTES_MAX));
+            return Err(format!("{name} is larger than {} bytes", manifest::BYTES_MAX));
         }
         let mut bytes = Vec::new();
         let read = part.open().and_then(|mut content| content.read_to_end(&mut bytes));
@@ -194,13 +194,13 @@ impl Local {
         Ok(bytes)
     }
 
-    fn part(&self, name: &str) -> Option<Part> {
+    fn part(&self, name: &str) -> Option<FileRange> {
         if let Some(contents) = &self.contents {
             return contents.get(name).cloned();
         }
         let path = self.path.join(name);
         let metadata = fs::metadata(&path).ok().filter(fs::Metadata::is_file)?;
-        Some(Part {
+        Some(FileRange {
             path,
             offset: 0,
             bytes: metadata.len(),
@@ -215,12 +215,14 @@ fn blob_name(digest: &str) -> Result<String, String> {
 }
 
 /// Where each file of an archive lies. Old ones have links between equal layers.
-fn contents(path: &Path) -> io::Result<HashMap<String, Part>> {
+fn contents(path: &Path) -> io::Result<HashMap<String, FileRange>> {
     let mut file = File::open(path)?;
     let mut head = [0; 6];
     file.read_exact(&mut head)?;
     if Compression::of(&head) != Compression::None {
-        return Err(io::Error::other("is compressed; uncompress it first"));
+        return Err(io::Error::other(
+            "compressed archives are not supported; decompress it first",
+        ));
     }
     file.rewind()?;
     let (mut found, mut links) = (HashMap::new(), Vec::new());
@@ -230,7 +232,7 @@ fn contents(path: &Path) -> io::Result<HashMap<String, Part>> {
         let name = plain(&entry.path()?);
         match entry.header().entry_type() {
             kind if kind.is_file() => {
-                let part = Part {
+                let part = FileRange {
                     path: path.to_owned(),
                     offset: entry.raw_file_position(),
                     bytes: entry.size(),

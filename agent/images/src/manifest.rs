@@ -10,7 +10,7 @@ pub(crate) const BYTES_MAX: usize = 4 << 20;
 const LAYERS_MAX: usize = 498;
 
 /// What can be read.
-pub(crate) const ACCEPTED: &str = "application/vnd.oci.image.index.v1+json, \
+pub(crate) const ACCEPTED_MEDIA_TYPES: &str = "application/vnd.oci.image.index.v1+json, \
                                    application/vnd.docker.distribution.manifest.list.v2+json, \
                                    application/vnd.oci.image.manifest.v1+json, \
                                    application/vnd.docker.distribution.manifest.v2+json";
@@ -52,7 +52,7 @@ pub(crate) enum Document {
 
 #[derive(Debug, Default, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
-struct Raw {
+struct RawManifest {
     schema_version: u32,
     manifests: Option<Vec<Descriptor>>,
     config: Option<Descriptor>,
@@ -61,28 +61,28 @@ struct Raw {
 
 impl Document {
     pub(crate) fn parse(bytes: &[u8]) -> Result<Self, String> {
-        let raw: Raw =
-            serde_json::from_slice(bytes).map_err(|error| format!("its manifest cannot be read: {error}"))?;
+        let raw: RawManifest = serde_json::from_slice(bytes).map_err(|error| format!("invalid manifest: {error}"))?;
         if raw.schema_version == 1 {
-            return Err(
-                "its manifest is of Docker's schema 1, which nobody writes any more; push the image again".into(),
-            );
+            return Err("Docker manifest schema 1 is not supported; push the image again with a current client".into());
         }
         if let Some(manifests) = raw.manifests {
             return Ok(Document::Index(manifests));
         }
         let (Some(config), Some(layers)) = (raw.config, raw.layers) else {
-            return Err("its manifest names no configuration and no layers".into());
+            return Err("the manifest lacks `config` or `layers`".into());
         };
         let is_image = ["docker.container.image", "oci.image.config"]
             .iter()
             .any(|kind| config.media_type.contains(kind));
         let strange = layers.iter().find(|layer| !is_layer(&layer.media_type));
         if let Some(kind) = (!is_image).then_some(&config).or(strange) {
-            return Err(format!("is not a container image: it holds {}", kind.media_type));
+            return Err(format!("not a container image: media type {}", kind.media_type));
         }
         if layers.is_empty() || layers.len() > LAYERS_MAX {
-            return Err(format!("has {} layers; 1 to {LAYERS_MAX} are possible", layers.len()));
+            return Err(format!(
+                "the image has {} layers; 1 to {LAYERS_MAX} are supported",
+                layers.len()
+            ));
         }
         Ok(Document::Manifest(Manifest { config, layers }))
     }
@@ -117,7 +117,10 @@ pub(crate) fn choose(manifests: &[Descriptor]) -> Result<&Descriptor, String> {
                 .iter()
                 .map(|(_, platform)| format!("{}/{}", platform.os, platform.architecture))
                 .collect();
-            Err(format!("is there for {}, not for linux/{own}", there.join(", ")))
+            Err(format!(
+                "the image is built for {}, not for linux/{own}",
+                there.join(", ")
+            ))
         }
     }
 }
@@ -167,7 +170,10 @@ mod tests {
         let entries = index(&["windows/amd64", "linux/s390x", "unknown/unknown", &own, &own]);
         assert_eq!(choose(&entries).unwrap().size, 3);
         let error = choose(&index(&["linux/mips", "unknown/unknown", "windows/amd64"])).unwrap_err();
-        assert_eq!(error, format!("is there for linux/mips, windows/amd64, not for {own}"));
+        assert_eq!(
+            error,
+            format!("the image is built for linux/mips, windows/amd64, not for {own}")
+        );
     }
 
     #[test]
@@ -175,12 +181,12 @@ mod tests {
         let config = r#""config": {"mediaType": "application/vnd.oci.image.config.v1+json"}"#;
         let layers = |count: usize| format!("[{}]", vec!["{}"; count].join(","));
         for (text, says) in [
-            ("{", "cannot be read"),
-            ("{}", "no configuration"),
+            ("{", "invalid manifest"),
+            ("{}", "lacks `config`"),
             (r#"{"schemaVersion": 1, "fsLayers": []}"#, "schema 1"),
             (
                 r#"{"config": {"mediaType": "application/vnd.cncf.helm.config.v1+json"}, "layers": [{}]}"#,
-                "is not a container image: it holds application/vnd.cncf.helm",
+                "not a container image: media type application/vnd.cncf.helm",
             ),
             (&format!("{{{config}, \"layers\": []}}"), "has 0 layers"),
             (&format!("{{{config}, \"layers\": {}}}", layers(501)), "has 501 layers"),

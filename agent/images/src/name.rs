@@ -82,7 +82,7 @@ impl FromStr for Name {
         let shown: String = text.chars().take(200).collect();
         let bad = |problem: String| format!("{shown:?}: {problem}");
         if text.is_empty() {
-            return Err("the name is empty".into());
+            return Err("the image name is empty".into());
         }
         let (rest, digest) = match text.split_once('@') {
             Some((rest, digest)) => (rest, Some(digest.parse().map_err(bad)?)),
@@ -96,7 +96,7 @@ impl FromStr for Name {
         if let Some(tag) = tag.filter(|tag| !is_tag(tag)) {
             let most = TAG_BYTES_MAX;
             return Err(bad(format!(
-                "the tag {tag:?} is not 1 to {most} letters, digits, `_`, `.` and `-`"
+                "invalid tag {tag:?}: expected 1 to {most} letters, digits, `_`, `.` and `-`"
             )));
         }
         let (host, path) = match rest.split_once('/') {
@@ -109,11 +109,12 @@ impl FromStr for Name {
             host => host.to_ascii_lowercase(),
         });
         if path.bytes().any(|byte| byte.is_ascii_uppercase()) {
-            return Err(bad("names are lower case".into()));
+            return Err(bad("image names must be lower case".into()));
         }
         if !path.split('/').all(is_part) || rest.len() > NAME_BYTES_MAX {
             return Err(bad(format!(
-                "is no name of an image, such as `nginx:1.27` or `registry.example:5000/team/app`, of at most {NAME_BYTES_MAX} bytes"
+                "invalid image name: expected a name such as `nginx:1.27` or `registry.example:5000/team/app`, \
+                 of at most {NAME_BYTES_MAX} bytes"
             )));
         }
         Ok(Name {
@@ -177,18 +178,18 @@ mod tests {
     #[test]
     fn a_name_that_cannot_be_says_why() {
         let upper = "Nginx".parse::<Name>().unwrap_err();
-        assert_eq!(upper, "\"Nginx\": names are lower case");
+        assert_eq!(upper, "\"Nginx\": image names must be lower case");
         for (text, says) in [
             ("", "empty"),
-            ("a b", "is no name"),
-            ("a//b", "is no name"),
-            ("-a", "is no name"),
-            ("a___b", "is no name"),
-            ("../a", "is no name"),
+            ("a b", "invalid image name"),
+            ("a//b", "invalid image name"),
+            ("-a", "invalid image name"),
+            ("a___b", "invalid image name"),
+            ("../a", "invalid image name"),
             ("a:", "tag"),
             ("a:-x", "tag"),
             ("a@sha256:0", "sha256"),
-            ("a\0", "is no name"),
+            ("a\0", "invalid image name"),
         ] {
             let error = text.parse::<Name>().unwrap_err();
             assert!(error.contains(says), "{text:?}: {error}");

@@ -9,33 +9,33 @@ use parking_lot::Mutex;
 #[derive(Debug, Default)]
 pub(crate) struct Progress {
     layers: AtomicUsize,
-    layers_made: AtomicUsize,
+    layers_done: AtomicUsize,
     bytes: AtomicU64,
-    bytes_come: AtomicU64,
+    bytes_received: AtomicU64,
     notes: Mutex<Vec<String>>,
 }
 
 impl Progress {
     pub(crate) fn begin(&self, layers: usize, made: usize, bytes: u64) {
         self.bytes.store(bytes, Relaxed);
-        self.layers_made.store(made, Relaxed);
+        self.layers_done.store(made, Relaxed);
         self.layers.store(layers, Relaxed);
     }
 
     pub(crate) fn layer(&self) {
         let most = self.layers.load(Relaxed);
         let _ = self
-            .layers_made
+            .layers_done
             .fetch_update(Relaxed, Relaxed, |made| (made < most).then_some(made + 1));
     }
 
-    pub(crate) fn come(&self, bytes: u64) {
-        self.bytes_come.fetch_add(bytes, Relaxed);
+    pub(crate) fn add_received(&self, bytes: u64) {
+        self.bytes_received.fetch_add(bytes, Relaxed);
     }
 
     /// What came turned out to be of no use.
-    pub(crate) fn back(&self, bytes: u64) {
-        self.bytes_come.fetch_sub(bytes, Relaxed);
+    pub(crate) fn discard(&self, bytes: u64) {
+        self.bytes_received.fetch_sub(bytes, Relaxed);
     }
 
     /// Adds a line to `fetch.log`, unless it repeats the last one.
@@ -52,8 +52,8 @@ impl Progress {
     }
 
     /// Bytes that came over the network.
-    pub(crate) fn bytes_come(&self) -> u64 {
-        self.bytes_come.load(Relaxed)
+    pub(crate) fn bytes_received(&self) -> u64 {
+        self.bytes_received.load(Relaxed)
     }
 }
 
@@ -63,11 +63,11 @@ impl fmt::Display for Progress {
         let megabytes = |bytes: &AtomicU64| bytes.load(Relaxed).div_ceil(1_000_000);
         let layers = self.layers.load(Relaxed);
         if layers == 0 {
-            return formatter.write_str("asking for it");
+            return formatter.write_str("resolving the image");
         }
-        let made = self.layers_made.load(Relaxed).min(layers);
+        let made = self.layers_done.load(Relaxed).min(layers);
         let all = megabytes(&self.bytes);
-        let come = megabytes(&self.bytes_come).min(all);
-        write!(formatter, "{made} of {layers} layers, {come} of {all} MB")
+        let received = megabytes(&self.bytes_received).min(all);
+        write!(formatter, "{made} of {layers} layers, {received} of {all} MB")
     }
 }

@@ -13,22 +13,22 @@ use parking_lot::{Condvar, Mutex};
 use tokio::sync::{Notify, Semaphore};
 
 use crate::aci;
+use crate::cache::{Image, ImageCache, Layer};
 use crate::checksum::{self, Checksum};
+use crate::credentials::{Login, Logins};
+use crate::eviction;
 use crate::layer::{Budget, Ids};
 use crate::local;
-use crate::login::{Login, Logins};
 use crate::name::Name;
 use crate::progress::Progress;
-use crate::pull::{Got, Locks, Pull};
+use crate::pull::{LayerLocks, Pull, VersionedImage};
 use crate::registry::{Context, Hosts, Registry};
-use crate::shelf::{Image, Layer, Shelf};
-use crate::space;
 use crate::transport::{self, Downloader};
 
 /// How many layers are made at the same time, for all images together.
 const LAYERS_PARALLEL: usize = 6;
 /// How often those who wait look whether they still have to.
-const LOOK_INTERVAL: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// The directory of what was pulled with credentials of tasks.
 const PRIVATE: &str = "private";
 /// How often a pull is tried when space is freed in between. Other pulls may take that space.
@@ -99,8 +99,8 @@ pub struct Pulled {
     pub digest: String,
 }
 
-impl From<Got> for Pulled {
-    fn from((image, version): Got) -> Self {
+impl From<VersionedImage> for Pulled {
+    fn from((image, version): VersionedImage) -> Self {
         // A file has a version, and no digest.
         let digest = match version.parse::<Checksum>() {
             Ok(_) => version,
@@ -138,11 +138,11 @@ pub trait Reclaim: std::fmt::Debug + Send + Sync {
 pub struct Store {
     settings: Settings,
     /// What everybody may use is under the empty name.
-    shelves: Mutex<HashMap<String, Arc<Shelf>>>,
-    flights: Mutex<HashMap<String, Arc<Flight>>>,
-    landed: Condvar,
+    caches: Mutex<HashMap<String, Arc<ImageCache>>>,
+    active_pulls: Mutex<HashMap<String, Arc<SharedPull>>>,
+    pull_finished: Condvar,
     permits: Arc<Semaphore>,
-    locks: Arc<Locks>,
+    locks: Arc<LayerLocks>,
     other_data: OnceLock<Box<dyn Reclaim>>,
     pulled: AtomicU64,
     failed: AtomicU64,
@@ -151,17 +151,17 @@ pub struct Store {
 
 /// A pull that others wait for.
 #[derive(Debug, Default)]
-struct Flight {
+struct SharedPull {
     result: OnceLock<Result<Pulled, String>>,
     waiting: AtomicUsize,
-    unwanted: Notify,
+    cancelled: Notify,
     progress: Arc<Progress>,
 }
 
 /// What a pull needs to know.
 struct Request {
     order: Order,
-    shelf: Arc<Shelf>,
+    cache: Arc<ImageCache>,
     key: String,
     login: Option<Login>,
 }
@@ -172,21 +172,21 @@ impl Store {
     /// # Errors
     /// It cannot be used.
     pub fn open(settings: Settings) -> io::Result<Arc<Self>> {
-        let mut shelves = HashMap::new();
-        shelves.insert(String::new(), open_shelf(&settings, "")?);
+        let mut caches = HashMap::new();
+        caches.insert(String::new(), open_cache(&settings, "")?);
         for entry in std::fs::read_dir(settings.directory.join(PRIVATE))
             .into_iter()
             .flatten()
         {
             if let Ok(name) = entry?.file_name().into_string() {
-                shelves.insert(name.clone(), open_shelf(&settings, &name)?);
+                caches.insert(name.clone(), open_cache(&settings, &name)?);
             }
         }
         Ok(Arc::new(Store {
             settings,
-            shelves: Mutex::new(shelves),
-            flights: Mutex::default(),
-            landed: Condvar::new(),
+            caches: Mutex::new(caches),
+            active_pulls: Mutex::default(),
+            pull_finished: Condvar::new(),
             permits: Arc::new(Semaphore::new(LAYERS_PARALLEL)),
             locks: Arc::default(),
             other_data: OnceLock::new(),
@@ -212,20 +212,20 @@ impl Store {
         if order.credentials.is_some() || !order.cached && local.is_none() {
             return None;
         }
-        let shelf = Arc::clone(self.shelves.lock().get("")?);
-        let known = shelf.named(&order.key())?;
+        let cache = Arc::clone(self.caches.lock().get("")?);
+        let known = cache.named(&order.key())?;
         let is_same = local.is_none_or(|(_, version)| version == known.1);
         is_same.then(|| Pulled::from(known))
     }
 
     /// Finds an image again by its id.
     pub fn find(&self, id: &str) -> Option<Arc<Image>> {
-        let (shelf, digits) = id.rsplit_once('/').unwrap_or(("", id));
-        let shelf = Arc::clone(self.shelves.lock().get(shelf)?);
-        shelf.image(&format!("sha256:{digits}").parse().ok()?)
+        let (cache, digits) = id.rsplit_once('/').unwrap_or(("", id));
+        let cache = Arc::clone(self.caches.lock().get(cache)?);
+        cache.image(&format!("sha256:{digits}").parse().ok()?)
     }
 
-    /// Gives an image for as long as it is `wanted`. `tell` hears how far it is, and what went wrong on the way. Blocks; must not be
+    /// Gives an image for as long as it is `wanted`. `report` hears how far it is, and what went wrong on the way. Blocks; must not be
     /// called on a thread of a runtime.
     ///
     /// # Errors
@@ -234,50 +234,50 @@ impl Store {
         self: &Arc<Self>,
         order: &Order,
         wanted: &dyn Fn() -> bool,
-        tell: &mut dyn FnMut(&str),
+        report: &mut dyn FnMut(&str),
     ) -> Result<Pulled, String> {
         if let Some(pulled) = self.present(order) {
             return Ok(pulled);
         }
         let request = self.request(order)?;
         // A pull that may use what is here gives nothing to those who want to know whether it has changed.
-        let flight_key = format!("{} {} {}", request.shelf.prefix(), request.key, order.cached);
-        let mut flights = self.flights.lock();
-        let flight = match flights.get(&flight_key) {
-            Some(flight) => Arc::clone(flight),
+        let pull_key = format!("{} {} {}", request.cache.prefix(), request.key, order.cached);
+        let mut active_pulls = self.active_pulls.lock();
+        let shared = match active_pulls.get(&pull_key) {
+            Some(shared) => Arc::clone(shared),
             None => {
-                let flight = Arc::new(Flight::default());
-                let (store, own, key) = (Arc::clone(self), Arc::clone(&flight), flight_key.clone());
-                let fly = move || store.fly(own, &key, &request);
-                let started = std::thread::Builder::new().name("image".into()).spawn(fly);
-                started.map_err(|error| format!("no thread can be started to pull with: {error}"))?;
-                flights.insert(flight_key.clone(), Arc::clone(&flight));
-                flight
+                let shared = Arc::new(SharedPull::default());
+                let (store, own, key) = (Arc::clone(self), Arc::clone(&shared), pull_key.clone());
+                let run_pull = move || store.run_pull(own, &key, &request);
+                let started = std::thread::Builder::new().name("image".into()).spawn(run_pull);
+                started.map_err(|error| format!("failed to start the pull thread: {error}"))?;
+                active_pulls.insert(pull_key.clone(), Arc::clone(&shared));
+                shared
             }
         };
-        flight.waiting.fetch_add(1, Relaxed);
-        let (mut notes, mut said) = (0, String::new());
+        shared.waiting.fetch_add(1, Relaxed);
+        let (mut notes, mut reported) = (0, String::new());
         loop {
-            for note in flight.progress.notes_from(notes) {
+            for note in shared.progress.notes_from(notes) {
                 notes += 1;
-                tell(&note);
+                report(&note);
             }
-            if let Some(result) = flight.result.get() {
+            if let Some(result) = shared.result.get() {
                 return result.clone();
             }
             if !wanted() {
-                if flight.waiting.fetch_sub(1, Relaxed) == 1 {
-                    flights.remove(&flight_key);
-                    flight.unwanted.notify_one();
+                if shared.waiting.fetch_sub(1, Relaxed) == 1 {
+                    active_pulls.remove(&pull_key);
+                    shared.cancelled.notify_one();
                 }
-                return Err("is not wanted any more".into());
+                return Err("the pull was cancelled".into());
             }
-            let now = flight.progress.to_string();
-            if now != said {
-                tell(&now);
-                said = now;
+            let now = shared.progress.to_string();
+            if now != reported {
+                report(&now);
+                reported = now;
             }
-            self.landed.wait_for(&mut flights, LOOK_INTERVAL);
+            self.pull_finished.wait_for(&mut active_pulls, POLL_INTERVAL);
         }
     }
 
@@ -286,27 +286,27 @@ impl Store {
     /// # Errors
     /// Something could not be removed.
     pub fn sweep(&self, is_wanted: &dyn Fn(Duration, &[&str]) -> bool) -> io::Result<u64> {
-        let shelves = self.shelves();
-        shelves.iter().map(|shelf| shelf.sweep(is_wanted)).sum()
+        let caches = self.caches();
+        caches.iter().map(|cache| cache.sweep(is_wanted)).sum()
     }
 
     /// Figures for the operator.
     pub fn figures(&self) -> Figures {
-        let shelves = self.shelves();
-        let counts = shelves.iter().map(|shelf| shelf.count());
+        let caches = self.caches();
+        let counts = caches.iter().map(|cache| cache.count());
         let (images, layers) = counts.fold((0, 0), |sum, count| (sum.0 + count.0, sum.1 + count.1));
         Figures {
             images,
             layers,
-            pulling: self.flights.lock().len() as u64,
+            pulling: self.active_pulls.lock().len() as u64,
             pulled: self.pulled.load(Relaxed),
             failed: self.failed.load(Relaxed),
             bytes: self.bytes.load(Relaxed),
         }
     }
 
-    fn shelves(&self) -> Vec<Arc<Shelf>> {
-        self.shelves.lock().values().cloned().collect()
+    fn caches(&self) -> Vec<Arc<ImageCache>> {
+        self.caches.lock().values().cloned().collect()
     }
 
     /// What was pulled with a task's own credentials is for those alone who have the same.
@@ -317,52 +317,55 @@ impl Store {
             let host = name.host(hosts.default_host());
             login = Logins::of_task(credentials)?.written(host, &name.repository(host))?;
         }
-        let shelf = match (&login, &order.source) {
+        let cache = match (&login, &order.source) {
             (Some(login), Source::Docker(name)) => {
                 let secret = format!("{}\n{}", name.place(), login.secret());
                 checksum::of(secret.as_bytes()).digits()
             }
             _ => String::new(),
         };
-        let mut shelves = self.shelves.lock();
-        let shelf = match shelves.get(&shelf) {
-            Some(shelf) => Arc::clone(shelf),
+        let mut caches = self.caches.lock();
+        let cache = match caches.get(&cache) {
+            Some(cache) => Arc::clone(cache),
             None => {
-                let opened = open_shelf(&self.settings, &shelf);
-                let opened = opened.map_err(|error| format!("cannot be kept: {error}"))?;
-                shelves.insert(shelf, Arc::clone(&opened));
+                let opened = open_cache(&self.settings, &cache);
+                let opened = opened.map_err(|error| format!("failed to open the image cache: {error}"))?;
+                caches.insert(cache, Arc::clone(&opened));
                 opened
             }
         };
         Ok(Request {
             order: order.clone(),
-            shelf,
+            cache,
             key: order.key(),
             login,
         })
     }
 
     /// A pull, on a thread and a runtime of its own.
-    fn fly(&self, flight: Arc<Flight>, flight_key: &str, request: &Request) {
-        let result = self.pull_with_space(request, &flight);
+    fn run_pull(&self, shared: Arc<SharedPull>, pull_key: &str, request: &Request) {
+        let result = self.pull_with_space(request, &shared);
         let counter = if result.is_ok() { &self.pulled } else { &self.failed };
         counter.fetch_add(1, Relaxed);
-        self.bytes.fetch_add(flight.progress.bytes_come(), Relaxed);
+        self.bytes.fetch_add(shared.progress.bytes_received(), Relaxed);
         let pulled = result.map(Pulled::from);
-        let mut flights = self.flights.lock();
-        let _ = flight.result.set(pulled);
-        if flights.get(flight_key).is_some_and(|other| Arc::ptr_eq(other, &flight)) {
-            flights.remove(flight_key);
+        let mut active_pulls = self.active_pulls.lock();
+        let _ = shared.result.set(pulled);
+        if active_pulls
+            .get(pull_key)
+            .is_some_and(|other| Arc::ptr_eq(other, &shared))
+        {
+            active_pulls.remove(pull_key);
         }
         // From here on only those who waited have the image.
-        drop(flight);
-        drop(flights);
-        self.landed.notify_all();
-        request.shelf.write_through();
+        drop(shared);
+        drop(active_pulls);
+        self.pull_finished.notify_all();
+        request.cache.sync_layers();
     }
 
     /// Pulls, and tries again after freeing space if the disk was too full.
-    fn pull_with_space(&self, request: &Request, flight: &Flight) -> Result<Got, String> {
+    fn pull_with_space(&self, request: &Request, shared: &SharedPull) -> Result<VersionedImage, String> {
         let (pinned, mut attempts) = (Arc::default(), 0);
         loop {
             let budget = Arc::new(Budget::new(self.settings.bytes_max));
@@ -370,8 +373,8 @@ impl Store {
             let runtime = runtime.map_err(|error| error.to_string())?;
             let result = runtime.block_on(async {
                 tokio::select! {
-                    got = self.pull(request, flight, &budget, &pinned) => got,
-                    () = flight.unwanted.notified() => Err("is not wanted any more".into()),
+                    got = self.pull(request, shared, &budget, &pinned) => got,
+                    () = shared.cancelled.notified() => Err("the pull was cancelled".into()),
                 }
             });
             // Threads that still unpack stop, and remove what they made. Dropping the runtime waits for them.
@@ -382,7 +385,7 @@ impl Store {
                 .requested_space()
                 .filter(|_| result.is_err() && attempts < ATTEMPTS_MAX)
             {
-                Some(bytes) if self.free_space(bytes, &flight.progress) => {}
+                Some(bytes) if self.free_space(bytes, &shared.progress) => {}
                 _ => return result,
             }
         }
@@ -390,9 +393,9 @@ impl Store {
 
     /// Removes unused images, and then other data, until so many bytes are free. Returns whether another attempt may succeed.
     fn free_space(&self, bytes: u64, progress: &Progress) -> bool {
-        let has_space = || space::is_free(&self.settings.directory, bytes);
-        let images = space::evict(&self.shelves(), &has_space).unwrap_or_else(|error| {
-            progress.note(&format!("unused images cannot be removed: {error}"));
+        let has_space = || eviction::is_free(&self.settings.directory, bytes);
+        let images = eviction::evict(&self.caches(), &has_space).unwrap_or_else(|error| {
+            progress.note(&format!("failed to remove unused images: {error}"));
             0
         });
         if images > 0 {
@@ -405,16 +408,16 @@ impl Store {
     async fn pull(
         &self,
         request: &Request,
-        flight: &Flight,
+        shared: &SharedPull,
         budget: &Arc<Budget>,
         pinned: &Arc<Mutex<Vec<Arc<Layer>>>>,
-    ) -> Result<Got, String> {
-        let known = request.shelf.named(&request.key);
+    ) -> Result<VersionedImage, String> {
+        let known = request.cache.named(&request.key);
         let mut pull = Pull {
-            shelf: Arc::clone(&request.shelf),
+            cache: Arc::clone(&request.cache),
             ids: self.settings.ids,
             budget: Arc::clone(budget),
-            progress: Arc::clone(&flight.progress),
+            progress: Arc::clone(&shared.progress),
             permits: Arc::clone(&self.permits),
             locks: Arc::clone(&self.locks),
             pinned: Arc::clone(pinned),
@@ -422,23 +425,23 @@ impl Store {
             first: AtomicUsize::new(0),
             key: request.key.clone(),
         };
-        let fall_back = |known: Got, outage: String| {
+        let fall_back = |known: VersionedImage, outage: String| {
             tracing::warn!(
                 image = transport::without_query(&request.key),
                 outage,
-                "the image on disk is used without a check for a newer one"
+                "failed to check for a newer image; using the cached one"
             );
-            flight.progress.note(&format!("{outage}; the image on disk is used"));
+            shared.progress.note(&format!("{outage}; using the cached image"));
             Ok(known)
         };
         match &request.order.source {
             Source::Docker(name) => match self.local(&request.order) {
                 Some((path, version)) => match known.filter(|(_, known)| *known == version) {
                     Some(known) => Ok(known),
-                    None => pull.of_files(&path, name, version).await,
+                    None => pull.import_local(&path, name, version).await,
                 },
                 None => {
-                    let sources = || self.sources(name, request.login.as_ref(), &flight.progress);
+                    let sources = || self.sources(name, request.login.as_ref(), &shared.progress);
                     match known {
                         Some(known) if request.order.cached || name.digest().is_some() => return Ok(known),
                         Some(known) => {
@@ -446,7 +449,7 @@ impl Store {
                                 Ok(sources) => sources,
                                 Err(problem) => return fall_back(known, problem),
                             };
-                            match pull.has_moved(name, &known.1).await? {
+                            match pull.has_tag_changed(name, &known.1).await? {
                                 Ok(true) => {}
                                 Ok(false) => return Ok(known),
                                 Err(outage) => return fall_back(known, outage),
@@ -454,21 +457,22 @@ impl Store {
                         }
                         None => pull.sources = sources()?,
                     }
-                    pull.of_registry(name).await
+                    pull.pull_from_registry(name).await
                 }
             },
             Source::Appc(name, version) => {
                 let directory = self.settings.local.as_deref();
                 if !name.contains("://") {
-                    let directory = directory.ok_or("belongs into --image-dir, which this agent does not have")?;
+                    let directory =
+                        directory.ok_or("an AppC image name requires --image-dir, which is not set on this agent")?;
                     let images = aci::read(&aci::file_of(directory, name, version.as_deref())?, Some(directory))?;
                     let version = images.last().map_or_else(String::new, |image| image.digest.to_string());
-                    return pull.of_aci(&images, version).await;
+                    return pull.import_aci(&images, version).await;
                 }
                 if let (Some(known), true) = (&known, request.order.cached) {
                     return Ok(known.clone());
                 }
-                let (file, shown) = (Fetched(request.shelf.file()), transport::without_query(name));
+                let (file, shown) = (TemporaryFile(request.cache.file()), transport::without_query(name));
                 match (self.fetch(name, &file.0, budget).await, known) {
                     (Err(transport::Error::Transient(outage)), Some(known)) => {
                         return fall_back(known, format!("{shown}: {outage}"));
@@ -477,7 +481,7 @@ impl Store {
                 }
                 let images = aci::read(&file.0, directory)?;
                 let version = images.last().map_or_else(String::new, |image| image.digest.to_string());
-                pull.of_aci(&images, version).await
+                pull.import_aci(&images, version).await
             }
         }
     }
@@ -522,18 +526,18 @@ impl Store {
 }
 
 /// A file that is removed when it was read.
-struct Fetched(PathBuf);
+struct TemporaryFile(PathBuf);
 
-impl Drop for Fetched {
+impl Drop for TemporaryFile {
     fn drop(&mut self) {
         let _ = std::fs::remove_file(&self.0);
     }
 }
 
-fn open_shelf(settings: &Settings, name: &str) -> io::Result<Arc<Shelf>> {
+fn open_cache(settings: &Settings, name: &str) -> io::Result<Arc<ImageCache>> {
     let (directory, prefix) = match name {
         "" => (settings.directory.clone(), String::new()),
         name => (settings.directory.join(PRIVATE).join(name), format!("{name}/")),
     };
-    Shelf::open(&directory, &prefix, &settings.boot_id, settings.ids).map(Arc::new)
+    ImageCache::open(&directory, &prefix, &settings.boot_id, settings.ids).map(Arc::new)
 }

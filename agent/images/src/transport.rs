@@ -208,8 +208,8 @@ impl Download {
 /// # Errors
 /// What is wrong with it.
 pub fn address(text: &str) -> Result<Uri, String> {
-    let url: Uri = text.parse().map_err(|error| format!("is no URL: {error}"))?;
-    let host = url.authority().ok_or("names no host")?;
+    let url: Uri = text.parse().map_err(|error| format!("invalid URL: {error}"))?;
+    let host = url.authority().ok_or("the URL has no host")?;
     if host.as_str().contains('@') {
         return Err("user names and passwords in URLs are not accepted".into());
     }

@@ -7,7 +7,7 @@ mod plugin;
 mod result;
 mod version;
 
-pub(crate) use chain::{Chain, Place};
+pub(crate) use chain::{AttachTarget, Chain};
 pub(crate) use configuration::{Configuration, find, names, report_invalid};
-pub(crate) use orphans::end as end_orphans;
-pub(crate) use result::{Names, Outcome};
+pub(crate) use orphans::kill_orphans;
+pub(crate) use result::{CniResult, DnsConfig};

@@ -1,7 +1,7 @@
 //! The default network: each container has an address of its own, reaches everybody whom the host reaches, and is reached at its host
 //! ports alone.
 //!
-//! A container is connected by a link of two ends, without a bridge: see [`crate::links`]. The table of [`crate::rules`] does the rest.
+//! A container is connected by a link of two ends, without a bridge: see [`crate::links`]. The table of [`crate::nat_table`] does the rest.
 //! Nothing of the host's network changes before the first container is connected.
 
 mod inspection;
@@ -17,15 +17,15 @@ use std::sync::OnceLock;
 use parking_lot::Mutex;
 
 use self::inspection::Inspection;
+use crate::dns::Resolver;
 use crate::error::{Error, system};
 use crate::links::Link;
-use crate::name_files::Resolver;
 use crate::namespace::Namespace;
+use crate::nat_table::{self, Forwards, Table};
 use crate::netlink::Socket;
 use crate::ports::{HostPort, PortMapping};
-use crate::rules::{self, Forwards, Table};
-use crate::subnet::{Addresses, Subnet};
-use crate::{connections, faults, links};
+use crate::subnet::{AddressPool, Subnet};
+use crate::{conntrack, faults, links};
 
 /// Its name.
 pub const DEFAULT: &str = "default";
@@ -35,7 +35,7 @@ const TRIES_MAX: u32 = 1000;
 
 #[derive(Debug)]
 pub(crate) struct DefaultNetwork {
-    plan: Plan,
+    config: DefaultNetworkConfig,
     state: Mutex<State>,
     /// Locked before `state`.
     inspection: Mutex<Inspection>,
@@ -44,11 +44,11 @@ pub(crate) struct DefaultNetwork {
 
 #[derive(Debug)]
 struct State {
-    addresses: Addresses,
+    addresses: AddressPool,
     /// Where host ports lead, as it should be.
     forwards: Forwards,
     /// The table, once it is known to be there.
-    made: Option<Table>,
+    table: Option<Table>,
     /// Of the containers that run.
     links: HashMap<Ipv4Addr, Link>,
     /// Of those that have ended since the last comparison, and before it. The kernel takes a link away with its network, many at once.
@@ -59,15 +59,15 @@ struct State {
     /// The addresses of containers in CNI networks.
     exempt: HashMap<String, Vec<Ipv4Addr>>,
     /// Whether the log says that packets of others are not forwarded.
-    has_reported_refusals: bool,
+    has_reported_drops: bool,
 }
 
 /// How it stands with the connections of a container that has ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Connections {
+pub(crate) enum ConntrackState {
     Tracked,
     /// And nothing leads to it.
-    Forgotten,
+    Flushed,
 }
 
 /// One for each part of the kernel.
@@ -80,7 +80,7 @@ struct Sockets {
 
 /// What is set when the agent is started.
 #[derive(Clone, Debug)]
-pub(crate) struct Plan {
+pub(crate) struct DefaultNetworkConfig {
     pub(crate) table: String,
     pub(crate) subnet: Subnet,
     pub(crate) resolver: Resolver,
@@ -93,22 +93,22 @@ pub(crate) struct Plan {
 }
 
 impl DefaultNetwork {
-    pub(crate) fn new(plan: Plan) -> Self {
-        let start = plan.table.bytes().fold(0u32, |sum, byte| {
+    pub(crate) fn new(config: DefaultNetworkConfig) -> Self {
+        let start = config.table.bytes().fold(0u32, |sum, byte| {
             sum.wrapping_mul(16_777_619).wrapping_add(u32::from(byte))
         });
         DefaultNetwork {
             state: Mutex::new(State {
-                addresses: Addresses::new(plan.subnet, start),
+                addresses: AddressPool::new(config.subnet, start),
                 forwards: BTreeMap::new(),
-                made: None,
+                table: None,
                 links: HashMap::new(),
                 ended: Default::default(),
                 unlinked: HashMap::new(),
                 exempt: HashMap::new(),
-                has_reported_refusals: false,
+                has_reported_drops: false,
             }),
-            plan,
+            config,
             inspection: Mutex::default(),
             sockets: OnceLock::new(),
         }
@@ -120,26 +120,26 @@ impl DefaultNetwork {
         }
         let sockets = Sockets {
             links: links::open()?,
-            rules: rules::open()?,
-            connections: rules::open()?,
+            rules: nat_table::open()?,
+            connections: nat_table::open()?,
         };
         Ok(self.sockets.get_or_init(|| sockets))
     }
 
     /// Whether a container was connected since the process was started.
-    pub(crate) fn is_made(&self) -> bool {
-        self.state.lock().made.is_some()
+    pub(crate) fn is_set_up(&self) -> bool {
+        self.state.lock().table.is_some()
     }
 
     /// An address for a container.
     pub(crate) fn take(&self) -> Result<Ipv4Addr, Error> {
         let address = self.state.lock().addresses.take();
-        address.ok_or_else(|| Error::failed(DEFAULT, format!("no address left in {}", self.plan.subnet)))
+        address.ok_or_else(|| Error::failed(DEFAULT, format!("no address left in {}", self.config.subnet)))
     }
 
     /// Gives an address back that has no connections.
-    pub(crate) fn give_back(&self, address: Ipv4Addr) {
-        self.state.lock().addresses.give_back(address);
+    pub(crate) fn release(&self, address: Ipv4Addr) {
+        self.state.lock().addresses.release(address);
     }
 
     /// Connects a container with this address, and leads host ports to it. None where another agent of this host has the address.
@@ -150,9 +150,8 @@ impl DefaultNetwork {
         address: Ipv4Addr,
         ports: &[PortMapping],
     ) -> Result<Option<()>, Error> {
-        let sockets = self.sockets().map_err(system("reach the kernel"))?;
-        self.prepare(sockets)
-            .map_err(system("set up the table of host ports"))?;
+        let sockets = self.sockets().map_err(system("open netlink sockets"))?;
+        self.prepare(sockets).map_err(system("set up the nftables table"))?;
         let connected = links::connect(
             &sockets.links,
             &namespace.links,
@@ -171,7 +170,7 @@ impl DefaultNetwork {
     }
 
     /// A container of this agent runs with this address, so the link of its name is no other agent's.
-    pub(crate) fn own_link(&self, address: Ipv4Addr) {
+    pub(crate) fn adopt_link(&self, address: Ipv4Addr) {
         if let Some(link) = self
             .sockets()
             .ok()
@@ -190,11 +189,11 @@ impl DefaultNetwork {
     pub(crate) fn lead(&self, address: Ipv4Addr, ports: &[PortMapping]) -> Result<(), Error> {
         let led = self
             .sockets()
-            .and_then(|sockets| self.try_to_lead(sockets, address, ports));
-        led.map_err(system(format!("lead host ports to {address}")))
+            .and_then(|sockets| self.try_forward_ports(sockets, address, ports));
+        led.map_err(system(format!("forward host ports to {address}")))
     }
 
-    fn try_to_lead(&self, sockets: &Sockets, address: Ipv4Addr, ports: &[PortMapping]) -> io::Result<()> {
+    fn try_forward_ports(&self, sockets: &Sockets, address: Ipv4Addr, ports: &[PortMapping]) -> io::Result<()> {
         if ports.is_empty() {
             return Ok(());
         }
@@ -205,7 +204,7 @@ impl DefaultNetwork {
         let mut state = self.state.lock();
         let before = with.keys().filter_map(|port| Some((*port, *state.forwards.get(port)?)));
         let without: Forwards = before.collect();
-        if let Some(table) = state.made.clone()
+        if let Some(table) = state.table.clone()
             && table.change(&sockets.rules, &without, &with).is_err()
         {
             self.repair(sockets, &mut state)?;
@@ -215,35 +214,35 @@ impl DefaultNetwork {
         drop(state);
         let ports: Vec<HostPort> = with.into_keys().collect();
         let former: BTreeSet<Ipv4Addr> = without.into_values().map(|to| *to.ip()).collect();
-        connections::forget_ports(&sockets.connections, &ports)?;
-        self.forget(&Vec::from_iter(former))
+        conntrack::flush_udp_ports(&sockets.connections, &ports)?;
+        self.flush_conntrack(&Vec::from_iter(former))
     }
 
     /// Takes a container out, so that another may have its address.
-    pub(crate) fn disconnect(&self, address: Ipv4Addr, connections: Connections) -> io::Result<()> {
-        if connections == Connections::Tracked {
-            self.unlead(address)?;
-            self.forget(&[address])?;
+    pub(crate) fn disconnect(&self, address: Ipv4Addr, connections: ConntrackState) -> io::Result<()> {
+        if connections == ConntrackState::Tracked {
+            self.remove_forwards(address)?;
+            self.flush_conntrack(&[address])?;
         }
-        self.give_back(address);
+        self.release(address);
         Ok(())
     }
 
     /// Forgets the connections of containers to which nothing leads any more.
-    pub(crate) fn forget(&self, addresses: &[Ipv4Addr]) -> io::Result<()> {
+    pub(crate) fn flush_conntrack(&self, addresses: &[Ipv4Addr]) -> io::Result<()> {
         match addresses.is_empty() {
             true => Ok(()),
-            false => connections::forget_containers(&self.sockets()?.connections, addresses),
+            false => conntrack::flush_containers(&self.sockets()?.connections, addresses),
         }
     }
 
     /// Leads nothing to a container any more. Its link goes with its network, or by the second comparison.
-    pub(crate) fn unlead(&self, address: Ipv4Addr) -> io::Result<()> {
+    pub(crate) fn remove_forwards(&self, address: Ipv4Addr) -> io::Result<()> {
         let sockets = self.sockets()?;
         let mut state = self.state.lock();
         let own = state.forwards.iter().filter(|(_, to)| *to.ip() == address);
         let own: Forwards = own.map(|(port, to)| (*port, *to)).collect();
-        if let Some(table) = &state.made {
+        if let Some(table) = &state.table {
             match table.change(&sockets.rules, &own, &Forwards::new()) {
                 // Somebody has flushed the table; the next comparison says so.
                 Err(error) if error.kind() == io::ErrorKind::NotFound => {}
@@ -279,7 +278,7 @@ impl DefaultNetwork {
     }
 
     fn write_exemptions(&self, state: &State) -> io::Result<()> {
-        let Some(table) = state.made.as_ref().filter(|table| table.is_router) else {
+        let Some(table) = state.table.as_ref().filter(|table| table.is_router) else {
             return Ok(());
         };
         let addresses: Vec<Ipv4Addr> = state.exempt.values().flatten().copied().collect();
@@ -293,13 +292,15 @@ impl DefaultNetwork {
     /// Removes the table, when no container is left. The host forwards as little as before then, unless other agents need it.
     pub(crate) fn leave(&self) -> io::Result<()> {
         let mut state = self.state.lock();
-        let Some(table) = state.made.clone() else { return Ok(()) };
+        let Some(table) = state.table.clone() else {
+            return Ok(());
+        };
         let sockets = self.sockets()?;
         let mut ended = std::mem::take(&mut state.ended).into_iter().flatten();
         ended.try_for_each(|link| link.remove(&sockets.links))?;
         let prefix = links::NAME_PREFIX;
         if table.is_router {
-            let tables = rules::tables(&sockets.rules)?;
+            let tables = nat_table::tables(&sockets.rules)?;
             if tables
                 .iter()
                 .any(|other| other.starts_with(prefix) && *other != table.name)
@@ -310,7 +311,7 @@ impl DefaultNetwork {
             self.mark_forwarding(false)?;
         }
         table.remove(&sockets.rules)?;
-        state.made = None;
+        state.table = None;
         Ok(())
     }
 }

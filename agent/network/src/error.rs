@@ -6,7 +6,7 @@ use std::io;
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     /// No network has this name.
-    #[error("no network {name:?} on this agent; there are: {}", .there.join(", "))]
+    #[error("no network {name:?} on this agent; available networks: {}", .there.join(", "))]
     Unknown {
         /// The name.
         name: String,
@@ -30,7 +30,7 @@ pub enum Error {
         problem: String,
     },
     /// The system refused something.
-    #[error("networks: cannot {attempted}")]
+    #[error("network setup: failed to {attempted}")]
     System {
         /// What was attempted.
         attempted: String,

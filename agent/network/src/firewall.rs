@@ -13,7 +13,7 @@ mod xtables;
 use std::io;
 
 pub(crate) use self::packet::Traffic;
-use self::remedy::Block;
+use self::remedy::BlockingChain;
 use self::trace::Table;
 use crate::netlink::Socket;
 
@@ -29,12 +29,12 @@ pub(crate) fn check(socket: &Socket, traffic: &Traffic<'_>) -> io::Result<Option
     Ok(remedy::describe(&blocks))
 }
 
-fn blocks_of(table: &Table<'_>, traffic: &Traffic<'_>) -> Vec<Block> {
+fn blocks_of(table: &Table<'_>, traffic: &Traffic<'_>) -> Vec<BlockingChain> {
     let chains = table.base_chains.iter().filter(|chain| {
         let flows = traffic.flows(chain.hook);
         flows
             .iter()
             .any(|flow| flow.iter().all(|packet| table.drops(chain, packet)))
     });
-    chains.map(|chain| Block::new(table, chain)).collect()
+    chains.map(|chain| BlockingChain::new(table, chain)).collect()
 }

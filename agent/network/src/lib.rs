@@ -4,8 +4,9 @@
 //! records on disk what it did, and takes this over after a restart.
 
 mod cni;
-mod connections;
+mod conntrack;
 mod default_network;
+mod dns;
 mod error;
 pub mod faults;
 mod firewall;
@@ -13,21 +14,20 @@ mod firewall;
 #[path = "../../../tests/imports.rs"]
 mod imports;
 mod links;
-mod name_files;
 mod namespace;
+mod nat_table;
 mod netlink;
 mod networks;
 mod ports;
 mod record;
 mod routes;
-mod rules;
 mod sock_diag;
 mod subnet;
 
 pub use default_network::DEFAULT;
+pub use dns::FILES;
 pub use error::Error;
 pub use links::HOST_ADDRESS;
-pub use name_files::FILES;
 pub use networks::{Availability, Joined, Network, Networks, Origin, Request, Settings, Wanted};
 pub use ports::{PortMapping, Protocol};
 pub use sock_diag::socket_cgroup;

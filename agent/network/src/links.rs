@@ -14,7 +14,7 @@ pub(crate) const NAME_PREFIX: &str = "proffer";
 /// The host, as each container sees it.
 pub const HOST_ADDRESS: Ipv4Addr = Ipv4Addr::new(169, 254, 1, 1);
 /// The host's end has the same everywhere: each link has two ends only. Named so that no program of the host chooses another.
-const HOST_ETHERNET: [u8; 6] = [0xee; 6];
+const HOST_MAC_ADDRESS: [u8; 6] = [0xee; 6];
 
 const NEW_LINK: u16 = 16;
 const DELETE_LINK: u16 = 17;
@@ -184,7 +184,7 @@ fn pair(name: &str, namespace: BorrowedFd<'_>, interface: &str, address: Ipv4Add
     };
     configure(Message::new(NEW_LINK, ACKNOWLEDGE | CREATE | EXCLUSIVE, &header))
         .with_text(NAME, name)
-        .with(ADDRESS, &HOST_ETHERNET)
+        .with(ADDRESS, &HOST_MAC_ADDRESS)
         .with_nested(LINK_INFO, |info| {
             info.with(INFO_KIND, b"veth").with_nested(INFO_DATA, |data| {
                 data.with_nested(VETH_PEER, |peer| {

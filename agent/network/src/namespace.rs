@@ -23,7 +23,7 @@ const SETTINGS: [(&str, &str); 3] = [
 ];
 
 /// A start is reported within so long after its program runs.
-const REPORTED_WITHIN: Duration = Duration::from_millis(5);
+const REFILL_DELAY: Duration = Duration::from_millis(5);
 
 /// A network with nothing but `lo`. It ends with its last process, unless it is bound to a file.
 #[derive(Debug)]
@@ -35,7 +35,7 @@ pub(crate) struct Namespace {
 
 impl Namespace {
     /// On a thread of its own, as a thread that has left its network cannot be used for anything else. To unpark it ends the pause.
-    fn making(pause: Duration) -> io::Result<JoinHandle<io::Result<Self>>> {
+    fn spawn_creation(pause: Duration) -> io::Result<JoinHandle<io::Result<Self>>> {
         thread::Builder::new()
             .name("network".into())
             .stack_size(128 << 10)
@@ -82,33 +82,35 @@ impl AsFd for Namespace {
 ///
 /// The kernel does only one of the two at a time. So the next is made after a start, unless starts follow each other closely.
 #[derive(Debug, Default)]
-pub(crate) struct Stock {
-    next: Mutex<Next>,
+pub(crate) struct NamespacePool {
+    next: Mutex<Spare>,
     last_taken: Mutex<Option<Instant>>,
 }
 
 #[derive(Debug, Default)]
-enum Next {
+enum Spare {
     /// Nobody has asked for a network yet.
     #[default]
-    Unwanted,
-    Owed,
-    Begun(JoinHandle<io::Result<Namespace>>),
+    NeverRequested,
+    Taken,
+    Creating(JoinHandle<io::Result<Namespace>>),
 }
 
-impl Stock {
+impl NamespacePool {
     /// Returns the one that is ready, or makes one.
     pub(crate) fn take(&self) -> io::Result<Namespace> {
-        let next = std::mem::replace(&mut *self.next.lock(), Next::Owed);
-        let making = match next {
-            Next::Begun(making) => making,
-            Next::Unwanted | Next::Owed => Namespace::making(Duration::ZERO)?,
+        let next = std::mem::replace(&mut *self.next.lock(), Spare::Taken);
+        let creation = match next {
+            Spare::Creating(creation) => creation,
+            Spare::NeverRequested | Spare::Taken => Namespace::spawn_creation(Duration::ZERO)?,
         };
-        making.thread().unpark();
-        let made = making.join().map_err(|_| io::Error::other("the thread panicked"))??;
+        creation.thread().unpark();
+        let made = creation
+            .join()
+            .map_err(|_| io::Error::other("the network namespace thread panicked"))??;
         let now = Instant::now();
         let last = self.last_taken.lock().replace(now);
-        if last.is_some_and(|last| now.duration_since(last) < REPORTED_WITHIN) {
+        if last.is_some_and(|last| now.duration_since(last) < REFILL_DELAY) {
             self.refill_after(Duration::ZERO);
         }
         Ok(made)
@@ -116,13 +118,13 @@ impl Stock {
 
     /// A program runs: the next network is made soon, if the last was taken.
     pub(crate) fn refill(&self) {
-        self.refill_after(REPORTED_WITHIN);
+        self.refill_after(REFILL_DELAY);
     }
 
     fn refill_after(&self, pause: Duration) {
         let mut next = self.next.lock();
-        if matches!(*next, Next::Owed) {
-            *next = Namespace::making(pause).map_or(Next::Owed, Next::Begun);
+        if matches!(*next, Spare::Taken) {
+            *next = Namespace::spawn_creation(pause).map_or(Spare::Taken, Spare::Creating);
         }
     }
 }

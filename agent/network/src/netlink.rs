@@ -27,7 +27,7 @@ const DONE: u16 = 3;
 /// `struct nlmsghdr`
 const HEADER_BYTES: usize = 16;
 /// The kernel fills no larger buffers.
-const ANSWER_BYTES: usize = 64 << 10;
+const RECEIVE_BYTES: usize = 64 << 10;
 /// As much as every kernel lets a process have; one request must fit.
 const SEND_BYTES: usize = 212_992;
 /// The kernel answers at once; this is for what nobody foresaw.
@@ -73,17 +73,17 @@ impl Socket {
         }
         let last = last.unwrap_or(0);
         send(&self.file, &bytes, SendFlags::empty())?;
-        let mut buffer = vec![0; ANSWER_BYTES];
+        let mut buffer = vec![0; RECEIVE_BYTES];
         let mut refused: Option<io::Error> = None;
         loop {
-            let answer = self.receive(&mut buffer)?;
-            for answer in Answers(answer) {
-                let index = answer.sequence.wrapping_sub(first) as usize;
+            let response = self.receive(&mut buffer)?;
+            for response in Responses(response) {
+                let index = response.sequence.wrapping_sub(first) as usize;
                 // Of an exchange that was given up.
-                if answer.kind != ERROR || index > last {
+                if response.kind != ERROR || index > last {
                     continue;
                 }
-                if let Some(error) = error_of(answer.payload) {
+                if let Some(error) = error_of(response.payload) {
                     refused.get_or_insert(error);
                 }
                 // A batch that is refused as a whole is answered at its first message, and no other may be.
@@ -102,8 +102,8 @@ impl Socket {
 
     /// Gets one thing: its payload.
     pub(crate) fn get(&self, message: &Message) -> io::Result<Vec<u8>> {
-        let answer = self.query(message, ACKNOWLEDGE)?.pop();
-        answer.ok_or_else(|| io::Error::other("the kernel's answer is empty"))
+        let response = self.query(message, ACKNOWLEDGE)?.pop();
+        response.ok_or_else(|| io::Error::other("empty netlink response"))
     }
 
     fn query(&self, message: &Message, flags: u16) -> io::Result<Vec<Vec<u8>>> {
@@ -118,26 +118,28 @@ impl Socket {
                 return Ok(list);
             }
         }
-        Err(io::Error::other("the kernel's list changes faster than it can be read"))
+        Err(io::Error::other(
+            "the netlink dump was interrupted by changes too many times",
+        ))
     }
 
     /// None when it changed meanwhile.
     fn read_list(&self, sequence: u32) -> io::Result<Option<Vec<Vec<u8>>>> {
-        let mut buffer = vec![0; ANSWER_BYTES];
+        let mut buffer = vec![0; RECEIVE_BYTES];
         let (mut list, mut is_whole) = (Vec::new(), true);
         loop {
-            let answer = self.receive(&mut buffer)?;
-            for answer in Answers(answer).filter(|answer| answer.sequence == sequence) {
-                is_whole &= answer.flags & DUMP_INTERRUPTED == 0;
-                match answer.kind {
+            let response = self.receive(&mut buffer)?;
+            for response in Responses(response).filter(|response| response.sequence == sequence) {
+                is_whole &= response.flags & DUMP_INTERRUPTED == 0;
+                match response.kind {
                     DONE | ERROR => {
-                        return match error_of(answer.payload) {
+                        return match error_of(response.payload) {
                             Some(error) if error.raw_os_error() == Some(Errno::INTR.raw_os_error()) => Ok(None),
                             Some(error) => Err(error),
                             None => Ok(is_whole.then_some(list)),
                         };
                     }
-                    _ => list.push(answer.payload.to_vec()),
+                    _ => list.push(response.payload.to_vec()),
                 }
             }
         }
@@ -148,7 +150,12 @@ impl Socket {
             match recv(&self.file, &mut *buffer, RecvFlags::empty()) {
                 Ok((length, _)) => return Ok(&buffer[..length]),
                 Err(Errno::INTR) => {}
-                Err(Errno::AGAIN) => return Err(io::Error::new(io::ErrorKind::TimedOut, "the kernel does not answer")),
+                Err(Errno::AGAIN) => {
+                    return Err(io::Error::new(
+                        io::ErrorKind::TimedOut,
+                        "timed out waiting for a netlink response",
+                    ));
+                }
                 Err(errno) => return Err(errno.into()),
             }
         }
@@ -161,7 +168,7 @@ fn error_of(payload: &[u8]) -> Option<io::Error> {
     (errno < 0).then(|| io::Error::from_raw_os_error(errno.saturating_neg()))
 }
 
-struct Answer<'a> {
+struct Response<'a> {
     kind: u16,
     flags: u16,
     sequence: u32,
@@ -169,19 +176,19 @@ struct Answer<'a> {
 }
 
 /// The messages in what was received.
-struct Answers<'a>(&'a [u8]);
+struct Responses<'a>(&'a [u8]);
 
-impl<'a> Iterator for Answers<'a> {
-    type Item = Answer<'a>;
+impl<'a> Iterator for Responses<'a> {
+    type Item = Response<'a>;
 
-    fn next(&mut self) -> Option<Answer<'a>> {
+    fn next(&mut self) -> Option<Response<'a>> {
         let (header, _) = self.0.split_at_checked(HEADER_BYTES)?;
         let word = |at: usize| u32::from_ne_bytes([header[at], header[at + 1], header[at + 2], header[at + 3]]);
         let half = |at: usize| u16::from_ne_bytes([header[at], header[at + 1]]);
         let length = word(0) as usize;
         let payload = self.0.get(HEADER_BYTES..length.min(self.0.len()))?;
         self.0 = self.0.get(length.next_multiple_of(4)..).unwrap_or_default();
-        Some(Answer {
+        Some(Response {
             kind: half(4),
             flags: half(6),
             sequence: word(8),
@@ -199,7 +206,7 @@ mod tests {
         for length in 0..64 {
             for byte in [0, 1, 16, 0xff] {
                 let bytes = vec![byte; length];
-                assert!(Answers(&bytes).count() <= 4);
+                assert!(Responses(&bytes).count() <= 4);
                 assert!(Attributes(&bytes).count() <= 16);
             }
         }

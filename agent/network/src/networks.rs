@@ -3,7 +3,7 @@
 //! Life of a container's: record -> connected, one network after the other -> its program joins -> it ends -> disconnected -> the record is
 //! removed. What fails on the way, or is interrupted, is undone by the record.
 
-mod leaving;
+mod disconnect;
 
 use std::collections::HashMap;
 use std::io;
@@ -16,23 +16,23 @@ use parking_lot::{Condvar, Mutex};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 
-use self::leaving::Sweep;
-use crate::cni::{self, Chain, Configuration, Names, Outcome, Place};
-use crate::default_network::{Connections, DEFAULT, DefaultNetwork, Plan};
+use self::disconnect::Sweep;
+use crate::cni::{self, AttachTarget, Chain, CniResult, Configuration, DnsConfig};
+use crate::default_network::{ConntrackState, DEFAULT, DefaultNetwork, DefaultNetworkConfig};
+use crate::dns::{self, Resolver};
 use crate::error::{Error, system};
 use crate::faults;
-use crate::name_files::{self, Resolver};
-use crate::namespace::{self, Namespace, Stock};
+use crate::namespace::{self, Namespace, NamespacePool};
 use crate::ports::PortMapping;
 use crate::record::{Attachment, Plugins, Record, Records};
 use crate::subnet::Subnet;
 
 /// How long plugins may take to let go of a container whose host ports another one needs, or when the agent leaves.
-const LEAVING_TIMEOUT: Duration = Duration::from_secs(10);
+const DISCONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 /// What Marathon calls the network of containers with host ports, where the operator has none of this name.
-const OF_MARATHON: &str = "mesos-bridge";
+const MARATHON_NETWORK: &str = "mesos-bridge";
 /// The file by which a network is kept without processes.
-const KEPT: &str = "net";
+const NAMESPACE_FILE: &str = "net";
 
 /// What the operator says.
 #[derive(Clone, Debug)]
@@ -112,7 +112,7 @@ pub struct Wanted {
 pub struct Network {
     /// Where its processes find it. Without [`Request::is_kept`] only until [`Networks::started`].
     pub namespace: PathBuf,
-    /// The directory with its own [`name_files::FILES`].
+    /// The directory with its own [`dns::FILES`].
     pub files: PathBuf,
     /// Its name there.
     pub hostname: String,
@@ -163,22 +163,22 @@ struct Inner {
     resolver: Resolver,
     records: Records,
     default: DefaultNetwork,
-    stock: Stock,
+    namespace_pool: NamespacePool,
     sweep: Sweep,
-    containers: Mutex<HashMap<String, Held>>,
+    containers: Mutex<HashMap<String, ContainerEntry>>,
     /// A container is connected, or gone.
     changed: Condvar,
 }
 
 #[derive(Debug)]
-struct Held {
+struct ContainerEntry {
     record: Record,
     /// Open until the program runs.
     namespace: Option<Namespace>,
     /// Whether it is connected.
     is_ready: bool,
     /// Whether it is being disconnected, or that is owed.
-    is_leaving: bool,
+    is_disconnecting: bool,
     /// It leaves together with others.
     awaits_sweep: bool,
 }
@@ -187,7 +187,7 @@ impl Networks {
     /// Changes nothing on the host.
     pub fn new(settings: Settings) -> Self {
         let resolver = Resolver::new(settings.names.clone(), settings.search.clone());
-        let plan = Plan {
+        let config = DefaultNetworkConfig {
             table: settings.table.clone(),
             subnet: settings.subnet,
             resolver: resolver.clone(),
@@ -200,8 +200,8 @@ impl Networks {
         Networks(Arc::new(Inner {
             resolver,
             records: Records::new(settings.records.clone()),
-            default: DefaultNetwork::new(plan),
-            stock: Stock::default(),
+            default: DefaultNetwork::new(config),
+            namespace_pool: NamespacePool::default(),
             sweep: Sweep::default(),
             containers: Mutex::default(),
             changed: Condvar::new(),
@@ -215,7 +215,7 @@ impl Networks {
         Availability {
             names: self.0.names(obstacle.is_none()),
             obstacle,
-            is_default_in_use: self.0.default.is_made(),
+            is_default_in_use: self.0.default.is_set_up(),
         }
     }
 
@@ -231,17 +231,19 @@ impl Networks {
         let connected = inner.connect(container, request);
         let namespace = connected.inspect_err(|_| self.disconnect(container))?;
         let mut containers = inner.containers.lock();
-        let held = containers.get_mut(container).ok_or_else(|| has_left(container))?;
-        (held.namespace, held.is_ready) = (Some(namespace), true);
+        let entry = containers
+            .get_mut(container)
+            .ok_or_else(|| disconnected_error(container))?;
+        (entry.namespace, entry.is_ready) = (Some(namespace), true);
         inner.changed.notify_all();
-        Ok(inner.network(held))
+        Ok(inner.network(entry))
     }
 
     /// The networks of a container that was connected.
     pub fn of(&self, container: &str) -> Option<Network> {
         let containers = self.0.containers.lock();
-        let held = containers.get(container).filter(|held| held.is_ready);
-        held.map(|held| self.0.network(held))
+        let entry = containers.get(container).filter(|entry| entry.is_ready);
+        entry.map(|entry| self.0.network(entry))
     }
 
     /// Leads further host ports to a container in the default network. Those that lead there already stay.
@@ -250,7 +252,7 @@ impl Networks {
     /// The kernel refuses it.
     pub fn lead(&self, container: &str, ports: &[PortMapping]) -> Result<(), Error> {
         let mut containers = self.0.containers.lock();
-        let networks = containers.get_mut(container).map(|held| &mut held.record.networks);
+        let networks = containers.get_mut(container).map(|entry| &mut entry.record.networks);
         let Some(network) = networks.into_iter().flatten().find(|network| network.plugins.is_none()) else {
             return Ok(());
         };
@@ -264,10 +266,10 @@ impl Networks {
             return Ok(());
         };
         network.ports.extend(&new);
-        let record = containers.get(container).map(|held| held.record.clone());
+        let record = containers.get(container).map(|entry| entry.record.clone());
         drop(containers);
         let written = record.map_or(Ok(()), |record| self.0.records.write(&record));
-        written.map_err(system(format!("write the record of {container}'s networks")))?;
+        written.map_err(system(format!("write the network record of {container}")))?;
         self.0.default.lead(address, &new)
     }
 
@@ -278,9 +280,9 @@ impl Networks {
             .containers
             .lock()
             .get_mut(container)
-            .and_then(|held| held.namespace.take());
+            .and_then(|entry| entry.namespace.take());
         drop(namespace);
-        self.0.stock.refill();
+        self.0.namespace_pool.refill();
     }
 
     /// Takes over what an earlier process of the agent left; before any other call. Returns the networks of those containers that run.
@@ -293,7 +295,7 @@ impl Networks {
         let records = inner.records.read_all()?;
         let mut networks = records.iter().flat_map(|record| &record.networks);
         if networks.any(|network| network.plugins.is_some()) {
-            cni::end_orphans(&inner.settings.records);
+            cni::kill_orphans(&inner.settings.records);
         }
         let (mut running, mut ended) = (Vec::new(), Vec::new());
         for record in records {
@@ -303,7 +305,7 @@ impl Networks {
                 for address in ipv4(network) {
                     inner.default.restore(address, &network.ports);
                     if is_running {
-                        inner.default.own_link(address);
+                        inner.default.adopt_link(address);
                     }
                 }
             }
@@ -311,22 +313,22 @@ impl Networks {
             if is_running && of_plugins.clone().next().is_some() {
                 inner.default.exempt(&container, of_plugins.flat_map(ipv4))?;
             }
-            let held = Held {
+            let entry = ContainerEntry {
                 record,
                 namespace: None,
                 is_ready: true,
-                is_leaving: false,
+                is_disconnecting: false,
                 awaits_sweep: false,
             };
             match is_running {
-                true => running.push((container.clone(), inner.network(&held))),
+                true => running.push((container.clone(), inner.network(&entry))),
                 false => ended.push(container.clone()),
             }
-            inner.containers.lock().insert(container, held);
+            inner.containers.lock().insert(container, entry);
         }
-        inner.remove_strangers();
+        inner.remove_orphaned_directories();
         if let Err(error) = inner.default.recover() {
-            tracing::warn!(%error, "the default network cannot be taken over");
+            tracing::warn!(%error, "failed to recover the default network");
         }
         ended.iter().for_each(|container| self.disconnect(container));
         Ok(running)
@@ -335,30 +337,30 @@ impl Networks {
     /// Looks whether somebody has changed what should be there, and repairs it. Tries again what plugins could not undo.
     pub fn look_after(&self) {
         let (mut addresses, mut owed) = (HashMap::new(), Vec::new());
-        for (container, held) in self.0.containers.lock().iter() {
-            match held.is_leaving {
-                true if held.awaits_sweep => {}
-                true => owed.push(held.record.clone()),
+        for (container, entry) in self.0.containers.lock().iter() {
+            match entry.is_disconnecting {
+                true if entry.awaits_sweep => {}
+                true => owed.push(entry.record.clone()),
                 false => {
-                    let own = held.record.networks.iter().filter(|network| network.plugins.is_none());
+                    let own = entry.record.networks.iter().filter(|network| network.plugins.is_none());
                     addresses.extend(own.flat_map(ipv4).map(|address| (address, container.clone())));
                 }
             }
         }
-        if let Err(error) = self.0.default.compare(&addresses) {
-            tracing::warn!(%error, "the default network cannot be looked at");
+        if let Err(error) = self.0.default.reconcile(&addresses) {
+            tracing::warn!(%error, "failed to reconcile the default network");
         }
         owed.iter()
-            .for_each(|record| self.0.leave(record, Connections::Tracked));
+            .for_each(|record| self.0.leave(record, ConntrackState::Tracked));
     }
 
     /// Whose an address is.
     pub fn origin(&self, address: IpAddr) -> Origin {
         let containers = self.0.containers.lock();
         let has = |network: &Attachment| network.addresses.iter().any(|own| own.address == address);
-        let mut networks = containers.values().flat_map(|held| {
-            let container = &held.record.container;
-            held.record.networks.iter().map(move |network| (container, network))
+        let mut networks = containers.values().flat_map(|entry| {
+            let container = &entry.record.container;
+            entry.record.networks.iter().map(move |network| (container, network))
         });
         match networks.find(|(_, network)| has(network)) {
             Some((container, network)) if network.plugins.is_none() => Origin::Container(container.clone()),
@@ -376,7 +378,7 @@ impl Networks {
     /// The kernel refuses it.
     pub fn leave(&self) -> io::Result<()> {
         self.0.sweep();
-        let until = Instant::now() + LEAVING_TIMEOUT;
+        let until = Instant::now() + DISCONNECT_TIMEOUT;
         let mut containers = self.0.containers.lock();
         while !containers.is_empty() {
             let left = until.saturating_duration_since(Instant::now());
@@ -393,7 +395,7 @@ impl Networks {
 }
 
 /// A network that was found by its name.
-struct Chosen {
+struct ResolvedNetwork {
     wanted: Wanted,
     /// None for the default network.
     configuration: Option<Configuration>,
@@ -419,23 +421,23 @@ impl Inner {
         self.settings.runtime.join(container)
     }
 
-    fn kept(&self, container: &str) -> PathBuf {
-        self.directory(container).join(KEPT)
+    fn namespace_path(&self, container: &str) -> PathBuf {
+        self.directory(container).join(NAMESPACE_FILE)
     }
 
     /// Reserves the container's place, or waits until somebody else has connected it.
     fn begin(&self, container: &str, request: &Request) -> Result<Option<Network>, Error> {
         let mut containers = self.containers.lock();
-        while let Some(held) = containers.get(container) {
-            if held.is_leaving {
-                return Err(has_left(container));
+        while let Some(entry) = containers.get(container) {
+            if entry.is_disconnecting {
+                return Err(disconnected_error(container));
             }
-            if held.is_ready {
-                return Ok(Some(self.network(held)));
+            if entry.is_ready {
+                return Ok(Some(self.network(entry)));
             }
             self.changed.wait(&mut containers);
         }
-        let held = Held {
+        let entry = ContainerEntry {
             record: Record {
                 container: container.to_owned(),
                 hostname: request.hostname.clone(),
@@ -444,19 +446,19 @@ impl Inner {
             },
             namespace: None,
             is_ready: false,
-            is_leaving: false,
+            is_disconnecting: false,
             awaits_sweep: false,
         };
-        containers.insert(container.to_owned(), held);
+        containers.insert(container.to_owned(), entry);
         Ok(None)
     }
 
-    fn choose(&self, request: &Request) -> Result<Vec<Chosen>, Error> {
+    fn choose(&self, request: &Request) -> Result<Vec<ResolvedNetwork>, Error> {
         let choose = |wanted: &Wanted| {
             let configuration = match wanted.name.as_str() {
                 DEFAULT => None,
                 name => match cni::find(&self.settings.cni_configurations, name) {
-                    None if name == OF_MARATHON => None,
+                    None if name == MARATHON_NETWORK => None,
                     None => {
                         cni::report_invalid(&self.settings.cni_configurations);
                         return Err(Error::Unknown {
@@ -470,7 +472,7 @@ impl Inner {
             if configuration.is_none() && !wanted.addresses.is_empty() {
                 return Err(Error::Refused {
                     network: DEFAULT.into(),
-                    problem: "gives each container an address that is free; name none".into(),
+                    problem: "addresses are assigned automatically and cannot be requested".into(),
                 });
             }
             if let Some(configuration) = &configuration
@@ -485,37 +487,37 @@ impl Inner {
                             .into(),
                 });
             }
-            Ok(Chosen {
+            Ok(ResolvedNetwork {
                 wanted: wanted.clone(),
                 configuration,
             })
         };
         let chosen = request.networks.iter().map(choose).collect::<Result<Vec<_>, _>>()?;
         if chosen.iter().any(|chosen| chosen.configuration.is_none())
-            && !self.default.is_just_inspected()
+            && !self.default.was_inspected_recently()
             && let Some(obstacle) = self.obstacle()
         {
-            return Err(Error::failed(DEFAULT, format!("is off on this agent: {obstacle}")));
+            return Err(Error::failed(DEFAULT, format!("unavailable on this agent: {obstacle}")));
         }
         Ok(chosen)
     }
 
     /// Plugins do not lead a port to two containers: that of one that leaves is free when they are done with it.
-    fn wait_for_ports(&self, chosen: &[Chosen]) -> Result<(), Error> {
+    fn wait_for_ports(&self, chosen: &[ResolvedNetwork]) -> Result<(), Error> {
         let ports = chosen.iter().flat_map(|chosen| &chosen.wanted.ports);
         let ports: Vec<_> = ports.map(|port| port.host_port()).collect();
-        let is_taken = |held: &Held| {
-            let of_plugins = held.record.networks.iter().filter(|network| network.plugins.is_some());
+        let is_taken = |entry: &ContainerEntry| {
+            let of_plugins = entry.record.networks.iter().filter(|network| network.plugins.is_some());
             let mut own = of_plugins.flat_map(|network| &network.ports);
-            held.is_leaving && own.any(|port| ports.contains(&port.host_port()))
+            entry.is_disconnecting && own.any(|port| ports.contains(&port.host_port()))
         };
-        let until = Instant::now() + LEAVING_TIMEOUT;
+        let until = Instant::now() + DISCONNECT_TIMEOUT;
         let mut containers = self.containers.lock();
-        while let Some(held) = containers.values().find(|held| is_taken(held)) {
+        while let Some(entry) = containers.values().find(|entry| is_taken(entry)) {
             let left = until.saturating_duration_since(Instant::now());
             if left.is_zero() {
-                let name = held.record.networks.first().map_or(DEFAULT, |network| &network.name);
-                let problem = "its plugins have not let go of a host port of a container that has ended";
+                let name = entry.record.networks.first().map_or(DEFAULT, |network| &network.name);
+                let problem = "timed out waiting for the plugins to release a host port of a terminated container";
                 return Err(Error::failed(name, problem));
             }
             self.changed.wait_for(&mut containers, left);
@@ -526,38 +528,41 @@ impl Inner {
     fn connect(&self, container: &str, request: &Request) -> Result<Namespace, Error> {
         let chosen = self.choose(request)?;
         self.wait_for_ports(&chosen)?;
-        let namespace = self.stock.take().map_err(system("make a network namespace"))?;
+        let namespace = self
+            .namespace_pool
+            .take()
+            .map_err(system("create a network namespace"))?;
         let directory = self.directory(container);
         let is_kept = request.is_kept || chosen.iter().any(|chosen| chosen.configuration.is_some());
-        if let Some(held) = self.containers.lock().get_mut(container) {
-            held.record.is_kept = is_kept;
+        if let Some(entry) = self.containers.lock().get_mut(container) {
+            entry.record.is_kept = is_kept;
         }
-        let failed = |error| system(format!("make {}", directory.display()))(error);
+        let failed = |error| system(format!("create {}", directory.display()))(error);
         if is_kept {
             namespace::prepare(&self.settings.runtime).map_err(failed)?;
         }
         crate::create_private(&directory).map_err(failed)?;
         let path = match is_kept {
             true => {
-                let path = self.kept(container);
+                let path = self.namespace_path(container);
                 namespace::bind(&namespace, &path).map_err(failed)?;
                 path
             }
             false => namespace.path(),
         };
-        let mut names: Option<Names> = None;
-        for (index, Chosen { wanted, configuration }) in chosen.into_iter().enumerate() {
+        let mut names: Option<DnsConfig> = None;
+        for (index, ResolvedNetwork { wanted, configuration }) in chosen.into_iter().enumerate() {
             let interface = format!("eth{index}");
             match configuration {
                 None => self.connect_default(container, &interface, &wanted, &namespace)?,
                 Some(configuration) => {
-                    let place = Place {
+                    let target = AttachTarget {
                         records: &self.settings.records,
                         container,
                         namespace: Some(&path),
                         interface: &interface,
                     };
-                    let own = self.connect_by_plugins(&place, &wanted, &configuration)?;
+                    let own = self.connect_by_plugins(&target, &wanted, &configuration)?;
                     names = names.or_else(|| Some(own).filter(|own| !own.servers.is_empty()));
                 }
             }
@@ -566,27 +571,27 @@ impl Inner {
             .containers
             .lock()
             .get(container)
-            .map(|held| held.record.networks.clone());
+            .map(|entry| entry.record.networks.clone());
         let networks = networks.unwrap_or_default();
         let is_default = networks.iter().any(|network| network.plugins.is_none());
         let names = names.unwrap_or_else(|| self.resolver.names(is_default));
         let addresses = networks.iter().flat_map(|network| &network.addresses);
         let addresses: Vec<IpAddr> = addresses.map(|own| own.address).collect();
-        name_files::write(&directory, &request.hostname, &addresses, &names).map_err(failed)?;
+        dns::write(&directory, &request.hostname, &addresses, &names).map_err(failed)?;
         faults::JOINED.pass();
         Ok(namespace)
     }
 
-    fn network(&self, held: &Held) -> Network {
-        let record = &held.record;
+    fn network(&self, entry: &ContainerEntry) -> Network {
+        let record = &entry.record;
         let joined = record.networks.iter().map(|network| Joined {
             name: network.name.clone(),
             addresses: network.addresses.iter().map(|own| own.address).collect(),
             ports: network.ports.clone(),
         });
-        let open = held.namespace.as_ref().filter(|_| !record.is_kept);
+        let open = entry.namespace.as_ref().filter(|_| !record.is_kept);
         Network {
-            namespace: open.map_or_else(|| self.kept(&record.container), Namespace::path),
+            namespace: open.map_or_else(|| self.namespace_path(&record.container), Namespace::path),
             files: self.directory(&record.container),
             hostname: record.hostname.clone(),
             joined: joined.collect(),
@@ -617,7 +622,7 @@ impl Inner {
                 addresses: vec![IpAddr::from(address).into()],
                 plugins: None,
             };
-            if let Err(error) = self.note(container, attachment) {
+            if let Err(error) = self.record_attachment(container, attachment) {
                 return Some(Err(error));
             }
             match self.default.connect(namespace, interface, address, &wanted.ports) {
@@ -626,33 +631,33 @@ impl Inner {
                     self.containers
                         .lock()
                         .get_mut(container)
-                        .and_then(|held| held.record.networks.pop());
+                        .and_then(|entry| entry.record.networks.pop());
                     None
                 }
                 result => Some(result.map(drop)),
             }
         });
-        others.into_iter().for_each(|address| self.default.give_back(address));
+        others.into_iter().for_each(|address| self.default.release(address));
         connected.unwrap_or_else(|| {
             Err(Error::failed(
                 DEFAULT,
-                "other agents of this host have all addresses that were tried",
+                "failed to allocate an address: all candidates are in use by other agents on this host",
             ))
         })
     }
 
     fn connect_by_plugins(
         &self,
-        place: &Place<'_>,
+        target: &AttachTarget<'_>,
         wanted: &Wanted,
         configuration: &Configuration,
-    ) -> Result<Names, Error> {
+    ) -> Result<DnsConfig, Error> {
         let failed = |problem: String| Error::failed(&configuration.name, problem);
         let chain = Chain::open(configuration, &self.settings.cni_plugins, None).map_err(failed)?;
         let runtime = runtime(wanted, &self.resolver.names(false));
         let mut attachment = Attachment {
             name: wanted.name.clone(),
-            interface: place.interface.to_owned(),
+            interface: target.interface.to_owned(),
             ports: wanted.ports.clone(),
             addresses: Vec::new(),
             plugins: Some(Plugins {
@@ -663,54 +668,55 @@ impl Inner {
                 result: None,
             }),
         };
-        self.note(place.container, attachment.clone())?;
-        let result = chain.add(place, &runtime, &wanted.arguments).map_err(failed)?;
-        let outcome = Outcome::read(&result);
+        self.record_attachment(target.container, attachment.clone())?;
+        let result = chain.add(target, &runtime, &wanted.arguments).map_err(failed)?;
+        let outcome = CniResult::read(&result);
         attachment.addresses = outcome.addresses.into_iter().map(Into::into).collect();
         if let Some(plugins) = &mut attachment.plugins {
             plugins.result = Some(result);
         }
         self.containers
             .lock()
-            .get_mut(place.container)
-            .and_then(|held| held.record.networks.pop());
-        self.note(place.container, attachment.clone())?;
+            .get_mut(target.container)
+            .and_then(|entry| entry.record.networks.pop());
+        self.record_attachment(target.container, attachment.clone())?;
         let is_given = |wanted: &IpAddr| attachment.addresses.iter().any(|own| own.address == *wanted);
         if let Some(missing) = wanted.addresses.iter().find(|wanted| !is_given(wanted)) {
             return Err(Error::Refused {
                 network: wanted.name.clone(),
                 problem: format!(
-                    "its plugins did not assign the address {missing}; name no address, or give a plugin the capability `ips`"
+                    "its plugins did not assign the address {missing}; request no address, or give a plugin \
+                     the capability `ips`"
                 ),
             });
         }
-        let exempted = self.default.exempt(place.container, ipv4(&attachment));
-        exempted.map_err(system(format!("allow forwarding for {}", place.container)))?;
+        let exempted = self.default.exempt(target.container, ipv4(&attachment));
+        exempted.map_err(system(format!("allow forwarding for {}", target.container)))?;
         Ok(outcome.names)
     }
 
     /// Adds a network to a container's record, on disk before anything is made.
-    fn note(&self, container: &str, network: Attachment) -> Result<(), Error> {
+    fn record_attachment(&self, container: &str, network: Attachment) -> Result<(), Error> {
         let mut containers = self.containers.lock();
-        let Some(held) = containers.get_mut(container) else {
-            return Err(has_left(container));
+        let Some(entry) = containers.get_mut(container) else {
+            return Err(disconnected_error(container));
         };
-        held.record.networks.push(network);
-        let record = held.record.clone();
+        entry.record.networks.push(network);
+        let record = entry.record.clone();
         drop(containers);
         let written = self.records.write(&record);
-        written.map_err(system(format!("write the record of {container}'s networks")))?;
+        written.map_err(system(format!("write the network record of {container}")))?;
         faults::NOTED.pass();
         Ok(())
     }
 }
 
-fn has_left(container: &str) -> Error {
-    Error::failed(container, "the container has left its networks")
+fn disconnected_error(container: &str) -> Error {
+    Error::failed(container, "the container has been disconnected")
 }
 
 /// What plugins are told that know these capabilities.
-fn runtime(wanted: &Wanted, names: &Names) -> Map<String, Value> {
+fn runtime(wanted: &Wanted, names: &DnsConfig) -> Map<String, Value> {
     let mut runtime = Map::new();
     if !wanted.ports.is_empty() {
         let port = |port: &PortMapping| {

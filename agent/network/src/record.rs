@@ -120,7 +120,7 @@ impl Records {
             match read(&path) {
                 Ok(record) if path == self.path(&record.container) => records.push(record),
                 _ => {
-                    tracing::debug!(file = %path.display(), "this record of a container's networks is not whole");
+                    tracing::debug!(file = %path.display(), "removing an incomplete network record");
                     std::fs::remove_file(&path)?;
                 }
             }

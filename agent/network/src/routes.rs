@@ -45,8 +45,8 @@ impl Routes {
     pub(crate) fn read(socket: &Socket) -> io::Result<Self> {
         let routes = socket.list(&Message::new(GET_ROUTE, 0, &HEADER))?;
         let routes: Vec<Route> = routes.iter().filter_map(|route| Route::read(route)).collect();
-        let interfaces = |is_meant: fn(&Route) -> bool| -> BTreeSet<u32> {
-            let routes = routes.iter().filter(|route| is_meant(route));
+        let interfaces = |matches: fn(&Route) -> bool| -> BTreeSet<u32> {
+            let routes = routes.iter().filter(|route| matches(route));
             routes.flat_map(|route| route.interfaces.iter().copied()).collect()
         };
         let of_default = interfaces(Route::is_default);

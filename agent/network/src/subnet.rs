@@ -60,7 +60,8 @@ impl FromStr for Subnet {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        let accepted = || "an IPv4 subnet for 2 or more containers, such as 10.77.0.0/16, is accepted".to_owned();
+        let accepted =
+            || "expected an IPv4 subnet with room for at least 2 containers, such as 10.77.0.0/16".to_owned();
         let (address, bits) = text.trim().split_once('/').ok_or_else(accepted)?;
         let (address, bits) = (address.parse().ok(), bits.parse().ok());
         let subnet = address.zip(bits).and_then(|(address, bits)| Subnet::new(address, bits));
@@ -71,17 +72,17 @@ impl FromStr for Subnet {
 
 /// The addresses of a subnet. One that is given back is given out again as late as possible.
 #[derive(Debug)]
-pub(crate) struct Addresses {
+pub(crate) struct AddressPool {
     subnet: Subnet,
     taken: HashSet<Ipv4Addr>,
     /// Where the search begins.
     next: u32,
 }
 
-impl Addresses {
+impl AddressPool {
     /// None are taken. Agents of one host begin at different places, so that they seldom try each other's.
     pub(crate) fn new(subnet: Subnet, start: u32) -> Self {
-        Addresses {
+        AddressPool {
             subnet,
             taken: HashSet::new(),
             next: start % subnet.size(),
@@ -106,7 +107,7 @@ impl Addresses {
         self.taken.insert(address);
     }
 
-    pub(crate) fn give_back(&mut self, address: Ipv4Addr) {
+    pub(crate) fn release(&mut self, address: Ipv4Addr) {
         self.taken.remove(&address);
     }
 }
@@ -146,11 +147,11 @@ mod tests {
 
     #[test]
     fn every_address_is_given_once_and_again_as_late_as_possible() {
-        let mut addresses = Addresses::new(subnet("10.0.0.0/29"), 4);
+        let mut addresses = AddressPool::new(subnet("10.0.0.0/29"), 4);
         addresses.keep(Ipv4Addr::new(10, 0, 0, 2));
         let mut take = || addresses.take().map(|address| address.octets()[3]);
         assert_eq!([take(), take(), take()], [Some(5), Some(6), Some(1)]);
-        addresses.give_back(Ipv4Addr::new(10, 0, 0, 5));
+        addresses.release(Ipv4Addr::new(10, 0, 0, 5));
         let mut take = || addresses.take().map(|address| address.octets()[3]);
         assert_eq!([take(), take(), take(), take()], [Some(3), Some(4), Some(5), None]);
     }

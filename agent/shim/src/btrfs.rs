@@ -26,7 +26,7 @@ const HEADER_BYTES: usize = 32;
 
 /// `struct btrfs_ioctl_vol_args`
 #[repr(C)]
-struct Named {
+struct VolumeArguments {
     descriptor: i64,
     name: [u8; NAME_BYTES_MAX + 1],
 }
@@ -130,12 +130,12 @@ pub fn forget(directory: BorrowedFd<'_>, number: u64) -> io::Result<()> {
     control(directory, GROUP_CREATE, &mut arguments)
 }
 
-fn named(name: &CStr) -> io::Result<Named> {
+fn named(name: &CStr) -> io::Result<VolumeArguments> {
     let bytes = name.to_bytes();
     if bytes.len() > NAME_BYTES_MAX {
         return Err(io::Error::from_raw_os_error(libc::ENAMETOOLONG));
     }
-    let mut arguments = Named {
+    let mut arguments = VolumeArguments {
         descriptor: 0,
         name: [0; NAME_BYTES_MAX + 1],
     };
@@ -157,7 +157,7 @@ mod tests {
 
     #[test]
     fn structures_are_as_large_as_the_kernel_s() {
-        assert_eq!(size_of::<Named>(), 4096);
+        assert_eq!(size_of::<VolumeArguments>(), 4096);
         assert_eq!(size_of::<LookUp>(), 4096);
         assert_eq!(size_of::<Search>(), 4096);
         assert_eq!((size_of::<GroupCreate>(), size_of::<GroupLimit>()), (16, 48));

@@ -11,8 +11,8 @@ use std::sync::atomic::{AtomicI32, AtomicU32, AtomicU64, Ordering::Relaxed};
 use proffer_shim::plan::{Plan, Step};
 use proffer_shim::record::{Process, Stage, Text};
 
-use crate::confine;
-use crate::system::{self, Descriptor, Errno, check};
+use crate::sandboxing;
+use crate::syscalls::{self, Descriptor, Errno, check};
 use crate::volumes;
 
 const PATH_BYTES: usize = 4096;
@@ -32,7 +32,7 @@ struct Outcome {
 
 /// What the steps need besides their paths; -1 where there is none.
 #[derive(Clone, Copy)]
-pub(crate) struct Given {
+pub(crate) struct InheritedDescriptors {
     /// A pidfd of the main process of the container that is entered.
     pub(crate) container: Descriptor,
     /// The standard streams.
@@ -41,9 +41,9 @@ pub(crate) struct Given {
     pub(crate) console: Descriptor,
 }
 
-impl Given {
+impl InheritedDescriptors {
     /// Nothing.
-    pub(crate) const NONE: Given = Given {
+    pub(crate) const NONE: InheritedDescriptors = InheritedDescriptors {
         container: Descriptor(-1),
         streams: [Descriptor(-1); 3],
         console: Descriptor(-1),
@@ -55,7 +55,7 @@ pub(crate) struct Task<'a> {
     plan: &'a Plan<'static>,
     /// Where the record of the start goes; none for a process that enters a container, of which there is no record.
     state_dir: Option<Descriptor>,
-    given: Given,
+    inherited: InheritedDescriptors,
     shim: Process,
     argv: *const *const libc::c_char,
     environment: *const *const libc::c_char,
@@ -68,11 +68,11 @@ impl<'a> Task<'a> {
     pub(crate) fn new(
         plan: &'a Plan<'static>,
         state_dir: Option<Descriptor>,
-        given: Given,
+        inherited: InheritedDescriptors,
         shim: Process,
     ) -> Result<Self, Errno> {
         let (arguments, variables) = (plan.argv.count as usize, plan.environment.count as usize);
-        let pointers = system::pointers(arguments + variables + 2)?;
+        let pointers = syscalls::pointers(arguments + variables + 2)?;
         let (argv, environment) = pointers.split_at_mut(arguments + 1);
         // The last pointer of each stays null.
         argv.iter_mut()
@@ -89,13 +89,13 @@ impl<'a> Task<'a> {
         Ok(Task {
             plan,
             state_dir,
-            given,
+            inherited,
             shim,
             argv: argv.as_ptr(),
             environment: environment.as_ptr(),
             search_path: search_path.unwrap_or(PATH_DEFAULT),
             program: plan.argv.iter().next().ok_or(libc::EINVAL)?,
-            outcome: system::shared(Outcome::default())?,
+            outcome: syscalls::shared(Outcome::default())?,
         })
     }
 
@@ -115,19 +115,19 @@ impl<'a> Task<'a> {
 /// Creates the task; returns when its program has been executed, with its pid as the supervisor names it.
 pub(crate) fn start(task: &Task<'_>) -> Result<i32, (Stage, Errno)> {
     task.stage(Stage::Clone);
-    task.given.streams.into_iter().for_each(share_pipe);
+    task.inherited.streams.into_iter().for_each(share_pipe);
     let cgroup = task.plan.cgroup();
     let cgroup = if cgroup.is_empty() {
         Ok(None)
     } else {
-        system::open(cgroup, libc::O_DIRECTORY, 0).map(Some)
+        syscalls::open(cgroup, libc::O_DIRECTORY, 0).map(Some)
     };
     let flags = task.plan.clone_flags | libc::CLONE_VFORK as u64;
-    let pid = match cgroup.and_then(|cgroup| system::clone(flags, cgroup)) {
+    let pid = match cgroup.and_then(|cgroup| syscalls::clone(flags, cgroup)) {
         Ok(0) => {
             let errno = run(task).err().unwrap_or(0);
             task.outcome.errno.store(errno, Relaxed);
-            system::exit(127)
+            syscalls::exit(127)
         }
         Ok(pid) => pid as i32,
         Err(errno) => return Err((Stage::Clone, errno)),
@@ -162,7 +162,7 @@ fn run(task: &Task<'_>) -> Result<(), Errno> {
     // SAFETY: a plain system call.
     unsafe { libc::setsid() };
     record(task)?;
-    let mut held = Held {
+    let mut held = StepState {
         directory: None,
         rules: None,
         users: None,
@@ -173,14 +173,14 @@ fn run(task: &Task<'_>) -> Result<(), Errno> {
         apply(task, &step, &mut held)?;
     }
     task.stage(Stage::Exec);
-    system::unblock_signals()?;
+    syscalls::unblock_signals()?;
     execute(task)
 }
 
 /// Says who runs before anything does. An agent that has given this container up has left a file of that name, and then nothing is
 /// run.
 fn record(task: &Task<'_>) -> Result<(), Errno> {
-    let process = system::myself()?;
+    let process = syscalls::current_process()?;
     task.outcome.pid.store(process.pid, Relaxed);
     task.outcome.start_time.store(process.start_time, Relaxed);
     let Some(state_dir) = task.state_dir else { return Ok(()) };
@@ -196,20 +196,20 @@ fn record(task: &Task<'_>) -> Result<(), Errno> {
             .number(process.start_time);
     }
     text.push(b"\nend\n");
-    system::write_record(state_dir, (c"state.tmp", c"state"), text.as_bytes(), (false, false))
+    syscalls::write_record(state_dir, (c"state.tmp", c"state"), text.as_bytes(), (false, false))
 }
 
 /// What is in hand between two steps.
-struct Held {
+struct StepState {
     directory: Option<Descriptor>,
     rules: Option<Descriptor>,
     users: Option<Descriptor>,
-    volumes: volumes::Held,
+    volumes: volumes::MountSlots,
 }
 
-fn apply(task: &Task<'_>, step: &Step<'_>, held: &mut Held) -> Result<(), Errno> {
+fn apply(task: &Task<'_>, step: &Step<'_>, held: &mut StepState) -> Result<(), Errno> {
     match *step {
-        Step::JoinCgroup(procs) => system::write_file(procs, b"0"),
+        Step::JoinCgroup(procs) => syscalls::write_file(procs, b"0"),
         Step::Mount {
             source,
             target,
@@ -240,10 +240,6 @@ fn apply(task: &Task<'_>, step: &Step<'_>, held: &mut Held) -> Result<(), Errno>
         Step::AttachShared(path) => copy(SHARED, c"", libc::AT_EMPTY_PATH).and_then(|tree| attach(tree, path)),
         Step::Hold(path) => hold(path).map(|tree| held.directory = Some(tree)),
         Step::Attach(path) => attach(held.directory.take().ok_or(libc::EBADF)?, path),
-        Step::AttachOpen { mount, path } => {
-            let tree = system::open(mount, libc::O_PATH, 0)?;
-            attach(tree, path).map(|()| system::close(tree))
-        }
         Step::HoldBeneath {
             slot,
             root,
@@ -266,25 +262,25 @@ fn apply(task: &Task<'_>, step: &Step<'_>, held: &mut Held) -> Result<(), Errno>
             volumes::attach(&mut held.volumes, slot, (root, path, resolve), read_only, users)
         }
         Step::ChangeRoot(path) => change_root(path),
-        Step::HoldUsers(path) => system::open(path, libc::O_RDONLY, 0).map(|users| held.users = Some(users)),
-        Step::JoinUsers => system::join_users(held.users.unwrap_or(task.given.container)),
-        Step::BoundCapabilities(kept) => confine::bound_capabilities(kept),
-        Step::Capabilities(kept) => confine::keep_capabilities(kept),
+        Step::HoldUsers(path) => syscalls::open(path, libc::O_RDONLY, 0).map(|users| held.users = Some(users)),
+        Step::JoinUsers => syscalls::join_users(held.users.unwrap_or(task.inherited.container)),
+        Step::BoundCapabilities(kept) => sandboxing::bound_capabilities(kept),
+        Step::Capabilities(kept) => sandboxing::keep_capabilities(kept),
         // SAFETY: a plain system call with numbers.
         Step::NoNewPrivileges => check(unsafe { libc::prctl(libc::PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0) }).map(drop),
         Step::Credentials { uid, gid, groups } => become_user(uid, gid, groups),
-        Step::WorkingDirectory(path) => system::change_directory(path),
+        Step::WorkingDirectory(path) => syscalls::change_directory(path),
         Step::Stdio { descriptor, path } => redirect(descriptor, path),
-        Step::Enter(namespaces) => system::join(task.given.container, namespaces as libc::c_int),
+        Step::Enter(namespaces) => syscalls::join(task.inherited.container, namespaces as libc::c_int),
         Step::JoinNetwork(path) => join_network(path),
         Step::Detach(path) => detach(path),
         Step::Stream(descriptor) => {
-            let stream = task.given.streams.get(descriptor as usize).ok_or(libc::EBADF)?;
+            let stream = task.inherited.streams.get(descriptor as usize).ok_or(libc::EBADF)?;
             // SAFETY: a plain system call with numbers.
             unsafe { libc::umask(0o022) };
-            system::duplicate(*stream, Descriptor(descriptor as libc::c_int))
+            syscalls::duplicate(*stream, Descriptor(descriptor as libc::c_int))
         }
-        Step::Console { rows, columns, log } => make_terminal(task.given.console, rows, columns, log),
+        Step::Console { rows, columns, log } => make_terminal(task.inherited.console, rows, columns, log),
         // SAFETY: a plain system call with numbers.
         Step::Terminal => check(unsafe { libc::ioctl(0, libc::TIOCSCTTY, 0) }).map(drop),
         Step::ResourceLimit { resource, soft, hard } => {
@@ -296,11 +292,11 @@ fn apply(task: &Task<'_>, step: &Step<'_>, held: &mut Held) -> Result<(), Errno>
             // SAFETY: the new limit is valid for the call, the old one is not asked for.
             check(unsafe { libc::syscall(libc::SYS_prlimit64, 0, resource, &limit, none) }).map(drop)
         }
-        Step::WriteFile { path, text } => system::write_file(path, text.to_bytes()),
-        Step::Rules { files, scoped } => confine::rules(files, scoped).map(|rules| held.rules = Some(rules)),
-        Step::Allow { path, files } => confine::allow(held.rules.ok_or(libc::EBADF)?, path, files),
-        Step::Restrict => confine::restrict(held.rules.take().ok_or(libc::EBADF)?),
-        Step::FilterCalls(filter) => confine::filter_calls(filter),
+        Step::WriteFile { path, text } => syscalls::write_file(path, text.to_bytes()),
+        Step::Rules { files, scoped } => sandboxing::rules(files, scoped).map(|rules| held.rules = Some(rules)),
+        Step::Allow { path, files } => sandboxing::allow(held.rules.ok_or(libc::EBADF)?, path, files),
+        Step::Restrict => sandboxing::restrict(held.rules.take().ok_or(libc::EBADF)?),
+        Step::FilterCalls(filter) => sandboxing::filter_calls(filter),
     }
 }
 
@@ -335,14 +331,14 @@ fn read_only(path: &CStr) -> Result<(), Errno> {
 
 /// pivot_root(2), "pivot_root(".", ".")": the former root lies on the new one until it is let go of.
 fn change_root(path: &CStr) -> Result<(), Errno> {
-    system::change_directory(path)?;
+    syscalls::change_directory(path)?;
     let here = c".".as_ptr();
     // SAFETY: the paths are C strings.
     unsafe {
         check(libc::syscall(libc::SYS_pivot_root, here, here))?;
         check(libc::umount2(here, libc::MNT_DETACH))?;
     }
-    system::change_directory(c"/")
+    syscalls::change_directory(c"/")
 }
 
 fn hold(path: &CStr) -> Result<Descriptor, Errno> {
@@ -364,9 +360,9 @@ fn attach(tree: Descriptor, path: &CStr) -> Result<(), Errno> {
 }
 
 fn join_network(path: &CStr) -> Result<(), Errno> {
-    let network = system::open(path, libc::O_RDONLY, 0)?;
-    let joined = system::join(network, libc::CLONE_NEWNET);
-    system::close(network);
+    let network = syscalls::open(path, libc::O_RDONLY, 0)?;
+    let joined = syscalls::join(network, libc::CLONE_NEWNET);
+    syscalls::close(network);
     joined
 }
 
@@ -396,15 +392,15 @@ fn redirect(descriptor: u32, path: &CStr) -> Result<(), Errno> {
         libc::O_WRONLY | libc::O_CREAT | libc::O_APPEND
     };
     let file = open_stream(path, flags)?;
-    system::duplicate(file, Descriptor(descriptor as libc::c_int))?;
+    syscalls::duplicate(file, Descriptor(descriptor as libc::c_int))?;
     // SAFETY: a plain system call with numbers.
     unsafe { libc::umask(0o022) };
-    system::close(file);
+    syscalls::close(file);
     Ok(())
 }
 
 fn open_stream(path: &CStr, flags: libc::c_int) -> Result<Descriptor, Errno> {
-    let file = system::open(
+    let file = syscalls::open(
         path,
         flags | libc::O_NOFOLLOW | libc::O_NONBLOCK | libc::O_NOCTTY,
         0o640,
@@ -419,7 +415,7 @@ fn open_stream(path: &CStr, flags: libc::c_int) -> Result<Descriptor, Errno> {
 
 /// By the user, whose terminal it then is. What it shows goes to the file `log`, through the supervisor.
 fn make_terminal(console: Descriptor, rows: u16, columns: u16, log: &CStr) -> Result<(), Errno> {
-    let kept = system::open(c"/dev/ptmx", libc::O_RDWR | libc::O_NOCTTY | libc::O_NONBLOCK, 0)?;
+    let kept = syscalls::open(c"/dev/ptmx", libc::O_RDWR | libc::O_NOCTTY | libc::O_NONBLOCK, 0)?;
     let flags = libc::O_RDWR | libc::O_NOCTTY | libc::O_CLOEXEC;
     let size = libc::winsize {
         ws_row: rows,
@@ -434,9 +430,9 @@ fn make_terminal(console: Descriptor, rows: u16, columns: u16, log: &CStr) -> Re
         Descriptor(check(libc::ioctl(kept.0, libc::TIOCGPTPEER, flags))?)
     };
     let log = open_stream(log, libc::O_WRONLY | libc::O_CREAT | libc::O_APPEND)?;
-    system::send(console, [kept, log])?;
+    syscalls::send(console, [kept, log])?;
     for stream in 0..3 {
-        system::duplicate(terminal, Descriptor(stream))?;
+        syscalls::duplicate(terminal, Descriptor(stream))?;
     }
     // SAFETY: plain system calls with numbers.
     unsafe {
@@ -472,5 +468,5 @@ fn execute(task: &Task<'_>) -> Result<(), Errno> {
 fn execute_file(task: &Task<'_>, file: &CStr) -> Errno {
     // SAFETY: both lists end with a null pointer, and they and their strings are never unmapped.
     unsafe { libc::execve(file.as_ptr(), task.argv, task.environment) };
-    system::errno()
+    syscalls::errno()
 }

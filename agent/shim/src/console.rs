@@ -5,15 +5,15 @@
 
 use proffer_shim::plan::{CONSOLE, INPUT_PIPE, INPUT_TERMINAL, Plan};
 
-use crate::child::Given;
-use crate::logs;
-use crate::system::{self, Descriptor, Errno};
+use crate::child::InheritedDescriptors;
+use crate::log_rotation;
+use crate::syscalls::{self, Descriptor, Errno};
 
 /// All that a terminal holds at most, in reads.
 const READS_MAX: u32 = 32;
 
 /// Between the creation of the task and its program.
-pub(crate) struct Prepared {
+pub(crate) struct StdinSetup {
     /// The child's end, and ours.
     ends: Option<[Descriptor; 2]>,
     terminal: bool,
@@ -26,46 +26,46 @@ pub(crate) struct Console {
     log: Descriptor,
 }
 
-impl Prepared {
+impl StdinSetup {
     pub(crate) fn new(plan: &Plan<'_>) -> Result<Self, Errno> {
         let terminal = plan.input == INPUT_TERMINAL;
         let ends = if terminal || plan.input == INPUT_PIPE {
-            Some(system::pair(!terminal)?)
+            Some(syscalls::pair(!terminal)?)
         } else {
             None
         };
-        Ok(Prepared { ends, terminal })
+        Ok(StdinSetup { ends, terminal })
     }
 
     /// For the child.
-    pub(crate) fn given(&self) -> Given {
+    pub(crate) fn inherited(&self) -> InheritedDescriptors {
         match self.ends {
-            Some([theirs, _]) if self.terminal => Given {
+            Some([theirs, _]) if self.terminal => InheritedDescriptors {
                 console: theirs,
-                ..Given::NONE
+                ..InheritedDescriptors::NONE
             },
-            Some([theirs, _]) => Given {
+            Some([theirs, _]) => InheritedDescriptors {
                 streams: [theirs, Descriptor(-1), Descriptor(-1)],
-                ..Given::NONE
+                ..InheritedDescriptors::NONE
             },
-            None => Given::NONE,
+            None => InheritedDescriptors::NONE,
         }
     }
 
     /// The program has been executed: keeps what is needed under the number that agents know.
     pub(crate) fn keep(self) -> Option<Console> {
         let [theirs, ours] = self.ends?;
-        system::close(theirs);
+        syscalls::close(theirs);
         if !self.terminal {
-            let _ = system::renumber(ours, Descriptor(CONSOLE));
+            let _ = syscalls::renumber(ours, Descriptor(CONSOLE));
             return None;
         }
-        let received = system::receive(ours, &mut [0]).ok()??;
-        system::close(ours);
+        let received = syscalls::receive(ours, &mut [0]).ok()??;
+        syscalls::close(ours);
         let &[terminal, log] = received.as_slice() else {
             return None;
         };
-        system::renumber(terminal, Descriptor(CONSOLE)).ok()?;
+        syscalls::renumber(terminal, Descriptor(CONSOLE)).ok()?;
         Some(Console {
             terminal: Descriptor(CONSOLE),
             log,
@@ -80,10 +80,10 @@ impl Console {
         let mut buffer = [0; 4096];
         // More is looked for after signals were.
         for _ in 0..READS_MAX {
-            match system::read(self.terminal, &mut buffer) {
+            match syscalls::read(self.terminal, &mut buffer) {
                 Ok(length @ 1..) => {
-                    let written = system::write_some(self.log, &buffer[..length]).unwrap_or(0);
-                    logs::count_lost(length - written);
+                    let written = syscalls::write_some(self.log, &buffer[..length]).unwrap_or(0);
+                    log_rotation::count_lost(length - written);
                 }
                 Err(libc::EAGAIN) => return true,
                 Err(libc::EINTR) => {}
@@ -95,8 +95,8 @@ impl Console {
 }
 
 /// Whoever fed the task has come to the end: no agent can attach any more.
-pub(crate) fn end_input(plan: &Plan<'_>) {
+pub(crate) fn close_stdin(plan: &Plan<'_>) {
     if plan.input == INPUT_PIPE {
-        system::close(Descriptor(CONSOLE));
+        syscalls::close(Descriptor(CONSOLE));
     }
 }

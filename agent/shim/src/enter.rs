@@ -10,22 +10,22 @@ use std::ffi::CStr;
 use proffer_shim::plan::Plan;
 use proffer_shim::record::{Process, Report, Stage, Text, number};
 
-use crate::child::{self, Given, Task};
+use crate::child::{self, InheritedDescriptors, Task};
 use crate::starter::{failure, read_plan};
 use crate::supervise::{self, supervise};
-use crate::system::{self, Descriptor, Errno};
+use crate::syscalls::{self, Descriptor, Errno};
 
 /// Forks inside the pid namespace of the container; the caller itself stays where it is. It says who was made before that one goes
 /// on: whatever becomes of it, the agent must take note of its end, without which the container's namespace cannot end.
-pub(crate) fn fork(container: Descriptor, own_pids: Descriptor, says: Descriptor) -> Result<i64, Errno> {
-    let [wait, go] = system::pair(true)?;
-    let joined = system::join(container, libc::CLONE_NEWPID);
-    let forked = joined.and_then(|()| system::fork(libc::CLONE_PARENT));
+pub(crate) fn fork(container: Descriptor, own_pids: Descriptor, report_pipe: Descriptor) -> Result<i64, Errno> {
+    let [wait, go] = syscalls::pair(true)?;
+    let joined = syscalls::join(container, libc::CLONE_NEWPID);
+    let forked = joined.and_then(|()| syscalls::fork(libc::CLONE_PARENT));
     if forked == Ok(0) {
-        system::close(go);
+        syscalls::close(go);
         // Until the caller closes its end.
-        let _ = system::read(wait, &mut [0]);
-        system::close(wait);
+        let _ = syscalls::read(wait, &mut [0]);
+        syscalls::close(wait);
         return forked;
     }
     if let Ok(pid) = forked {
@@ -33,33 +33,33 @@ pub(crate) fn fork(container: Descriptor, own_pids: Descriptor, says: Descriptor
             pid: pid as u32,
             start_time: 0,
         };
-        let _ = system::write(says, &failure(made, Stage::Supervisor, 0).to_bytes());
+        let _ = syscalls::write(report_pipe, &failure(made, Stage::Supervisor, 0).to_bytes());
     }
-    system::close(wait);
-    system::close(go);
-    if joined.is_ok() && system::join(own_pids, libc::CLONE_NEWPID).is_err() {
+    syscalls::close(wait);
+    syscalls::close(go);
+    if joined.is_ok() && syscalls::join(own_pids, libc::CLONE_NEWPID).is_err() {
         // Whatever it made from here on would be a part of that container; the agent starts another.
-        system::exit(1);
+        syscalls::exit(1);
     }
     forked
 }
 
 /// Returns never.
-pub(crate) fn run(plan: Descriptor, says: Descriptor, given: Given) -> ! {
-    let shim = system::myself().unwrap_or_default();
-    let failed = |says: Descriptor, stage: Stage, errno: Errno| -> ! {
-        let _ = system::write(says, &failure(shim, stage, errno).to_bytes());
-        system::exit(1)
+pub(crate) fn run(plan: Descriptor, report_pipe: Descriptor, inherited: InheritedDescriptors) -> ! {
+    let shim = syscalls::current_process().unwrap_or_default();
+    let failed = |report_pipe: Descriptor, stage: Stage, errno: Errno| -> ! {
+        let _ = syscalls::write(report_pipe, &failure(shim, stage, errno).to_bytes());
+        syscalls::exit(1)
     };
-    let plan = match read_plan(plan, says) {
+    let plan = match read_plan(plan, report_pipe) {
         Ok(plan) => plan,
-        Err(errno) => failed(says, Stage::Plan, errno),
+        Err(errno) => failed(report_pipe, Stage::Plan, errno),
     };
-    system::close(says);
+    syscalls::close(report_pipe);
     let watch = supervise::detach().and_then(|signals| {
         let mut watch = supervise::watch(&plan, signals)?;
         watch.agent = Some(crate::REPORT);
-        Task::new(&plan, None, given, shim).map(|task| (watch, task))
+        Task::new(&plan, None, inherited, shim).map(|task| (watch, task))
     });
     let (watch, task) = match watch {
         Ok(ready) => ready,
@@ -70,7 +70,7 @@ pub(crate) fn run(plan: Descriptor, says: Descriptor, given: Given) -> ! {
         Err((stage, errno)) => failed(crate::REPORT, stage, errno),
     };
     // Their other ends are to see the end of what the program wrote.
-    given.streams.iter().for_each(|stream| system::close(*stream));
+    inherited.streams.iter().for_each(|stream| syscalls::close(*stream));
     crate::report(Report {
         errno: 0,
         stage: Stage::Exec,
@@ -79,16 +79,16 @@ pub(crate) fn run(plan: Descriptor, says: Descriptor, given: Given) -> ! {
     });
     let (status, _) = supervise(&plan, &watch, main, (None, &mut None), &kill_all);
     let text = exit_record(status);
-    let _ = system::write(crate::REPORT, text.as_bytes());
-    system::exit(0)
+    let _ = syscalls::write(crate::REPORT, text.as_bytes());
+    syscalls::exit(0)
 }
 
 /// The cgroup of its own holds all; without one all are its descendants.
 fn kill_all(plan: &Plan<'_>) {
-    if !plan.cgroup_kill().is_empty() && system::write_file(plan.cgroup_kill(), b"1").is_ok() {
+    if !plan.cgroup_kill().is_empty() && syscalls::write_file(plan.cgroup_kill(), b"1").is_ok() {
         return;
     }
-    let Ok(Process { pid, .. }) = system::myself() else {
+    let Ok(Process { pid, .. }) = syscalls::current_process() else {
         return;
     };
     let mut path = Text::<64>::default();
@@ -99,7 +99,7 @@ fn kill_all(plan: &Plan<'_>) {
         return;
     };
     // Those that are left, or become its children meanwhile, are met when one of these is reaped.
-    let Ok(children) = system::read_file(path, &mut buffer) else {
+    let Ok(children) = syscalls::read_file(path, &mut buffer) else {
         return;
     };
     for child in children.split(|byte| *byte == b' ').filter_map(number) {
@@ -108,9 +108,9 @@ fn kill_all(plan: &Plan<'_>) {
         let Ok(path) = CStr::from_bytes_with_nul(path.as_bytes()) else {
             continue;
         };
-        if let Ok(process) = system::open(path, libc::O_DIRECTORY, 0) {
-            system::kill(process);
-            system::close(process);
+        if let Ok(process) = syscalls::open(path, libc::O_DIRECTORY, 0) {
+            syscalls::kill(process);
+            syscalls::close(process);
         }
     }
 }

@@ -14,28 +14,28 @@
 //! A program that enters a running container has a supervisor of its own kind ([`enter`]), inside the container's pid
 //! namespace.
 //!
-//! `proffer-shim --users` is a process in a user namespace, until the agent holds that namespace ([`users`]).
+//! `proffer-shim --users` is a process in a user namespace, until the agent holds that namespace ([`user_namespace`]).
 //!
 //! There is no `std` runtime (`no_main`). The program handles no signals and prints nothing. An error of any step
 //! returns as a number.
 #![no_main]
 
 mod child;
-mod confine;
 mod console;
 mod enter;
-mod logs;
+mod log_rotation;
+mod sandboxing;
 mod starter;
 mod supervise;
-mod system;
-mod users;
+mod syscalls;
+mod user_namespace;
 mod volumes;
 
 use std::ffi::CStr;
 
 use proffer_shim::plan::{CAPABILITIES_ARGUMENT, FORMAT_MARK, USERS_ARGUMENT};
 use proffer_shim::record::Report;
-use system::Descriptor;
+use syscalls::Descriptor;
 
 /// What the supervisor says goes to its standard output, which is a pipe to the agent.
 const REPORT: Descriptor = Descriptor(1);
@@ -57,7 +57,7 @@ pub unsafe extern "C" fn main(count: libc::c_int, arguments: *const *const libc:
         unsafe { CStr::from_ptr(*arguments.add(1)) }
     });
     if argument.is_some_and(|argument| argument.to_bytes() == USERS_ARGUMENT.as_bytes()) {
-        users::hold();
+        user_namespace::hold();
     }
     starter::run(argument.and_then(capabilities))
 }
@@ -69,5 +69,5 @@ fn capabilities(argument: &CStr) -> Option<u64> {
 
 fn report(report: Report) {
     // An agent that has died meanwhile finds the records.
-    let _ = system::write(REPORT, &report.to_bytes());
+    let _ = syscalls::write(REPORT, &report.to_bytes());
 }

@@ -255,7 +255,7 @@ settings! {
     memory_peak = 9;
     /// [`Settings::cpu_stat`].
     cpu_stat = 10;
-    /// [`Settings::logs`].
+    /// [`Settings::log_rotation`].
     logs = 11;
 }
 

@@ -81,7 +81,7 @@ pub fn set_project(directory: BorrowedFd<'_>, project: u32) -> io::Result<()> {
     attributes.flags |= INHERIT;
     // SAFETY: the kernel reads a structure of this size and layout, which lives.
     let result = unsafe { libc::ioctl(directory.as_raw_fd(), SET_ATTRIBUTES, &attributes) };
-    answer(result.into())
+    check(result.into())
 }
 
 /// Whether the file system keeps projects within their limits.
@@ -125,7 +125,7 @@ fn attributes(file: BorrowedFd<'_>) -> io::Result<Attributes> {
     let mut attributes: Attributes = unsafe { zeroed() };
     // SAFETY: the kernel writes a structure of this size and layout, which lives.
     let result = unsafe { libc::ioctl(file.as_raw_fd(), GET_ATTRIBUTES, &mut attributes) };
-    answer(result.into())?;
+    check(result.into())?;
     Ok(attributes)
 }
 
@@ -140,10 +140,10 @@ fn call<T>(file: BorrowedFd<'_>, command: u32, id: u32, structure: &mut T) -> io
             structure as *mut T,
         )
     };
-    answer(result)
+    check(result)
 }
 
-fn answer(result: libc::c_long) -> io::Result<()> {
+fn check(result: libc::c_long) -> io::Result<()> {
     match result {
         -1 => Err(io::Error::last_os_error()),
         _ => Ok(()),

@@ -9,12 +9,12 @@ use proffer_shim::plan::Plan;
 use proffer_shim::record::{Oom, Process, Report, Stage, Text, keyed, number};
 
 use crate::child::{self, Task};
-use crate::console::{Console, Prepared, end_input};
-use crate::logs::{Logs, lost_bytes};
-use crate::system::{self, Descriptor, Errno, check};
+use crate::console::{Console, StdinSetup, close_stdin};
+use crate::log_rotation::{Logs, lost_bytes};
+use crate::syscalls::{self, Descriptor, Errno, check};
 
 /// How often it is looked whether somebody is left to whom SIGTERM was sent.
-const GROUP_PAUSE_MILLISECONDS: libc::c_int = 100;
+const GROUP_POLL_MILLISECONDS: libc::c_int = 100;
 
 /// What the supervisor waits on.
 pub(crate) struct Watch {
@@ -32,7 +32,7 @@ pub(crate) fn run(plan: &Plan<'static>, state_dir: Descriptor, signals: Descript
         shim,
         task: Process::default(),
     };
-    let ready = watch(plan, signals).and_then(|watch| Ok((watch, Prepared::new(plan)?)));
+    let ready = watch(plan, signals).and_then(|watch| Ok((watch, StdinSetup::new(plan)?)));
     let (watch, input) = match ready {
         Ok(ready) => ready,
         Err(errno) => fail(state_dir, report, errno),
@@ -44,11 +44,11 @@ pub(crate) fn run(plan: &Plan<'static>, state_dir: Descriptor, signals: Descript
             fail(state_dir, report, errno)
         }
     };
-    let mut given = input.given();
+    let mut inherited = input.inherited();
     if let Some(logs) = &logs {
-        [given.streams[1], given.streams[2]] = logs.task();
+        [inherited.streams[1], inherited.streams[2]] = logs.task();
     }
-    let task = match Task::new(plan, Some(state_dir), given, shim) {
+    let task = match Task::new(plan, Some(state_dir), inherited, shim) {
         Ok(task) => task,
         Err(errno) => fail(state_dir, report, errno),
     };
@@ -77,9 +77,9 @@ pub(crate) fn run(plan: &Plan<'static>, state_dir: Descriptor, signals: Descript
     let text = exit_record(plan, status, oom_seen || is_out_of_memory(&watch), logs.as_ref());
     // While the agent that started this container lives it hears of the exit at once and makes it durable itself, so the disk is
     // not waited for twice. The record is for those that come after it.
-    let durable = system::write(crate::REPORT, text.as_bytes()).is_err();
-    let _ = system::write_record(state_dir, (c"exit.tmp", c"exit"), text.as_bytes(), (durable, true));
-    system::exit(0)
+    let durable = syscalls::write(crate::REPORT, text.as_bytes()).is_err();
+    let _ = syscalls::write_record(state_dir, (c"exit.tmp", c"exit"), text.as_bytes(), (durable, true));
+    syscalls::exit(0)
 }
 
 fn fail(state_dir: Descriptor, mut report: Report, errno: Errno) -> ! {
@@ -88,14 +88,14 @@ fn fail(state_dir: Descriptor, mut report: Report, errno: Errno) -> ! {
     text.push(b"proffer-exit 1\n")
         .line(b"failed", Some(errno.unsigned_abs().into()))
         .push(b"end\n");
-    let _ = system::write_record(
+    let _ = syscalls::write_record(
         state_dir,
         (c"exit.tmp", c"exit"),
         text.as_bytes(),
-        (launcher_is_gone(), true),
+        (agent_is_gone(), true),
     );
     crate::report(report);
-    system::exit(1)
+    syscalls::exit(1)
 }
 
 /// Holds the task's mounts open: they are then taken down when this process ends, and the end of the task is not heard only after
@@ -105,7 +105,7 @@ fn keep_mounts(task: Process) -> Option<Descriptor> {
     path.push(b"/proc/").number(task.pid.into()).push(b"/ns/mnt\0");
     let path = CStr::from_bytes_with_nul(path.as_bytes()).ok()?;
     // A task that has ended already has none.
-    system::open(path, libc::O_RDONLY, 0).ok()
+    syscalls::open(path, libc::O_RDONLY, 0).ok()
 }
 
 /// Makes the caller a session of its own that adopts what its children leave behind; returns where its signals can be read.
@@ -142,11 +142,11 @@ pub(crate) fn watch(plan: &Plan<'_>, signals: Descriptor) -> Result<Watch, Errno
 fn watch_oom(plan: &Plan<'_>) -> Result<Descriptor, Errno> {
     // SAFETY: a plain system call with numbers.
     let event = check(unsafe { libc::eventfd(0, libc::EFD_CLOEXEC | libc::EFD_NONBLOCK) })?;
-    let control = system::open(plan.oom_control(), libc::O_RDONLY, 0)?;
+    let control = syscalls::open(plan.oom_control(), libc::O_RDONLY, 0)?;
     let mut line = Text::<64>::default();
     line.number(event as u64).push(b" ").number(control.0 as u64);
-    system::write_file(plan.oom_event_control(), line.as_bytes())?;
-    system::close(control);
+    syscalls::write_file(plan.oom_event_control(), line.as_bytes())?;
+    syscalls::close(control);
     Ok(Descriptor(event))
 }
 
@@ -161,31 +161,31 @@ pub(crate) fn supervise(
     let mut status = None;
     let mut oom_seen = false;
     let mut agent = watch.agent;
-    let (mut is_ending, mut has_ended) = (false, false);
+    let (mut is_stopping, mut has_ended) = (false, false);
     loop {
         if agent.is_some_and(is_gone) {
-            (agent, is_ending) = (None, false);
+            (agent, is_stopping) = (None, false);
             kill_all(plan);
         }
         if let Some(event) = watch.oom
-            && system::read(event, &mut [0; 8]).is_ok()
+            && syscalls::read(event, &mut [0; 8]).is_ok()
         {
-            (oom_seen, is_ending) = (true, false);
+            (oom_seen, is_stopping) = (true, false);
             kill_all(plan);
         }
         if console.is_some_and(|console| !console.pump()) {
             console = None;
         }
         let mut signal = [0; size_of::<libc::signalfd_siginfo>()];
-        while system::read(watch.signals, &mut signal).is_ok() {
+        while syscalls::read(watch.signals, &mut signal).is_ok() {
             // `ssi_signo` comes first.
             match i32::from_ne_bytes([signal[0], signal[1], signal[2], signal[3]]) {
                 libc::SIGTERM => {
-                    is_ending = false;
+                    is_stopping = false;
                     kill_all(plan);
                 }
-                libc::SIGUSR1 => end_input(plan),
-                libc::SIGUSR2 => is_ending = true,
+                libc::SIGUSR1 => close_stdin(plan),
+                libc::SIGUSR2 => is_stopping = true,
                 _ => {}
             }
         }
@@ -199,7 +199,7 @@ pub(crate) fn supervise(
                 continue;
             }
             // Not everybody's end is told to us.
-            Some(_) if is_ending && system::has_group(main) => timeout = GROUP_PAUSE_MILLISECONDS,
+            Some(_) if is_stopping && syscalls::has_group(main) => timeout = GROUP_POLL_MILLISECONDS,
             Some(_) => kill_all(plan),
             None if !children_left => return (libc::SIGKILL, oom_seen),
             None => {}
@@ -269,7 +269,7 @@ pub(crate) fn kill_all(plan: &Plan<'_>) {
             return;
         }
     }
-    let killed = !plan.cgroup_kill().is_empty() && system::write_file(plan.cgroup_kill(), b"1").is_ok();
+    let killed = !plan.cgroup_kill().is_empty() && syscalls::write_file(plan.cgroup_kill(), b"1").is_ok();
     if !killed && !plan.cgroup_procs().is_empty() {
         kill_listed(plan.cgroup_procs());
     }
@@ -278,7 +278,7 @@ pub(crate) fn kill_all(plan: &Plan<'_>) {
 /// Kernels before 5.14 have no `cgroup.kill`. What is forked meanwhile is met when it is reaped or at the next child's end.
 fn kill_listed(procs: &CStr) {
     let mut buffer = [0; 4096];
-    let Ok(text) = system::read_file(procs, &mut buffer) else {
+    let Ok(text) = syscalls::read_file(procs, &mut buffer) else {
         return;
     };
     for pid in text.split(|byte| *byte == b'\n').filter_map(number) {
@@ -291,22 +291,24 @@ fn kill_listed(procs: &CStr) {
 
 /// The kernel may have been quicker than we.
 fn is_out_of_memory(watch: &Watch) -> bool {
-    watch.oom.is_some_and(|event| system::read(event, &mut [0; 8]).is_ok())
+    watch
+        .oom
+        .is_some_and(|event| syscalls::read(event, &mut [0; 8]).is_ok())
 }
 
 fn exit_record(plan: &Plan<'_>, status: i32, oom_seen: bool, logs: Option<&Logs>) -> Text<512> {
     let mut buffer = [0; 4096];
-    let mut figure = |path: &CStr, key: &[u8]| -> Option<u64> {
+    let mut read_metric = |path: &CStr, key: &[u8]| -> Option<u64> {
         if path.is_empty() {
             return None;
         }
-        let text = system::read_file(path, &mut buffer).ok()?;
+        let text = syscalls::read_file(path, &mut buffer).ok()?;
         if key.is_empty() { number(text) } else { keyed(text, key) }
     };
     let oom = Oom::of(
         oom_seen,
-        figure(plan.oom_events(), b"oom"),
-        figure(plan.oom_control(), b"oom_kill").or_else(|| figure(plan.oom_events(), b"oom_kill")),
+        read_metric(plan.oom_events(), b"oom"),
+        read_metric(plan.oom_control(), b"oom_kill").or_else(|| read_metric(plan.oom_events(), b"oom_kill")),
     );
     let mut text = Text::default();
     text.push(b"proffer-exit 1\n");
@@ -317,19 +319,19 @@ fn exit_record(plan: &Plan<'_>, status: i32, oom_seen: bool, logs: Option<&Logs>
     }
     if oom == Oom::Limit {
         text.push(b"oom\n");
-        text.line(b"limit", figure(plan.memory_limit(), b""));
+        text.line(b"limit", read_metric(plan.memory_limit(), b""));
     } else if oom == Oom::Outside {
         text.push(b"oom-outside\n");
     }
-    text.line(b"peak", figure(plan.memory_peak(), b""));
-    text.line(b"cpu", figure(plan.cpu_stat(), b"usage_usec"));
+    text.line(b"peak", read_metric(plan.memory_peak(), b""));
+    text.line(b"cpu", read_metric(plan.cpu_stat(), b"usage_usec"));
     text.line(b"output", logs.and_then(Logs::stored_bytes));
     text.line(b"output-lost", lost_bytes());
     text.push(b"end\n");
     text
 }
 
-fn launcher_is_gone() -> bool {
+fn agent_is_gone() -> bool {
     is_gone(crate::REPORT)
 }
 

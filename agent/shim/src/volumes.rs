@@ -3,27 +3,27 @@
 
 use std::ffi::CStr;
 
-use crate::system::{self, Descriptor, Errno, check};
+use crate::syscalls::{self, Descriptor, Errno, check};
 use proffer_shim::plan::SLOTS;
 
 /// The most that are in hand at once.
 pub(crate) const COUNT_MAX: usize = SLOTS as usize;
 
 /// Those in hand.
-pub(crate) type Held = [Option<Descriptor>; COUNT_MAX];
+pub(crate) type MountSlots = [Option<Descriptor>; COUNT_MAX];
 
 /// None are.
-pub(crate) const NONE: Held = [const { None }; COUNT_MAX];
+pub(crate) const NONE: MountSlots = [const { None }; COUNT_MAX];
 
 /// Takes a copy of what is at a path, with all that is mounted below it, in hand.
-pub(crate) fn hold(held: &mut Held, slot: u32, root: &CStr, path: &CStr, resolve: u64) -> Result<(), Errno> {
+pub(crate) fn hold(held: &mut MountSlots, slot: u32, root: &CStr, path: &CStr, resolve: u64) -> Result<(), Errno> {
     let slot = held.get_mut(slot as usize).ok_or(libc::EBADF)?;
     let place = open(root, path, resolve)?;
     let flags =
         libc::OPEN_TREE_CLONE | libc::OPEN_TREE_CLOEXEC | (libc::AT_EMPTY_PATH | libc::AT_RECURSIVE) as libc::c_uint;
     // SAFETY: the path is a C string.
     let tree = check(unsafe { libc::syscall(libc::SYS_open_tree, place.0, c"".as_ptr(), flags) })?;
-    system::close(place);
+    syscalls::close(place);
     *slot = Some(Descriptor(tree as libc::c_int));
     Ok(())
 }
@@ -31,7 +31,7 @@ pub(crate) fn hold(held: &mut Held, slot: u32, root: &CStr, path: &CStr, resolve
 /// Attaches what is in hand: without devices and privileged programs, and read-only where asked. With `users` its files belong to those
 /// of that namespace (mount_setattr(2), "ID-mapped mounts").
 pub(crate) fn attach(
-    held: &mut Held,
+    held: &mut MountSlots,
     slot: u32,
     (root, path, resolve): (&CStr, &CStr, u64),
     read_only: bool,
@@ -69,13 +69,13 @@ pub(crate) fn attach(
             flags,
         ))?;
     }
-    system::close(tree);
-    system::close(place);
+    syscalls::close(tree);
+    syscalls::close(place);
     Ok(())
 }
 
 fn open(root: &CStr, path: &CStr, resolve: u64) -> Result<Descriptor, Errno> {
-    let root = system::open(root, libc::O_PATH | libc::O_DIRECTORY, 0)?;
+    let root = syscalls::open(root, libc::O_PATH | libc::O_DIRECTORY, 0)?;
     // SAFETY: all zeroes is valid for every field.
     let mut how: libc::open_how = unsafe { std::mem::zeroed() };
     how.flags = (libc::O_PATH | libc::O_CLOEXEC) as u64;
@@ -90,6 +90,6 @@ fn open(root: &CStr, path: &CStr, resolve: u64) -> Result<Descriptor, Errno> {
             size_of::<libc::open_how>(),
         )
     });
-    system::close(root);
+    syscalls::close(root);
     opened.map(|descriptor| Descriptor(descriptor as libc::c_int))
 }

@@ -325,7 +325,7 @@ async fn what_is_wrong_with_an_image_is_said() -> anyhow::Result<()> {
     master.launch(in_image("Plain", shell("upper", "true"))).await?;
     let refused = master.update("upper", TaskError).await?;
     assert_eq!(refused.reason(), Reason::TaskInvalid);
-    assert_eq!(refused.message(), "image: \"Plain\": names are lower case");
+    assert_eq!(refused.message(), "image: \"Plain\": image names must be lower case");
     Ok(())
 }
 

@@ -17,7 +17,7 @@ use crate::masters;
 /// How long a connection, or the answer to SUBSCRIBE, may take.
 const TIMEOUT: Duration = Duration::from_secs(5);
 /// Five heartbeats of an agent.
-const SILENCE_MAX: Duration = Duration::from_secs(150);
+const HEARTBEAT_TIMEOUT: Duration = Duration::from_secs(150);
 
 /// Why there is no subscription, or none any more.
 #[derive(Debug)]
@@ -25,7 +25,7 @@ pub(super) enum Failure {
     /// Trying again does not help.
     Refused(String),
     /// The agent is away.
-    Away(String),
+    Unavailable(String),
 }
 
 impl From<Status> for Failure {
@@ -35,7 +35,7 @@ impl From<Status> for Failure {
             Code::InvalidArgument | Code::Unauthenticated | Code::PermissionDenied | Code::Unimplemented => {
                 Failure::Refused(text)
             }
-            _ => Failure::Away(text),
+            _ => Failure::Unavailable(text),
         }
     }
 }
@@ -69,11 +69,11 @@ pub(super) async fn subscribe(
         let mut events = Events(calls.client.subscribe(request).await?.into_inner());
         let first = events.next().await?;
         let subscribed = first.subscribed;
-        let subscribed = subscribed.ok_or_else(|| Failure::Away("the first event is not SUBSCRIBED".into()))?;
+        let subscribed = subscribed.ok_or_else(|| Failure::Unavailable("the first event is not SUBSCRIBED".into()))?;
         Ok((subscribed, events, calls))
     };
     let timed = tokio::time::timeout(TIMEOUT, attempt).await;
-    timed.unwrap_or_else(|_| Err(Failure::Away("no answer to SUBSCRIBE in time".into())))
+    timed.unwrap_or_else(|_| Err(Failure::Unavailable("SUBSCRIBE timed out".into())))
 }
 
 async fn channel(options: &Options) -> Result<Channel, Failure> {
@@ -83,7 +83,7 @@ async fn channel(options: &Options) -> Result<Channel, Failure> {
             .await
             .map_err(|error| error.why),
     }
-    .map_err(Failure::Away)
+    .map_err(Failure::Unavailable)
 }
 
 async fn unix_channel(path: &Path) -> Result<Channel, String> {
@@ -118,7 +118,7 @@ impl Calls {
     fn request(&self, call: Call) -> Result<Request<Call>, Failure> {
         let mut request = Request::new(call);
         let bearer = format!("Bearer {}", self.options.token).parse();
-        let bearer = bearer.map_err(|_| Failure::Refused("the token cannot be sent in a header".into()))?;
+        let bearer = bearer.map_err(|_| Failure::Refused("the executor token is not a valid header value".into()))?;
         request.metadata_mut().insert("authorization", bearer);
         Ok(request)
     }
@@ -127,11 +127,14 @@ impl Calls {
 impl Events {
     /// The next event, heartbeats included. Safe to cancel.
     pub(super) async fn next(&mut self) -> Result<Event, Failure> {
-        match tokio::time::timeout(SILENCE_MAX, self.0.message()).await {
+        match tokio::time::timeout(HEARTBEAT_TIMEOUT, self.0.message()).await {
             Ok(Ok(Some(event))) => Ok(event),
-            Ok(Ok(None)) => Err(Failure::Away("the agent closed the stream".into())),
+            Ok(Ok(None)) => Err(Failure::Unavailable("the agent closed the stream".into())),
             Ok(Err(status)) => Err(status.into()),
-            Err(_) => Err(Failure::Away(format!("no heartbeat in {} s", SILENCE_MAX.as_secs()))),
+            Err(_) => Err(Failure::Unavailable(format!(
+                "no heartbeat in {} s",
+                HEARTBEAT_TIMEOUT.as_secs()
+            ))),
         }
     }
 }

@@ -87,7 +87,11 @@ impl<M> Context<M> {
         let (task_id, state) = (status.task_id.clone(), status.state());
         if !self.outbound.update(status) {
             let state = state.as_str_name();
-            tracing::warn!(task_id = task_id.value, state, "an update of a task that is not here");
+            tracing::warn!(
+                task_id = task_id.value,
+                state,
+                "ignoring an update for an unknown or terminated task"
+            );
         }
     }
 

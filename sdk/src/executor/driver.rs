@@ -21,16 +21,16 @@ use crate::scheduler::Sender;
 const BACKOFF_MIN: Duration = Duration::from_millis(100);
 
 /// How long the messages that are still queued may take when a run ends.
-const FAREWELL: Duration = Duration::from_secs(1);
+const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Why a run ended without being asked to.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum RunError {
     /// The agent does not know the executor, or not any more.
-    #[error("the agent refuses the executor: {0}")]
+    #[error("the agent rejected the executor: {0}")]
     Refused(String),
     /// There was no agent for longer than the recovery timeout.
-    #[error("the agent did not come back in time: {0}")]
+    #[error("the agent did not recover within the recovery timeout: {0}")]
     AgentLost(String),
     /// The agent ended the subscription for good.
     #[error("the agent ended the executor's subscription: {0}")]
@@ -123,9 +123,9 @@ impl<E: Executor> Driver<E> {
                     return Ok(Some((events, calls)));
                 }
                 Err(Failure::Refused(reason)) => return Err(RunError::Refused(reason)),
-                Err(Failure::Away(reason)) => why = reason,
+                Err(Failure::Unavailable(reason)) => why = reason,
             }
-            tracing::debug!(why, "cannot subscribe");
+            tracing::debug!(why, "failed to subscribe");
             let again_at = (Instant::now() + backoff.next_delay()).min(lost_at);
             while Instant::now() < again_at && !self.is_over() {
                 let wake_at = self.stop_by.map_or(again_at, |stop_by| stop_by.min(again_at));
@@ -142,7 +142,7 @@ impl<E: Executor> Driver<E> {
 
     /// The agent would end the executor now.
     async fn lost(&mut self, why: String) -> RunError {
-        tracing::error!(why, "the agent did not come back in time");
+        tracing::error!(why, "the agent did not recover within the recovery timeout");
         self.executor.shutdown(&mut self.context).await;
         RunError::AgentLost(why)
     }
@@ -155,7 +155,7 @@ impl<E: Executor> Driver<E> {
             if self.is_over() {
                 drop(lane);
                 let sent = async { while sending.join_next().await.is_some() {} };
-                let _ = tokio::time::timeout(FAREWELL, sent).await;
+                let _ = tokio::time::timeout(FLUSH_TIMEOUT, sent).await;
                 return Ok(ControlFlow::Break(()));
             }
             // Where there is no deadline it is as if there were one in an hour.
@@ -165,11 +165,11 @@ impl<E: Executor> Driver<E> {
             tokio::select! {
                 event = events.next() => match event {
                     Ok(event) => self.event(event).await?,
-                    Err(Failure::Refused(reason) | Failure::Away(reason)) => return Ok(ControlFlow::Continue(reason)),
+                    Err(Failure::Refused(reason) | Failure::Unavailable(reason)) => return Ok(ControlFlow::Continue(reason)),
                 },
                 Some((call, failure)) = failures.recv() => match failure {
                     Failure::Refused(reason) => self.refused(&call, &reason),
-                    Failure::Away(reason) => return Ok(ControlFlow::Continue(reason)),
+                    Failure::Unavailable(reason) => return Ok(ControlFlow::Continue(reason)),
                 },
                 Some(message) = self.messages.recv() => self.message(message).await,
                 () = tokio::time::sleep_until(stop_by) => {}
@@ -216,7 +216,7 @@ impl<E: Executor> Driver<E> {
 
     /// An update that the agent never takes is not sent again.
     fn refused(&mut self, call: &Call, reason: &str) {
-        tracing::error!(kind = ?call.r#type(), reason, "the agent refuses a call");
+        tracing::error!(kind = ?call.r#type(), reason, "the agent rejected a call");
         if let Some(update) = &call.update {
             let uuid = update.status.uuid.as_deref().unwrap_or_default();
             self.context.outbound.acknowledged(&update.status.task_id, uuid);
@@ -272,7 +272,7 @@ fn lane(
     task.spawn(async move {
         while let Some(call) = queue.recv().await {
             if let Err(failure) = calls.submit(call.clone()).await {
-                let is_away = matches!(failure, Failure::Away(_));
+                let is_away = matches!(failure, Failure::Unavailable(_));
                 if failed.send((call, failure)).is_err() || is_away {
                     return;
                 }

@@ -72,7 +72,7 @@ impl Options {
             None => Ok(default),
             Some(text) => proffer_parsers::duration(&text).map_err(|_| BadEnvironment {
                 name,
-                problem: format!("is {text:?}, which is no duration as in 1500ms, 5secs or 15mins"),
+                problem: format!("is {text:?}, but must be a duration such as 1500ms, 5secs or 15mins"),
             }),
         };
         Ok(Options {

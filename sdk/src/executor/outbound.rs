@@ -10,23 +10,23 @@ use crate::tasks::is_terminal;
 /// The tasks of an executor and what is to be said of them.
 #[derive(Debug, Default)]
 pub(super) struct Outbound {
-    tasks: BTreeMap<TaskId, Held>,
+    tasks: BTreeMap<TaskId, TaskEntry>,
     /// Oldest first.
-    updates: VecDeque<Waiting>,
+    updates: VecDeque<PendingUpdate>,
     messages: Vec<Vec<u8>>,
 }
 
 #[derive(Debug)]
-struct Held {
+struct TaskEntry {
     info: TaskInfo,
     ended: bool,
     /// Whether the agent acknowledged any of its updates.
-    heard_of: bool,
+    acknowledged: bool,
 }
 
 /// An update that is not acknowledged.
 #[derive(Debug)]
-struct Waiting {
+struct PendingUpdate {
     status: TaskStatus,
     /// Whether it was sent in the present subscription.
     sent: bool,
@@ -37,34 +37,37 @@ impl Outbound {
     pub(super) fn add(&mut self, info: &TaskInfo) -> bool {
         let is_new = !self.tasks.contains_key(&info.task_id);
         if is_new {
-            let held = Held {
+            let entry = TaskEntry {
                 info: info.clone(),
                 ended: false,
-                heard_of: false,
+                acknowledged: false,
             };
-            self.tasks.insert(info.task_id.clone(), held);
+            self.tasks.insert(info.task_id.clone(), entry);
         }
         is_new
     }
 
     /// The tasks that have not ended.
     pub(super) fn tasks(&self) -> impl Iterator<Item = &TaskInfo> {
-        self.tasks.values().filter(|held| !held.ended).map(|held| &held.info)
+        self.tasks
+            .values()
+            .filter(|entry| !entry.ended)
+            .map(|entry| &entry.info)
     }
 
     /// One that has not ended.
     pub(super) fn task(&self, task_id: &TaskId) -> Option<&TaskInfo> {
-        let held = self.tasks.get(task_id).filter(|held| !held.ended)?;
-        Some(&held.info)
+        let entry = self.tasks.get(task_id).filter(|entry| !entry.ended)?;
+        Some(&entry.info)
     }
 
     /// Queues an update; false where the task is not here, or has ended.
     pub(super) fn update(&mut self, status: TaskStatus) -> bool {
-        let Some(held) = self.tasks.get_mut(&status.task_id).filter(|held| !held.ended) else {
+        let Some(entry) = self.tasks.get_mut(&status.task_id).filter(|entry| !entry.ended) else {
             return false;
         };
-        held.ended = is_terminal(status.state());
-        self.updates.push_back(Waiting { status, sent: false });
+        entry.ended = is_terminal(status.state());
+        self.updates.push_back(PendingUpdate { status, sent: false });
         true
     }
 
@@ -75,7 +78,7 @@ impl Outbound {
 
     /// What a SUBSCRIBE says; it counts as sent.
     pub(super) fn subscribe(&mut self) -> call::Subscribe {
-        let tasks = self.tasks.values().filter(|held| !held.heard_of);
+        let tasks = self.tasks.values().filter(|entry| !entry.acknowledged);
         let updates = self.updates.iter_mut().map(|waiting| {
             waiting.sent = true;
             call::Update {
@@ -84,7 +87,7 @@ impl Outbound {
         });
         call::Subscribe {
             unacknowledged_updates: updates.collect(),
-            unacknowledged_tasks: tasks.map(|held| held.info.clone()).collect(),
+            unacknowledged_tasks: tasks.map(|entry| entry.info.clone()).collect(),
         }
     }
 
@@ -109,9 +112,9 @@ impl Outbound {
         self.updates
             .retain(|waiting| waiting.status.task_id != *task_id || waiting.status.uuid.as_deref() != Some(uuid));
         let waits = self.updates.iter().any(|waiting| waiting.status.task_id == *task_id);
-        if let Some(held) = self.tasks.get_mut(task_id) {
-            held.heard_of = true;
-            if held.ended && !waits {
+        if let Some(entry) = self.tasks.get_mut(task_id) {
+            entry.acknowledged = true;
+            if entry.ended && !waits {
                 self.tasks.remove(task_id);
             }
         }

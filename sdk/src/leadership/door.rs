@@ -14,7 +14,7 @@ use tokio::task::JoinHandle;
 use tower::ServiceExt as _;
 
 /// How long whoever asks waits until it is known which scheduler is active.
-const OPENING_TIMEOUT: Duration = Duration::from_secs(15);
+const ELECTION_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// Prometheus and compatible collectors send this header with each scrape.
 const SCRAPE_HEADER: &str = "x-prometheus-scrape-timeout-seconds";
@@ -22,13 +22,13 @@ const SCRAPE_HEADER: &str = "x-prometheus-scrape-timeout-seconds";
 /// Answers at the control port of a scheduler. Dropping it ends that.
 #[derive(Debug)]
 pub struct Door {
-    behind: watch::Sender<Behind>,
+    backend: watch::Sender<Backend>,
     server: JoinHandle<()>,
 }
 
 /// Who answers.
 #[derive(Clone, Debug)]
-enum Behind {
+enum Backend {
     /// It is not known yet: whoever asks waits.
     Closed,
     /// Nobody here: another scheduler is active, at this address.
@@ -40,36 +40,36 @@ enum Behind {
 impl Door {
     /// Begins to answer. Whoever asks waits until it is known which scheduler is active.
     pub fn open(listener: impl Listener<Addr = SocketAddr>) -> Self {
-        let (behind, entered) = watch::channel(Behind::Closed);
+        let (backend, entered) = watch::channel(Backend::Closed);
         let router = Router::new().fallback(enter).with_state(entered);
         let server = proffer_http::serve(listener, router, |_, address| address);
-        Self { behind, server }
+        Self { backend, server }
     }
 
     /// This scheduler is the active one, and answers itself.
     pub fn enter(&self, router: Router) {
-        self.behind.send_replace(Behind::This(router));
+        self.backend.send_replace(Backend::This(router));
     }
 
     /// Another scheduler is the active one, or it is not known which.
     pub fn stand_by(&self, active: Option<&str>) {
-        self.behind.send_if_modified(|behind| {
-            let known = match behind {
-                Behind::Other(known) => Some(known.as_str()),
-                Behind::Closed | Behind::This(_) => None,
+        self.backend.send_if_modified(|backend| {
+            let known = match backend {
+                Backend::Other(known) => Some(known.as_str()),
+                Backend::Closed | Backend::This(_) => None,
             };
-            if known == active && !matches!(behind, Behind::This(_)) {
+            if known == active && !matches!(backend, Backend::This(_)) {
                 return false;
             }
             tracing::info!(active, "standing by");
-            *behind = active.map_or(Behind::Closed, |active| Behind::Other(active.to_owned()));
+            *backend = active.map_or(Backend::Closed, |active| Backend::Other(active.to_owned()));
             true
         });
     }
 
     /// Whoever asks waits until it is known again which scheduler is active.
     pub fn close(&self) {
-        self.behind.send_replace(Behind::Closed);
+        self.backend.send_replace(Backend::Closed);
     }
 
     /// Ends the control port at once.
@@ -85,17 +85,17 @@ impl Drop for Door {
 }
 
 /// Whoever asks one that stands by is sent to the active one.
-async fn enter(State(mut behind): State<watch::Receiver<Behind>>, request: Request) -> Response {
+async fn enter(State(mut backend): State<watch::Receiver<Backend>>, request: Request) -> Response {
     let opened = tokio::time::timeout(
-        OPENING_TIMEOUT,
-        behind.wait_for(|behind| !matches!(behind, Behind::Closed)),
+        ELECTION_TIMEOUT,
+        backend.wait_for(|backend| !matches!(backend, Backend::Closed)),
     );
     let opened = opened.await.ok().and_then(|opened| Some(opened.ok()?.clone()));
     let active = match opened {
-        Some(Behind::This(router)) => return router.oneshot(request).await.into_response(),
-        Some(Behind::Other(active)) => active,
-        Some(Behind::Closed) | None => {
-            let body = json!({ "error": "no master says yet which scheduler is the active one" });
+        Some(Backend::This(router)) => return router.oneshot(request).await.into_response(),
+        Some(Backend::Other(active)) => active,
+        Some(Backend::Closed) | None => {
+            let body = json!({ "error": "the active scheduler is not known yet; retry later" });
             return (StatusCode::SERVICE_UNAVAILABLE, axum::Json(body)).into_response();
         }
     };
@@ -104,7 +104,8 @@ async fn enter(State(mut behind): State<watch::Receiver<Behind>>, request: Reque
         let page = "# This scheduler is on standby. The active one has the metrics.\n";
         return ([(header::CONTENT_TYPE, "text/plain; version=0.0.4")], page).into_response();
     }
-    let body = json!({ "error": format!("this scheduler stands by; the active one is at {active}"), "active": active });
+    let body =
+        json!({ "error": format!("this scheduler is on standby; the active one is at {active}"), "active": active });
     if request.uri().path() == "/health" {
         return (StatusCode::SERVICE_UNAVAILABLE, axum::Json(body)).into_response();
     }

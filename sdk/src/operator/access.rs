@@ -18,14 +18,14 @@ use proffer_proto::v1::FrameworkId;
 use tonic::Code;
 
 use crate::calls::CallError;
-use crate::leader::{Connection, Leader};
+use crate::leader_connection::{Connection, Leader};
 use crate::masters::{Masters, leader_of};
 
 /// Of the public part of a token.
 const ID_BYTES: usize = 10;
 /// How long masters may take to start again with a new key, and how often they are asked meanwhile.
-const RESTARTED_WITHIN: Duration = Duration::from_secs(120);
-const ASK_AGAIN_AFTER: Duration = Duration::from_millis(100);
+const RESTART_TIMEOUT: Duration = Duration::from_secs(120);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Says who may call a cluster. All but [`whoami`](Self::whoami) is for principals with the right `admin`.
 ///
@@ -193,7 +193,7 @@ impl AccessClient {
         }
     }
 
-    /// A code with which a browser logs in as the caller, at [`leader`](Self::leader): once, within a minute. None where the caller shows no
+    /// A code with which a browser logs in as the caller, at [`leader_connection`](Self::leader_connection): once, within a minute. None where the caller shows no
     /// credential.
     pub async fn page_code(&mut self) -> Result<Option<String>, CallError> {
         match self.submit(Body::Page(PageCode::default())).await? {
@@ -207,7 +207,7 @@ impl AccessClient {
     pub async fn rotate_key(&mut self) -> Result<KeyRotated, CallError> {
         self.whoami().await?;
         let connection = tokio::time::timeout(self.timeout, self.leader.connection()).await;
-        let connection = connection.map_err(|_| CallError::Disconnected("no master leads".to_owned()))?;
+        let connection = connection.map_err(|_| CallError::Disconnected("there is no leading master".to_owned()))?;
         // Not asked again by itself: the first call may have been carried out.
         let mut client = KeysClient::new(connection.line);
         let rotated = client
@@ -218,19 +218,19 @@ impl AccessClient {
                 _ => CallError::from_status(&status),
             })?;
         let rotated = rotated.into_inner();
-        let deadline = Instant::now() + RESTARTED_WITHIN;
+        let deadline = Instant::now() + RESTART_TIMEOUT;
         loop {
             let why = match self.whoami().await {
                 Ok(me) if me.pin.as_ref() == Some(&rotated.pin) => return Ok(rotated),
-                Ok(_) => "the leading master still has the earlier key".to_owned(),
+                Ok(_) => "the leading master still has the old key".to_owned(),
                 Err(error) => error.to_string(),
             };
             if Instant::now() >= deadline {
                 return Err(CallError::Disconnected(format!(
-                    "the cluster has a new key, and no master answers with it: {why}"
+                    "the cluster key was rotated, but no master serves with the new key yet: {why}"
                 )));
             }
-            tokio::time::sleep(ASK_AGAIN_AFTER).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
 
@@ -238,7 +238,8 @@ impl AccessClient {
     async fn new_token(&mut self, valid: Option<Duration>) -> Result<(String, NewToken), CallError> {
         let pin = self.whoami().await?.pin.and_then(|pin| pin.parse::<Pin>().ok());
         let pin = pin.ok_or_else(|| {
-            let text = "this cluster has no key, and so no tokens: `proffer access key` makes one for its masters";
+            let text = "this cluster has no key, so it cannot issue tokens; create one for its masters with `proffer \
+             access key`";
             CallError::Rejected(text.to_owned())
         })?;
         let (id, secret) = (random::<ID_BYTES>(), Secret::random());
@@ -261,7 +262,7 @@ impl AccessClient {
                         Ok(answer) => {
                             self.leader.confirm(&connection).await;
                             self.address = Some(connection.address);
-                            let missing = || CallError::Disconnected("the answer is empty".to_owned());
+                            let missing = || CallError::Disconnected("the response is empty".to_owned());
                             return answer.body.ok_or_else(missing);
                         }
                         Err((error, _)) if error.is_rejection() => {
@@ -283,7 +284,7 @@ impl AccessClient {
 
 async fn attempt(connection: &Connection, call: Call) -> Result<Answer, (CallError, MasterFailure)> {
     let mut client = GrpcClient::new(connection.line.clone());
-    match tokio::time::timeout(connection.answer_timeout, client.submit(call)).await {
+    match tokio::time::timeout(connection.response_timeout, client.submit(call)).await {
         Ok(Ok(answer)) => Ok(answer.into_inner()),
         Ok(Err(status)) if status.code() == Code::FailedPrecondition => Err((
             CallError::Rejected(status.message().to_owned()),
@@ -294,7 +295,7 @@ async fn attempt(connection: &Connection, call: Call) -> Result<Answer, (CallErr
             MasterFailure::NotLeader(leader_of(&status)),
         )),
         Err(_) => {
-            let error = CallError::Disconnected(format!("{} does not answer", connection.address));
+            let error = CallError::Disconnected(format!("the request to {} timed out", connection.address));
             Err((error, MasterFailure::TimedOut))
         }
     }
@@ -305,5 +306,5 @@ fn milliseconds(span: Duration) -> i64 {
 }
 
 fn unexpected(answer: &Answered) -> CallError {
-    CallError::Disconnected(format!("the master answers another call: {answer:?}"))
+    CallError::Disconnected(format!("unexpected response from the master: {answer:?}"))
 }

@@ -13,14 +13,14 @@ use crate::calls::CallError;
 use crate::masters::Masters;
 
 /// So long a pass is shown again. It is valid for a minute.
-const SHOWN_FOR: Duration = Duration::from_secs(30);
+const REFRESH_AFTER: Duration = Duration::from_secs(30);
 /// So long it is shown where no master issues another one...
-const KEPT_FOR: Duration = Duration::from_secs(55);
+const USABLE_FOR: Duration = Duration::from_secs(55);
 /// ...which is found out in this time.
-const RENEWED_WITHIN: Duration = Duration::from_secs(1);
+const REFRESH_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// For each right a pass, if one is needed, and when it was got.
-type Kept = BTreeMap<Right, (Issued, Option<String>)>;
+type TokenCache = BTreeMap<Right, (Issued, Option<String>)>;
 
 /// When a pass was asked for, by both clocks: the monotonic one stops while the machine sleeps, and the time of day may be set back.
 #[derive(Debug, Clone, Copy)]
@@ -52,7 +52,7 @@ pub struct Passes {
     masters: Masters,
     access: AccessClient,
     request: PassRequest,
-    kept: Arc<Mutex<Kept>>,
+    cached: Arc<Mutex<TokenCache>>,
 }
 
 impl Passes {
@@ -65,7 +65,7 @@ impl Passes {
                 agent_id: agent.value,
                 ..PassRequest::default()
             },
-            kept: Arc::default(),
+            cached: Arc::default(),
         }
     }
 
@@ -74,7 +74,7 @@ impl Passes {
     pub fn within(mut self, framework: &FrameworkId, executor: &ExecutorId) -> Self {
         self.request.framework_id = Some(framework.value.clone());
         self.request.executor_id = Some(executor.value.clone());
-        self.kept = Arc::default();
+        self.cached = Arc::default();
         self
     }
 
@@ -103,23 +103,23 @@ impl Passes {
         {
             return Ok(None);
         }
-        let kept = self.kept().get(&right).cloned();
-        let kept = kept.filter(|(at, _)| at.elapsed() < KEPT_FOR);
-        let access = match &kept {
-            Some((at, token)) if at.elapsed() < SHOWN_FOR => return Ok(token.clone()),
-            Some(_) => self.access.clone().timeout(RENEWED_WITHIN),
+        let cached = self.cached().get(&right).cloned();
+        let cached = cached.filter(|(at, _)| at.elapsed() < USABLE_FOR);
+        let access = match &cached {
+            Some((at, token)) if at.elapsed() < REFRESH_AFTER => return Ok(token.clone()),
+            Some(_) => self.access.clone().timeout(REFRESH_TIMEOUT),
             None => self.access.clone(),
         };
         let asked = Issued(Instant::now(), SystemTime::now());
-        match (self.ask_by(access, Some(right)).await, kept) {
+        match (self.ask_by(access, Some(right)).await, cached) {
             (Ok(answer), _) => {
-                self.kept().insert(right, (asked, answer.token.clone()));
+                self.cached().insert(right, (asked, answer.token.clone()));
                 Ok(answer.token)
             }
             // Agents check passes by themselves.
             (Err(CallError::Disconnected(_)), Some((_, token))) => Ok(token),
             (Err(CallError::Disconnected(why)), None) => {
-                let text = format!("no master issues a pass for the agent ({why})");
+                let text = format!("failed to get a token for the agent from the masters ({why})");
                 Err(CallError::Disconnected(text))
             }
             (Err(error), _) => Err(error),
@@ -138,8 +138,8 @@ impl Passes {
         access.pass(request).await
     }
 
-    fn kept(&self) -> MutexGuard<'_, Kept> {
-        self.kept.lock().unwrap_or_else(PoisonError::into_inner)
+    fn cached(&self) -> MutexGuard<'_, TokenCache> {
+        self.cached.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -150,6 +150,6 @@ mod tests {
     #[test]
     fn a_pass_ages_while_the_machine_sleeps() {
         let slept = Issued(Instant::now(), SystemTime::now() - Duration::from_secs(3600));
-        assert!(slept.elapsed() > KEPT_FOR);
+        assert!(slept.elapsed() > USABLE_FOR);
     }
 }

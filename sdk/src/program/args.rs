@@ -120,7 +120,8 @@ fn flags(program: &str) -> [Arg; 8] {
         flag(
             "name",
             "NAME",
-            "Name of the framework. One scheduler of a name is active, the others stand by",
+            "Name of the framework. Of several schedulers with the same name one is active, and the others are \
+             on standby",
         )
         .default_value(&*program.to_owned().leak()),
         flag("role", "ROLE", "Role of the framework").default_value("*"),
@@ -132,7 +133,7 @@ fn flags(program: &str) -> [Arg; 8] {
         flag(
             "failover_timeout",
             "DURATION",
-            "Time for which tasks run on without a scheduler; `none` for no limit",
+            "How long tasks keep running without a scheduler; `none` for no limit",
         )
         .default_value("7d")
         .value_parser(proffer_parsers::duration_or_forever),
@@ -146,7 +147,7 @@ fn flags(program: &str) -> [Arg; 8] {
         flag(
             "address_file",
             "FILE",
-            "File to write the address of the control port to, once it listens",
+            "File that receives the address of the control port once it is listening",
         )
         .value_parser(value_parser!(PathBuf)),
         flag(

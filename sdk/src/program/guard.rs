@@ -28,13 +28,13 @@ use crate::publisher::Publisher;
 /// How often the masters are asked whether the cluster is closed.
 const INTERVAL: Duration = Duration::from_secs(5);
 /// How long they may take.
-const ANSWER: Duration = Duration::from_secs(2);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 /// For so long a credential is not checked again.
-const CHECKED: Duration = Duration::from_secs(1);
-const CHECKED_MAX: usize = 1000;
+const CREDENTIAL_CACHE_TTL: Duration = Duration::from_secs(1);
+const CREDENTIAL_CACHE_ENTRIES_MAX: usize = 1000;
 
-const WITHOUT_CREDENTIAL: &str = "this call needs a credential. Make it through the masters, for example with `proffer service` or `proffer stream`; \
-                                  on the scheduler's machine a token in `Authorization: Bearer` does, too";
+const WITHOUT_CREDENTIAL: &str = "this call needs a credential. Send it through the masters, for example with `proffer service` or `proffer \
+ stream`, or on the scheduler's machine pass a token in `Authorization: Bearer`";
 
 /// Lets requests through that may be made.
 #[derive(Clone, Debug)]
@@ -86,7 +86,7 @@ impl Guard {
 
     /// Asks the masters whether the cluster is closed, and in which roles this process may run.
     pub(super) async fn refresh(&self) {
-        let mut access = AccessClient::new(self.0.config.masters.clone()).timeout(ANSWER);
+        let mut access = AccessClient::new(self.0.config.masters.clone()).timeout(REQUEST_TIMEOUT);
         match access.whoami().await {
             Ok(me) => self.learn(&me),
             // Older masters do not know the call. Others refuse this process only if the cluster is closed or its token is revoked.
@@ -137,20 +137,20 @@ impl Guard {
         let refused = |why: String| (StatusCode::UNAUTHORIZED, why);
         let checked = || self.0.checked.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some((at, me)) = checked().get(token)
-            && at.elapsed() < CHECKED
+            && at.elapsed() < CREDENTIAL_CACHE_TTL
         {
             return Ok(me.clone());
         }
         let credential = Credential::read(token).map_err(|error| refused(error.to_string()))?;
         let masters = self.0.config.masters.clone().with_credential(Some(credential));
-        let me = AccessClient::new(masters).timeout(ANSWER).whoami().await;
+        let me = AccessClient::new(masters).timeout(REQUEST_TIMEOUT).whoami().await;
         let me = me.map_err(|error| match error {
             CallError::Rejected(why) => refused(why),
             error => (StatusCode::SERVICE_UNAVAILABLE, error.to_string()),
         })?;
         let mut checked = checked();
-        checked.retain(|_, (at, _)| at.elapsed() < CHECKED);
-        if checked.len() < CHECKED_MAX {
+        checked.retain(|_, (at, _)| at.elapsed() < CREDENTIAL_CACHE_TTL);
+        if checked.len() < CREDENTIAL_CACHE_ENTRIES_MAX {
             checked.insert(token.to_owned(), (Instant::now(), me.clone()));
         }
         Ok(me)

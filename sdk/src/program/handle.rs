@@ -7,7 +7,7 @@ use tokio::task::{JoinError, JoinHandle, JoinSet};
 use super::{Error, Program, Seat};
 use crate::driver::{Driver, RunError};
 use crate::leadership::Lease;
-use crate::scheduler::{Ending, Stopper};
+use crate::scheduler::{ExitMode, Stopper};
 
 /// A running scheduler. Dropping it ends the scheduler as `kill -9` does: its tasks go on.
 #[derive(Debug)]
@@ -16,9 +16,9 @@ pub struct Handle<P: Program> {
     /// Present until the scheduler has ended.
     seat: Option<Seat<P>>,
     stopper: Stopper,
-    scheduler: JoinHandle<Over<P::Error>>,
+    scheduler: JoinHandle<SchedulerResult<P::Error>>,
     /// How it ended, until that was told.
-    end: Option<Result<Over<P::Error>, JoinError>>,
+    end: Option<Result<SchedulerResult<P::Error>, JoinError>>,
     beside: JoinSet<()>,
 }
 
@@ -37,12 +37,12 @@ pub enum Ended<P: Program> {
 }
 
 /// What a scheduler leaves when it has ended.
-pub(super) type Over<E> = Result<(), End<E>>;
+pub(super) type SchedulerResult<E> = Result<(), SchedulerExit<E>>;
 
 /// Why a scheduler ended without being asked to.
 #[derive(Debug)]
-pub(super) enum End<E> {
-    Shell(Error),
+pub(super) enum SchedulerExit<E> {
+    Runtime(Error),
     Program(E),
 }
 
@@ -51,7 +51,7 @@ impl<P: Program> Handle<P> {
         seat: Seat<P>,
         remote: P::Remote,
         stopper: Stopper,
-        scheduler: JoinHandle<Over<P::Error>>,
+        scheduler: JoinHandle<SchedulerResult<P::Error>>,
         beside: JoinSet<()>,
     ) -> Self {
         Self {
@@ -139,13 +139,13 @@ impl<P: Program> Handle<P> {
         // Whoever asks waits until it is known again which process is the active one.
         self.seat.iter().for_each(|seat| seat.door.close());
         match (end, self.seat.take()) {
-            (End::Shell(Error::Replaced), Some(seat)) => Ended::Replaced(seat),
-            (End::Shell(Error::Removed), Some(mut seat)) => {
+            (SchedulerExit::Runtime(Error::Replaced), Some(seat)) => Ended::Replaced(seat),
+            (SchedulerExit::Runtime(Error::Removed), Some(mut seat)) => {
                 seat.is_anew = true;
                 Ended::Removed(seat)
             }
-            (End::Shell(error), _) => Ended::Failed(error.into()),
-            (End::Program(error), _) => Ended::Failed(error),
+            (SchedulerExit::Runtime(error), _) => Ended::Failed(error.into()),
+            (SchedulerExit::Program(error), _) => Ended::Failed(error),
         }
     }
 }
@@ -157,7 +157,10 @@ impl<P: Program> Drop for Handle<P> {
 }
 
 /// Runs a scheduler for as long as its process is the active one.
-pub(super) async fn drive<P: Program>(driver: Driver<P::Scheduler>, mut lease: Option<Lease>) -> Over<P::Error> {
+pub(super) async fn drive<P: Program>(
+    driver: Driver<P::Scheduler>,
+    mut lease: Option<Lease>,
+) -> SchedulerResult<P::Error> {
     let kept = async {
         match &mut lease {
             Some(lease) => lease.keep().await,
@@ -166,32 +169,32 @@ pub(super) async fn drive<P: Program>(driver: Driver<P::Scheduler>, mut lease: O
     };
     let ended = tokio::select! {
         ended = driver.run_to_end() => ended,
-        () = kept => return Err(End::Shell(Error::Replaced)),
+        () = kept => return Err(SchedulerExit::Runtime(Error::Replaced)),
     };
     match ended {
-        Ok((_, Ending::GiveWay)) => return Err(End::Shell(Error::Replaced)),
-        Ok((scheduler, Ending::Teardown)) => P::torn_down(scheduler).await.map_err(End::Program)?,
-        Ok((_, Ending::Stop)) => {}
-        Err(error) => return Err(End::Shell(told(error, lease.is_some()))),
+        Ok((_, ExitMode::StepDown)) => return Err(SchedulerExit::Runtime(Error::Replaced)),
+        Ok((scheduler, ExitMode::Teardown)) => P::torn_down(scheduler).await.map_err(SchedulerExit::Program)?,
+        Ok((_, ExitMode::Stop)) => {}
+        Err(error) => return Err(SchedulerExit::Runtime(classify(error, lease.is_some()))),
     }
     if let Some(lease) = lease
         && let Err(error) = lease.release().await
     {
         tracing::warn!(
             error = &error as &dyn std::error::Error,
-            "others will wait until they may take over"
+            "failed to release the lease; standbys take over when it expires"
         );
     }
     Ok(())
 }
 
 /// What the refusal of a master means.
-fn told(error: RunError, takes_turns: bool) -> Error {
+fn classify(error: RunError, takes_turns: bool) -> Error {
     match (&error, error.is_removed()) {
         (RunError::Rejected(_), true) => Error::Removed,
         // The master tells the older of two schedulers that it was replaced. Where it was not, it is named still, and begins again.
         (RunError::Ended(why), false) if takes_turns => {
-            tracing::warn!(why, "the subscription is another scheduler's");
+            tracing::warn!(why, "another scheduler has taken over the subscription");
             Error::Replaced
         }
         // Somebody has torn down the framework of a scheduler at work, and does not want it back at once.

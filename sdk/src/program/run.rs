@@ -74,7 +74,7 @@ pub async fn run<P: Program>(
         seat = match ended {
             Ended::Stopped => return Ok(()),
             Ended::Replaced(seat) => {
-                tracing::warn!("another scheduler of this name is active now; this one stands by");
+                tracing::warn!("another scheduler of this name has become active; switching to standby");
                 seat
             }
             Ended::Removed(seat) => seat,

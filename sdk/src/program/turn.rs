@@ -91,8 +91,8 @@ where
 {
     loop {
         match attempt().await {
-            Err(error) if is_silence(&error) => {
-                tracing::warn!(error = &error as &dyn Error, "no master leads yet");
+            Err(error) if is_unavailable(&error) => {
+                tracing::warn!(error = &error as &dyn Error, "waiting for a leading master");
             }
             answered => return answered,
         }
@@ -100,9 +100,9 @@ where
 }
 
 /// Whether an error comes of masters that did not answer in time.
-fn is_silence(error: &(dyn Error + 'static)) -> bool {
+fn is_unavailable(error: &(dyn Error + 'static)) -> bool {
     match error.downcast_ref() {
         Some(StateError::Unavailable(_) | StateError::Unknown(_)) => true,
-        _ => error.source().is_some_and(is_silence),
+        _ => error.source().is_some_and(is_unavailable),
     }
 }

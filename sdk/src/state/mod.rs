@@ -61,9 +61,9 @@ use proffer_proto::state as wire;
 use proffer_proto::state::{answer, call};
 use proffer_proto::v1::FrameworkId;
 
-use crate::leader::Leader;
+use crate::leader_connection::Leader;
 use crate::masters::Masters;
-use submit::Answered;
+use submit::WriteResponse;
 pub use watch::{Change, Watch};
 
 /// A namespace of the replicated state. Cheap to clone; the clones share a connection, and calls that are made at the same time
@@ -168,13 +168,13 @@ pub enum StateError {
     #[error("the state is full: {0}")]
     Full(String),
     /// The masters are too old to keep state for frameworks.
-    #[error("these masters keep no state for frameworks: {0}")]
+    #[error("these masters do not support framework state: {0}")]
     Unsupported(String),
     /// No leading master answered in time. Nothing was written.
-    #[error("no leading master answered: {0}")]
+    #[error("no leading master responded: {0}")]
     Unavailable(String),
     /// No answer came in time; the write may have been done, or may yet be.
-    #[error("it is not known whether the write was done: {0}")]
+    #[error("the outcome of the write is unknown: {0}")]
     Unknown(String),
 }
 
@@ -274,7 +274,7 @@ impl State {
         let get = call::Body::Get(wire::Get { key: key.into() });
         match self.read(get).await? {
             answer::Body::Got(got) => Ok(got.entry.map(Entry::from_wire)),
-            other => Err(strange(&other)),
+            other => Err(unexpected(&other)),
         }
     }
 
@@ -289,7 +289,7 @@ impl State {
         let answered = self.write(put(key.into(), value.into(), None)).await?;
         match answered.body {
             answer::Body::Done(done) => Ok(done.version),
-            other => Err(strange(&other)),
+            other => Err(unexpected(&other)),
         }
     }
 
@@ -426,7 +426,7 @@ impl State {
             };
             let page = match self.read(call::Body::List(list)).await? {
                 answer::Body::Listed(page) => page,
-                other => return Err(strange(&other)),
+                other => return Err(unexpected(&other)),
             };
             let more = page.more && !page.entries.is_empty();
             entries.extend(page.entries);
@@ -437,7 +437,7 @@ impl State {
     }
 }
 
-impl Answered {
+impl WriteResponse {
     fn outcome(self) -> Result<Outcome, StateError> {
         match self.body {
             answer::Body::Done(done) => Ok(Outcome::Done { version: done.version }),
@@ -448,7 +448,7 @@ impl Answered {
                     false => Outcome::Conflict { present },
                 })
             }
-            other => Err(strange(&other)),
+            other => Err(unexpected(&other)),
         }
     }
 }
@@ -475,6 +475,6 @@ fn delete(key: String, expected_version: Option<u64>) -> call::Body {
     call::Body::Delete(wire::Delete { key, expected_version })
 }
 
-fn strange(answer: &answer::Body) -> StateError {
-    StateError::Refused(format!("the master answered something else: {answer:?}"))
+fn unexpected(answer: &answer::Body) -> StateError {
+    StateError::Refused(format!("unexpected response from the master: {answer:?}"))
 }

@@ -7,15 +7,15 @@ use proffer_proto::state::{Call, answer, call};
 use tonic::{Code, Status};
 
 use super::{State, StateError};
-use crate::batched_calls::Lost;
+use crate::batched_calls::BatchError;
 use crate::calls::is_denial;
 use crate::connection::MESSAGE_BYTES_MAX;
-use crate::leader::Connection;
+use crate::leader_connection::Connection;
 use crate::masters::leader_of;
 
 /// The answer to a write.
 #[derive(Debug)]
-pub(super) struct Answered {
+pub(super) struct WriteResponse {
     pub(super) body: answer::Body,
     /// An earlier attempt got no answer, and may have been carried out.
     pub(super) in_doubt: bool,
@@ -26,7 +26,7 @@ pub(super) enum Failure {
     /// There will be no other one.
     Final(StateError),
     /// The next master may have one.
-    Again(MasterFailure, String),
+    Retry(MasterFailure, String),
     /// As well; this one has not heard of the call.
     Unsent(MasterFailure, String),
     /// The master refuses the whole stream of calls to this caller.
@@ -64,7 +64,7 @@ impl State {
 
     /// A write is sent only to a master that has answered a read as the leader. A master that never led refuses with the same
     /// words as one that lost the leadership with the write in hand; so the refusals that say nothing are taken by the read.
-    pub(super) fn write(&self, body: call::Body) -> BoxFuture<'_, Result<Answered, StateError>> {
+    pub(super) fn write(&self, body: call::Body) -> BoxFuture<'_, Result<WriteResponse, StateError>> {
         Box::pin(async move {
             let call = self.call(body);
             let probe = self.call(probe(&call));
@@ -87,7 +87,7 @@ impl State {
             };
             let written = proffer_http::timeout(self.timeout, writing).await;
             match written {
-                Ok(Ok((body, in_doubt))) => Ok(Answered { body, in_doubt }),
+                Ok(Ok((body, in_doubt))) => Ok(WriteResponse { body, in_doubt }),
                 // What is rejected now was rejected before.
                 Ok(Err(error @ StateError::Rejected(_))) => Err(error),
                 Ok(Err(error)) if in_doubt => Err(StateError::Unknown(error.to_string())),
@@ -109,7 +109,7 @@ impl State {
                 self.leader.confirm(connection).await;
                 Err(error)
             }
-            Err(Failure::Again(failed, why)) => {
+            Err(Failure::Retry(failed, why)) => {
                 self.leader.failed(connection, failed, why).await;
                 Ok(Attempt::Unanswered)
             }
@@ -133,13 +133,13 @@ impl State {
 }
 
 async fn submit(connection: &Connection, call: &Call) -> Result<answer::Body, Failure> {
-    let answered = proffer_http::timeout(connection.answer_timeout, answer(connection, call)).await;
+    let answered = proffer_http::timeout(connection.response_timeout, answer(connection, call)).await;
     let answered = answered.map_err(|_| {
-        let why = format!("{} does not answer", connection.address);
-        Failure::Again(MasterFailure::TimedOut, why)
+        let why = format!("the request to {} timed out", connection.address);
+        Failure::Retry(MasterFailure::TimedOut, why)
     })?;
     answered?.ok_or_else(|| {
-        let why = "the master answered something that this version does not know".to_owned();
+        let why = "the master sent a response type that this version does not support".to_owned();
         Failure::Final(StateError::Refused(why))
     })
 }
@@ -151,13 +151,17 @@ async fn answer(connection: &Connection, call: &Call) -> Result<Option<answer::B
     };
     match answered {
         Ok(answer) => return Ok(answer),
-        Err(Lost::Refused(status)) => return Err(Failure::from_status(&status)),
-        Err(Lost::Broken(status) | Lost::Unsent(status)) if is_denial(&status) => {
+        Err(BatchError::Refused(status)) => return Err(Failure::from_status(&status)),
+        Err(BatchError::Broken(status) | BatchError::Unsent(status)) if is_denial(&status) => {
             return Err(Failure::Denied(status.message().to_owned()));
         }
-        Err(Lost::Broken(status)) => return Err(Failure::Again(MasterFailure::NotLeader(None), status.to_string())),
-        Err(Lost::Unsent(status)) => return Err(Failure::Unsent(MasterFailure::NotLeader(None), status.to_string())),
-        Err(Lost::Alone) => {}
+        Err(BatchError::Broken(status)) => {
+            return Err(Failure::Retry(MasterFailure::NotLeader(None), status.to_string()));
+        }
+        Err(BatchError::Unsent(status)) => {
+            return Err(Failure::Unsent(MasterFailure::NotLeader(None), status.to_string()));
+        }
+        Err(BatchError::Unbatched) => {}
     }
     let mut client = StateClient::new(connection.line.clone())
         .max_decoding_message_size(MESSAGE_BYTES_MAX)
@@ -190,7 +194,7 @@ impl Failure {
             Code::FailedPrecondition => Failure::Final(StateError::Refused(text)),
             Code::ResourceExhausted => Failure::Final(StateError::Full(text)),
             Code::Unimplemented => Failure::Final(StateError::Unsupported(text)),
-            code => Failure::Again(MasterFailure::NotLeader(leader_of(status)), format!("{code:?}: {text}")),
+            code => Failure::Retry(MasterFailure::NotLeader(leader_of(status)), format!("{code:?}: {text}")),
         }
     }
 }

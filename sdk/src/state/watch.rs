@@ -12,7 +12,7 @@ use tonic::Streaming;
 use super::submit::Failure;
 use super::{Entry, StateError};
 use crate::connection::MESSAGE_BYTES_MAX;
-use crate::leader::{Connection, Leader};
+use crate::leader_connection::{Connection, Leader};
 use crate::masters::leader_of;
 
 /// One change of the state.
@@ -99,7 +99,7 @@ impl Watch {
             let (leader, why) = match stream.message().await {
                 Ok(Some(event)) => {
                     let current = matches!(event.body, Some(event::Body::Current(_)));
-                    self.view.tell(event);
+                    self.view.apply(event);
                     if current {
                         self.leader.confirm(connection).await;
                     }
@@ -141,7 +141,7 @@ impl Watch {
         let connection = self.leader.connection().await;
         let mut client = StateClient::new(connection.line.clone()).max_decoding_message_size(MESSAGE_BYTES_MAX);
         let opening = client.watch(self.request.clone());
-        let (failed, why) = match tokio::time::timeout(connection.answer_timeout, opening).await {
+        let (failed, why) = match tokio::time::timeout(connection.response_timeout, opening).await {
             Ok(Ok(response)) => {
                 self.view.begin();
                 self.stream = Some((connection, response.into_inner()));
@@ -152,12 +152,12 @@ impl Watch {
                     self.leader.confirm(&connection).await;
                     return Err(error);
                 }
-                Failure::Again(failed, why) | Failure::Unsent(failed, why) => (failed, why),
+                Failure::Retry(failed, why) | Failure::Unsent(failed, why) => (failed, why),
                 Failure::Denied(why) => return Err(StateError::Rejected(why)),
             },
             Err(_) => (
                 MasterFailure::TimedOut,
-                format!("{} does not answer", connection.address),
+                format!("the request to {} timed out", connection.address),
             ),
         };
         self.leader.failed(&connection, failed, why).await;
@@ -181,7 +181,7 @@ impl View {
         self.listed = Some(BTreeSet::new());
     }
 
-    fn tell(&mut self, event: wire::Event) {
+    fn apply(&mut self, event: wire::Event) {
         match event.body {
             Some(event::Body::Put(entry)) => self.put(entry),
             Some(event::Body::Deleted(deleted)) => self.deleted(deleted.key, deleted.version),
@@ -247,7 +247,7 @@ mod tests {
     fn told(view: &mut View, events: Vec<event::Body>) -> Vec<String> {
         view.begin();
         for body in events {
-            view.tell(wire::Event { body: Some(body) });
+            view.apply(wire::Event { body: Some(body) });
         }
         let line = |change| match change {
             Change::Put(entry) => format!("{}@{}", entry.key, entry.version),

@@ -38,13 +38,16 @@ where
 
 fn refusal(error: &(dyn Error + 'static), bytes_max: usize) -> Refusal {
     if error.is::<LengthLimitError>() {
-        let text = format!("the body is longer than {bytes_max} bytes; split the call");
+        let text = format!("request body is larger than {bytes_max} bytes; split the call");
         return Refusal::new(StatusCode::PAYLOAD_TOO_LARGE, text);
     }
     let status = successors(Some(error), |&error| error.source()).find_map(|error| error.downcast_ref::<Status>());
     match status.filter(|status| status.code() == Code::DeadlineExceeded) {
         Some(status) => Refusal::new(StatusCode::REQUEST_TIMEOUT, status.message()),
-        None => Refusal::new(StatusCode::BAD_REQUEST, format!("the body breaks off: {error}")),
+        None => Refusal::new(
+            StatusCode::BAD_REQUEST,
+            format!("failed to read the request body: {error}"),
+        ),
     }
 }
 
@@ -52,7 +55,7 @@ fn refusal(error: &(dyn Error + 'static), bytes_max: usize) -> Refusal {
 pub(crate) fn with_timeout(request: Request<Incoming>) -> Request<axum::body::Body> {
     match is_stream(&request) {
         true => request.map(axum::body::Body::new),
-        false => request.map(|body| axum::body::Body::new(Timed { body, timer: None })),
+        false => request.map(|body| axum::body::Body::new(TimeoutBody { body, timer: None })),
     }
 }
 
@@ -63,13 +66,13 @@ fn is_stream(request: &Request<Incoming>) -> bool {
     REQUEST_STREAMS.contains(&path) || is_recordio && path.ends_with("/api/v1")
 }
 
-struct Timed {
+struct TimeoutBody {
     body: Incoming,
     /// Most bodies arrive with their head, and need none.
     timer: Option<Pin<Box<Sleep>>>,
 }
 
-impl Body for Timed {
+impl Body for TimeoutBody {
     type Data = Bytes;
     type Error = BoxError;
 
@@ -80,7 +83,7 @@ impl Body for Timed {
         let timer = self.timer.get_or_insert_with(|| Box::pin(sleep(TIMEOUT)));
         ready!(timer.as_mut().poll(context));
         // Tonic answers with a status that it finds among the causes.
-        let text = format!("the body did not come within {} seconds", TIMEOUT.as_secs());
+        let text = format!("request body was not received within {} seconds", TIMEOUT.as_secs());
         Poll::Ready(Some(Err(Status::deadline_exceeded(text).into())))
     }
 

@@ -26,7 +26,7 @@ use crate::{BoxFuture, Duplex, channel};
 /// How long a connection may take unless told otherwise.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long an answer may take unless told otherwise.
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(30);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(30);
 /// The longest body that is read whole unless told otherwise.
 const BODY_BYTES_MAX: usize = 16 << 20;
 
@@ -41,22 +41,22 @@ pub enum ClientError {
     #[error("{0}")]
     Insecure(String),
     /// The connection was not made in time.
-    #[error("no connection within {0:?}")]
+    #[error("connection timed out after {0:?}")]
     NoConnection(Duration),
     /// The answer did not come in time.
-    #[error("no answer within {0:?}")]
+    #[error("no response within {0:?}")]
     NoAnswer(Duration),
     /// The body is longer than it may be.
-    #[error("the answer is longer than {0} bytes")]
+    #[error("the response is larger than {0} bytes")]
     TooLong(usize),
     /// The connection broke, or the server speaks something else.
     #[error("{}", proffer_errors::with_causes(.0))]
     Broken(hyper::Error),
     /// The answer is not what was expected.
-    #[error("it answers something else: {0}")]
+    #[error("unexpected response: {0}")]
     Unexpected(String),
     /// The request cannot be written as HTTP.
-    #[error("no such request is possible: {0}")]
+    #[error("invalid request: {0}")]
     Impossible(http::Error),
 }
 
@@ -78,7 +78,7 @@ pub struct Request {
     head: Builder,
     body: Bytes,
     connect_timeout: Duration,
-    answer_timeout: Duration,
+    response_timeout: Duration,
     body_bytes_max: usize,
 }
 
@@ -100,7 +100,7 @@ impl Request {
             head,
             body: Bytes::new(),
             connect_timeout: CONNECT_TIMEOUT,
-            answer_timeout: ANSWER_TIMEOUT,
+            response_timeout: RESPONSE_TIMEOUT,
             body_bytes_max: BODY_BYTES_MAX,
         }
     }
@@ -127,7 +127,7 @@ impl Request {
         let json = HeaderValue::from_static("application/json");
         self.head = self.head.header(CONTENT_TYPE, json);
         self.body = serde_json::to_vec(value)
-            .expect("what is sent can be written as JSON")
+            .expect("the request body serializes to JSON")
             .into();
         self
     }
@@ -141,7 +141,7 @@ impl Request {
     /// Waits so long for the connection, and then so long for the answer.
     pub fn within(mut self, limit: Duration) -> Self {
         self.connect_timeout = self.connect_timeout.min(limit);
-        self.answer_timeout = limit;
+        self.response_timeout = limit;
         self
     }
 
@@ -156,9 +156,9 @@ impl Request {
     /// # Errors
     /// There is no answer, or it takes too long, or is too long.
     pub async fn send(self) -> Result<Answer, ClientError> {
-        let (limit, bytes_max) = (self.answer_timeout, self.body_bytes_max);
+        let (limit, bytes_max) = (self.response_timeout, self.body_bytes_max);
         let connection = self.connect().await?;
-        let answer = async {
+        let response = async {
             let mut stream = self.exchange(connection).await?;
             let body = stream.rest(bytes_max).await?;
             Ok(Answer {
@@ -166,8 +166,8 @@ impl Request {
                 body,
             })
         };
-        let answer = tokio::time::timeout(limit, answer).await;
-        answer.unwrap_or(Err(ClientError::NoAnswer(limit)))
+        let response = tokio::time::timeout(limit, response).await;
+        response.unwrap_or(Err(ClientError::NoAnswer(limit)))
     }
 
     /// Sends it, and leaves the body of the answer to be read as it comes. The time limit is for the head alone.
@@ -175,10 +175,10 @@ impl Request {
     /// # Errors
     /// There is no answer, or it takes too long.
     pub async fn open(self) -> Result<Stream, ClientError> {
-        let limit = self.answer_timeout;
+        let limit = self.response_timeout;
         let connection = self.connect().await?;
-        let answer = tokio::time::timeout(limit, self.exchange(connection)).await;
-        answer.unwrap_or(Err(ClientError::NoAnswer(limit)))
+        let response = tokio::time::timeout(limit, self.exchange(connection)).await;
+        response.unwrap_or(Err(ClientError::NoAnswer(limit)))
     }
 
     async fn connect(&self) -> Result<Box<dyn Duplex>, ClientError> {

@@ -59,7 +59,7 @@ where
     F: Future<Output = Response<Body>> + Send + 'static,
 {
     let activity = Arc::new(Activity::default());
-    let stream = Observed {
+    let stream = TrackedStream {
         stream,
         activity: Arc::clone(&activity),
     };
@@ -174,7 +174,7 @@ impl InFlight {
         if response.body().size_hint().exact().is_some() {
             return response;
         }
-        response.map(|body| Body::new(Streamed { body, _in_flight: self }))
+        response.map(|body| Body::new(StreamingBody { body, _in_flight: self }))
     }
 }
 
@@ -186,12 +186,12 @@ impl Drop for InFlight {
 }
 
 /// The body of a response that is a stream.
-struct Streamed {
+struct StreamingBody {
     body: Body,
     _in_flight: InFlight,
 }
 
-impl HttpBody for Streamed {
+impl HttpBody for StreamingBody {
     type Data = Bytes;
     type Error = axum::Error;
 
@@ -212,12 +212,12 @@ impl HttpBody for Streamed {
 }
 
 /// A stream that reports its reads and writes.
-struct Observed<S> {
+struct TrackedStream<S> {
     stream: S,
     activity: Arc<Activity>,
 }
 
-impl<S: AsyncRead + Unpin> AsyncRead for Observed<S> {
+impl<S: AsyncRead + Unpin> AsyncRead for TrackedStream<S> {
     fn poll_read(
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
@@ -233,7 +233,7 @@ impl<S: AsyncRead + Unpin> AsyncRead for Observed<S> {
     }
 }
 
-impl<S: AsyncWrite + Unpin> AsyncWrite for Observed<S> {
+impl<S: AsyncWrite + Unpin> AsyncWrite for TrackedStream<S> {
     fn poll_write(mut self: Pin<&mut Self>, context: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
         let written = Pin::new(&mut self.stream).poll_write(context, bytes);
         self.activity.wrote(&written);

@@ -35,7 +35,7 @@ impl Encoding {
         };
         sent.to_str().ok().and_then(Self::named).ok_or_else(|| {
             let sent = String::from_utf8_lossy(sent.as_bytes()).into_owned();
-            let text = format!("bodies of type {sent:?} are not read here; {ACCEPTED}");
+            let text = format!("unsupported content type {sent:?}; {ACCEPTED}");
             Refusal::new(StatusCode::UNSUPPORTED_MEDIA_TYPE, text)
         })
     }
@@ -49,16 +49,16 @@ impl Encoding {
         if sent.peek().is_none() {
             return Ok(Self::Json);
         }
-        let ranges: Vec<Range> = sent
+        let ranges: Vec<MediaRange> = sent
             .filter_map(|value| value.to_str().ok())
             .flat_map(|value| value.split(','))
-            .filter_map(Range::read)
+            .filter_map(MediaRange::read)
             .collect();
         let accepted = [Self::Json, Self::Protobuf]
             .into_iter()
-            .find(|encoding| Range::accept(&ranges, encoding.media_type()));
+            .find(|encoding| MediaRange::accept(&ranges, encoding.media_type()));
         accepted.ok_or_else(|| {
-            let text = "the answer is `application/json` or `application/x-protobuf`; `Accept` allows neither";
+            let text = "`Accept` must allow `application/json` or `application/x-protobuf`";
             Refusal::new(StatusCode::NOT_ACCEPTABLE, text)
         })
     }
@@ -93,12 +93,12 @@ impl Encoding {
 }
 
 /// One entry of an `Accept` header.
-struct Range {
+struct MediaRange {
     name: String,
     is_refused: bool,
 }
 
-impl Range {
+impl MediaRange {
     fn read(text: &str) -> Option<Self> {
         let mut parts = text.split(';').map(str::trim);
         let name = parts.next().filter(|name| !name.is_empty())?.to_ascii_lowercase();

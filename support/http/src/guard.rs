@@ -35,7 +35,7 @@ impl Hosts {
         Self(Arc::new(names.filter(|(host, _)| !host.is_empty()).collect()))
     }
 
-    fn know(&self, host: &str) -> bool {
+    fn is_allowed(&self, host: &str) -> bool {
         let host = host.trim_end_matches('.').to_ascii_lowercase();
         let address = host.trim_start_matches('[').trim_end_matches(']');
         // No site of the internet has a name without a dot.
@@ -46,7 +46,7 @@ impl Hosts {
     }
 
     /// Whether a page of this scheme and authority is one of this server's own.
-    fn have_page(&self, authority: &str, plain_port: u16) -> bool {
+    fn is_allowed_origin(&self, authority: &str, plain_port: u16) -> bool {
         let (host, port) = split(authority);
         let (host, port) = (host.to_ascii_lowercase(), port.unwrap_or(plain_port));
         let mut known = self.0.iter();
@@ -85,7 +85,7 @@ pub fn check_origin<B>(request: &Request<B>, hosts: &Hosts) -> Result<(), Refusa
     let headers = request.headers();
     let host = authority(request);
     if !is_followed_link(request) {
-        refuse_foreign_pages(headers, host, hosts)?;
+        deny_cross_site(headers, host, hosts)?;
     }
     if is_grpc(headers) {
         // Browsers cannot use HTTP/2 without TLS, and clients of gRPC use nothing else.
@@ -98,11 +98,11 @@ pub fn check_origin<B>(request: &Request<B>, hosts: &Hosts) -> Result<(), Refusa
         };
     }
     if let Some((host, _)) = host.map(split)
-        && !hosts.know(host)
+        && !hosts.is_allowed(host)
         && !is_probe(request)
     {
         let text =
-            format!("this server is not known as {host:?}; use its address, or name the host with --allowed-hosts");
+            format!("unknown host name {host:?}; use the server's IP address, or add the name to --allowed-hosts");
         return Err(Refusal::new(StatusCode::FORBIDDEN, text));
     }
     Ok(())
@@ -138,9 +138,9 @@ fn is_followed_link<B>(request: &Request<B>) -> bool {
         && !headers.contains_key(header::ORIGIN)
 }
 
-fn refuse_foreign_pages(headers: &HeaderMap, host: Option<&str>, hosts: &Hosts) -> Result<(), Refusal> {
+fn deny_cross_site(headers: &HeaderMap, host: Option<&str>, hosts: &Hosts) -> Result<(), Refusal> {
     let refused = |what: String| {
-        let text = format!("{what}: pages of other sites may not use this server");
+        let text = format!("cross-site request denied: {what}");
         Err(Refusal::new(StatusCode::FORBIDDEN, text))
     };
     if headers
@@ -151,7 +151,7 @@ fn refuse_foreign_pages(headers: &HeaderMap, host: Option<&str>, hosts: &Hosts) 
     }
     for origin in headers.get_all(header::ORIGIN) {
         let origin = String::from_utf8_lossy(origin.as_bytes());
-        if !is_own(&origin, host, hosts) {
+        if !is_same_origin(&origin, host, hosts) {
             return refused(format!("`Origin` is {origin:?}"));
         }
     }
@@ -159,7 +159,7 @@ fn refuse_foreign_pages(headers: &HeaderMap, host: Option<&str>, hosts: &Hosts) 
 }
 
 /// Whether a page is this server's own: it is from where the request goes to, or from a name that the operator gave.
-fn is_own(origin: &str, host: Option<&str>, hosts: &Hosts) -> bool {
+fn is_same_origin(origin: &str, host: Option<&str>, hosts: &Hosts) -> bool {
     let Some((scheme, origin)) = origin.split_once("://") else {
         return false;
     };
@@ -172,7 +172,7 @@ fn is_own(origin: &str, host: Option<&str>, hosts: &Hosts) -> bool {
         let (host, port) = split(authority);
         (host.to_ascii_lowercase(), port.unwrap_or(plain_port))
     };
-    host.is_some_and(|host| full(host) == full(origin)) || hosts.have_page(origin, plain_port)
+    host.is_some_and(|host| full(host) == full(origin)) || hosts.is_allowed_origin(origin, plain_port)
 }
 
 /// Load balancers ask by whatever name they have, and learn nothing else.

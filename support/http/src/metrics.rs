@@ -46,7 +46,10 @@ impl Page {
 
     /// Begins a metric that only rises, from the start of the process. Its name ends with `_total`.
     pub fn counter<'a>(&'a mut self, name: &'a str, help: &str) -> Metric<'a> {
-        debug_assert!(name.ends_with("_total"), "{name} is a counter");
+        debug_assert!(
+            name.ends_with("_total"),
+            "the name of counter {name} must end with `_total`"
+        );
         self.begin(name, "counter", help)
     }
 

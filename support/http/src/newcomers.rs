@@ -15,10 +15,10 @@ const COUNT_MAX: usize = 4096;
 
 /// All of them.
 #[derive(Debug, Clone, Default)]
-pub struct Newcomers(Arc<Mutex<Book>>);
+pub struct Newcomers(Arc<Mutex<Registry>>);
 
 #[derive(Debug, Default)]
-struct Book {
+struct Registry {
     next: u64,
     count: usize,
     /// Those of each address, in the order in which they came.
@@ -42,14 +42,14 @@ impl Newcomers {
     /// Takes one in, and perhaps another out.
     pub fn enter(&self, address: IpAddr) -> Place {
         let (keep, lost) = oneshot::channel();
-        let mut book = self.lock();
-        if book.count >= COUNT_MAX {
-            book.push_out();
+        let mut registry = self.lock();
+        if registry.count >= COUNT_MAX {
+            registry.evict_one();
         }
-        let number = book.next;
-        book.next += 1;
-        book.change(address, |queue| drop(queue.insert(number, keep)));
-        drop(book);
+        let number = registry.next;
+        registry.next += 1;
+        registry.change(address, |queue| drop(queue.insert(number, keep)));
+        drop(registry);
         Place {
             all: self.clone(),
             address,
@@ -59,13 +59,13 @@ impl Newcomers {
     }
 
     /// Nothing panics while it holds this lock, so a poisoned one is as good as any.
-    fn lock(&self) -> MutexGuard<'_, Book> {
+    fn lock(&self) -> MutexGuard<'_, Registry> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-impl Book {
-    fn push_out(&mut self) {
+impl Registry {
+    fn evict_one(&mut self) {
         if let Some(&(_, _, address)) = self.ranks.last() {
             self.change(address, |queue| drop(queue.pop_first()));
         }
@@ -120,8 +120,8 @@ mod tests {
         assert!(!is_lost(&mut first) && !is_lost(&mut last));
         drop(others);
         drop((first, last));
-        let book = newcomers.lock();
-        assert!(book.count == 0 && book.waiting.is_empty() && book.ranks.is_empty());
+        let registry = newcomers.lock();
+        assert!(registry.count == 0 && registry.waiting.is_empty() && registry.ranks.is_empty());
     }
 
     #[test]

@@ -64,7 +64,7 @@ impl std::str::FromStr for Proxy {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        let bad = || "expected http://HOST:PORT, perhaps with USER:PASSWORD@ before the host".to_owned();
+        let bad = || "expected http://[USER:PASSWORD@]HOST:PORT".to_owned();
         let (scheme, rest) = text.split_once("://").unwrap_or(("http", text));
         let (login, server) = match rest.rsplit_once('@') {
             Some((login, server)) => (Some(login), server),
@@ -98,12 +98,12 @@ impl Proxy {
         let mut head = Vec::new();
         while !head.ends_with(b"\r\n\r\n") {
             if head.len() > HEAD_BYTES_MAX {
-                return Err(io::Error::other("its answer is too long"));
+                return Err(io::Error::other("the proxy's response headers are too large"));
             }
             head.push(stream.read_u8().await?);
         }
         let status = head.split(u8::is_ascii_whitespace).nth(1).unwrap_or_default();
-        StatusCode::from_bytes(status).map_err(|_| io::Error::other("its answer is not HTTP"))
+        StatusCode::from_bytes(status).map_err(|_| io::Error::other("the proxy's response is not HTTP"))
     }
 }
 

@@ -72,7 +72,7 @@ impl Connector {
         let host = address.host().unwrap_or_default().trim_matches(['[', ']']);
         let reaching = TcpStream::connect((host, address.port_u16().unwrap_or(MASTER_PORT)));
         let stream = tokio::time::timeout(limit, reaching).await.map_err(|_| {
-            let text = format!("no connection within {} ms", limit.as_millis());
+            let text = format!("connection timed out after {} ms", limit.as_millis());
             io::Error::new(io::ErrorKind::TimedOut, text)
         })??;
         stream.set_nodelay(true)?;

@@ -9,17 +9,17 @@ use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _, symlink};
 use std::path::{Path, PathBuf};
 
 /// Where masters of root link their files.
-const OF_ROOT: &str = "/run/proffer/administrators";
+const ROOT_LINK_DIRECTORY: &str = "/run/proffer/administrators";
 /// Where a master that was installed as a package keeps its file: it runs as a user that may link nothing there.
-const OF_PACKAGE: &str = "/var/lib/proffer/master/admin";
+const PACKAGED_TOKEN_FILE: &str = "/var/lib/proffer/master/admin";
 /// What a machine calls itself.
-const LOCAL: [&str; 3] = ["127.0.0.1", "localhost", "[::1]"];
+const LOOPBACK_HOSTS: [&str; 3] = ["127.0.0.1", "localhost", "[::1]"];
 
 /// The directory of the links; none for a user who has no directory of his own there.
 fn directory() -> Option<PathBuf> {
     let is_root = fs::metadata("/proc/self").is_ok_and(|process| process.uid() == 0);
     if is_root {
-        return Some(OF_ROOT.into());
+        return Some(ROOT_LINK_DIRECTORY.into());
     }
     let own = std::env::var_os("XDG_RUNTIME_DIR").filter(|path| !path.is_empty())?;
     Some(Path::new(&own).join("proffer/administrators"))
@@ -60,7 +60,7 @@ fn name(address: &str) -> String {
     let address = address.replace('/', "_");
     let (host, _) = address.rsplit_once(':').unwrap_or_default();
     let namespace = fs::read_link("/proc/thread-self/ns/net").unwrap_or_default();
-    match LOCAL.contains(&host) {
+    match LOOPBACK_HOSTS.contains(&host) {
         true => format!("{address} in {}", namespace.display()),
         false => address,
     }
@@ -69,7 +69,7 @@ fn name(address: &str) -> String {
 /// The file with the token of whoever administers one of these masters, if it is a master of this machine and its file is readable.
 /// Whether the master of the machine's package is of the same cluster is not known before one answers.
 pub fn find(addresses: &[String]) -> Option<PathBuf> {
-    find_in(directory().as_deref(), Path::new(OF_PACKAGE), addresses)
+    find_in(directory().as_deref(), Path::new(PACKAGED_TOKEN_FILE), addresses)
 }
 
 fn find_in(directory: Option<&Path>, of_package: &Path, addresses: &[String]) -> Option<PathBuf> {

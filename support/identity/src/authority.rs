@@ -13,7 +13,7 @@ use crate::certificate::{Credential, Machine, MachineKey, pin_of};
 use crate::{AGENT_NAME, Key, MASTER_NAME, Pin, Purpose, pem, random};
 
 /// All that a P-256 key in PKCS#8 has before its secret number: the same bytes from every program that writes one with its public key.
-const BEFORE_SECRET: [u8; 36] = [
+const PKCS8_PREFIX: [u8; 36] = [
     0x30, 0x81, 0x87, 0x02, 0x01, 0x00, 0x30, 0x13, 0x06, 0x07, 0x2a, 0x86, 0x48, 0xce, 0x3d, 0x02, 0x01, 0x06, 0x08,
     0x2a, 0x86, 0x48, 0xce, 0x3d, 0x03, 0x01, 0x07, 0x04, 0x6d, 0x30, 0x6b, 0x02, 0x01, 0x01, 0x04, 0x20,
 ];
@@ -36,14 +36,14 @@ impl std::fmt::Debug for Authority {
 
 /// A file is no key of a cluster.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[error("this is no key of a cluster: a P-256 key in PKCS#8 is accepted, as PEM; `proffer access key` makes one")]
+#[error("invalid cluster key: expected a PEM-encoded P-256 key in PKCS#8; create one with `proffer access key`")]
 pub struct KeyError;
 
 impl Authority {
     /// A new one.
     pub fn generate() -> Self {
-        let key = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256).expect("P-256 keys can be made");
-        Self::of(key).expect("a new key has the usual form")
+        let key = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256).expect("P-256 key generation does not fail");
+        Self::of(key).expect("a generated key has the standard PKCS#8 layout")
     }
 
     /// The authority whose key is in this text.
@@ -57,7 +57,7 @@ impl Authority {
     }
 
     fn of(key: KeyPair) -> Option<Self> {
-        let root = *key.serialized_der().strip_prefix(&BEFORE_SECRET)?.first_chunk::<32>()?;
+        let root = *key.serialized_der().strip_prefix(&PKCS8_PREFIX)?.first_chunk::<32>()?;
         let pin = Pin::of(&key.subject_public_key_info());
         let mut params = subject(pin);
         (params.not_before, params.not_after) = (date_time_ymd(1970, 1, 1), date_time_ymd(9999, 12, 31));
@@ -97,7 +97,7 @@ impl Authority {
         let request = subject(self.pin).serialize_request(self.issuer.key());
         pem::encode(
             "CERTIFICATE REQUEST",
-            request.expect("the request has the usual form").der(),
+            request.expect("the certificate request serializes").der(),
         )
     }
 
@@ -131,7 +131,7 @@ impl Authority {
         self.issuer
             .key()
             .sign(message)
-            .expect("a key of P-256 signs everything")
+            .expect("signing with a P-256 key does not fail")
     }
 
     /// Certifies that whoever has the private key of this public one is this machine. It does not expire, so that neither long pauses
@@ -147,8 +147,8 @@ impl Authority {
         let mut params = leaf(name);
         (params.not_before, params.not_after) = (date_time_ymd(1970, 1, 1), date_time_ymd(9999, 12, 31));
         params.subject_alt_names = vec![
-            SanType::DnsName(name.try_into().expect("it is ASCII")),
-            SanType::URI(machine.uri().try_into().expect("it is ASCII")),
+            SanType::DnsName(name.try_into().expect("the DNS name is ASCII")),
+            SanType::URI(machine.uri().try_into().expect("the machine URI is ASCII")),
         ];
         params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ClientAuth, ExtendedKeyUsagePurpose::ServerAuth];
         let signed = params.signed_by(&PublicKey::new(public_key)?, &self.issuer);
@@ -158,7 +158,9 @@ impl Authority {
     /// A machine's credential with a new key.
     pub fn equip(&self, machine: &Machine) -> Credential {
         let key = MachineKey::generate();
-        let certificate = self.certify(machine, key.public()).expect("it is a public key");
+        let certificate = self
+            .certify(machine, key.public())
+            .expect("a generated public key is valid");
         Credential::new(key, vec![certificate, self.certificate.clone()])
     }
 
@@ -176,7 +178,7 @@ impl Authority {
         let certificate = PublicKey::new(key.public())
             .ok()
             .and_then(|public| params.signed_by(&public, &self.issuer).ok())
-            .expect("all names are those of hosts");
+            .expect("all subject names are valid host names");
         Credential::new(key, vec![certificate.into(), self.certificate.clone()])
     }
 }
@@ -196,8 +198,8 @@ fn subject(pin: Pin) -> CertificateParams {
 /// A file does not certify the authority of the cluster.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "this is no certificate of the cluster's authority: the answer to `proffer access ca --request` is accepted, with the subject as it was \
-     asked for, and the certificates behind it"
+    "not a certificate for the cluster's CA: expected the certificate issued for `proffer access ca \
+     --request`, with the subject unchanged, followed by its chain"
 )]
 pub struct NotCertified;
 
@@ -234,7 +236,7 @@ fn serial() -> rcgen::SerialNumber {
 
 /// Bytes are no public key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[error("a point of P-256 in 65 bytes is accepted")]
+#[error("invalid public key: expected an uncompressed P-256 point of 65 bytes")]
 pub struct NotAPublicKey;
 
 /// The public key of another machine.

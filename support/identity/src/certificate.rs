@@ -24,8 +24,8 @@ pub enum Machine {
     },
 }
 
-const OF_MASTERS: &str = "proffer:master/";
-const OF_AGENTS: &str = "proffer:agent/";
+const MASTER_URI_PREFIX: &str = "proffer:master/";
+const AGENT_URI_PREFIX: &str = "proffer:agent/";
 /// Of the random part of a credential's id.
 const ID_BYTES: usize = 16;
 
@@ -46,16 +46,16 @@ impl Machine {
 
     pub(crate) fn uri(&self) -> String {
         match self {
-            Machine::Master { member } => format!("{OF_MASTERS}{member}"),
-            Machine::Agent { credential } => format!("{OF_AGENTS}{credential}"),
+            Machine::Master { member } => format!("{MASTER_URI_PREFIX}{member}"),
+            Machine::Agent { credential } => format!("{AGENT_URI_PREFIX}{credential}"),
         }
     }
 
     fn of_uri(uri: &str) -> Option<Self> {
-        if let Some(member) = uri.strip_prefix(OF_MASTERS) {
+        if let Some(member) = uri.strip_prefix(MASTER_URI_PREFIX) {
             return member.parse().ok().map(|member| Machine::Master { member });
         }
-        let credential = uri.strip_prefix(OF_AGENTS)?.to_owned();
+        let credential = uri.strip_prefix(AGENT_URI_PREFIX)?.to_owned();
         base32::decode(&credential)?;
         Some(Machine::Agent { credential })
     }
@@ -75,7 +75,7 @@ pub struct MachineKey(KeyPair);
 impl MachineKey {
     /// A new one.
     pub fn generate() -> Self {
-        Self(KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256).expect("P-256 keys can be made"))
+        Self(KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256).expect("P-256 key generation does not fail"))
     }
 
     /// What is certified of it.
@@ -98,7 +98,7 @@ pub struct Credential {
 
 /// A file is no credential of a machine.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[error("a private key, its certificate and that of the cluster are accepted, as PEM")]
+#[error("invalid machine credential: expected a private key, its certificate and the cluster's CA certificate, as PEM")]
 pub struct NotACredential;
 
 impl Credential {

@@ -18,30 +18,30 @@ use crate::{AGENT_NAME, Credential, LEADER_ONLY, MASTER_NAME, Machine, Pin, prov
 
 /// The settings with which masters of a cluster are called, with the certificate of a machine if the caller has one.
 pub fn settings(pin: Pin, credential: Option<&Credential>) -> Arc<ClientConfig> {
-    trusting(pin, None, credential)
+    pinned_config(pin, None, credential)
 }
 
 /// The settings with which one agent of a cluster is called, by the id of its certificate.
 pub fn settings_for_agent(pin: Pin, agent: &str) -> Arc<ClientConfig> {
     let credential = agent.to_owned();
-    trusting(pin, Some(Machine::Agent { credential }), None)
+    pinned_config(pin, Some(Machine::Agent { credential }), None)
 }
 
-fn trusting(pin: Pin, machine: Option<Machine>, credential: Option<&Credential>) -> Arc<ClientConfig> {
-    let verifier = Arc::new(OfCluster {
+fn pinned_config(pin: Pin, machine: Option<Machine>, credential: Option<&Credential>) -> Arc<ClientConfig> {
+    let verifier = Arc::new(PinnedClusterVerifier {
         pin,
         machine,
         provider: provider(),
     });
     let builder = ClientConfig::builder_with_provider(provider()).with_protocol_versions(&[&rustls::version::TLS13]);
     let builder = builder
-        .expect("the provider knows TLS 1.3")
+        .expect("the provider supports TLS 1.3")
         .dangerous()
         .with_custom_certificate_verifier(verifier);
     let mut settings = match credential {
         Some(credential) => builder
             .with_client_auth_cert(credential.chain.clone(), credential.key.clone_key())
-            .expect("the key is one that can sign"),
+            .expect("the credential holds a signing key"),
         None => builder.with_no_client_auth(),
     };
     settings.resumption = Resumption::disabled();
@@ -58,12 +58,12 @@ pub fn for_leader(settings: &ClientConfig) -> Arc<ClientConfig> {
 
 /// The name to ask masters for.
 pub fn master_name() -> ServerName<'static> {
-    ServerName::try_from(MASTER_NAME).expect("it is a host name")
+    ServerName::try_from(MASTER_NAME).expect("MASTER_NAME is a valid host name")
 }
 
 /// The name to ask agents for.
 pub fn agent_name() -> ServerName<'static> {
-    ServerName::try_from(AGENT_NAME).expect("it is a host name")
+    ServerName::try_from(AGENT_NAME).expect("AGENT_NAME is a valid host name")
 }
 
 /// The server is not of the cluster that the caller's credential is for.
@@ -74,7 +74,7 @@ pub struct OtherCluster;
 /// Whether a connection failed because the server is of another cluster.
 pub fn is_other_cluster(error: &(dyn Error + 'static)) -> bool {
     matches!(
-        of_tls(error),
+        find_tls_error(error),
         Some(rustls::Error::InvalidCertificate(CertificateError::Other(OtherError(other)))) if other.is::<OtherCluster>()
     )
 }
@@ -82,13 +82,13 @@ pub fn is_other_cluster(error: &(dyn Error + 'static)) -> bool {
 /// Whether a connection failed because the server answered with something else than TLS.
 pub fn speaks_no_tls(error: &(dyn Error + 'static)) -> bool {
     matches!(
-        of_tls(error),
+        find_tls_error(error),
         Some(rustls::Error::InvalidMessage(InvalidMessage::InvalidContentType))
     )
 }
 
 /// What TLS says in an error or its causes.
-fn of_tls<'a>(error: &'a (dyn Error + 'static)) -> Option<&'a rustls::Error> {
+fn find_tls_error<'a>(error: &'a (dyn Error + 'static)) -> Option<&'a rustls::Error> {
     let mut next = Some(error);
     while let Some(error) = next {
         let inner = error.downcast_ref::<io::Error>().and_then(io::Error::get_ref);
@@ -103,14 +103,14 @@ fn of_tls<'a>(error: &'a (dyn Error + 'static)) -> Option<&'a rustls::Error> {
 
 /// Trusts the servers of one cluster.
 #[derive(Debug)]
-struct OfCluster {
+struct PinnedClusterVerifier {
     pin: Pin,
     /// The only one that is meant, if not any.
     machine: Option<Machine>,
     provider: Arc<CryptoProvider>,
 }
 
-impl ServerCertVerifier for OfCluster {
+impl ServerCertVerifier for PinnedClusterVerifier {
     fn verify_server_cert(
         &self,
         end_entity: &CertificateDer<'_>,

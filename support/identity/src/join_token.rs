@@ -36,14 +36,17 @@ pub enum JoinRefusal {
     #[error("this credential is not accepted")]
     Unknown,
     /// It was valid once.
-    #[error("this join token has ended")]
+    #[error("this join token has expired")]
     Ended(SystemTime),
 }
 
 impl JoinToken {
     /// One that nobody has used. An end is kept in whole seconds.
     pub fn new(kind: Kind, ends: Option<SystemTime>, uses: Option<u16>) -> Self {
-        debug_assert!(matches!(kind, Kind::Agent | Kind::Master), "only machines join");
+        debug_assert!(
+            matches!(kind, Kind::Agent | Kind::Master),
+            "join tokens are for agents and masters"
+        );
         let ends = ends.map(|ends| UNIX_EPOCH + Duration::from_secs(seconds(ends)));
         Self {
             kind,

@@ -8,7 +8,7 @@ use rustls::pki_types::CertificateDer;
 use crate::certificate::Machine;
 use crate::{Authority, Credential, base32, provider};
 
-const BEGINNING: &str = "pfr_pass_";
+const PREFIX: &str = "pfr_pass_";
 /// No certificate begins so: what is signed here can be taken for nothing else.
 const CONTEXT: &[u8] = b"proffer pass 1\0";
 /// What a pass says has no more bytes than this.
@@ -42,16 +42,16 @@ pub enum PassRefusal {
     #[error("this credential is not accepted")]
     Unknown,
     /// Another agent may accept it.
-    #[error("this pass is for another agent")]
+    #[error("this scoped token is for another agent")]
     OtherAgent,
     /// It was valid once.
-    #[error("this pass has ended; the masters issue another")]
+    #[error("this scoped token has expired; request a new one from the masters")]
     Ended,
 }
 
 /// Whether a text looks like a pass, and not like another kind of credential.
 pub fn is_pass(text: &str) -> bool {
-    text.starts_with(BEGINNING)
+    text.starts_with(PREFIX)
 }
 
 impl Pass {
@@ -60,7 +60,7 @@ impl Pass {
         let content = self.encode()?;
         let signature = authority.sign(&[CONTEXT, &content].concat());
         let (content, signature) = (base32::encode(&content), base32::encode(&signature));
-        Some(format!("{BEGINNING}{content}_{signature}"))
+        Some(format!("{PREFIX}{content}_{signature}"))
     }
 
     fn texts(&self) -> [&String; TEXTS] {
@@ -123,12 +123,12 @@ impl Inspector {
     /// # Errors
     /// Why it allows nothing.
     pub fn check(&self, text: &str, now_ms: i64) -> Result<Pass, PassRefusal> {
-        let parts = text.strip_prefix(BEGINNING).filter(|_| text.len() <= LENGTH_MAX);
+        let parts = text.strip_prefix(PREFIX).filter(|_| text.len() <= LENGTH_MAX);
         let parts = parts.and_then(|parts| parts.split_once('_'));
         let decoded =
             parts.and_then(|(content, signature)| Some((base32::decode(content)?, base32::decode(signature)?)));
         let (content, signature) = decoded.ok_or(PassRefusal::Unknown)?;
-        if !provider::has_signed(&self.authority, &[CONTEXT, &content].concat(), &signature) {
+        if !provider::verify_signature(&self.authority, &[CONTEXT, &content].concat(), &signature) {
             return Err(PassRefusal::Unknown);
         }
         let pass = Pass::decode(&content).ok_or(PassRefusal::Unknown)?;

@@ -37,7 +37,7 @@ impl fmt::Debug for Pin {
 
 /// A text is no pin.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[error("a pin has 26 characters of a-z and 2-7")]
+#[error("invalid pin: expected 26 characters of a-z and 2-7")]
 pub struct NotAPin;
 
 impl FromStr for Pin {

@@ -31,7 +31,7 @@ pub fn random<const LENGTH: usize>() -> [u8; LENGTH] {
     let mut bytes = [0; LENGTH];
     SystemRandom::new()
         .fill(&mut bytes)
-        .expect("the kernel gives random numbers to everybody who asks");
+        .expect("the kernel provides random numbers");
     bytes
 }
 
@@ -49,7 +49,7 @@ pub(crate) fn derive(secret: &[u8], purpose: &[u8]) -> [u8; 32] {
         .extract(secret)
         .expand(&[purpose], hkdf::HKDF_SHA256)
         .and_then(|derived| derived.fill(&mut key))
-        .expect("a key is shorter than what HKDF can give");
+        .expect("32 bytes are within HKDF's output limit");
     key
 }
 
@@ -58,7 +58,7 @@ pub(crate) fn signer(seed: &[u8; 32]) -> Arc<dyn SigningKey> {
     // RFC 8410, section 7: what comes before the seed is the same for all keys.
     let head = b"\x30\x2e\x02\x01\x00\x30\x05\x06\x03\x2b\x65\x70\x04\x22\x04\x20";
     let key = PrivatePkcs8KeyDer::from([&head[..], seed].concat());
-    any_eddsa_type(&key).expect("any 32 bytes are a key of Ed25519")
+    any_eddsa_type(&key).expect("any 32 bytes are a valid Ed25519 seed")
 }
 
 /// HMAC with SHA-256.
@@ -79,7 +79,7 @@ pub(crate) fn seal(key: &[u8; 32], name: &[u8], text: &[u8]) -> Vec<u8> {
             aead::Aad::from(name),
             &mut sealed,
         )
-        .expect("a text is shorter than what AES-GCM can encrypt");
+        .expect("the plaintext is within AES-GCM's size limit");
     [&nonce, &sealed[..]].concat()
 }
 
@@ -100,7 +100,7 @@ fn cipher(key: &[u8; 32]) -> aead::LessSafeKey {
 }
 
 /// Whether whoever has the key of a certificate signed a message.
-pub(crate) fn has_signed(certificate: &CertificateDer<'_>, message: &[u8], signature: &[u8]) -> bool {
+pub(crate) fn verify_signature(certificate: &CertificateDer<'_>, message: &[u8], signature: &[u8]) -> bool {
     let certificate = EndEntityCert::try_from(certificate);
     certificate.is_ok_and(|certificate| {
         let checked = certificate.verify_signature(webpki::ring::ECDSA_P256_SHA256, message, signature);
@@ -109,7 +109,7 @@ pub(crate) fn has_signed(certificate: &CertificateDer<'_>, message: &[u8], signa
 }
 
 /// Whether two secrets are the same, in a time that says nothing about where they differ.
-pub(crate) fn same(one: &[u8], other: &[u8]) -> bool {
+pub(crate) fn constant_time_eq(one: &[u8], other: &[u8]) -> bool {
     let key = hmac::Key::new(hmac::HMAC_SHA256, &random::<32>());
     hmac::verify(&key, one, hmac::sign(&key, other).as_ref()).is_ok()
 }

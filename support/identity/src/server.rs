@@ -38,15 +38,15 @@ impl Server {
         let mut roots = RootCertStore::empty();
         roots
             .add(authority.certificate().clone())
-            .expect("the authority's certificate is in order");
+            .expect("the CA certificate is valid");
         let machines = WebPkiClientVerifier::builder_with_provider(Arc::new(roots), provider())
             // Whoever joins has none yet, and people have tokens.
             .allow_unauthenticated()
             .build()
-            .expect("there is an authority to trust");
+            .expect("the root store is not empty");
         let builder =
             ServerConfig::builder_with_provider(provider()).with_protocol_versions(&[&rustls::version::TLS13]);
-        let builder = builder.expect("the provider knows TLS 1.3");
+        let builder = builder.expect("the provider supports TLS 1.3");
         let for_machines = finish(builder.with_client_cert_verifier(machines), credential);
         Self {
             authority,
@@ -88,7 +88,7 @@ impl Server {
             return Arc::clone(settings);
         }
         let builder = ServerConfig::builder_with_provider(provider()).with_safe_default_protocol_versions();
-        let builder = builder.expect("the provider knows the versions that are on by default");
+        let builder = builder.expect("the provider supports the default TLS versions");
         let mut credential = self.authority.equip_host(&self.hosts, now);
         if !self.chain.is_empty() {
             credential.chain.truncate(1);
@@ -106,10 +106,10 @@ pub struct HostCertificate {
     certificate: PathBuf,
     key: PathBuf,
     /// When the files were written, and what was in them.
-    read: Mutex<(Times, Arc<ServerConfig>)>,
+    read: Mutex<(ModificationTimes, Arc<ServerConfig>)>,
 }
 
-type Times = [Option<SystemTime>; 2];
+type ModificationTimes = [Option<SystemTime>; 2];
 
 /// Files hold no certificate with its key.
 #[derive(Debug, thiserror::Error)]
@@ -123,7 +123,7 @@ pub enum HostCertificateError {
         source: pem::Error,
     },
     /// The key is that of another certificate, or of a kind that TLS does not know.
-    #[error("the private key does not fit the certificate")]
+    #[error("the private key does not match the certificate")]
     Key(#[from] rustls::Error),
 }
 
@@ -133,7 +133,7 @@ impl HostCertificate {
     /// # Errors
     /// A file cannot be read, or holds something else.
     pub fn open(certificate: PathBuf, key: PathBuf) -> Result<Self, HostCertificateError> {
-        let read = (written(&certificate, &key), read(&certificate, &key)?);
+        let read = (modification_times(&certificate, &key), read(&certificate, &key)?);
         Ok(Self {
             certificate,
             key,
@@ -143,7 +143,7 @@ impl HostCertificate {
 
     /// Of the files as they are now. While they are written, what was in them before holds.
     fn settings(&self) -> Arc<ServerConfig> {
-        let now = written(&self.certificate, &self.key);
+        let now = modification_times(&self.certificate, &self.key);
         let mut known = self.read.lock().unwrap_or_else(PoisonError::into_inner);
         if known.0 != now
             && let Ok(settings) = read(&self.certificate, &self.key)
@@ -154,7 +154,7 @@ impl HostCertificate {
     }
 }
 
-fn written(certificate: &Path, key: &Path) -> Times {
+fn modification_times(certificate: &Path, key: &Path) -> ModificationTimes {
     [certificate, key].map(|path| path.metadata().and_then(|metadata| metadata.modified()).ok())
 }
 
@@ -173,7 +173,7 @@ fn read(certificate: &Path, key: &Path) -> Result<Arc<ServerConfig>, HostCertifi
 /// The settings of an agent. Callers show passes, and need no certificates.
 pub fn of_agent(credential: &Credential) -> Arc<ServerConfig> {
     let builder = ServerConfig::builder_with_provider(provider()).with_safe_default_protocol_versions();
-    let builder = builder.expect("the provider knows the versions that are on by default");
+    let builder = builder.expect("the provider supports the default TLS versions");
     let (key, chain) = (credential.key.clone_key(), credential.chain.clone());
     finish(builder.with_no_client_auth(), Credential { key, chain })
 }
@@ -183,7 +183,7 @@ fn finish(
     credential: Credential,
 ) -> Arc<ServerConfig> {
     let settings = builder.with_single_cert(credential.chain, credential.key);
-    ready(settings.expect("the key is that of its certificate"))
+    ready(settings.expect("the key matches its certificate"))
 }
 
 fn ready(mut settings: ServerConfig) -> Arc<ServerConfig> {

@@ -31,9 +31,9 @@ impl SharedKey {
     /// Derives it from a secret that nobody can guess.
     pub fn of(secret: &[u8]) -> Self {
         let key = provider::signer(&provider::derive(secret, b"shared key of TLS"));
-        let public = key.public_key().expect("a key of this kind has a public one");
+        let public = key.public_key().expect("an Ed25519 key has a public key");
         let public = CertificateDer::from(public.to_vec());
-        let only = Arc::new(Only {
+        let only = Arc::new(SharedKeyVerifier {
             public: public.clone(),
             provider: provider::provider(),
         });
@@ -41,7 +41,7 @@ impl SharedKey {
         let versions = &[&rustls::version::TLS13];
         let builder = ClientConfig::builder_with_provider(provider::provider()).with_protocol_versions(versions);
         let mut client = builder
-            .expect("the provider knows TLS 1.3")
+            .expect("the provider supports TLS 1.3")
             .dangerous()
             .with_custom_certificate_verifier(only.clone())
             .with_client_cert_resolver(Arc::new(AlwaysResolvesClientRawPublicKeys::new(own.clone())));
@@ -49,7 +49,7 @@ impl SharedKey {
         client.enable_sni = false;
         let builder = ServerConfig::builder_with_provider(provider::provider()).with_protocol_versions(versions);
         let mut server = builder
-            .expect("the provider knows TLS 1.3")
+            .expect("the provider supports TLS 1.3")
             .with_client_cert_verifier(only)
             .with_cert_resolver(Arc::new(AlwaysResolvesServerRawPublicKeys::new(own)));
         server.session_storage = Arc::new(NoServerSessionStorage {});
@@ -84,12 +84,12 @@ impl SharedKey {
 
 /// Accepts one public key.
 #[derive(Debug)]
-struct Only {
+struct SharedKeyVerifier {
     public: CertificateDer<'static>,
     provider: Arc<CryptoProvider>,
 }
 
-impl Only {
+impl SharedKeyVerifier {
     fn check(&self, shown: &CertificateDer<'_>) -> Result<(), rustls::Error> {
         match *shown == self.public {
             true => Ok(()),
@@ -114,7 +114,7 @@ fn no_tls12() -> Result<HandshakeSignatureValid, rustls::Error> {
     Err(PeerIncompatible::Tls12NotOffered.into())
 }
 
-impl ServerCertVerifier for Only {
+impl ServerCertVerifier for SharedKeyVerifier {
     fn verify_server_cert(
         &self,
         end_entity: &CertificateDer<'_>,
@@ -153,7 +153,7 @@ impl ServerCertVerifier for Only {
     }
 }
 
-impl ClientCertVerifier for Only {
+impl ClientCertVerifier for SharedKeyVerifier {
     fn root_hint_subjects(&self) -> &[DistinguishedName] {
         &[]
     }

@@ -9,11 +9,11 @@ use std::{fmt, fs, io};
 
 use crate::{Pin, base32, provider, random, sha256};
 
-const BEGINNING: &str = "pfr";
+const PREFIX: &str = "pfr";
 const SECRET_BYTES: usize = 16;
 const SECRET_LENGTH: usize = base32::length(SECRET_BYTES);
 /// Of the CRC: 32 bits.
-const SUM_LENGTH: usize = base32::length(4);
+const CHECKSUM_LENGTH: usize = base32::length(4);
 /// More than any token has: nobody is made to read more than this.
 const LENGTH_MAX: usize = 512;
 /// So long may an id be for its token to be read again.
@@ -66,7 +66,7 @@ impl Kind {
             Kind::Principal => "people and programs",
             Kind::Administrator => "administrators on a master's machine",
             Kind::Task => "tasks",
-            Kind::Scraper => "programs that read figures",
+            Kind::Scraper => "metrics scrapers",
         }
     }
 }
@@ -94,16 +94,16 @@ pub enum TokenError {
     #[error("the token is empty")]
     Empty,
     /// It is something else.
-    #[error("this is no token: one begins with `pfr_`")]
+    #[error("invalid token: it must begin with `pfr_`")]
     Other,
     /// Its end is missing.
     #[error("the token is truncated: copy all of it, from `pfr_` to the last character")]
     Truncated,
     /// It has the length of a token, but some characters are others.
-    #[error("the token is damaged: a character differs from what was issued")]
+    #[error("the token is damaged: its checksum does not match")]
     Damaged,
     /// A newer version issued it.
-    #[error("this version knows no tokens for `{0}`")]
+    #[error("this version does not support tokens of the kind `{0}`")]
     Kind(String),
 }
 
@@ -111,7 +111,7 @@ pub enum TokenError {
 #[derive(Debug, thiserror::Error)]
 pub enum CredentialError {
     /// The file cannot be read.
-    #[error("cannot read {}", path.display())]
+    #[error("failed to read {}", path.display())]
     File {
         /// Which.
         path: PathBuf,
@@ -172,12 +172,12 @@ impl Secret {
 
     /// Whether the two are the same, in a time that says nothing about where they differ.
     pub fn is(&self, other: &Secret) -> bool {
-        provider::same(&self.0, &other.0)
+        provider::constant_time_eq(&self.0, &other.0)
     }
 
     /// Whether this is the hash of the secret, likewise.
     pub fn has_hash(&self, hash: &[u8]) -> bool {
-        provider::same(&self.hash(), hash)
+        provider::constant_time_eq(&self.hash(), hash)
     }
 }
 
@@ -190,7 +190,7 @@ impl fmt::Debug for Secret {
 impl fmt::Debug for Token {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (kind, id) = (self.kind.name(), base32::encode(&self.id));
-        write!(formatter, "{BEGINNING}_{kind}_{}_{id}_...", self.pin)
+        write!(formatter, "{PREFIX}_{kind}_{}_{id}_...", self.pin)
     }
 }
 
@@ -198,12 +198,12 @@ impl fmt::Display for Token {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (kind, id) = (self.kind.name(), base32::encode(&self.id));
         let secret = base32::encode(&self.secret.0);
-        let text = format!("{BEGINNING}_{kind}_{}_{id}_{secret}", self.pin);
-        write!(formatter, "{text}{}", sum(&text))
+        let text = format!("{PREFIX}_{kind}_{}_{id}_{secret}", self.pin);
+        write!(formatter, "{text}{}", checksum(&text))
     }
 }
 
-fn sum(text: &str) -> String {
+fn checksum(text: &str) -> String {
     base32::encode(&crc32fast::hash(text.as_bytes()).to_be_bytes())
 }
 
@@ -220,21 +220,21 @@ impl FromStr for Token {
         let mut parts = text.split('_');
         match parts.next() {
             Some("") | None => return Err(TokenError::Empty),
-            Some(BEGINNING) => {}
+            Some(PREFIX) => {}
             Some(_) => return Err(TokenError::Other),
         }
         let (Some(kind), Some(pin), Some(id), Some(last)) = (parts.next(), parts.next(), parts.next(), parts.next())
         else {
             return Err(TokenError::Truncated);
         };
-        if last.len() < SECRET_LENGTH + SUM_LENGTH {
+        if last.len() < SECRET_LENGTH + CHECKSUM_LENGTH {
             return Err(TokenError::Truncated);
         }
-        if parts.next().is_some() || last.len() > SECRET_LENGTH + SUM_LENGTH || !text.is_ascii() {
+        if parts.next().is_some() || last.len() > SECRET_LENGTH + CHECKSUM_LENGTH || !text.is_ascii() {
             return Err(TokenError::Damaged);
         }
-        let (before, given) = text.split_at(text.len() - SUM_LENGTH);
-        if sum(before) != given {
+        let (before, given) = text.split_at(text.len() - CHECKSUM_LENGTH);
+        if checksum(before) != given {
             return Err(TokenError::Damaged);
         }
         let kind = Kind::ALL.into_iter().find(|known| known.name() == kind);
@@ -317,8 +317,8 @@ mod tests {
         let token = Token::new(Kind::Agent, Pin::of(b"key"), [1, 2], Secret::random());
         let text = token.to_string();
         assert_eq!(refusal(&format!("{text}a")), TokenError::Damaged);
-        let newer = text[..text.len() - SUM_LENGTH].replace("_agent_", "_robot_");
-        let newer = format!("{newer}{}", sum(&newer));
+        let newer = text[..text.len() - CHECKSUM_LENGTH].replace("_agent_", "_robot_");
+        let newer = format!("{newer}{}", checksum(&newer));
         assert_eq!(refusal(&newer), TokenError::Kind("robot".to_owned()));
         assert!(!format!("{token:?}").contains(&base32::encode(&token.secret.0)));
     }

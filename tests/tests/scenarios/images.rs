@@ -136,7 +136,7 @@ async fn images_run_as_podman_runs_them() -> anyhow::Result<()> {
 
     for (image, command, says) in [
         (&*image, "/no/such", "/no/such: not found in the image"),
-        ("Nginx", "x", "names are lower case"),
+        ("Nginx", "x", "image names must be lower case"),
         (&image.replace(":1", ":9"), "x", "has no such tag"),
         (&image.replace("root:1", "absent:1"), "x", "has no such"),
     ] {

@@ -13,37 +13,37 @@ use rustix::fs::{AtFlags, FileType, Gid, Mode, OFlags, ResolveFlags, Timestamps,
 use rustix::io::Errno;
 
 use super::Ids;
-use crate::stack::{OPAQUE, Stack};
+use crate::layer_stack::{LayerStack, OPAQUE};
 use crate::tar::Entry;
 
 /// Of extended attributes only the users' own.
-const ATTRIBUTES: &[u8] = b"user.";
+const USER_XATTR_PREFIX: &[u8] = b"user.";
 /// The user and group that stand in for one that has no number on the host, as the kernel's `overflowuid` does.
 const NOBODY: u32 = 65534;
 
 #[derive(Debug)]
-pub(super) struct Directory {
+pub(super) struct LayerDirectory {
     pub(super) path: PathBuf,
     root: OwnedFd,
     ids: Option<Ids>,
     /// Where the last entry was made: the next one is mostly there too.
     last: Option<(PathBuf, OwnedFd)>,
     /// Directories that the layer needs and does not say anything about.
-    pub(super) unlisted: BTreeSet<PathBuf>,
+    pub(super) implicit_directories: BTreeSet<PathBuf>,
     /// The last user or group that was replaced, and its replacement.
     pub(super) replaced_id: Cell<Option<(u64, u32)>>,
 }
 
-impl Directory {
+impl LayerDirectory {
     pub(super) fn open(path: &Path, ids: Option<Ids>) -> io::Result<Self> {
         let flags = OFlags::PATH | OFlags::DIRECTORY | OFlags::NOFOLLOW | OFlags::CLOEXEC;
         let root = rustix::fs::open(path, flags, Mode::empty())?;
-        let directory = Directory {
+        let directory = LayerDirectory {
             path: path.to_owned(),
             root,
             ids,
             last: None,
-            unlisted: BTreeSet::new(),
+            implicit_directories: BTreeSet::new(),
             replaced_id: Cell::new(None),
         };
         let (uid, gid) = directory.owner(0, 0);
@@ -62,7 +62,7 @@ impl Directory {
         match self.find_directory(parent) {
             Ok(directory) => self.last = Some((parent.to_owned(), directory)),
             Err(Errno::LOOP) => {
-                let way = Stack(vec![self.path.clone()]).walk(parent, true)?;
+                let way = LayerStack(vec![self.path.clone()]).walk(parent, true)?;
                 let mut resolved: PathBuf = way.directories.into_iter().map(|(name, _)| name).collect();
                 // A link that ends at a file.
                 if let Some(file) = way.seen.filter(|seen| !seen.metadata.is_dir()) {
@@ -84,17 +84,21 @@ impl Directory {
     }
 
     /// Gives the root of the layer its owner and mode.
-    pub(super) fn own_root(&self, entry: &Entry) -> io::Result<()> {
+    pub(super) fn set_root_metadata(&self, entry: &Entry) -> io::Result<()> {
         let (uid, gid) = self.owner(entry.uid, entry.gid);
         rustix::fs::chown(&self.path, Some(uid), Some(gid))?;
         Ok(rustix::fs::chmod(&self.path, Mode::from_raw_mode(entry.mode))?)
     }
 
     /// Gives a file its owner, mode and attributes; in this order, since a change of the owner takes setuid away.
-    pub(super) fn own(&self, file: &File, entry: &Entry) -> io::Result<()> {
+    pub(super) fn set_metadata(&self, file: &File, entry: &Entry) -> io::Result<()> {
         let (uid, gid) = self.owner(entry.uid, entry.gid);
         rustix::fs::fchown(file, Some(uid), Some(gid))?;
-        for (name, value) in entry.attributes.iter().filter(|(name, _)| name.starts_with(ATTRIBUTES)) {
+        for (name, value) in entry
+            .attributes
+            .iter()
+            .filter(|(name, _)| name.starts_with(USER_XATTR_PREFIX))
+        {
             set_attribute(file.as_fd(), name, value)?;
         }
         Ok(rustix::fs::fchmod(file, Mode::from_raw_mode(entry.mode))?)
@@ -113,14 +117,17 @@ impl Directory {
         }
         rustix::fs::chownat(parent, name, Some(uid), Some(gid), AtFlags::SYMLINK_NOFOLLOW)?;
         rustix::fs::chmodat(parent, name, Mode::from_raw_mode(entry.mode), AtFlags::empty())?;
-        let mut attributes = entry.attributes.iter().filter(|(name, _)| name.starts_with(ATTRIBUTES));
+        let mut attributes = entry
+            .attributes
+            .iter()
+            .filter(|(name, _)| name.starts_with(USER_XATTR_PREFIX));
         if let Some(first) = attributes.next() {
             let directory = self.open_directory(path)?;
             for (name, value) in std::iter::once(first).chain(attributes) {
                 set_attribute(directory.as_fd(), name, value)?;
             }
         }
-        self.unlisted.remove(path);
+        self.implicit_directories.remove(path);
         Ok(())
     }
 
@@ -161,7 +168,7 @@ impl Directory {
         let from = target.file_name().unwrap_or_default();
         match rustix::fs::statat(&directory, from, AtFlags::SYMLINK_NOFOLLOW) {
             Ok(status) if FileType::from_raw_mode(status.st_mode).is_dir() => {
-                return Err(io::Error::other("is a hard link to a directory"));
+                return Err(io::Error::other("hard link to a directory"));
             }
             Err(Errno::NOENT) => return Ok(false),
             result => drop(result?),
@@ -226,7 +233,8 @@ impl Directory {
         if is_directory(parent, name)? {
             self.last = None;
             std::fs::remove_dir_all(self.path.join(path))?;
-            self.unlisted.retain(|unlisted| !unlisted.starts_with(path));
+            self.implicit_directories
+                .retain(|implicit_directories| !implicit_directories.starts_with(path));
         } else {
             rustix::fs::unlinkat(parent, name, AtFlags::empty())?;
         }
@@ -235,7 +243,7 @@ impl Directory {
     }
 
     fn parent<'p>(&mut self, path: &'p Path) -> io::Result<(BorrowedFd<'_>, &'p OsStr)> {
-        let name = path.file_name().ok_or_else(|| io::Error::other("has no name"))?;
+        let name = path.file_name().ok_or_else(|| io::Error::other("empty file name"))?;
         Ok((self.enter(path.parent().unwrap_or(Path::new("")))?, name))
     }
 
@@ -244,16 +252,15 @@ impl Directory {
         if self.last.as_ref().is_none_or(|(last, _)| last != path) {
             let directory = match self.find_directory(path) {
                 Err(Errno::NOENT) => {
-                    self.make_unlisted(path)?;
+                    self.create_implicit_directories(path)?;
                     self.find_directory(path)
                 }
                 result => result,
             };
             let directory = directory.map_err(|errno| match errno {
-                Errno::LOOP | Errno::NOTDIR => io::Error::other(format!(
-                    "needs the directory `{}`, in whose place the layer has something else",
-                    path.display()
-                )),
+                Errno::LOOP | Errno::NOTDIR => {
+                    io::Error::other(format!("parent `{}` is not a directory in this layer", path.display()))
+                }
                 errno => errno.into(),
             })?;
             self.last = Some((path.to_owned(), directory));
@@ -262,7 +269,7 @@ impl Directory {
         Ok(directory.as_fd())
     }
 
-    fn make_unlisted(&mut self, path: &Path) -> io::Result<()> {
+    fn create_implicit_directories(&mut self, path: &Path) -> io::Result<()> {
         let mut missing: Vec<_> = path
             .ancestors()
             .take_while(|path| !path.as_os_str().is_empty())
@@ -273,7 +280,7 @@ impl Directory {
             match rustix::fs::mkdir(self.path.join(path), Mode::from_raw_mode(0o755)) {
                 Ok(()) => {
                     rustix::fs::chown(self.path.join(path), Some(uid), Some(gid))?;
-                    self.unlisted.insert(path.to_owned());
+                    self.implicit_directories.insert(path.to_owned());
                 }
                 // A link is not gone through: it is looked at from above.
                 Err(Errno::EXIST) => drop(self.find_directory(path)?),
@@ -326,7 +333,7 @@ fn is_directory(parent: BorrowedFd<'_>, name: &OsStr) -> Result<bool, Errno> {
 fn set_attribute(file: BorrowedFd<'_>, name: &[u8], value: &[u8]) -> io::Result<()> {
     match rustix::fs::fsetxattr(file, OsStr::from_bytes(name), value, XattrFlags::empty()) {
         // The file system has none, and programs do without.
-        Err(Errno::OPNOTSUPP) if name.starts_with(ATTRIBUTES) => Ok(()),
+        Err(Errno::OPNOTSUPP) if name.starts_with(USER_XATTR_PREFIX) => Ok(()),
         result => Ok(result?),
     }
 }

@@ -2,11 +2,11 @@
 //! `overlayfs.rst`).
 //!
 //! Each layer has a directory of its own, so all layers are made at the same time. What a layer says about those below
-//! it waits until they exist: see [`Rest`]. The archive is untrusted: no path leaves the directory. A symbolic link in
+//! it waits until they exist: see [`PendingLayer`]. The archive is untrusted: no path leaves the directory. A symbolic link in
 //! a path is resolved as if the directory were the root, and the kernel never follows one.
 
 mod directory;
-mod rest;
+mod pending;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsStr;
@@ -18,8 +18,8 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 use rustix::fs::{FileType, Timespec, Timestamps};
 
-use self::directory::Directory;
-pub(crate) use self::rest::Rest;
+use self::directory::LayerDirectory;
+pub(crate) use self::pending::PendingLayer;
 use crate::tar::{Entry, Kind, Reader};
 
 const WHITEOUT: &[u8] = b".wh.";
@@ -69,7 +69,7 @@ impl Budget {
     }
 
     pub(crate) fn stop(&self) {
-        self.stop_because("is not wanted any more".to_owned());
+        self.stop_because("the pull was cancelled".to_owned());
     }
 
     /// All layers fail with this cause, so that it is told whichever fails first.
@@ -104,7 +104,9 @@ impl Budget {
     pub(crate) fn take(&self, bytes: u64) -> io::Result<()> {
         if self.taken.fetch_add(bytes, Relaxed).saturating_add(bytes) > self.bytes_max {
             let mib = self.bytes_max >> 20;
-            self.stop_because(format!("the image holds more than {mib} MiB (--image-bytes-max)"));
+            self.stop_because(format!(
+                "the unpacked image is larger than {mib} MiB (--image-bytes-max)"
+            ));
         }
         self.cause().map_or(Ok(()), |cause| Err(io::Error::other(cause)))
     }
@@ -120,9 +122,9 @@ pub(crate) fn unpack(
     prefix: Option<&Path>,
     ids: Option<Ids>,
     budget: &Budget,
-) -> io::Result<Rest> {
-    let mut making = Making {
-        directory: Directory::open(directory, ids)?,
+) -> io::Result<PendingLayer> {
+    let mut unpacker = Unpacker {
+        directory: LayerDirectory::open(directory, ids)?,
         budget,
         buffer: vec![0; 128 << 10],
         whiteouts: BTreeSet::new(),
@@ -135,24 +137,24 @@ pub(crate) fn unpack(
     while let Some(entry) = archive.next_entry()? {
         entries += 1;
         if entries > ENTRIES_MAX {
-            return Err(io::Error::other(format!("has more than {ENTRIES_MAX} files")));
+            return Err(io::Error::other(format!("the layer has more than {ENTRIES_MAX} files")));
         }
         budget.take(0)?;
-        let made = path_of(&entry.name).and_then(|path| match prefix {
-            None => making.entry(&entry, path, &mut archive, None),
+        let made = normalize_path(&entry.name).and_then(|path| match prefix {
+            None => unpacker.entry(&entry, path, &mut archive, None),
             Some(prefix) => match path.strip_prefix(prefix) {
-                Ok(inner) => making.entry(&entry, inner.to_owned(), &mut archive, Some(prefix)),
+                Ok(inner) => unpacker.entry(&entry, inner.to_owned(), &mut archive, Some(prefix)),
                 Err(_) => Ok(()),
             },
         });
-        made.map_err(|error| named(&entry.name, &error))?;
+        made.map_err(|error| with_entry_name(&entry.name, &error))?;
     }
     archive.finish()?;
-    making.finish()
+    unpacker.finish()
 }
 
-struct Making<'a> {
-    directory: Directory,
+struct Unpacker<'a> {
+    directory: LayerDirectory,
     budget: &'a Budget,
     buffer: Vec<u8>,
     /// What is deleted of the layers below.
@@ -165,7 +167,7 @@ struct Making<'a> {
     times: BTreeMap<PathBuf, Timestamps>,
 }
 
-impl Making<'_> {
+impl Unpacker<'_> {
     fn entry(
         &mut self,
         entry: &Entry,
@@ -178,10 +180,10 @@ impl Making<'_> {
         let Some(name) = path.file_name().map(OsStr::as_bytes) else {
             // The layer's root.
             return match entry.kind {
-                Kind::Directory => self.directory.own_root(entry).map(|()| {
+                Kind::Directory => self.directory.set_root_metadata(entry).map(|()| {
                     self.times.insert(path, times);
                 }),
-                _ => Err(io::Error::other("has no name")),
+                _ => Err(io::Error::other("empty file name")),
             };
         };
         if name.starts_with(WHITEOUT) {
@@ -207,15 +209,15 @@ impl Making<'_> {
                     }
                 };
                 written?;
-                directory.own(&file, entry)?;
+                directory.set_metadata(&file, entry)?;
                 Ok(rustix::fs::futimens(&file, &times)?)
             }
             Kind::Symlink => directory.make_symlink(&path, entry, &times),
             Kind::HardLink => {
-                let target = path_of(&entry.link)?;
+                let target = normalize_path(&entry.link)?;
                 let target = match prefix.map(|prefix| target.strip_prefix(prefix)) {
                     Some(inner) => inner
-                        .map_err(|_| io::Error::other("leads out of the image"))?
+                        .map_err(|_| io::Error::other("hard link target is outside the image"))?
                         .to_owned(),
                     None => target,
                 };
@@ -230,7 +232,7 @@ impl Making<'_> {
                 directory.make_node(&path, FileType::CharacterDevice, entry)
             }
             Kind::CharacterDevice | Kind::BlockDevice | Kind::Other => {
-                tracing::debug!(path = %path.display(), "a device of an image is left out: containers have their own");
+                tracing::debug!(path = %path.display(), "skipping a device node in an image layer");
                 Ok(())
             }
         }
@@ -243,7 +245,7 @@ impl Making<'_> {
         } else if !name.starts_with(AUFS) {
             let hidden = &name[WHITEOUT.len()..];
             if matches!(hidden, b"" | b"." | b"..") {
-                return Err(io::Error::other("deletes nothing"));
+                return Err(io::Error::other("whiteout without a file name"));
             }
             self.whiteouts.insert(parent.join(OsStr::from_bytes(hidden)));
         }
@@ -251,7 +253,7 @@ impl Making<'_> {
     }
 
     /// What a layer deletes is of those below it: what it has itself stays, before and after.
-    fn finish(mut self) -> io::Result<Rest> {
+    fn finish(mut self) -> io::Result<PendingLayer> {
         for path in &self.whiteouts {
             if self.directory.white_out(path)? {
                 self.opaque.insert(path.clone());
@@ -267,7 +269,7 @@ impl Making<'_> {
                 missing.push((path, target));
             }
         }
-        Ok(Rest {
+        Ok(PendingLayer {
             directory: self.directory,
             links: missing,
             times: self.times,
@@ -287,7 +289,7 @@ fn copy(
         let room = usize::try_from(most).unwrap_or(usize::MAX).min(buffer.len());
         let count = match from.read(&mut buffer[..room]) {
             Ok(0) if most == u64::MAX => return Ok(()),
-            Ok(0) => return Err(io::Error::new(io::ErrorKind::UnexpectedEof, "is cut short")),
+            Ok(0) => return Err(io::Error::new(io::ErrorKind::UnexpectedEof, "the archive is truncated")),
             Ok(count) => count,
             Err(error) if error.kind() == io::ErrorKind::Interrupted => continue,
             Err(error) => return Err(error),
@@ -313,10 +315,10 @@ fn times((seconds, nanoseconds): (i64, u32)) -> Timestamps {
 }
 
 /// A path below the root, without `.`, `..` or a leading `/`.
-fn path_of(name: &[u8]) -> io::Result<PathBuf> {
+fn normalize_path(name: &[u8]) -> io::Result<PathBuf> {
     if name.contains(&0) || name.len() > PATH_BYTES_MAX {
         return Err(io::Error::other(format!(
-            "is not a path of at most {PATH_BYTES_MAX} bytes without NUL"
+            "the path contains NUL or is longer than {PATH_BYTES_MAX} bytes"
         )));
     }
     let mut path = PathBuf::new();
@@ -325,14 +327,14 @@ fn path_of(name: &[u8]) -> io::Result<PathBuf> {
             Component::Normal(part) => path.push(part),
             Component::CurDir | Component::RootDir => {}
             Component::ParentDir if path.pop() => {}
-            _ => return Err(io::Error::other("leaves the image by `..`")),
+            _ => return Err(io::Error::other("the path escapes the image with `..`")),
         }
     }
     Ok(path)
 }
 
 /// Says which entry failed.
-fn named(name: &[u8], error: &io::Error) -> io::Error {
+fn with_entry_name(name: &[u8], error: &io::Error) -> io::Error {
     let shown: String = String::from_utf8_lossy(name).chars().take(200).collect();
     io::Error::new(error.kind(), format!("entry `{}`: {error}", shown.escape_debug()))
 }

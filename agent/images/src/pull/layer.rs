@@ -11,25 +11,25 @@ use http::{StatusCode, header};
 use parking_lot::Mutex;
 use tokio::sync::mpsc;
 
-use super::{Blob, From, Pull};
+use super::{Blob, BlobSource, Pull};
+use crate::cache::{ImageCache, Layer};
 use crate::checksum::{Checksum, Hasher};
 use crate::compression::decompress;
-use crate::layer::{self, Budget, Ids, Rest};
+use crate::layer::{self, Budget, Ids, PendingLayer};
+use crate::layer_stack::LayerStack;
 use crate::progress::Progress;
-use crate::registry::{Problem, Registry};
-use crate::shelf::{Layer, Shelf};
-use crate::stack::Stack;
+use crate::registry::{Registry, RegistryError};
 
 /// How many parts of a download wait to be unpacked.
 const PARTS_MAX: usize = 64;
 /// How often a layer is tried that is not what its digest says.
-const TRIES: u32 = 2;
+const ATTEMPTS_MAX: u32 = 2;
 
 /// A lock for each layer that somebody makes.
 #[derive(Debug, Default)]
-pub(crate) struct Locks(Mutex<HashMap<String, Weak<tokio::sync::Mutex<()>>>>);
+pub(crate) struct LayerLocks(Mutex<HashMap<String, Weak<tokio::sync::Mutex<()>>>>);
 
-impl Locks {
+impl LayerLocks {
     fn of(&self, layer: &str) -> Arc<tokio::sync::Mutex<()>> {
         let mut locks = self.0.lock();
         locks.retain(|_, lock| lock.strong_count() > 0);
@@ -43,39 +43,39 @@ impl Locks {
 }
 
 /// A layer whose files are there.
-pub(super) enum Made {
-    Whole(Arc<Layer>),
+pub(super) enum UnpackedLayer {
+    Complete(Arc<Layer>),
     /// It takes something from those below.
-    Open(Open),
+    Staged(StagedLayer),
 }
 
 /// A layer that is not finished.
-pub(super) struct Open {
-    rest: Rest,
-    making: Making,
+pub(super) struct StagedLayer {
+    rest: PendingLayer,
+    staging: StagingDirectory,
 }
 
-impl Open {
-    pub(super) fn finish(self, below: &Stack, shelf: &Shelf, name: &str) -> io::Result<Arc<Layer>> {
+impl StagedLayer {
+    pub(super) fn finish(self, below: &LayerStack, cache: &ImageCache, name: &str) -> io::Result<Arc<Layer>> {
         self.rest.finish(below)?;
-        self.making.settle(shelf, name)
+        self.staging.commit_layer(cache, name)
     }
 }
 
 /// The directory of a layer in the making, which goes with it.
-struct Making(PathBuf);
+struct StagingDirectory(PathBuf);
 
-impl Making {
-    fn settle(self, shelf: &Shelf, name: &str) -> io::Result<Arc<Layer>> {
-        shelf.settle(&self.0, name)
+impl StagingDirectory {
+    fn commit_layer(self, cache: &ImageCache, name: &str) -> io::Result<Arc<Layer>> {
+        cache.commit_layer(&self.0, name)
     }
 }
 
-impl Drop for Making {
+impl Drop for StagingDirectory {
     fn drop(&mut self) {
         match std::fs::remove_dir_all(&self.0) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => {
-                tracing::warn!(path = %self.0.display(), %error, "an unfinished layer cannot be removed");
+                tracing::warn!(path = %self.0.display(), %error, "failed to remove an incomplete layer");
             }
             _ => {}
         }
@@ -83,20 +83,20 @@ impl Drop for Making {
 }
 
 /// Why a layer did not come.
-enum Fault {
+enum LayerError {
     /// It is not what its digest says, and may be the next time.
-    Spoilt(String),
+    Corrupt(String),
     /// Nobody takes it any more: the cause is with those who unpack.
-    Unwanted,
+    Cancelled,
     Failed(String),
 }
 
 impl Pull {
-    pub(super) async fn layer(&self, blob: &Blob) -> Result<Made, String> {
+    pub(super) async fn layer(&self, blob: &Blob) -> Result<UnpackedLayer, String> {
         let lock = self.locks.of(&blob.name);
         let _alone = lock.lock().await;
         if let Some(layer) = self.present(blob) {
-            return Ok(Made::Whole(layer));
+            return Ok(UnpackedLayer::Complete(layer));
         }
         let _permit = self.permits.acquire().await.map_err(|error| error.to_string())?;
         let mut tries = 0;
@@ -104,55 +104,55 @@ impl Pull {
             tries += 1;
             match self.make(blob).await {
                 Ok(made) => return Ok(made),
-                Err(Fault::Spoilt(problem)) if tries < TRIES => {
-                    self.progress.note(&format!("a layer {problem}; it is fetched again"));
+                Err(LayerError::Corrupt(problem)) if tries < ATTEMPTS_MAX => {
+                    self.progress.note(&format!("{problem}; downloading the layer again"));
                 }
-                Err(Fault::Spoilt(problem) | Fault::Failed(problem)) => return Err(problem),
-                Err(Fault::Unwanted) => return Err(self.budget.cause().unwrap_or_default().to_owned()),
+                Err(LayerError::Corrupt(problem) | LayerError::Failed(problem)) => return Err(problem),
+                Err(LayerError::Cancelled) => return Err(self.budget.cause().unwrap_or_default().to_owned()),
             }
         }
     }
 
-    async fn make(&self, blob: &Blob) -> Result<Made, Fault> {
-        let failed = |error: &dyn std::fmt::Display| Fault::Failed(format!("cannot be unpacked: {error}"));
+    async fn make(&self, blob: &Blob) -> Result<UnpackedLayer, LayerError> {
+        let failed = |error: &dyn std::fmt::Display| LayerError::Failed(format!("failed to unpack: {error}"));
         let (send, receive) = mpsc::channel(PARTS_MAX);
-        let order = Order {
-            making: Making(self.shelf.make().map_err(|error| failed(&error))?),
+        let order = UnpackJob {
+            staging: StagingDirectory(self.cache.make().map_err(|error| failed(&error))?),
             archive: blob.archive,
             prefix: blob.prefix.clone(),
             ids: self.ids,
             budget: Arc::clone(&self.budget),
             progress: Arc::clone(&self.progress),
         };
-        let (come, unpacked) = match &blob.from {
-            From::Registry { digest, urls } => {
-                let unpacking = tokio::task::spawn_blocking(move || order.unpack(Ok(Incoming::new(receive))));
+        let (received, unpacked) = match &blob.from {
+            BlobSource::Registry { digest, urls } => {
+                let unpacking = tokio::task::spawn_blocking(move || order.unpack(Ok(ChannelReader::new(receive))));
                 tokio::join!(self.download(blob.bytes, digest, urls, send), unpacking)
             }
-            From::File(part) => {
+            BlobSource::File(part) => {
                 let part = part.clone();
                 let unpacking = tokio::task::spawn_blocking(move || order.unpack(part.open()));
                 (Ok(()), unpacking.await)
             }
         };
-        let (making, unpacked) = unpacked.map_err(|error| failed(&error))?;
-        match (come, unpacked) {
+        let (staging, unpacked) = unpacked.map_err(|error| failed(&error))?;
+        match (received, unpacked) {
             (Ok(()), Ok(rest)) => {
-                if rest.depends() {
-                    return Ok(Made::Open(Open { rest, making }));
+                if rest.needs_lower_layers() {
+                    return Ok(UnpackedLayer::Staged(StagedLayer { rest, staging }));
                 }
-                let (shelf, name) = (Arc::clone(&self.shelf), blob.name.clone());
+                let (cache, name) = (Arc::clone(&self.cache), blob.name.clone());
                 let settled = tokio::task::spawn_blocking(move || {
-                    rest.finish(&Stack::default())?;
-                    making.settle(&shelf, &name)
+                    rest.finish(&LayerStack::default())?;
+                    staging.commit_layer(&cache, &name)
                 });
                 let layer = settled
                     .await
                     .map_err(|error| failed(&error))?
                     .map_err(|error| failed(&error))?;
-                Ok(Made::Whole(layer))
+                Ok(UnpackedLayer::Complete(layer))
             }
-            (Ok(()) | Err(Fault::Unwanted), Err(error)) => Err(failed(&error)),
+            (Ok(()) | Err(LayerError::Cancelled), Err(error)) => Err(failed(&error)),
             (Err(fault), _) => Err(fault),
         }
     }
@@ -164,8 +164,8 @@ impl Pull {
         digest: &Checksum,
         urls: &[String],
         to: mpsc::Sender<Bytes>,
-    ) -> Result<(), Fault> {
-        let mut coming = Coming {
+    ) -> Result<(), LayerError> {
+        let mut download = BlobDownload {
             to: Some(to),
             hasher: Hasher::new(),
             bytes: 0,
@@ -173,16 +173,18 @@ impl Pull {
         };
         let (mut at, mut failures) = (self.first.load(Relaxed), 0);
         loop {
-            let (source, before) = (&self.sources[at], coming.bytes);
-            let problem = match self.receive(source, digest, urls, &mut coming).await {
+            let (source, before) = (&self.sources[at], download.bytes);
+            let problem = match self.receive(source, digest, urls, &mut download).await {
                 Ok(()) => break,
                 Err(problem) => problem,
             };
             if self.budget.is_stopped() {
-                return Err(Fault::Unwanted);
+                return Err(LayerError::Cancelled);
             }
-            failures = if coming.bytes > before { 1 } else { failures + 1 };
-            let pause = source.pause(failures).filter(|_| matches!(problem, Problem::Broken(_)));
+            failures = if download.bytes > before { 1 } else { failures + 1 };
+            let pause = source
+                .pause(failures)
+                .filter(|_| matches!(problem, RegistryError::Broken(_)));
             match pause {
                 Some(pause) => {
                     self.progress.note(&format!("{}; resuming", problem.describe(source)));
@@ -190,22 +192,22 @@ impl Pull {
                 }
                 None => {
                     let next = self.next_source(at, &problem);
-                    (at, failures) = (next.ok_or_else(|| Fault::Failed(problem.describe(source)))?, 0);
+                    (at, failures) = (next.ok_or_else(|| LayerError::Failed(problem.describe(source)))?, 0);
                 }
             }
         }
-        let (come, found) = (coming.bytes, coming.hasher.finish());
-        if found == *digest && come == bytes {
+        let (received, found) = (download.bytes, download.hasher.finish());
+        if found == *digest && received == bytes {
             return Ok(());
         }
-        self.progress.back(come);
+        self.progress.discard(received);
         // Whoever lies is not asked again, if there is another.
         if at + 1 < self.sources.len() {
             self.first.fetch_max(at + 1, Relaxed);
         }
-        Err(Fault::Spoilt(match come == bytes {
-            true => format!("is not what its digest says ({digest})"),
-            false => format!("is longer than the {bytes} bytes that the manifest says"),
+        Err(LayerError::Corrupt(match received == bytes {
+            true => format!("the download does not match its digest ({digest})"),
+            false => format!("the download is larger than the {bytes} bytes that the manifest declares"),
         }))
     }
 
@@ -214,31 +216,35 @@ impl Pull {
         source: &Registry,
         digest: &Checksum,
         urls: &[String],
-        coming: &mut Coming,
-    ) -> Result<(), Problem> {
-        let mut answer = source.blob(digest, urls, coming.bytes).await?;
+        download: &mut BlobDownload,
+    ) -> Result<(), RegistryError> {
+        let mut answer = source.blob(digest, urls, download.bytes).await?;
         let range = answer.response.headers().get(header::CONTENT_RANGE);
         let range = range.and_then(|range| range.to_str().ok()?.strip_prefix("bytes ")?.split_once('-'));
         let is_part = answer.response.status() == StatusCode::PARTIAL_CONTENT;
         // A server without ranges begins anew: what is here already is passed over.
         let mut skipped = match range.and_then(|(start, _)| start.parse::<u64>().ok()) {
-            Some(start) if is_part && start <= coming.bytes => coming.bytes - start,
-            _ if is_part => return Err(Problem::Refused("answers what was not asked".into())),
-            _ => coming.bytes,
+            Some(start) if is_part && start <= download.bytes => download.bytes - start,
+            _ if is_part => {
+                return Err(RegistryError::Refused(
+                    "returned a byte range that was not requested".into(),
+                ));
+            }
+            _ => download.bytes,
         };
-        while let Some(mut data) = answer.next_chunk().await.map_err(Problem::from)? {
+        while let Some(mut data) = answer.next_chunk().await.map_err(RegistryError::from)? {
             let skip = usize::try_from(skipped).unwrap_or(usize::MAX).min(data.len());
             skipped -= skip as u64;
             data.advance(skip);
-            self.progress.come(data.len() as u64);
-            if !coming.take(data).await {
+            self.progress.add_received(data.len() as u64);
+            if !download.take(data).await {
                 return Ok(());
             }
         }
-        if coming.bytes < coming.bytes_max {
-            return Err(Problem::Broken(format!(
-                "the connection ended after {} bytes",
-                coming.bytes
+        if download.bytes < download.bytes_max {
+            return Err(RegistryError::Broken(format!(
+                "the connection closed after {} bytes",
+                download.bytes
             )));
         }
         Ok(())
@@ -246,7 +252,7 @@ impl Pull {
 }
 
 /// A blob on its way to those who unpack it.
-struct Coming {
+struct BlobDownload {
     /// None when they do not want more: the checksum says then whose fault that is.
     to: Option<mpsc::Sender<Bytes>>,
     hasher: Hasher,
@@ -254,7 +260,7 @@ struct Coming {
     bytes_max: u64,
 }
 
-impl Coming {
+impl BlobDownload {
     /// False when more came than there should be.
     async fn take(&mut self, data: Bytes) -> bool {
         self.hasher.update(&data);
@@ -273,8 +279,8 @@ impl Coming {
 }
 
 /// What the thread that unpacks needs to know. It has the directory, which it leaves to nobody where nobody waits any more.
-struct Order {
-    making: Making,
+struct UnpackJob {
+    staging: StagingDirectory,
     archive: Option<Checksum>,
     prefix: Option<PathBuf>,
     ids: Option<Ids>,
@@ -282,27 +288,27 @@ struct Order {
     progress: Arc<Progress>,
 }
 
-impl Order {
-    fn unpack(self, input: io::Result<impl BufRead>) -> (Making, io::Result<Rest>) {
+impl UnpackJob {
+    fn unpack(self, input: io::Result<impl BufRead>) -> (StagingDirectory, io::Result<PendingLayer>) {
         let unpacked = input.and_then(|input| self.unpack_all(input, self.prefix.as_deref()));
-        match unpacked.as_ref().map(Rest::note) {
+        match unpacked.as_ref().map(PendingLayer::note) {
             Ok(None) => {}
             Ok(Some(note)) => self.progress.note(&note),
             Err(error) => self.budget.stop_if_disk_is_full(error),
         }
-        (self.making, unpacked)
+        (self.staging, unpacked)
     }
 
-    fn unpack_all(&self, input: impl BufRead, prefix: Option<&Path>) -> io::Result<Rest> {
-        let mut input = Hashing {
+    fn unpack_all(&self, input: impl BufRead, prefix: Option<&Path>) -> io::Result<PendingLayer> {
+        let mut input = HashingReader {
             input: decompress(input)?,
             hasher: Hasher::new(),
         };
-        let rest = layer::unpack(&mut input, &self.making.0, prefix, self.ids, &self.budget)?;
+        let rest = layer::unpack(&mut input, &self.staging.0, prefix, self.ids, &self.budget)?;
         let found = input.hasher.finish();
         match self.archive {
             Some(archive) if archive != found => Err(io::Error::other(format!(
-                "its content is not what the configuration says ({archive})"
+                "the content does not match the digest in the image configuration ({archive})"
             ))),
             _ => Ok(rest),
         }
@@ -310,12 +316,12 @@ impl Order {
 }
 
 /// Hashes what is read.
-struct Hashing<R> {
+struct HashingReader<R> {
     input: R,
     hasher: Hasher,
 }
 
-impl<R: Read> Read for Hashing<R> {
+impl<R: Read> Read for HashingReader<R> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         let count = self.input.read(buffer)?;
         self.hasher.update(&buffer[..count]);
@@ -324,21 +330,21 @@ impl<R: Read> Read for Hashing<R> {
 }
 
 /// What comes, as a stream that can be read.
-struct Incoming {
+struct ChannelReader {
     parts: mpsc::Receiver<Bytes>,
     part: Bytes,
 }
 
-impl Incoming {
+impl ChannelReader {
     fn new(parts: mpsc::Receiver<Bytes>) -> Self {
-        Incoming {
+        ChannelReader {
             parts,
             part: Bytes::new(),
         }
     }
 }
 
-impl BufRead for Incoming {
+impl BufRead for ChannelReader {
     fn fill_buf(&mut self) -> io::Result<&[u8]> {
         while self.part.is_empty() {
             match self.parts.blocking_recv() {
@@ -354,7 +360,7 @@ impl BufRead for Incoming {
     }
 }
 
-impl Read for Incoming {
+impl Read for ChannelReader {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         let count = self.fill_buf()?.len().min(buffer.len());
         buffer[..count].copy_from_slice(&self.part[..count]);

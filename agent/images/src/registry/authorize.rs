@@ -7,8 +7,8 @@ use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::Deserialize;
 
 use super::challenge::Challenge;
-use super::{Problem, Registry, SHORT_BODY_BYTES_MAX};
-use crate::login::Login;
+use super::{Registry, RegistryError, SHORT_BODY_BYTES_MAX};
+use crate::credentials::Login;
 use crate::transport;
 
 /// The characters that are percent-encoded in a query or a form (RFC 3986, section 2.1).
@@ -36,8 +36,8 @@ pub(super) struct Authorization {
 
 impl Registry {
     /// Answers a challenge, which must have come from the registry itself. Makes one attempt.
-    pub(super) async fn authorize(&self, challenge: Challenge) -> Result<Authorization, Problem> {
-        let login = self.credentials.login().await.map_err(Problem::Helper)?;
+    pub(super) async fn authorize(&self, challenge: Challenge) -> Result<Authorization, RegistryError> {
+        let login = self.credentials.login().await.map_err(RegistryError::Helper)?;
         let value = match challenge {
             Challenge::Basic => login.as_ref().and_then(Login::basic),
             Challenge::Bearer { realm, service, scope } => {
@@ -53,17 +53,23 @@ impl Registry {
             }
         };
         let header = HeaderValue::try_from(value.ok_or_else(|| denied(login.as_ref()))?);
-        let mut header = header.map_err(|_| Problem::Refused("gives a token that is no text".into()))?;
+        let mut header =
+            header.map_err(|_| RegistryError::Refused("returned a token that is not a valid header value".into()))?;
         header.set_sensitive(true);
         Ok(Authorization { header, login })
     }
 
     /// None if the token server refuses the login.
-    async fn token(&self, realm: &str, parameters: &str, login: Option<&Login>) -> Result<Option<String>, Problem> {
-        let refused = |problem: String| Problem::Refused(format!("sends to {realm} for a token, which {problem}"));
+    async fn token(
+        &self,
+        realm: &str,
+        parameters: &str,
+        login: Option<&Login>,
+    ) -> Result<Option<String>, RegistryError> {
+        let refused = |problem: String| RegistryError::Refused(format!("uses the token server {realm}: {problem}"));
         let url = transport::address(realm).map_err(refused)?;
         if url.scheme_str() != Some("https") && self.base.lock().starts_with("https:") {
-            return Err(refused("is not encrypted".into()));
+            return Err(refused("the URL is not https".into()));
         }
         let is_exchange = matches!(login, Some(Login::IdentityToken(_)));
         let answer = if let Some(Login::IdentityToken(token)) = login {
@@ -78,24 +84,26 @@ impl Registry {
             self.downloader.request(&Method::GET, &url, &headers, false).await
         };
         let answer = answer.map_err(|error| match error {
-            transport::Error::Transient(text) => Problem::Broken(format!("token server {realm}: {text}")),
+            transport::Error::Transient(text) => RegistryError::Broken(format!("token server {realm}: {text}")),
             error => error.into(),
         })?;
-        Problem::check_busy(&answer)?;
+        RegistryError::check_busy(&answer)?;
         match answer.response.status() {
             status if status.is_success() => {}
             StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN => return Ok(None),
             // `invalid_grant` (RFC 6749, section 5.2).
             StatusCode::BAD_REQUEST if is_exchange => return Ok(None),
-            status => return Err(refused(format!("answers {status}"))),
+            status => return Err(refused(format!("the token request returned {status}"))),
         }
         let bytes = answer.read_to_end(SHORT_BODY_BYTES_MAX).await?;
         let token: Option<Token> = serde_json::from_slice(&bytes).ok();
         let token = token.and_then(|answer| answer.token.filter(|token| !token.is_empty()).or(answer.access_token));
-        token.map(Some).ok_or_else(|| refused("gives none".into()))
+        token
+            .map(Some)
+            .ok_or_else(|| refused("the response contains no token".into()))
     }
 }
 
-pub(super) fn denied(login: Option<&Login>) -> Problem {
-    Problem::Denied(login.map(Login::to_string))
+pub(super) fn denied(login: Option<&Login>) -> RegistryError {
+    RegistryError::Denied(login.map(Login::to_string))
 }

@@ -5,8 +5,8 @@
 
 mod authorize;
 mod challenge;
+mod error;
 mod hosts;
-mod problem;
 
 use std::fmt;
 use std::sync::Arc;
@@ -19,10 +19,10 @@ use proffer_http::pool::Origin;
 use serde::Deserialize;
 
 use self::authorize::{Authorization, denied};
+pub(crate) use self::error::RegistryError;
 pub(crate) use self::hosts::Hosts;
-pub(crate) use self::problem::Problem;
 use crate::checksum::{self, Checksum};
-use crate::login::{Credentials, Login, Logins};
+use crate::credentials::{Credentials, Login, Logins};
 use crate::manifest;
 use crate::name::{DEFAULT_HOST, Name};
 use crate::progress::Progress;
@@ -31,7 +31,7 @@ use crate::transport::{self, Download, Downloader, Proxies, Settings};
 /// How often a failing connection or credential helper is tried without progress.
 const ATTEMPTS_MAX: u32 = 5;
 /// The first and the longest pause for a busy server that sends no `Retry-After`.
-const BUSY_PAUSE: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(30));
+const BUSY_BACKOFF: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(30));
 /// How long one registry may take to resolve a tag whose image is on disk.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(10);
 /// For how long that check is retried.
@@ -41,7 +41,7 @@ const SHORT_BODY_BYTES_MAX: usize = 1 << 20;
 
 /// A manifest, whose digest is that of its bytes.
 #[derive(Debug)]
-pub(crate) struct Found {
+pub(crate) struct RegistryDocument {
     pub(crate) bytes: Vec<u8>,
     pub(crate) digest: Checksum,
 }
@@ -159,7 +159,7 @@ impl fmt::Display for Registry {
 
 impl Registry {
     /// The digest that a tag has now. Gives up soon, because the caller has an image to fall back on.
-    pub(crate) async fn resolve(&self, tag: &str) -> Result<Checksum, Problem> {
+    pub(crate) async fn resolve(&self, tag: &str) -> Result<Checksum, RegistryError> {
         let attempt = async || {
             match self.request_manifest(Method::HEAD, tag).await {
                 Ok(answer) => {
@@ -169,30 +169,41 @@ impl Registry {
                     }
                 }
                 // Not every server supports HEAD, and its errors have no body.
-                Err(Problem::Refused(_) | Problem::Missing(_) | Problem::Denied(_)) => {}
+                Err(RegistryError::Refused(_) | RegistryError::Missing(_) | RegistryError::Denied(_)) => {}
                 Err(problem) => return Err(problem),
             }
             let answer = self.request_manifest(Method::GET, tag).await?;
-            Ok(self.whole(answer).await?.digest)
+            Ok(self.read_document(answer).await?.digest)
         };
         let resolved = tokio::time::timeout(CHECK_TIMEOUT, self.retry(Some(CHECK_RETRY_TIME), attempt)).await;
-        resolved.map_err(|_| Problem::Broken(format!("no answer within {} s", CHECK_TIMEOUT.as_secs())))?
+        resolved.map_err(|_| RegistryError::Broken(format!("no response within {} s", CHECK_TIMEOUT.as_secs())))?
     }
 
-    pub(crate) async fn manifest(&self, reference: &str) -> Result<Found, Problem> {
-        let attempt = async || self.whole(self.request_manifest(Method::GET, reference).await?).await;
+    pub(crate) async fn manifest(&self, reference: &str) -> Result<RegistryDocument, RegistryError> {
+        let attempt = async || {
+            self.read_document(self.request_manifest(Method::GET, reference).await?)
+                .await
+        };
         self.retry(None, attempt).await
     }
 
     /// A short blob.
-    pub(crate) async fn document(&self, digest: &Checksum) -> Result<Found, Problem> {
+    pub(crate) async fn document(&self, digest: &Checksum) -> Result<RegistryDocument, RegistryError> {
         let (path, headers) = (format!("blobs/{digest}"), HeaderMap::new());
-        let attempt = async || self.whole(self.request(Method::GET, &path, &headers).await?).await;
+        let attempt = async || {
+            self.read_document(self.request(Method::GET, &path, &headers).await?)
+                .await
+        };
         self.retry(None, attempt).await
     }
 
     /// The body of a blob from an offset on; the server may ignore the offset. Foreign layers are at their own URLs.
-    pub(crate) async fn blob(&self, digest: &Checksum, urls: &[String], offset: u64) -> Result<Download, Problem> {
+    pub(crate) async fn blob(
+        &self,
+        digest: &Checksum,
+        urls: &[String],
+        offset: u64,
+    ) -> Result<Download, RegistryError> {
         let mut headers = HeaderMap::new();
         if offset > 0 {
             let range = HeaderValue::try_from(format!("bytes={offset}-"));
@@ -202,9 +213,9 @@ impl Registry {
             let Some(url) = urls.first() else {
                 return self.request(Method::GET, &format!("blobs/{digest}"), &headers).await;
             };
-            let url = transport::address(url).map_err(Problem::Transport)?;
+            let url = transport::address(url).map_err(RegistryError::Transport)?;
             let answer = self.downloader.request(&Method::GET, &url, &headers, true);
-            of_other_server(answer.await?)
+            check_external_response(answer.await?)
         };
         self.retry(None, attempt).await
     }
@@ -219,9 +230,9 @@ impl Registry {
     async fn retry<T>(
         &self,
         limit: Option<Duration>,
-        attempt: impl AsyncFn() -> Result<T, Problem>,
-    ) -> Result<T, Problem> {
-        let (began, mut failures, mut backoff) = (Instant::now(), 0, BUSY_PAUSE.0);
+        attempt: impl AsyncFn() -> Result<T, RegistryError>,
+    ) -> Result<T, RegistryError> {
+        let (began, mut failures, mut backoff) = (Instant::now(), 0, BUSY_BACKOFF.0);
         loop {
             let problem = match attempt().await {
                 Ok(done) => return Ok(done),
@@ -229,14 +240,14 @@ impl Registry {
             };
             let fits = |pause: Duration, time: Duration| began.elapsed().saturating_add(pause) <= time;
             let pause = match &problem {
-                Problem::Busy { retry_after, .. } => {
+                RegistryError::Busy { retry_after, .. } => {
                     // Agents should not all come back at the same time.
                     let jitter = Duration::from_millis(proffer_identity::random::<1>()[0].into());
                     let pause = retry_after.unwrap_or(backoff + jitter).max(self.retry_delay);
-                    (failures, backoff) = (0, BUSY_PAUSE.1.min(backoff * 2));
+                    (failures, backoff) = (0, BUSY_BACKOFF.1.min(backoff * 2));
                     self.retry_time.is_some_and(|time| fits(pause, time)).then_some(pause)
                 }
-                Problem::Broken(_) | Problem::Helper(_) => {
+                RegistryError::Broken(_) | RegistryError::Helper(_) => {
                     failures += 1;
                     self.pause(failures)
                 }
@@ -250,13 +261,14 @@ impl Registry {
         }
     }
 
-    async fn request_manifest(&self, method: Method, reference: &str) -> Result<Download, Problem> {
-        let headers = HeaderMap::from_iter([(header::ACCEPT, HeaderValue::from_static(manifest::ACCEPTED))]);
+    async fn request_manifest(&self, method: Method, reference: &str) -> Result<Download, RegistryError> {
+        let headers =
+            HeaderMap::from_iter([(header::ACCEPT, HeaderValue::from_static(manifest::ACCEPTED_MEDIA_TYPES))]);
         self.request(method, &format!("manifests/{reference}"), &headers).await
     }
 
     /// One attempt, which logs in at most once.
-    async fn request(&self, method: Method, path: &str, headers: &HeaderMap) -> Result<Download, Problem> {
+    async fn request(&self, method: Method, path: &str, headers: &HeaderMap) -> Result<Download, RegistryError> {
         let mut authorization = self.authorization.lock().clone();
         let mut has_logged_in = false;
         loop {
@@ -265,15 +277,15 @@ impl Registry {
                 headers.insert(header::AUTHORIZATION, authorization.header.clone());
             }
             let url = format!("{}/v2/{}/{path}", self.base.lock(), self.repository);
-            let url = transport::address(&url).map_err(Problem::Transport)?;
+            let url = transport::address(&url).map_err(RegistryError::Transport)?;
             let answer = match self.downloader.request(&method, &url, &headers, true).await {
                 Err(transport::Error::NotTls(_)) if self.fall_back_to_http() => continue,
                 answer => answer?,
             };
             if answer.origin != Origin::of(&url) {
-                return of_other_server(answer);
+                return check_external_response(answer);
             }
-            Problem::check_busy(&answer)?;
+            RegistryError::check_busy(&answer)?;
             match (answer.response.status(), challenge::of(answer.response.headers())) {
                 (status, _) if status.is_success() => return Ok(answer),
                 (StatusCode::UNAUTHORIZED, Some(challenge)) if !has_logged_in => {
@@ -286,19 +298,19 @@ impl Registry {
                 (StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN, _) => {
                     return Err(denied(authorization.and_then(|used| used.login).as_ref()));
                 }
-                (StatusCode::NOT_FOUND, _) => return Err(Problem::Missing(self.error_detail(answer).await.code)),
+                (StatusCode::NOT_FOUND, _) => return Err(RegistryError::Missing(self.error_detail(answer).await.code)),
                 (status, _) => {
-                    let text = format!("answers {status} {}", self.error_detail(answer).await.message);
-                    return Err(Problem::Refused(text.trim_end().to_owned()));
+                    let text = format!("returned {status} {}", self.error_detail(answer).await.message);
+                    return Err(RegistryError::Refused(text.trim_end().to_owned()));
                 }
             }
         }
     }
 
-    async fn whole(&self, answer: Download) -> Result<Found, Problem> {
+    async fn read_document(&self, answer: Download) -> Result<RegistryDocument, RegistryError> {
         let bytes = answer.read_to_end(manifest::BYTES_MAX).await?;
         let digest = checksum::of(&bytes);
-        Ok(Found { bytes, digest })
+        Ok(RegistryDocument { bytes, digest })
     }
 
     /// A registry on this machine may speak plain HTTP without a setting.
@@ -329,16 +341,16 @@ impl Registry {
 }
 
 /// Checks the answer of a server that the registry refers to, such as a blob store. Its challenges are never answered.
-fn of_other_server(answer: Download) -> Result<Download, Problem> {
-    Problem::check_busy(&answer)?;
+fn check_external_response(answer: Download) -> Result<Download, RegistryError> {
+    RegistryError::check_busy(&answer)?;
     let (status, server) = (answer.response.status(), &answer.origin);
     let hint = match status {
         status if status.is_success() => return Ok(answer),
         StatusCode::UNAUTHORIZED => "; the registry's login is not sent to another host",
         _ => "",
     };
-    let problem = format!("refers to {server}, which answers {status}{hint}");
-    Err(Problem::Refused(problem))
+    let problem = format!("redirects to {server}, which returned {status}{hint}");
+    Err(RegistryError::Refused(problem))
 }
 
 /// Whether `HOST[:PORT][/PATH]` is on this machine.

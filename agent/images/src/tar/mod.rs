@@ -17,7 +17,7 @@ const BLOCK_BYTES: u64 = 512;
 /// The longest extension: names of 4096 bytes, and what else a POSIX header says.
 const EXTENSION_BYTES_MAX: u64 = 1 << 20;
 /// What may follow the end: tar fills the last of its blocks.
-const REST_BYTES_MAX: u64 = 16 << 20;
+const TRAILER_BYTES_MAX: u64 = 16 << 20;
 
 /// What an entry is.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -139,9 +139,9 @@ impl<R: Read> Reader<R> {
     /// # Errors
     /// It cannot be read, or does not end.
     pub fn finish(mut self) -> io::Result<()> {
-        let rest = io::copy(&mut (&mut self.input).take(REST_BYTES_MAX), &mut io::sink())?;
+        let rest = io::copy(&mut (&mut self.input).take(TRAILER_BYTES_MAX), &mut io::sink())?;
         match rest {
-            REST_BYTES_MAX => Err(io::Error::other("goes on after its end")),
+            TRAILER_BYTES_MAX => Err(io::Error::other("too much data after the end of the archive")),
             _ => Ok(()),
         }
     }
@@ -155,7 +155,7 @@ impl<R: Read> Reader<R> {
         let rest = left.saturating_add(padding);
         let required = if self.is_padding_optional { left } else { rest };
         if io::copy(&mut (&mut self.input).take(rest), &mut io::sink())? < required {
-            return Err(io::Error::new(io::ErrorKind::UnexpectedEof, "is cut short"));
+            return Err(io::Error::new(io::ErrorKind::UnexpectedEof, "the archive is truncated"));
         }
         if self.is_over {
             return Ok(None);
@@ -169,7 +169,7 @@ impl<R: Read> Reader<R> {
             return Ok(None);
         }
         if bytes.len() as u64 != BLOCK_BYTES {
-            return Err(io::Error::new(io::ErrorKind::UnexpectedEof, "is cut short"));
+            return Err(io::Error::new(io::ErrorKind::UnexpectedEof, "the archive is truncated"));
         }
         header.as_mut_bytes().copy_from_slice(&bytes);
         // The checksum counts itself as spaces. Some writers add up signed bytes.
@@ -177,7 +177,7 @@ impl<R: Read> Reader<R> {
         let unsigned: i64 = bytes.iter().map(|byte| i64::from(*byte)).sum();
         let signed: i64 = bytes.iter().map(|byte| i64::from(*byte as i8)).sum();
         if !header.cksum().is_ok_and(|sum| [unsigned, signed].contains(&sum.into())) {
-            return Err(io::Error::other("is no tar archive, or damaged"));
+            return Err(io::Error::other("not a tar archive, or corrupt"));
         }
         Ok(Some(header))
     }
@@ -239,7 +239,7 @@ impl<R: Read> Reader<R> {
     fn extension(&mut self) -> io::Result<Vec<u8>> {
         if self.left > EXTENSION_BYTES_MAX {
             return Err(io::Error::other(format!(
-                "a header is longer than {EXTENSION_BYTES_MAX} bytes"
+                "a tar header is larger than {EXTENSION_BYTES_MAX} bytes"
             )));
         }
         let mut bytes = Vec::new();
@@ -256,7 +256,7 @@ impl<R: Read> Read for Reader<R> {
         }
         let count = self.input.read(&mut buffer[..most])?;
         if count == 0 {
-            return Err(io::Error::new(io::ErrorKind::UnexpectedEof, "is cut short"));
+            return Err(io::Error::new(io::ErrorKind::UnexpectedEof, "the archive is truncated"));
         }
         self.left -= count as u64;
         Ok(count)
@@ -303,7 +303,7 @@ fn next_record<'a>(text: &mut &'a [u8]) -> Option<(&'a [u8], &'a [u8])> {
 
 fn number(text: &[u8]) -> io::Result<u64> {
     let number = std::str::from_utf8(text).ok().and_then(|text| text.trim().parse().ok());
-    number.ok_or_else(|| io::Error::other("a header has no number where one belongs"))
+    number.ok_or_else(|| io::Error::other("invalid number in a tar header"))
 }
 
 /// Decimal seconds with a fraction.

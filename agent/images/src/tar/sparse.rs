@@ -25,7 +25,7 @@ impl Sparse {
     pub(super) fn of_gnu(header: &Header, input: &mut impl Read) -> io::Result<Self> {
         let gnu = header
             .as_gnu()
-            .ok_or_else(|| io::Error::other("is a sparse file without a list"))?;
+            .ok_or_else(|| io::Error::other("sparse file without a sparse map"))?;
         let mut sparse = Sparse {
             size: gnu.real_size()?,
             ..Sparse::default()
@@ -54,11 +54,11 @@ impl Sparse {
             let next = offset
                 .checked_add(*length)
                 .filter(|next| *offset >= end && *next <= self.size);
-            end = next.ok_or_else(|| io::Error::other("is a sparse file whose parts do not fit"))?;
+            end = next.ok_or_else(|| io::Error::other("sparse file with overlapping or out-of-range segments"))?;
         }
         match self.parts.len() as u64 > PARTS_MAX {
             true => Err(io::Error::other(format!(
-                "is a sparse file of more than {PARTS_MAX} parts"
+                "sparse file with more than {PARTS_MAX} segments"
             ))),
             false => Ok(()),
         }
@@ -84,7 +84,7 @@ impl Extension {
             b"offset" => self.offset = Some(number(value)?),
             b"numbytes" => {
                 let offset = self.offset.take();
-                let offset = offset.ok_or_else(|| io::Error::other("is a sparse file with a part nowhere"))?;
+                let offset = offset.ok_or_else(|| io::Error::other("sparse file with a segment that has no offset"))?;
                 self.sparse.parts.push((offset, number(value)?));
             }
             b"map" => {
@@ -105,7 +105,7 @@ impl Extension {
             let count = line(content)?;
             if count > PARTS_MAX {
                 return Err(io::Error::other(format!(
-                    "is a sparse file of more than {PARTS_MAX} parts"
+                    "sparse file with more than {PARTS_MAX} segments"
                 )));
             }
             for _ in 0..count {
@@ -129,7 +129,7 @@ fn line(content: &mut impl Read) -> io::Result<u64> {
         match byte[0] {
             b'\n' => return number(&text),
             digit if text.len() < 20 => text.push(digit),
-            _ => return Err(io::Error::other("is a sparse file with a damaged list")),
+            _ => return Err(io::Error::other("sparse file with a corrupt sparse map")),
         }
     }
 }

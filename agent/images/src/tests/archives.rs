@@ -43,7 +43,7 @@ fn an_archive_of_docker_save_is_found_by_its_name() {
     write(&path, gzip(&archive));
     let error = place.get("team/app:1").unwrap_err();
     assert!(
-        error.contains("is compressed") && error.contains("app:1.tar"),
+        error.contains("compressed archives are not supported") && error.contains("app:1.tar"),
         "{error}"
     );
 }
@@ -131,6 +131,6 @@ fn an_application_container_image_lies_on_its_dependencies() {
         assert_eq!((config.user.as_str(), config.entrypoint.len()), ("1:2", 2));
         assert_eq!(config.environment, ["A=1"]);
     }
-    assert!(ask("../../etc/passwd").unwrap_err().contains("is no name"));
+    assert!(ask("../../etc/passwd").unwrap_err().contains("invalid AppC image name"));
     assert!(ask("example.com/absent").unwrap_err().contains("absent-latest-linux"));
 }

@@ -63,8 +63,8 @@ fn a_layer_that_is_not_what_it_should_be_is_tried_twice_and_named() {
     }
     type Change = fn(&mut Reply);
     let cases: [(Change, &str); 4] = [
-        (|reply| reply.body[1000] ^= 1, "is not what its digest says"),
-        (|reply| reply.body.extend(b"rubbish"), "that the manifest says"),
+        (|reply| reply.body[1000] ^= 1, "does not match its digest"),
+        (|reply| reply.body.extend(b"rubbish"), "that the manifest declares"),
         (|reply| reply.body.truncate(1000), "ended after 1000 bytes"),
         (|reply| *reply = super::fixture::reply("404 Not Found", b""), "no such"),
     ];
@@ -86,7 +86,10 @@ fn a_layer_that_is_not_what_it_should_be_is_tried_twice_and_named() {
     content.image_of("1", &[(gzip(&tar(&[file("a", "a")])), tar(&[]))], "{}");
     let (server, place) = (Server::of(content), Place::new());
     let error = place.get(&format!("{}/test:1", server.address)).unwrap_err();
-    assert!(error.contains("not what the configuration says"), "{error}");
+    assert!(
+        error.contains("does not match the digest in the image configuration"),
+        "{error}"
+    );
     assert_eq!(place.layers(), [""; 0]);
 }
 
@@ -135,7 +138,7 @@ fn a_busy_registry_is_waited_for_as_long_as_it_says() {
         });
         let error = Place::new().get(&format!("{}/test:1", server.address)).unwrap_err();
         let expected = format!(
-            "{} allows no more pulls for now (429, again in {seconds} s)",
+            "{} is rate-limiting pulls (429, retry after {seconds} s)",
             server.address
         );
         assert_eq!(error, expected);
@@ -208,8 +211,8 @@ fn what_is_no_image_for_this_machine_is_named() {
     content.manifest("long", &vec![b' '; 5 << 20]);
     let server = Server::of(content);
     for (tag, says) in [
-        ("index", "is there for linux/mips, not for linux/"),
-        ("text", "cannot be read"),
+        ("index", "the image is built for linux/mips, not for linux/"),
+        ("text", "invalid manifest"),
         ("long", "longer than"),
         ("absent", "has no such tag"),
     ] {
@@ -227,8 +230,5 @@ fn a_silent_registry_is_not_waited_for_for_ever() {
     });
     let place = Place::with(|settings| settings.transport.stall = Duration::from_millis(50));
     let error = place.get(&format!("{}/test:1", server.address)).unwrap_err();
-    assert!(
-        error.contains("no such") || error.contains("cannot be reached"),
-        "{error}"
-    );
+    assert!(error.contains("no such") || error.contains("is unreachable"), "{error}");
 }

@@ -321,15 +321,15 @@ fn nothing_leaves_the_directory_of_a_layer() {
     for (entries, says) in [
         (vec![file("../x", "evil")], "`..`"),
         (vec![file("a/../../x", "evil")], "`..`"),
-        (vec![file("a", ""), file("a/x", "")], "something else"),
+        (vec![file("a", ""), file("a/x", "")], "is not a directory in this layer"),
         (
             vec![link("a", EntryType::Symlink, "a"), file("a/x", "")],
-            "too many links",
+            "too many levels of symbolic links",
         ),
         (vec![link("x", EntryType::Link, "../../x")], "`..`"),
         (vec![link("x", EntryType::Link, "nowhere")], "is not there"),
-        (vec![file(".wh.", "")], "deletes nothing"),
-        (vec![file("d/.wh...", "")], "deletes nothing"),
+        (vec![file(".wh.", "")], "whiteout without a file name"),
+        (vec![file("d/.wh...", "")], "whiteout without a file name"),
     ] {
         let mut content = Content::default();
         content.image("1", &[tar(&entries)], "{}");

@@ -71,7 +71,7 @@ fn what_was_pulled_with_a_tasks_own_credentials_is_nobody_elses() {
     let error = place.get(&name).unwrap_err();
     assert!(error.contains("has no such repository, or it needs a login"), "{error}");
     let error = ask("ada:wrong").unwrap_err();
-    assert!(error.contains("refuses it to its user \"ada\""), "{error}");
+    assert!(error.contains("denies access to user \"ada\""), "{error}");
     assert_eq!(place.layers(), [""; 0]);
     assert!(place.store.find(pulled.image.id()).is_some());
 }
@@ -161,7 +161,7 @@ fn an_identity_token_is_exchanged_and_follows_no_redirect() {
     assert!(
         pull("expired")
             .unwrap_err()
-            .ends_with("refuses it to the identity token")
+            .ends_with("denies access to the identity token")
     );
     assert!(pull("moved").unwrap_err().contains("answers 307"));
     assert_eq!(other.heads(), [""; 0]);
@@ -188,7 +188,7 @@ fn a_mirror_gets_no_login_of_the_registry_and_a_malformed_file_shows_none() {
     write(format!("mirrors = ['{}']", mirror.address));
     let (pulled, log) = place.get_with_log(&order);
     assert!(
-        pulled.is_ok() && log.contains(&format!("a mirror is skipped: {}", mirror.address)),
+        pulled.is_ok() && log.contains(&format!("skipping a mirror: {}", mirror.address)),
         "{log}"
     );
     assert_eq!(mirror.count("/token"), 1);

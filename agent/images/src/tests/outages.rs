@@ -100,7 +100,7 @@ fn the_image_on_disk_is_used_unless_the_registry_itself_refuses_it() {
             is_used.then(|| digest.clone()),
             "{log}"
         );
-        assert_eq!(log.contains("the image on disk is used"), is_used, "{log}");
+        assert_eq!(log.contains("using the cached image"), is_used, "{log}");
     }
     registry.fail("", 0, Reply::default());
     let config = place.settings.directory.with_extension("json");

@@ -45,7 +45,7 @@ fn a_pull_that_nobody_waits_for_ends_at_once() {
             std::thread::yield_now();
         }
         wanted.store(false, Ordering::Relaxed);
-        assert!(waiting.join().unwrap().unwrap_err().contains("not wanted"));
+        assert!(waiting.join().unwrap().unwrap_err().contains("cancelled"));
     });
     while place.store.figures().failed == 0 {
         std::thread::yield_now();
@@ -92,7 +92,7 @@ fn a_tag_that_moved_is_noticed_when_asked_for() {
         .store
         .get(&newest, &|| true, &mut |text| said.push_str(text))
         .unwrap();
-    assert!(said.contains("the image on disk is used"), "{said}");
+    assert!(said.contains("using the cached image"), "{said}");
     assert_eq!(read(kept), "old");
     place.restart();
     assert_eq!(read(place.get(&name).unwrap()), "old");

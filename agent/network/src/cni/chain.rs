@@ -11,7 +11,7 @@ use crate::faults;
 
 /// Where a container is connected.
 #[derive(Clone, Debug)]
-pub(crate) struct Place<'a> {
+pub(crate) struct AttachTarget<'a> {
     /// The directory of the records of whoever connects it, by which plugins that outlive their agent are known.
     pub(crate) records: &'a Path,
     pub(crate) container: &'a str,
@@ -30,7 +30,7 @@ pub(crate) struct Chain<'a> {
     /// The version that all of them speak.
     pub(crate) version: String,
     /// Less than the usual time, in tests.
-    pub(crate) patience: Option<Duration>,
+    pub(crate) timeout: Option<Duration>,
 }
 
 impl<'a> Chain<'a> {
@@ -53,7 +53,7 @@ impl<'a> Chain<'a> {
             programs,
             path,
             version: String::new(),
-            patience: None,
+            timeout: None,
         };
         chain.version = match version {
             Some(version) => version.to_owned(),
@@ -65,17 +65,17 @@ impl<'a> Chain<'a> {
     fn choose_version(&self) -> Result<String, String> {
         let named = &self.configuration.versions;
         let asked = json!({ "cniVersion": named[0] });
-        let mut speaks: Vec<(String, Vec<String>)> = Vec::new();
+        let mut supported: Vec<(String, Vec<String>)> = Vec::new();
         for (program, kind) in &self.programs {
-            if speaks.iter().any(|(known, _)| known == kind) {
+            if supported.iter().any(|(known, _)| known == kind) {
                 continue;
             }
             let environment = [("CNI_COMMAND", "VERSION".into())];
-            let answer = plugin::run(program, &environment, &asked, self.patience);
+            let answer = plugin::run(program, &environment, &asked, self.timeout);
             let versions = answer.map_or_else(|_| version::oldest(), |answer| version::read(&answer));
-            speaks.push(((*kind).to_owned(), versions));
+            supported.push(((*kind).to_owned(), versions));
         }
-        version::choose(named, &speaks).map(str::to_owned)
+        version::choose(named, &supported).map(str::to_owned)
     }
 
     /// Connects a container; what the last plugin returns. After a failure nothing is left.
@@ -84,22 +84,22 @@ impl<'a> Chain<'a> {
     /// The plugin's name and what it says.
     pub(crate) fn add(
         &self,
-        place: &Place<'_>,
+        target: &AttachTarget<'_>,
         runtime: &Map<String, Value>,
         arguments: &Value,
     ) -> Result<Value, String> {
         let mut result = None;
         for index in 0..self.programs.len() {
-            match self.run("ADD", index, place, (runtime, arguments), result.as_ref()) {
+            match self.run("ADD", index, target, (runtime, arguments), result.as_ref()) {
                 // One that says nothing changes nothing.
                 Ok(answer) if answer.is_empty() && result.is_some() => {}
                 Ok(answer) => result = Some(Value::Object(answer)),
                 Err(problem) => {
-                    if let Err(further) = self.delete(place, runtime, arguments, result.as_ref()) {
+                    if let Err(further) = self.delete(target, runtime, arguments, result.as_ref()) {
                         tracing::warn!(
-                            container_id = place.container,
+                            container_id = target.container,
                             problem = further,
-                            "a plugin cannot undo a failed ADD"
+                            "failed to roll back a failed CNI ADD"
                         );
                     }
                     return Err(problem);
@@ -115,15 +115,15 @@ impl<'a> Chain<'a> {
     /// The first plugin that failed: the whole may be tried again.
     pub(crate) fn delete(
         &self,
-        place: &Place<'_>,
+        target: &AttachTarget<'_>,
         runtime: &Map<String, Value>,
         arguments: &Value,
         result: Option<&Value>,
     ) -> Result<(), String> {
-        let result = result.filter(|_| version::shows_result_at_delete(&self.version));
+        let result = result.filter(|_| version::passes_result_to_delete(&self.version));
         let mut outcome = Ok(());
         for index in (0..self.programs.len()).rev() {
-            let deleted = self.run("DEL", index, place, (runtime, arguments), result);
+            let deleted = self.run("DEL", index, target, (runtime, arguments), result);
             outcome = outcome.and(deleted.map(drop));
         }
         outcome
@@ -133,7 +133,7 @@ impl<'a> Chain<'a> {
         &self,
         command: &str,
         index: usize,
-        place: &Place<'_>,
+        target: &AttachTarget<'_>,
         (runtime, arguments): (&Map<String, Value>, &Value),
         result: Option<&Value>,
     ) -> Result<Map<String, Value>, String> {
@@ -158,13 +158,13 @@ impl<'a> Chain<'a> {
         }
         let environment = [
             ("CNI_COMMAND", command.into()),
-            ("CNI_CONTAINERID", place.container.into()),
-            ("CNI_NETNS", place.namespace.unwrap_or(Path::new("")).into()),
-            ("CNI_IFNAME", place.interface.into()),
+            ("CNI_CONTAINERID", target.container.into()),
+            ("CNI_NETNS", target.namespace.unwrap_or(Path::new("")).into()),
+            ("CNI_IFNAME", target.interface.into()),
             ("CNI_PATH", self.path.clone()),
-            (orphans::VARIABLE, place.records.into()),
+            (orphans::VARIABLE, target.records.into()),
         ];
-        let answer = plugin::run(program, &environment, &Value::Object(input), self.patience);
+        let answer = plugin::run(program, &environment, &Value::Object(input), self.timeout);
         faults::PLUGIN_ENDED.pass();
         answer.map_err(|problem| format!("{kind}: {problem}"))
     }

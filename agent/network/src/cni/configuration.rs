@@ -42,12 +42,12 @@ impl Configuration {
         }
         let plugins = match file.remove("plugins") {
             Some(Value::Array(plugins)) => plugins.into_iter().filter_map(as_object).collect(),
-            Some(_) => return Err("`plugins` is no list".into()),
+            Some(_) => return Err("`plugins` is not a list".into()),
             None => vec![file],
         };
         let has_type = |plugin: &Map<String, Value>| plugin.get("type").is_some_and(Value::is_string);
         if plugins.is_empty() || !plugins.iter().all(has_type) {
-            return Err("each plugin needs a `type`, and there must be one".into());
+            return Err("at least one plugin is required, and each needs a `type`".into());
         }
         Ok(Configuration {
             name,
@@ -132,7 +132,7 @@ fn read_all(directory: &Path) -> Vec<Configuration> {
 pub(crate) fn report_invalid(directory: &Path) {
     for path in files(directory, &EXTENSIONS) {
         if let Err(problem) = Configuration::load(&path) {
-            tracing::warn!(file = %path.display(), problem, "this file describes no network");
+            tracing::warn!(file = %path.display(), problem, "ignoring an invalid CNI configuration file");
         }
     }
 }
@@ -140,7 +140,7 @@ pub(crate) fn report_invalid(directory: &Path) {
 fn read(path: &Path) -> io::Result<String> {
     match path.metadata()?.len() {
         0..=FILE_BYTES_MAX => std::fs::read_to_string(path),
-        _ => Err(io::Error::other("is larger than 1 MiB")),
+        _ => Err(io::Error::other("the file is larger than 1 MiB")),
     }
 }
 

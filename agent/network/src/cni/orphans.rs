@@ -11,11 +11,11 @@ use rustix::process::{Pid, Signal, getpgid, getpgrp, kill_process_group};
 /// Tells plugins apart by their agent: another one on this host has other records.
 pub(super) const VARIABLE: &str = "PROFFER_NETWORKS";
 /// A process that the kernel does not let go of is not waited for any longer.
-const PATIENCE: Duration = Duration::from_secs(10);
+const TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Ends the plugins that agents with these records started, with all that they started in turn.
-pub(crate) fn end(records: &Path) {
-    let until = Instant::now() + PATIENCE;
+pub(crate) fn kill_orphans(records: &Path) {
+    let until = Instant::now() + TIMEOUT;
     while Instant::now() < until {
         let groups = groups(records);
         if groups.is_empty() {

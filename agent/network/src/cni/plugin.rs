@@ -15,10 +15,10 @@ use serde_json::{Map, Value};
 use crate::faults;
 
 /// What a plugin may take at most.
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 const OUTPUT_BYTES_MAX: u64 = 1 << 20;
 /// How much of what a plugin says is repeated.
-const SAID_MAX: usize = 300;
+const EXCERPT_CHARS_MAX: usize = 300;
 
 /// The file of a plugin.
 pub(super) fn find(path: &[PathBuf], kind: &str) -> Result<PathBuf, String> {
@@ -27,7 +27,7 @@ pub(super) fn find(path: &[PathBuf], kind: &str) -> Result<PathBuf, String> {
     let mut files = path.iter().filter(|_| is_name).map(|directory| directory.join(kind));
     files.find(|file| file.is_file()).ok_or_else(|| {
         let directories: Vec<_> = path.iter().map(|directory| directory.display().to_string()).collect();
-        format!("plugin {kind:?} is not in {}", directories.join(":"))
+        format!("plugin {kind:?} not found in {}", directories.join(":"))
     })
 }
 
@@ -39,9 +39,9 @@ pub(super) fn run(
     program: &Path,
     environment: &[(&str, OsString)],
     input: &Value,
-    patience: Option<Duration>,
+    timeout: Option<Duration>,
 ) -> Result<Map<String, Value>, String> {
-    let patience = patience.unwrap_or(PATIENCE);
+    let timeout = timeout.unwrap_or(TIMEOUT);
     let mut command = Command::new(program);
     command
         .env_clear()
@@ -51,7 +51,7 @@ pub(super) fn run(
         .stdin(Stdio::piped())
         .stdout(Stdio::piped())
         .stderr(Stdio::piped());
-    let mut child = spawn(&mut command).map_err(|error| format!("cannot be started: {error}"))?;
+    let mut child = spawn(&mut command).map_err(|error| format!("failed to start: {error}"))?;
     let (output, errors) = (child.stdout.take(), child.stderr.take());
     let text = input.to_string();
     if let Some(mut to) = child.stdin.take() {
@@ -60,24 +60,24 @@ pub(super) fn run(
     }
     faults::PLUGIN_STARTED.pass();
     let (output, errors) = (read(output), read(errors));
-    let ended = wait(&mut child, &output, patience);
+    let ended = wait(&mut child, &output, timeout);
     if ended.is_err() {
         let group = i32::try_from(child.id()).ok().and_then(Pid::from_raw);
         let _ = group.map(|group| kill_process_group(group, Signal::KILL));
         let _ = child.wait();
     }
-    let (status, said) = ended?;
-    let answer = serde_json::from_slice::<Value>(&said);
+    let (status, stdout) = ended?;
+    let answer = serde_json::from_slice::<Value>(&stdout);
     let errors = || {
         let errors = errors.recv_timeout(Duration::from_secs(1)).unwrap_or_default();
-        beginning(&errors)
+        excerpt(&errors)
     };
     match (status.success(), answer) {
         (true, Ok(Value::Object(answer))) => Ok(answer),
-        (true, _) if said.iter().all(u8::is_ascii_whitespace) => Ok(Map::new()),
-        (true, _) => Err(format!("answers what is no JSON object: {}", beginning(&said))),
+        (true, _) if stdout.iter().all(u8::is_ascii_whitespace) => Ok(Map::new()),
+        (true, _) => Err(format!("output is not a JSON object: {}", excerpt(&stdout))),
         (false, Ok(Value::Object(answer))) if answer.contains_key("msg") => Err(failure(&answer)),
-        (false, _) => Err(format!("ended with {status}: {}{}", beginning(&said), errors())),
+        (false, _) => Err(format!("failed with {status}: {}{}", excerpt(&stdout), errors())),
     }
 }
 
@@ -96,30 +96,30 @@ fn spawn(command: &mut Command) -> io::Result<Child> {
 fn read(from: Option<impl Read + Send + 'static>) -> Receiver<Vec<u8>> {
     let (tell, told) = channel();
     thread::spawn(move || {
-        let mut said = Vec::new();
+        let mut stdout = Vec::new();
         if let Some(from) = from {
-            let _ = from.take(OUTPUT_BYTES_MAX + 1).read_to_end(&mut said);
+            let _ = from.take(OUTPUT_BYTES_MAX + 1).read_to_end(&mut stdout);
         }
-        let _ = tell.send(said);
+        let _ = tell.send(stdout);
     });
     told
 }
 
-fn wait(child: &mut Child, output: &Receiver<Vec<u8>>, patience: Duration) -> Result<(ExitStatus, Vec<u8>), String> {
+fn wait(child: &mut Child, output: &Receiver<Vec<u8>>, timeout: Duration) -> Result<(ExitStatus, Vec<u8>), String> {
     let began = Instant::now();
-    let late = || format!("did not answer within {} s", patience.as_secs_f64());
-    let said = output.recv_timeout(patience).map_err(|_| late())?;
-    if said.len() as u64 > OUTPUT_BYTES_MAX {
-        return Err("answered more than 1 MiB".into());
+    let late = || format!("timed out after {} s", timeout.as_secs_f64());
+    let stdout = output.recv_timeout(timeout).map_err(|_| late())?;
+    if stdout.len() as u64 > OUTPUT_BYTES_MAX {
+        return Err("output is larger than 1 MiB".into());
     }
     // It has closed its output, and so is about to end.
     let mut pause = Duration::from_micros(50);
     loop {
         match child.try_wait() {
-            Ok(Some(status)) => return Ok((status, said)),
-            Ok(None) if began.elapsed() < patience => thread::sleep(pause),
+            Ok(Some(status)) => return Ok((status, stdout)),
+            Ok(None) if began.elapsed() < timeout => thread::sleep(pause),
             Ok(None) => return Err(late()),
-            Err(error) => return Err(format!("cannot be waited for: {error}")),
+            Err(error) => return Err(format!("failed to wait for the process: {error}")),
         }
         pause = (pause * 2).min(Duration::from_millis(20));
     }
@@ -132,12 +132,15 @@ fn failure(answer: &Map<String, Value>) -> String {
     let code = code.map_or_else(String::new, |code| format!("{code} "));
     let details = Some(text("details")).filter(|details| !details.is_empty());
     let details = details.map_or_else(String::new, |details| format!(": {details}"));
-    beginning(format!("{code}{}{details}", text("msg")).as_bytes())
+    excerpt(format!("{code}{}{details}", text("msg")).as_bytes())
 }
 
-fn beginning(said: &[u8]) -> String {
-    let text = String::from_utf8_lossy(said);
+fn excerpt(stdout: &[u8]) -> String {
+    let text = String::from_utf8_lossy(stdout);
     let text = text.trim();
-    let end = text.char_indices().nth(SAID_MAX).map_or(text.len(), |(end, _)| end);
+    let end = text
+        .char_indices()
+        .nth(EXCERPT_CHARS_MAX)
+        .map_or(text.len(), |(end, _)| end);
     text[..end].escape_debug().to_string().replace("\\\"", "\"")
 }

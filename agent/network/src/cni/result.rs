@@ -6,20 +6,20 @@ use serde_json::Value;
 
 /// What a container got.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Outcome {
+pub(crate) struct CniResult {
     pub(crate) addresses: Vec<IpAddr>,
-    pub(crate) names: Names,
+    pub(crate) names: DnsConfig,
 }
 
 /// How its names are resolved.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Names {
+pub(crate) struct DnsConfig {
     pub(crate) servers: Vec<IpAddr>,
     pub(crate) search: Vec<String>,
     pub(crate) options: Vec<String>,
 }
 
-impl Outcome {
+impl CniResult {
     pub(crate) fn read(result: &Value) -> Self {
         let list = |value: &Value| value.as_array().cloned().unwrap_or_default();
         let interfaces = list(&result["interfaces"]);
@@ -45,9 +45,9 @@ impl Outcome {
         };
         let mut search = texts(&dns["search"]);
         search.extend(dns["domain"].as_str().filter(|_| search.is_empty()).map(str::to_owned));
-        Outcome {
+        CniResult {
             addresses: new.chain(old).filter_map(|address| ip(address.as_str()?)).collect(),
-            names: Names {
+            names: DnsConfig {
                 servers: texts(&dns["nameservers"])
                     .iter()
                     .filter_map(|server| server.parse().ok())
@@ -73,7 +73,7 @@ mod tests {
     #[test]
     fn results_of_all_versions_are_read() {
         let addresses = |result: Value| -> Vec<String> {
-            let outcome = Outcome::read(&result);
+            let outcome = CniResult::read(&result);
             outcome.addresses.iter().map(IpAddr::to_string).collect()
         };
         let new = json!({
@@ -96,7 +96,7 @@ mod tests {
     #[test]
     fn names_come_with_addresses() {
         let result = json!({"dns": {"nameservers": ["10.1.0.1"], "domain": "example.org", "options": ["ndots:2"]}});
-        let names = Outcome::read(&result).names;
+        let names = CniResult::read(&result).names;
         assert_eq!(names.search, ["example.org"]);
         assert_eq!((names.servers.len(), names.options), (1, vec!["ndots:2".to_owned()]));
     }

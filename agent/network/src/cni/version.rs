@@ -3,28 +3,29 @@
 use serde_json::{Map, Value};
 
 /// Those that we speak, oldest first.
-const SPOKEN: [&str; 7] = ["0.1.0", "0.2.0", "0.3.0", "0.3.1", "0.4.0", "1.0.0", "1.1.0"];
+const SUPPORTED: [&str; 7] = ["0.1.0", "0.2.0", "0.3.0", "0.3.1", "0.4.0", "1.0.0", "1.1.0"];
 /// The first that shows a plugin at DEL what ADD had returned.
 const FIRST_WITH_RESULT_AT_DELETE: &str = "0.4.0";
 
 /// The newest that a configuration names and all plugins speak.
 pub(super) fn choose<'a>(named: &'a [String], plugins: &[(String, Vec<String>)]) -> Result<&'a str, String> {
-    let place = |version: &str| SPOKEN.iter().position(|spoken| *spoken == version);
-    let spoken = named.iter().filter(|version| place(version).is_some());
-    let spoken = spoken.filter(|version| plugins.iter().all(|(_, speaks)| speaks.contains(version)));
-    if let Some(newest) = spoken.max_by_key(|version| place(version)) {
+    let rank = |version: &str| SUPPORTED.iter().position(|spoken| *spoken == version);
+    let spoken = named.iter().filter(|version| rank(version).is_some());
+    let spoken = spoken.filter(|version| plugins.iter().all(|(_, supported)| supported.contains(version)));
+    if let Some(newest) = spoken.max_by_key(|version| rank(version)) {
         return Ok(newest);
     }
     let named = named.join(", ");
-    let lacks = |(_, speaks): &&(String, Vec<String>)| !speaks.iter().any(|version| named.contains(version.as_str()));
+    let lacks =
+        |(_, supported): &&(String, Vec<String>)| !supported.iter().any(|version| named.contains(version.as_str()));
     Err(match plugins.iter().find(lacks) {
-        Some((plugin, speaks)) => format!(
-            "{plugin}: speaks CNI {}, and the configuration names {named}",
-            speaks.join(", ")
+        Some((plugin, supported)) => format!(
+            "{plugin}: supports CNI {}, but the configuration requires {named}",
+            supported.join(", ")
         ),
         None => format!(
-            "the configuration names CNI {named}; {} are accepted",
-            SPOKEN.join(", ")
+            "the configuration requires CNI {named}; supported versions are {}",
+            SUPPORTED.join(", ")
         ),
     })
 }
@@ -38,12 +39,12 @@ pub(super) fn read(answer: &Map<String, Value>) -> Vec<String> {
 
 /// What those speak that know no VERSION.
 pub(super) fn oldest() -> Vec<String> {
-    vec![SPOKEN[0].to_owned()]
+    vec![SUPPORTED[0].to_owned()]
 }
 
-pub(super) fn shows_result_at_delete(version: &str) -> bool {
-    let place = |version: &str| SPOKEN.iter().position(|spoken| *spoken == version);
-    place(version) >= place(FIRST_WITH_RESULT_AT_DELETE)
+pub(super) fn passes_result_to_delete(version: &str) -> bool {
+    let rank = |version: &str| SUPPORTED.iter().position(|spoken| *spoken == version);
+    rank(version) >= rank(FIRST_WITH_RESULT_AT_DELETE)
 }
 
 #[cfg(test)]
@@ -63,9 +64,9 @@ mod tests {
         let problem = choose(&list("1.0.0"), &old).unwrap_err();
         assert_eq!(
             problem,
-            "old: speaks CNI 0.1.0, 0.2.0, and the configuration names 1.0.0"
+            "old: supports CNI 0.1.0, 0.2.0, but the configuration requires 1.0.0"
         );
         assert!(choose(&list("7.0.0"), &[]).unwrap_err().contains("1.1.0 are accepted"));
-        assert!(!shows_result_at_delete("0.3.1") && shows_result_at_delete("1.0.0"));
+        assert!(!passes_result_to_delete("0.3.1") && passes_result_to_delete("1.0.0"));
     }
 }

@@ -5,12 +5,12 @@ use std::net::{IpAddr, SocketAddrV4};
 use std::time::{Duration, Instant};
 
 use super::{DefaultNetwork, is_forwarding};
+use crate::dns::DNS_PORT;
 use crate::firewall::{self, Traffic};
 use crate::links::HOST_ADDRESS;
-use crate::name_files::NAME_PORT;
+use crate::nat_table;
 use crate::ports::Protocol;
 use crate::routes::Routes;
-use crate::rules;
 
 /// Launches reuse a successful inspection for this multiple of its duration, which bounds its share of their time.
 const REUSE_FACTOR: u32 = 20;
@@ -35,12 +35,12 @@ impl DefaultNetwork {
         let mut found = Inspection::default();
         found.obstacle = self
             .inspect(has_cni, &mut found)
-            .unwrap_or_else(|error| Some(format!("the host's network cannot be read: {error}")));
+            .unwrap_or_else(|error| Some(format!("failed to inspect the host network: {error}")));
         let reuse = (start.elapsed() * REUSE_FACTOR).min(REUSE_MAX);
         found.reused_until = found.obstacle.is_none().then(|| Instant::now() + reuse);
         match &found.obstacle {
             same if *same == last.obstacle => {}
-            Some(reason) => tracing::warn!(reason, "containers have no default network on this host"),
+            Some(reason) => tracing::warn!(reason, "the default network is unavailable on this host"),
             None => tracing::info!("the default network is available again"),
         }
         if let Some(reason) = found.warning.as_ref().filter(|_| found.warning != last.warning) {
@@ -51,7 +51,7 @@ impl DefaultNetwork {
     }
 
     /// Whether an inspection found no obstacle so recently that a launch needs no other.
-    pub(crate) fn is_just_inspected(&self) -> bool {
+    pub(crate) fn was_inspected_recently(&self) -> bool {
         self.inspection
             .lock()
             .reused_until
@@ -60,13 +60,13 @@ impl DefaultNetwork {
 
     /// The MTU of a new container.
     pub(super) fn mtu(&self) -> Option<u32> {
-        self.plan.mtu.map(u32::from).or_else(|| self.inspection.lock().mtu)
+        self.config.mtu.map(u32::from).or_else(|| self.inspection.lock().mtu)
     }
 
     /// Returns the obstacle, and notes the rest in `found`.
     fn inspect(&self, has_cni: bool, found: &mut Inspection) -> io::Result<Option<String>> {
         let sockets = self.sockets()?;
-        match rules::are_there(&sockets.rules) {
+        match nat_table::check_support(&sockets.rules) {
             Ok(()) => {}
             Err(error) if error.kind() == io::ErrorKind::PermissionDenied => {
                 return Ok(Some("the agent lacks CAP_NET_ADMIN; start it as root".to_owned()));
@@ -77,45 +77,50 @@ impl DefaultNetwork {
                 )));
             }
         }
-        let subnet = self.plan.subnet;
+        let subnet = self.config.subnet;
         let routes = Routes::read(&sockets.links)?;
         found.mtu = routes.mtu();
         if let Some((route, link)) = routes.within(&sockets.links, subnet)? {
             return Ok(Some(format!(
-                "{subnet} has the route {route} of {link}; start the agent with another --container-subnet"
+                "{subnet} overlaps the route {route} on {link}; start the agent with another --container-subnet"
             )));
         }
-        let name_servers = self.plan.resolver.names(true).servers;
+        let name_servers = self.config.resolver.names(true).servers;
         if name_servers.is_empty() {
-            found.warning = Some("the host has no IPv4 name server; name one with --container-dns".to_owned());
+            found.warning = Some("the host has no IPv4 DNS server; set one with --container-dns".to_owned());
         }
         match firewall::check(&sockets.rules, &self.traffic(&routes, name_servers.first())) {
             Ok(None) => {}
-            Ok(block) if self.plan.enforces_firewall_check => return Ok(block),
+            Ok(block) if self.config.enforces_firewall_check => return Ok(block),
             Ok(block) => found.warning = block,
-            Err(error) => found.warning = Some(format!("the firewall's rules cannot be read: {error}")),
+            Err(error) => found.warning = Some(format!("failed to read the firewall rules: {error}")),
         }
-        let would_cut_cni_off = has_cni && !self.plan.forwards_for_others && !self.is_made() && !is_forwarding()?;
+        let would_cut_cni_off = has_cni && !self.config.forwards_for_others && !self.is_set_up() && !is_forwarding()?;
         Ok(would_cut_cni_off.then(|| {
-            "the host forwards no packets, and has CNI networks, whose operator decides about that; to keep the decision \
-             after a reboot, also add it to a file in /etc/sysctl.d; run: sysctl -w net.ipv4.ip_forward=1"
+            "IP forwarding is off, and enabling it for the default network only would cut off the host's CNI \
+             networks; to keep the setting after a reboot, also add it to a file in /etc/sysctl.d; run: sysctl \
+             -w net.ipv4.ip_forward=1"
                 .to_owned()
         }))
     }
 
     fn traffic<'a>(&self, routes: &'a Routes, name_server: Option<&IpAddr>) -> Traffic<'a> {
-        let agent = self.plan.agent.map(|agent| match agent.ip().is_unspecified() {
+        let agent = self.config.agent.map(|agent| match agent.ip().is_unspecified() {
             true => (Protocol::Tcp, SocketAddrV4::new(HOST_ADDRESS, agent.port()), false),
             false => (Protocol::Tcp, agent, true),
         });
         let names = match name_server {
-            Some(IpAddr::V4(HOST_ADDRESS)) => self.plan.resolver.primary().map(|server| (Protocol::Udp, server, true)),
-            Some(IpAddr::V4(server)) => Some((Protocol::Udp, SocketAddrV4::new(*server, NAME_PORT), false)),
+            Some(IpAddr::V4(HOST_ADDRESS)) => self
+                .config
+                .resolver
+                .primary()
+                .map(|server| (Protocol::Udp, server, true)),
+            Some(IpAddr::V4(server)) => Some((Protocol::Udp, SocketAddrV4::new(*server, DNS_PORT), false)),
             _ => None,
         };
         let names = names.filter(|(_, server, _)| routes.is_local(*server.ip()));
         Traffic {
-            subnet: self.plan.subnet,
+            subnet: self.config.subnet,
             uplinks: &routes.uplinks,
             servers: agent.into_iter().chain(names).collect(),
         }

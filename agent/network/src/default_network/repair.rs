@@ -5,10 +5,10 @@ use std::io;
 use std::net::Ipv4Addr;
 
 use super::{DefaultNetwork, FORWARDING, Sockets, State, is_forwarding};
-use crate::connections;
+use crate::conntrack;
 use crate::links::Link;
+use crate::nat_table::{Forwards, Table};
 use crate::ports::HostPort;
-use crate::rules::{Forwards, Table};
 
 impl DefaultNetwork {
     /// Takes over what an earlier process left.
@@ -16,7 +16,7 @@ impl DefaultNetwork {
         let sockets = self.sockets()?;
         let mut state = self.state.lock();
         // The marker may be older than a boot, unless a container has survived with it.
-        let is_marked = !state.links.is_empty() && self.plan.forwarding_marker.exists();
+        let is_marked = !state.links.is_empty() && self.config.forwarding_marker.exists();
         let has_containers = !state.links.is_empty() || !state.forwards.is_empty();
         let is_there = || matches!(self.table(false).forwards(&sockets.rules), Ok(Some(_)));
         match has_containers || is_there() {
@@ -28,27 +28,30 @@ impl DefaultNetwork {
     /// Sets the host up before the first container, and repairs it before a later one. Only the periodic comparison reads the map.
     pub(super) fn prepare(&self, sockets: &Sockets) -> io::Result<()> {
         let mut state = self.state.lock();
-        match &state.made {
+        match &state.table {
             None => self.set_up(sockets, &mut state, false),
-            Some(made) if self.table(made.is_router).is_whole(&sockets.rules)? && is_forwarding()? => Ok(()),
+            Some(made) if self.table(made.is_router).is_intact(&sockets.rules)? && is_forwarding()? => Ok(()),
             Some(_) => self.repair(sockets, &mut state),
         }
     }
 
     /// Compares the host with what should be there, and repairs it. `containers` are the addresses of those that run.
-    pub(crate) fn compare(&self, containers: &HashMap<Ipv4Addr, String>) -> io::Result<()> {
+    pub(crate) fn reconcile(&self, containers: &HashMap<Ipv4Addr, String>) -> io::Result<()> {
         let mut state = self.state.lock();
-        let Some(table) = state.made.clone() else { return Ok(()) };
+        let Some(table) = state.table.clone() else {
+            return Ok(());
+        };
         let sockets = self.sockets()?;
         self.repair(sockets, &mut state)?;
-        if !state.has_reported_refusals
-            && let Some(packets @ 1..) = table.refused(&sockets.rules)?
+        if !state.has_reported_drops
+            && let Some(packets @ 1..) = table.dropped_packets(&sockets.rules)?
         {
-            state.has_reported_refusals = true;
+            state.has_reported_drops = true;
             tracing::warn!(
                 packets,
-                "dropped forwarded packets that are not of containers, because net.ipv4.ip_forward was 0 before the agent \
-                 set it; if Docker, virtual machines or a VPN need forwarding, start the agent with --host-forwarding all"
+                "dropped forwarded packets that do not belong to containers, because net.ipv4.ip_forward was 0 \
+                 before the agent enabled it; if Docker, virtual machines or a VPN need forwarding, start the \
+                 agent with --host-forwarding all"
             );
         }
         report_lost_links(sockets, &mut state, containers);
@@ -61,18 +64,18 @@ impl DefaultNetwork {
     /// The table as it should be now: the host's name server may have changed.
     fn table(&self, is_router: bool) -> Table {
         Table {
-            name: self.plan.table.clone(),
-            subnet: self.plan.subnet,
-            names: self.plan.resolver.primary(),
-            are_names_explicit: self.plan.resolver.is_explicit(),
-            agent: self.plan.agent.filter(|agent| !agent.ip().is_unspecified()),
+            name: self.config.table.clone(),
+            subnet: self.config.subnet,
+            names: self.config.resolver.primary(),
+            are_names_explicit: self.config.resolver.is_explicit(),
+            agent: self.config.agent.filter(|agent| !agent.ip().is_unspecified()),
             is_router,
         }
     }
 
     fn set_up(&self, sockets: &Sockets, state: &mut State, is_marked: bool) -> io::Result<()> {
-        let was_off = is_marked || !is_forwarding()? || self.table(false).refused(&sockets.rules)?.is_some();
-        let is_router = was_off && !self.plan.forwards_for_others;
+        let was_off = is_marked || !is_forwarding()? || self.table(false).dropped_packets(&sockets.rules)?.is_some();
+        let is_router = was_off && !self.config.forwards_for_others;
         self.mark_forwarding(is_router)?;
         self.apply(sockets, state, self.table(is_router))?;
         if enable_forwarding()? {
@@ -82,17 +85,17 @@ impl DefaultNetwork {
     }
 
     pub(super) fn repair(&self, sockets: &Sockets, state: &mut State) -> io::Result<()> {
-        let Some(made) = state.made.clone() else { return Ok(()) };
+        let Some(made) = state.table.clone() else { return Ok(()) };
         let table = self.table(made.is_router);
         let is_outdated = table != made;
         if self.apply(sockets, state, table)? && !is_outdated {
             tracing::warn!(
                 table = made.name,
-                "repaired the table of host ports, which somebody changed"
+                "repaired the nftables table, which was modified externally"
             );
         }
         if enable_forwarding()? {
-            tracing::warn!("somebody set net.ipv4.ip_forward to 0, which cuts containers off; it is 1 again");
+            tracing::warn!("re-enabled net.ipv4.ip_forward, which containers need and which was disabled externally");
         }
         Ok(())
     }
@@ -100,7 +103,7 @@ impl DefaultNetwork {
     /// Makes the kernel's table equal to this one; returns whether it differed.
     fn apply(&self, sockets: &Sockets, state: &mut State, table: Table) -> io::Result<bool> {
         let differs = match table.forwards(&sockets.rules)? {
-            Some(found) if table.is_whole(&sockets.rules)? => {
+            Some(found) if table.is_intact(&sockets.rules)? => {
                 let only_in = |these: &Forwards, those: &Forwards| -> Forwards {
                     let other = these.iter().filter(|(port, to)| those.get(port) != Some(to));
                     other.map(|(port, to)| (*port, *to)).collect()
@@ -108,7 +111,7 @@ impl DefaultNetwork {
                 let (without, with) = (only_in(&found, &state.forwards), only_in(&state.forwards, &found));
                 table.change(&sockets.rules, &without, &with)?;
                 let misled: Vec<HostPort> = without.into_keys().collect();
-                connections::forget_ports(&sockets.connections, &misled)?;
+                conntrack::flush_udp_ports(&sockets.connections, &misled)?;
                 !misled.is_empty() || !with.is_empty()
             }
             _ => {
@@ -116,12 +119,12 @@ impl DefaultNetwork {
                 true
             }
         };
-        let is_first = state.made.replace(table).is_none();
+        let is_first = state.table.replace(table).is_none();
         if is_first || !state.exempt.is_empty() {
             self.write_exemptions(state)?;
         }
         if differs && !state.links.is_empty() {
-            connections::forget_untranslated(
+            conntrack::flush_untranslated(
                 &sockets.connections,
                 |address| state.links.contains_key(&address),
                 |port| state.forwards.contains_key(&port),
@@ -131,7 +134,7 @@ impl DefaultNetwork {
     }
 
     pub(super) fn mark_forwarding(&self, is_ours: bool) -> io::Result<()> {
-        let marker = &self.plan.forwarding_marker;
+        let marker = &self.config.forwarding_marker;
         match (is_ours, marker.exists()) {
             (true, false) => std::fs::write(marker, ""),
             (false, true) => std::fs::remove_file(marker),
@@ -157,7 +160,7 @@ fn report_lost_links(sockets: &Sockets, state: &mut State, containers: &HashMap<
         if Link::of(&sockets.links, *address).is_none() {
             let times = before.get(container).map_or(1, |times| times.saturating_add(1));
             if times == 2 {
-                tracing::warn!(container_id = container, %address, "somebody removed the link of a container, which has no network now");
+                tracing::warn!(container_id = container, %address, "container lost its network: its veth link was removed externally");
             }
             state.unlinked.insert(container.clone(), times);
         }

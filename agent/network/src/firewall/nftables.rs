@@ -8,11 +8,11 @@ use std::io;
 use super::packet::{Hook, Packet};
 use super::trace::{BaseChain, Rule, Table};
 use crate::links::NAME_PREFIX;
-use crate::netlink::{Message, Socket, attribute, number, text};
-use crate::rules::{
+use crate::nat_table::{
     ELEMENT, ELEMENT_DATA, ELEMENT_KEY, FIXED_BYTES, GET_ELEMENTS, GET_RULE, GET_TABLE, RULE_CHAIN, RULE_EXPRESSIONS,
     SET_ELEMENTS, SET_KEY_BYTES, SET_NAME, SUBSYSTEM, TABLE, VALUE,
 };
+use crate::netlink::{Message, Socket, attribute, number, text};
 
 const GET_CHAIN: u16 = 4;
 const GET_SET: u16 = 10;
@@ -38,7 +38,7 @@ pub(super) fn tables(socket: &Socket) -> io::Result<Vec<Table<'_>>> {
             let name = text(attribute(&table, &[TABLE])).unwrap_or_default();
             let is_dormant = number(attribute(&table, &[TABLE_FLAGS])).is_some_and(|flags| flags & DORMANT != 0);
             if !is_dormant && !name.starts_with(NAME_PREFIX) && name != RELOADING {
-                let source = Source { socket, family, name };
+                let source = KernelTable { socket, family, name };
                 tables.push(source.read(family_name)?);
             }
         }
@@ -48,13 +48,13 @@ pub(super) fn tables(socket: &Socket) -> io::Result<Vec<Table<'_>>> {
 
 /// A table in the kernel.
 #[derive(Clone)]
-struct Source<'a> {
+struct KernelTable<'a> {
     socket: &'a Socket,
     family: u8,
     name: String,
 }
 
-impl<'a> Source<'a> {
+impl<'a> KernelTable<'a> {
     fn read(self, family: &'static str) -> io::Result<Table<'a>> {
         let mut base_chains = Vec::new();
         let mut chains: HashMap<String, Vec<Rule<'a>>> = HashMap::new();

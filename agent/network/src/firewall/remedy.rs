@@ -13,7 +13,7 @@ const SAVE_NFTABLES: &str =
 
 /// A chain that drops packets of containers.
 #[derive(Debug)]
-pub(super) struct Block {
+pub(super) struct BlockingChain {
     firewall: String,
     hook: Hook,
     commands: Vec<String>,
@@ -21,7 +21,7 @@ pub(super) struct Block {
     persistence: Option<&'static str>,
 }
 
-impl Block {
+impl BlockingChain {
     pub(super) fn new(table: &Table<'_>, chain: &BaseChain) -> Self {
         let has = |name: &str| table.chains.contains_key(name);
         let (name, hook) = (&table.name, chain.hook);
@@ -66,7 +66,7 @@ impl Block {
                 Some(SAVE_NFTABLES),
             )
         };
-        Block {
+        BlockingChain {
             firewall,
             hook,
             commands,
@@ -76,7 +76,7 @@ impl Block {
 }
 
 /// One line that ends with one shell command for all blocks.
-pub(super) fn describe(blocks: &[Block]) -> Option<String> {
+pub(super) fn describe(blocks: &[BlockingChain]) -> Option<String> {
     let causes = distinct(blocks.iter().map(|block| &block.firewall))
         .into_iter()
         .map(|firewall| {

@@ -50,13 +50,13 @@ impl Message {
         self.put(kind | NESTED, &[]);
         let mut message = fill(self);
         let length = message.bytes.len() - start;
-        let length = u16::try_from(length).expect("an attribute of ours is smaller than 64 KiB");
+        let length = u16::try_from(length).expect("netlink attributes are smaller than 64 KiB");
         message.bytes[start..start + 2].copy_from_slice(&length.to_ne_bytes());
         message
     }
 
     fn put(&mut self, kind: u16, value: &[u8]) {
-        let length = u16::try_from(value.len() + 4).expect("an attribute of ours is smaller than 64 KiB");
+        let length = u16::try_from(value.len() + 4).expect("netlink attributes are smaller than 64 KiB");
         self.bytes.extend(length.to_ne_bytes());
         self.bytes.extend(kind.to_ne_bytes());
         self.bytes.extend(value);

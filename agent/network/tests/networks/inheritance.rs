@@ -132,7 +132,7 @@ fn containers_ask_the_name_servers_that_the_host_asks() {
             assert_eq!(servers(&network).join(" "), expected, "{of_host}");
         }
         networks.availability();
-        assert_eq!(log::count("no IPv4 name server"), 1);
+        assert_eq!(log::count("no IPv4 DNS server"), 1);
     });
 }
 

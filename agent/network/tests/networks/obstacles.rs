@@ -21,7 +21,7 @@ fn a_route_within_the_subnet_is_in_the_way() {
         let error = networks.connect("web", &wanted(&[])).unwrap_err();
         assert_eq!(
             error.to_string(),
-            format!("network default: is off on this agent: {obstacle}")
+            format!("network default: unavailable on this agent: {obstacle}")
         );
         assert!(!error.is_of_request());
         assert_eq!(crate::host::run("nft", &["list", "ruleset"]), "", "nothing was changed");
@@ -39,7 +39,7 @@ fn a_route_that_appears_later_is_reported_until_it_is_removed() {
             let found = networks.availability();
             assert!(found.is_default_in_use && found.obstacle.unwrap().contains("10.77.0.128/25"));
         }
-        assert_eq!(log::count("containers have no default network"), 1);
+        assert_eq!(log::count("the default network is unavailable"), 1);
         networks.connect("second", &wanted(&[])).unwrap_err();
         ip("route delete blackhole 10.77.0.128/25");
         networks.connect("second", &wanted(&[])).unwrap();

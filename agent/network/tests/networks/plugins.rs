@@ -206,12 +206,12 @@ fn a_plugin_that_fails_is_named_and_the_others_are_undone() {
             (
                 "rubbish",
                 "[ $CNI_COMMAND = DEL ] || echo rubbish",
-                "network web: rubbish: answers what is no JSON object: rubbish",
+                "network web: rubbish: output is not a JSON object: rubbish",
             ),
             (
                 "loud",
                 "[ $CNI_COMMAND = DEL ] || exec yes",
-                "network web: loud: answered more than 1 MiB",
+                "network web: loud: output is larger than 1 MiB",
             ),
             (
                 "silent",
@@ -253,7 +253,7 @@ fn networks_that_cannot_be_joined_say_why() {
         let unknown = said("web");
         assert_eq!(
             unknown.to_string(),
-            r#"no network "web" on this agent; there are: default"#
+            r#"no network "web" on this agent; available networks: default"#
         );
         assert!(unknown.is_of_request());
         configure(
@@ -267,7 +267,7 @@ fn networks_that_cannot_be_joined_say_why() {
             format!(r#"network missing: plugin "calico" is not in {directories}"#)
         );
         configure(host, "old", r#"{"cniVersion": "1.0.0", "name": "old", "type": "old"}"#);
-        let problem = "network old: old: speaks CNI 0.1.0, 0.2.0, and the configuration names 1.0.0";
+        let problem = "network old: old: supports CNI 0.1.0, 0.2.0, but the configuration requires 1.0.0";
         assert_eq!(said("old").to_string(), problem);
         wait_for_records(host, 0);
     });

@@ -85,7 +85,7 @@ fn what_somebody_flushed_comes_back() {
         ip(&format!("link delete {}", link.split('@').next().unwrap()));
         for warnings in [0, 1, 1] {
             networks.look_after();
-            assert_eq!(log::count("removed the link"), warnings);
+            assert_eq!(log::count("veth link was removed"), warnings);
         }
         networks.disconnect("web");
         assert!(!run("nft", &["list", "ruleset"]).contains("31000"));
@@ -133,7 +133,7 @@ fn a_container_that_has_just_exited_is_no_lost_link() {
         networks.look_after();
         networks.disconnect("short");
         networks.look_after();
-        assert_eq!(log::count("removed the link"), 0);
+        assert_eq!(log::count("veth link was removed"), 0);
     });
 }
 

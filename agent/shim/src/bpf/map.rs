@@ -105,7 +105,7 @@ pub fn of_program(program: BorrowedFd<'_>) -> io::Result<Option<OwnedFd>> {
         map_ids: ids.as_mut_ptr() as u64,
         ..ProgramInfo::default()
     };
-    inform(program, &mut info)?;
+    query_program_info(program, &mut info)?;
     if info.nr_map_ids != 1 {
         return Ok(None);
     }
@@ -122,11 +122,11 @@ pub fn of_program(program: BorrowedFd<'_>) -> io::Result<Option<OwnedFd>> {
 /// The name of a program.
 pub(super) fn program_name(program: BorrowedFd<'_>) -> io::Result<[u8; 16]> {
     let mut info = ProgramInfo::default();
-    inform(program, &mut info)?;
+    query_program_info(program, &mut info)?;
     Ok(info.name)
 }
 
-fn inform(program: BorrowedFd<'_>, info: &mut ProgramInfo) -> io::Result<()> {
+fn query_program_info(program: BorrowedFd<'_>, info: &mut ProgramInfo) -> io::Result<()> {
     let mut attributes = InfoByFd {
         bpf_fd: program.as_raw_fd() as u32,
         info_len: size_of::<ProgramInfo>() as u32,

@@ -108,10 +108,6 @@ impl<'a> Reader<'a> {
             42 => Step::ChangeRoot(self.text()?),
             43 => Step::HoldUsers(self.text()?),
             44 => Step::JoinUsers,
-            45 => Step::AttachOpen {
-                mount: self.text()?,
-                path: self.text()?,
-            },
             15 => Step::AttachShared(self.text()?),
             9 => Step::BoundCapabilities(self.u64()?),
             16 => Step::Capabilities(self.u64()?),

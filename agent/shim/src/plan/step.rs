@@ -61,13 +61,6 @@ pub enum Step<'a> {
     Hold(&'a CStr),
     /// Attaches the directory in hand.
     Attach(&'a CStr),
-    /// Attaches a mount that is mounted nowhere, and that another process has open.
-    AttachOpen {
-        /// The file of `/proc` that leads to it.
-        mount: &'a CStr,
-        /// Where it goes.
-        path: &'a CStr,
-    },
     /// Keeps what is at a path below a directory in hand.
     HoldBeneath {
         /// Its place among those in hand.
@@ -198,32 +191,34 @@ impl fmt::Display for Step<'_> {
             Step::Directory { path, .. } => write!(formatter, "create directory {}", text(path)),
             Step::Device { path, .. } => write!(formatter, "create device {}", text(path)),
             Step::Symlink { path, .. } => write!(formatter, "create link {}", text(path)),
-            Step::Hold(path) => write!(formatter, "hold {}", text(path)),
-            Step::Attach(path) | Step::AttachOpen { path, .. } => write!(formatter, "attach {}", text(path)),
-            Step::HoldBeneath { root, path, .. } => write!(formatter, "take {} in {}", text(path), text(root)),
+            Step::Hold(path) => write!(formatter, "clone the mount at {}", text(path)),
+            Step::Attach(path) => write!(formatter, "mount on {}", text(path)),
+            Step::HoldBeneath { root, path, .. } => {
+                write!(formatter, "clone the mount at {} in {}", text(path), text(root))
+            }
             Step::AttachBeneath { root, path, .. } => write!(formatter, "mount on {} in {}", text(path), text(root)),
-            Step::ChangeRoot(path) => write!(formatter, "make {} the root", text(path)),
-            Step::HoldUsers(_) => formatter.write_str("find the users of images"),
-            Step::JoinUsers => formatter.write_str("join the users of images"),
+            Step::ChangeRoot(path) => write!(formatter, "change the root to {}", text(path)),
+            Step::HoldUsers(_) => formatter.write_str("open the image user namespace"),
+            Step::JoinUsers => formatter.write_str("join the image user namespace"),
             Step::AttachShared(path) => write!(formatter, "attach the shared mount to {}", text(path)),
-            Step::BoundCapabilities(_) => formatter.write_str("bound the capabilities"),
+            Step::BoundCapabilities(_) => formatter.write_str("limit the capability bounding set"),
             Step::Capabilities(_) => formatter.write_str("drop capabilities"),
             Step::NoNewPrivileges => formatter.write_str("set no_new_privs"),
-            Step::Credentials { uid, gid, .. } => write!(formatter, "become uid {uid} gid {gid}"),
-            Step::WorkingDirectory(path) => write!(formatter, "change to {}", text(path)),
+            Step::Credentials { uid, gid, .. } => write!(formatter, "switch to uid {uid} gid {gid}"),
+            Step::WorkingDirectory(path) => write!(formatter, "change directory to {}", text(path)),
             Step::Stdio { path, .. } => write!(formatter, "open {}", text(path)),
             Step::Enter(_) => formatter.write_str("enter the container"),
-            Step::JoinNetwork(_) => formatter.write_str("join the network"),
-            Step::Detach(path) => write!(formatter, "detach {}", text(path)),
+            Step::JoinNetwork(_) => formatter.write_str("join the network namespace"),
+            Step::Detach(path) => write!(formatter, "unmount {}", text(path)),
             Step::Stream(descriptor) => write!(formatter, "connect stream {descriptor}"),
-            Step::Console { .. } => formatter.write_str("make a terminal"),
-            Step::Terminal => formatter.write_str("take the terminal"),
+            Step::Console { .. } => formatter.write_str("create a terminal"),
+            Step::Terminal => formatter.write_str("set the controlling terminal"),
             Step::ResourceLimit { resource, .. } => write!(formatter, "set resource limit {resource}"),
             Step::WriteFile { path, text: value } => write!(formatter, "write {} to {}", text(value), text(path)),
-            Step::Rules { .. } => formatter.write_str("make the landlock rules"),
-            Step::Allow { path, .. } => write!(formatter, "let landlock allow {}", text(path)),
-            Step::Restrict => formatter.write_str("put the landlock rules into effect"),
-            Step::FilterCalls(_) => formatter.write_str("put the seccomp filter into effect"),
+            Step::Rules { .. } => formatter.write_str("create the Landlock ruleset"),
+            Step::Allow { path, .. } => write!(formatter, "add a Landlock rule for {}", text(path)),
+            Step::Restrict => formatter.write_str("enforce the Landlock ruleset"),
+            Step::FilterCalls(_) => formatter.write_str("install the seccomp filter"),
         }
     }
 }

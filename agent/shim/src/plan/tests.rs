@@ -43,10 +43,6 @@ const STEPS: &[Step<'static>] = &[
     Step::ChangeRoot(c"/k"),
     Step::HoldUsers(c"/l"),
     Step::JoinUsers,
-    Step::AttachOpen {
-        mount: c"/proc/1/fd/3",
-        path: c"/i",
-    },
     Step::AttachShared(c"/j"),
     Step::BoundCapabilities(u64::MAX - 1),
     Step::Capabilities(3),

@@ -70,7 +70,6 @@ impl Steps {
             Step::ChangeRoot(path) => tagged(bytes, 42, &[path]),
             Step::HoldUsers(path) => tagged(bytes, 43, &[path]),
             Step::JoinUsers => bytes.push(44),
-            Step::AttachOpen { mount, path } => tagged(bytes, 45, &[mount, path]),
             Step::AttachShared(path) => tagged(bytes, 15, &[path]),
             Step::BoundCapabilities(kept) => put_u64(bytes, 9, &[kept]),
             Step::Capabilities(kept) => put_u64(bytes, 16, &[kept]),

@@ -123,7 +123,7 @@ mod tests {
     fn what_cannot_be_had_is_named() {
         assert_eq!(
             of(&docker("Nginx")).unwrap_err(),
-            "image: \"Nginx\": names are lower case"
+            "image: \"Nginx\": image names must be lower case"
         );
         let mut privileged = docker("nginx");
         privileged.docker.as_mut().unwrap().privileged = Some(true);

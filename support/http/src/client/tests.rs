@@ -72,7 +72,7 @@ async fn answers_may_come_in_chunks_or_end_with_the_connection() {
         assert_eq!(read, b"abcde");
         let (address, _served) = server(HEAD_END, answer, ends).await;
         let refused = Request::get(&address, "/").up_to(4).send().await.unwrap_err();
-        assert_eq!(refused.to_string(), "the answer is longer than 4 bytes");
+        assert_eq!(refused.to_string(), "the response is larger than 4 bytes");
     }
 }
 
@@ -94,7 +94,7 @@ async fn nobody_is_waited_for_without_a_limit() {
     )
     .await;
     let late = Request::get(&address, "/").within(SHORT).send().await.unwrap_err();
-    assert_eq!(late.to_string(), "no answer within 50ms");
+    assert_eq!(late.to_string(), "no response within 50ms");
     assert_eq!(io::Error::from(late).kind(), io::ErrorKind::TimedOut);
     let (address, _served) = server(HEAD_END, &[], false).await;
     let late = Request::get(&address, "/").within(SHORT).open().await.unwrap_err();

@@ -132,7 +132,11 @@ fn what_a_task_cannot_have_is_named() -> anyhow::Result<()> {
                 Some(9),
                 "port_mappings[0]: host port 9 is not among the task's ports",
             ),
-            ("web", None, "no network \"web\" on this agent; there are: default"),
+            (
+                "web",
+                None,
+                "no network \"web\" on this agent; available networks: default",
+            ),
         ] {
             let offer = framework.next_offer_of(0.1, 32.0).await?;
             let (mut task, _) = mapped(&offer, shell("true"), network, 80)?;

@@ -4,13 +4,13 @@
 
 use std::cmp::Ordering;
 
-use super::Source;
+use super::KernelTable;
 use crate::firewall::packet::{Endpoint, Packet};
 use crate::firewall::trace::{Match, Verdict};
 use crate::firewall::xtables;
+use crate::nat_table::VALUE;
 use crate::netlink::{Attributes, attribute, number, text};
 use crate::ports::Protocol;
-use crate::rules::VALUE;
 
 /// The register of verdicts.
 const VERDICT: u32 = 0;
@@ -25,7 +25,7 @@ const NAME_BYTES: usize = 16;
 type Bytes = Vec<Option<u8>>;
 
 /// Whether the rule matches, and its verdict.
-pub(super) fn evaluate(expressions: &[u8], packet: &Packet, table: &Source<'_>) -> (Match, Verdict) {
+pub(super) fn evaluate(expressions: &[u8], packet: &Packet, table: &KernelTable<'_>) -> (Match, Verdict) {
     let mut rule = Evaluation {
         packet,
         table,
@@ -67,7 +67,7 @@ impl<'a> Expression<'a> {
 
 struct Evaluation<'a> {
     packet: &'a Packet,
-    table: &'a Source<'a>,
+    table: &'a KernelTable<'a>,
     registers: [Option<u8>; REGISTER_BYTES],
     verdict: Verdict,
 }

@@ -439,7 +439,7 @@ pub(crate) fn clone(flags: u64, cgroup: Option<Descriptor>) -> Result<i64, Errno
 }
 
 /// The caller, as the processes outside its pid namespace name it: `/proc` is still the host's.
-pub(crate) fn myself() -> Result<Process, Errno> {
+pub(crate) fn current_process() -> Result<Process, Errno> {
     let mut buffer = [0; 1024];
     // SAFETY: the pointer and the length are an array's.
     let length = unsafe { libc::readlink(c"/proc/self".as_ptr(), buffer.as_mut_ptr().cast(), buffer.len()) };

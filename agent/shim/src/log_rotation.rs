@@ -16,7 +16,7 @@ use std::time::{Duration, Instant};
 use proffer_shim::plan::{LOG_START_ATTRIBUTE, Plan};
 use proffer_shim::record::{Acknowledgement, Text};
 
-use crate::system::{self, Descriptor, Errno};
+use crate::syscalls::{self, Descriptor, Errno};
 
 /// How far before the end of a file the end of a line is looked for.
 const MARGIN_BYTES: u64 = 64 << 10;
@@ -83,18 +83,18 @@ impl Logs {
         if plan.logs().is_empty() {
             return Ok(None);
         }
-        let directory = system::open(plan.logs(), libc::O_DIRECTORY | libc::O_NOFOLLOW, 0)?;
+        let directory = syscalls::open(plan.logs(), libc::O_DIRECTORY | libc::O_NOFOLLOW, 0)?;
         let limits = Limits {
             bytes: plan.log_bytes.max(1),
             files: plan.log_files.max(1),
             uid: plan.log_owner.0,
             gid: plan.log_owner.1,
         };
-        let [output, errors] = [system::pipe()?, system::pipe()?];
+        let [output, errors] = [syscalls::pipe()?, syscalls::pipe()?];
         for (ours, tasks) in [output, errors] {
-            system::set_nonblocking(ours)?;
+            syscalls::set_nonblocking(ours)?;
             // So that it may open `/dev/stdout` again.
-            system::change_owner(tasks, limits.uid, limits.gid)?;
+            syscalls::change_owner(tasks, limits.uid, limits.gid)?;
         }
         let log = |pipe, name| -> Result<Log, Errno> {
             let mut log = Log {
@@ -120,7 +120,7 @@ impl Logs {
         Ok(Some(Logs {
             streams: [log(output.0, NAMES[0])?, log(errors.0, NAMES[1])?],
             task: [output.1, errors.1],
-            buffers: system::buffer(2 * BUFFER_BYTES)?,
+            buffers: syscalls::buffer(2 * BUFFER_BYTES)?,
             acknowledgements: plan.attached.then(acknowledgement_pipe).transpose()?,
         }))
     }
@@ -132,7 +132,7 @@ impl Logs {
 
     /// The task has its ends.
     pub(crate) fn started(&self) {
-        self.task.iter().for_each(|end| system::close(*end));
+        self.task.iter().for_each(|end| syscalls::close(*end));
     }
 
     /// The descriptors to poll. The pipe of a blocked stream is not among them.
@@ -177,7 +177,7 @@ impl Logs {
     fn read_acknowledgements(&mut self) {
         let Some(pipe) = self.acknowledgements else { return };
         let mut message = [0; Acknowledgement::BYTES];
-        while system::read(pipe, &mut message) == Ok(Acknowledgement::BYTES) {
+        while syscalls::read(pipe, &mut message) == Ok(Acknowledgement::BYTES) {
             let acknowledgement = Acknowledgement::from_bytes(message);
             if let Some(reader) = &mut self.streams[usize::from(acknowledgement.is_stderr)].reader {
                 reader.acknowledged = reader.acknowledged.max(acknowledgement.offset);
@@ -199,10 +199,10 @@ pub(crate) fn lost_bytes() -> Option<u64> {
 
 /// Returns the read end, and keeps the write end under the number that agents know.
 fn acknowledgement_pipe() -> Result<Descriptor, Errno> {
-    let (ours, agents) = system::pipe()?;
-    system::set_nonblocking(ours)?;
-    system::set_nonblocking(agents)?;
-    system::renumber(agents, Descriptor(Acknowledgement::DESCRIPTOR))?;
+    let (ours, agents) = syscalls::pipe()?;
+    syscalls::set_nonblocking(ours)?;
+    syscalls::set_nonblocking(agents)?;
+    syscalls::renumber(agents, Descriptor(Acknowledgement::DESCRIPTOR))?;
     Ok(ours)
 }
 
@@ -232,9 +232,9 @@ impl Log {
             let Some(pipe) = self.pipe.filter(|_| !self.is_blocked()) else {
                 return false;
             };
-            match system::read(pipe, buffer) {
+            match syscalls::read(pipe, buffer) {
                 Ok(0) => {
-                    system::close(pipe);
+                    syscalls::close(pipe);
                     self.pipe = None;
                 }
                 Ok(length) => {
@@ -315,7 +315,7 @@ impl Log {
         let mut done = 0;
         while done < bytes.len() {
             let file = self.file.map_or_else(|| self.create(), Ok);
-            match file.and_then(|file| system::write_some(file, &bytes[done..])) {
+            match file.and_then(|file| syscalls::write_some(file, &bytes[done..])) {
                 Ok(count) => {
                     done += count;
                     self.size += count as u64;
@@ -330,7 +330,7 @@ impl Log {
 
     /// Removes the oldest file, or else rotates a current file that the reader has acknowledged. False if neither is possible.
     fn free_space(&mut self) -> bool {
-        let remove = |number| system::unlink(self.directory, self.numbered(number).name()).is_ok();
+        let remove = |number| syscalls::unlink(self.directory, self.numbered(number).name()).is_ok();
         if self.may_remove(self.start) && (1..self.limits.files).rev().any(remove) {
             return true;
         }
@@ -344,20 +344,20 @@ impl Log {
     /// Gives the file its first number, and those before it their next; the last is replaced.
     fn rotate(&mut self) -> Result<(), Errno> {
         if let Some(file) = self.file.take() {
-            system::close(file);
+            syscalls::close(file);
         }
         self.start += self.size;
         self.size = 0;
         self.is_full = false;
         for number in (0..self.limits.files.saturating_sub(1)).rev() {
-            let renamed = system::rename(
+            let renamed = syscalls::rename(
                 self.directory,
                 self.numbered(number).name(),
                 self.numbered(number + 1).name(),
             );
             if number == 0 && !matches!(renamed, Ok(()) | Err(libc::ENOENT)) {
                 // Somebody put something else in its way. It must not grow for ever.
-                let _ = system::unlink(self.directory, self.name);
+                let _ = syscalls::unlink(self.directory, self.name);
             }
         }
         self.create().map(drop)
@@ -367,31 +367,31 @@ impl Log {
     fn create(&mut self) -> Result<Descriptor, Errno> {
         let name = if self.start == 0 { self.name } else { TEMPORARY_NAME };
         let flags = libc::O_WRONLY | libc::O_APPEND | libc::O_CREAT | libc::O_EXCL | libc::O_NOFOLLOW;
-        let open = || system::open_at(self.directory, name, flags, 0o640);
+        let open = || syscalls::open_at(self.directory, name, flags, 0o640);
         let file = match open() {
             Err(libc::EEXIST) => {
-                system::unlink(self.directory, name)?;
+                syscalls::unlink(self.directory, name)?;
                 open()
             }
             result => result,
         }?;
-        self.publish(file).inspect_err(|_| system::close(file))?;
+        self.publish(file).inspect_err(|_| syscalls::close(file))?;
         self.file = Some(file);
         Ok(file)
     }
 
     fn publish(&mut self, file: Descriptor) -> Result<(), Errno> {
-        system::change_owner(file, self.limits.uid, self.limits.gid)?;
+        syscalls::change_owner(file, self.limits.uid, self.limits.gid)?;
         if self.start == 0 {
             return Ok(());
         }
         let mut text = Text::<20>::default();
         text.number(self.start);
-        if system::set_attribute(file, LOG_START_ATTRIBUTE, text.as_bytes()).is_err() {
+        if syscalls::set_attribute(file, LOG_START_ATTRIBUTE, text.as_bytes()).is_err() {
             // Without the offset a reader cannot get to this file, and the task would wait for ever.
             self.reader = None;
         }
-        system::rename(self.directory, TEMPORARY_NAME, self.name)
+        syscalls::rename(self.directory, TEMPORARY_NAME, self.name)
     }
 
     fn numbered(&self, number: u32) -> Numbered {

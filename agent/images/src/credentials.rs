@@ -51,7 +51,7 @@ impl Login {
 impl fmt::Display for Login {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Login::Password { user, .. } => write!(formatter, "its user {user:?}"),
+            Login::Password { user, .. } => write!(formatter, "user {user:?}"),
             Login::IdentityToken(_) => formatter.write_str("the identity token"),
         }
     }
@@ -87,7 +87,7 @@ impl Credentials {
     /// The helper failed.
     pub(crate) async fn login(&self) -> Result<Option<Login>, String> {
         let helped = match &self.helper {
-            Some((helper, host)) => ask_helper(helper, host).await?,
+            Some((helper, host)) => run_helper(helper, host).await?,
             None => None,
         };
         Ok(helped.or_else(|| self.written.clone()))
@@ -114,7 +114,7 @@ struct Auth {
 
 #[derive(Deserialize)]
 #[serde(rename_all = "PascalCase")]
-struct Answer {
+struct HelperResponse {
     username: String,
     secret: String,
 }
@@ -128,7 +128,7 @@ impl Logins {
         let logins: Logins = serde_json::from_slice(bytes).map_err(|error| format!("docker.config: {error}"))?;
         match logins.cred_helpers.is_empty() && logins.creds_store.is_none() {
             true => Ok(logins),
-            false => Err("docker.config: credential helpers are for the agent's own file; give `auths`".into()),
+            false => Err("docker.config: tasks cannot use credential helpers; put the credentials in `auths`".into()),
         }
     }
 
@@ -215,10 +215,10 @@ fn basic(user: &str, password: &str) -> String {
 }
 
 /// The protocol of Docker's credential helpers: the host on standard input, JSON back.
-async fn ask_helper(name: &str, host: &str) -> Result<Option<Login>, String> {
+async fn run_helper(name: &str, host: &str) -> Result<Option<Login>, String> {
     let program = format!("docker-credential-{name}");
     if name.contains('/') {
-        return Err(format!("{program}: is no name of a credential helper"));
+        return Err(format!("invalid credential helper name {program}"));
     }
     let server = match host {
         DEFAULT_HOST => "https://index.docker.io/v1/",
@@ -239,7 +239,7 @@ async fn ask_helper(name: &str, host: &str) -> Result<Option<Login>, String> {
         child.wait_with_output().await
     };
     let output = tokio::time::timeout(HELPER_TIMEOUT, ask).await;
-    let output = output.map_err(|_| format!("{program}: no answer within {} s", HELPER_TIMEOUT.as_secs()))?;
+    let output = output.map_err(|_| format!("{program} timed out after {} s", HELPER_TIMEOUT.as_secs()))?;
     let output = output.map_err(|error| format!("{program}: {error}"))?;
     if !output.status.success() {
         let said = String::from_utf8_lossy(&output.stdout);
@@ -252,7 +252,8 @@ async fn ask_helper(name: &str, host: &str) -> Result<Option<Login>, String> {
             )),
         };
     }
-    let answer: Answer = serde_json::from_slice(&output.stdout).map_err(|error| format!("{program}: {error}"))?;
+    let answer: HelperResponse =
+        serde_json::from_slice(&output.stdout).map_err(|error| format!("{program}: {error}"))?;
     Ok(Some(match answer.username.as_str() {
         TOKEN_USER => Login::IdentityToken(answer.secret),
         _ => Login::Password {
@@ -306,7 +307,11 @@ mod tests {
     fn a_task_runs_no_program_of_the_host() {
         assert!(Logins::of_task(br#"{"auths": {}}"#).is_ok());
         for text in [r#"{"credsStore": "x"}"#, r#"{"credHelpers": {"h": "x"}}"#] {
-            assert!(Logins::of_task(text.as_bytes()).unwrap_err().contains("agent's own"));
+            assert!(
+                Logins::of_task(text.as_bytes())
+                    .unwrap_err()
+                    .contains("tasks cannot use credential helpers")
+            );
         }
     }
 }

@@ -7,29 +7,29 @@ use std::path::PathBuf;
 
 use rustix::fs::{Mode, Timestamps};
 
-use super::directory::Directory;
-use crate::stack::Stack;
+use super::directory::LayerDirectory;
+use crate::layer_stack::LayerStack;
 
 /// A layer whose own files are made.
 #[derive(Debug)]
-pub(crate) struct Rest {
-    pub(super) directory: Directory,
+pub(crate) struct PendingLayer {
+    pub(super) directory: LayerDirectory,
     /// Names of files that layers below have.
     pub(super) links: Vec<(PathBuf, PathBuf)>,
     pub(super) times: BTreeMap<PathBuf, Timestamps>,
 }
 
-impl Rest {
+impl PendingLayer {
     /// Whether it is different on other layers: it has names of their files, or directories of which it does not say the owner.
-    pub(crate) fn depends(&self) -> bool {
-        !self.links.is_empty() || !self.directory.unlisted.is_empty()
+    pub(crate) fn needs_lower_layers(&self) -> bool {
+        !self.links.is_empty() || !self.directory.implicit_directories.is_empty()
     }
 
     /// Tells the user if the owners of files differ from those in the archive.
     pub(crate) fn note(&self) -> Option<String> {
         let (id, nobody) = self.directory.replaced_id.get()?;
         Some(format!(
-            "files whose user or group is beyond --image-uids, such as {id}, get {nobody} (nobody) instead"
+            "user and group ids beyond --image-uids, such as {id}, are mapped to {nobody} (nobody)"
         ))
     }
 
@@ -37,8 +37,8 @@ impl Rest {
     ///
     /// # Errors
     /// They do not have it.
-    pub(crate) fn finish(mut self, below: &Stack) -> io::Result<()> {
-        for path in std::mem::take(&mut self.directory.unlisted) {
+    pub(crate) fn finish(mut self, below: &LayerStack) -> io::Result<()> {
+        for path in std::mem::take(&mut self.directory.implicit_directories) {
             let Some(seen) = below.find(&path, false)?.filter(|seen| seen.metadata.is_dir()) else {
                 continue;
             };
@@ -54,9 +54,7 @@ impl Rest {
             let seen = below.find(target, false)?.filter(|seen| !seen.metadata.is_dir());
             let seen = seen.ok_or_else(|| {
                 let (path, target) = (path.display(), target.display());
-                io::Error::other(format!(
-                    "entry `{path}`: is a hard link to `{target}`, which is not there"
-                ))
+                io::Error::other(format!("entry `{path}`: hard link target `{target}` does not exist"))
             })?;
             self.directory.make_link_to(path, &seen.path)?;
         }

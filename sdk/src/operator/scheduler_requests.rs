@@ -8,10 +8,10 @@ use tokio::time::Instant;
 
 use super::{OperatorClient, attempt_within, missing};
 use crate::calls::CallError;
-use crate::packed::{GZIP, unpack};
+use crate::gzip::{GZIP, decompress};
 
 /// The scheduler may take almost as long as the master waits for it.
-const ON_THE_WAY: Duration = Duration::from_secs(5);
+const FORWARDING_ALLOWANCE: Duration = Duration::from_secs(5);
 
 impl OperatorClient {
     /// Has a framework's scheduler answer a request in the terms of HTTP. The answer may be a refusal of the scheduler: its status tells.
@@ -22,7 +22,7 @@ impl OperatorClient {
         request: master::call::Ask,
         timeout: Duration,
     ) -> Result<master::response::Ask, CallError> {
-        let looks = request.method == "GET";
+        let is_read = request.method == "GET";
         let nanoseconds = i64::try_from(timeout.as_nanos()).unwrap_or(i64::MAX);
         let call = master::Call {
             r#type: Some(master::call::Type::Ask.into()),
@@ -41,7 +41,7 @@ impl OperatorClient {
                 self.get_master().await?;
             }
             let connection = self.leader.connection().await;
-            let error = match attempt_within(&connection, call.clone(), timeout + ON_THE_WAY).await {
+            let error = match attempt_within(&connection, call.clone(), timeout + FORWARDING_ALLOWANCE).await {
                 Ok(response) => return plain(response.ask.ok_or_else(|| missing("ask"))?),
                 Err((error, _)) if error.is_rejection() => return Err(error),
                 Err((error, failed)) => {
@@ -49,7 +49,7 @@ impl OperatorClient {
                     error
                 }
             };
-            if !looks || begun.elapsed() >= timeout {
+            if !is_read || begun.elapsed() >= timeout {
                 return Err(error);
             }
         }
@@ -68,8 +68,8 @@ fn plain(answer: master::response::Ask) -> Result<master::response::Ask, CallErr
     if answer.content_encoding() != GZIP {
         return Ok(answer);
     }
-    let body = unpack(answer.body());
-    let body = body.map_err(|error| CallError::Disconnected(format!("the answer cannot be unpacked: {error}")))?;
+    let body = decompress(answer.body());
+    let body = body.map_err(|error| CallError::Disconnected(format!("failed to decompress the response: {error}")))?;
     Ok(master::response::Ask {
         body: Some(body),
         content_encoding: None,

@@ -9,7 +9,7 @@ use crate::transport::{self, Download};
 
 /// Why a request to a registry failed.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Problem {
+pub(crate) enum RegistryError {
     /// The registry does not have it. The text is its error code.
     Missing(String),
     /// The registry refuses this login, or anonymous access.
@@ -30,9 +30,9 @@ pub(crate) enum Problem {
     Transport(String),
 }
 
-impl Problem {
+impl RegistryError {
     /// Fails if the status asks the client to come back later.
-    pub(super) fn check_busy(answer: &Download) -> Result<(), Problem> {
+    pub(super) fn check_busy(answer: &Download) -> Result<(), RegistryError> {
         let status = answer.response.status();
         let is_busy = matches!(status, StatusCode::TOO_MANY_REQUESTS | StatusCode::REQUEST_TIMEOUT);
         if !is_busy && !status.is_server_error() {
@@ -40,7 +40,7 @@ impl Problem {
         }
         let after = answer.response.headers().get(header::RETRY_AFTER);
         let after = after.and_then(|after| after.to_str().ok());
-        Err(Problem::Busy {
+        Err(RegistryError::Busy {
             server: answer.origin.to_string(),
             status,
             retry_after: after.and_then(|after| match after.trim().parse() {
@@ -54,43 +54,44 @@ impl Problem {
     }
 
     /// Whether the registry itself has decided that we get no such image, as opposed to an outage.
-    pub(crate) fn is_verdict(&self) -> bool {
-        matches!(self, Problem::Missing(_) | Problem::Denied(_))
+    pub(crate) fn is_authoritative(&self) -> bool {
+        matches!(self, RegistryError::Missing(_) | RegistryError::Denied(_))
     }
 
     /// The message for users, about a request to `host`.
     pub(crate) fn describe(&self, host: &impl fmt::Display) -> String {
         match self {
-            Problem::Missing(code) if code != "NAME_UNKNOWN" => format!("{host} has no such tag"),
-            Problem::Denied(Some(login)) => format!("{host} has no such repository, or refuses it to {login}"),
-            Problem::Missing(_) | Problem::Denied(None) => {
+            RegistryError::Missing(code) if code != "NAME_UNKNOWN" => format!("{host} has no such tag"),
+            RegistryError::Denied(Some(login)) => format!("{host} has no such repository, or denies access to {login}"),
+            RegistryError::Missing(_) | RegistryError::Denied(None) => {
                 format!("{host} has no such repository, or it needs a login")
             }
-            Problem::Busy {
+            RegistryError::Busy {
                 server,
                 status,
                 retry_after,
             } => {
                 let state = match *status {
-                    StatusCode::TOO_MANY_REQUESTS => "allows no more pulls for now",
+                    StatusCode::TOO_MANY_REQUESTS => "is rate-limiting pulls",
                     _ => "is overloaded",
                 };
-                let again = retry_after.map_or_else(String::new, |pause| format!(", again in {} s", pause.as_secs()));
+                let again =
+                    retry_after.map_or_else(String::new, |pause| format!(", retry after {} s", pause.as_secs()));
                 format!("{server} {state} ({}{again})", status.as_u16())
             }
-            Problem::Broken(text) => format!("{host} cannot be reached: {text}"),
-            Problem::Helper(text) => format!("no login for {host}: {text}"),
-            Problem::Refused(text) => format!("{host} {text}"),
-            Problem::Transport(text) => format!("{host}: {text}"),
+            RegistryError::Broken(text) => format!("{host} is unreachable: {text}"),
+            RegistryError::Helper(text) => format!("failed to get credentials for {host}: {text}"),
+            RegistryError::Refused(text) => format!("{host} {text}"),
+            RegistryError::Transport(text) => format!("{host}: {text}"),
         }
     }
 }
 
-impl From<transport::Error> for Problem {
+impl From<transport::Error> for RegistryError {
     fn from(error: transport::Error) -> Self {
         match error {
-            transport::Error::Transient(text) => Problem::Broken(text),
-            error => Problem::Transport(error.to_string()),
+            transport::Error::Transient(text) => RegistryError::Broken(text),
+            error => RegistryError::Transport(error.to_string()),
         }
     }
 }

@@ -15,7 +15,7 @@ use crate::masters::Masters;
 use crate::state_calls::StateCalls;
 
 /// How long a master that is known to lead may take to answer. One that stands still is noticed sooner, by the keep-alive.
-const PATIENCE_WITH_LEADER: Duration = Duration::from_secs(15);
+const LEADER_RESPONSE_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// Cheap to clone; the clones share the connection.
 #[derive(Debug, Clone)]
@@ -49,7 +49,7 @@ pub(crate) struct Connection {
     /// It has answered as the leader.
     pub(crate) confirmed: bool,
     /// How long it may take to answer.
-    pub(crate) answer_timeout: Duration,
+    pub(crate) response_timeout: Duration,
 }
 
 impl Leader {
@@ -87,7 +87,7 @@ impl Leader {
                             calls: Arc::new(CallStream::new(StateCalls(line.clone()))),
                             line,
                             confirmed: false,
-                            answer_timeout: inner.search.response_timeout(),
+                            response_timeout: inner.search.response_timeout(),
                         };
                         inner.present = Some(connection.clone());
                         return connection;
@@ -117,7 +117,7 @@ impl Leader {
             && present.number == connection.number
         {
             present.confirmed = true;
-            present.answer_timeout = PATIENCE_WITH_LEADER;
+            present.response_timeout = LEADER_RESPONSE_TIMEOUT;
         }
     }
 
@@ -129,7 +129,7 @@ impl Leader {
             .take_if(|present| present.number == connection.number)
             .is_some()
         {
-            tracing::debug!(master = connection.address, ?failed, why, "leaving a master");
+            tracing::debug!(master = connection.address, ?failed, why, "giving up on a master");
             inner.failed(&connection.address, failed, &why);
         }
     }
@@ -152,7 +152,7 @@ impl Leader {
         let inner = self.0.lock().await;
         let all = inner.why.iter().map(|(address, why)| format!("{address}: {why}"));
         match inner.why.is_empty() {
-            true => "no master answered in time".to_owned(),
+            true => "no master responded in time".to_owned(),
             false => all.collect::<Vec<_>>().join("; "),
         }
     }

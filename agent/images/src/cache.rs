@@ -29,20 +29,20 @@ use serde::{Deserialize, Serialize};
 use crate::checksum::Checksum;
 use crate::config::Config;
 use crate::layer::Ids;
-use crate::stack::Stack;
-use crate::upper::{self, make_layer_of_places};
+use crate::layer_stack::LayerStack;
+use crate::writable_layer::{self, create_mount_point_layer};
 
-const MAKING: &str = ".making";
-const GOING: &str = ".going";
-const WRITTEN: &str = ".written";
+const STAGING_SUFFIX: &str = ".making";
+const DELETING_SUFFIX: &str = ".going";
+const SYNCED_SUFFIX: &str = ".written";
 /// The short name of the layer of places.
-const PLACES: &str = "_";
+const MOUNT_POINT_LAYER: &str = "_";
 /// The longest file of an image that is read, such as its `/etc/passwd`.
 const FILE_BYTES_MAX: u64 = 4 << 20;
 
 /// The images of one access.
 #[derive(Debug)]
-pub(crate) struct Shelf {
+pub(crate) struct ImageCache {
     directory: PathBuf,
     /// What tells it from others in the ids of its images; empty for what everybody may use.
     prefix: String,
@@ -53,15 +53,15 @@ pub(crate) struct Shelf {
 struct State {
     layers: HashMap<String, Arc<Layer>>,
     images: HashMap<Checksum, Arc<Image>>,
-    names: BTreeMap<String, Named>,
+    names: BTreeMap<String, NameEntry>,
     /// Layers that may not be on the disk yet.
-    unwritten: Vec<String>,
+    unsynced: Vec<String>,
     count: u64,
 }
 
 /// What a name stood for when it was last asked for.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Named {
+pub(crate) struct NameEntry {
     /// The manifest of this platform.
     pub(crate) image: Checksum,
     /// What the name itself led to: the digest of an index perhaps, or the version of a file.
@@ -127,15 +127,15 @@ impl Image {
 
     /// The name of the layer that goes below them in a container.
     pub fn places(&self) -> &str {
-        PLACES
+        MOUNT_POINT_LAYER
     }
 
     /// Whether it has, with that layer, all places that every container needs, and its working directory.
     pub fn has_places(&self) -> bool {
         *self.has_places.get_or_init(|| {
             let mut stack = self.stack();
-            stack.0.push(self.short.join(PLACES));
-            upper::has_places(&stack, &self.config().working_directory())
+            stack.0.push(self.short.join(MOUNT_POINT_LAYER));
+            writable_layer::has_places(&stack, &self.config().working_directory())
         })
     }
 
@@ -156,33 +156,33 @@ impl Image {
         if let Some(read) = known().get(path) {
             return Ok(read.clone());
         }
-        let read = self.read_anew(path)?.map(Arc::from);
+        let read = self.read_uncached(path)?.map(Arc::from);
         known().insert(path.to_owned(), read.clone());
         Ok(read)
     }
 
-    fn read_anew(&self, path: &Path) -> io::Result<Option<Vec<u8>>> {
+    fn read_uncached(&self, path: &Path) -> io::Result<Option<Vec<u8>>> {
         let Some(seen) = self.stack().find(path, true)? else {
             return Ok(None);
         };
         if !seen.metadata.is_file() || seen.metadata.len() > FILE_BYTES_MAX {
             return Err(io::Error::other(format!(
-                "{} is no file that can be read",
+                "{} is not a regular file, or is too large",
                 path.display()
             )));
         }
         fs::read(seen.path).map(Some)
     }
 
-    fn stack(&self) -> Stack {
-        Stack(self.layers.iter().map(|layer| layer.path.clone()).collect())
+    fn stack(&self) -> LayerStack {
+        LayerStack(self.layers.iter().map(|layer| layer.path.clone()).collect())
     }
 
     /// The time of use is kept on disk, for the agent that comes after this one.
     fn touch(&self) {
         let touched = File::open(&self.note).and_then(|note| note.set_modified(SystemTime::now()));
         if let Err(error) = touched {
-            tracing::debug!(%error, "the use of an image cannot be noted");
+            tracing::debug!(%error, "failed to record the last use of an image");
         }
     }
 
@@ -192,7 +192,7 @@ impl Image {
     }
 }
 
-impl Shelf {
+impl ImageCache {
     /// Opens the directory, and keeps what is whole in it.
     pub(crate) fn open(directory: &Path, prefix: &str, boot_id: &str, ids: Option<Ids>) -> io::Result<Self> {
         let short = directory.join("short");
@@ -206,29 +206,29 @@ impl Shelf {
                 .mode(0o700)
                 .create(directory.join(part))?;
         }
-        symlink("../places", short.join(PLACES))?;
+        symlink("../places", short.join(MOUNT_POINT_LAYER))?;
         // An agent that may not give files away can run no image, but it can run.
-        match make_layer_of_places(&directory.join("places"), ids) {
+        match create_mount_point_layer(&directory.join("places"), ids) {
             Err(error) if error.kind() != io::ErrorKind::PermissionDenied => return Err(error),
             _ => {}
         }
-        let shelf = Shelf {
+        let cache = ImageCache {
             directory: directory.to_owned(),
             prefix: prefix.to_owned(),
             state: Mutex::default(),
         };
         let boot = directory.join("boot");
         let is_same_boot = fs::read_to_string(&boot).is_ok_and(|known| known == boot_id);
-        shelf.find_layers(is_same_boot)?;
-        shelf.find_images()?;
+        cache.find_layers(is_same_boot)?;
+        cache.find_images()?;
         let names = fs::read(directory.join("names.json")).unwrap_or_default();
-        let mut state = shelf.state.lock();
-        let names: BTreeMap<String, Named> = serde_json::from_slice(&names).unwrap_or_default();
+        let mut state = cache.state.lock();
+        let names: BTreeMap<String, NameEntry> = serde_json::from_slice(&names).unwrap_or_default();
         state.names = names;
-        state.forget_names();
+        state.prune_names();
         drop(state);
         fs::write(boot, boot_id)?;
-        Ok(shelf)
+        Ok(cache)
     }
 
     fn find_layers(&self, is_same_boot: bool) -> io::Result<()> {
@@ -237,16 +237,16 @@ impl Shelf {
             names.extend(entry?.file_name().into_string());
         }
         let mut state = self.state.lock();
-        for name in names.iter().filter(|name| !name.ends_with(WRITTEN)) {
+        for name in names.iter().filter(|name| !name.ends_with(SYNCED_SUFFIX)) {
             let path = self.layer_path(name);
-            let is_written = names.contains(&format!("{name}{WRITTEN}"));
-            if name.ends_with(MAKING) || name.ends_with(GOING) || !(is_same_boot || is_written) {
-                tracing::debug!(path = %path.display(), "an unfinished layer is removed");
+            let is_written = names.contains(&format!("{name}{SYNCED_SUFFIX}"));
+            if name.ends_with(STAGING_SUFFIX) || name.ends_with(DELETING_SUFFIX) || !(is_same_boot || is_written) {
+                tracing::debug!(path = %path.display(), "removing an incomplete layer");
                 fs::remove_dir_all(path)?;
                 continue;
             }
             if !is_written {
-                state.unwritten.push(name.clone());
+                state.unsynced.push(name.clone());
             }
             self.add_layer(&mut state, name)?;
         }
@@ -295,13 +295,13 @@ impl Shelf {
     pub(crate) fn make(&self) -> io::Result<PathBuf> {
         let mut state = self.state.lock();
         state.count += 1;
-        let path = self.layer_path(&format!("{}{MAKING}", state.count));
+        let path = self.layer_path(&format!("{}{STAGING_SUFFIX}", state.count));
         DirBuilder::new().mode(0o755).create(&path)?;
         Ok(path)
     }
 
     /// Gives a layer that was made its name. One of that name may have been made meanwhile.
-    pub(crate) fn settle(&self, made: &Path, name: &str) -> io::Result<Arc<Layer>> {
+    pub(crate) fn commit_layer(&self, made: &Path, name: &str) -> io::Result<Arc<Layer>> {
         let mut state = self.state.lock();
         if let Some(layer) = state.layers.get(name).cloned() {
             drop(state);
@@ -309,7 +309,7 @@ impl Shelf {
             return Ok(layer);
         }
         fs::rename(made, self.layer_path(name))?;
-        state.unwritten.push(name.to_owned());
+        state.unsynced.push(name.to_owned());
         self.add_layer(&mut state, name)
     }
 
@@ -322,12 +322,12 @@ impl Shelf {
             None => {
                 let text = serde_json::to_vec(&record)?;
                 let image = self.assemble(&state, record).ok_or(io::ErrorKind::NotFound)?;
-                write_whole(&image.note, &text)?;
+                replace_file(&image.note, &text)?;
                 state.images.insert(digest, Arc::clone(&image));
                 image
             }
         };
-        let named = Named {
+        let named = NameEntry {
             image: digest,
             version: version.to_owned(),
         };
@@ -344,18 +344,18 @@ impl Shelf {
     }
 
     /// Makes sure that what was added outlives a power cut. Takes as long as the disk does.
-    pub(crate) fn write_through(&self) {
-        let unwritten = std::mem::take(&mut self.state.lock().unwritten);
-        if unwritten.is_empty() {
+    pub(crate) fn sync_layers(&self) {
+        let unsynced = std::mem::take(&mut self.state.lock().unsynced);
+        if unsynced.is_empty() {
             return;
         }
         let synced = File::open(&self.directory).and_then(|directory| Ok(rustix::fs::syncfs(directory)?));
         if let Err(error) = synced {
-            tracing::warn!(%error, "layers of images cannot be written through");
+            tracing::warn!(%error, "failed to sync image layers to disk");
             return;
         }
-        for name in unwritten.iter().filter(|name| self.layer_path(name).exists()) {
-            let _ = File::create(self.layer_path(&format!("{name}{WRITTEN}")));
+        for name in unsynced.iter().filter(|name| self.layer_path(name).exists()) {
+            let _ = File::create(self.layer_path(&format!("{name}{SYNCED_SUFFIX}")));
         }
     }
 
@@ -377,7 +377,7 @@ impl Shelf {
         }
         state.images = kept;
         if removed > 0 {
-            state.forget_names();
+            state.prune_names();
             self.write_names(&state)?;
         }
         let unused = state.layers.iter().filter(|(_, layer)| Arc::strong_count(layer) == 1);
@@ -386,10 +386,10 @@ impl Shelf {
         for name in unused {
             if let Some(layer) = state.layers.remove(&name) {
                 state.count += 1;
-                let path = self.layer_path(&format!("{}{GOING}", state.count));
+                let path = self.layer_path(&format!("{}{DELETING_SUFFIX}", state.count));
                 fs::rename(&layer.path, &path)?;
                 let _ = fs::remove_file(self.directory.join("short").join(&layer.short));
-                let _ = fs::remove_file(self.layer_path(&format!("{name}{WRITTEN}")));
+                let _ = fs::remove_file(self.layer_path(&format!("{name}{SYNCED_SUFFIX}")));
                 going.push(path);
             }
         }
@@ -457,12 +457,12 @@ impl Shelf {
     }
 
     fn write_names(&self, state: &State) -> io::Result<()> {
-        write_whole(&self.directory.join("names.json"), &serde_json::to_vec(&state.names)?)
+        replace_file(&self.directory.join("names.json"), &serde_json::to_vec(&state.names)?)
     }
 }
 
 impl State {
-    fn forget_names(&mut self) {
+    fn prune_names(&mut self) {
         let images = &self.images;
         self.names.retain(|_, named| images.contains_key(&named.image));
     }
@@ -488,7 +488,7 @@ fn short_name(mut number: u64) -> String {
 }
 
 /// A file is there whole or not at all; after a power cut it may be empty, which counts as not at all.
-fn write_whole(path: &Path, text: &[u8]) -> io::Result<()> {
+fn replace_file(path: &Path, text: &[u8]) -> io::Result<()> {
     let temporary = path.with_extension("new");
     fs::write(&temporary, text)?;
     fs::rename(temporary, path)

@@ -9,19 +9,19 @@ use flate2::write::GzEncoder;
 /// The name of the encoding, as in HTTP.
 pub(crate) const GZIP: &str = "gzip";
 /// No longer answer is written or read.
-pub(crate) const WHOLE_BYTES_MAX: usize = 256 << 20;
+pub(crate) const UNCOMPRESSED_BYTES_MAX: usize = 256 << 20;
 
-pub(crate) fn pack(bytes: &[u8]) -> io::Result<Vec<u8>> {
+pub(crate) fn compress(bytes: &[u8]) -> io::Result<Vec<u8>> {
     let mut packer = GzEncoder::new(Vec::with_capacity(bytes.len() / 8), Compression::fast());
     packer.write_all(bytes)?;
     packer.finish()
 }
 
-pub(crate) fn unpack(packed: &[u8]) -> io::Result<Vec<u8>> {
+pub(crate) fn decompress(packed: &[u8]) -> io::Result<Vec<u8>> {
     let mut bytes = Vec::new();
-    let mut rest = GzDecoder::new(packed).take(WHOLE_BYTES_MAX as u64 + 1);
+    let mut rest = GzDecoder::new(packed).take(UNCOMPRESSED_BYTES_MAX as u64 + 1);
     rest.read_to_end(&mut bytes)?;
-    match bytes.len() > WHOLE_BYTES_MAX {
+    match bytes.len() > UNCOMPRESSED_BYTES_MAX {
         true => Err(io::ErrorKind::FileTooLarge.into()),
         false => Ok(bytes),
     }

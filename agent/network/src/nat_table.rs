@@ -52,10 +52,10 @@ pub(crate) const ELEMENT_DATA: u16 = 2;
 
 /// The map.
 const PORTS: &str = "ports";
-/// The set of addresses in CNI networks, which [`ROUTER`] does not apply to.
+/// The set of addresses in CNI networks, which [`CONTAINERS_ONLY_RULE`] does not apply to.
 const CNI: &str = "cni";
 /// What the rule is for that a host has only if it was no router before.
-const ROUTER: &str = "the host forwards for its containers alone";
+const CONTAINERS_ONLY_RULE: &str = "the host forwards for its containers alone";
 /// How many elements one message holds.
 const ELEMENTS_MAX: usize = 500;
 
@@ -106,13 +106,18 @@ impl Table {
     fn chains(&self) -> Vec<Chain<'_>> {
         use Expression::{
             Accept, ClampSegmentSize, Count, Drop, Established, ForwardBy, ForwardTo, Forwarded, From, FromDestination,
-            Masquerade, NeitherIn, Over, Port, To, ToHost, Towards,
+            InputInterface, LocalDestination, Masquerade, NeitherIn, OutputInterface, Port, To,
         };
         let ours = NAME_PREFIX;
         let loopback = Subnet::new(Ipv4Addr::new(127, 0, 0, 0), 8).expect("127.0.0.0/8 is a subnet");
         let host = Subnet::new(HOST_ADDRESS, 32).expect("an address is a subnet");
         let rule = |purpose: &str, rule: Vec<_>| (purpose.to_owned(), rule);
-        let lead = || rule("host ports lead to containers", vec![ToHost, ForwardBy(PORTS)]);
+        let lead = || {
+            rule(
+                "host ports lead to containers",
+                vec![LocalDestination, ForwardBy(PORTS)],
+            )
+        };
         let (mut queries, mut arriving, mut to_host) = (Vec::new(), Vec::new(), Vec::new());
         // Agents of one host share the address that containers ask. An explicit setting precedes the others' default.
         let (whose, queries_priority) = match self.are_names_explicit {
@@ -122,7 +127,7 @@ impl Table {
         if let Some(names) = self.names {
             for protocol in [UDP, TCP] {
                 let to = vec![
-                    Over(ours, true),
+                    InputInterface(ours, true),
                     To(host, true),
                     Expression::Protocol(protocol),
                     Port(53),
@@ -131,7 +136,7 @@ impl Table {
                 queries.push((format!("containers ask {names} for names ({whose})"), to));
                 let server = Subnet::new(*names.ip(), 32).expect("an address is a subnet");
                 let query = vec![
-                    Over(ours, true),
+                    InputInterface(ours, true),
                     To(server, true),
                     Expression::Protocol(protocol),
                     Port(names.port()),
@@ -145,7 +150,7 @@ impl Table {
         }
         if let Some(agent) = self.agent {
             let to = vec![
-                Over(ours, true),
+                InputInterface(ours, true),
                 To(host, true),
                 Expression::Protocol(TCP),
                 Port(agent.port()),
@@ -157,22 +162,31 @@ impl Table {
         let mut between = vec![
             rule(
                 "segments from containers fit the route",
-                vec![Towards(ours, true), ClampSegmentSize],
+                vec![OutputInterface(ours, true), ClampSegmentSize],
             ),
             rule(
                 "segments to containers fit the route",
-                vec![Over(ours, true), ClampSegmentSize],
+                vec![InputInterface(ours, true), ClampSegmentSize],
             ),
             rule("answers pass", vec![Established, Accept]),
             rule(
                 "what came to a host port passes",
-                vec![Towards(ours, true), Forwarded, Accept],
+                vec![OutputInterface(ours, true), Forwarded, Accept],
             ),
-            rule("nothing else reaches a container", vec![Towards(ours, true), Drop]),
+            rule(
+                "nothing else reaches a container",
+                vec![OutputInterface(ours, true), Drop],
+            ),
         ];
         if self.is_router {
-            let others = vec![Over(ours, false), Towards(ours, false), NeitherIn(CNI), Count, Drop];
-            between.insert(0, rule(ROUTER, others));
+            let others = vec![
+                InputInterface(ours, false),
+                OutputInterface(ours, false),
+                NeitherIn(CNI),
+                Count,
+                Drop,
+            ];
+            between.insert(0, rule(CONTAINERS_ONLY_RULE, others));
         }
         let chain = |name, kind, hook, priority, rules| Chain {
             name,
@@ -215,7 +229,7 @@ impl Table {
                 -300,
                 vec![rule(
                     "the host's 127.0.0.1 is its own",
-                    vec![Over(ours, true), To(loopback, true), Drop],
+                    vec![InputInterface(ours, true), To(loopback, true), Drop],
                 )],
             ),
         ]
@@ -304,8 +318,8 @@ impl Table {
     }
 
     /// How many packets of others the kernel's table has refused to forward; none if it has no rule for that.
-    pub(crate) fn refused(&self, socket: &Socket) -> io::Result<Option<u64>> {
-        let router = comment(ROUTER);
+    pub(crate) fn dropped_packets(&self, socket: &Socket) -> io::Result<Option<u64>> {
+        let router = comment(CONTAINERS_ONLY_RULE);
         let rule = self.rules(socket)?.into_iter().find(|rule| rule.comment == router);
         Ok(rule.map(|rule| rule.packets))
     }
@@ -319,7 +333,7 @@ impl Table {
     }
 
     /// Whether the table has all its rules, and no others.
-    pub(crate) fn is_whole(&self, socket: &Socket) -> io::Result<bool> {
+    pub(crate) fn is_intact(&self, socket: &Socket) -> io::Result<bool> {
         let found = self.rules(socket)?.into_iter();
         let mut found: Vec<_> = found.map(|rule| (rule.chain, rule.comment)).collect();
         let chains = self.chains();
@@ -398,7 +412,7 @@ impl Table {
 }
 
 /// Whether this kernel has tables, and why it may not.
-pub(crate) fn are_there(socket: &Socket) -> io::Result<()> {
+pub(crate) fn check_support(socket: &Socket) -> io::Result<()> {
     socket.list(&message(GET_TABLE, 0)).map(drop)
 }
 

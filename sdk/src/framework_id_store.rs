@@ -12,11 +12,11 @@ use crate::state::{State, StateError};
 const KEY: &str = "framework-id";
 
 #[derive(Debug, Clone)]
-pub(crate) struct Identity {
+pub(crate) struct FrameworkIdStore {
     state: State,
 }
 
-impl Identity {
+impl FrameworkIdStore {
     pub(crate) fn new(masters: Masters, name: &str) -> Self {
         let state = State::of(masters, name);
         Self { state }
@@ -27,14 +27,14 @@ impl Identity {
     /// # Errors
     /// The masters do not keep it, which does not change by itself.
     pub(crate) async fn read(&self) -> Result<Option<FrameworkId>, StateError> {
-        let entry = self.insist(|| self.state.get(KEY)).await?;
+        let entry = self.retry(|| self.state.get(KEY)).await?;
         let id = entry.map(|entry| String::from_utf8_lossy(&entry.value).into_owned());
         Ok(id.filter(|id| !id.is_empty()).map(|value| FrameworkId { value }))
     }
 
     /// Keeps an id.
     pub(crate) async fn keep(&self, id: &FrameworkId) -> Result<(), StateError> {
-        let kept = self.insist(|| self.state.put(KEY, id.value.clone())).await;
+        let kept = self.retry(|| self.state.put(KEY, id.value.clone())).await;
         kept.map(drop)
     }
 
@@ -43,13 +43,13 @@ impl Identity {
         if let Err(error) = self.state.delete(KEY).await {
             tracing::warn!(
                 error = &error as &dyn std::error::Error,
-                "id of the framework not forgotten"
+                "failed to delete the stored framework id"
             );
         }
     }
 
     /// Tries until a master answers.
-    async fn insist<T, F: Future<Output = Result<T, StateError>>>(
+    async fn retry<T, F: Future<Output = Result<T, StateError>>>(
         &self,
         attempt: impl Fn() -> F,
     ) -> Result<T, StateError> {
@@ -57,7 +57,7 @@ impl Identity {
         loop {
             match attempt().await {
                 Err(StateError::Unavailable(reason) | StateError::Unknown(reason) | StateError::Refused(reason)) => {
-                    tracing::debug!(reason, "the masters' state is not there yet");
+                    tracing::debug!(reason, "the framework state is unavailable; retrying");
                     tokio::time::sleep(backoff.next_delay()).await;
                 }
                 answered => return answered,

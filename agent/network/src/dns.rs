@@ -6,17 +6,17 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddrV4};
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 
-use crate::cni::Names;
+use crate::cni::DnsConfig;
 use crate::links::HOST_ADDRESS;
 
 /// The files that a container has of its own, below `/etc`.
 pub const FILES: [&str; 3] = ["resolv.conf", "hosts", "hostname"];
-const HOST_RESOLVER: &str = "/etc/resolv.conf";
+const HOST_RESOLV_CONF: &str = "/etc/resolv.conf";
 /// Where systemd keeps the servers that its own resolver asks.
-const BEHIND_SYSTEMD: &str = "/run/systemd/resolve/resolv.conf";
+const SYSTEMD_UPSTREAM_RESOLV_CONF: &str = "/run/systemd/resolve/resolv.conf";
 /// The addresses of systemd's resolver, which answers on `lo` alone.
 const SYSTEMD_STUBS: [Ipv4Addr; 2] = [Ipv4Addr::new(127, 0, 0, 53), Ipv4Addr::new(127, 0, 0, 54)];
-pub(crate) const NAME_PORT: u16 = 53;
+pub(crate) const DNS_PORT: u16 = 53;
 
 /// Whom containers ask for names.
 #[derive(Clone, Debug)]
@@ -38,18 +38,21 @@ impl Resolver {
 
     /// The server that containers ask first. Queries to the host's address are redirected to it.
     pub(crate) fn primary(&self) -> Option<SocketAddrV4> {
-        self.named.first().copied().or_else(|| first_ipv4(&of_host().servers))
+        self.named
+            .first()
+            .copied()
+            .or_else(|| first_ipv4(&host_config().servers))
     }
 
     /// What a container's file says, where its network does not say it. `is_default` is whether it reaches the host's address.
-    pub(crate) fn names(&self, is_default: bool) -> Names {
-        let mut names = of_host();
+    pub(crate) fn names(&self, is_default: bool) -> DnsConfig {
+        let mut names = host_config();
         if !self.search.is_empty() {
             names.search.clone_from(&self.search);
         }
-        let of_host = || first_ipv4(&names.servers).filter(|server| server.ip().is_loopback());
-        let redirected = self.named.first().copied().or_else(of_host).filter(|_| is_default);
-        let plain = |server: &SocketAddrV4| server.port() == NAME_PORT && !server.ip().is_loopback();
+        let host_config = || first_ipv4(&names.servers).filter(|server| server.ip().is_loopback());
+        let redirected = self.named.first().copied().or_else(host_config).filter(|_| is_default);
+        let plain = |server: &SocketAddrV4| server.port() == DNS_PORT && !server.ip().is_loopback();
         let own = self
             .named
             .iter()
@@ -57,7 +60,7 @@ impl Resolver {
         let mut servers: Vec<IpAddr> = own.map(|server| (*server.ip()).into()).collect();
         if self.named.is_empty() {
             if !is_default && names.servers.iter().all(IpAddr::is_loopback) {
-                names.servers = read(BEHIND_SYSTEMD).servers;
+                names.servers = read(SYSTEMD_UPSTREAM_RESOLV_CONF).servers;
             }
             // There is no way to servers of IPv6 in the default network.
             let is_reached = |server: &IpAddr| !server.is_loopback() && (server.is_ipv4() || !is_default);
@@ -66,15 +69,15 @@ impl Resolver {
         if redirected.is_some() {
             servers.insert(0, HOST_ADDRESS.into());
         }
-        Names { servers, ..names }
+        DnsConfig { servers, ..names }
     }
 }
 
 /// The host's settings, with systemd's resolver replaced by the servers that it asks.
-fn of_host() -> Names {
-    let mut names = read(HOST_RESOLVER);
+fn host_config() -> DnsConfig {
+    let mut names = read(HOST_RESOLV_CONF);
     if first_ipv4(&names.servers).is_some_and(|first| SYSTEMD_STUBS.contains(first.ip())) {
-        let behind = read(BEHIND_SYSTEMD).servers;
+        let behind = read(SYSTEMD_UPSTREAM_RESOLV_CONF).servers;
         if !behind.is_empty() {
             names.servers = behind;
         }
@@ -88,14 +91,14 @@ fn of_host() -> Names {
 
 fn first_ipv4(servers: &[IpAddr]) -> Option<SocketAddrV4> {
     servers.iter().find_map(|server| match server {
-        IpAddr::V4(server) => Some(SocketAddrV4::new(*server, NAME_PORT)),
+        IpAddr::V4(server) => Some(SocketAddrV4::new(*server, DNS_PORT)),
         IpAddr::V6(_) => None,
     })
 }
 
 /// A file of resolv.conf(5); one that cannot be read says nothing.
-fn read(path: &str) -> Names {
-    let mut names = Names::default();
+fn read(path: &str) -> DnsConfig {
+    let mut names = DnsConfig::default();
     for line in std::fs::read_to_string(path).unwrap_or_default().lines() {
         let mut words = line.split_ascii_whitespace();
         let key = words.next();
@@ -113,7 +116,7 @@ fn read(path: &str) -> Names {
 }
 
 /// Writes the files to a directory.
-pub(crate) fn write(directory: &Path, hostname: &str, addresses: &[IpAddr], names: &Names) -> io::Result<()> {
+pub(crate) fn write(directory: &Path, hostname: &str, addresses: &[IpAddr], names: &DnsConfig) -> io::Result<()> {
     let mut resolver = String::new();
     for server in &names.servers {
         let _ = writeln!(resolver, "nameserver {server}");

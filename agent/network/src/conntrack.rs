@@ -32,16 +32,16 @@ const DESTINATION_PORT: u16 = 3;
 const BY_SOURCE: u32 = 1;
 const BY_PROTOCOL: u32 = 1 << 3;
 /// How many are deleted at once.
-const DELETED_MAX: usize = 500;
+const DELETE_BATCH_SIZE: usize = 500;
 /// The kernel goes through its table twice for each address that it looks for. For more, the whole table is read once.
-const SOUGHT_MAX: usize = 2;
+const FILTERED_ADDRESSES_MAX: usize = 2;
 
 /// Forgets all connections of containers: their own, and those that were led to them.
-pub(crate) fn forget_containers(socket: &Socket, addresses: &[Ipv4Addr]) -> io::Result<()> {
-    if addresses.len() <= SOUGHT_MAX {
+pub(crate) fn flush_containers(socket: &Socket, addresses: &[Ipv4Addr]) -> io::Result<()> {
+    if addresses.len() <= FILTERED_ADDRESSES_MAX {
         return addresses
             .iter()
-            .try_for_each(|address| forget_container(socket, *address));
+            .try_for_each(|address| flush_container(socket, *address));
     }
     let addresses: BTreeSet<[u8; 4]> = addresses.iter().map(Ipv4Addr::octets).collect();
     delete(socket, &socket.list(&all())?, |entry| {
@@ -50,7 +50,7 @@ pub(crate) fn forget_containers(socket: &Socket, addresses: &[Ipv4Addr]) -> io::
     })
 }
 
-fn forget_container(socket: &Socket, address: Ipv4Addr) -> io::Result<()> {
+fn flush_container(socket: &Socket, address: Ipv4Addr) -> io::Result<()> {
     for side in [ORIGINAL, REPLY] {
         let ask = |message: Message| {
             message.with_nested(side, |tuple| {
@@ -63,14 +63,14 @@ fn forget_container(socket: &Socket, address: Ipv4Addr) -> io::Result<()> {
             })
         };
         let octets = address.octets();
-        let is_meant = |entry: &[u8]| attribute(entry, &[side, ADDRESSES, SOURCE]) == Some(&octets);
-        forget(socket, (side, BY_SOURCE), ask, is_meant)?;
+        let matches = |entry: &[u8]| attribute(entry, &[side, ADDRESSES, SOURCE]) == Some(&octets);
+        flush(socket, (side, BY_SOURCE), ask, matches)?;
     }
     Ok(())
 }
 
 /// Forgets what came to these ports by UDP, whose connections have no end that the kernel could see.
-pub(crate) fn forget_ports(socket: &Socket, ports: &[HostPort]) -> io::Result<()> {
+pub(crate) fn flush_udp_ports(socket: &Socket, ports: &[HostPort]) -> io::Result<()> {
     let udp = Protocol::Udp;
     let numbers = ports.iter().filter(|port| port.protocol == udp);
     let numbers: Vec<[u8; 2]> = numbers.map(|port| port.port.to_be_bytes()).collect();
@@ -82,17 +82,17 @@ pub(crate) fn forget_ports(socket: &Socket, ports: &[HostPort]) -> io::Result<()
             tuple.with_nested(PORTS, |ports| ports.with(PROTOCOL, &[udp.number()]))
         })
     };
-    let is_meant = |entry: &[u8]| {
+    let matches = |entry: &[u8]| {
         let port = attribute(entry, &[ORIGINAL, PORTS, DESTINATION_PORT]);
         attribute(entry, &[ORIGINAL, PORTS, PROTOCOL]) == Some(&[udp.number()])
             && numbers.iter().any(|number| port == Some(number))
     };
-    forget(socket, (ORIGINAL, BY_PROTOCOL), ask, is_meant)
+    flush(socket, (ORIGINAL, BY_PROTOCOL), ask, matches)
 }
 
 /// Forgets connections from these containers and to these host ports that were tracked while the NAT rules were missing. They would
 /// stay untranslated for as long as their senders go on. TCP connections that got an answer are kept: they need no NAT.
-pub(crate) fn forget_untranslated(
+pub(crate) fn flush_untranslated(
     socket: &Socket,
     is_container: impl Fn(Ipv4Addr) -> bool,
     is_host_port: impl Fn(HostPort) -> bool,
@@ -119,11 +119,11 @@ fn all() -> Message {
     Message::new(GET, 0, &IPV4)
 }
 
-fn forget(
+fn flush(
     socket: &Socket,
     (side, by): (u16, u32),
     ask: impl Fn(Message) -> Message,
-    is_meant: impl Fn(&[u8]) -> bool,
+    matches: impl Fn(&[u8]) -> bool,
 ) -> io::Result<()> {
     // `CTA_FILTER_ORIG_FLAGS`, `CTA_FILTER_REPLY_FLAGS`: numbered as the sides are.
     let some = ask(all()).with_nested(FILTER, |filter| {
@@ -134,13 +134,13 @@ fn forget(
     });
     // Linux 5.8 is the first that looks through them itself.
     let found = socket.list(&some).or_else(|_| socket.list(&all()))?;
-    delete(socket, &found, is_meant)
+    delete(socket, &found, matches)
 }
 
-fn delete(socket: &Socket, found: &[Vec<u8>], is_meant: impl Fn(&[u8]) -> bool) -> io::Result<()> {
+fn delete(socket: &Socket, found: &[Vec<u8>], matches: impl Fn(&[u8]) -> bool) -> io::Result<()> {
     let entries = found.iter().filter_map(|entry| entry.get(IPV4.len()..));
-    let entries: Vec<&[u8]> = entries.filter(|entry| is_meant(entry)).collect();
-    for some in entries.chunks(DELETED_MAX) {
+    let entries: Vec<&[u8]> = entries.filter(|entry| matches(entry)).collect();
+    for some in entries.chunks(DELETE_BATCH_SIZE) {
         let delete = |entry: &&[u8]| {
             let kept = [ORIGINAL, ID, ZONE].into_iter();
             let kept = kept.filter_map(|kind| Some((kind, attribute(entry, &[kind])?)));

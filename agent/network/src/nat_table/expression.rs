@@ -25,15 +25,15 @@ pub(super) const UDP: u8 = 17;
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Expression<'a> {
     /// The destination is an address of this host.
-    ToHost,
+    LocalDestination,
     /// The source is in a subnet, or is not.
     From(Subnet, bool),
     /// The destination is in a subnet, or is not.
     To(Subnet, bool),
     /// The name of the link that the packet came over begins so, or does not.
-    Over(&'a str, bool),
+    InputInterface(&'a str, bool),
     /// The same of the link that it goes over.
-    Towards(&'a str, bool),
+    OutputInterface(&'a str, bool),
     /// The protocol above IP.
     Protocol(u8),
     /// The port at the destination.
@@ -63,7 +63,7 @@ impl Expression<'_> {
     /// Appends what the kernel knows it as, which may be several.
     pub(super) fn put(self, rule: Message) -> Message {
         match self {
-            Expression::ToHost => {
+            Expression::LocalDestination => {
                 // `RTN_LOCAL` is the type of the destination's address.
                 let (result_type, of_destination, local) = (3u32, 2u32, 2u32);
                 let rule = one(rule, "fib", |fib| {
@@ -73,8 +73,8 @@ impl Expression<'_> {
             }
             Expression::From(subnet, is_in) => in_subnet(rule, 12, subnet, is_in),
             Expression::To(subnet, is_in) => in_subnet(rule, 16, subnet, is_in),
-            Expression::Over(prefix, begins) => compare(meta(rule, 6), begins, prefix.as_bytes()),
-            Expression::Towards(prefix, begins) => compare(meta(rule, 7), begins, prefix.as_bytes()),
+            Expression::InputInterface(prefix, begins) => compare(meta(rule, 6), begins, prefix.as_bytes()),
+            Expression::OutputInterface(prefix, begins) => compare(meta(rule, 7), begins, prefix.as_bytes()),
             Expression::Protocol(protocol) => compare(meta(rule, 16), true, &[protocol]),
             Expression::Port(port) => compare(destination_port(rule, FIRST), true, &port.to_be_bytes()),
             Expression::Established => connection(rule, 0, 2 | 4),

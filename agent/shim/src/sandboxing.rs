@@ -2,7 +2,7 @@
 
 use std::ffi::CStr;
 
-use crate::system::{self, Descriptor, Errno, check};
+use crate::syscalls::{self, Descriptor, Errno, check};
 
 #[repr(C)]
 struct CapabilityHeader {
@@ -22,7 +22,7 @@ struct CapabilityData {
 const CAPABILITY_VERSION: u32 = 0x2008_0522;
 
 pub(crate) fn bound_capabilities(kept: u64) -> Result<(), Errno> {
-    system::bound_capabilities(kept)?;
+    syscalls::bound_capabilities(kept)?;
     let mut header = CapabilityHeader {
         version: CAPABILITY_VERSION,
         pid: 0,
@@ -96,7 +96,7 @@ pub(crate) fn rules(files: u64, scoped: u64) -> Result<Descriptor, Errno> {
 }
 
 pub(crate) fn allow(rules: Descriptor, path: &CStr, files: u64) -> Result<(), Errno> {
-    let parent = system::open(path, libc::O_PATH, 0)?;
+    let parent = syscalls::open(path, libc::O_PATH, 0)?;
     let add = |allowed_access: u64| {
         let rule = PathBeneath {
             allowed_access,
@@ -109,14 +109,14 @@ pub(crate) fn allow(rules: Descriptor, path: &CStr, files: u64) -> Result<(), Er
         Err(libc::EINVAL) => add(files & RIGHTS_OF_FILES),
         result => result,
     };
-    system::close(parent);
+    syscalls::close(parent);
     added
 }
 
 pub(crate) fn restrict(rules: Descriptor) -> Result<(), Errno> {
     // SAFETY: a plain system call with numbers.
     let restricted = check(unsafe { libc::syscall(libc::SYS_landlock_restrict_self, rules.0, 0) }).map(drop);
-    system::close(rules);
+    syscalls::close(rules);
     restricted
 }
 

@@ -7,7 +7,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::shelf::Shelf;
+use crate::cache::ImageCache;
 
 /// The size of a disk and its free space, in bytes.
 #[derive(Debug, Clone, Copy)]
@@ -34,9 +34,9 @@ pub(crate) fn is_free(directory: &Path, bytes: u64) -> bool {
 }
 
 /// Removes unused images until `has_space`, and returns how many.
-pub(crate) fn evict(shelves: &[Arc<Shelf>], has_space: &dyn Fn() -> bool) -> io::Result<u64> {
+pub(crate) fn evict(caches: &[Arc<ImageCache>], has_space: &dyn Fn() -> bool) -> io::Result<u64> {
     let sweep = |is_wanted: &dyn Fn(Duration) -> bool| {
-        let removed = shelves.iter().map(|shelf| shelf.sweep(&|age, _| is_wanted(age)));
+        let removed = caches.iter().map(|cache| cache.sweep(&|age, _| is_wanted(age)));
         removed.sum::<io::Result<u64>>()
     };
     let mut evicted = 0;

@@ -12,12 +12,12 @@ use std::time::Duration;
 use parking_lot::Mutex;
 
 use super::{Inner, Networks, ipv4};
-use crate::cni::{Chain, Configuration, Place};
-use crate::default_network::Connections;
+use crate::cni::{AttachTarget, Chain, Configuration};
+use crate::default_network::ConntrackState;
 use crate::record::{Attachment, Plugins, Record};
 use crate::{faults, namespace};
 
-const TOGETHER_WITHIN: Duration = Duration::from_secs(1);
+const BATCH_WINDOW: Duration = Duration::from_secs(1);
 
 /// The next time that containers leave together.
 #[derive(Debug, Default)]
@@ -31,34 +31,34 @@ pub(super) struct Sweep {
 impl Networks {
     /// Takes a container that has ended from its networks. Plugins do their part in the background, again and again until they succeed.
     pub fn disconnect(&self, container: &str) {
-        if let Some((record, _)) = self.0.begin_to_leave(container, false) {
-            self.leave_alone(record);
+        if let Some((record, _)) = self.0.begin_disconnect(container, false) {
+            self.disconnect_unbatched(record);
         }
     }
 
     /// The same for less: its host ports of the default network are free at once, and all else goes within a second.
     pub fn disconnect_soon(&self, container: &str) {
-        let Some((record, awaits_sweep)) = self.0.begin_to_leave(container, true) else {
+        let Some((record, awaits_sweep)) = self.0.begin_disconnect(container, true) else {
             return;
         };
         if !awaits_sweep {
-            return self.leave_alone(record);
+            return self.disconnect_unbatched(record);
         }
         // What fails here is tried again with the rest, and said then.
-        let _ = addresses(&record).try_for_each(|address| self.0.default.unlead(address));
+        let _ = addresses(&record).try_for_each(|address| self.0.default.remove_forwards(address));
         if !self.0.sweep.is_due.swap(true, Ordering::SeqCst) {
             let this = self.clone();
             thread::spawn(move || {
-                thread::sleep(TOGETHER_WITHIN);
+                thread::sleep(BATCH_WINDOW);
                 this.0.sweep.is_due.store(false, Ordering::SeqCst);
                 this.0.sweep();
             });
         }
     }
 
-    fn leave_alone(&self, record: Record) {
+    fn disconnect_unbatched(&self, record: Record) {
         let (this, has_plugins) = (self.clone(), has_plugins(&record));
-        let leave = move || this.0.leave(&record, Connections::Tracked);
+        let leave = move || this.0.leave(&record, ConntrackState::Tracked);
         match has_plugins {
             false => leave(),
             true => drop(thread::spawn(leave)),
@@ -76,28 +76,30 @@ fn addresses(record: &Record) -> impl Iterator<Item = Ipv4Addr> {
 
 impl Inner {
     /// The record of a container, unless it is leaving already, and whether it waits for others.
-    fn begin_to_leave(&self, container: &str, may_wait: bool) -> Option<(Record, bool)> {
+    fn begin_disconnect(&self, container: &str, may_wait: bool) -> Option<(Record, bool)> {
         let mut containers = self.containers.lock();
-        let held = containers.get_mut(container).filter(|held| !held.is_leaving)?;
-        held.is_leaving = true;
-        held.awaits_sweep = may_wait && !has_plugins(&held.record);
-        held.namespace = None;
-        Some((held.record.clone(), held.awaits_sweep))
+        let entry = containers.get_mut(container).filter(|entry| !entry.is_disconnecting)?;
+        entry.is_disconnecting = true;
+        entry.awaits_sweep = may_wait && !has_plugins(&entry.record);
+        entry.namespace = None;
+        Some((entry.record.clone(), entry.awaits_sweep))
     }
 
     /// Lets all leave that wait for it.
     pub(super) fn sweep(&self) {
         let _alone = self.sweep.running.lock();
         let containers = self.containers.lock();
-        let waiting = containers.values().filter(|held| held.awaits_sweep);
-        let records: Vec<Record> = waiting.map(|held| held.record.clone()).collect();
+        let waiting = containers.values().filter(|entry| entry.awaits_sweep);
+        let records: Vec<Record> = waiting.map(|entry| entry.record.clone()).collect();
         drop(containers);
         let all: Vec<Ipv4Addr> = records.iter().flat_map(addresses).collect();
-        let unled = all.iter().try_for_each(|address| self.default.unlead(*address));
-        let connections = match unled.and_then(|()| self.default.forget(&all)) {
-            Ok(()) => Connections::Forgotten,
+        let unled = all
+            .iter()
+            .try_for_each(|address| self.default.remove_forwards(*address));
+        let connections = match unled.and_then(|()| self.default.flush_conntrack(&all)) {
+            Ok(()) => ConntrackState::Flushed,
             // Each tries it again, and says why it fails.
-            Err(_) => Connections::Tracked,
+            Err(_) => ConntrackState::Tracked,
         };
         for record in records {
             self.leave(&record, connections);
@@ -108,13 +110,13 @@ impl Inner {
     }
 
     /// Undoes what a record says. What cannot be undone is owed, and tried again by [`Networks::look_after`].
-    pub(super) fn leave(&self, record: &Record, connections: Connections) {
+    pub(super) fn leave(&self, record: &Record, connections: ConntrackState) {
         let container = &record.container;
         let mut is_done = true;
         faults::LEAVING.pass();
         for network in record.networks.iter().rev() {
             let left = match &network.plugins {
-                Some(plugins) => self.leave_by_plugins(container, network, plugins),
+                Some(plugins) => self.disconnect_by_plugins(container, network, plugins),
                 None => ipv4(network)
                     .try_for_each(|address| self.default.disconnect(address, connections))
                     .map_err(|error| error.to_string()),
@@ -124,7 +126,7 @@ impl Inner {
                     container_id = container,
                     network = network.name,
                     problem,
-                    "a container that has ended cannot be taken from its network; this is tried again"
+                    "failed to disconnect a terminated container from its network; will retry"
                 );
                 is_done = false;
             }
@@ -133,29 +135,29 @@ impl Inner {
         if !is_done {
             return;
         }
-        let removed = namespace::release(&self.kept(container)).and_then(|()| self.remove_files(container));
+        let removed = namespace::release(&self.namespace_path(container)).and_then(|()| self.remove_files(container));
         faults::FILES_REMOVED.pass();
         if let Err(error) = removed.and_then(|()| self.records.remove(container)) {
-            tracing::warn!(container_id = container, %error, "the files of a container's networks cannot be removed");
+            tracing::warn!(container_id = container, %error, "failed to remove the network files of a container");
         }
         self.containers.lock().remove(container);
         self.changed.notify_all();
     }
 
-    fn leave_by_plugins(&self, container: &str, network: &Attachment, plugins: &Plugins) -> Result<(), String> {
+    fn disconnect_by_plugins(&self, container: &str, network: &Attachment, plugins: &Plugins) -> Result<(), String> {
         self.default
             .revoke_exemption(container)
             .map_err(|error| error.to_string())?;
         let configuration = Configuration::parse(&plugins.configuration)?;
         let chain = Chain::open(&configuration, &self.settings.cni_plugins, Some(&plugins.version))?;
-        let kept = self.kept(container);
-        let place = Place {
+        let namespace_path = self.namespace_path(container);
+        let target = AttachTarget {
             records: &self.settings.records,
             container,
-            namespace: Some(kept.as_path()).filter(|path| namespace::is_mounted(path)),
+            namespace: Some(namespace_path.as_path()).filter(|path| namespace::is_mounted(path)),
             interface: &network.interface,
         };
-        chain.delete(&place, &plugins.runtime, &plugins.arguments, plugins.result.as_ref())
+        chain.delete(&target, &plugins.runtime, &plugins.arguments, plugins.result.as_ref())
     }
 
     fn remove_files(&self, container: &str) -> io::Result<()> {
@@ -166,7 +168,7 @@ impl Inner {
     }
 
     /// Removes directories of containers without a record, which were never connected.
-    pub(super) fn remove_strangers(&self) {
+    pub(super) fn remove_orphaned_directories(&self) {
         let known = self.containers.lock();
         let entries = std::fs::read_dir(&self.settings.runtime)
             .into_iter()
@@ -174,9 +176,9 @@ impl Inner {
             .flatten();
         let names = entries.filter_map(|entry| entry.file_name().into_string().ok());
         for name in names.filter(|name| !known.contains_key(name)) {
-            let removed = namespace::release(&self.kept(&name)).and_then(|()| self.remove_files(&name));
+            let removed = namespace::release(&self.namespace_path(&name)).and_then(|()| self.remove_files(&name));
             if let Err(error) = removed {
-                tracing::warn!(container_id = name, %error, "the files of a container's networks cannot be removed");
+                tracing::warn!(container_id = name, %error, "failed to remove the network files of a container");
             }
         }
     }

@@ -12,13 +12,13 @@ use tower::ServiceExt as _;
 
 use crate::asker::{Asker, HIDDEN};
 use crate::calls::build;
-use crate::packed::{GZIP, WHOLE_BYTES_MAX, pack};
+use crate::gzip::{GZIP, UNCOMPRESSED_BYTES_MAX, compress};
 use crate::scheduler::Outbox;
 
 /// The masters take no larger call.
-const ANSWER_BYTES_MAX: usize = 15 << 20;
+const RESPONSE_BYTES_MAX: usize = 15 << 20;
 /// Shorter answers are not packed.
-const PACKED_MIN: usize = 64 << 10;
+const COMPRESSED_BYTES_MIN: usize = 64 << 10;
 
 /// Hides contents in JSON answers to callers who may only see how things are: all text in fields of these names, wherever they are. For
 /// [`from_fn`](axum::middleware::from_fn).
@@ -30,7 +30,7 @@ pub async fn hide_contents(fields: &[&str], request: Request<Body>, next: Next) 
         return answer;
     }
     let (mut head, body) = answer.into_parts();
-    let Ok(body) = to_bytes(body, WHOLE_BYTES_MAX).await else {
+    let Ok(body) = to_bytes(body, UNCOMPRESSED_BYTES_MAX).await else {
         return StatusCode::INSUFFICIENT_STORAGE.into_response();
     };
     let Ok(mut value) = serde_json::from_slice::<Value>(&body) else {
@@ -116,18 +116,22 @@ async fn answer(router: Router, ask: event::Ask) -> call::Answer {
     };
     let Ok(response) = router.oneshot(request).await;
     let (head, body) = response.into_parts();
-    let whole_max = if is_packed { WHOLE_BYTES_MAX } else { ANSWER_BYTES_MAX };
+    let whole_max = if is_packed {
+        UNCOMPRESSED_BYTES_MAX
+    } else {
+        RESPONSE_BYTES_MAX
+    };
     let whole = to_bytes(body, whole_max).await.ok();
     let body = match whole {
-        Some(whole) if is_packed && whole.len() >= PACKED_MIN => {
-            let packed = tokio::task::spawn_blocking(move || pack(&whole)).await;
+        Some(whole) if is_packed && whole.len() >= COMPRESSED_BYTES_MIN => {
+            let packed = tokio::task::spawn_blocking(move || compress(&whole)).await;
             let packed = packed.ok().and_then(Result::ok);
             packed.map(|packed| (packed, Some(GZIP.to_owned())))
         }
         whole => whole.map(|whole| (whole.into(), None)),
     };
-    let Some((body, content_encoding)) = body.filter(|(body, _)| body.len() <= ANSWER_BYTES_MAX) else {
-        let why = format!("the answer has more than {ANSWER_BYTES_MAX} bytes: ask for less");
+    let Some((body, content_encoding)) = body.filter(|(body, _)| body.len() <= RESPONSE_BYTES_MAX) else {
+        let why = format!("the response is larger than {RESPONSE_BYTES_MAX} bytes; request less data");
         return refused(StatusCode::INSUFFICIENT_STORAGE, why);
     };
     let kind = head.headers.get(header::CONTENT_TYPE);
@@ -184,14 +188,14 @@ mod tests {
             accept_encoding: accept_encoding.map(str::to_owned),
             ..event::Ask::default()
         };
-        assert!(list.len() > ANSWER_BYTES_MAX);
+        assert!(list.len() > RESPONSE_BYTES_MAX);
         let refused = answer(router.clone(), ask(None)).await;
         assert_eq!(refused.status, 507);
         let answered = answer(router, ask(Some(GZIP))).await;
         assert_eq!((answered.status, answered.content_encoding()), (200, GZIP));
         let body = answered.body.unwrap();
         assert!(body.len() < 1 << 20);
-        assert!(crate::packed::unpack(&body).unwrap() == list.as_bytes());
+        assert!(crate::gzip::unpack(&body).unwrap() == list.as_bytes());
     }
 
     #[test]

@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use rustix::fs::Mode;
 
 use crate::layer::Ids;
-use crate::stack::Stack;
+use crate::layer_stack::LayerStack;
 
 /// What is to be at a place.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -24,7 +24,7 @@ pub enum Place {
 pub const NAMES: [&str; 3] = ["etc/hosts", "etc/hostname", "etc/resolv.conf"];
 
 /// What every container mounts something on, or expects, beside the [`NAMES`].
-const USUAL: [(&str, Place); 5] = [
+const STANDARD_MOUNT_POINTS: [(&str, Place); 5] = [
     ("proc", Place::Directory(0o555)),
     ("sys", Place::Directory(0o555)),
     ("dev", Place::Directory(0o755)),
@@ -34,13 +34,15 @@ const USUAL: [(&str, Place); 5] = [
 
 /// The usual places and the working directory.
 fn places(working_directory: &Path) -> impl Iterator<Item = (PathBuf, Place)> {
-    let usual = USUAL.into_iter().chain(NAMES.map(|name| (name, Place::File)));
+    let usual = STANDARD_MOUNT_POINTS
+        .into_iter()
+        .chain(NAMES.map(|name| (name, Place::File)));
     let usual = usual.map(|(path, place)| (Path::new("/").join(path), place));
     usual.chain([(working_directory.to_owned(), Place::Directory(0o755))])
 }
 
 /// Whether [`Upper::make_places`] would have nothing to make on these layers, and nothing to refuse.
-pub(crate) fn has_places(layers: &Stack, working_directory: &Path) -> bool {
+pub(crate) fn has_places(layers: &LayerStack, working_directory: &Path) -> bool {
     places(working_directory).all(|(path, place)| {
         let seen = layers.find(&path, true).ok().flatten();
         seen.is_some_and(|seen| seen.metadata.is_dir() == (place != Place::File))
@@ -48,7 +50,7 @@ pub(crate) fn has_places(layers: &Stack, working_directory: &Path) -> bool {
 }
 
 /// Makes a layer with the usual places, unless it is there. Below an image it saves each container from making those that the image lacks.
-pub(crate) fn make_layer_of_places(layer: &Path, ids: Option<Ids>) -> io::Result<()> {
+pub(crate) fn create_mount_point_layer(layer: &Path, ids: Option<Ids>) -> io::Result<()> {
     let making = layer.with_extension("making");
     if making.exists() {
         fs::remove_dir_all(&making)?;
@@ -67,7 +69,7 @@ pub(crate) fn make_layer_of_places(layer: &Path, ids: Option<Ids>) -> io::Result
 #[derive(Debug)]
 pub struct Upper {
     directory: PathBuf,
-    stack: Stack,
+    stack: LayerStack,
     ids: Option<Ids>,
 }
 
@@ -77,7 +79,7 @@ impl Upper {
         let own = directory.join("upper");
         Upper {
             directory: directory.to_owned(),
-            stack: Stack(std::iter::once(own).chain(layers).collect()),
+            stack: LayerStack(std::iter::once(own).chain(layers).collect()),
             ids,
         }
     }
@@ -123,12 +125,12 @@ impl Upper {
         if let Some(seen) = way.seen {
             return match (place, seen.metadata.is_dir()) {
                 (Place::Directory(_), true) | (Place::File, false) => Ok(()),
-                (Place::Directory(_), false) => Err(io::Error::other("is there, and is no directory")),
-                (Place::File, true) => Err(io::Error::other("is there, and is a directory")),
+                (Place::Directory(_), false) => Err(io::Error::other("exists and is not a directory")),
+                (Place::File, true) => Err(io::Error::other("exists and is a directory")),
             };
         }
         if way.is_blocked {
-            return Err(io::Error::other("lies below something that is no directory"));
+            return Err(io::Error::other("has a parent that is not a directory"));
         }
         let mut own = self.directory.join("upper");
         for (name, merged) in &way.directories {

@@ -68,7 +68,7 @@ impl Key {
 
     /// Whether whoever made this HMAC had the key.
     pub fn made(&self, message: &[u8], mac: &[u8]) -> bool {
-        provider::same(&self.mac(message), mac)
+        provider::constant_time_eq(&self.mac(message), mac)
     }
 }
 

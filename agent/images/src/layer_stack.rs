@@ -14,11 +14,11 @@ const LINKS_MAX: usize = 40;
 
 /// Directories of files, uppermost first.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Stack(pub(crate) Vec<PathBuf>);
+pub(crate) struct LayerStack(pub(crate) Vec<PathBuf>);
 
 /// Something that is seen.
 #[derive(Debug)]
-pub(crate) struct Seen {
+pub(crate) struct MergedEntry {
     /// Where it lies.
     pub(crate) path: PathBuf,
     pub(crate) metadata: Metadata,
@@ -28,9 +28,9 @@ pub(crate) struct Seen {
 
 /// How far a path leads.
 #[derive(Debug)]
-pub(crate) struct Way {
+pub(crate) struct Resolution {
     /// What is at its end.
-    pub(crate) seen: Option<Seen>,
+    pub(crate) seen: Option<MergedEntry>,
     /// The directories on the way, each with its uppermost place, when links were followed.
     pub(crate) directories: Vec<(OsString, PathBuf)>,
     /// What is missing after them.
@@ -39,14 +39,14 @@ pub(crate) struct Way {
     pub(crate) is_blocked: bool,
 }
 
-impl Stack {
+impl LayerStack {
     /// What is at a path; the last link of the way is followed if `follow`.
-    pub(crate) fn find(&self, path: &Path, follow: bool) -> io::Result<Option<Seen>> {
+    pub(crate) fn find(&self, path: &Path, follow: bool) -> io::Result<Option<MergedEntry>> {
         Ok(self.walk(path, follow)?.seen)
     }
 
     /// The same, with the way there.
-    pub(crate) fn walk(&self, path: &Path, follow: bool) -> io::Result<Way> {
+    pub(crate) fn walk(&self, path: &Path, follow: bool) -> io::Result<Resolution> {
         // The merged directories of each step.
         let mut way: Vec<(OsString, Vec<PathBuf>)> = Vec::new();
         let mut parts = normal(path);
@@ -58,14 +58,14 @@ impl Stack {
                 continue;
             }
             let above = way.last().map_or(&self.0, |(_, merged)| merged);
-            let Some(seen) = look(above, &part)? else {
+            let Some(seen) = lookup(above, &part)? else {
                 parts.push_front(part);
                 break;
             };
             if seen.metadata.is_symlink() && (follow || !parts.is_empty()) {
                 links += 1;
                 if links > LINKS_MAX {
-                    return Err(io::Error::other("leads through too many links"));
+                    return Err(io::Error::other("too many levels of symbolic links"));
                 }
                 let target = fs::read_link(&seen.path)?;
                 if target.is_absolute() {
@@ -91,7 +91,7 @@ impl Stack {
             // The root, or a way that ends in `..`.
             let merged = way.last().map_or(&self.0, |(_, merged)| merged);
             if let Some(path) = merged.first() {
-                last = Some(Seen {
+                last = Some(MergedEntry {
                     path: path.clone(),
                     metadata: fs::symlink_metadata(path)?,
                     merged: merged.clone(),
@@ -99,7 +99,7 @@ impl Stack {
             }
         }
         let upper = |(name, merged): (OsString, Vec<PathBuf>)| Some((name, merged.into_iter().next()?));
-        Ok(Way {
+        Ok(Resolution {
             seen: last.filter(|_| parts.is_empty()),
             directories: way.into_iter().filter_map(upper).collect(),
             missing: parts.into(),
@@ -118,8 +118,8 @@ fn normal(path: &Path) -> VecDeque<OsString> {
 }
 
 /// A name in merged directories.
-fn look(directories: &[PathBuf], name: &OsStr) -> io::Result<Option<Seen>> {
-    let mut found: Option<Seen> = None;
+fn lookup(directories: &[PathBuf], name: &OsStr) -> io::Result<Option<MergedEntry>> {
+    let mut found: Option<MergedEntry> = None;
     for directory in directories {
         let path = directory.join(name);
         let metadata = match fs::symlink_metadata(&path) {
@@ -130,14 +130,14 @@ fn look(directories: &[PathBuf], name: &OsStr) -> io::Result<Option<Seen>> {
         // A file below a directory, or a whiteout, ends what is merged.
         if !metadata.is_dir() {
             let is_whiteout = metadata.file_type().is_char_device() && metadata.rdev() == 0;
-            return Ok(found.or((!is_whiteout).then_some(Seen {
+            return Ok(found.or((!is_whiteout).then_some(MergedEntry {
                 path,
                 metadata,
                 merged: Vec::new(),
             })));
         }
         let is_opaque = is_opaque(&path);
-        let seen = found.get_or_insert_with(|| Seen {
+        let seen = found.get_or_insert_with(|| MergedEntry {
             path: path.clone(),
             metadata,
             merged: Vec::new(),
