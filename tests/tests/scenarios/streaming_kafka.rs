@@ -171,7 +171,7 @@ impl World {
         tokio::time::sleep_until((began + duration / 2).into()).await;
         let before = self.streams.running_after(JOB, 0).await?.restarts;
         self.kill_worker(Signal::KILL).await?;
-        let waits = |job: &JobStatus| job.restarts > before && names_kafka(job, "cannot connect to");
+        let waits = |job: &JobStatus| job.restarts > before && names_kafka(job, "failed to connect to");
         self.streams.until(JOB, "workers that wait", waits).await?;
         tokio::time::sleep_until((began + duration).into()).await;
         let job = self.streams.job(JOB).await?;

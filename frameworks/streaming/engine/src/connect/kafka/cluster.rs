@@ -13,7 +13,7 @@ use rustls::ClientConfig;
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 
-use super::tunnel::Tunnel;
+use super::tls_tunnel::Tunnel;
 use crate::connect::{ConnectError, OptionError, Options};
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);

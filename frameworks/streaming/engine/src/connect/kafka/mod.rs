@@ -8,6 +8,7 @@
 //! dataflow ──▶ sink: records ──▶ writer: the transaction of the epoch ──▶ prepared, stored in the snapshot ──▶ committed
 //! ```
 
+mod abort_stale;
 mod append_times;
 mod cluster;
 mod metadata_columns;
@@ -15,9 +16,8 @@ mod position;
 mod reader;
 mod sink;
 mod source;
-mod sweep;
+mod tls_tunnel;
 mod transactions;
-mod tunnel;
 mod writer;
 
 pub(super) use self::sink::SinkConfig;

@@ -1,4 +1,4 @@
-//! The sink: rows as records, and an epoch as a transaction.
+//! The Kafka sink. With exactly-once delivery, each epoch is one transaction.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -10,7 +10,7 @@ use bytes::Bytes;
 use krafka::Compression;
 
 use super::cluster::{Cluster, duration};
-use super::transactions::{Prepared, Transactions};
+use super::transactions::{PreparedTransaction, Transactions};
 use super::writer::{Line, Settings};
 use crate::batch::{DataType, RecordBatch, SchemaRef};
 use crate::connect::{ConnectError, OptionError, Options, Sink, SinkContext};
@@ -19,11 +19,11 @@ use crate::{changes, job_id};
 
 /// The default of the brokers' `transaction.max.timeout.ms`.
 const TRANSACTION_TIMEOUT: Duration = Duration::from_secs(15 * 60);
-/// For how long a worker waits for a commit before it does something else; while it starts there is nothing else.
+/// How long a commit call blocks: briefly while the job runs, and longer during a restore.
 const COMMIT_POLL_TIMEOUT: Duration = Duration::from_millis(20);
 const RESTORE_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// What a sink to Kafka was asked for.
+/// The options of a Kafka sink.
 #[derive(Debug, Clone)]
 pub(in crate::connect) struct SinkConfig {
     cluster: Cluster,
@@ -37,18 +37,17 @@ pub(in crate::connect) struct SinkConfig {
     encoding: Encoding,
 }
 
-/// What a record's key is made of.
+/// The source of a record's key.
 #[derive(Debug, Clone)]
 enum Key {
     None,
-    /// The text of a column, or its bytes.
+    /// One column, as text or bytes.
     Text(usize),
-    /// A JSON object of some columns.
+    /// A JSON object of several columns.
     Object(Vec<usize>, Encoding),
 }
 
 impl SinkConfig {
-    /// Reads the options of a sink.
     pub(in crate::connect) fn parse(schema: &SchemaRef, options: &mut Options) -> Result<SinkConfig, OptionError> {
         let guarantees = [("exactly-once", true), ("at-least-once", false)];
         let compressions = [
@@ -75,7 +74,7 @@ impl SinkConfig {
         })
     }
 
-    /// Opens the sink: waits until Kafka has answered.
+    /// Opens the sink, and blocks until it is connected.
     pub(in crate::connect) fn open(self, context: &SinkContext) -> Result<KafkaSink, ConnectError> {
         let prefix = format!("{}.{}.{}", self.prefix, context.job, context.sink);
         let transactions = Transactions {
@@ -100,7 +99,7 @@ impl SinkConfig {
             prepared_since: VecDeque::new(),
             encoder: self.encoding.encoder(),
             records: Records::default(),
-            key: KeyMaker::new(self.key),
+            key: KeyEncoder::new(self.key),
             restored: Some(Vec::new()),
         })
     }
@@ -113,7 +112,10 @@ impl Key {
         };
         let expected = || {
             let names: Vec<_> = schema.fields().iter().map(|field| &**field.name()).collect();
-            OptionError::new("key", format!("some of {}, separated by commas", names.join(", ")))
+            OptionError::new(
+                "key",
+                format!("comma-separated column names out of {}", names.join(", ")),
+            )
         };
         let place = |name: &str| schema.index_of(name.trim()).map_err(|_| expected());
         let places = names.split(',').map(place).collect::<Result<Vec<_>, _>>()?;
@@ -126,28 +128,28 @@ impl Key {
     }
 }
 
-/// Makes the keys of a batch.
+/// Encodes the keys of a batch.
 #[derive(Debug)]
-enum KeyMaker {
+enum KeyEncoder {
     None,
     Text(usize),
     Object(Vec<usize>, Box<dyn Encoder>),
 }
 
-impl KeyMaker {
-    fn new(key: Key) -> KeyMaker {
+impl KeyEncoder {
+    fn new(key: Key) -> KeyEncoder {
         match key {
-            Key::None => KeyMaker::None,
-            Key::Text(column) => KeyMaker::Text(column),
-            Key::Object(columns, encoding) => KeyMaker::Object(columns, encoding.encoder()),
+            Key::None => KeyEncoder::None,
+            Key::Text(column) => KeyEncoder::Text(column),
+            Key::Object(columns, encoding) => KeyEncoder::Object(columns, encoding.encoder()),
         }
     }
 
     fn keys(&mut self, batch: &RecordBatch) -> Result<Vec<Option<Bytes>>, ConnectError> {
-        let failed = |error| ConnectError::lost("cannot make keys of rows", error);
+        let failed = |error| ConnectError::lost("failed to encode Kafka record keys", error);
         Ok(match self {
-            KeyMaker::None => vec![None; batch.num_rows()],
-            KeyMaker::Text(column) => {
+            KeyEncoder::None => vec![None; batch.num_rows()],
+            KeyEncoder::Text(column) => {
                 let mut keys = Arc::clone(batch.column(*column));
                 if *keys.data_type() != DataType::Binary {
                     let texts = arrow_cast::cast(&keys, &DataType::Utf8).map_err(failed)?;
@@ -156,7 +158,7 @@ impl KeyMaker {
                 let keys = keys.as_binary::<i32>().iter();
                 keys.map(|key| key.map(Bytes::copy_from_slice)).collect()
             }
-            KeyMaker::Object(columns, encoder) => {
+            KeyEncoder::Object(columns, encoder) => {
                 let mut records = Records::default();
                 encoder.encode(&batch.project(columns).map_err(failed)?, &mut records);
                 split(&records).map(Some).collect()
@@ -165,7 +167,7 @@ impl KeyMaker {
     }
 }
 
-/// Each record by itself, of one copy of all.
+/// Splits the buffer into records that share one allocation.
 fn split(records: &Records) -> impl Iterator<Item = Bytes> {
     let bytes = Bytes::copy_from_slice(records.bytes());
     let mut begin = 0;
@@ -176,21 +178,21 @@ fn split(records: &Records) -> impl Iterator<Item = Bytes> {
     })
 }
 
-/// The sink.
+/// Encodes rows, and passes them to the producer thread.
 #[derive(Debug)]
 pub(in crate::connect) struct KafkaSink {
     line: Line,
-    /// None without transactions.
+    /// The transaction timeout, or `None` without transactions.
     timeout: Option<Duration>,
-    /// When the present epoch got its first row. The brokers start their timeout no earlier.
+    /// When the current epoch received its first row. The brokers start their timeout no earlier.
     open_since: Option<Instant>,
-    /// The same for the transactions that wait for their commit, oldest first.
-    prepared_since: VecDeque<(Prepared, Instant)>,
+    /// The same for each prepared transaction, oldest first.
+    prepared_since: VecDeque<(PreparedTransaction, Instant)>,
     encoder: Box<dyn Encoder>,
     records: Records,
-    key: KeyMaker,
-    /// What was committed for earlier attempts; none when those have been swept.
-    restored: Option<Vec<Prepared>>,
+    key: KeyEncoder,
+    /// The transactions committed for earlier attempts; `None` after the sweep.
+    restored: Option<Vec<PreparedTransaction>>,
 }
 
 impl Sink for KafkaSink {
@@ -211,10 +213,11 @@ impl Sink for KafkaSink {
             let Some(operations) = operations else {
                 return Ok(pairs.map(|(key, value)| (key, Some(value))).collect());
             };
-            // The last record of a key counts: what it replaces need not be told, and no key would delete nothing.
-            let told = pairs.zip(operations.values().iter());
-            let told = told.filter(|(_, operation)| **operation != changes::UPDATE_BEFORE);
-            Ok(told
+            // The last record of a key wins, so old rows of updates are omitted. A missing key becomes empty, because a
+            // tombstone without a key deletes nothing.
+            let changes_to_send = pairs.zip(operations.values().iter());
+            let changes_to_send = changes_to_send.filter(|(_, operation)| **operation != changes::UPDATE_BEFORE);
+            Ok(changes_to_send
                 .map(|((key, value), operation)| (Some(key.unwrap_or_default()), (*operation > 0).then_some(value)))
                 .collect())
         })
@@ -228,14 +231,14 @@ impl Sink for KafkaSink {
         let Some(prepared) = prepared else { return Ok(None) };
         let handle = serde_json::to_vec(&prepared);
         self.prepared_since.extend(since.map(|since| (prepared, since)));
-        let handle = handle.map_err(|error| ConnectError::lost("cannot write down a transaction of Kafka", error))?;
+        let handle =
+            handle.map_err(|error| ConnectError::lost("failed to serialize a prepared Kafka transaction", error))?;
         Ok(Some(handle))
     }
 
     fn commit(&mut self, handle: &[u8]) -> Result<(), ConnectError> {
-        let prepared: Prepared = serde_json::from_slice(handle).map_err(|error| {
-            ConnectError::lost("a snapshot names no transaction of Kafka where one should be", error)
-        })?;
+        let prepared: PreparedTransaction = serde_json::from_slice(handle)
+            .map_err(|error| ConnectError::lost("the snapshot contains an invalid Kafka transaction handle", error))?;
         let timeout = if self.restored.is_some() {
             RESTORE_TIMEOUT
         } else {
@@ -259,8 +262,8 @@ impl Sink for KafkaSink {
         self.timeout.is_some()
     }
 
-    /// A snapshot must never be committed with a transaction that Kafka has aborted. The last tenth of the timeout is left for the
-    /// next attempt, in case the snapshot was committed just now.
+    /// A snapshot must never be committed with a transaction that Kafka has aborted. The last tenth of the timeout is
+    /// reserved for the next attempt, in case the snapshot has just been committed.
     fn check_expiry(&mut self) -> Result<(), ConnectError> {
         let oldest = self.prepared_since.front().map(|(_, since)| *since).or(self.open_since);
         match oldest.zip(self.timeout) {

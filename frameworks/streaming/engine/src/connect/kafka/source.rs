@@ -1,4 +1,4 @@
-//! The source: partitions as splits, records as rows.
+//! The Kafka source. Each partition is a split, and each record a row.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -10,16 +10,16 @@ use regex::Regex;
 use super::cluster::{Cluster, duration};
 use super::metadata_columns::Layout;
 use super::position::Position;
-use super::reader::{Feed, Next, Settings, Start, Tap, Topics, parts};
+use super::reader::{Next, QueueHandle, ReaderHandle, Settings, Start, Topics, parse_split};
 use crate::connect::{
     ConnectError, Discovered, Intake, OptionError, Options, Progress, Rejected, Source, SourceContext, Split,
 };
 use crate::format::{Batcher, Columns, Decoding, Unfit};
 
 const BUFFER_BYTES: usize = 32 << 20;
-const LOOK_EVERY: Duration = Duration::from_secs(10);
+const DISCOVERY_INTERVAL: Duration = Duration::from_secs(10);
 
-/// What a source of Kafka was asked for.
+/// The options of a Kafka source.
 #[derive(Debug, Clone)]
 pub(in crate::connect) struct SourceConfig {
     settings: Settings,
@@ -28,10 +28,9 @@ pub(in crate::connect) struct SourceConfig {
 }
 
 impl SourceConfig {
-    /// Reads the options of a source.
     pub(in crate::connect) fn parse(columns: &Columns, options: &mut Options) -> Result<SourceConfig, OptionError> {
         let (layout, values) = Layout::new(columns, options.is("format", "debezium"))?;
-        let expected = "a number of bytes from 65536";
+        let expected = "a number of bytes, at least 65536";
         let buffer_bytes = options.parsed("buffer_bytes", expected)?.unwrap_or(BUFFER_BYTES);
         if buffer_bytes < 1 << 16 {
             return Err(OptionError::new("buffer_bytes", expected));
@@ -43,7 +42,7 @@ impl SourceConfig {
             start: start(options)?,
             ends: options.choice("end", &[("latest", true)])?.unwrap_or(false),
             committed_only: options.choice("isolation", &isolation)?.unwrap_or(true),
-            look_every: duration("look_ms", options)?.unwrap_or(LOOK_EVERY),
+            discovery_interval: duration("look_ms", options)?.unwrap_or(DISCOVERY_INTERVAL),
             buffer_bytes,
             skip_lost: options
                 .choice("lost", &[("fail", false), ("skip", true)])?
@@ -58,12 +57,12 @@ impl SourceConfig {
         })
     }
 
-    /// Opens the source: waits until Kafka has answered.
+    /// Opens the source, and blocks until it is connected.
     pub(in crate::connect) fn open(self, context: &SourceContext) -> Result<KafkaSource, ConnectError> {
-        let feed = Feed::start(self.settings.clone(), context.waker.clone())?;
+        let reader = ReaderHandle::start(self.settings.clone(), context.waker.clone())?;
         Ok(KafkaSource {
-            begun_with: feed.splits(),
-            feed,
+            begun_with: reader.splits(),
+            reader,
             config: self,
             resumed: None,
         })
@@ -106,30 +105,30 @@ fn start(options: &mut Options) -> Result<Start, OptionError> {
     }
 }
 
-/// The source.
+/// Discovers and opens the partitions of a source.
 #[derive(Debug)]
 pub(in crate::connect) struct KafkaSource {
     config: SourceConfig,
-    feed: Feed,
-    /// The partitions that were there when this worker began.
+    reader: ReaderHandle,
+    /// The partitions that existed when this worker started.
     begun_with: BTreeSet<String>,
-    /// The partitions of this worker that were read before; none where the job begins.
+    /// This worker's partitions with restored positions; `None` for a new job.
     resumed: Option<BTreeSet<String>>,
 }
 
 impl Source for KafkaSource {
     fn begun(&mut self, splits: &[&str]) {
         let topics = &self.config.settings.topics;
-        let ours = |split: &&&str| parts(split).is_some_and(|(topic, _)| topics.have(topic));
+        let ours = |split: &&&str| parse_split(split).is_some_and(|(topic, _)| topics.contains(topic));
         self.resumed = Some(splits.iter().filter(ours).map(|split| (**split).to_owned()).collect());
     }
 
     fn discover(&mut self) -> Result<Discovered, ConnectError> {
         let mut splits = match self.config.settings.ends {
             true => self.begun_with.clone(),
-            false => self.feed.splits(),
+            false => self.reader.splits(),
         };
-        // One that was read before and is not there now is missed when it is opened.
+        // Keep restored partitions, so that opening one that no longer exists reports an error.
         splits.extend(self.resumed.iter().flatten().cloned());
         Ok(Discovered {
             splits: splits.into_iter().collect(),
@@ -138,7 +137,7 @@ impl Source for KafkaSource {
     }
 
     fn prepare_last_look(&mut self) -> bool {
-        self.feed.has_looked_again()
+        self.reader.is_final_discovery_done()
     }
 
     fn describe(&self, split: &str) -> String {
@@ -147,14 +146,14 @@ impl Source for KafkaSource {
 
     fn open(&mut self, split: &str, position: Option<&[u8]>) -> Result<Box<dyn Split>, ConnectError> {
         let position = position.map(Position::from_bytes).transpose()?;
-        // All of a partition is read that came after the job had begun.
+        // A partition that was created after the job started is read from its beginning.
         let old = self.resumed.as_ref().unwrap_or(&self.begun_with);
         let start = match self.config.settings.start {
             Start::Latest if !old.contains(split) => Start::Earliest,
             start => start,
         };
         Ok(Box::new(KafkaSplit {
-            tap: self.feed.open(split, position, start),
+            queue: self.reader.open(split, position, start),
             split: split.to_owned(),
             layout: self.config.layout.clone(),
             batcher: Batcher::new(&self.config.decoding),
@@ -166,19 +165,19 @@ impl Source for KafkaSource {
     }
 }
 
-/// One partition.
+/// Reads one partition.
 #[derive(Debug)]
 struct KafkaSplit {
-    tap: Tap,
+    queue: QueueHandle,
     split: String,
     layout: Layout,
     batcher: Batcher,
-    /// Values say which rows are deleted; the format also reads the key of a tombstone.
+    /// True if the value format marks deletions, and also reads the keys of tombstones.
     has_changes: bool,
     records: vec::IntoIter<ConsumerRecord>,
-    /// Behind the last record that was given; none until it is known where the partition begins.
+    /// The position after the last returned record; `None` until the start offset is known.
     position: Option<Position>,
-    /// It ends where it ended when it was told to.
+    /// True if the job is draining.
     drains: bool,
 }
 
@@ -192,7 +191,7 @@ impl Split for KafkaSplit {
             let Some(record) = self.records.next() else {
                 match self.refill() {
                     Ok(Progress::More) => continue,
-                    // What there is may not have been fetched yet.
+                    // Records before the end offset may still be in flight.
                     Ok(Progress::Waiting) if self.drains => {}
                     Ok(other) => progress = other,
                     Err(error) if count == 0 => return Err(error),
@@ -205,7 +204,7 @@ impl Split for KafkaSplit {
                 position.next = record.offset + 1;
             }
             if self.layout.deletes(&record) {
-                self.give(&mut decoded, &mut kept, intake);
+                self.flush_rows(&mut decoded, &mut kept, intake);
                 deletions.push(record);
                 continue;
             }
@@ -217,7 +216,7 @@ impl Split for KafkaSplit {
                 kept.push(record);
             }
         }
-        self.give(&mut decoded, &mut kept, intake);
+        self.flush_rows(&mut decoded, &mut kept, intake);
         if !deletions.is_empty() {
             intake.batches.push(self.layout.deletions(&deletions));
         }
@@ -228,16 +227,16 @@ impl Split for KafkaSplit {
 
     fn has_caught_up(&self) -> bool {
         let next = self.position.map(|position| position.next);
-        next.is_some() && self.tap.first_end().is_some_and(|end| next >= Some(end))
+        next.is_some() && self.queue.first_end().is_some_and(|end| next >= Some(end))
     }
 
     fn is_at_end(&self) -> bool {
-        self.tap.is_at_end()
+        self.queue.is_at_end()
     }
 
     fn drain(&mut self) {
         self.drains = true;
-        self.tap.drain();
+        self.queue.drain();
     }
 
     fn position(&self) -> Vec<u8> {
@@ -246,14 +245,14 @@ impl Split for KafkaSplit {
 
     fn committed(&mut self, position: &[u8]) {
         if let Ok(position) = Position::from_bytes(position) {
-            self.tap.committed(position.next);
+            self.queue.committed(position.next);
         }
     }
 }
 
 impl KafkaSplit {
-    /// Gives the rows of the records that were decoded, with what was beside their values.
-    fn give(&mut self, decoded: &mut Intake, kept: &mut Vec<ConsumerRecord>, intake: &mut Intake) {
+    /// Flushes the decoded rows, combined with their metadata columns.
+    fn flush_rows(&mut self, decoded: &mut Intake, kept: &mut Vec<ConsumerRecord>, intake: &mut Intake) {
         self.batcher.finish(decoded);
         if self.layout.is_plain() {
             return intake.batches.append(&mut decoded.batches);
@@ -267,7 +266,7 @@ impl KafkaSplit {
         kept.clear();
     }
 
-    /// Takes a record. Returns whether it is a row.
+    /// Decodes a record. Returns true if it produced a row.
     fn record(&mut self, record: &ConsumerRecord, decoded: &mut Intake) -> bool {
         let place = || format!("{} offset {}", self.split, record.offset);
         let key_bytes = record.key.as_ref().map_or(0, |key| key.len());
@@ -293,7 +292,7 @@ impl KafkaSplit {
     }
 
     fn refill(&mut self) -> Result<Progress, ConnectError> {
-        match self.tap.next()? {
+        match self.queue.next()? {
             Next::Records(chunk) => {
                 self.records = chunk.records.into_iter();
                 self.position = Some(chunk.position);

@@ -1,12 +1,12 @@
-//! Transactions that another producer has begun, perhaps one of an earlier attempt on another machine: how they are named,
-//! committed, and aborted.
+//! Naming, committing and aborting Kafka transactions that another producer started, possibly in an earlier attempt on
+//! another machine.
 //!
-//! A producer's rows are with the brokers when the last of them was acknowledged; nobody sees them until `EndTxn`. That request
-//! says which transaction it means by the producer's id and epoch, and who sends it does not matter. So a snapshot names both,
-//! and any worker can commit, and do so again: brokers answer the same. `InitProducerId`, with which a producer begins, aborts
-//! whatever was left open under its transactional id, and so is never sent for one that a snapshot may name.
+//! Once all records are acknowledged, they are durable but invisible until `EndTxn`. That request identifies the
+//! transaction by producer id and epoch, regardless of its sender, and is idempotent. So a snapshot stores both, and
+//! any worker can commit. `InitProducerId` aborts the open transaction of its transactional id, so it is never sent for
+//! an id that a snapshot may contain.
 //!
-//! The client library has no call for this; its own connections are used, with TLS and login.
+//! The client library has no API for this, so raw requests are sent over its authenticated connections.
 
 use std::cell::Cell;
 use std::time::Duration;
@@ -21,42 +21,43 @@ use krafka::{Kafka, KrafkaError};
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
-/// For how long a request is repeated that may work later.
+/// How long a request is retried after retriable errors.
 const RETRY_TIMEOUT: Duration = Duration::from_secs(30);
 const BACKOFF: Duration = Duration::from_millis(10);
 const BACKOFF_MAX: Duration = Duration::from_secs(1);
 
-/// A request, and the versions of it that serve.
+/// An API key with its supported versions.
 #[derive(Debug, Clone, Copy)]
-struct Call {
+struct ApiVersions {
     api: ApiKey,
     oldest: i16,
     newest: i16,
 }
 
-const FIND: Call = Call {
+const FIND: ApiVersions = ApiVersions {
     api: ApiKey::FindCoordinator,
     oldest: 1,
     newest: 2,
 };
-const BEGIN: Call = Call {
+const BEGIN: ApiVersions = ApiVersions {
     api: ApiKey::InitProducerId,
     oldest: 0,
     newest: 4,
 };
-const END: Call = Call {
+const END: ApiVersions = ApiVersions {
     api: ApiKey::EndTxn,
     oldest: 0,
     newest: 4,
 };
-/// With this version each transaction has an epoch of its own (KIP-890). Which one a transaction is ended with must be how it was begun.
-const END_WITH_EPOCH: Call = Call {
+/// From this version on, each transaction has its own epoch (KIP-890). A transaction must be ended with the protocol
+/// that started it.
+const END_WITH_EPOCH: ApiVersions = ApiVersions {
     api: ApiKey::EndTxn,
     oldest: 5,
     newest: 5,
 };
 
-/// How a worker names its transactions, and how long they may stay open.
+/// A worker's settings for naming transactions, and their timeout.
 #[derive(Debug, Clone)]
 pub(super) struct Transactions {
     pub(super) prefix: String,
@@ -64,36 +65,36 @@ pub(super) struct Transactions {
     pub(super) worker: usize,
     pub(super) workers: usize,
     pub(super) timeout: Duration,
-    /// Whether to continue if Kafka has aborted a transaction that a snapshot names.
+    /// If true, continues when Kafka has aborted a transaction of the snapshot.
     pub(super) skip_lost: bool,
-    /// The job starts without state, and an earlier run may have had the same id.
+    /// True if the job starts without state, and an earlier run may have had the same id.
     pub(super) reuses_id: bool,
 }
 
-/// Which producer of a job a transaction belongs to.
+/// The components of a transactional id.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub(super) struct Name {
-    /// What all of a sink begin with.
+pub(super) struct TransactionalId {
+    /// The prefix that all ids of a sink share.
     pub(super) prefix: String,
     pub(super) attempt: u64,
     pub(super) worker: usize,
-    /// A worker has several in turn: one is written while others wait for their snapshots.
+    /// A worker rotates through several producers: one is written while others wait for their snapshots.
     pub(super) slot: usize,
 }
 
-impl Name {
+impl TransactionalId {
     /// The transactional id.
     pub(super) fn id(&self) -> String {
         format!("{}.{}.{}.{}", self.prefix, self.attempt, self.worker, self.slot)
     }
 
-    /// From a transactional id, if it is of the sink with this prefix.
-    pub(super) fn parse(prefix: &str, id: &str) -> Option<Name> {
+    /// Parses a transactional id, if it has this prefix.
+    pub(super) fn parse(prefix: &str, id: &str) -> Option<TransactionalId> {
         let rest = id.strip_prefix(prefix)?.strip_prefix('.')?;
         let mut numbers = rest.split('.');
         let mut next = || numbers.next()?.parse::<u64>().ok();
         let (attempt, worker, slot) = (next()?, next()?, next()?);
-        let name = Name {
+        let name = TransactionalId {
             prefix: prefix.to_owned(),
             attempt,
             worker: usize::try_from(worker).ok()?,
@@ -103,49 +104,52 @@ impl Name {
     }
 }
 
-/// A transaction whose rows are with the brokers and not seen yet, as a snapshot names it.
+/// A flushed but uncommitted transaction, as stored in a snapshot.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Prepared {
-    pub(super) name: Name,
-    /// How many workers the job had.
+pub(super) struct PreparedTransaction {
+    pub(super) name: TransactionalId,
+    /// The number of workers that the job had.
     pub(super) workers: usize,
     pub(super) producer: i64,
     pub(super) epoch: i16,
-    /// Whether each transaction has an epoch of its own.
+    /// True if each transaction has its own epoch (KIP-890).
     pub(super) own_epoch: bool,
 }
 
-/// How a commit went that brokers have answered for good.
+/// The final outcome of a commit.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) enum Committed {
-    /// The rows are seen, since now or before.
+pub(super) enum CommitOutcome {
+    /// The transaction is committed, now or earlier.
     Seen,
-    /// The brokers have aborted the transaction; why, as they say it.
+    /// The brokers have aborted the transaction, with their error.
     Lost(String),
 }
 
-/// Commits a transaction. It may be committed already. `unanswered` becomes true where a request had no answer: it may still be on
-/// its way.
-pub(super) async fn commit(kafka: &Kafka, prepared: &Prepared, unanswered: &mut bool) -> krafka::Result<Committed> {
+/// Commits a transaction. Idempotent. Sets `unanswered` if a request got no response, and so may still be in flight.
+pub(super) async fn commit(
+    kafka: &Kafka,
+    prepared: &PreparedTransaction,
+    unanswered: &mut bool,
+) -> krafka::Result<CommitOutcome> {
     let id = prepared.name.id();
     let request = EndTxnRequest::commit(&*id, prepared.producer, prepared.epoch);
     let call = if prepared.own_epoch { END_WITH_EPOCH } else { END };
     let lost = Cell::new(false);
     let end = async || {
-        let response: krafka::Result<EndTxnResponse> = ask(kafka, &id, call, &request).await;
+        let response: krafka::Result<EndTxnResponse> = send_to_coordinator(kafka, &id, call, &request).await;
         lost.set(lost.get() || response.is_err());
-        answer(response?.error_code)
+        check_code(response?.error_code)
     };
     let ended = with_retries(end).await;
     *unanswered = lost.get();
     match ended {
-        Ok(()) => Ok(Committed::Seen),
-        Err(error) if is_lost(&error) => Ok(Committed::Lost(error.to_string())),
+        Ok(()) => Ok(CommitOutcome::Seen),
+        Err(error) if is_lost(&error) => Ok(CommitOutcome::Lost(error.to_string())),
         Err(error) => Err(error),
     }
 }
 
-/// Whether an error says that a transaction is not there any more.
+/// Returns true if the error means that the transaction no longer exists.
 fn is_lost(error: &KrafkaError) -> bool {
     let code = match error {
         KrafkaError::Fenced { .. } => return true,
@@ -162,26 +166,29 @@ fn is_lost(error: &KrafkaError) -> bool {
     )
 }
 
-/// Aborts what is open under a name, and shuts its producer out. Returns whether the name was ever used.
-pub(super) async fn fence(kafka: &Kafka, name: &Name, timeout: Duration) -> krafka::Result<bool> {
+/// Aborts the open transaction of an id, and fences its producer. Returns true if the id was ever used.
+pub(super) async fn fence(kafka: &Kafka, name: &TransactionalId, timeout: Duration) -> krafka::Result<bool> {
     let id = name.id();
     let timeout_ms = i32::try_from(timeout.as_millis()).unwrap_or(i32::MAX);
     let request = InitProducerIdRequest::transactional(&id, timeout_ms);
     let begin = async || {
-        let response: InitProducerIdResponse = ask(kafka, &id, BEGIN, &request).await?;
+        let response: InitProducerIdResponse = send_to_coordinator(kafka, &id, BEGIN, &request).await?;
         match response.error_code {
-            // It is being aborted, and its producer has an epoch that is over.
+            // The abort is in progress, and the producer's epoch is already fenced.
             ErrorCode::ConcurrentTransactions => Ok(true),
-            code => answer(code).map(|()| response.producer_epoch > 0),
+            code => check_code(code).map(|()| response.producer_epoch > 0),
         }
     };
     with_retries(begin).await
 }
 
-fn answer(code: ErrorCode) -> krafka::Result<()> {
+fn check_code(code: ErrorCode) -> krafka::Result<()> {
     match code.is_ok() {
         true => Ok(()),
-        false => Err(KrafkaError::broker(code, "the coordinator of transactions refused")),
+        false => Err(KrafkaError::broker(
+            code,
+            "the transaction coordinator rejected the request",
+        )),
     }
 }
 
@@ -200,11 +207,11 @@ pub(super) async fn with_retries<T>(attempt: impl AsyncFn() -> krafka::Result<T>
     }
 }
 
-/// Asks the broker that keeps the transactions of an id.
-async fn ask<Q: VersionedEncode, A: VersionedDecode>(
+/// Sends a request to the transaction coordinator of an id.
+async fn send_to_coordinator<Q: VersionedEncode, A: VersionedDecode>(
     kafka: &Kafka,
     id: &str,
-    call: Call,
+    call: ApiVersions,
     request: &Q,
 ) -> krafka::Result<A> {
     let metadata = kafka_metadata(kafka);
@@ -224,7 +231,7 @@ async fn ask<Q: VersionedEncode, A: VersionedDecode>(
         let _ = metadata.force_refresh(Some(&[])).await;
     }
     let found = found?;
-    answer(found.error_code)?;
+    check_code(found.error_code)?;
     let address = match found.host.contains(':') && !found.host.starts_with('[') {
         true => format!("[{}]:{}", found.host, found.port),
         false => format!("{}:{}", found.host, found.port),
@@ -236,13 +243,18 @@ async fn send<Q: VersionedEncode, A: VersionedDecode>(
     kafka: &Kafka,
     broker: i32,
     address: &str,
-    call: Call,
+    call: ApiVersions,
     request: &Q,
 ) -> krafka::Result<A> {
     let connection = kafka_pool(kafka).get_connection_by_id(broker, address).await?;
     let version = connection
         .negotiate_api_version(call.api, call.newest, call.oldest)
-        .ok_or_else(|| KrafkaError::illegal_state(format!("broker {address} has no {:?} that serves", call.api)))?;
+        .ok_or_else(|| {
+            KrafkaError::illegal_state(format!(
+                "broker {address} supports no compatible version of {:?}",
+                call.api
+            ))
+        })?;
     let mut response = connection
         .send_request(call.api, version, |buffer| request.encode_versioned(version, buffer))
         .await?;
@@ -255,14 +267,14 @@ mod tests {
 
     #[test]
     fn a_name_is_read_from_its_id() {
-        let name = Name {
+        let name = TransactionalId {
             prefix: "proffer.job.2.out".to_owned(),
             attempt: 12,
             worker: 3,
             slot: 0,
         };
         assert_eq!(name.id(), "proffer.job.2.out.12.3.0");
-        assert_eq!(Name::parse("proffer.job.2.out", &name.id()), Some(name));
+        assert_eq!(TransactionalId::parse("proffer.job.2.out", &name.id()), Some(name));
         for id in [
             "proffer.job.2.out.12.3",
             "proffer.job.2.out.12.3.0.1",
@@ -270,7 +282,7 @@ mod tests {
             "proffer.job.2.outs.1.2.3",
             "proffer.job.2.00000000000000ff.out.1.2.3",
         ] {
-            assert_eq!(Name::parse("proffer.job.2.out", id), None, "{id}");
+            assert_eq!(TransactionalId::parse("proffer.job.2.out", id), None, "{id}");
         }
     }
 }

@@ -30,9 +30,9 @@ use krafka::{Compression, KrafkaError, Record};
 use tokio::sync::Notify;
 use tokio::sync::mpsc::{self as orders, error::TrySendError};
 
+use super::abort_stale;
 use super::cluster::{Client, Cluster, REQUEST_TIMEOUT, failed, is_unknown_topic};
-use super::sweep;
-use super::transactions::{self, Committed, Name, Prepared, Transactions};
+use super::transactions::{self, Committed, Prepared, TransactionalId, Transactions};
 use crate::connect::ConnectError;
 
 /// How many batches may wait for the writer.
@@ -76,7 +76,7 @@ type Reply<T> = mpsc::Sender<Result<T, ConnectError>>;
 enum Order {
     Write(Vec<Pair>),
     /// With the transactions that the worker has learned to be committed: its next snapshot does not name them.
-    Prepare(Vec<Name>, Reply<Option<Prepared>>),
+    Prepare(Vec<TransactionalId>, Reply<Option<Prepared>>),
     Commit(Prepared, Reply<()>),
     Sweep(Vec<Prepared>, Reply<()>),
 }
@@ -94,7 +94,7 @@ pub(super) struct Line {
     preparing: Option<Answer<Option<Prepared>>>,
     committing: Option<(Prepared, Answer<()>)>,
     /// What was committed since the last transaction was prepared.
-    committed: Vec<Name>,
+    committed: Vec<TransactionalId>,
     /// Since when the writer was busy whenever it was asked.
     busy_since: Option<Instant>,
     /// The start of error messages.
@@ -294,7 +294,7 @@ enum Stage {
 }
 
 struct Slot {
-    name: Name,
+    name: TransactionalId,
     producer: TransactionalProducer,
     stage: Stage,
     /// A request to commit may still be on its way, and must not find another transaction under the same epoch.
@@ -328,7 +328,7 @@ impl Writer {
         writer.check_topic().await?;
         if let Some(own) = &writer.settings.transactions {
             if own.reuses_id {
-                let swept = sweep::earlier_runs(&writer.kafka, own, &writer.settings.topic).await;
+                let swept = abort_stale::earlier_runs(&writer.kafka, own, &writer.settings.topic).await;
                 // A server that cannot list transactions is no news.
                 swept.err().filter(KrafkaError::is_retriable).inspect(warn_not_swept);
             }
@@ -379,7 +379,7 @@ impl Writer {
         let transactions = self.settings.transactions.as_ref();
         let transactions =
             transactions.ok_or_else(|| ConnectError::gone("a sink without transactions has begun one"))?;
-        let name = Name {
+        let name = TransactionalId {
             prefix: transactions.prefix.clone(),
             attempt: transactions.attempt,
             worker: transactions.worker,
@@ -476,7 +476,7 @@ impl Writer {
         Ok(())
     }
 
-    async fn prepare(&mut self, committed: &[Name]) -> Result<Option<Prepared>, ConnectError> {
+    async fn prepare(&mut self, committed: &[TransactionalId]) -> Result<Option<Prepared>, ConnectError> {
         for slot in &mut self.slots {
             if slot.stage == Stage::Seen && committed.contains(&slot.name) {
                 slot.stage = Stage::Unnamed(self.prepared + 1);
@@ -564,7 +564,7 @@ impl Writer {
         let Some(own) = &self.settings.transactions else {
             return Ok(());
         };
-        match sweep::earlier_attempts(&self.kafka, own, committed).await {
+        match abort_stale::earlier_attempts(&self.kafka, own, committed).await {
             Err(error) if error.is_retriable() => {
                 let brokers = self.settings.cluster.brokers();
                 Err(failed(

@@ -11,8 +11,8 @@ use krafka::__private::kafka_metadata;
 use krafka::KrafkaError;
 use tokio::time::{Instant, timeout};
 
-use super::queues::Opening;
-use super::{Connection, LATEST, Reader, Start, parts};
+use super::queues::OpenRequest;
+use super::{Connection, LATEST, Reader, Start, parse_split};
 use crate::connect::kafka::cluster::REQUEST_TIMEOUT;
 
 /// How long a partition may be silent before its end offset is requested.
@@ -35,7 +35,7 @@ impl Reader {
         if silent.is_empty() {
             return;
         }
-        let partitions: Vec<_> = silent.iter().filter_map(|split| parts(split)).collect();
+        let partitions: Vec<_> = silent.iter().filter_map(|split| parse_split(split)).collect();
         let ends = self.connection.consumer.offsets_for_times(&partitions, LATEST).await;
         let mut failed = BTreeSet::new();
         for ((topic, partition), end) in ends {
@@ -44,7 +44,7 @@ impl Reader {
                 continue;
             };
             match (end, queue.position) {
-                (Ok(end), Some(position)) if end <= position.next => queue.heard_end(position.next, 0),
+                (Ok(end), Some(position)) if end <= position.next => queue.record_end(position.next, 0),
                 (Ok(_), _) => queue.error = None,
                 (Err(error), _) => {
                     queue.error = Some(error.to_string());
@@ -94,8 +94,8 @@ impl Reader {
         let state = &mut *self.shared.state();
         for (split, queue) in &mut state.queues {
             queue.paused = false;
-            if queue.position.is_some() && !state.openings.iter().any(|opening| opening.split == *split) {
-                state.openings.push(Opening {
+            if queue.position.is_some() && !state.open_requests.iter().any(|opening| opening.split == *split) {
+                state.open_requests.push(OpenRequest {
                     split: split.clone(),
                     end: queue.position.and_then(|position| position.end),
                     position: queue.position.take(),

@@ -1,7 +1,7 @@
-//! Fetches ahead for the splits of a worker, on a thread of its own, and no further than there is room.
+//! The Kafka consumer thread: prefetches records for a worker's splits into bounded queues.
 //!
-//! A split is a partition, by the name `topic/number`. What was fetched waits in its queue; a partition whose queue is full is
-//! paused, and so is one that is in trouble or at its end. Memory is bounded by the room of all queues and one answer more.
+//! A split is a partition, named `topic/number`. A partition is paused while its queue is full, after an error, and at
+//! its end. Memory is bounded by the capacity of all queues plus one fetch response.
 
 mod health;
 mod queues;
@@ -24,36 +24,36 @@ use tokio::sync::Notify;
 use tokio::time::Instant;
 
 use self::health::PROBE_INTERVAL;
-use self::queues::{Chunk, LastLook, Opening, Queue, Shared, Trouble, bytes};
-pub(super) use self::queues::{Next, Tap};
+use self::queues::{Chunk, FetchError, FinalDiscovery, OpenRequest, Queue, Shared, bytes};
+pub(super) use self::queues::{Next, QueueHandle};
 use super::append_times::{LastAppendTime, times_of};
 use super::cluster::{Client, Cluster, REQUEST_TIMEOUT, failed, is_unknown_topic};
 use super::position::{Position, TopicId};
 use crate::connect::{ConnectError, Waker};
 
-/// How long brokers are asked to wait for something new. What the worker wants meanwhile waits as long at most.
+/// The brokers' fetch wait time. It also bounds the delay of requests from the worker.
 const WAIT: Duration = Duration::from_millis(50);
-/// The same while a queue was full, and may have room soon.
+/// The fetch wait time while a queue is full, and may soon have space.
 const WAIT_FULL: Duration = Duration::from_millis(5);
 const BACKOFF: Duration = Duration::from_millis(100);
 const GROUP_COMMIT_INTERVAL: Duration = Duration::from_secs(1);
-/// How long a source may take to begin.
+/// The timeout for starting a source.
 const START_TIMEOUT: Duration = Duration::from_secs(45);
-/// What an answer of a broker may have, in bytes, and what it may have of one partition.
-const ANSWER_BYTES_MAX: usize = 16 << 20;
+/// The maximum size of a fetch response, in total and for one partition.
+const FETCH_BYTES_MAX: usize = 16 << 20;
 const PARTITION_BYTES_MAX: usize = 1 << 20;
 
-/// Which topics are read.
+/// The topic subscription.
 #[derive(Debug, Clone)]
 pub(super) enum Topics {
     Named(Vec<String>),
-    /// Those whose whole name matches, also when they come later.
+    /// All topics whose whole name matches, including those created later.
     Matching(Regex),
 }
 
 impl Topics {
-    /// Whether a topic is one of these.
-    pub(super) fn have(&self, topic: &str) -> bool {
+    /// Returns true if the subscription includes `topic`.
+    pub(super) fn contains(&self, topic: &str) -> bool {
         match self {
             Topics::Named(names) => names.iter().any(|name| name == topic),
             Topics::Matching(pattern) => pattern.is_match(topic),
@@ -61,57 +61,57 @@ impl Topics {
     }
 }
 
-/// Where a partition is begun that has no position.
+/// The start offset of a partition without a stored position.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Start {
     Earliest,
     Latest,
-    /// With the first record that is not older, in milliseconds since the Unix epoch.
+    /// The first record at or after this time, in milliseconds since the Unix epoch.
     At(i64),
 }
 
-/// What is to be read, and how.
+/// The settings of the consumer.
 #[derive(Debug, Clone)]
 pub(super) struct Settings {
     pub(super) cluster: Cluster,
     pub(super) topics: Topics,
     pub(super) start: Start,
-    /// Whether each partition ends where it ended when it was begun.
+    /// True for a bounded source: each partition ends at its end offset from when it was opened.
     pub(super) ends: bool,
     pub(super) committed_only: bool,
-    pub(super) look_every: Duration,
+    pub(super) discovery_interval: Duration,
     pub(super) buffer_bytes: usize,
-    /// Whether to go on with what is left where records are no longer there.
+    /// The option `lost = 'skip'`: continue when unread records are no longer available.
     pub(super) skip_lost: bool,
-    /// The group whose offsets follow what was read.
+    /// The consumer group to which offsets are committed.
     pub(super) group: Option<String>,
-    /// Whether the times of records are wanted.
+    /// True if record timestamps are used.
     pub(super) has_times: bool,
 }
 
-/// The worker's end of a reader. The reader ends when this is dropped.
+/// The worker's handle to the consumer thread. Dropping it stops the thread.
 #[derive(Debug)]
-pub(super) struct Feed {
+pub(super) struct ReaderHandle {
     shared: Arc<Shared>,
 }
 
-impl Drop for Feed {
+impl Drop for ReaderHandle {
     fn drop(&mut self) {
         self.shared.state().closed = true;
-        self.shared.stirred.notify_one();
+        self.shared.notify.notify_one();
     }
 }
 
-impl Feed {
-    /// Connects, and finds the partitions that there are.
-    pub(super) fn start(settings: Settings, waker: Waker) -> Result<Feed, ConnectError> {
+impl ReaderHandle {
+    /// Starts the thread, connects, and discovers the partitions.
+    pub(super) fn start(settings: Settings, waker: Waker) -> Result<ReaderHandle, ConnectError> {
         let shared = Arc::new(Shared {
             state: Mutex::default(),
-            stirred: Notify::new(),
+            notify: Notify::new(),
             waker,
             brokers: settings.cluster.brokers().to_owned(),
         });
-        let feed = Feed {
+        let feed = ReaderHandle {
             shared: Arc::clone(&shared),
         };
         let (tell, begun) = mpsc::channel();
@@ -122,46 +122,49 @@ impl Feed {
                     runtime.block_on(read(settings, shared, &tell));
                     runtime.shutdown_background();
                 }
-                Err(error) => drop(tell.send(Err(ConnectError::lost("cannot start a reader of Kafka", error)))),
+                Err(error) => drop(tell.send(Err(ConnectError::lost(
+                    "failed to start the Kafka consumer runtime",
+                    error,
+                )))),
             }
         };
         thread::Builder::new()
             .name("kafka-reader".to_owned())
             .spawn(read)
-            .map_err(|error| ConnectError::again("cannot start a reader of Kafka", error))?;
+            .map_err(|error| ConnectError::again("failed to start the Kafka consumer thread", error))?;
         let begun = begun.recv_timeout(START_TIMEOUT);
-        let silent = |error| ConnectError::again(format!("Kafka at {} does not answer", feed.shared.brokers), error);
+        let silent = |error| ConnectError::again(format!("Kafka at {} is not responding", feed.shared.brokers), error);
         begun.map_err(silent)??;
         Ok(feed)
     }
 
-    /// The partitions that were ever seen.
+    /// All partitions discovered so far.
     pub(super) fn splits(&self) -> BTreeSet<String> {
         self.shared.state().splits.clone()
     }
 
-    /// Whether the partitions are known that there are since this was asked first.
-    pub(super) fn has_looked_again(&self) -> bool {
+    /// Requests a final partition discovery. Returns true once it has completed.
+    pub(super) fn is_final_discovery_done(&self) -> bool {
         let state = &mut *self.shared.state();
-        if state.last_look == LastLook::Later {
-            state.last_look = LastLook::Wanted;
-            self.shared.stirred.notify_one();
+        if state.final_discovery == FinalDiscovery::Later {
+            state.final_discovery = FinalDiscovery::Wanted;
+            self.shared.notify.notify_one();
         }
-        state.last_look == LastLook::Done
+        state.final_discovery == FinalDiscovery::Done
     }
 
-    /// Begins to fetch a partition: behind `position`, or else at `start`.
-    pub(super) fn open(&self, split: &str, position: Option<Position>, start: Start) -> Tap {
+    /// Starts fetching a partition at `position`, or else at `start`.
+    pub(super) fn open(&self, split: &str, position: Option<Position>, start: Start) -> QueueHandle {
         let mut state = self.shared.state();
         state.queues.insert(split.to_owned(), Queue::default());
-        state.openings.push(Opening {
+        state.open_requests.push(OpenRequest {
             split: split.to_owned(),
             position,
             start,
             end: None,
         });
-        self.shared.stirred.notify_one();
-        Tap {
+        self.shared.notify.notify_one();
+        QueueHandle {
             shared: Arc::clone(&self.shared),
             split: split.to_owned(),
         }
@@ -169,7 +172,7 @@ impl Feed {
 }
 
 /// The topic and the partition of a split.
-pub(super) fn parts(split: &str) -> Option<(&str, i32)> {
+pub(super) fn parse_split(split: &str) -> Option<(&str, i32)> {
     let (topic, partition) = split.rsplit_once('/')?;
     Some((topic, partition.parse().ok()?))
 }
@@ -183,7 +186,7 @@ async fn read(settings: Settings, shared: Arc<Shared>, begun: &mpsc::Sender<Resu
         return;
     }
     while !reader.shared.state().closed {
-        reader.turn().await;
+        reader.poll().await;
     }
     reader.connection.close().await;
 }
@@ -202,7 +205,7 @@ impl Connection {
             true => IsolationLevel::ReadCommitted,
             false => IsolationLevel::ReadUncommitted,
         };
-        let answer_bytes = settings.buffer_bytes.min(ANSWER_BYTES_MAX);
+        let fetch_bytes = settings.buffer_bytes.min(FETCH_BYTES_MAX);
         let partition_bytes = (settings.buffer_bytes / 8).min(PARTITION_BYTES_MAX);
         let consumer = kafka
             .consumer_without_group()
@@ -211,7 +214,7 @@ impl Connection {
             .isolation_level(isolation)
             .max_poll_records(-1)
             .max_buffered_records(0)
-            .fetch_max_bytes(answer_bytes as i32)
+            .fetch_max_bytes(fetch_bytes as i32)
             .max_partition_fetch_bytes(partition_bytes as i32)
             .fetch_max_wait(WAIT)
             .idle_poll_backoff(WAIT_FULL)
@@ -219,7 +222,7 @@ impl Connection {
             .metrics_push(false);
         let consumer = consumer.build().await;
         Ok(Connection {
-            consumer: consumer.map_err(|error| failed("cannot read from Kafka", error))?,
+            consumer: consumer.map_err(|error| failed("failed to create a Kafka consumer", error))?,
             admin: kafka.admin().default_api_timeout(REQUEST_TIMEOUT),
             client: kafka,
             request_timeout,
@@ -230,7 +233,7 @@ impl Connection {
         let _ = tokio::time::timeout(BACKOFF, self.consumer.close()).await;
     }
 
-    /// Whether a position belongs to the topic that is fetched under this name now.
+    /// Returns true if `position` belongs to the topic that currently has this name.
     fn fetches(&self, topic: &str, position: &Position) -> bool {
         let id = kafka_metadata(&self.client).topic_id_for_name(topic);
         id.is_none_or(|id| position.is_of(&id))
@@ -241,17 +244,17 @@ struct Reader {
     settings: Settings,
     shared: Arc<Shared>,
     connection: Connection,
-    /// The topic's id by split, as it was seen last.
+    /// The topic id of each split, from the last discovery.
     known: BTreeMap<String, TopicId>,
     assigned: BTreeMap<String, Vec<i32>>,
-    /// When records of partitions were appended, by split.
+    /// The last known append time of each split.
     appended: BTreeMap<String, LastAppendTime>,
-    /// Partitions that cannot be read as things are; tried again after each look.
-    hopeless: Vec<Opening>,
-    look_at: Instant,
+    /// Partitions that failed to open with a permanent error. They are retried after each discovery.
+    failed_opens: Vec<OpenRequest>,
+    discover_at: Instant,
     commit_group_at: Instant,
     probe_at: Instant,
-    /// When a fetch was last slow.
+    /// The time of the last slow fetch.
     slow_fetch_at: Instant,
 }
 
@@ -262,44 +265,44 @@ impl Reader {
             known: BTreeMap::new(),
             assigned: BTreeMap::new(),
             appended: BTreeMap::new(),
-            hopeless: Vec::new(),
-            look_at: Instant::now() + settings.look_every,
+            failed_opens: Vec::new(),
+            discover_at: Instant::now() + settings.discovery_interval,
             commit_group_at: Instant::now(),
             probe_at: Instant::now(),
             slow_fetch_at: Instant::now(),
             settings,
             shared,
         };
-        let missing = reader.look().await?;
+        let missing = reader.discover().await?;
         match missing.first() {
             Some(topic) => Err(ConnectError::gone(format!(
-                "there is no topic {topic} in Kafka at {}",
+                "topic {topic} does not exist in Kafka at {}",
                 reader.settings.cluster.brokers()
             ))),
             None => Ok(reader),
         }
     }
 
-    async fn turn(&mut self) {
-        let is_last = self.shared.state().last_look == LastLook::Wanted;
-        if is_last || Instant::now() >= self.look_at {
-            let looked = self.look().await;
-            self.look_at = Instant::now() + self.settings.look_every;
+    async fn poll(&mut self) {
+        let is_last = self.shared.state().final_discovery == FinalDiscovery::Wanted;
+        if is_last || Instant::now() >= self.discover_at {
+            let looked = self.discover().await;
+            self.discover_at = Instant::now() + self.settings.discovery_interval;
             let state = &mut *self.shared.state();
             if is_last && looked.is_ok() {
-                state.last_look = LastLook::Done;
+                state.final_discovery = FinalDiscovery::Done;
             }
-            state.trouble = looked.err().map(|error| Trouble::Again(with_causes(&error)));
+            state.trouble = looked.err().map(|error| FetchError::Again(with_causes(&error)));
         }
-        let openings = std::mem::take(&mut self.shared.state().openings);
-        if !openings.is_empty() {
-            self.open(openings).await;
+        let open_requests = std::mem::take(&mut self.shared.state().open_requests);
+        if !open_requests.is_empty() {
+            self.open(open_requests).await;
         }
         self.drain().await;
         self.commit_group().await;
         let (any, full) = self.pause().await;
         if !any {
-            let _ = tokio::time::timeout(WAIT, self.shared.stirred.notified()).await;
+            let _ = tokio::time::timeout(WAIT, self.shared.notify.notified()).await;
             return;
         }
         let began = Instant::now();
@@ -315,10 +318,10 @@ impl Reader {
             }
             Err(KrafkaError::NoOffset { mut partitions }) => {
                 partitions.retain(|(topic, partition)| is_current(topic, *partition));
-                self.lose(partitions).await;
+                self.handle_out_of_range(partitions).await;
             }
             Err(error) => {
-                self.shared.state().trouble = Some(Trouble::Again(format!("cannot fetch from Kafka: {error}")));
+                self.shared.state().trouble = Some(FetchError::Again(format!("failed to fetch from Kafka: {error}")));
                 self.shared.waker.wake();
                 tokio::time::sleep(BACKOFF).await;
             }
@@ -327,11 +330,11 @@ impl Reader {
         self.probe().await;
     }
 
-    /// Returns the splits whose fetches go to another topic of the same name, where their offsets mean nothing.
+    /// Returns the splits whose topic was recreated, which invalidates their offsets.
     async fn recreated(&mut self) -> BTreeSet<String> {
         let (mut splits, mut topics) = (BTreeSet::new(), BTreeSet::new());
         for (split, queue) in &self.shared.state().queues {
-            if let (Some((topic, _)), Some(position)) = (parts(split), &queue.position)
+            if let (Some((topic, _)), Some(position)) = (parse_split(split), &queue.position)
                 && !self.connection.fetches(topic, position)
             {
                 splits.insert(split.clone());
@@ -339,21 +342,21 @@ impl Reader {
             }
         }
         if !topics.is_empty() {
-            // Either the consumer or the last look is out of date.
+            // Either the consumer's metadata or the last discovery is stale.
             self.refresh_metadata(&topics).await;
-            self.look_at = Instant::now();
+            self.discover_at = Instant::now();
         }
         splits
     }
 
-    /// Finds the partitions that there are now. Returns the topics that should be there and are not.
-    async fn look(&mut self) -> Result<Vec<String>, ConnectError> {
+    /// Discovers the current partitions. Returns the subscribed topics that do not exist.
+    async fn discover(&mut self) -> Result<Vec<String>, ConnectError> {
         let topics = match &self.settings.topics {
             Topics::Named(names) => names.clone(),
             Topics::Matching(_) => {
                 let names = self.connection.admin.list_topics(ListTopicsOptions::default()).await;
-                let mut names = names.map_err(|error| failed("cannot list the topics of Kafka", error))?;
-                names.retain(|name| self.settings.topics.have(name));
+                let mut names = names.map_err(|error| failed("failed to list Kafka topics", error))?;
+                names.retain(|name| self.settings.topics.contains(name));
                 names
             }
         };
@@ -365,7 +368,7 @@ impl Reader {
                 .admin
                 .describe_topics(&topics, DescribeTopicsOptions::default())
                 .await;
-            for (topic, described) in described.map_err(|error| failed("cannot look for topics in Kafka", error))? {
+            for (topic, described) in described.map_err(|error| failed("failed to describe Kafka topics", error))? {
                 match described {
                     Ok(described) => {
                         let names = described
@@ -375,7 +378,7 @@ impl Reader {
                         known.extend(names.map(|name| (name, described.topic_id)));
                     }
                     Err(error) if is_unknown_topic(&error) => missing.push(topic),
-                    Err(error) => return Err(failed(format!("cannot look at topic {topic} in Kafka"), error)),
+                    Err(error) => return Err(failed(format!("failed to describe Kafka topic {topic}"), error)),
                 }
             }
         }
@@ -384,40 +387,40 @@ impl Reader {
         Ok(missing)
     }
 
-    /// Says of every partition that is read whether it is still there, and still the same.
+    /// Checks each open partition against the last discovery, for deleted and recreated topics.
     fn compare(&mut self) {
         let state = &mut *self.shared.state();
         state.splits.extend(self.known.keys().cloned());
-        state.openings.append(&mut self.hopeless);
+        state.open_requests.append(&mut self.failed_opens);
         for (split, queue) in &mut state.queues {
             let Some(position) = &mut queue.position else { continue };
             queue.gone = match self.known.get(split) {
                 Some(id) if position.is_of(id) => None,
                 Some(_) if self.settings.skip_lost => {
                     queue.position = None;
-                    state.openings.push(from_beginning(split, None, RECREATED));
+                    state.open_requests.push(from_beginning(split, None, RECREATED));
                     None
                 }
-                Some(_) => Some(Trouble::Lost(recreated(split))),
+                Some(_) => Some(FetchError::Lost(recreated(split))),
                 None if self.settings.skip_lost => {
                     position.end = self.settings.ends.then_some(position.next);
                     None
                 }
-                None => Some(Trouble::Lost(gone(split))),
+                None => Some(FetchError::Lost(gone(split))),
             };
         }
         self.shared.waker.wake();
     }
 
-    async fn open(&mut self, openings: Vec<Opening>) {
+    async fn open(&mut self, open_requests: Vec<OpenRequest>) {
         let mut asked: BTreeMap<i64, Vec<(&str, i32)>> = BTreeMap::new();
-        let mut ask = |time: i64, split| asked.entry(time).or_default().extend(parts(split));
-        for Opening {
+        let mut ask = |time: i64, split| asked.entry(time).or_default().extend(parse_split(split));
+        for OpenRequest {
             split,
             position,
             start,
             end,
-        } in &openings
+        } in &open_requests
         {
             match (position, start) {
                 (Some(_), _) => {}
@@ -439,17 +442,17 @@ impl Reader {
             }
         }
         let mut unreachable = BTreeSet::new();
-        for opening in openings {
+        for opening in open_requests {
             let placed = self.place(&opening, &offsets);
             let begun = match placed {
                 Ok(position) => self.begin(&opening.split, position).await,
                 Err(trouble) => Err(trouble),
             };
             if let Err(trouble) = begun {
-                if let (Trouble::Again(_), Some((topic, _))) = (&trouble, parts(&opening.split)) {
+                if let (FetchError::Again(_), Some((topic, _))) = (&trouble, parse_split(&opening.split)) {
                     unreachable.insert(topic.to_owned());
                 }
-                self.put_off(opening, trouble);
+                self.defer_open(opening, trouble);
             }
         }
         if !unreachable.is_empty() {
@@ -458,13 +461,13 @@ impl Reader {
         self.shared.waker.wake();
     }
 
-    /// Finds the ends of the partitions that are to end where they end now.
+    /// Sets the end offsets of draining partitions to their current ends.
     async fn drain(&mut self) {
         let drained = std::mem::take(&mut self.shared.state().drained);
         if drained.is_empty() {
             return;
         }
-        let partitions: Vec<_> = drained.iter().filter_map(|split| parts(split)).collect();
+        let partitions: Vec<_> = drained.iter().filter_map(|split| parse_split(split)).collect();
         let ends = self.connection.consumer.offsets_for_times(&partitions, LATEST).await;
         let state = &mut *self.shared.state();
         for ((topic, partition), end) in ends {
@@ -478,23 +481,27 @@ impl Reader {
         self.shared.waker.wake();
     }
 
-    /// Where a partition is to be begun.
+    /// Resolves the start and end offsets of a partition.
     fn place(
         &self,
-        opening: &Opening,
+        opening: &OpenRequest,
         offsets: &BTreeMap<(i64, String), krafka::Result<i64>>,
-    ) -> Result<Position, Trouble> {
+    ) -> Result<Position, FetchError> {
         let split = &opening.split;
         let offset = |time: i64| match offsets.get(&(time, split.clone())) {
             Some(Ok(offset)) => Ok(*offset),
-            Some(Err(error)) => Err(Trouble::Again(format!("cannot find the offsets of {split}: {error}"))),
-            None => Err(Trouble::Again(format!("cannot find the offsets of {split}"))),
+            Some(Err(error)) => Err(FetchError::Again(format!(
+                "failed to look up the offsets of partition {split}: {error}"
+            ))),
+            None => Err(FetchError::Again(format!(
+                "failed to look up the offsets of partition {split}"
+            ))),
         };
-        let topic = *self.known.get(split).ok_or_else(|| Trouble::Lost(gone(split)))?;
+        let topic = *self.known.get(split).ok_or_else(|| FetchError::Lost(gone(split)))?;
         let position = opening.position;
         let next = match (position, opening.start) {
             (Some(position), _) if position.is_of(&topic) => position.next,
-            (Some(_), _) => return Err(Trouble::Lost(recreated(split))),
+            (Some(_), _) => return Err(FetchError::Lost(recreated(split))),
             (None, Start::Earliest) => offset(EARLIEST)?,
             (None, Start::Latest) => offset(LATEST)?,
             (None, Start::At(time)) => match offset(time)? {
@@ -512,8 +519,8 @@ impl Reader {
         Ok(Position { next, end, topic })
     }
 
-    async fn begin(&mut self, split: &str, position: Position) -> Result<(), Trouble> {
-        let (topic, partition) = parts(split).ok_or_else(|| Trouble::Lost(gone(split)))?;
+    async fn begin(&mut self, split: &str, position: Position) -> Result<(), FetchError> {
+        let (topic, partition) = parse_split(split).ok_or_else(|| FetchError::Lost(gone(split)))?;
         if !position.is_at_end() {
             let assigned = self.assigned.entry(topic.to_owned()).or_default();
             if !assigned.contains(&partition) {
@@ -523,32 +530,34 @@ impl Reader {
                 Ok(()) => self.connection.consumer.seek(topic, partition, position.next).await,
                 Err(error) => Err(error),
             };
-            begun.map_err(|error| Trouble::Again(format!("cannot begin to read {split}: {error}")))?;
+            begun.map_err(|error| FetchError::Again(format!("failed to start reading partition {split}: {error}")))?;
         }
         if let Some(queue) = self.shared.state().queues.get_mut(split) {
             queue.trouble = None;
             queue.position = Some(position);
-            queue.heard_at = Some(Instant::now());
+            queue.responded_at = Some(Instant::now());
         }
         Ok(())
     }
 
-    /// Keeps for later what cannot be read now.
-    fn put_off(&mut self, opening: Opening, trouble: Trouble) {
+    /// Handles a partition that failed to open: retries it later, or skips it.
+    fn defer_open(&mut self, opening: OpenRequest, trouble: FetchError) {
         let state = &mut *self.shared.state();
         let Some(queue) = state.queues.get_mut(&opening.split) else {
             return;
         };
         let known = self.known.contains_key(&opening.split);
         match trouble {
-            Trouble::Again(_) => {
+            FetchError::Again(_) => {
                 queue.trouble = Some(trouble);
-                state.openings.push(opening);
+                state.open_requests.push(opening);
             }
-            Trouble::Lost(_) if self.settings.skip_lost && known => {
-                state.openings.push(from_beginning(&opening.split, None, RECREATED));
+            FetchError::Lost(_) if self.settings.skip_lost && known => {
+                state
+                    .open_requests
+                    .push(from_beginning(&opening.split, None, RECREATED));
             }
-            Trouble::Lost(_) if self.settings.skip_lost && self.settings.ends => {
+            FetchError::Lost(_) if self.settings.skip_lost && self.settings.ends => {
                 let next = opening.position.map_or(0, |position| position.next);
                 queue.position = Some(Position {
                     next,
@@ -556,15 +565,15 @@ impl Reader {
                     topic: [0; 16],
                 });
             }
-            Trouble::Lost(_) => {
+            FetchError::Lost(_) => {
                 queue.trouble = (!self.settings.skip_lost).then_some(trouble);
-                self.hopeless.push(opening);
+                self.failed_opens.push(opening);
             }
         }
     }
 
-    /// Pauses what has no room or no sense, and resumes what has. Returns whether any partition is fetched or soon will be, and
-    /// whether one is full.
+    /// Pauses the partitions that are full, failing or at their end, and resumes the others. Returns whether any is or
+    /// soon will be fetched, and whether any is full.
     async fn pause(&mut self) -> (bool, bool) {
         let mut changes = Vec::new();
         let (mut any, mut full) = (false, false);
@@ -579,13 +588,13 @@ impl Reader {
                 any |= !idle;
                 if queue.paused != (is_full || idle) {
                     queue.paused = !queue.paused;
-                    queue.heard_at = Some(Instant::now());
+                    queue.responded_at = Some(Instant::now());
                     changes.push((split.clone(), queue.paused));
                 }
             }
         }
         for (split, paused) in changes {
-            let Some((topic, partition)) = parts(&split) else {
+            let Some((topic, partition)) = parse_split(&split) else {
                 continue;
             };
             if !self
@@ -617,7 +626,7 @@ impl Reader {
             true => self.set_times(&mut chunks).await,
             false => None,
         };
-        // The position also passes what is no record: the ends of transactions, and what was compacted away.
+        // The position also moves past transaction markers and compacted records.
         let partitions = self.connection.consumer.lag().await;
         let state = &mut *self.shared.state();
         state.trouble = trouble;
@@ -648,7 +657,7 @@ impl Reader {
                 let has_moved = std::mem::replace(&mut position.next, next) != next;
                 some |= has_moved;
                 if let Some(lag) = known.lag.filter(|_| has_moved || !known.stale) {
-                    queue.heard_end(next, lag);
+                    queue.record_end(next, lag);
                 }
             }
         }
@@ -657,8 +666,8 @@ impl Reader {
         }
     }
 
-    /// Gives records the times at which they were appended, in topics in which that is their time. What gets none is fetched again.
-    async fn set_times(&mut self, chunks: &mut Vec<Vec<ConsumerRecord>>) -> Option<Trouble> {
+    /// Sets the append times of records in `LogAppendTime` topics. Chunks for which that fails are fetched again.
+    async fn set_times(&mut self, chunks: &mut Vec<Vec<ConsumerRecord>>) -> Option<FetchError> {
         let mut trouble = None;
         for mut chunk in std::mem::take(chunks) {
             let Err(error) = self.set_times_of(&mut chunk).await else {
@@ -667,8 +676,8 @@ impl Reader {
             };
             let (topic, partition) = (&*chunk[0].topic, chunk[0].partition);
             let again = self.connection.consumer.seek(topic, partition, chunk[0].offset).await;
-            trouble = Some(Trouble::Again(format!(
-                "cannot find out when records of {topic}/{partition} were appended: {}",
+            trouble = Some(FetchError::Again(format!(
+                "failed to look up the append times of records in {topic}/{partition}: {}",
                 again.err().unwrap_or(error)
             )));
             tokio::time::sleep(BACKOFF).await;
@@ -692,9 +701,9 @@ impl Reader {
         Ok(())
     }
 
-    /// The offset and the time of the first record of a partition that is not older than a moment.
+    /// The offset and timestamp of a partition's first record at or after a time.
     async fn find(&self, partition: &TopicPartition, moment: i64) -> krafka::Result<Option<(i64, i64)>> {
-        // Where there is none, the other question would be asked again and again.
+        // Check first that there is one, because `list_offsets` would otherwise keep retrying.
         let split = [(&*partition.topic, partition.partition)];
         let offset = self
             .connection
@@ -717,7 +726,7 @@ impl Reader {
     }
 
     /// Handles partitions whose next offset is out of the brokers' range.
-    async fn lose(&mut self, partitions: Vec<(String, i32)>) {
+    async fn handle_out_of_range(&mut self, partitions: Vec<(String, i32)>) {
         let asked: Vec<_> = partitions
             .iter()
             .map(|(topic, partition)| (&**topic, *partition))
@@ -725,7 +734,7 @@ impl Reader {
         for ((topic, partition), first) in self.connection.consumer.offsets_for_times(&asked, EARLIEST).await {
             let split = format!("{topic}/{partition}");
             let state = &mut *self.shared.state();
-            // Without an answer, the next fetch finds the same.
+            // Without a response, the next fetch fails the same way, and this is retried.
             let (Some(queue), Ok(first)) = (state.queues.get_mut(&split), first) else {
                 continue;
             };
@@ -733,16 +742,16 @@ impl Reader {
                 continue;
             };
             let why = match first - next {
-                removed @ 1.. => format!("Kafka has removed {removed} offsets that were not read"),
+                removed @ 1.. => format!("Kafka has deleted {removed} unread offsets"),
                 _ => "the partition was truncated".to_owned(),
             };
             if self.settings.skip_lost {
                 queue.position = None;
-                state.openings.push(from_beginning(&split, end, &why));
+                state.open_requests.push(from_beginning(&split, end, &why));
             } else {
-                queue.trouble = Some(Trouble::Lost(format!(
-                    "offset {next} of partition {split} is no longer there: {why}; with lost = 'skip' the job continues at \
-                     offset {first}"
+                queue.trouble = Some(FetchError::Lost(format!(
+                    "offset {next} of partition {split} is no longer available: {why}; with lost = 'skip' the \
+                     job continues at offset {first}"
                 )));
             }
         }
@@ -760,22 +769,22 @@ impl Reader {
             return;
         }
         let offsets = committed.iter().filter_map(|(split, offset)| {
-            let (topic, partition) = parts(split)?;
+            let (topic, partition) = parse_split(split)?;
             Some((TopicPartition::new(topic, partition), *offset))
         });
         let options = AlterConsumerGroupOffsetsOptions::default();
-        let told = self
+        let result = self
             .connection
             .admin
             .alter_consumer_group_offsets(&**group, offsets, options)
             .await;
-        let failure = match told {
+        let failure = match result {
             Ok(results) => results.into_values().find_map(Result::err),
             Err(error) => Some(error),
         };
         self.commit_group_at = Instant::now() + GROUP_COMMIT_INTERVAL;
         if let Some(error) = failure {
-            tracing::warn!(group, %error, "cannot commit the offsets of a consumer group");
+            tracing::warn!(group, %error, "failed to commit consumer group offsets");
             // A missing coordinator must not keep the reader from fetching.
             self.commit_group_at += 3 * REQUEST_TIMEOUT;
             let pending = &mut self.shared.state().committed;
@@ -784,16 +793,16 @@ impl Reader {
     }
 }
 
-/// How brokers are asked for the first offset and for the one behind the last.
+/// The ListOffsets timestamps for the earliest offset and the end offset.
 const EARLIEST: i64 = -2;
 const LATEST: i64 = -1;
 
 const RECREATED: &str = "the topic was recreated";
 
-/// Reads a partition from its beginning, because what was to be read is not there.
-fn from_beginning(split: &str, end: Option<i64>, why: &str) -> Opening {
-    tracing::warn!(split, why, "a partition is read from its beginning");
-    Opening {
+/// Restarts a partition at its earliest offset, because the stored one is no longer available.
+fn from_beginning(split: &str, end: Option<i64>, why: &str) -> OpenRequest {
+    tracing::warn!(split, why, "reading a partition from its earliest offset");
+    OpenRequest {
         split: split.to_owned(),
         position: None,
         start: Start::Earliest,
@@ -802,12 +811,12 @@ fn from_beginning(split: &str, end: Option<i64>, why: &str) -> Opening {
 }
 
 fn gone(split: &str) -> String {
-    format!("partition {split} is no longer there")
+    format!("partition {split} no longer exists")
 }
 
 fn recreated(split: &str) -> String {
     format!(
-        "the topic of partition {split} was removed and created again: its old offsets mean nothing; with lost = 'skip' the job \
-         reads it from its beginning"
+        "the topic of partition {split} was deleted and recreated, so its stored offsets are invalid; with \
+         lost = 'skip' the job reads it from the beginning"
     )
 }

@@ -1,4 +1,4 @@
-//! The state that a reader shares with its worker: a queue of fetched records for each partition.
+//! The state that the consumer thread shares with its worker: a queue of fetched records for each partition.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -12,29 +12,29 @@ use super::Start;
 use crate::connect::kafka::position::Position;
 use crate::connect::{ConnectError, Waker};
 
-/// How long the brokers' word holds that a partition has no more records.
+/// How long a broker's report that a partition has no more records stays valid.
 const END_VALID_FOR: Duration = Duration::from_secs(3);
 /// How long a partition may be silent before that is reported: after an error, and without one.
 const FAILING_MAX: Duration = Duration::from_secs(3);
 const SILENCE_MAX: Duration = Duration::from_secs(30);
-/// The approximate size of a record beside its key and value.
+/// The approximate overhead of a record, excluding its key and value.
 const RECORD_BYTES: usize = 160;
 
-/// Why nothing comes.
+/// An error that stops a partition: retriable, or needing intervention.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) enum Trouble {
+pub(super) enum FetchError {
     Again(String),
     Lost(String),
 }
 
-impl Trouble {
+impl FetchError {
     fn error(&self) -> ConnectError {
         match self {
-            Trouble::Again(what) => ConnectError::Again {
+            FetchError::Again(what) => ConnectError::Again {
                 what: what.clone(),
                 source: None,
             },
-            Trouble::Lost(what) => ConnectError::gone(what),
+            FetchError::Lost(what) => ConnectError::gone(what),
         }
     }
 }
@@ -43,71 +43,72 @@ impl Trouble {
 #[derive(Debug)]
 pub(in crate::connect::kafka) struct Chunk {
     pub(in crate::connect::kafka) records: Vec<ConsumerRecord>,
-    /// The position in front of them.
+    /// The position before the first record.
     pub(in crate::connect::kafka) position: Position,
 }
 
-/// What was fetched of a partition and not read.
+/// The fetched but unread records of a partition.
 #[derive(Debug, Default)]
 pub(super) struct Queue {
     pub(super) chunks: VecDeque<Chunk>,
     pub(super) bytes: usize,
-    /// Behind everything that was fetched.
+    /// The position after the last fetched record.
     pub(super) position: Option<Position>,
-    /// Where the partition ended when that was known first.
+    /// The first end offset that the brokers reported.
     pub(super) first_end: Option<i64>,
-    /// When the brokers said last that there is nothing more.
+    /// When the brokers last reported no more records.
     pub(super) at_end: Option<Instant>,
-    /// The partition is not there, or another one is in its place.
-    pub(super) gone: Option<Trouble>,
-    pub(super) trouble: Option<Trouble>,
+    /// Set if the partition was deleted or recreated.
+    pub(super) gone: Option<FetchError>,
+    pub(super) trouble: Option<FetchError>,
     pub(super) paused: bool,
     /// When a fetch or a probe last succeeded, or fetching began.
-    pub(super) heard_at: Option<Instant>,
-    /// Why the last probe failed.
+    pub(super) responded_at: Option<Instant>,
+    /// The error of the last probe.
     pub(super) error: Option<String>,
 }
 
 impl Queue {
     /// Records that the partition has `lag` offsets after `next`.
-    pub(super) fn heard_end(&mut self, next: i64, lag: u64) {
+    pub(super) fn record_end(&mut self, next: i64, lag: u64) {
         self.first_end.get_or_insert(next.saturating_add_unsigned(lag));
         self.at_end = (lag == 0).then(Instant::now);
-        (self.heard_at, self.error) = (Some(Instant::now()), None);
+        (self.responded_at, self.error) = (Some(Instant::now()), None);
     }
 
-    /// Whether the partition is being fetched, and nothing was heard of it for so long.
+    /// Returns true if the partition is being fetched, and has had no response for `limit`.
     pub(super) fn is_silent(&self, limit: Duration) -> bool {
-        !self.paused && self.heard_at.is_some_and(|at| at.elapsed() >= limit)
+        !self.paused && self.responded_at.is_some_and(|at| at.elapsed() >= limit)
     }
 
-    fn silence(&self, split: &str, brokers: &str) -> Option<Trouble> {
+    fn silence(&self, split: &str, brokers: &str) -> Option<FetchError> {
         let (limit, why) = match &self.error {
             Some(error) => (FAILING_MAX, &**error),
             None => (
                 SILENCE_MAX,
-                "no records arrive; check the network, and that the user may READ the topic",
+                "no records are arriving; check the network, and that the user has the READ permission on the \
+                 topic",
             ),
         };
-        let text = || format!("cannot read partition {split} from Kafka at {brokers}: {why}");
-        self.is_silent(limit).then(|| Trouble::Again(text()))
+        let text = || format!("failed to read partition {split} from Kafka at {brokers}: {why}");
+        self.is_silent(limit).then(|| FetchError::Again(text()))
     }
 }
 
-/// What a split is told when it wants more.
+/// The result of polling a partition's queue.
 #[derive(Debug)]
 pub(in crate::connect::kafka) enum Next {
     Records(Chunk),
-    /// There is nothing now. With the position behind what there was, once it is known.
+    /// The queue is empty. Carries the current position, once it is known.
     Nothing(Option<Position>),
 }
 
-/// A partition that is to be read.
+/// A request to open a partition.
 #[derive(Debug, Clone)]
-pub(super) struct Opening {
+pub(super) struct OpenRequest {
     pub(super) split: String,
     pub(super) position: Option<Position>,
-    /// Where to begin without a position, and where to end if that is known.
+    /// The start offset, used without a position.
     pub(super) start: Start,
     pub(super) end: Option<i64>,
 }
@@ -116,20 +117,20 @@ pub(super) struct Opening {
 pub(super) struct State {
     pub(super) splits: BTreeSet<String>,
     pub(super) queues: BTreeMap<String, Queue>,
-    pub(super) openings: Vec<Opening>,
-    /// Splits that are to end where they end now.
+    pub(super) open_requests: Vec<OpenRequest>,
+    /// The splits whose end offsets must be fixed for a drain.
     pub(super) drained: Vec<String>,
-    /// What the group is to be told, by split.
+    /// The offsets to commit to the consumer group, by split.
     pub(super) committed: BTreeMap<String, i64>,
-    /// What keeps all partitions from being fetched.
-    pub(super) trouble: Option<Trouble>,
-    pub(super) last_look: LastLook,
+    /// An error that affects all partitions.
+    pub(super) trouble: Option<FetchError>,
+    pub(super) final_discovery: FinalDiscovery,
     pub(super) closed: bool,
 }
 
-/// The look for partitions before a job that drains has all that it will read.
+/// The state of the final partition discovery of a draining job.
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
-pub(super) enum LastLook {
+pub(super) enum FinalDiscovery {
     #[default]
     Later,
     Wanted,
@@ -139,7 +140,7 @@ pub(super) enum LastLook {
 #[derive(Debug)]
 pub(super) struct Shared {
     pub(super) state: Mutex<State>,
-    pub(super) stirred: Notify,
+    pub(super) notify: Notify,
     pub(super) waker: Waker,
     /// The option `brokers`, for messages.
     pub(super) brokers: String,
@@ -151,15 +152,15 @@ impl Shared {
     }
 }
 
-/// A split's end of a reader.
+/// A split's handle to its queue.
 #[derive(Debug)]
-pub(in crate::connect::kafka) struct Tap {
+pub(in crate::connect::kafka) struct QueueHandle {
     pub(super) shared: Arc<Shared>,
     pub(super) split: String,
 }
 
-impl Tap {
-    /// Takes what was fetched.
+impl QueueHandle {
+    /// Takes the next fetched chunk.
     pub(in crate::connect::kafka) fn next(&self) -> Result<Next, ConnectError> {
         let state = &mut *self.shared.state();
         let Some(queue) = state.queues.get_mut(&self.split) else {
@@ -182,12 +183,12 @@ impl Tap {
         }
     }
 
-    /// Where the partition ended when the brokers said it first.
+    /// The first end offset that the brokers reported.
     pub(in crate::connect::kafka) fn first_end(&self) -> Option<i64> {
         self.shared.state().queues.get(&self.split)?.first_end
     }
 
-    /// Whether the brokers have said a moment ago that there is nothing more. While they are silent, nobody knows.
+    /// Returns true if the brokers recently reported no more records. Silence does not count.
     pub(in crate::connect::kafka) fn is_at_end(&self) -> bool {
         let state = self.shared.state();
         let queue = state.queues.get(&self.split);
@@ -195,13 +196,13 @@ impl Tap {
             .is_some_and(|queue| queue.chunks.is_empty() && queue.at_end.is_some_and(|at| at.elapsed() < END_VALID_FOR))
     }
 
-    /// Lets the partition end where it ends now.
+    /// Makes the partition end at its current end offset.
     pub(in crate::connect::kafka) fn drain(&self) {
         self.shared.state().drained.push(self.split.clone());
-        self.shared.stirred.notify_one();
+        self.shared.notify.notify_one();
     }
 
-    /// A snapshot that counts has everything before `offset`.
+    /// Records that a committed snapshot covers all records before `offset`.
     pub(in crate::connect::kafka) fn committed(&self, offset: i64) {
         self.shared.state().committed.insert(self.split.clone(), offset);
     }

@@ -88,10 +88,10 @@ pub(super) fn tls_and_logins_work(kafka: &Kafka, certificates: &Certificates) {
     .unwrap();
     // The manual explains these symptoms.
     for (listener, options, symptom) in [
-        ("mutual", &tls(&root)[..], "cannot connect to Kafka"),
+        ("mutual", &tls(&root)[..], "failed to connect to Kafka"),
         ("mutual", &[], "exceeds maximum"),
-        ("login", &[], "cannot connect to Kafka"),
-        ("plaintext", &tls(&root), "cannot connect to Kafka"),
+        ("login", &[], "failed to connect to Kafka"),
+        ("plaintext", &tls(&root), "failed to connect to Kafka"),
     ] {
         let error = copy(listener, &[options]).unwrap_err();
         assert!(error.contains(symptom), "{error}");

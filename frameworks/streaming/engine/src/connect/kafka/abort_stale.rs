@@ -1,4 +1,5 @@
-//! Aborts the transactions that earlier attempts have left open. Each holds back all `read_committed` consumers of its partitions.
+//! Aborts the transactions that earlier attempts left open. Each would block all `read_committed` consumers of its
+//! partitions.
 
 use std::collections::HashSet;
 
@@ -8,17 +9,21 @@ use krafka::admin::{DescribeTransactionsOptions, ListTransactionsOptions};
 use krafka::error::ErrorCode;
 use krafka::{Kafka, KrafkaError};
 
-use super::transactions::{self, Name, Prepared, Transactions, with_retries};
+use super::transactions::{self, PreparedTransaction, TransactionalId, Transactions, with_retries};
 
-/// For servers that cannot list transactions: how many workers are probed at once, and how many attempts back if the snapshot
-/// names no transaction.
+/// For servers that cannot list transactions: the number of workers probed at once, and how many attempts back to probe
+/// if the snapshot has no transaction.
 const WORKERS_AT_ONCE: usize = 8;
 const ATTEMPTS_BACK: u64 = 16;
 
-/// Aborts what earlier attempts have left. The transactions of the snapshot must be `committed` first.
+/// Aborts the open transactions of earlier attempts. The snapshot's transactions must be `committed` first.
 ///
-/// Later attempts are left alone: the caller may be a worker that does not know yet that it was replaced.
-pub(super) async fn earlier_attempts(kafka: &Kafka, own: &Transactions, committed: &[Prepared]) -> krafka::Result<()> {
+/// Later attempts are not touched, because the caller may be a zombie worker that has been replaced.
+pub(super) async fn earlier_attempts(
+    kafka: &Kafka,
+    own: &Transactions,
+    committed: &[PreparedTransaction],
+) -> krafka::Result<()> {
     if own.attempt <= 1 {
         return Ok(());
     }
@@ -33,8 +38,8 @@ pub(super) async fn earlier_attempts(kafka: &Kafka, own: &Transactions, committe
     }
 }
 
-/// Aborts this worker's share of what an earlier run with the same job id has left in `topic`, whatever its attempt. Each worker
-/// calls this before it writes, so none aborts a transaction of the present run.
+/// Aborts this worker's share of the transactions that an earlier run with the same job id left in `topic`, of any
+/// attempt. Each worker calls this before it writes, so none aborts a transaction of the current run.
 pub(super) async fn earlier_runs(kafka: &Kafka, own: &Transactions, topic: &str) -> krafka::Result<()> {
     let stale = async || {
         let mut open = list_open(kafka, own).await?;
@@ -43,7 +48,7 @@ pub(super) async fn earlier_runs(kafka: &Kafka, own: &Transactions, topic: &str)
             return Ok(open);
         }
         // Another job may have the same name.
-        let (admin, ids) = (kafka.admin(), open.iter().map(Name::id));
+        let (admin, ids) = (kafka.admin(), open.iter().map(TransactionalId::id));
         let described = admin.describe_transactions(ids, DescribeTransactionsOptions::default());
         let described = described.await?;
         open.retain(|name| match described.get(&name.id()) {
@@ -55,11 +60,12 @@ pub(super) async fn earlier_runs(kafka: &Kafka, own: &Transactions, topic: &str)
     abort_all(kafka, own, stale).await
 }
 
-/// Aborts transactions until `stale` finds none. A coordinator ignores the request while a transaction changes its state.
+/// Aborts transactions until `stale` finds none. A coordinator ignores the request while a transaction is changing
+/// state.
 async fn abort_all(
     kafka: &Kafka,
     own: &Transactions,
-    stale: impl AsyncFn() -> krafka::Result<Vec<Name>>,
+    stale: impl AsyncFn() -> krafka::Result<Vec<TransactionalId>>,
 ) -> krafka::Result<()> {
     let round = async || {
         let names = stale().await?;
@@ -67,14 +73,17 @@ async fn abort_all(
             return Ok(());
         }
         fence(kafka, own, &names).await?;
-        Err(KrafkaError::broker(ErrorCode::ConcurrentTransactions, "still open"))
+        Err(KrafkaError::broker(
+            ErrorCode::ConcurrentTransactions,
+            "transactions of an earlier attempt are still open",
+        ))
     };
     with_retries(round).await
 }
 
 /// Lists the sink's open transactions. Needs Kafka 3.0.
-async fn list_open(kafka: &Kafka, own: &Transactions) -> krafka::Result<Vec<Name>> {
-    // Every known broker must answer, so those that have left are forgotten first.
+async fn list_open(kafka: &Kafka, own: &Transactions) -> krafka::Result<Vec<TransactionalId>> {
+    // Every known broker must respond, so first drop those that have left the cluster.
     kafka_metadata(kafka).force_refresh(Some(&[])).await?;
     let admin = kafka.admin().default_api_timeout(super::cluster::REQUEST_TIMEOUT);
     let mut names = Vec::new();
@@ -84,27 +93,28 @@ async fn list_open(kafka: &Kafka, own: &Transactions) -> krafka::Result<Vec<Name
         .into_values()
     {
         let open = listed?.into_iter().filter(|listed| listed.state == "Ongoing");
-        names.extend(open.filter_map(|listed| Name::parse(&own.prefix, &listed.transactional_id)));
+        names.extend(open.filter_map(|listed| TransactionalId::parse(&own.prefix, &listed.transactional_id)));
     }
     Ok(names)
 }
 
-/// Fences the ids that earlier attempts would have used. A worker takes its slots in order, from 0.
-async fn probe(kafka: &Kafka, own: &Transactions, committed: &[Prepared]) -> krafka::Result<()> {
-    let named: HashSet<&Name> = committed.iter().map(|prepared| &prepared.name).collect();
+/// Fences the ids that earlier attempts would have used. A worker uses its slots in order, from 0.
+async fn probe(kafka: &Kafka, own: &Transactions, committed: &[PreparedTransaction]) -> krafka::Result<()> {
+    let named: HashSet<&TransactionalId> = committed.iter().map(|prepared| &prepared.name).collect();
     let since = committed.iter().map(|prepared| prepared.name.attempt).min();
     let since = since.unwrap_or_else(|| own.attempt.saturating_sub(ATTEMPTS_BACK).max(1));
     let workers = committed.iter().map(|prepared| prepared.workers).max();
     let workers = workers.unwrap_or(0).max(own.workers);
     for attempt in since..own.attempt {
         for first in (0..).step_by(WORKERS_AT_ONCE) {
-            let name = |worker, slot| Name {
+            let name = |worker, slot| TransactionalId {
                 prefix: own.prefix.clone(),
                 attempt,
                 worker,
                 slot,
             };
-            let mut left: Vec<Name> = (first..first + WORKERS_AT_ONCE).map(|worker| name(worker, 0)).collect();
+            let mut left: Vec<TransactionalId> =
+                (first..first + WORKERS_AT_ONCE).map(|worker| name(worker, 0)).collect();
             let mut any = false;
             while !left.is_empty() {
                 let (known, unknown): (Vec<_>, Vec<_>) = left.into_iter().partition(|name| named.contains(name));
@@ -121,8 +131,8 @@ async fn probe(kafka: &Kafka, own: &Transactions, committed: &[Prepared]) -> kra
     Ok(())
 }
 
-/// Aborts transactions, and returns the names that had been used.
-async fn fence(kafka: &Kafka, own: &Transactions, names: &[Name]) -> krafka::Result<Vec<Name>> {
+/// Fences transactional ids, and returns those that had been used.
+async fn fence(kafka: &Kafka, own: &Transactions, names: &[TransactionalId]) -> krafka::Result<Vec<TransactionalId>> {
     let fence = |name| transactions::fence(kafka, name, own.timeout);
     let were_used = try_join_all(names.iter().map(fence)).await?;
     let used = names.iter().zip(were_used).filter(|(_, was_used)| *was_used);

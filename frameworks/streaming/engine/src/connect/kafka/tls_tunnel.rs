@@ -1,8 +1,8 @@
-//! TLS for brokers whose certificates the client library refuses although `tls.ca` covers them.
+//! A TLS tunnel for brokers whose certificates the client library rejects although `tls.ca` covers them.
 //!
-//! The library takes no verifier, but it takes a SOCKS5 proxy (RFC 1928). So it speaks plain Kafka to a proxy on loopback,
-//! in this process, and the proxy opens the TLS connection. A random password (RFC 1929) keeps other processes from using
-//! the job's client certificate.
+//! The library accepts no custom verifier, but supports SOCKS5 proxies (RFC 1928). So it speaks plaintext to an
+//! in-process proxy on loopback, which opens the TLS connection. A random password (RFC 1929) keeps other processes
+//! from using the job's client certificate.
 
 use std::io;
 use std::net::{Ipv4Addr, Ipv6Addr};
@@ -61,7 +61,7 @@ impl Tunnel {
         })
     }
 
-    /// Why the last connection to a broker failed. SOCKS has no way to tell the library.
+    /// The error of the last failed broker connection, which SOCKS cannot pass to the library.
     pub(super) fn take_failure(&self) -> Option<io::Error> {
         self.failure.lock().unwrap_or_else(PoisonError::into_inner).take()
     }
@@ -89,7 +89,7 @@ impl Relay {
             let name = ServerName::try_from(host.clone()).map_err(io::Error::other)?;
             let stream = TcpStream::connect((host.as_str(), port)).await?;
             stream.set_nodelay(true)?;
-            // As the library does: a connection to a dead machine must not stay open for ever.
+            // Use keepalive, as the library does, to detect dead peers.
             rustix::net::sockopt::set_socket_keepalive(&stream, true)?;
             self.connector.connect(name, stream).await
         };
@@ -103,7 +103,7 @@ impl Relay {
                 copied.await.map(drop)
             }
             Err(error) => {
-                tracing::warn!(host, port, %error, "no TLS connection to a Kafka broker");
+                tracing::warn!(host, port, %error, "failed to open a TLS connection to a Kafka broker");
                 *self.failure.lock().unwrap_or_else(PoisonError::into_inner) = Some(error);
                 client.write_all(&reply(1)).await
             }
@@ -130,7 +130,7 @@ impl Relay {
     }
 }
 
-/// Reads a length of one byte, and so many bytes.
+/// Reads a field with a one-byte length prefix.
 async fn read_field(client: &mut TcpStream) -> io::Result<Vec<u8>> {
     let mut field = vec![0; client.read_u8().await?.into()];
     client.read_exact(&mut field).await?;
