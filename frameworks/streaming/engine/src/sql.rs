@@ -3,7 +3,7 @@
 //! Planning is deterministic and does no I/O, and its time and memory are bounded for any script.
 
 use crate::connect::BuiltinConnectors;
-pub use crate::expr::accepted::PlannerVersion;
+pub use crate::expr::compat::PlannerVersion;
 use crate::plan::Plan;
 use crate::planner::{self, Mode};
 pub use crate::planner::{SqlError, VersionMismatch, for_state, pin_version, substitute};

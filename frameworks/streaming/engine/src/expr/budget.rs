@@ -13,11 +13,11 @@ use sqlparser::tokenizer::Location;
 
 use crate::batch::DataType;
 
-/// The most memory that the syntax tree, expressions, constants and patterns of a script take at one time.
+/// Limit on the memory that the syntax tree, expressions, constants and patterns of a script use at one time.
 pub(crate) const LIVE_BYTES_MAX: usize = 48 << 20;
-/// The most that planning allocates in all. This bounds its time.
+/// Limit on the total allocations of planning, which bounds its time.
 const TOTAL_BYTES_MAX: usize = 256 << 20;
-/// The most fields, at all levels, of the type of an expression.
+/// Limit on the fields of an expression's type, including nested ones.
 pub(crate) const TYPE_FIELDS_MAX: usize = 10_000;
 
 thread_local! {
@@ -31,7 +31,7 @@ struct Budget {
     at: Location,
 }
 
-/// A limit that a script exceeds, and the place that was being planned.
+/// An exceeded limit, and the script position that was being planned.
 pub(crate) struct Exceeded {
     pub(crate) limit: Limit,
     pub(crate) at: Location,
@@ -88,12 +88,12 @@ pub(crate) fn lift() {
     BUDGET.set(None);
 }
 
-/// Returns whether memory is being counted.
+/// Returns true if memory is being counted.
 pub(super) fn is_active() -> bool {
     BUDGET.get().is_some()
 }
 
-/// Records the place that a refusal points to.
+/// Records the script position for a budget error.
 pub(crate) fn at(location: Location) {
     if location.line > 0 {
         update(|budget| budget.at = location);

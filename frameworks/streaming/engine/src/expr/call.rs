@@ -18,33 +18,28 @@ pub(super) use self::predicate::float_bits;
 
 use self::arithmetic::rounding;
 use self::predicate::{common, comparable};
-use self::signature::PLAIN;
+use self::signature::SIGNATURES;
 use crate::encoding::json_nested::is_nested;
 use crate::expr::Expr;
 use crate::expr::function::Function;
 use crate::expr::value::{Value, type_name};
 
-/// Why a function cannot be computed of some arguments.
+/// A function cannot be applied to its arguments.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{message}")]
 pub struct CallError {
-    /// What is wrong, and what would be accepted.
+    /// The problem and, where possible, a hint.
     pub message: String,
-    /// Which argument is wrong, from 0, if it is one.
+    /// The index of the offending argument, if there is one.
     pub argument: Option<usize>,
 }
 
 impl CallError {
-    pub(super) fn new(message: impl Into<String>) -> CallError {
+    pub(crate) fn new(message: impl Into<String>) -> CallError {
         CallError {
             message: message.into(),
             argument: None,
         }
-    }
-
-    /// What is wrong with all of the arguments.
-    pub(crate) fn plain(message: impl Into<String>) -> CallError {
-        CallError::new(message)
     }
 
     pub(super) fn at(argument: usize, message: impl Into<String>) -> CallError {
@@ -55,7 +50,7 @@ impl CallError {
     }
 }
 
-/// Functions that look at their arguments more closely.
+/// The functions whose type checking needs more than a fixed signature.
 const SPECIAL: &[&str] = &[
     "ABS",
     "CEIL",
@@ -99,7 +94,7 @@ const SPECIAL: &[&str] = &[
 
 /// The names of all functions that [`Expr::call`] knows, sorted.
 pub fn function_names() -> Vec<&'static str> {
-    let mut names: Vec<&str> = PLAIN
+    let mut names: Vec<&str> = SIGNATURES
         .iter()
         .map(|plain| plain.name)
         .chain(SPECIAL.iter().copied())
@@ -111,16 +106,16 @@ pub fn function_names() -> Vec<&'static str> {
 }
 
 impl Expr {
-    /// A function by its name in SQL.
+    /// Binds a function by its SQL name.
     ///
     /// # Errors
-    /// There is no such function, or it takes other arguments.
+    /// The function is unknown, or does not accept these arguments.
     pub fn call(name: &str, arguments: Vec<Expr>) -> Result<Expr, CallError> {
         let name = name.to_ascii_uppercase();
         if let Some(made) = bytes::call(&name, &arguments).or_else(|| time_of_day::call(&name, &arguments)) {
             return made;
         }
-        if let Some(known) = PLAIN.iter().find(|plain| plain.name == name) {
+        if let Some(known) = SIGNATURES.iter().find(|plain| plain.name == name) {
             return known.call(arguments);
         }
         let count = |range: std::ops::RangeInclusive<usize>| {
@@ -133,7 +128,10 @@ impl Expr {
                 false if most == usize::MAX => format!("at least {least}"),
                 false => format!("{least} to {most}"),
             };
-            let message = format!("{name} takes {expected} arguments; here are {}", arguments.len());
+            let message = format!(
+                "wrong number of arguments for {name}: expected {expected}, found {}",
+                arguments.len()
+            );
             Err(CallError::new(message))
         };
         let checked = match name.as_str() {
@@ -166,20 +164,17 @@ pub(super) fn constant_text(expr: &Expr, argument: usize, what: &str) -> Result<
     match expr.as_literal() {
         Some(Value::Text(text)) => Ok(text.clone()),
         _ => {
-            let message = format!("{what} must be a text in single quotes, the same for all rows");
+            let message = format!("{what} must be a string literal");
             Err(CallError::at(argument, message))
         }
     }
 }
 
-pub(super) fn constant_whole(expr: &Expr, argument: usize, what: &str) -> Result<i64, CallError> {
+pub(super) fn constant_integer(expr: &Expr, argument: usize, what: &str) -> Result<i64, CallError> {
     match expr.as_literal() {
         Some(Value::Int(value)) => Ok(i64::from(*value)),
         Some(Value::BigInt(value)) => Ok(*value),
-        _ => Err(CallError::at(
-            argument,
-            format!("{what} must be a whole number, the same for all rows"),
-        )),
+        _ => Err(CallError::at(argument, format!("{what} must be an integer constant"))),
     }
 }
 
@@ -201,7 +196,7 @@ fn special(name: &str, arguments: Vec<Expr>) -> Result<Expr, CallError> {
             let common = common(all.iter(), &format!("the arguments of {name}"))?;
             if is_nested(&common) && matches!(name, "GREATEST" | "LEAST") {
                 return Err(CallError::new(format!(
-                    "{name} takes what can be compared, not {}",
+                    "{name} expects comparable values, found {}",
                     type_name(&common)
                 )));
             }
@@ -218,7 +213,7 @@ fn special(name: &str, arguments: Vec<Expr>) -> Result<Expr, CallError> {
             let first = next();
             let (left, right) = comparable(first.clone(), next())?;
             let data_type = first.data_type.clone();
-            // The first argument as it was, and the two as they are compared.
+            // The original first argument, then both arguments in their common type.
             Ok(Expr::typed(Function::NullIf, vec![first, left, right], data_type, true))
         }
         "LOG" => {
@@ -238,10 +233,10 @@ fn special(name: &str, arguments: Vec<Expr>) -> Result<Expr, CallError> {
         | "DAYOFWEEK" | "FROM_UNIXTIME" | "UNIX_TIMESTAMP" | "TO_DATE" | "TIMESTAMPADD" | "TIMESTAMPDIFF"
         | "DATE_FORMAT" | "TO_TIMESTAMP" | "TO_TIMESTAMP_LTZ" => datetime::call(name, given),
         _ => {
-            let near = super::nearest::functions(name, function_names());
+            let near = super::suggestions::functions(name, function_names());
             let message = match near.is_empty() {
-                true => format!("there is no function {name}, and none with a name like that"),
-                false => format!("there is no function {name}; there is: {}", near.join(", ")),
+                true => format!("unknown function {name}"),
+                false => format!("unknown function {name}; similar functions: {}", near.join(", ")),
             };
             Err(CallError::new(message))
         }

@@ -1,4 +1,4 @@
-//! The functions that expressions are made of; operators are functions, too.
+//! The scalar functions and operators of expressions.
 
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -11,10 +11,10 @@ pub use crate::encoding::json_path::Step;
 use crate::expr::call::library::Library;
 use crate::expr::call::nested::Nested;
 
-/// What is computed of some arguments, which have the types that it wants.
+/// A scalar function or operator. Its arguments are already coerced to the expected types.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Function {
-    // Numbers, moments and intervals.
+    // Numbers, timestamps and intervals.
     /// `a + b`
     Add,
     /// `a - b`
@@ -31,23 +31,23 @@ pub enum Function {
     Abs,
     /// -1, 0 or 1
     Sign,
-    /// Rounds half away from zero, to so many places behind the point.
+    /// Rounds half away from zero to this many decimal places.
     Round(i32),
-    /// Cuts off what is behind so many places behind the point.
+    /// Truncates to this many decimal places.
     Truncate(i32),
-    /// The next whole number below.
+    /// Rounds down to an integer.
     Floor,
-    /// The next whole number above.
+    /// Rounds up to an integer.
     Ceil,
     /// A function of DOUBLEs.
     Math(Math),
 
     // Comparison and logic.
-    /// `a = b` and its like.
+    /// A comparison such as `a = b`.
     Compare(Comparison),
     /// `a IS [NOT] DISTINCT FROM b`
     Distinct {
-        /// Whether equality is asked for.
+        /// True for IS NOT DISTINCT FROM.
         not: bool,
     },
     /// `a AND b`
@@ -58,99 +58,99 @@ pub enum Function {
     Not,
     /// `a IS NULL`
     IsNull,
-    /// `a IS TRUE`, or, negated, `a IS FALSE`: never NULL.
+    /// `a IS TRUE` or, with `false`, `a IS FALSE`. Never NULL.
     Is(bool),
-    /// `a IN (...)` with values, of which one may be NULL.
+    /// `a IN (...)` with constants, which may include NULL.
     In(Set),
 
-    // Choice and types.
+    // Conditionals and casts.
     /// Condition, result, condition, result, ..., else.
     Case,
     /// The first argument that is not NULL.
     Coalesce,
     /// The first argument, or NULL where the two are equal.
     NullIf,
-    /// The greatest argument that is not NULL, or, negated, the least.
+    /// The greatest argument that is not NULL or, with `false`, the least.
     Greatest(bool),
-    /// The same value as the type of the expression.
+    /// Casts to the type of the expression.
     Cast,
 
-    // Text.
-    /// `a || b || ...`: NULL where one is.
+    // Strings.
+    /// `a || b || ...`: NULL if any operand is NULL.
     Join,
-    /// `CONCAT(a, b, ...)`: what is NULL is left out.
+    /// `CONCAT(a, b, ...)`, which skips NULLs.
     Concat,
     /// `CONCAT_WS(separator, a, b, ...)`
     ConcatWith,
-    /// A text of one text.
+    /// A function from one string to another.
     Change(Change),
     /// The number of characters.
     Length,
     /// The number of bytes.
     Bytes,
-    /// The place of the first text in the second, from 1; 0 if it is not there.
+    /// The position of the first string in the second, from 1; 0 if it is absent.
     Position,
-    /// Text, start from 1, and, if it is there, length.
+    /// `SUBSTRING(text, start [, length])`, with `start` from 1.
     Substring,
-    /// The first characters of a text, or, negated, the last.
+    /// The first characters of a string or, with `false`, the last.
     Left(bool),
-    /// Text, what is replaced, and what by.
+    /// `REPLACE(text, from, to)`
     Replace,
-    /// Text, separator, number of the part: from 1 and "" where there is none, or, as SPLIT_INDEX, from 0 and NULL.
+    /// `SPLIT_PART(text, separator, n)`, from 1 and empty if there is no such part; or SPLIT_INDEX, from 0 and NULL.
     Split {
-        /// Whether parts are counted from 0.
+        /// True for SPLIT_INDEX.
         from_zero: bool,
     },
-    /// Text, and characters that are taken from its ends.
+    /// `TRIM(text [, characters])`
     Trim(Ends),
-    /// Whether the first text begins with the second.
+    /// Tests if the first string starts with the second.
     StartsWith,
-    /// Whether the first text ends with the second.
+    /// Tests if the first string ends with the second.
     EndsWith,
-    /// Whether the second text is in the first.
+    /// Tests if the first string contains the second.
     Contains,
     /// `LIKE`, `REGEXP_LIKE`
     Matches(Matcher),
-    /// What a group of a pattern has found.
+    /// `REGEXP_EXTRACT`: the match of a capture group.
     Extract(Matcher, usize),
-    /// Text, and what every match of the pattern is replaced by.
+    /// `REGEXP_REPLACE`, with the text and the replacement as arguments.
     ReplaceMatches(Matcher),
-    /// What is at a path of a text that is JSON: a value, or, where `whole`, an object or an array as it stands.
+    /// `JSON_VALUE`, the scalar at a path; or `JSON_QUERY`, the object or array there as text.
     Json {
         /// The path.
         steps: Vec<Step>,
-        /// Whether objects and arrays are wanted.
+        /// True for `JSON_QUERY`.
         whole: bool,
     },
-    /// Text, length, and what fills it up to that at the beginning, or, negated, at the end.
+    /// `LPAD(text, length [, padding])` or, with `false`, RPAD.
     Pad(bool),
-    /// Text, and how often it comes.
+    /// `REPEAT(text, count)`
     Repeat,
-    /// A text that no other is like.
+    /// A random UUID.
     Uuid,
 
-    // Values within others.
+    // Nested types.
     /// A function of arrays and rows.
     Nested(Nested),
 
     // Time.
-    /// A part of a moment.
+    /// Extracts a field of a timestamp.
     Part(Part),
-    /// A moment, cut off to a unit.
+    /// Truncates a timestamp to a unit.
     Floored(Unit),
-    /// A moment and so many months later.
+    /// Adds months to a timestamp.
     AddMonths,
-    /// How many whole units are from the first moment to the second.
+    /// The number of whole units from the first timestamp to the second.
     Between(Unit),
-    /// A moment as a text by a pattern.
+    /// Formats a timestamp with a pattern.
     Format(TimePattern),
-    /// A text as a moment by a pattern.
+    /// Parses a timestamp with a pattern.
     Parse(TimePattern),
-    /// What the clocks of a zone show at a moment.
+    /// Converts a UTC timestamp to the local time of a zone.
     Clock(Zone),
-    /// The moment at which the clocks of a zone show something.
+    /// Converts the local time of a zone to a UTC timestamp.
     Moment(Zone),
-    /// The wall clock.
+    /// The current time.
     Now,
     /// A random number from 0 to less than 1.
     Random,
@@ -184,18 +184,18 @@ impl Function {
         }
     }
 
-    /// Whether the result depends on nothing but the arguments.
+    /// Returns true if the result depends only on the arguments.
     pub(super) fn is_constant(&self) -> bool {
         !matches!(self, Function::Now | Function::Random | Function::Uuid)
     }
 
-    /// Whether each row has another result, whatever the arguments are.
+    /// Returns true if each row gets a different result, whatever the arguments are.
     pub(super) fn is_random(&self) -> bool {
         matches!(self, Function::Random | Function::Uuid)
     }
 }
 
-/// How two values are compared.
+/// A comparison operator.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Comparison {
     /// `=`
@@ -213,8 +213,8 @@ pub enum Comparison {
 }
 
 impl Comparison {
-    /// The same with the sides exchanged.
-    pub(crate) fn turned(self) -> Comparison {
+    /// Returns the operator for swapped operands.
+    pub(crate) fn swapped(self) -> Comparison {
         match self {
             Comparison::Less => Comparison::Greater,
             Comparison::LessEqual => Comparison::GreaterEqual,
@@ -227,7 +227,7 @@ impl Comparison {
 
 /// Functions of DOUBLEs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[allow(missing_docs, reason = "they are what their names say")]
+#[allow(missing_docs, reason = "the names are self-explanatory")]
 pub enum Math {
     Power,
     Sqrt,
@@ -246,7 +246,7 @@ pub enum Math {
     Radians,
 }
 
-/// Functions of one text.
+/// Functions from one string to another.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Change {
     /// `LOWER`
@@ -255,7 +255,7 @@ pub enum Change {
     Upper,
     /// `REVERSE`
     Reverse,
-    /// `INITCAP`: each word begins with a capital, and goes on without.
+    /// `INITCAP`: the first letter of each word in upper case, the rest in lower case.
     Capital,
     /// `MD5`, as hexadecimal digits.
     Md5,
@@ -263,7 +263,7 @@ pub enum Change {
     Sha256,
 }
 
-/// Which ends of a text.
+/// The ends of a string that TRIM applies to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Ends {
     /// The beginning.
@@ -272,7 +272,7 @@ pub struct Ends {
     pub end: bool,
 }
 
-/// Values that one is looked for among.
+/// The constant list of IN.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Set {
     /// The values as they were written, all of one type.
@@ -280,7 +280,7 @@ pub struct Set {
     pub(super) keys: Arc<Keys>,
 }
 
-/// The values without NULL, as they are looked up.
+/// The non-NULL values, in a form for lookup.
 #[derive(Debug, PartialEq)]
 pub(super) enum Keys {
     /// Sorted.

@@ -1,4 +1,4 @@
-//! Patterns of LIKE and regular expressions, made ready when a job is planned.
+//! LIKE patterns and regular expressions, compiled at planning time.
 
 use std::sync::Arc;
 
@@ -6,17 +6,17 @@ use regex::{Regex, RegexBuilder};
 
 use super::budget::{self, Charge};
 
-/// How much memory a pattern may take.
+/// Limit on the memory of a compiled pattern.
 const PATTERN_BYTES_MAX: usize = 1 << 20;
 
-/// A pattern that texts are compared with. Patterns are equal if they were written the same.
+/// A compiled pattern. Patterns are equal if their operators and source texts are.
 #[derive(Debug, Clone)]
 pub struct Matcher {
-    /// How it is written in SQL.
+    /// The SQL operator.
     pub(super) word: &'static str,
-    /// As it was written.
+    /// The source text.
     pub(super) text: String,
-    way: Way,
+    strategy: Strategy,
 }
 
 impl PartialEq for Matcher {
@@ -26,7 +26,7 @@ impl PartialEq for Matcher {
 }
 
 #[derive(Debug, Clone)]
-enum Way {
+enum Strategy {
     Equal(String),
     Starts(String),
     Ends(String),
@@ -35,23 +35,23 @@ enum Way {
 }
 
 impl Matcher {
-    /// A pattern of LIKE: `%` is any text, `_` any character, and behind the escape character they are themselves.
+    /// Compiles a LIKE pattern: `%` matches any string and `_` any character, unless they follow the escape character.
     pub(super) fn like(pattern: &str, escape: Option<char>, any_case: bool) -> Result<Matcher, String> {
-        let mut parts: Vec<Wild> = Vec::new();
+        let mut parts: Vec<LikeToken> = Vec::new();
         let mut characters = pattern.chars();
         while let Some(character) = characters.next() {
             parts.push(match character {
                 _ if Some(character) == escape => match characters.next() {
-                    Some(next) => Wild::Character(next),
-                    None => return Err("the escape character ends the pattern: something must follow it".to_owned()),
+                    Some(next) => LikeToken::Character(next),
+                    None => return Err("a LIKE pattern must not end with the escape character".to_owned()),
                 },
-                '%' => Wild::Any,
-                '_' => Wild::One,
-                character => Wild::Character(character),
+                '%' => LikeToken::Any,
+                '_' => LikeToken::One,
+                character => LikeToken::Character(character),
             });
         }
-        let way = match plain(&parts).filter(|_| !any_case) {
-            Some(way) => way,
+        let strategy = match plain(&parts).filter(|_| !any_case) {
+            Some(strategy) => strategy,
             None => {
                 let mut regex = if any_case {
                     "(?is)^".to_owned()
@@ -60,76 +60,75 @@ impl Matcher {
                 };
                 for part in &parts {
                     match part {
-                        Wild::Any => regex.push_str(".*"),
-                        Wild::One => regex.push('.'),
-                        Wild::Character(character) => regex.push_str(&regex::escape(&character.to_string())),
+                        LikeToken::Any => regex.push_str(".*"),
+                        LikeToken::One => regex.push('.'),
+                        LikeToken::Character(character) => regex.push_str(&regex::escape(&character.to_string())),
                     }
                 }
                 regex.push('$');
-                Way::Regex(compile(&regex)?)
+                Strategy::Regex(compile(&regex)?)
             }
         };
         Ok(Matcher {
             word: if any_case { "ILIKE" } else { "LIKE" },
             text: pattern.to_owned(),
-            way,
+            strategy,
         })
     }
 
-    /// A regular expression, which may match anywhere.
+    /// Compiles an unanchored regular expression.
     pub(super) fn regex(pattern: &str) -> Result<Matcher, String> {
         Ok(Matcher {
             word: "REGEXP",
             text: pattern.to_owned(),
-            way: Way::Regex(compile(pattern)?),
+            strategy: Strategy::Regex(compile(pattern)?),
         })
     }
 
     pub(super) fn matches(&self, text: &str) -> bool {
-        match &self.way {
-            Way::Equal(whole) => text == whole,
-            Way::Starts(start) => text.starts_with(start),
-            Way::Ends(end) => text.ends_with(end),
-            Way::Contains(part) => text.contains(part),
-            Way::Regex(regex) => regex.is_match(text),
+        match &self.strategy {
+            Strategy::Equal(whole) => text == whole,
+            Strategy::Starts(start) => text.starts_with(start),
+            Strategy::Ends(end) => text.ends_with(end),
+            Strategy::Contains(part) => text.contains(part),
+            Strategy::Regex(regex) => regex.is_match(text),
         }
     }
 
-    /// The regular expression, if it is one.
     pub(super) fn as_regex(&self) -> Option<&Regex> {
-        match &self.way {
-            Way::Regex(regex) => Some(regex),
+        match &self.strategy {
+            Strategy::Regex(regex) => Some(regex),
             _ => None,
         }
     }
 }
 
-enum Wild {
+enum LikeToken {
     Any,
     One,
     Character(char),
 }
 
-/// A pattern with `%` at its ends only needs no regular expression.
-fn plain(parts: &[Wild]) -> Option<Way> {
+/// A pattern with `%` only at its ends needs no regular expression.
+fn plain(parts: &[LikeToken]) -> Option<Strategy> {
     let (start, rest) = match parts {
-        [Wild::Any, rest @ ..] => (true, rest),
+        [LikeToken::Any, rest @ ..] => (true, rest),
         rest => (false, rest),
     };
     let (end, rest) = match rest {
-        [rest @ .., Wild::Any] => (true, rest),
+        [rest @ .., LikeToken::Any] => (true, rest),
         rest => (false, rest),
     };
     let text = rest.iter().map(|part| match part {
-        Wild::Character(character) => Some(*character),
+        LikeToken::Character(character) => Some(*character),
         _ => None,
     });
     let text = text.collect::<Option<String>>()?;
     Some(match (start, end) {
-        (false, false) => Way::Equal(text),
-        (false, true) => Way::Starts(text),
-        (true, false) => Way::Ends(text),
-        (true, true) => Way::Contains(text),
+        (false, false) => Strategy::Equal(text),
+        (false, true) => Strategy::Starts(text),
+        (true, false) => Strategy::Ends(text),
+        (true, true) => Strategy::Contains(text),
     })
 }
 
@@ -150,15 +149,12 @@ fn compile(pattern: &str) -> Result<Arc<Regex>, String> {
     };
     budget::retain(limit);
     regex.map(Arc::new).map_err(|error| match error {
-        regex::Error::CompiledTooBig(_) => "this pattern is too large".to_owned(),
-        // The first lines repeat the pattern, with a caret under the place.
+        regex::Error::CompiledTooBig(_) => "the pattern is too large".to_owned(),
+        // The first lines repeat the pattern with a caret under the position.
         error => {
             let text = error.to_string();
             let reason = text.lines().last().unwrap_or_default();
-            format!(
-                "this is no regular expression: {}",
-                reason.trim_start_matches("error: ")
-            )
+            format!("invalid regular expression: {}", reason.trim_start_matches("error: "))
         }
     })
 }

@@ -1,17 +1,17 @@
 //! Expressions over the columns of a batch.
 //!
-//! An expression has a type before it has seen a row. Evaluation never fails. If a row has no result, the result is
-//! NULL: a number that does not fit, a division by zero, a text that is no number.
+//! Expressions are typed at planning time. Evaluation never fails: overflow, division by zero and invalid conversions
+//! yield NULL.
 
-pub(crate) mod accepted;
 pub(crate) mod budget;
 mod call;
+pub(crate) mod compat;
+mod display;
 mod function;
 mod kernel;
 mod matcher;
-mod nearest;
 mod replacement;
-mod show;
+mod suggestions;
 #[cfg(test)]
 mod tests;
 mod types;
@@ -55,10 +55,10 @@ enum Kind {
 }
 
 impl Expr {
-    /// A column of a batch.
+    /// A reference to a column of a schema.
     ///
     /// # Panics
-    /// Panics where the schema has no such column.
+    /// Panics if the schema has no such column.
     pub fn column(schema: &Schema, index: usize) -> Expr {
         let field = schema.field(index);
         Expr::column_of(index, field.name(), field.data_type().clone(), field.is_nullable())
@@ -78,24 +78,24 @@ impl Expr {
         }
     }
 
-    /// A column that no schema has yet.
+    /// A column reference that is not part of a schema yet.
     pub(crate) fn column_of(index: usize, name: &str, data_type: DataType, nullable: bool) -> Expr {
         let name = name.to_owned();
         Expr::new(Kind::Column { index, name }, data_type, nullable)
     }
 
-    /// A value.
+    /// A literal.
     pub fn literal(value: Value) -> Expr {
         let (data_type, nullable) = (value.data_type().unwrap_or(DataType::Null), value == Value::Null);
         Expr::new(Kind::Literal(value), data_type, nullable)
     }
 
-    /// NULL of a type.
+    /// A typed NULL.
     pub fn null(data_type: DataType) -> Expr {
         Expr::new(Kind::Literal(Value::Null), data_type, true)
     }
 
-    /// A function of arguments that have the types which it wants already. Where all of them are values, so is the result.
+    /// Builds a call whose arguments are already coerced. Folds it if all arguments are constants.
     fn typed(function: Function, arguments: Vec<Expr>, data_type: DataType, nullable: bool) -> Expr {
         budget::check_type(&data_type);
         let constant = function.is_constant() && arguments.iter().all(|argument| argument.as_literal().is_some());
@@ -113,17 +113,17 @@ impl Expr {
         Expr::new(Kind::Literal(value), self.data_type, nullable)
     }
 
-    /// The type of the results.
+    /// The result type.
     pub fn data_type(&self) -> &DataType {
         &self.data_type
     }
 
-    /// Whether a result may be NULL.
+    /// Returns true if the result may be NULL.
     pub fn nullable(&self) -> bool {
         self.nullable
     }
 
-    /// Which column this is, if it is nothing but a column.
+    /// Returns the column index if this is a plain column reference.
     pub fn as_column(&self) -> Option<usize> {
         match &self.kind {
             Kind::Column { index, .. } => Some(*index),
@@ -131,7 +131,7 @@ impl Expr {
         }
     }
 
-    /// Which value this is, if it is nothing but a value.
+    /// Returns the value if this is a literal.
     pub fn as_literal(&self) -> Option<&Value> {
         match &self.kind {
             Kind::Literal(value) => Some(value),
@@ -139,7 +139,7 @@ impl Expr {
         }
     }
 
-    /// Which function of what this is, if it is one.
+    /// Returns the function and its arguments if this is a call.
     pub(crate) fn as_call(&self) -> Option<(&Function, &[Expr])> {
         match &self.kind {
             Kind::Call { function, arguments } => Some((function, arguments)),
@@ -147,7 +147,7 @@ impl Expr {
         }
     }
 
-    /// The same function of other arguments. An expression that is no call stays as it is.
+    /// Returns the same call with other arguments. Any other expression is unchanged.
     pub(crate) fn with_arguments(&self, arguments: Vec<Expr>) -> Expr {
         match &self.kind {
             Kind::Call { function, .. } => {
@@ -157,7 +157,7 @@ impl Expr {
         }
     }
 
-    /// Calls `each` with every column that is used, as often as it is.
+    /// Calls `each` for every column reference.
     pub(crate) fn each_column(&self, each: &mut impl FnMut(usize)) {
         match &self.kind {
             Kind::Column { index, .. } => each(*index),
@@ -166,7 +166,7 @@ impl Expr {
         }
     }
 
-    /// How many columns, values and functions it is made of.
+    /// The number of nodes in the expression tree.
     pub(crate) fn size(&self) -> usize {
         match &self.kind {
             Kind::Column { .. } | Kind::Literal(_) => 1,
@@ -174,7 +174,7 @@ impl Expr {
         }
     }
 
-    /// The same with parts of it replaced, the outermost first, by what `replace` gives for them.
+    /// Rewrites the expression top-down: a subexpression is replaced if `replace` returns a value for it.
     pub(crate) fn replaced(&self, replace: &mut impl FnMut(&Expr) -> Option<Expr>) -> Expr {
         if let Some(other) = replace(self) {
             return other;
@@ -191,7 +191,7 @@ impl Expr {
         Expr::typed(function.clone(), arguments, self.data_type.clone(), self.nullable)
     }
 
-    /// The same over columns that stand elsewhere.
+    /// Returns the expression with its column indexes remapped.
     pub(crate) fn moved(&self, place: &impl Fn(usize) -> usize) -> Expr {
         self.replaced(&mut |expr| match &expr.kind {
             Kind::Column { index, name } => Some(Expr::column_of(
@@ -204,7 +204,7 @@ impl Expr {
         })
     }
 
-    /// The results for the rows of a batch: as many, of the type that [`Expr::data_type`] says.
+    /// Evaluates the expression for each row of a batch. The result has the type [`Expr::data_type`].
     pub fn evaluate(&self, batch: &RecordBatch) -> ArrayRef {
         let rows = batch.num_rows();
         let Operand { array, one } = self.operand(batch);
@@ -215,7 +215,7 @@ impl Expr {
             .unwrap_or_else(|_| new_null_array(array.data_type(), rows))
     }
 
-    /// The results, or a single one if it is the same for all rows.
+    /// Evaluates the expression, to a scalar if the result is the same for all rows.
     fn operand(&self, batch: &RecordBatch) -> Operand {
         let rows = batch.num_rows();
         match &self.kind {
@@ -224,7 +224,7 @@ impl Expr {
                 _ => Operand::one(new_null_array(&self.data_type, 1)),
             },
             Kind::Literal(value) => Operand::one(value.to_array(&self.data_type)),
-            // NOW(column) is a reading of the clock that an earlier step has stored.
+            // NOW(column) is a clock reading that an earlier node has stored.
             Kind::Call {
                 function: Function::Now,
                 arguments,

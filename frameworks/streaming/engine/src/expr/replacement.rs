@@ -1,9 +1,9 @@
-//! What the matches of a regular expression are replaced by: text, in which `$1`, `\1` and `${name}` stand for what the groups
-//! of the match have found, and `$$` for `$`. What names no group of the pattern is itself.
+//! The replacement string of REGEXP_REPLACE. `$1`, `\1` and `${name}` insert capture groups, and `$$` inserts `$`. A
+//! reference to a group that does not exist is literal text.
 
 use regex::{Captures, Regex};
 
-/// A text for matches, taken apart.
+/// A parsed replacement string.
 #[derive(Debug)]
 pub(super) struct Replacement<'a>(Vec<Part<'a>>);
 
@@ -32,26 +32,28 @@ impl<'a> Replacement<'a> {
         Replacement(parts)
     }
 
-    /// Refuses a number that no group has, where there are groups: somebody has miscounted them.
+    /// Rejects a group number that is out of range, which is probably a mistake. A pattern without groups is exempt.
     pub(super) fn check(text: &str, regex: &Regex) -> Result<(), String> {
         let groups = regex.captures_len() - 1;
         for (at, _) in text.replace("$$", "  ").match_indices('$') {
             let digit = text[at + 1..].chars().next().filter(char::is_ascii_digit);
             if let (Some(digit), None, true) = (digit, group(&text[at..], regex), groups > 0) {
-                let message = format!("the pattern has no group {digit}; it has 0 to {groups}. `$$` is a dollar sign");
+                let message = format!(
+                    "the pattern has no group {digit}; its groups are 0 to {groups}, and `$$` is a dollar sign"
+                );
                 return Err(message);
             }
         }
         Ok(())
     }
 
-    /// How many groups it names.
+    /// The number of group references.
     pub(super) fn groups(&self) -> usize {
         let groups = self.0.iter().filter(|part| matches!(part, Part::Group(_)));
         groups.count()
     }
 
-    /// Appends what stands for a match.
+    /// Appends the replacement for a match.
     pub(super) fn expand(&self, found: &Captures<'_>, into: &mut String) {
         for part in &self.0 {
             into.push_str(match part {
@@ -62,7 +64,7 @@ impl<'a> Replacement<'a> {
     }
 }
 
-/// The group that a text begins with, and how many bytes name it.
+/// Parses the group reference at the start of `text`. Returns the group and the reference's length in bytes.
 fn group(text: &str, regex: &Regex) -> Option<(usize, usize)> {
     let named = |name: &str| regex.capture_names().position(|known| known == Some(name));
     let numbered = |digits: &str| digits.parse().ok().filter(|number| *number < regex.captures_len());
@@ -73,7 +75,7 @@ fn group(text: &str, regex: &Regex) -> Option<(usize, usize)> {
     let behind = &text[1..];
     let length = |is: fn(&char) -> bool| behind.chars().take_while(is).map(char::len_utf8).sum::<usize>();
     let digits = length(char::is_ascii_digit);
-    // As many digits as there is a group for; behind a backslash there is one.
+    // Take the longest number that is a group. After a backslash, take one digit.
     let most = if text.starts_with('\\') {
         digits.min(1)
     } else {
@@ -113,7 +115,11 @@ mod tests {
     #[test]
     fn a_number_that_no_group_has_is_refused_unless_there_are_no_groups() {
         let check = |pattern: &str, by: &str| Replacement::check(by, &Regex::new(pattern).unwrap());
-        assert!(check("(a)", "$2").unwrap_err().contains("no group 2; it has 0 to 1"));
+        assert!(
+            check("(a)", "$2")
+                .unwrap_err()
+                .contains("no group 2; its groups are 0 to 1")
+        );
         for by in ["$1", "$$2", "$x", "ä$"] {
             assert_eq!(check("(a)", by), Ok(()), "{by}");
         }

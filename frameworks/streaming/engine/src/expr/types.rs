@@ -56,7 +56,7 @@ pub(super) fn is_number(data_type: &DataType) -> bool {
 }
 
 /// Whether it is a type of whole numbers.
-pub(super) fn is_whole(data_type: &DataType) -> bool {
+pub(super) fn is_integer(data_type: &DataType) -> bool {
     matches!(data_type, DataType::Int32 | DataType::Int64)
 }
 

@@ -12,7 +12,7 @@ use super::call_modifiers::null_treatment;
 use super::error::PlanError;
 use super::relation::AGGREGATES;
 use crate::batch::DataType;
-use crate::expr::{CallError, Expr, Function as Scalar, Value, accepted, list_of, percentile, type_name};
+use crate::expr::{CallError, Expr, Function as Scalar, Value, compat, list_of, percentile, type_name};
 use crate::plan::{Descending, Function, Order};
 
 /// Limit on the expressions in the ORDER BY of an aggregate.
@@ -116,7 +116,7 @@ pub(super) fn compose(
     column: &mut dyn FnMut(AggregateCall) -> Expr,
 ) -> Result<Expr, CallError> {
     let mut composer = Composer { name, given, column };
-    if accepted::is_version_1()
+    if compat::is_version_1()
         && let Some(expr) = composer.as_in_version_1()?
     {
         return Ok(expr);
@@ -136,7 +136,7 @@ impl Composer<'_> {
         match name {
             "ARRAY_AGG" => {
                 let [value] = self.values("value [ORDER BY ...]")?;
-                if self.given.nulls == Some(NullTreatment::IgnoreNulls) && !accepted::is_version_1() {
+                if self.given.nulls == Some(NullTreatment::IgnoreNulls) && !compat::is_version_1() {
                     self.skip_nulls(&value)?;
                 }
                 self.array_of(value)
@@ -149,7 +149,7 @@ impl Composer<'_> {
                 if *value.data_type() == DataType::Binary {
                     let message =
                         format!("{name} does not support BYTES; convert it with TO_BASE64 or CAST(... AS VARCHAR)");
-                    return Err(CallError::plain(message));
+                    return Err(CallError::new(message));
                 }
                 let value = value.cast(&DataType::Utf8)?;
                 self.skip_nulls(&value)?;
@@ -172,7 +172,7 @@ impl Composer<'_> {
             }
             "FIRST_VALUE" | "LAST_VALUE" | "NTH_VALUE"
                 if self.given.nulls == Some(NullTreatment::RespectNulls)
-                    && (name == "NTH_VALUE" || !accepted::is_version_1()) =>
+                    && (name == "NTH_VALUE" || !compat::is_version_1()) =>
             {
                 // Aggregates skip NULLs, and a ROW around a value is never NULL.
                 let mut values = values;
@@ -232,7 +232,7 @@ impl Composer<'_> {
     fn values<const N: usize>(&self, usage: &str) -> Result<[Expr; N], CallError> {
         let (name, count) = (self.name, self.given.values.len());
         let values = self.given.values.clone().try_into();
-        values.map_err(|_| CallError::plain(format!("{name} expects the arguments ({usage}), found {count}")))
+        values.map_err(|_| CallError::new(format!("{name} expects the arguments ({usage}), found {count}")))
     }
 
     fn condition(&self) -> Result<Expr, CallError> {
@@ -243,7 +243,7 @@ impl Composer<'_> {
                 self.name,
                 type_name(value.data_type())
             );
-            return Err(CallError::plain(message));
+            return Err(CallError::new(message));
         }
         Ok(value.cast_to(&DataType::Boolean))
     }
@@ -254,7 +254,7 @@ impl Composer<'_> {
             let [value] = self.values("number")?;
             return Ok((value, 0.5));
         }
-        let usage = || CallError::plain("expected PERCENTILE_CONT(fraction) WITHIN GROUP (ORDER BY value)");
+        let usage = || CallError::new("expected PERCENTILE_CONT(fraction) WITHIN GROUP (ORDER BY value)");
         // NULLS FIRST and NULLS LAST add a sort key before the value. Percentiles ignore NULLs, so skip it.
         let mut order = self.given.order.iter().filter(|(by, _)| !is_null_test(by));
         let (Some((value, Descending(descending))), None) = (order.next(), order.next()) else {
@@ -263,14 +263,14 @@ impl Composer<'_> {
         let [fraction] = self.values("fraction").map_err(|_| usage())?;
         match fraction.cast_to(&DataType::Float64).as_literal() {
             Some(Value::Double(fraction)) => Ok((value.clone(), if *descending { 1.0 - fraction } else { *fraction })),
-            _ => Err(CallError::plain("PERCENTILE_CONT expects a fraction between 0 and 1")),
+            _ => Err(CallError::new("PERCENTILE_CONT expects a fraction between 0 and 1")),
         }
     }
 
     /// Builds the bit mask of GROUPING: a bit is 1 if the grouping set omits that key. The last key is the lowest bit.
     fn grouping(&mut self, keys: Vec<Expr>) -> Result<Expr, CallError> {
         if !(1..64).contains(&keys.len()) || self.given.filter.is_some() {
-            return Err(CallError::plain(format!(
+            return Err(CallError::new(format!(
                 "{} expects 1 to 63 GROUP BY keys and does not support FILTER",
                 self.name
             )));
@@ -299,15 +299,15 @@ impl Composer<'_> {
     /// Registers an aggregate that operators implement directly.
     fn plain(&mut self, name: &str, values: Vec<Expr>) -> Result<Expr, CallError> {
         let wanted = AggregateCall::new(name, values, self.given.distinct, self.given.filter.clone());
-        Ok((self.column)(wanted.map_err(CallError::plain)?))
+        Ok((self.column)(wanted.map_err(CallError::new)?))
     }
 
     /// Collects the values into an array.
     fn array_of(&mut self, value: Expr) -> Result<Expr, CallError> {
         let (name, CallArguments { order, distinct, .. }) = (self.name, &self.given);
-        if !accepted::is_accepted() {
+        if !compat::is_stored_v1_job() {
             if order.len() > ORDER_MAX {
-                return Err(CallError::plain(format!(
+                return Err(CallError::new(format!(
                     "{name} supports at most {ORDER_MAX} ORDER BY expressions"
                 )));
             }
@@ -315,7 +315,7 @@ impl Composer<'_> {
             let is_own =
                 |by: &Expr| is_value(by) || is_null_test(by) && by.as_call().is_some_and(|(_, of)| is_value(&of[0]));
             if *distinct && !order.iter().all(|(by, _)| is_own(by)) {
-                return Err(CallError::plain(format!(
+                return Err(CallError::new(format!(
                     "in {name} with DISTINCT, ORDER BY may only use the aggregated value"
                 )));
             }
@@ -350,5 +350,5 @@ fn is_null_test(expr: &Expr) -> bool {
 
 fn value_of(row: Expr) -> Result<Expr, CallError> {
     let value = row.field("value", true);
-    value.ok_or_else(|| CallError::plain("missing argument: expected the value to aggregate"))
+    value.ok_or_else(|| CallError::new("missing argument: expected the value to aggregate"))
 }

@@ -1,7 +1,7 @@
 //! Name resolution and type checking of aggregate functions.
 
 use crate::batch::DataType;
-use crate::expr::{Expr, Value, accepted, type_name};
+use crate::expr::{Expr, Value, compat, type_name};
 use crate::plan::{Function, Statistic};
 
 const NAMES: [&str; 32] = [
@@ -138,7 +138,7 @@ impl AggregateCall {
 /// Resolves a function name. Removes a constant parameter, such as a fraction, from `values`.
 fn function(name: &str, values: &mut Vec<Expr>) -> Result<Function, String> {
     // Planner version 1 keeps the state of statistics as DOUBLEs.
-    let is_version_1 = accepted::is_version_1();
+    let is_version_1 = compat::is_version_1();
     let mut parameter = || values.pop().and_then(|last| last.as_literal().cloned());
     Ok(match name {
         "COUNT" | "APPROX_COUNT_DISTINCT" => Function::Count,
@@ -194,7 +194,7 @@ fn takes_decimals(function: Function, precision: u8) -> bool {
         Function::Avg | Function::StddevSample | Function::StddevPopulation | Function::ApproximatePercentile(_) => {
             false
         }
-        Function::FirstValue | Function::LastValue => !accepted::is_version_1(),
+        Function::FirstValue | Function::LastValue => !compat::is_version_1(),
         Function::Statistic(statistic) => statistic == Statistic::Mean || precision <= Statistic::SQUARED_DIGITS_MAX,
         _ => true,
     }

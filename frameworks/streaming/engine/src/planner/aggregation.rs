@@ -15,7 +15,7 @@ use super::relation::{
 use super::select::is_sort_column;
 use super::volatile::is_written_alike;
 use crate::batch::{DataType, EVENT_TIME, Field, Schema};
-use crate::expr::{Expr, Function, Value, accepted};
+use crate::expr::{Expr, Function, Value, compat};
 use crate::plan::{Aggregate, Kind, Window};
 
 /// An aggregate node, and the mapping from input expressions to its columns.
@@ -126,7 +126,7 @@ impl Planner {
         // Only event-time windows read the event time themselves. In planner version 1, all others use arrival order.
         let window_time = windowed.as_ref().and_then(|windowed| windowed.window.time());
         let time = self.nodes[node].event_time;
-        let time = time.filter(|time| window_time != Some(*time) && !accepted::is_version_1());
+        let time = time.filter(|time| window_time != Some(*time) && !compat::is_version_1());
         let mut wanted = wanted.to_vec();
         if let Some(time) = time.map(|time| Expr::column(&self.schema(node), time)) {
             wanted

@@ -16,7 +16,7 @@ use super::relation::{self, Column, Ranking};
 use super::scalar_subquery::Subquery;
 use super::window;
 use crate::batch::{DataType, EVENT_TIME};
-use crate::expr::{CallError, Comparison, Expr, Function, Part, Unit, Value, accepted, budget, unit};
+use crate::expr::{CallError, Comparison, Expr, Function, Part, Unit, Value, budget, compat, unit};
 use crate::plan::Descending;
 
 /// Binds expressions against a list of columns.
@@ -73,7 +73,7 @@ impl<'a> Binder<'a> {
                 let value = literal(&text.value.value, text.value.span)?;
                 let data_type = match text.data_type {
                     // Stored state may hold it as a TIMESTAMP. Next to a DATE it acts as a DATE: see [`Expr::day`].
-                    SqlType::Date if accepted::is_version_1() => EVENT_TIME,
+                    SqlType::Date if compat::is_version_1() => EVENT_TIME,
                     ref other => self::data_type(other).map_err(|message| PlanError::new(text.value.span, message))?,
                 };
                 let cast = value

@@ -44,7 +44,7 @@ impl Planner {
                 );
                 return Err(PlanError::new(span, message));
             }
-            let (start, ends) = time.growing_windows(size_ms, step_ms);
+            let (start, ends) = time.cumulate_windows(size_ms, step_ms);
             let (node, places) = self.as_columns(relation.node, &[start, ends], scope)?;
             let mut fields: Vec<_> = self.schema(node).fields().iter().cloned().collect();
             fields.push(Arc::new(Field::new("window_end", EVENT_TIME, true)));

@@ -7,7 +7,7 @@ use sqlparser::ast::{
 
 use super::aggregate_function::{is_aggregate, is_ordered};
 use super::error::PlanError;
-use crate::expr::accepted;
+use crate::expr::compat;
 
 /// Rejects a modifier that the function `name` would ignore.
 pub(super) fn check(name: &str, call: &Call) -> Result<(), PlanError> {
@@ -39,7 +39,7 @@ pub(super) fn check(name: &str, call: &Call) -> Result<(), PlanError> {
     let (collects, aggregates, nulls) = (is_ordered(name), is_aggregate(name), null_treatment(call));
     let picks = ["FIRST_VALUE", "LAST_VALUE", "NTH_VALUE"].contains(&name);
     // The state of planner version 1 supports neither DISTINCT with OVER nor the other NULL treatment.
-    let is_version_1 = accepted::is_version_1();
+    let is_version_1 = compat::is_version_1();
     let can_skip_nulls = picks || name == "ANY_VALUE" || ["LAG", "LEAD", "ARRAY_AGG"].contains(&name) && !is_version_1;
     let can_keep_nulls = if picks {
         !is_version_1
@@ -80,7 +80,7 @@ pub(super) fn check(name: &str, call: &Call) -> Result<(), PlanError> {
         ),
     ];
     match ignored.iter().find(|(is_there, _)| *is_there) {
-        Some((_, what)) if !accepted::is_accepted() => Err(PlanError::new(
+        Some((_, what)) if !compat::is_stored_v1_job() => Err(PlanError::new(
             call.name.span(),
             format!("{name} does not support {what}"),
         )),

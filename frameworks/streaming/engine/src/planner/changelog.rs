@@ -16,7 +16,7 @@ use super::volatile::is_volatile;
 use crate::batch::Schema;
 use crate::capabilities::{self, Accepts};
 use crate::changes;
-use crate::expr::{Expr, Function, accepted};
+use crate::expr::{Expr, Function, compat};
 use crate::plan::{Changing, Descending, JoinKind, Kind, Node, Plan, Properties, Step, UpdateMode, Window};
 
 /// The script's settings for changelog planning.
@@ -458,7 +458,7 @@ impl<'a> ChangelogPlanner<'a> {
             _ => return None,
         };
         let is_decided = (0..2).all(|side| !outer.is_outer(side) || bounded[1 - side]);
-        (is_decided && !accepted::is_version_1()).then(|| Step::BoundedJoin {
+        (is_decided && !compat::is_version_1()).then(|| Step::BoundedJoin {
             keys: [left_keys.clone(), right_keys.clone()],
             bounded,
             outer: *outer,

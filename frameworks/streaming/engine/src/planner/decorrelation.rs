@@ -20,7 +20,7 @@ use super::subquery_domain::{Dependent, outer_column};
 use super::subquery_lookup::Lookup;
 use super::subquery_predicate::{all_of, conjuncts, numbered};
 use crate::batch::DataType;
-use crate::expr::{Comparison, Expr, Value, accepted};
+use crate::expr::{Comparison, Expr, Value, compat};
 use crate::plan::{Function, Kind};
 
 /// The name of a window whose partition is added to every OVER of its SELECT.
@@ -220,7 +220,7 @@ impl Planner {
         };
         let mut select = select.as_ref().clone();
         let (keys, outer): (Vec<Ast>, Vec<Expr>) = take_equalities(&mut select, &inner, outer).into_iter().unzip();
-        let is_version_1 = accepted::is_version_1();
+        let is_version_1 = compat::is_version_1();
         // A column of a view can be a constant too.
         let is_constant = |key: &Ast| Binder::new(&inner).bind(key).is_ok_and(|key| !uses(&key, |_| true));
         if keys.is_empty() || (keys.iter().all(is_constant) && !is_version_1) {

@@ -16,7 +16,7 @@ use super::table_factor::{Alias, Factor, Rows, join_of};
 use super::unnest::Unnested;
 use super::volatile::is_volatile;
 use super::{relation, subquery_predicate, window};
-use crate::expr::{Expr, Function, Value, accepted};
+use crate::expr::{Expr, Function, Value, compat};
 use crate::plan::{Descending, JoinKind, Kind};
 
 /// The tables of one FROM that are planned so far.
@@ -73,12 +73,12 @@ impl Planner {
         let is_padded = list.first().is_some_and(|item| item.joins.iter().any(pads_left));
         let mut tables = FromList {
             parts: Vec::new(),
-            early: selection.filter(|_| !is_padded && !accepted::is_version_1()),
+            early: selection.filter(|_| !is_padded && !compat::is_version_1()),
         };
         for item in list {
             let TableWithJoins { relation, joins } = item;
             // A comma binds less tightly than JOIN, which matters for RIGHT and FULL JOIN.
-            if !tables.parts.is_empty() && joins.iter().any(pads_left) && !accepted::is_version_1() {
+            if !tables.parts.is_empty() && joins.iter().any(pads_left) && !compat::is_version_1() {
                 let joined = self.nested(item, near, scope)?;
                 tables.parts.push(FromItem::listed(joined, relation.span()));
                 continue;
@@ -176,7 +176,7 @@ impl Planner {
                 relation.node = self.filter(relation.node, condition.into_iter().collect(), scope)?;
             }
             (JoinKind::Left, None) if is_on => {}
-            _ if accepted::is_accepted() => {}
+            _ if compat::is_stored_v1_job() => {}
             _ => {
                 let message = "UNNEST only supports CROSS JOIN, JOIN ... ON, and LEFT JOIN ... ON TRUE";
                 return Err(PlanError::new(span, message));
@@ -537,7 +537,7 @@ fn as_of(moment: &Ast, before: &[Column], table: &Relation) -> Result<Option<Exp
     let meant = time.as_column().and_then(|place| before.get(place));
     match meant.map_or(&time, |column| &column.expr).as_call() {
         Some((Function::Now, _)) => Ok(None),
-        _ if accepted::is_accepted() => Ok(None),
+        _ if compat::is_stored_v1_job() => Ok(None),
         _ if !table.table.is_empty() && !before.is_empty() => Ok(Some(time)),
         _ => Err(PlanError::new(
             moment.span(),

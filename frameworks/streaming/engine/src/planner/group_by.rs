@@ -13,7 +13,7 @@ use super::error::PlanError;
 use super::relation::{self, AGGREGATES, Column, Relation, WINDOW_START, Windows, uses, window_end, window_start};
 use super::select::whole_number;
 use super::window;
-use crate::expr::{Expr, Value, accepted};
+use crate::expr::{Expr, Value, compat};
 
 /// The largest number of grouping sets in one SELECT.
 const SETS_MAX: usize = 64;
@@ -66,7 +66,7 @@ pub(super) fn sets_of(select: &Select) -> Result<Vec<GroupingSet>, PlanError> {
                 };
                 (0..1 << parts.len()).map(set).collect()
             }
-            Ast::Tuple(keys) if !accepted::is_version_1() => {
+            Ast::Tuple(keys) if !compat::is_version_1() => {
                 always.extend(keys.iter().cloned());
                 continue;
             }
@@ -106,7 +106,7 @@ impl Planner {
         relation: &mut Relation,
         scope: &str,
     ) -> Result<Keys, PlanError> {
-        if set.is_explicit && !accepted::is_version_1() {
+        if set.is_explicit && !compat::is_version_1() {
             self.separate_columns(relation, scope)?;
         }
         let mut bounds = Vec::new();
@@ -138,7 +138,7 @@ impl Planner {
         let by_window = by.iter().any(|key| uses(key, |column| column >= WINDOW_START));
         // In version 1, only an aggregate makes a group of all rows.
         let has_clause = !matches!(&select.group_by, GroupByExpr::Expressions(by, _) if by.is_empty());
-        let is_grouped = !is_one_group || has_clause && !accepted::is_version_1();
+        let is_grouped = !is_one_group || has_clause && !compat::is_version_1();
         if is_grouped && !by_window && matches!(relation.windows, Windows::Pending(_)) {
             // If the keys do not include the window, a row counts once for each window that contains it.
             self.assign_windows(relation, scope)?;
@@ -208,7 +208,7 @@ impl Planner {
             let name = selected.iter().find(is_it).map(|column| column.name.clone());
             named.push((name.unwrap_or_else(|| wanted.function.name().to_lowercase()), wanted));
         }
-        if keys.by.is_none() && named.is_empty() && !accepted::is_version_1() {
+        if keys.by.is_none() && named.is_empty() && !compat::is_version_1() {
             // The global group exists even for empty input, which requires at least one aggregate.
             let count = AggregateCall::new("COUNT", Vec::new(), false, None).map_err(refuse)?;
             named.push(("count".to_owned(), count));
@@ -260,7 +260,7 @@ fn key(ast: &Ast, select: &Select, relation: &Relation) -> Result<Expr, PlanErro
     let selected = place.and_then(|place| expr_of(select.projection.get(place)?));
     let is_behind_star =
         place.is_some_and(|place| select.projection.iter().take(place).any(|item| expr_of(item).is_none()));
-    if whole_number(ast).is_some() && (selected.is_none() || is_behind_star) && !accepted::is_accepted() {
+    if whole_number(ast).is_some() && (selected.is_none() || is_behind_star) && !compat::is_stored_v1_job() {
         let message =
             format!("GROUP BY position {ast} is not in the select list, or follows a *; name the column instead");
         return Err(PlanError::new(ast.span(), message));

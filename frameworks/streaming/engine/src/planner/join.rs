@@ -10,7 +10,7 @@ use super::error::{PlanError, listed};
 use super::relation::{Bounds, Relation, Windows, uses};
 use super::{disjunction, join_keys, volatile};
 use crate::batch::{EVENT_TIME, Field, Schema};
-use crate::expr::{Comparison, Expr, Function, Value, accepted};
+use crate::expr::{Comparison, Expr, Function, Value, compat};
 use crate::plan::{JoinKind, Kind};
 
 /// An OR with more branches is not split into one join per branch, because each join stores both sides.
@@ -184,7 +184,7 @@ impl Planner {
 
     fn computed(&mut self, side: &mut Joined, scope: &str) -> Result<(), PlanError> {
         let (node, places) = self.as_columns(side.node, &side.exprs, scope)?;
-        if node != side.node && accepted::is_version_1() {
+        if node != side.node && compat::is_version_1() {
             side.table.clear();
         }
         let schema = self.schema(node);
@@ -212,7 +212,7 @@ impl Planner {
         condition.never_holds = on.iter().any(join_keys::never_holds);
         for part in on {
             // A random condition is evaluated for each pair.
-            if volatile::is_random(&part) && join_keys::equated(&part).is_none() && !accepted::is_version_1() {
+            if volatile::is_random(&part) && join_keys::equated(&part).is_none() && !compat::is_version_1() {
                 rest.push(part);
             } else if is_left(&part) && matches!(outer, JoinKind::Inner | JoinKind::Right) {
                 of_left.push(left.over(&part));
@@ -420,7 +420,7 @@ impl Planner {
             return Err(PlanError::new(span, message));
         };
         let left_time = event_time.unwrap_or_default();
-        if !accepted::is_version_1() {
+        if !compat::is_version_1() {
             // A TABLE on the left acts as a stream of its rows.
             left.table.clear();
         }
@@ -432,7 +432,7 @@ impl Planner {
             condition,
         } = self.nodes[joined.node].kind.clone()
         else {
-            if accepted::is_accepted() {
+            if compat::is_stored_v1_job() {
                 return Ok(joined);
             }
             let message =
@@ -613,7 +613,7 @@ impl Planner {
     /// If both are bounded and there is a key, neither side counts as the stream.
     fn timed_side(&self, nodes: [usize; 2], outer: JoinKind, is_keyless: bool) -> Option<usize> {
         let is_bounded = nodes.map(|node| self.is_bounded(node));
-        (0..2).filter(|_| !accepted::is_version_1()).find(|&side| {
+        (0..2).filter(|_| !compat::is_version_1()).find(|&side| {
             self.nodes[nodes[side]].event_time.is_some()
                 && is_bounded[1 - side]
                 && (is_keyless || !is_bounded[side])
@@ -632,14 +632,14 @@ fn keys_of(left: &Joined, right: &Joined, condition: &Expr) -> Option<Vec<(Expr,
     let (one, other) = (left.over(one), right.over(&other.moved(&|column| column - count)));
     match condition.as_call()? {
         (Function::Compare(_), _) => Some(vec![(one, other)]),
-        _ if right.table.is_empty() && !accepted::is_version_1() => join_keys::null_safe(one, other),
+        _ if right.table.is_empty() && !compat::is_version_1() => join_keys::null_safe(one, other),
         _ => None,
     }
 }
 
 /// Splits conditions without a key at an OR that has a key in each branch. No pair satisfies more than one of the results.
 fn keyed_branches(left: &Joined, right: &Joined, rest: &[Expr]) -> Option<Vec<JoinCondition>> {
-    if accepted::is_version_1() || rest.iter().any(volatile::is_volatile) {
+    if compat::is_version_1() || rest.iter().any(volatile::is_volatile) {
         return None;
     }
     let has_key = |branch: &Vec<Expr>| branch.iter().any(|part| keys_of(left, right, part).is_some());
@@ -711,7 +711,7 @@ impl TimeBounds {
                 (*comparison, behind.checked_sub(before))
             }
             ((column, before), (other, behind)) if (column, other) == (left, right) => {
-                (comparison.turned(), before.checked_sub(behind))
+                (comparison.swapped(), before.checked_sub(behind))
             }
             _ => return false,
         };

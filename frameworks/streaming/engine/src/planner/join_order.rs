@@ -19,7 +19,7 @@ use super::join_keys::equated;
 use super::relation::{self, Column, Relation};
 use super::volatile::is_random;
 use crate::batch::EVENT_TIME;
-use crate::expr::{Comparison, Expr, Function, accepted};
+use crate::expr::{Comparison, Expr, Function, compat};
 use crate::plan::JoinKind;
 
 /// A table, and how it is joined to those before it.
@@ -134,7 +134,7 @@ impl Numbering {
             match part.outer {
                 JoinKind::Inner | JoinKind::Left => self.columns[right].hidden = true,
                 JoinKind::Right => self.columns[left].hidden = true,
-                JoinKind::Full if accepted::is_version_1() => {}
+                JoinKind::Full if compat::is_version_1() => {}
                 JoinKind::Full => {
                     let either = Expr::call("COALESCE", both.into());
                     let either = either.map_err(|error| PlanError::new(name.span, error.message))?;
@@ -228,7 +228,7 @@ struct JoinOrder<'a> {
 impl<'a> JoinOrder<'a> {
     fn new(parts: Vec<FromItem<'a>>, condition: Option<&Ast>, timed: Vec<bool>) -> Result<JoinOrder<'a>, PlanError> {
         // Version 1 keeps the written order, and takes join keys from WHERE only if all joins are inner ones.
-        let is_old = accepted::is_version_1();
+        let is_old = compat::is_version_1();
         let fixed = match is_old && parts.iter().any(|part| part.outer != JoinKind::Inner) {
             true => parts.len(),
             false => parts.iter().rposition(FromItem::pads_left).unwrap_or(0),
@@ -277,7 +277,7 @@ impl<'a> JoinOrder<'a> {
     /// condition.
     fn next(&self, has_one_row: impl Fn(usize) -> bool) -> Option<usize> {
         let first = self.waiting.iter().position(Option::is_some)?;
-        if first <= self.fixed || accepted::is_version_1() {
+        if first <= self.fixed || compat::is_version_1() {
             return Some(first);
         }
         let mut best = (first, Link::None);

@@ -59,8 +59,8 @@ pub(crate) use self::version::replanned;
 use self::version::{Origin, SCOPE};
 pub use self::version::{VersionMismatch, for_state, pin_version};
 use crate::capabilities::Connectors;
-use crate::expr::accepted;
 use crate::expr::budget::{self, Exceeded, LIVE_BYTES_MAX, Limit, TYPE_FIELDS_MAX};
+use crate::expr::compat;
 use crate::plan::Plan;
 
 /// Planning is recursive, with large frames in a debug build, so it runs on its own stack instead of the caller's.
@@ -79,7 +79,7 @@ pub(crate) fn plan(script: &str, mode: Mode, connectors: &'static dyn Connectors
     let planned = on_large_stack(|| {
         if matches!(mode, Mode::Accepted | Mode::AtEnd) {
             // A stored job must be able to restart, so the budget does not apply.
-            accepted::begin();
+            compat::mark_stored_job();
             budget::lift();
         }
         let script = parse::parse(script)?;
@@ -95,7 +95,7 @@ pub(crate) fn plan(script: &str, mode: Mode, connectors: &'static dyn Connectors
             SinklessQuery::Refused
         };
         let (plan, _) = Planner::new(mode != Mode::AtEnd, connectors).plan(&script.statements, loose)?;
-        Ok((plan, accepted::planner_version().number()))
+        Ok((plan, compat::planner_version().number()))
     });
     let (mut plan, version) = planned.map_err(|error| error.shown(script))?;
     let script = script.to_owned();

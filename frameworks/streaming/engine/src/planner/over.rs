@@ -15,7 +15,7 @@ use super::builder::Planner;
 use super::error::PlanError;
 use super::relation::{self, NUMBER, OVERS, Ranking, Relation, Windows};
 use crate::batch::{DataType, Field, Schema};
-use crate::expr::{Expr, Value, accepted, common_type};
+use crate::expr::{Expr, Value, common_type, compat};
 use crate::plan::{Bound, Descending, Due, Frame, Function, Kind, OverCall, OverFunction};
 
 /// The functions that require OVER.
@@ -126,7 +126,7 @@ impl Binder<'_> {
         }
         // The same ROW_NUMBER again, as in QUALIFY, shares the bound of the first.
         let is_same = |first: &Ranking| first.partition == partition && first.order == order;
-        if name == "ROW_NUMBER" && first.is_some_and(is_same) && !accepted::is_version_1() {
+        if name == "ROW_NUMBER" && first.is_some_and(is_same) && !compat::is_version_1() {
             return Ok(relation::number());
         }
         let mut given = self.given(name, call)?;
@@ -152,7 +152,7 @@ impl Binder<'_> {
             return positional(name, given, &mut column).map_err(refuse);
         };
         // In planner version 1, only the newer frames can keep distinct values in their state.
-        let has_distinct = !accepted::is_version_1() || matches!(frame, Frame::Between { .. });
+        let has_distinct = !compat::is_version_1() || matches!(frame, Frame::Between { .. });
         given.distinct &= has_distinct;
         given.nulls.get_or_insert(NullTreatment::RespectNulls);
         let made = compose(name, given, &mut |wanted: AggregateCall| {
@@ -212,7 +212,7 @@ fn positional(
         },
         _ => {
             let (rows, arguments, data_type) = shift(name, given.values)?;
-            if given.nulls != Some(NullTreatment::IgnoreNulls) || rows == 0 || accepted::is_version_1() {
+            if given.nulls != Some(NullTreatment::IgnoreNulls) || rows == 0 || compat::is_version_1() {
                 return Ok(column((OverFunction::Shift(rows), arguments, data_type)));
             }
             let (function, start, end) = match rows {
@@ -277,7 +277,7 @@ fn lookahead(wanted: &BoundOver) -> Option<Bound> {
     wanted
         .function
         .lookahead()
-        .filter(|_| !(is_whole && accepted::is_version_1()))
+        .filter(|_| !(is_whole && compat::is_version_1()))
 }
 
 /// Decides when a node sorts and emits its rows, from its order and its window end column.
@@ -297,7 +297,7 @@ fn due(
                  by a column",
             ),
             (None, [(_, Descending(false))]) => return Ok(Due::Arrival),
-            _ if accepted::is_accepted() => return Ok(Due::Arrival),
+            _ if compat::is_stored_v1_job() => return Ok(Due::Arrival),
             _ => (
                 &calls[0],
                 "ORDER BY PROCTIME() cannot be combined with DESC or other sort keys",

@@ -14,7 +14,7 @@ use self::tokens::{charge_budget, check_list_lengths, check_nesting_depth, drop_
 use super::dialect_hints::with_dialect_hint;
 use super::error::{PlanError, listed};
 use super::type_parser::parse_type;
-use crate::expr::accepted;
+use crate::expr::compat;
 
 pub(super) const BYTES_MAX: usize = 1 << 20;
 const RECURSION_MAX: usize = 50;
@@ -175,7 +175,7 @@ pub(super) fn parse(script: &str) -> Result<Script, PlanError> {
     tokens.dedup_by(|next, before| is_blank(next) && is_blank(before));
     tokens.shrink_to_fit();
     check_nesting_depth(&tokens)?;
-    if !accepted::is_accepted() {
+    if !compat::is_stored_v1_job() {
         check_list_lengths(&tokens)?;
     }
     let parser = Parser::new(&StreamingDialect).with_recursion_limit(RECURSION_MAX);

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use super::builder::{all, conjuncts};
 use super::relation::uses;
 use super::volatile::{is_random, is_volatile};
-use crate::expr::{Expr, accepted};
+use crate::expr::{Expr, compat};
 use crate::plan::{JoinKind, Kind, Node, Plan};
 
 /// Inlining a projection can double the size of a condition. Pushdown stops before it exceeds this many expression
@@ -108,7 +108,7 @@ impl Pushdown {
         let width = |port: usize| self.nodes[node.inputs[port]].schema.fields().len();
         // A random condition stays with the rows that it samples, and a volatile column is computed once.
         let is_volatile = |column: usize| matches!(&node.kind, Kind::Project(exprs) if is_volatile(&exprs[column]));
-        if (is_random(condition) || uses(condition, is_volatile)) && !accepted::is_version_1() {
+        if (is_random(condition) || uses(condition, is_volatile)) && !compat::is_version_1() {
             return Vec::new();
         }
         let outer = match &node.kind {

@@ -15,7 +15,7 @@ use super::group_by::{self, GroupingSet};
 use super::over::BoundOver;
 use super::relation::{Column, NUMBER, OVERS, Relation, SUBQUERIES, WINDOW_END, WINDOW_START, Windows, number, uses};
 use super::subquery_domain::check_aggregates;
-use crate::expr::{Comparison, Expr, Value, accepted};
+use crate::expr::{Comparison, Expr, Value, compat};
 
 /// The name of the hidden column that holds the condition of QUALIFY.
 const QUALIFY: &str = "QUALIFY ";
@@ -97,7 +97,7 @@ impl Planner {
                 names.push(name.clone());
                 is_foreign |= data_type.is_some();
             }
-            if is_foreign && !accepted::is_accepted() {
+            if is_foreign && !compat::is_stored_v1_job() {
                 let message = "unsupported WITH syntax; expected WITH t (a, b) AS (SELECT ...), without column types";
                 return Err(PlanError::new(name.span, message));
             }
@@ -169,7 +169,7 @@ impl Planner {
             return self.finish(selected, select, order, scope);
         }
         let mut parts = Vec::with_capacity(sets.len());
-        if accepted::is_version_1() {
+        if compat::is_version_1() {
             // Planner version 1 has separate OVER and DISTINCT nodes for each grouping set.
             if let Some(qualify) = &select.qualify {
                 let message = "QUALIFY with grouping sets requires planner version 2; run the job again without state";
@@ -215,7 +215,7 @@ impl Planner {
         let subqueries = self.subqueries(&mut relation, find, near, scope)?;
         let mut asked = SelectList::of(select, order, &relation, None)?;
         check_column_count(asked.items.len(), select.span())?;
-        let outer = (set.is_explicit && !accepted::is_version_1()).then(|| asked.split_off_outer());
+        let outer = (set.is_explicit && !compat::is_version_1()).then(|| asked.split_off_outer());
         let SelectList {
             items,
             mut having,
@@ -464,7 +464,7 @@ fn sort_column_name(ast: &Ast) -> String {
 /// Resolves a sort key: a position, a hidden sort column, or an expression over the result.
 fn resolve_sort_key(relation: &Relation, ast: &Ast) -> Result<Expr, PlanError> {
     // Stored jobs of planner version 1 treat the position as a constant.
-    if let Some(place) = whole_number(ast).filter(|_| !accepted::is_accepted()) {
+    if let Some(place) = whole_number(ast).filter(|_| !compat::is_stored_v1_job()) {
         let column = place.checked_sub(1).and_then(|place| relation.shown().nth(place));
         let message = || {
             format!(
@@ -521,7 +521,7 @@ pub(super) fn row_number_limit(condition: &Expr) -> Option<i64> {
     };
     let (comparison, bound) = match (number(left), number(right)) {
         (true, false) => (*comparison, literal(right)?),
-        (false, true) => (comparison.turned(), literal(left)?),
+        (false, true) => (comparison.swapped(), literal(left)?),
         _ => return None,
     };
     match comparison {

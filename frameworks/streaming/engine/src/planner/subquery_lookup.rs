@@ -12,7 +12,7 @@ use super::scalar_subquery::sides;
 use super::select::{Ctes, has_limit};
 use super::subquery_predicate::{Within, not, three_valued, truth};
 use super::table_factor::{self, Factor};
-use crate::expr::{Comparison, Expr, Function, accepted, common_type};
+use crate::expr::{Comparison, Expr, Function, common_type, compat};
 use crate::plan::Kind;
 
 /// A lookup. Its expressions number the outer values first, then the table's columns.
@@ -88,7 +88,7 @@ impl Planner {
         if let (true, [operand], [key]) = (lookup.is_by_operand, operands, &plan.types[..]) {
             let casts_key = common_type(operand.data_type(), key).as_ref() != Some(key);
             let is_inexact = within.negated && operand.nullable() && self.is_batch(lookup, outer);
-            if casts_key || (is_inexact && !accepted::is_version_1()) {
+            if casts_key || (is_inexact && !compat::is_version_1()) {
                 return None;
             }
         }

@@ -16,7 +16,7 @@ use super::relation::{Column, Relation};
 use super::scalar_subquery::{queries_in, sides, with_columns};
 use super::select::Ctes;
 use crate::batch::DataType;
-use crate::expr::{Comparison, Expr, Function, Value, accepted};
+use crate::expr::{Comparison, Expr, Function, Value, compat};
 use crate::plan::JoinKind;
 
 /// A predicate with a subquery.
@@ -140,7 +140,7 @@ impl Planner {
         let mut relation = self.materialize_deferred(relation, scope)?;
         let scope = &format!("{scope}.in");
         if (within.usage, within.negated) == (Usage::Exists, true)
-            && !accepted::is_version_1()
+            && !compat::is_version_1()
             && let Some(unmatched) = self.interval_anti_join(&relation, within.query, near, scope)
         {
             return Ok(unmatched);
@@ -167,12 +167,12 @@ impl Planner {
             (None, true) => {
                 let rows = self.distinct_rows(&plan, &relation, &arguments, scope)?;
                 let mut unmatched = vec![not(self.join_match(&mut relation, &rows, &arguments, scope)?)?];
-                if accepted::is_version_1() && rows.values().len() == 1 && rows.keys == 0 {
+                if compat::is_version_1() && rows.values().len() == 1 && rows.keys == 0 {
                     // Version 1 does not count the rows of the subquery, so NULL is not even outside an empty one.
                     unmatched.push(not(arguments[0].clone().is_null())?);
                 }
                 relation.node = self.filter(relation.node, unmatched, scope)?;
-                let count_rows = !accepted::is_version_1() || rows.keys > 0;
+                let count_rows = !compat::is_version_1() || rows.keys > 0;
                 not(self.join_unknown(&mut relation, &rows, &arguments, count_rows, scope)?)?
             }
         };

@@ -12,7 +12,7 @@ use super::call_modifiers;
 use super::error::PlanError;
 use super::join_order::Constraint;
 use super::select::plain_text;
-use crate::expr::accepted;
+use crate::expr::compat;
 use crate::plan::JoinKind;
 
 /// An item of FROM.
@@ -57,7 +57,7 @@ pub(super) struct Alias<'a> {
 /// Rejects the first clause that is present. Stored jobs are exempt, because earlier releases ignored these clauses.
 fn unsupported(span: Span, clauses: &[(bool, &str)]) -> Result<(), PlanError> {
     match clauses.iter().find(|(is_there, _)| *is_there) {
-        Some((_, what)) if !accepted::is_accepted() => {
+        Some((_, what)) if !compat::is_stored_v1_job() => {
             Err(PlanError::new(span, format!("FROM does not support {what}")))
         }
         _ => Ok(()),

@@ -11,7 +11,7 @@ use std::collections::{BTreeMap, HashMap};
 use super::builder::Planner;
 use super::error::PlanError;
 use crate::capabilities::{self, Accepts};
-use crate::expr::accepted;
+use crate::expr::compat;
 use crate::plan::{DEBEZIUM, JoinKind, Kind, Node, Properties, SinkSpec, UpdateMode, Upserts, Window};
 
 /// The producers of upserts whose current rows a node needs.
@@ -99,7 +99,7 @@ type Copies = BTreeMap<Origins, BTreeMap<usize, usize>>;
 impl Planner {
     /// Replaces upsert inputs by their current rows, for every node that needs them.
     pub(super) fn normalize_upserts(&mut self, updates: bool) -> Result<(), PlanError> {
-        let is_version_1 = accepted::is_version_1();
+        let is_version_1 = compat::is_version_1();
         if !is_version_1 {
             self.avoid_self_lookups();
         }

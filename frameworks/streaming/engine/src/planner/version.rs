@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 use super::error::PlanError;
 use super::parse::Statement;
 use crate::capabilities::Connectors;
-use crate::expr::accepted::{self, PlannerVersion};
+use crate::expr::compat::{self, PlannerVersion};
 use crate::plan::{Kind, Plan};
 
 pub(super) const SETTING: &str = "planner_version";
@@ -100,9 +100,9 @@ pub(super) fn select(statements: &[Statement]) -> Result<(), PlanError> {
         version.ok_or_else(|| PlanError::new(setting.at, format!("{SETTING}: expected a number from 1 to {newest}")))
     });
     if let Some(version) = named.transpose()?.or_else(state_version) {
-        accepted::set_planner_version(version);
+        compat::set_planner_version(version);
     }
-    record(accepted::planner_version());
+    record(compat::planner_version());
     Ok(())
 }
 

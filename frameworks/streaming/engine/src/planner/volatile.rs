@@ -13,13 +13,13 @@ use super::builder::Planner;
 use super::error::PlanError;
 use super::relation::{Column, Relation, Windows};
 use crate::batch::{Field, Schema, SchemaRef};
-use crate::expr::{Expr, Function, Value, accepted};
+use crate::expr::{Expr, Function, Value, compat};
 use crate::plan::{SourceSpec, Window};
 
 /// Gives a call of RAND() or UUID() its identity. Other expressions stay as they are.
 pub(super) fn identified(expr: Expr, at: Span) -> Expr {
     match expr.as_call() {
-        Some((Function::Random | Function::Uuid, [])) if !accepted::is_version_1() => {
+        Some((Function::Random | Function::Uuid, [])) if !compat::is_version_1() => {
             let position = (at.start.line << 32 | at.start.column).cast_signed();
             expr.with_arguments(vec![Expr::literal(Value::BigInt(position))])
         }
@@ -69,7 +69,7 @@ pub(super) fn is_volatile(expr: &Expr) -> bool {
 
 /// The calls of RAND() and UUID() that were copied within some expressions.
 pub(super) fn copied<'a>(exprs: impl IntoIterator<Item = &'a Expr>) -> Vec<Expr> {
-    if accepted::is_version_1() {
+    if compat::is_version_1() {
         return Vec::new();
     }
     let calls = calls(exprs);
@@ -85,7 +85,7 @@ pub(super) fn copied<'a>(exprs: impl IntoIterator<Item = &'a Expr>) -> Vec<Expr>
 /// Returns the distinct volatile calls.
 fn distinct_calls<'a>(exprs: impl IntoIterator<Item = &'a Expr>) -> Vec<Expr> {
     let mut found: Vec<Expr> = Vec::new();
-    for call in calls(exprs).into_iter().filter(|_| !accepted::is_version_1()) {
+    for call in calls(exprs).into_iter().filter(|_| !compat::is_version_1()) {
         if !found.contains(call) {
             found.push(call.clone());
         }

@@ -11,7 +11,7 @@ use super::relation::{
     Column, Pending, Relation, Windows, is_last_millisecond, last_millisecond, window_end, window_start,
 };
 use crate::batch::EVENT_TIME;
-use crate::expr::{Expr, Function, accepted};
+use crate::expr::{Expr, Function, compat};
 use crate::plan::{Kind, Node, Window};
 
 /// In how many windows a row may lie, and of how many parts one may be made.
@@ -154,13 +154,13 @@ impl Planner {
         span: Span,
         scope: &str,
     ) -> Result<bool, PlanError> {
-        let is_table = self.changing_table(relation.node, false).is_some() && !accepted::is_accepted();
+        let is_table = self.changing_table(relation.node, false).is_some() && !compat::is_stored_v1_job();
         let time = Given::new(name, arguments, span)?.next("time");
         let time = time.and_then(|time| Binder::new(&relation.columns).bind(named_time(time).ok()?).ok());
         // A join may have the event time of one side, and windows of another time.
         let is_event_time = |column: usize| {
             let is_time = |time: &Expr| time.as_column() == Some(column) || is_last_millisecond(time, column);
-            accepted::is_version_1() || time.as_ref().is_some_and(is_time)
+            compat::is_version_1() || time.as_ref().is_some_and(is_time)
         };
         let is_late =
             !self.nodes[relation.node].event_time.is_some_and(is_event_time) && self.may_change(relation.node);
@@ -246,7 +246,7 @@ impl Planner {
         let by_clock = matches!(pending.window, Window::Processing { .. });
         if let Some(table) = self
             .changing_table(relation.node, by_clock)
-            .filter(|_| !accepted::is_accepted())
+            .filter(|_| !compat::is_stored_v1_job())
         {
             let message = format!(
                 "a window counts rows, and those of the TABLE {table} may be replaced when it was given out: declared as a SOURCE, \

@@ -12,7 +12,7 @@ use serde::Deserialize;
 use serde_json::json;
 
 use super::manifest::Manifest;
-use crate::expr::accepted::PlannerVersion;
+use crate::expr::compat::PlannerVersion;
 
 #[derive(Deserialize)]
 struct Versioned {

@@ -20,7 +20,7 @@ use tokio::runtime::Runtime;
 use super::manifest::{Manifest, PartPlace, Report, attempt_of};
 use super::place::Place;
 use super::{Download, Restore, WrittenEpoch, manifest_file, permissions};
-use crate::expr::accepted::PlannerVersion;
+use crate::expr::compat::PlannerVersion;
 use crate::modes::PRIVATE;
 
 /// A failure to read or write snapshots.

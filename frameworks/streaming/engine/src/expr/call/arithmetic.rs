@@ -1,18 +1,18 @@
 //! Type checking of arithmetic and rounding.
 
-use super::{CallError, constant_whole, time_of_day};
+use super::{CallError, constant_integer, time_of_day};
 use crate::batch::{DataType, EVENT_TIME, TIME};
 use crate::expr::function::Function;
-use crate::expr::types::{DIGITS_MAX, common_type, decimal_result, is_number, is_whole};
+use crate::expr::types::{DIGITS_MAX, common_type, decimal_result, is_integer, is_number};
 use crate::expr::value::{INTERVAL, Value, type_name};
-use crate::expr::{Expr, accepted};
+use crate::expr::{Expr, compat};
 
 impl Expr {
-    /// `left + right` and other calculations: [`Function::Add`] to [`Function::Modulo`]. Of two whole numbers that are the
-    /// same for all rows comes one of the least type that has it.
+    /// Binds an arithmetic operator, [`Function::Add`] to [`Function::Modulo`]. Two integer constants fold to the
+    /// smallest type that holds the result.
     ///
     /// # Errors
-    /// The types do not go together, or there is no result for any row.
+    /// The types are incompatible, or a constant result overflows or divides by zero.
     pub fn arithmetic(function: Function, left: Expr, right: Expr) -> Result<Expr, CallError> {
         let constant = |side: &Expr| side.as_literal().is_some_and(|value| *value != Value::Null);
         if !constant(&left) || !constant(&right) {
@@ -29,9 +29,9 @@ impl Expr {
         let result = Expr::calculation(function.clone(), one, other)?;
         match result.as_literal() {
             Some(Value::BigInt(value)) if ints => Ok(Expr::literal(whole(*value))),
-            Some(Value::Null) if !accepted::is_accepted() => {
+            Some(Value::Null) if !compat::is_stored_v1_job() => {
                 let what = format!("{left} {} {right}", function.sign());
-                let message = format!("{what} has no result: it does not fit, or is a division by zero");
+                let message = format!("numeric overflow or division by zero in {what}");
                 Err(CallError::new(message))
             }
             _ => Ok(result),
@@ -39,7 +39,7 @@ impl Expr {
     }
 
     /// Arithmetic with a DATE. The difference of two is a number of days. Adding whole days, as a number or an INTERVAL, gives a DATE.
-    fn of_days(function: &Function, left: &Expr, right: &Expr) -> Option<Result<Expr, CallError>> {
+    fn date_arithmetic(function: &Function, left: &Expr, right: &Expr) -> Option<Result<Expr, CallError>> {
         let is_date = |side: &Expr| side.data_type == DataType::Date32;
         if !is_date(left) && !is_date(right) {
             return None;
@@ -55,7 +55,7 @@ impl Expr {
             _ => return None,
         };
         let moves = *function == Function::Add || (*function == Function::Subtract && is_date(left));
-        if moves && is_whole(&span.data_type) {
+        if moves && is_integer(&span.data_type) {
             let days = Expr::calculation(function.clone(), day.clone().cast_to(&DataType::Int32), span.clone());
             return Some(days.map(|days| days.cast_to(&DataType::Int32).cast_to(&DataType::Date32)));
         }
@@ -80,7 +80,7 @@ impl Expr {
         if left.data_type == TIME || right.data_type == TIME {
             return time_of_day::arithmetic(function, left, right);
         }
-        if let Some(made) = Expr::of_days(&function, &left, &right) {
+        if let Some(made) = Expr::date_arithmetic(&function, &left, &right) {
             return made;
         }
         let (mut left, mut right) = (left, right);
@@ -91,7 +91,7 @@ impl Expr {
             right = Expr::null(left.data_type.clone());
         }
         let data_type = match (&function, &left.data_type, &right.data_type) {
-            (_, left, right) if is_whole(left) && is_whole(right) => common_type(left, right),
+            (_, left, right) if is_integer(left) && is_integer(right) => common_type(left, right),
             (_, one, other) if is_number(one) && is_number(other) => {
                 if *one == DataType::Float64 || *other == DataType::Float64 {
                     Some(DataType::Float64)
@@ -103,13 +103,13 @@ impl Expr {
             (Add, interval, moment) if *moment == EVENT_TIME && *interval == INTERVAL => Some(EVENT_TIME),
             (Subtract, one, other) if *one == EVENT_TIME && *other == EVENT_TIME => Some(INTERVAL),
             (Add | Subtract, one, other) if *one == INTERVAL && *other == INTERVAL => Some(INTERVAL),
-            (Multiply | Divide, interval, whole) if *interval == INTERVAL && is_whole(whole) => Some(INTERVAL),
-            (Multiply, whole, interval) if *interval == INTERVAL && is_whole(whole) => Some(INTERVAL),
+            (Multiply | Divide, interval, whole) if *interval == INTERVAL && is_integer(whole) => Some(INTERVAL),
+            (Multiply, whole, interval) if *interval == INTERVAL && is_integer(whole) => Some(INTERVAL),
             _ => None,
         };
         let Some(data_type) = data_type else {
             let message = format!(
-                "{} takes two numbers, or a TIMESTAMP or INTERVAL and an INTERVAL; here are {} and {}",
+                "operator {} expects two numbers, or a TIMESTAMP or INTERVAL and an INTERVAL, found {} and {}",
                 function.sign(),
                 type_name(&left.data_type),
                 type_name(&right.data_type)
@@ -126,14 +126,14 @@ impl Expr {
     /// `-self`.
     ///
     /// # Errors
-    /// It is no number.
+    /// The operand is neither a number nor an INTERVAL.
     pub fn negated(self) -> Result<Expr, CallError> {
-        // The least number has no positive one beside it.
+        // The negation of the smallest INT needs a BIGINT.
         if let Some(Value::Int(value)) = self.as_literal() {
             return Ok(Expr::literal(whole(-i64::from(*value))));
         }
         if !is_number(&self.data_type) && self.data_type != INTERVAL {
-            let message = format!("- takes a number; this is {}", type_name(&self.data_type));
+            let message = format!("unary minus expects a number, found {}", type_name(&self.data_type));
             return Err(CallError::at(0, message));
         }
         let data_type = self.data_type.clone();
@@ -142,7 +142,9 @@ impl Expr {
 }
 
 pub(super) fn rounding(name: &str, number: Expr, places: Option<Expr>) -> Result<Expr, CallError> {
-    let places = places.map_or(Ok(0), |places| constant_whole(&places, 1, "the number of places"))?;
+    let places = places.map_or(Ok(0), |places| {
+        constant_integer(&places, 1, "the number of decimal places")
+    })?;
     let places = i32::try_from(places.clamp(-38, 38)).unwrap_or(0);
     let number = if number.data_type == DataType::Null {
         Expr::null(DataType::Float64)
@@ -150,10 +152,10 @@ pub(super) fn rounding(name: &str, number: Expr, places: Option<Expr>) -> Result
         number
     };
     if !is_number(&number.data_type) {
-        let message = format!("{name} takes a number; this is {}", type_name(&number.data_type));
+        let message = format!("{name} expects a number, found {}", type_name(&number.data_type));
         return Err(CallError::at(0, message));
     }
-    // What is rounded up may have one digit more.
+    // Rounding up may add a digit.
     let carried = |places: i32| match number.data_type {
         DataType::Decimal128(precision, scale) if i32::from(scale) > places => {
             DataType::Decimal128((precision + 1).min(DIGITS_MAX), scale)
@@ -171,7 +173,7 @@ pub(super) fn rounding(name: &str, number: Expr, places: Option<Expr>) -> Result
     Ok(Expr::typed(function, vec![number], data_type, true))
 }
 
-/// A whole number of the least type that has it.
+/// Returns an integer as an INT if it fits, and otherwise as a BIGINT.
 pub(crate) fn whole(value: i64) -> Value {
     i32::try_from(value).map_or(Value::BigInt(value), Value::Int)
 }

@@ -1,11 +1,11 @@
-//! The functions of VARCHAR that also take BYTES. They count bytes, not characters.
+//! The string functions that also accept BYTES, for which they count bytes instead of characters.
 
 use crate::batch::DataType;
 use crate::expr::function::{Change, Function};
-use crate::expr::types::is_whole;
+use crate::expr::types::is_integer;
 use crate::expr::{CallError, Expr, Value};
 
-/// A function of BYTES. None if no argument is BYTES, or if the function has no form for them.
+/// Binds a function of BYTES. Returns `None` if no argument is BYTES, or if the function has no form for them.
 pub(in crate::expr) fn call(name: &str, arguments: &[Expr]) -> Option<Result<Expr, CallError>> {
     let place = arguments.iter().position(|argument| has_bytes(&argument.data_type))?;
     match name {
@@ -17,12 +17,12 @@ pub(in crate::expr) fn call(name: &str, arguments: &[Expr]) -> Option<Result<Exp
             };
             Some(arguments.iter().try_fold(empty(), append))
         }
-        // They would leave out the values that are not UTF-8.
+        // These would silently omit values that are not UTF-8.
         "CONCAT_WS" | "ARRAY_JOIN" | "ARRAY_TO_STRING" => Some(Err(CallError::at(
             place,
-            format!("{name} takes no BYTES; TO_BASE64 or CAST(... AS VARCHAR) makes them a text"),
+            format!("{name} does not support BYTES; convert it with TO_BASE64 or CAST(... AS VARCHAR)"),
         ))),
-        _ => of_one(name, arguments).map(Ok),
+        _ => bytes_function(name, arguments).map(Ok),
     }
 }
 
@@ -33,21 +33,21 @@ fn has_bytes(data_type: &DataType) -> bool {
     }
 }
 
-/// Refuses PostgreSQL's literal `'\x00ff'`, which would silently become the UTF-8 of its characters.
+/// Rejects PostgreSQL's literal `'\x00ff'`, which would silently become the UTF-8 of its characters.
 pub(in crate::expr) fn check_cast(value: &Expr, data_type: &DataType) -> Result<(), CallError> {
     match (value.as_literal(), data_type) {
         (Some(Value::Text(text)), DataType::Binary) if text.starts_with("\\x") => Err(CallError::at(
             0,
-            "a string has no escapes here: write BYTES in hexadecimal as X'00ff'",
+            "backslash escapes are not supported in strings; write BYTES in hexadecimal, as in X'00ff'",
         )),
         _ => Ok(()),
     }
 }
 
 /// A function whose first argument is BYTES, and whose others are integers.
-fn of_one(name: &str, arguments: &[Expr]) -> Option<Expr> {
+fn bytes_function(name: &str, arguments: &[Expr]) -> Option<Expr> {
     let (bytes, numbers) = arguments.split_first()?;
-    let is_number = |number: &Expr| is_whole(&number.data_type) || number.data_type == DataType::Null;
+    let is_number = |number: &Expr| is_integer(&number.data_type) || number.data_type == DataType::Null;
     if bytes.data_type != DataType::Binary || !numbers.iter().all(is_number) {
         return None;
     }
@@ -63,7 +63,7 @@ fn of_one(name: &str, arguments: &[Expr]) -> Option<Expr> {
     Some(Expr::typed(function, arguments, data_type, true))
 }
 
-/// `left || right`, where one of them is BYTES. A VARCHAR stands for its UTF-8.
+/// `left || right`, where one of them is BYTES. A VARCHAR is converted to its UTF-8.
 pub(in crate::expr) fn concatenated(left: Expr, right: Expr) -> Result<Expr, CallError> {
     let both = vec![left.cast(&DataType::Binary)?, right.cast(&DataType::Binary)?];
     Ok(Expr::typed(Function::Join, both, DataType::Binary, true))

@@ -6,14 +6,14 @@ use super::{CallError, bytes};
 use crate::batch::{DataType, EVENT_TIME, TIME};
 use crate::expr::Expr;
 use crate::expr::function::Function;
-use crate::expr::types::{is_number, is_whole};
+use crate::expr::types::{is_integer, is_number};
 use crate::expr::value::{INTERVAL, Value, type_name};
 
 impl Expr {
-    /// The value as another type; NULL where it has none.
+    /// Casts to another type. A value that cannot be converted becomes NULL.
     ///
     /// # Errors
-    /// No value of the type can be one of the other.
+    /// There is no cast between the two types.
     pub fn cast(self, data_type: &DataType) -> Result<Expr, CallError> {
         bytes::check_cast(&self, data_type)?;
         let from = &self.data_type;
@@ -32,12 +32,12 @@ impl Expr {
             || (text(from) && *data_type != INTERVAL)
             || (text(data_type) && *from != INTERVAL)
             || (is_number(from) && is_number(data_type))
-            || (is_whole(from) && (time(data_type) || *data_type == DataType::Boolean))
-            || ((time(from) || *from == DataType::Boolean) && is_whole(data_type));
+            || (is_integer(from) && (time(data_type) || *data_type == DataType::Boolean))
+            || ((time(from) || *from == DataType::Boolean) && is_integer(data_type));
         if possible {
             return Ok(self.cast_to(data_type));
         }
-        let message = format!("{} cannot be made {}", type_name(from), type_name(data_type));
+        let message = format!("cannot cast {} to {}", type_name(from), type_name(data_type));
         Err(CallError::at(0, message))
     }
 

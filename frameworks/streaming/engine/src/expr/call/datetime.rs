@@ -1,24 +1,24 @@
 //! Type checking of date and time functions.
 
-use super::signature::Takes;
-use super::{CallError, constant_text, constant_whole, time_of_day};
+use super::signature::ArgumentType;
+use super::{CallError, constant_integer, constant_text, time_of_day};
 use crate::batch::{DataType, EVENT_TIME, TIME};
 use crate::calendar::TimePattern;
 use crate::expr::function::{Function, Part, Unit};
 use crate::expr::value::{INTERVAL, Value};
 use crate::expr::zone::Zone;
-use crate::expr::{Expr, accepted};
+use crate::expr::{Expr, compat};
 
 /// Binds a date or time function. The number of arguments is already checked.
 pub(super) fn call(name: &str, mut given: impl Iterator<Item = Expr>) -> Result<Expr, CallError> {
     let mut next = || given.next().unwrap_or_else(|| Expr::literal(Value::Null));
     match name {
         "DATE_PART" => {
-            let part = constant_text(&next(), 0, "the part of a time")?;
+            let part = constant_text(&next(), 0, "the date part")?;
             let known = Part::ALL.iter().find(|(known, _)| part.eq_ignore_ascii_case(known));
             let known = known.ok_or_else(|| {
                 let names = Part::ALL.map(|(name, _)| name).join(", ");
-                CallError::at(0, format!("there is no part '{part}'; there is: {names}"))
+                CallError::at(0, format!("unknown date part '{part}'; supported parts: {names}"))
             })?;
             next().part(known.1)
         }
@@ -52,7 +52,7 @@ pub(super) fn call(name: &str, mut given: impl Iterator<Item = Expr>) -> Result<
             Expr::arithmetic(Function::Add, day, Expr::literal(Value::BigInt(1)))
         }
         "FROM_UNIXTIME" => {
-            let seconds = Takes::Whole.take(next(), 0, name)?;
+            let seconds = ArgumentType::Integer.take(next(), 0, name)?;
             let ms = Expr::arithmetic(Function::Multiply, seconds, Expr::literal(Value::BigInt(1_000)))?;
             let pattern = match given.next() {
                 Some(pattern) => constant_text(&pattern, 1, "the pattern")?,
@@ -77,13 +77,16 @@ pub(super) fn call(name: &str, mut given: impl Iterator<Item = Expr>) -> Result<
         }
         "TIMESTAMPADD" => {
             let unit = constant_unit(&next(), name)?;
-            let count = Takes::Whole.take(next(), 1, name)?;
-            let moment = Takes::Time.take(next(), 2, name)?;
+            let count = ArgumentType::Integer.take(next(), 1, name)?;
+            let moment = ArgumentType::Time.take(next(), 2, name)?;
             moment.plus(count, unit)
         }
         "TIMESTAMPDIFF" => {
             let unit = constant_unit(&next(), name)?;
-            let (from, to) = (Takes::Time.take(next(), 1, name)?, Takes::Time.take(next(), 2, name)?);
+            let (from, to) = (
+                ArgumentType::Time.take(next(), 1, name)?,
+                ArgumentType::Time.take(next(), 2, name)?,
+            );
             Ok(Expr::typed(
                 Function::Between(unit),
                 vec![from, to],
@@ -92,7 +95,7 @@ pub(super) fn call(name: &str, mut given: impl Iterator<Item = Expr>) -> Result<
             ))
         }
         "DATE_FORMAT" => {
-            let moment = Takes::Time.take(next(), 0, name)?;
+            let moment = ArgumentType::Time.take(next(), 0, name)?;
             let pattern = time_pattern(&next())?;
             Ok(Expr::typed(
                 Function::Format(pattern),
@@ -102,7 +105,7 @@ pub(super) fn call(name: &str, mut given: impl Iterator<Item = Expr>) -> Result<
             ))
         }
         "TO_TIMESTAMP" => {
-            let text = Takes::Text.take(next(), 0, name)?;
+            let text = ArgumentType::Text.take(next(), 0, name)?;
             let Some(pattern) = given.next() else {
                 return text.cast(&EVENT_TIME);
             };
@@ -111,14 +114,19 @@ pub(super) fn call(name: &str, mut given: impl Iterator<Item = Expr>) -> Result<
             Ok(Expr::typed(Function::Parse(pattern), vec![text], EVENT_TIME, true))
         }
         "TO_TIMESTAMP_LTZ" => {
-            let number = Takes::Whole.take(next(), 0, name)?;
+            let number = ArgumentType::Integer.take(next(), 0, name)?;
             let places = given
                 .next()
-                .map_or(Ok(3), |places| constant_whole(&places, 1, "the unit"))?;
+                .map_or(Ok(3), |places| constant_integer(&places, 1, "the precision"))?;
             let factor = match places {
                 0 => 1_000,
                 3 => 1,
-                _ => return Err(CallError::at(1, "the unit is 0 for seconds, or 3 for milliseconds")),
+                _ => {
+                    return Err(CallError::at(
+                        1,
+                        "the precision must be 0 for seconds, or 3 for milliseconds",
+                    ));
+                }
             };
             let ms = Expr::arithmetic(Function::Multiply, number, Expr::literal(Value::BigInt(factor)))?;
             Ok(ms.cast_to(&EVENT_TIME))
@@ -128,16 +136,16 @@ pub(super) fn call(name: &str, mut given: impl Iterator<Item = Expr>) -> Result<
 }
 
 impl Expr {
-    /// What the clocks of a zone show at a moment.
+    /// Converts a UTC timestamp to the local time of a zone.
     pub(crate) fn in_zone(self, zone: Zone) -> Result<Expr, CallError> {
-        let moment = Takes::Time.take(self, 0, "AT TIME ZONE")?;
+        let moment = ArgumentType::Time.take(self, 0, "AT TIME ZONE")?;
         if zone.is_utc() {
             return Ok(moment);
         }
         Ok(Expr::typed(Function::Clock(zone), vec![moment], EVENT_TIME, true))
     }
 
-    /// The moment at which the clocks of a zone show this.
+    /// Converts the local time of a zone to a UTC timestamp.
     pub(crate) fn out_of_zone(self, zone: Zone) -> Expr {
         if zone.is_utc() {
             return self;
@@ -145,35 +153,36 @@ impl Expr {
         Expr::typed(Function::Moment(zone), vec![self], EVENT_TIME, true)
     }
 
-    /// A moment, cut off to a unit.
+    /// Truncates a timestamp to a unit.
     pub(crate) fn floored(self, unit: Unit) -> Result<Expr, CallError> {
         if self.data_type == TIME {
             return time_of_day::truncated(self, unit);
         }
-        let moment = Takes::Time.take(self, 1, "DATE_TRUNC")?;
+        let moment = ArgumentType::Time.take(self, 1, "DATE_TRUNC")?;
         Ok(Expr::typed(Function::Floored(unit), vec![moment], EVENT_TIME, true))
     }
 
-    /// A DATE in place of a literal that is a midnight. Only planner version 1 needs it, whose DATE literals are TIMESTAMPs.
+    /// Converts a TIMESTAMP literal at midnight to a DATE. Only planner version 1 needs this, because its DATE literals
+    /// are TIMESTAMPs.
     pub(crate) fn day(self) -> Expr {
         match self.as_literal() {
-            Some(Value::Timestamp(ms)) if ms % 86_400_000 == 0 && accepted::is_version_1() => {
+            Some(Value::Timestamp(ms)) if ms % 86_400_000 == 0 && compat::is_version_1() => {
                 self.cast_to(&DataType::Date32)
             }
             _ => self,
         }
     }
 
-    /// A part of a moment.
+    /// Extracts a field of a timestamp.
     pub(crate) fn part(self, part: Part) -> Result<Expr, CallError> {
         if self.data_type == TIME {
             return time_of_day::part(self, part);
         }
-        let moment = Takes::Time.take(self, 0, "EXTRACT")?;
+        let moment = ArgumentType::Time.take(self, 0, "EXTRACT")?;
         Ok(Expr::typed(Function::Part(part), vec![moment], DataType::Int64, true))
     }
 
-    /// A moment and so many units later.
+    /// Adds `count` units to a timestamp.
     pub(crate) fn plus(self, count: Expr, unit: Unit) -> Result<Expr, CallError> {
         let times = |length: i64| Expr::arithmetic(Function::Multiply, count, Expr::literal(Value::BigInt(length)));
         match unit.length() {
@@ -183,7 +192,7 @@ impl Expr {
             }
             Err(months) => {
                 let is_date = self.data_type == DataType::Date32;
-                let moment = Takes::Time.take(self, 0, "+ INTERVAL")?;
+                let moment = ArgumentType::Time.take(self, 0, "+ INTERVAL")?;
                 let months = times(months)?.cast_to(&DataType::Int64);
                 let made = Expr::typed(Function::AddMonths, vec![moment, months], EVENT_TIME, true);
                 Ok(if is_date { made.cast_to(&DataType::Date32) } else { made })
@@ -192,7 +201,7 @@ impl Expr {
     }
 }
 
-/// The unit that a name stands for.
+/// Parses the name of a time unit, in singular or plural.
 pub(crate) fn unit(name: &str) -> Option<Unit> {
     let name = name.to_ascii_uppercase();
     let name = name.strip_suffix('S').unwrap_or(&name);
@@ -209,10 +218,15 @@ pub(crate) fn unit_names() -> String {
 
 fn constant_unit(expr: &Expr, name: &str) -> Result<Unit, CallError> {
     let text = constant_text(expr, 0, &format!("the unit of {name}"))?;
-    unit(&text).ok_or_else(|| CallError::at(0, format!("there is no unit '{text}'; there is: {}", unit_names())))
+    unit(&text).ok_or_else(|| {
+        CallError::at(
+            0,
+            format!("unknown time unit '{text}'; supported units: {}", unit_names()),
+        )
+    })
 }
 
-/// A moment as a text.
+/// Formats a timestamp with a pattern.
 fn formatted(moment: Expr, pattern: &str) -> Result<Expr, CallError> {
     let pattern = Expr::literal(Value::Text(pattern.to_owned()));
     Expr::call("DATE_FORMAT", vec![moment, pattern])

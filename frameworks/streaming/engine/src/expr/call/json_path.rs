@@ -1,17 +1,17 @@
-//! Paths into JSON, as the arguments of functions spell them.
+//! The parser for JSON paths in function arguments.
 
 use super::{CallError, constant_text};
 use crate::expr::Expr;
 use crate::expr::function::Step;
 
-/// The path that is the second argument of the function `name`.
+/// Parses the path in the second argument of the function `name`.
 pub(in crate::expr) fn of_argument(path: &Expr, name: &str) -> Result<Vec<Step>, CallError> {
     let path = constant_text(path, 1, &format!("the path of {name}"))?;
-    let message = || format!("'{path}' is no path; '$.name.list[0]' and '$[\"a name\"]' are some");
+    let message = || format!("invalid JSON path '{path}'; expected a form such as '$.name.list[0]' or '$[\"a name\"]'");
     steps(&path).ok_or_else(|| CallError::at(1, message()))
 }
 
-/// Takes a path like `$.name.list[0]` apart.
+/// Parses a path such as `$.name.list[0]`.
 fn steps(path: &str) -> Option<Vec<Step>> {
     let path = path.trim();
     // Both modes mean the same here: a missing member is no error.
@@ -43,7 +43,7 @@ fn steps(path: &str) -> Option<Vec<Step>> {
     Some(steps)
 }
 
-/// A member's name in quotes, in which a backslash is before a quote or a backslash, and what follows it.
+/// Parses a quoted member name with backslash escapes. Also returns the rest of the text.
 fn quoted(text: &str) -> Option<(Step, &str)> {
     let mut characters = text.chars();
     let quote = characters.next()?;

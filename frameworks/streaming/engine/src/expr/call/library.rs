@@ -2,7 +2,7 @@
 
 use super::json_path;
 use super::nested::{element_type, list_of};
-use super::signature::Takes;
+use super::signature::ArgumentType;
 use super::{CallError, constant_text};
 use crate::batch::{DataType, EVENT_TIME, RecordBatch};
 use crate::expr::function::{Function, Step};
@@ -11,35 +11,35 @@ use crate::expr::value::INTERVAL;
 use crate::expr::zone::Zone;
 use crate::expr::{Expr, Value};
 
-/// A function of the library.
+/// A function for JSON, maps, URLs, base64 or time zones.
 #[derive(Debug, Clone, PartialEq)]
 #[non_exhaustive]
 pub enum Library {
-    /// Its argument. A filter fails with this message where that is not TRUE.
+    /// Returns its argument. A filter fails with this message if that is not TRUE.
     Assert(String),
-    /// An object of keys and JSON texts, in turn.
+    /// Builds an object from alternating keys and JSON texts.
     JsonObject {
-        /// Whether a NULL value becomes `null`. Otherwise its member is left out.
+        /// True if a NULL value becomes `null`. Otherwise its member is omitted.
         keeps_nulls: bool,
     },
     /// An array of JSON texts.
     JsonArray {
-        /// Whether a NULL becomes `null`. Otherwise it is left out.
+        /// True if a NULL becomes `null`. Otherwise it is omitted.
         keeps_nulls: bool,
     },
     /// A value as JSON.
     JsonString,
     /// A text if it is valid JSON.
     Json,
-    /// Whether a JSON text has a value at a path, be it `null`.
+    /// Tests if a JSON text has a value, even `null`, at a path.
     JsonExists(Vec<Step>),
-    /// A map of a text, by the delimiter between pairs and that between key and value.
+    /// Splits a string into a map, by the pair delimiter and the key delimiter.
     StrToMap(Matcher, Matcher),
     /// The keys of a map.
     MapKeys,
     /// The values of a map.
     MapValues,
-    /// The first of the equal elements of an array.
+    /// Removes duplicates from an array, keeping the first of each.
     ArrayDistinct,
     /// A part of a URL, or the parameter of its query that a second argument names.
     ParseUrl(UrlPart),
@@ -59,7 +59,7 @@ pub enum Library {
 
 /// A part of `protocol://userinfo@host:port/path?query#ref`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[allow(missing_docs, reason = "the type shows them")]
+#[allow(missing_docs, reason = "the type's documentation shows them")]
 pub enum UrlPart {
     Protocol,
     UserInfo,
@@ -90,12 +90,12 @@ impl UrlPart {
         let known = UrlPart::ALL.iter().find(|(known, _)| name.eq_ignore_ascii_case(known));
         known.map(|(_, part)| *part).ok_or_else(|| {
             let names = UrlPart::ALL.map(|(name, _)| name).join(", ");
-            CallError::at(1, format!("a URL has no part '{name}'; it has: {names}"))
+            CallError::at(1, format!("unknown URL part '{name}'; supported parts: {names}"))
         })
     }
 }
 
-/// The functions by name: how many arguments each takes at least and at most, and what they are.
+/// For each function: its name, its minimum and maximum number of arguments, and their description.
 const SIGNATURES: [(&str, usize, usize, &str); 13] = [
     ("ARRAY_DISTINCT", 1, 1, "ARRAY"),
     ("DECODE", 2, 2, "VARCHAR, 'base64'"),
@@ -116,20 +116,23 @@ pub(in crate::expr) fn names() -> impl Iterator<Item = &'static str> {
     SIGNATURES.iter().map(|(name, ..)| *name)
 }
 
-/// A function by its name, if it is one of these.
+/// Binds a function, if it belongs to this module.
 pub(in crate::expr) fn call(name: &str, arguments: &[Expr]) -> Option<Result<Expr, CallError>> {
     let (_, least, most, takes) = SIGNATURES.iter().find(|(known, ..)| *known == name)?;
     Some(match (least..=most).contains(&&arguments.len()) {
         true => typed(name, arguments),
         false => {
-            let message = format!("{name} takes ({takes}); here are {} arguments", arguments.len());
+            let message = format!(
+                "wrong number of arguments for {name}({takes}): found {}",
+                arguments.len()
+            );
             Err(CallError::new(message))
         }
     })
 }
 
 fn typed(name: &str, arguments: &[Expr]) -> Result<Expr, CallError> {
-    let text = |place: usize| Takes::Text.take(arguments[place].clone(), place, name);
+    let text = |place: usize| ArgumentType::Text.take(arguments[place].clone(), place, name);
     let of_text = |function: Library, data_type: DataType| Ok(library(function, vec![text(0)?], data_type));
     let first = arguments[0].clone();
     match name {
@@ -139,7 +142,7 @@ fn typed(name: &str, arguments: &[Expr]) -> Result<Expr, CallError> {
         }
         "DECODE" => match constant_text(&arguments[1], 1, "the format")? {
             format if format.eq_ignore_ascii_case("base64") => of_text(Library::FromBase64, DataType::Binary),
-            _ => Err(CallError::at(1, "DECODE takes the format 'base64'")),
+            _ => Err(CallError::at(1, "DECODE only supports the format 'base64'")),
         },
         "FROM_BASE64" => Ok(of_text(Library::FromBase64, DataType::Binary)?.cast_to(&DataType::Utf8)),
         "JSON" => of_text(Library::Json, DataType::Utf8),
@@ -149,7 +152,7 @@ fn typed(name: &str, arguments: &[Expr]) -> Result<Expr, CallError> {
         }
         "JSON_STRING" if first.data_type == INTERVAL => Err(CallError::at(
             0,
-            "JSON has no INTERVAL; TIMESTAMPDIFF makes it a number",
+            "JSON does not support INTERVAL; convert it to a number with TIMESTAMPDIFF",
         )),
         "JSON_STRING" if first.data_type == DataType::Null => Ok(Expr::null(DataType::Utf8)),
         "JSON_STRING" => Ok(library(Library::JsonString, vec![first], DataType::Utf8)),
@@ -161,7 +164,10 @@ fn typed(name: &str, arguments: &[Expr]) -> Result<Expr, CallError> {
                 let function = Library::ParseUrl(UrlPart::Query);
                 Ok(library(function, vec![text(0)?, text(2)?], DataType::Utf8))
             }
-            _ => Err(CallError::at(2, "only the part 'QUERY' has parameters")),
+            _ => Err(CallError::at(
+                2,
+                "a parameter name is only allowed with the URL part 'QUERY'",
+            )),
         },
         "STR_TO_MAP" => {
             let function = Library::StrToMap(delimiter(arguments, 1, ",")?, delimiter(arguments, 2, "=")?);
@@ -191,8 +197,10 @@ fn delimiter(arguments: &[Expr], place: usize, default: &str) -> Result<Matcher,
     };
     let matcher = Matcher::regex(&pattern).map_err(|message| CallError::at(place, message))?;
     if matcher.matches("") {
-        let message =
-            format!("a delimiter is a regular expression, and '{pattern}' matches the empty text; '\\|' is a bar");
+        let message = format!(
+            "the delimiter '{pattern}' is a regular expression that matches the empty string; escape special \
+             characters, as in '\\|'"
+        );
         return Err(CallError::at(place, message));
     }
     Ok(matcher)
@@ -225,8 +233,8 @@ impl Expr {
     }
 
     fn by_zone(self, function: Library, zone: &Expr, place: usize) -> Result<Expr, CallError> {
-        let time = Takes::Time.take(self, 0, "AT TIME ZONE")?;
-        let zone = Takes::Text.take(zone.clone(), place, "a time zone")?;
+        let time = ArgumentType::Time.take(self, 0, "AT TIME ZONE")?;
+        let zone = ArgumentType::Text.take(zone.clone(), place, "time zone")?;
         Ok(library(function, vec![time, zone], EVENT_TIME))
     }
 
@@ -248,7 +256,7 @@ impl Expr {
     }
 }
 
-/// The zone that a literal names. None for other expressions.
+/// Resolves the zone of a string literal. Returns `None` for other expressions.
 fn constant_zone(zone: &Expr, place: usize) -> Result<Option<Zone>, CallError> {
     match zone.as_literal() {
         Some(Value::Text(name)) => Zone::new(name)

@@ -1,4 +1,4 @@
-//! Functions of arrays and rows by their names in SQL.
+//! Type checking of the functions for ARRAY and ROW.
 
 use std::sync::Arc;
 
@@ -12,7 +12,7 @@ use crate::expr::types::{common_type, is_number};
 use crate::expr::value::type_name;
 use crate::expr::{Expr, Value};
 
-/// A function of values that have others within, or that makes such.
+/// A function that builds or reads an ARRAY or a ROW.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub enum Nested {
     /// `ARRAY[a, b, ...]`
@@ -21,30 +21,30 @@ pub enum Nested {
     Row,
     /// `a[n]`, from 1.
     Element,
-    /// `r.name`, by its place.
+    /// `r.name`, by the field's index.
     Field(usize),
-    /// How many elements.
+    /// The number of elements.
     Cardinality,
-    /// Whether an array has an element.
+    /// Tests if an array contains a value.
     Contains,
-    /// The elements as one text, with another one between them; those that are NULL are left out.
+    /// Joins the elements with a separator, omitting NULLs.
     Joined,
-    /// The parts of a text between another one.
+    /// Splits a string at a separator.
     Split,
     /// The sum of the elements.
     Sum,
-    /// The value below which a fraction of the elements lies, between two of them if need be.
+    /// The percentile of the elements at a fraction, with interpolation.
     Percentile(f64),
-    /// The ends of the windows of so many milliseconds, growing by a step, in which a moment lies.
+    /// The ends of the CUMULATE windows that contain a timestamp.
     Ends {
-        /// How long the last of them is.
+        /// The size of the largest window.
         size_ms: i64,
-        /// How much longer each is than the one before.
+        /// The step by which the windows grow.
         step_ms: i64,
     },
-    /// The start of those windows.
+    /// The start of the CUMULATE windows that contain a timestamp.
     Start {
-        /// How long the last of them is.
+        /// The size of the largest window.
         size_ms: i64,
     },
 }
@@ -65,12 +65,12 @@ pub(in crate::expr) const NAMES: [&str; 13] = [
     "ARRAY_PERCENTILE",
 ];
 
-/// The type of arrays of a type.
+/// Returns the array type with this element type.
 pub(crate) fn list_of(element: DataType) -> DataType {
     DataType::List(Arc::new(Field::new_list_field(element, true)))
 }
 
-/// A function by its name, if it is one of these.
+/// Binds a function, if it belongs to this module.
 pub(in crate::expr) fn call(name: &str, arguments: &[Expr]) -> Option<Result<Expr, CallError>> {
     NAMES.contains(&name).then(|| made(name, arguments))
 }
@@ -82,7 +82,7 @@ fn made(name: &str, arguments: &[Expr]) -> Result<Expr, CallError> {
     let takes = |expected: usize, what: &str| match count == expected {
         true => Ok(()),
         false => Err(CallError::new(format!(
-            "{name} takes ({what}); here are {count} arguments"
+            "wrong number of arguments for {name}({what}): found {count}"
         ))),
     };
     match name {
@@ -100,7 +100,7 @@ fn made(name: &str, arguments: &[Expr]) -> Result<Expr, CallError> {
             let element = element_type(&list, name)?;
             if is_nested(&element) || common_type(&element, &value.data_type).as_ref() != Some(&element) {
                 let message = format!(
-                    "the array has {}; this is {}",
+                    "cannot search an array of {} for a value of type {}",
                     type_name(&element),
                     type_name(&value.data_type)
                 );
@@ -113,11 +113,11 @@ fn made(name: &str, arguments: &[Expr]) -> Result<Expr, CallError> {
             ))
         }
         "ELEMENT_AT" => {
-            takes(2, "ARRAY, place")?;
+            takes(2, "ARRAY, index")?;
             Expr::element(next(), next())
         }
         "ARRAY_JOIN" | "ARRAY_TO_STRING" => {
-            takes(2, "ARRAY, text between the elements")?;
+            takes(2, "ARRAY, separator")?;
             let (list, between) = (next(), next());
             element_type(&list, name)?;
             Ok(nested(
@@ -134,7 +134,7 @@ fn made(name: &str, arguments: &[Expr]) -> Result<Expr, CallError> {
                 DataType::Int32 | DataType::Int64 => DataType::Int64,
                 DataType::Decimal128(_, scale) => DataType::Decimal128(38, scale),
                 DataType::Float64 => DataType::Float64,
-                _ => return Err(CallError::at(0, "ARRAY_SUM takes numbers")),
+                _ => return Err(CallError::at(0, "ARRAY_SUM expects an array of numbers")),
             };
             Ok(nested(Nested::Sum, vec![list], sum))
         }
@@ -142,15 +142,12 @@ fn made(name: &str, arguments: &[Expr]) -> Result<Expr, CallError> {
             takes(2, "ARRAY, fraction")?;
             let (list, fraction) = (next(), next().cast_to(&DataType::Float64));
             let Some(Value::Double(fraction)) = fraction.as_literal() else {
-                return Err(CallError::at(
-                    1,
-                    "a fraction from 0 to 1 stands here, the same for all rows",
-                ));
+                return Err(CallError::at(1, "the fraction must be a constant between 0 and 1"));
             };
             percentile(list, *fraction)
         }
         _ => {
-            takes(2, "VARCHAR, text between the parts")?;
+            takes(2, "VARCHAR, separator")?;
             let (text, between) = (next(), next());
             let parts = vec![text.cast(&DataType::Utf8)?, between.cast(&DataType::Utf8)?];
             Ok(nested(Nested::Split, parts, list_of(DataType::Utf8)))
@@ -158,12 +155,14 @@ fn made(name: &str, arguments: &[Expr]) -> Result<Expr, CallError> {
     }
 }
 
-/// The value of the elements below which a fraction of them lies.
+/// Returns the percentile of an array's elements.
 pub(crate) fn percentile(list: Expr, fraction: f64) -> Result<Expr, CallError> {
     let element = element_type(&list, "a percentile")?;
     match is_number(&element) && (0.0..=1.0).contains(&fraction) {
         true => Ok(nested(Nested::Percentile(fraction), vec![list], DataType::Float64)),
-        false => Err(CallError::new("a percentile takes numbers, and a fraction from 0 to 1")),
+        false => Err(CallError::new(
+            "a percentile expects numbers and a fraction between 0 and 1",
+        )),
     }
 }
 
@@ -171,7 +170,7 @@ pub(in crate::expr) fn element_type(list: &Expr, name: &str) -> Result<DataType,
     match list.data_type() {
         DataType::List(item) => Ok(item.data_type().clone()),
         other => {
-            let message = format!("{name} takes an ARRAY here; this is {}", type_name(other));
+            let message = format!("{name} expects an ARRAY, found {}", type_name(other));
             Err(CallError::at(0, message))
         }
     }
@@ -193,7 +192,7 @@ impl Expr {
                 let (one, other) = (type_name(&common), type_name(element.data_type()));
                 CallError::at(
                     place,
-                    format!("the elements of an ARRAY have one type; here are {one} and {other}"),
+                    format!("the elements of an ARRAY must have a common type, found {one} and {other}"),
                 )
             })?;
         }
@@ -204,7 +203,7 @@ impl Expr {
         Ok(nested(Nested::Array, elements, list_of(common)))
     }
 
-    /// `ROW(a, b, ...)`, whose fields are called as the columns are, or f0, f1 and so on.
+    /// `ROW(a, b, ...)`. Fields are named after their columns, or f0, f1 and so on.
     pub(crate) fn row(fields: Vec<(String, Expr)>) -> Expr {
         let mut names: Vec<Field> = Vec::with_capacity(fields.len());
         for (place, (name, value)) in fields.iter().enumerate() {
@@ -231,11 +230,11 @@ impl Expr {
     /// `list[n]`, from 1. NULL where there is no such element.
     ///
     /// # Errors
-    /// It is no array, or the place no whole number.
+    /// `list` is not an array, or the index is not an integer.
     pub(crate) fn element(list: Expr, place: Expr) -> Result<Expr, CallError> {
         let element = element_type(&list, "[...]")?;
         if !matches!(place.data_type(), DataType::Int32 | DataType::Int64) {
-            return Err(CallError::at(1, "the place in an ARRAY is a whole number, from 1"));
+            return Err(CallError::at(1, "an array index must be an integer, starting at 1"));
         }
         Ok(nested(
             Nested::Element,
@@ -255,8 +254,8 @@ impl Expr {
         Some(nested(Nested::Field(place), vec![self], data_type))
     }
 
-    /// The ends of the growing windows in which a moment lies, and their start.
-    pub(crate) fn growing_windows(self, size_ms: i64, step_ms: i64) -> (Expr, Expr) {
+    /// Returns the start and the ends of the CUMULATE windows that contain a timestamp.
+    pub(crate) fn cumulate_windows(self, size_ms: i64, step_ms: i64) -> (Expr, Expr) {
         let time = crate::batch::EVENT_TIME;
         let start = nested(Nested::Start { size_ms }, vec![self.clone()], time.clone());
         let ends = nested(Nested::Ends { size_ms, step_ms }, vec![self], list_of(time));

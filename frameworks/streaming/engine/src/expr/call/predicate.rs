@@ -8,13 +8,13 @@ use crate::encoding::json_nested::is_nested;
 use crate::expr::function::{Comparison, Function, Keys, Set};
 use crate::expr::types::common_type;
 use crate::expr::value::{Value, type_name};
-use crate::expr::{Expr, accepted};
+use crate::expr::{Expr, compat};
 
 impl Expr {
-    /// `left = right` and its like.
+    /// Binds a comparison such as `left = right`.
     ///
     /// # Errors
-    /// The two cannot be compared.
+    /// The operands cannot be compared.
     pub fn compare(comparison: Comparison, left: Expr, right: Expr) -> Result<Expr, CallError> {
         let (left, right) = comparable(left, right)?;
         let nullable = left.nullable || right.nullable;
@@ -26,10 +26,10 @@ impl Expr {
         ))
     }
 
-    /// `left IS DISTINCT FROM right`, or, with `not`, IS NOT DISTINCT FROM: NULL is like NULL.
+    /// `left IS DISTINCT FROM right` or, with `not`, IS NOT DISTINCT FROM. NULL equals NULL.
     ///
     /// # Errors
-    /// The two cannot be compared.
+    /// The operands cannot be compared.
     pub fn distinct(not: bool, left: Expr, right: Expr) -> Result<Expr, CallError> {
         let (left, right) = comparable(left, right)?;
         Ok(Expr::typed(
@@ -43,7 +43,7 @@ impl Expr {
     /// `left AND right`.
     ///
     /// # Errors
-    /// One is no condition.
+    /// An operand is not BOOLEAN.
     pub fn and(left: Expr, right: Expr) -> Result<Expr, CallError> {
         Expr::both(Function::And, left, right)
     }
@@ -51,7 +51,7 @@ impl Expr {
     /// `left OR right`.
     ///
     /// # Errors
-    /// One is no condition.
+    /// An operand is not BOOLEAN.
     pub fn or(left: Expr, right: Expr) -> Result<Expr, CallError> {
         Expr::both(Function::Or, left, right)
     }
@@ -73,7 +73,7 @@ impl Expr {
     /// `NOT self`.
     ///
     /// # Errors
-    /// It is no condition.
+    /// The operand is not BOOLEAN.
     pub fn opposite(self) -> Result<Expr, CallError> {
         let condition = self.condition(0, &Function::Not)?;
         let nullable = condition.nullable;
@@ -85,7 +85,7 @@ impl Expr {
             DataType::Boolean => Ok(self),
             DataType::Null => Ok(Expr::null(DataType::Boolean)),
             other => {
-                let message = format!("{} takes conditions; this is {}", function.sign(), type_name(&other));
+                let message = format!("{} expects a BOOLEAN, found {}", function.sign(), type_name(&other));
                 Err(CallError::at(argument, message))
             }
         }
@@ -99,7 +99,7 @@ impl Expr {
     /// `self IS TRUE`, or `self IS FALSE`.
     ///
     /// # Errors
-    /// It is no condition.
+    /// The operand is not BOOLEAN.
     pub fn is(self, truth: bool) -> Result<Expr, CallError> {
         let condition = self.condition(0, &Function::Is(truth))?;
         Ok(Expr::typed(
@@ -118,7 +118,7 @@ impl Expr {
         let mut common = self.data_type.clone();
         for (place, item) in list.iter().enumerate() {
             let text = item.data_type == DataType::Utf8 && example_literal(&self.data_type).is_some();
-            if text && item.as_literal().is_some() && !accepted::is_accepted() {
+            if text && item.as_literal().is_some() && !compat::is_stored_v1_job() {
                 comparable(self.clone(), item.clone()).map_err(|error| CallError::at(place + 1, error.message))?;
             }
             common = match common_type(&common, &item.data_type) {
@@ -150,7 +150,7 @@ impl Expr {
     /// `CASE WHEN condition THEN result ... ELSE otherwise END`.
     ///
     /// # Errors
-    /// A condition is none, or the results have no type in common.
+    /// A condition is not BOOLEAN, or the results have no common type.
     pub fn case(branches: Vec<(Expr, Expr)>, otherwise: Option<Expr>) -> Result<Expr, CallError> {
         let otherwise = otherwise.unwrap_or_else(|| Expr::literal(Value::Null));
         let results = branches.iter().map(|(_, result)| result).chain([&otherwise]);
@@ -168,7 +168,7 @@ impl Expr {
 }
 
 impl Set {
-    /// None where there is nothing but NULL.
+    /// Returns `None` if all values are NULL.
     fn new(values: Vec<Value>) -> Option<Set> {
         let some = || values.iter().filter(|value| **value != Value::Null);
         let keys = match some().next()? {
@@ -204,7 +204,7 @@ fn bytes_of(value: &Value) -> Option<Vec<u8>> {
     }
 }
 
-/// The bits of a DOUBLE, such that equal ones have the same.
+/// Returns the bits of a DOUBLE, normalized so that equal values have equal bits.
 pub(in crate::expr) fn float_bits(value: f64) -> u64 {
     if value.is_nan() {
         f64::NAN.to_bits()
@@ -235,7 +235,7 @@ fn number_of(value: &Value) -> Option<i128> {
 
 fn incomparable(left: &DataType, right: &DataType) -> String {
     format!(
-        "{} and {} cannot be compared; CAST(... AS ...) makes one the other",
+        "cannot compare {} with {}; use CAST to convert one of them",
         type_name(left),
         type_name(right)
     )
@@ -252,7 +252,8 @@ fn example_literal(data_type: &DataType) -> Option<&'static str> {
     }
 }
 
-/// Two expressions as one type. A string literal beside a TIMESTAMP, a DATE, a TIME or BYTES is cast to that type.
+/// Coerces two expressions to a common type. A string literal next to a TIMESTAMP, DATE, TIME or BYTES is cast to that
+/// type.
 pub(super) fn comparable(left: Expr, right: Expr) -> Result<(Expr, Expr), CallError> {
     for (text, moment, place) in [(&left, &right, 0), (&right, &left, 1)] {
         let literal = matches!(text.as_literal(), Some(Value::Text(_)));
@@ -262,7 +263,10 @@ pub(super) fn comparable(left: Expr, right: Expr) -> Result<(Expr, Expr), CallEr
                 .cast(&moment.data_type)
                 .map_err(|error| CallError::at(place, error.message))?;
             if read.as_literal() == Some(&Value::Null) {
-                let message = format!("{text} is no {}; {example} is one", type_name(&moment.data_type));
+                let message = format!(
+                    "{text} is not a valid {}; expected a form such as {example}",
+                    type_name(&moment.data_type)
+                );
                 return Err(CallError::at(place, message));
             }
             return Ok(if place == 0 {
@@ -274,7 +278,10 @@ pub(super) fn comparable(left: Expr, right: Expr) -> Result<(Expr, Expr), CallEr
     }
     match common_type(&left.data_type, &right.data_type) {
         Some(common) if is_nested(&common) => {
-            let message = format!("{} cannot be compared; its parts can: a[1], r.name", type_name(&common));
+            let message = format!(
+                "cannot compare values of type {}; compare their elements or fields, as in a[1] or r.name",
+                type_name(&common)
+            );
             Err(CallError::new(message))
         }
         Some(common) => Ok((left.cast_to(&common), right.cast_to(&common))),
@@ -290,7 +297,7 @@ pub(super) fn common<'a>(exprs: impl Iterator<Item = &'a Expr> + Clone, what: &s
         let data_type = if has_days { &day.data_type } else { &expr.data_type };
         common = common_type(&common, data_type).ok_or_else(|| {
             let (one, other) = (type_name(&common), type_name(data_type));
-            CallError::new(format!("{what} must have one type; here are {one} and {other}"))
+            CallError::new(format!("{what} must have a common type, found {one} and {other}"))
         })?;
     }
     Ok(common)

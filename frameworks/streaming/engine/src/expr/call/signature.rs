@@ -4,105 +4,118 @@ use super::CallError;
 use crate::batch::{DataType, EVENT_TIME};
 use crate::expr::Expr;
 use crate::expr::function::{Change, Ends, Function, Math, Part, Unit};
-use crate::expr::types::{is_number, is_whole};
+use crate::expr::types::{is_number, is_integer};
 use crate::expr::value::{INTERVAL, type_name};
 
-use Takes::{Float, Text, Time, Whole};
+use ArgumentType::{Float, Text, Time, Integer};
 
-/// What an argument must be.
+/// The expected type of an argument.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Takes {
+pub(super) enum ArgumentType {
     Text,
-    Whole,
+    Integer,
     Float,
     Time,
-    /// Anything: it is made a text.
+    /// Any type, which is cast to VARCHAR.
     Any,
 }
 
-impl Takes {
+impl ArgumentType {
     fn data_type(self) -> DataType {
         match self {
-            Takes::Text | Takes::Any => DataType::Utf8,
-            Takes::Whole => DataType::Int64,
-            Takes::Float => DataType::Float64,
-            Takes::Time => EVENT_TIME,
+            ArgumentType::Text | ArgumentType::Any => DataType::Utf8,
+            ArgumentType::Integer => DataType::Int64,
+            ArgumentType::Float => DataType::Float64,
+            ArgumentType::Time => EVENT_TIME,
         }
     }
 
     fn name(self) -> &'static str {
         match self {
-            Takes::Text => "VARCHAR",
-            Takes::Whole => "whole number",
-            Takes::Float => "number",
-            Takes::Time => "TIMESTAMP",
-            Takes::Any => "value",
+            ArgumentType::Text => "VARCHAR",
+            ArgumentType::Integer => "integer",
+            ArgumentType::Float => "number",
+            ArgumentType::Time => "TIMESTAMP",
+            ArgumentType::Any => "value",
         }
     }
+
+pub(super) fn take(self, expr: Expr, argument: usize, name: &str) -> Result<Expr, CallError> {
+        if self.accepts(&expr.data_type) {
+            return Ok(expr.cast_to(&self.data_type()));
+        }
+        let message = format!(
+            "wrong argument type for {name}: expected {}, found {}",
+            self.name(),
+            type_name(&expr.data_type)
+        );
+        Err(CallError::at(argument, message))
+    }
+}
 
     fn accepts(self, data_type: &DataType) -> bool {
         match self {
             _ if *data_type == DataType::Null => true,
-            Takes::Text => *data_type == DataType::Utf8,
-            Takes::Whole => is_whole(data_type),
-            Takes::Float => is_number(data_type),
-            Takes::Time => *data_type == EVENT_TIME || *data_type == DataType::Date32,
-            Takes::Any => *data_type != INTERVAL,
+            ArgumentType::Text => *data_type == DataType::Utf8,
+            ArgumentType::Integer => is_integer(data_type),
+            ArgumentType::Float => is_number(data_type),
+            ArgumentType::Time => *data_type == EVENT_TIME || *data_type == DataType::Date32,
+            ArgumentType::Any => *data_type != INTERVAL,
         }
     }
 }
 
 /// A function whose arguments have fixed types.
-pub(super) struct Plain {
+pub(super) struct Signature {
     pub(super) name: &'static str,
-    takes: &'static [Takes],
-    /// How many arguments there must be; the last may be repeated where `more`.
-    least: usize,
-    more: bool,
+    parameters: &'static [ArgumentType],
+    /// The minimum number of arguments. With `variadic`, the last one may be repeated.
+    arguments_min: usize,
+    variadic: bool,
     function: Function,
-    gives: DataType,
+    returns: DataType,
 }
 
-const fn plain(name: &'static str, takes: &'static [Takes], function: Function, gives: DataType) -> Plain {
-    ranged(name, takes, takes.len(), function, gives)
+const fn fixed(name: &'static str, parameters: &'static [ArgumentType], function: Function, returns: DataType) -> Signature {
+    with_optional(name, parameters, parameters.len(), function, returns)
 }
 
-/// The last arguments may be left out.
-const fn ranged(
+/// A signature whose last arguments are optional.
+const fn with_optional(
     name: &'static str,
-    takes: &'static [Takes],
-    least: usize,
+    parameters: &'static [ArgumentType],
+    arguments_min: usize,
     function: Function,
-    gives: DataType,
-) -> Plain {
-    Plain {
+    returns: DataType,
+) -> Signature {
+    Signature {
         name,
-        takes,
-        least,
-        more: false,
+        parameters,
+        arguments_min,
+        variadic: false,
         function,
-        gives,
+        returns,
     }
 }
 
-/// Any number of texts, or what is made one.
-const fn many(name: &'static str, least: usize, function: Function) -> Plain {
-    Plain {
+/// A signature with any number of arguments, which are cast to VARCHAR.
+const fn many(name: &'static str, arguments_min: usize, function: Function) -> Signature {
+    Signature {
         name,
-        takes: &[Takes::Any],
-        least,
-        more: true,
+        parameters: &[ArgumentType::Any],
+        arguments_min,
+        variadic: true,
         function,
-        gives: DataType::Utf8,
+        returns: DataType::Utf8,
     }
 }
 
-const fn math(name: &'static str, function: Math) -> Plain {
-    plain(name, &[Float], Function::Math(function), DataType::Float64)
+const fn math(name: &'static str, function: Math) -> Signature {
+    fixed(name, &[Float], Function::Math(function), DataType::Float64)
 }
 
-const fn trim(name: &'static str, start: bool, end: bool) -> Plain {
-    ranged(
+const fn trim(name: &'static str, start: bool, end: bool) -> Signature {
+    with_optional(
         name,
         &[Text, Text],
         1,
@@ -111,62 +124,62 @@ const fn trim(name: &'static str, start: bool, end: bool) -> Plain {
     )
 }
 
-const fn of_time(name: &'static str, part: Part) -> Plain {
-    plain(name, &[Time], Function::Part(part), DataType::Int64)
+const fn of_time(name: &'static str, part: Part) -> Signature {
+    fixed(name, &[Time], Function::Part(part), DataType::Int64)
 }
 
-pub(super) static PLAIN: &[Plain] = &[
-    plain("LOWER", &[Text], Function::Change(Change::Lower), DataType::Utf8),
-    plain("UPPER", &[Text], Function::Change(Change::Upper), DataType::Utf8),
-    plain("REVERSE", &[Text], Function::Change(Change::Reverse), DataType::Utf8),
-    plain("INITCAP", &[Text], Function::Change(Change::Capital), DataType::Utf8),
-    plain("MD5", &[Text], Function::Change(Change::Md5), DataType::Utf8),
-    plain("SHA256", &[Text], Function::Change(Change::Sha256), DataType::Utf8),
-    ranged("LPAD", &[Text, Whole, Text], 2, Function::Pad(true), DataType::Utf8),
-    ranged("RPAD", &[Text, Whole, Text], 2, Function::Pad(false), DataType::Utf8),
-    plain("REPEAT", &[Text, Whole], Function::Repeat, DataType::Utf8),
-    plain("UUID", &[], Function::Uuid, DataType::Utf8),
-    plain("RAND", &[], Function::Random, DataType::Float64),
-    plain("RANDOM", &[], Function::Random, DataType::Float64),
-    plain("LENGTH", &[Text], Function::Length, DataType::Int32),
-    plain("CHAR_LENGTH", &[Text], Function::Length, DataType::Int32),
-    plain("CHARACTER_LENGTH", &[Text], Function::Length, DataType::Int32),
-    plain("OCTET_LENGTH", &[Text], Function::Bytes, DataType::Int32),
+pub(super) static SIGNATURES: &[Signature] = &[
+    fixed("LOWER", &[Text], Function::Change(Change::Lower), DataType::Utf8),
+    fixed("UPPER", &[Text], Function::Change(Change::Upper), DataType::Utf8),
+    fixed("REVERSE", &[Text], Function::Change(Change::Reverse), DataType::Utf8),
+    fixed("INITCAP", &[Text], Function::Change(Change::Capital), DataType::Utf8),
+    fixed("MD5", &[Text], Function::Change(Change::Md5), DataType::Utf8),
+    fixed("SHA256", &[Text], Function::Change(Change::Sha256), DataType::Utf8),
+    with_optional("LPAD", &[Text, Integer, Text], 2, Function::Pad(true), DataType::Utf8),
+    with_optional("RPAD", &[Text, Integer, Text], 2, Function::Pad(false), DataType::Utf8),
+    fixed("REPEAT", &[Text, Integer], Function::Repeat, DataType::Utf8),
+    fixed("UUID", &[], Function::Uuid, DataType::Utf8),
+    fixed("RAND", &[], Function::Random, DataType::Float64),
+    fixed("RANDOM", &[], Function::Random, DataType::Float64),
+    fixed("LENGTH", &[Text], Function::Length, DataType::Int32),
+    fixed("CHAR_LENGTH", &[Text], Function::Length, DataType::Int32),
+    fixed("CHARACTER_LENGTH", &[Text], Function::Length, DataType::Int32),
+    fixed("OCTET_LENGTH", &[Text], Function::Bytes, DataType::Int32),
     trim("TRIM", true, true),
     trim("BTRIM", true, true),
     trim("LTRIM", true, false),
     trim("RTRIM", false, true),
-    ranged(
+    with_optional(
         "SUBSTRING",
-        &[Text, Whole, Whole],
+        &[Text, Integer, Integer],
         2,
         Function::Substring,
         DataType::Utf8,
     ),
-    ranged("SUBSTR", &[Text, Whole, Whole], 2, Function::Substring, DataType::Utf8),
-    plain("LEFT", &[Text, Whole], Function::Left(true), DataType::Utf8),
-    plain("RIGHT", &[Text, Whole], Function::Left(false), DataType::Utf8),
+    with_optional("SUBSTR", &[Text, Integer, Integer], 2, Function::Substring, DataType::Utf8),
+    fixed("LEFT", &[Text, Integer], Function::Left(true), DataType::Utf8),
+    fixed("RIGHT", &[Text, Integer], Function::Left(false), DataType::Utf8),
     many("CONCAT", 1, Function::Concat),
     many("CONCAT_WS", 2, Function::ConcatWith),
-    plain("REPLACE", &[Text, Text, Text], Function::Replace, DataType::Utf8),
-    plain("POSITION", &[Text, Text], Function::Position, DataType::Int32),
-    plain(
+    fixed("REPLACE", &[Text, Text, Text], Function::Replace, DataType::Utf8),
+    fixed("POSITION", &[Text, Text], Function::Position, DataType::Int32),
+    fixed(
         "SPLIT_PART",
-        &[Text, Text, Whole],
+        &[Text, Text, Integer],
         Function::Split { from_zero: false },
         DataType::Utf8,
     ),
-    plain(
+    fixed(
         "SPLIT_INDEX",
-        &[Text, Text, Whole],
+        &[Text, Text, Integer],
         Function::Split { from_zero: true },
         DataType::Utf8,
     ),
-    plain("STARTS_WITH", &[Text, Text], Function::StartsWith, DataType::Boolean),
-    plain("ENDS_WITH", &[Text, Text], Function::EndsWith, DataType::Boolean),
-    plain("CONTAINS", &[Text, Text], Function::Contains, DataType::Boolean),
-    plain("POWER", &[Float, Float], Function::Math(Math::Power), DataType::Float64),
-    plain("ATAN2", &[Float, Float], Function::Math(Math::Atan2), DataType::Float64),
+    fixed("STARTS_WITH", &[Text, Text], Function::StartsWith, DataType::Boolean),
+    fixed("ENDS_WITH", &[Text, Text], Function::EndsWith, DataType::Boolean),
+    fixed("CONTAINS", &[Text, Text], Function::Contains, DataType::Boolean),
+    fixed("POWER", &[Float, Float], Function::Math(Math::Power), DataType::Float64),
+    fixed("ATAN2", &[Float, Float], Function::Math(Math::Atan2), DataType::Float64),
     math("SQRT", Math::Sqrt),
     math("EXP", Math::Exp),
     math("LN", Math::Ln),
@@ -190,52 +203,35 @@ pub(super) static PLAIN: &[Plain] = &[
     of_time("WEEK", Part::Of(Unit::Week)),
     of_time("DAYOFMONTH", Part::Of(Unit::Day)),
     of_time("DAYOFYEAR", Part::DayOfYear),
-    plain("NOW", &[], Function::Now, EVENT_TIME),
-    plain("PROCTIME", &[], Function::Now, EVENT_TIME),
-    plain("CURRENT_TIMESTAMP", &[], Function::Now, EVENT_TIME),
-    plain("LOCALTIMESTAMP", &[], Function::Now, EVENT_TIME),
+    fixed("NOW", &[], Function::Now, EVENT_TIME),
+    fixed("PROCTIME", &[], Function::Now, EVENT_TIME),
+    fixed("CURRENT_TIMESTAMP", &[], Function::Now, EVENT_TIME),
+    fixed("LOCALTIMESTAMP", &[], Function::Now, EVENT_TIME),
 ];
 
-impl Plain {
+impl Signature {
     pub(super) fn call(&self, arguments: Vec<Expr>) -> Result<Expr, CallError> {
-        let most = if self.more { usize::MAX } else { self.takes.len() };
-        if !(self.least..=most).contains(&arguments.len()) {
-            let takes: Vec<&str> = self.takes.iter().map(|takes| takes.name()).collect();
-            let more = if self.more { ", ..." } else { "" };
+        let most = if self.variadic { usize::MAX } else { self.parameters.len() };
+        if !(self.arguments_min..=most).contains(&arguments.len()) {
+            let parameters: Vec<&str> = self.parameters.iter().map(|parameters| parameters.name()).collect();
+            let variadic = if self.variadic { ", ..." } else { "" };
             let message = format!(
-                "{} takes ({}{more}); here are {} arguments",
+                "wrong number of arguments for {}({}{variadic}): found {}",
                 self.name,
-                takes.join(", "),
+                parameters.join(", "),
                 arguments.len()
             );
             return Err(CallError::new(message));
         }
-        let last = self.takes.last().copied().unwrap_or(Takes::Any);
-        let takes = self.takes.iter().copied().chain(std::iter::repeat(last));
+        let last = self.parameters.last().copied().unwrap_or(ArgumentType::Any);
+        let parameters = self.parameters.iter().copied().chain(std::iter::repeat(last));
         let mut typed = Vec::with_capacity(arguments.len());
-        for (place, (argument, takes)) in arguments.into_iter().zip(takes).enumerate() {
-            if !takes.accepts(&argument.data_type) {
-                let (name, found) = (self.name, type_name(&argument.data_type));
-                let message = format!("{name} takes a {} here; this is {found}", takes.name());
-                return Err(CallError::at(place, message));
-            }
-            typed.push(argument.cast_to(&takes.data_type()));
+        for (place, (argument, parameters)) in arguments.into_iter().zip(parameters).enumerate() {
+            typed.push(parameters.take(argument, place, self.name)?);
         }
         let nullable = self.function != Function::Now;
-        Ok(Expr::typed(self.function.clone(), typed, self.gives.clone(), nullable))
+        Ok(Expr::typed(self.function.clone(), typed, self.returns.clone(), nullable))
     }
 }
 
-impl Takes {
-    pub(super) fn take(self, expr: Expr, argument: usize, name: &str) -> Result<Expr, CallError> {
-        if self.accepts(&expr.data_type) {
-            return Ok(expr.cast_to(&self.data_type()));
-        }
-        let message = format!(
-            "{name} takes a {} here; this is {}",
-            self.name(),
-            type_name(&expr.data_type)
-        );
-        Err(CallError::at(argument, message))
-    }
-}
+impl ArgumentType {

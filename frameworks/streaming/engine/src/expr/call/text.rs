@@ -1,13 +1,13 @@
 //! Type checking of LIKE, concatenation, and the regular expression and JSON functions.
 
-use super::signature::Takes;
-use super::{CallError, bytes, constant_text, constant_whole, json_path};
+use super::signature::ArgumentType;
+use super::{CallError, bytes, constant_integer, constant_text, json_path};
 use crate::batch::DataType;
 use crate::expr::function::Function;
 use crate::expr::matcher::Matcher;
 use crate::expr::replacement::Replacement;
 use crate::expr::value::Value;
-use crate::expr::{Expr, accepted};
+use crate::expr::{Expr, compat};
 
 /// Binds a string function. The number of arguments is already checked.
 pub(super) fn call(name: &str, mut given: impl Iterator<Item = Expr>) -> Result<Expr, CallError> {
@@ -18,16 +18,19 @@ pub(super) fn call(name: &str, mut given: impl Iterator<Item = Expr>) -> Result<
             matches(text, regex(&next(), name)?)
         }
         "REGEXP_EXTRACT" => {
-            let text = Takes::Text.take(next(), 0, name)?;
+            let text = ArgumentType::Text.take(next(), 0, name)?;
             let pattern = regex(&next(), name)?;
             let group = given
                 .next()
-                .map(|group| constant_whole(&group, 2, "the number of the group"));
+                .map(|group| constant_integer(&group, 2, "the group number"));
             let groups = pattern.as_regex().map_or(1, regex::Regex::captures_len);
             let group = group.transpose()?.unwrap_or(i64::from(groups > 1));
             let group = usize::try_from(group).ok().filter(|group| *group < groups);
             let group = group.ok_or_else(|| {
-                CallError::at(2, format!("the pattern has no such group; it has 0 to {}", groups - 1))
+                CallError::at(
+                    2,
+                    format!("the pattern has no such group; its groups are 0 to {}", groups - 1),
+                )
             })?;
             Ok(Expr::typed(
                 Function::Extract(pattern, group),
@@ -37,11 +40,11 @@ pub(super) fn call(name: &str, mut given: impl Iterator<Item = Expr>) -> Result<
             ))
         }
         "REGEXP_REPLACE" => {
-            let text = Takes::Text.take(next(), 0, name)?;
+            let text = ArgumentType::Text.take(next(), 0, name)?;
             let pattern = regex(&next(), name)?;
-            let by = Takes::Text.take(next(), 2, name)?;
+            let by = ArgumentType::Text.take(next(), 2, name)?;
             if let (Some(Value::Text(by)), Some(regex), false) =
-                (by.as_literal(), pattern.as_regex(), accepted::is_accepted())
+                (by.as_literal(), pattern.as_regex(), compat::is_stored_v1_job())
             {
                 Replacement::check(by, regex).map_err(|message| CallError::at(2, message))?;
             }
@@ -53,7 +56,7 @@ pub(super) fn call(name: &str, mut given: impl Iterator<Item = Expr>) -> Result<
             ))
         }
         "JSON_VALUE" | "JSON_QUERY" => {
-            let text = Takes::Text.take(next(), 0, name)?;
+            let text = ArgumentType::Text.take(next(), 0, name)?;
             let steps = json_path::of_argument(&next(), name)?;
             let whole = name == "JSON_QUERY";
             Ok(Expr::typed(
@@ -73,10 +76,10 @@ pub(super) fn call(name: &str, mut given: impl Iterator<Item = Expr>) -> Result<
 }
 
 impl Expr {
-    /// `self LIKE pattern`, without regard to case where `any_case`.
+    /// `self LIKE pattern`, or ILIKE with `any_case`.
     ///
     /// # Errors
-    /// It is no text, or the pattern is not a value that is one.
+    /// The operand is not a VARCHAR, or the pattern is not a valid string literal.
     pub fn like(self, pattern: &Expr, escape: Option<char>, any_case: bool) -> Result<Expr, CallError> {
         let pattern = constant_text(pattern, 1, "the pattern of LIKE")?;
         let matcher = Matcher::like(&pattern, escape, any_case).map_err(|message| CallError::at(1, message))?;
@@ -88,8 +91,8 @@ impl Expr {
         if left.data_type == DataType::Binary || right.data_type == DataType::Binary {
             return bytes::concatenated(left, right);
         }
-        let left = Takes::Any.take(left, 0, "||")?;
-        let right = Takes::Any.take(right, 1, "||")?;
+        let left = ArgumentType::Any.take(left, 0, "||")?;
+        let right = ArgumentType::Any.take(right, 1, "||")?;
         let mut parts = Vec::new();
         for side in [left, right] {
             match side.as_call() {
@@ -102,7 +105,7 @@ impl Expr {
 }
 
 pub(super) fn matches(text: Expr, matcher: Matcher) -> Result<Expr, CallError> {
-    let text = Takes::Text.take(text, 0, matcher.word)?;
+    let text = ArgumentType::Text.take(text, 0, matcher.word)?;
     Ok(Expr::typed(
         Function::Matches(matcher),
         vec![text],

@@ -5,7 +5,7 @@ use crate::expr::function::{Function, Part, Unit};
 use crate::expr::value::{INTERVAL, Value, type_name};
 use crate::expr::{CallError, Expr};
 
-/// A function of a TIME. None if no argument is one, or if the function treats all types alike.
+/// Binds a function of a TIME. Returns `None` if no argument is a TIME, or if the function treats all types alike.
 pub(in crate::expr) fn call(name: &str, arguments: &[Expr]) -> Option<Result<Expr, CallError>> {
     if !arguments.iter().any(|argument| argument.data_type == TIME) {
         return None;
@@ -21,7 +21,7 @@ pub(in crate::expr) fn call(name: &str, arguments: &[Expr]) -> Option<Result<Exp
         ("TIMESTAMPDIFF", [_, from, to]) if from.data_type == to.data_type => {
             Some(Expr::call(name, arguments.iter().cloned().map(as_timestamp).collect()))
         }
-        ("TIMESTAMPADD", [name, count, time]) if crate::expr::types::is_whole(&count.data_type) => {
+        ("TIMESTAMPADD", [name, count, time]) if crate::expr::types::is_integer(&count.data_type) => {
             Some(time.clone().plus(count.clone(), unit(name)?))
         }
         _ => None,
@@ -45,7 +45,7 @@ fn check_unit(unit: Unit, argument: usize) -> Result<(), CallError> {
 fn no_date(argument: usize) -> CallError {
     CallError::at(
         argument,
-        "a TIME has no date: its units are HOUR, MINUTE, SECOND and MILLISECOND",
+        "a TIME only supports the units HOUR, MINUTE, SECOND and MILLISECOND",
     )
 }
 
@@ -78,7 +78,8 @@ pub(in crate::expr) fn arithmetic(function: Function, left: Expr, right: Expr) -
         (Add, &TIME, DataType::Date32) => EVENT_TIME,
         (_, left, right) => {
             return Err(CallError::new(format!(
-                "a TIME takes TIME + INTERVAL, TIME - INTERVAL, TIME - TIME and DATE + TIME; here is {} {} {}",
+                "unsupported operation {} {} {}; TIME supports TIME + INTERVAL, TIME - INTERVAL, TIME - TIME \
+                 and DATE + TIME",
                 type_name(left),
                 function.sign(),
                 type_name(right)

@@ -25,7 +25,7 @@ pub(super) fn call(function: &Function, operands: &[Operand], rows: usize) -> Ar
             binaries((0..rows).map(joined))
         }
         Function::Substring => binaries((0..rows).map(|row| substring(operands, row))),
-        other => unreachable!("{other:?} is no function of BYTES"),
+        other => unreachable!("{other:?} is not a function of BYTES"),
     }
 }
 

@@ -1,4 +1,4 @@
-//! Values as another type; NULL where they are none of it.
+//! The CAST kernel. Values that cannot be converted become NULL.
 
 use arrow_array::cast::AsArray;
 use arrow_array::{ArrayRef, new_null_array};

@@ -15,7 +15,7 @@ use crate::batch::Field;
 use crate::encoding::{json_nested, json_path};
 use crate::expr::{Matcher, Step};
 
-/// Objects of keys and JSON values, in turn. An object with a NULL key is NULL.
+/// Builds objects from alternating keys and JSON values. An object with a NULL key is NULL.
 pub(super) fn objects(operands: &[Operand], keeps_nulls: bool, rows: usize) -> ArrayRef {
     texts(rows, |row, into| {
         into.push('{');
@@ -46,7 +46,7 @@ pub(super) fn arrays(operands: &[Operand], keeps_nulls: bool, rows: usize) -> Ar
     })
 }
 
-/// Starts the next entry of an object or array. None once the text is too long.
+/// Starts the next entry of an object or array. Returns `None` once the text is too long.
 fn push_comma(into: &mut String) -> Option<()> {
     if into.len() > 1 {
         into.push(',');
@@ -61,7 +61,7 @@ fn push_key(key: &str, into: &mut String) -> Option<()> {
     Some(())
 }
 
-/// Values as JSON, as they are written within an array.
+/// Serializes values as JSON, in the same way as array elements.
 pub(super) fn serialized(values: &ArrayRef) -> ArrayRef {
     let item = Arc::new(Field::new_list_field(values.data_type().clone(), true));
     let offsets = OffsetBuffer::from_lengths(std::iter::repeat_n(1, values.len()));
@@ -94,7 +94,7 @@ pub(super) fn map_of(text: &str, pairs: &Matcher, keys: &Matcher, into: &mut Str
     Some(())
 }
 
-/// The keys or the values of maps. A text that is no JSON object gives NULL.
+/// Returns the keys or the values of maps. A text that is not a JSON object yields NULL.
 pub(super) fn map_entries(maps: Texts<'_>, wants_keys: bool, rows: usize) -> ArrayRef {
     let mut builder = ListBuilder::new(StringBuilder::new());
     for row in 0..rows {
@@ -105,7 +105,7 @@ pub(super) fn map_entries(maps: Texts<'_>, wants_keys: bool, rows: usize) -> Arr
     Arc::new(builder.finish())
 }
 
-/// Each key once, where it first comes, with its last value.
+/// Deduplicates entries: each key keeps its first position and its last value.
 fn last_of_each<K: Clone + Eq + Hash, V>(entries: impl IntoIterator<Item = (K, V)>) -> Vec<(K, V)> {
     let (mut kept, mut places) = (Vec::<(K, V)>::new(), HashMap::new());
     for (key, value) in entries {

@@ -1,4 +1,4 @@
-//! The kernels of the library: base64, arrays and time zones here, JSON and URLs in files of their own.
+//! Kernels for [`Library`] functions: base64, arrays and time zones. Those for JSON and URLs have their own files.
 
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
@@ -24,10 +24,10 @@ use crate::expr::zone::Zone;
 pub(super) fn call(function: &Library, operands: &[Operand], rows: usize, data_type: &DataType) -> ArrayRef {
     let text = |place: usize, row: usize| operands[place].texts().get(row);
     match function {
-        Library::Assert(_) => operands[0].spread(rows),
+        Library::Assert(_) => operands[0].to_array(rows),
         Library::JsonObject { keeps_nulls } => json::objects(operands, *keeps_nulls, rows),
         Library::JsonArray { keeps_nulls } => json::arrays(operands, *keeps_nulls, rows),
-        Library::JsonString => json::serialized(&operands[0].spread(rows)),
+        Library::JsonString => json::serialized(&operands[0].to_array(rows)),
         Library::Json => texts(rows, |row, into| {
             let text = text(0, row)?;
             json_path::json_exists(text, &[]).then(|| into.push_str(text.trim()))
@@ -37,7 +37,7 @@ pub(super) fn call(function: &Library, operands: &[Operand], rows: usize, data_t
         Library::MapKeys => json::map_entries(operands[0].texts(), true, rows),
         Library::MapValues => json::map_entries(operands[0].texts(), false, rows),
         Library::ArrayDistinct => {
-            distinct(operands[0].spread(rows).as_list()).unwrap_or_else(|_| new_null_array(data_type, rows))
+            distinct(operands[0].to_array(rows).as_list()).unwrap_or_else(|_| new_null_array(data_type, rows))
         }
         Library::ParseUrl(part) => texts(rows, |row, into| {
             let found = url::part(text(0, row)?, *part)?;
@@ -50,7 +50,7 @@ pub(super) fn call(function: &Library, operands: &[Operand], rows: usize, data_t
         Library::UrlEncode => texts(rows, |row, into| text(0, row).map(|text| url::encode(text, into))),
         Library::UrlDecode => texts(rows, |row, into| url::decode(text(0, row)?, into)),
         Library::ToBase64 => {
-            let bytes = operands[0].spread(rows);
+            let bytes = operands[0].to_array(rows);
             let bytes = bytes.as_binary::<i32>();
             texts(rows, |row, into| {
                 bytes
@@ -67,7 +67,7 @@ pub(super) fn call(function: &Library, operands: &[Operand], rows: usize, data_t
     }
 }
 
-/// Converts timestamps by the zones that the second operand names. An unknown zone gives NULL.
+/// Converts timestamps by the zones that the second operand names. An unknown zone yields NULL.
 fn by_zone(operands: &[Operand], rows: usize, convert: fn(&Zone, i64) -> Option<i64>) -> ArrayRef {
     let (times, names) = (operands[0].values::<TimestampMillisecondType>(), operands[1].texts());
     let mut zones: HashMap<&str, Option<Zone>> = HashMap::new();

@@ -1,4 +1,4 @@
-//! Comparisons, conditions with three values, and choices.
+//! Kernels for comparisons, Boolean operators and conditionals.
 
 use std::sync::Arc;
 
@@ -13,7 +13,7 @@ use arrow_schema::ArrowError;
 use arrow_select::nullif::nullif;
 use arrow_select::zip::zip;
 
-use super::truth::{and, is, is_known, not, or};
+use super::three_valued::{and, is, is_known, not, or};
 use super::{Operand, Values};
 use crate::batch::DataType;
 use crate::compare;
@@ -34,7 +34,7 @@ pub(super) fn call(function: &Function, operands: &[Operand], rows: usize, data_
         Function::Case => case(operands, rows),
         Function::Coalesce => coalesce(operands, rows),
         Function::NullIf => compare(Comparison::Equal, &operands[1], &operands[2], rows)
-            .and_then(|equal| nullif(&operands[0].spread(rows), &equal)),
+            .and_then(|equal| nullif(&operands[0].to_array(rows), &equal)),
         _ => greatest(*function == Function::Greatest(true), operands, rows),
     };
     result.unwrap_or_else(|_| new_null_array(data_type, rows))
@@ -63,7 +63,7 @@ fn compare(comparison: Comparison, left: &Operand, right: &Operand, rows: usize)
     }
 }
 
-/// What is no number is equal to itself and greater than all others; zero has no sign.
+/// NaN equals itself and is greater than all numbers. Negative zero equals zero.
 fn compare_floats(comparison: Comparison, left: &Operand, right: &Operand, rows: usize) -> BooleanArray {
     let (one, other) = (left.values::<Float64Type>(), right.values::<Float64Type>());
     let value = |side: &Values<'_, Float64Type>, row: usize| side.array.value(if side.one { 0 } else { row });
@@ -149,7 +149,7 @@ fn within(set: &Set, operand: &Operand, rows: usize) -> BooleanArray {
         }
         _ => BooleanBuffer::new_unset(rows),
     };
-    // Not to be found among values of which one is NULL says nothing.
+    // If the list contains NULL, a value that is not found yields NULL.
     let unsure = set
         .values
         .contains(&Value::Null)
@@ -160,19 +160,19 @@ fn within(set: &Set, operand: &Operand, rows: usize) -> BooleanArray {
 
 fn case(operands: &[Operand], rows: usize) -> Result<ArrayRef, ArrowError> {
     let Some((otherwise, branches)) = operands.split_last() else {
-        return Err(ArrowError::ComputeError("a CASE without branches".to_owned()));
+        return Err(ArrowError::ComputeError("CASE has no branches".to_owned()));
     };
     let mut result = otherwise.clone();
     for branch in branches.rchunks_exact(2) {
         let chosen = is(&branch[0].truths(rows), true).into();
         result = Operand::rows(zip(&chosen, branch[1].datum().as_ref(), result.datum().as_ref())?);
     }
-    Ok(result.spread(rows))
+    Ok(result.to_array(rows))
 }
 
 fn coalesce(operands: &[Operand], rows: usize) -> Result<ArrayRef, ArrowError> {
     let Some((last, before)) = operands.split_last() else {
-        return Err(ArrowError::ComputeError("a COALESCE of nothing".to_owned()));
+        return Err(ArrowError::ComputeError("COALESCE has no arguments".to_owned()));
     };
     let mut result = last.clone();
     for operand in before.iter().rev() {
@@ -180,10 +180,10 @@ fn coalesce(operands: &[Operand], rows: usize) -> Result<ArrayRef, ArrowError> {
             result = operand.clone();
             continue;
         }
-        let there = is_known(&operand.spread(rows)).into();
+        let there = is_known(&operand.to_array(rows)).into();
         result = Operand::rows(zip(&there, operand.datum().as_ref(), result.datum().as_ref())?);
     }
-    Ok(result.spread(rows))
+    Ok(result.to_array(rows))
 }
 
 fn greatest(greatest: bool, operands: &[Operand], rows: usize) -> Result<ArrayRef, ArrowError> {
@@ -192,7 +192,7 @@ fn greatest(greatest: bool, operands: &[Operand], rows: usize) -> Result<ArrayRe
     } else {
         Comparison::Less
     };
-    let mut result = Operand::rows(operands[0].spread(rows));
+    let mut result = Operand::rows(operands[0].to_array(rows));
     for operand in &operands[1..] {
         let beyond = is(&compare(comparison, operand, &result, rows)?, true);
         let taken = (&beyond | &!&is_known(&result.array)).into();

@@ -1,4 +1,5 @@
-//! Functions over the columns of a batch, one file for each kind. None of them fails: where a row has no result, it is NULL.
+//! Vectorized kernels that evaluate functions over the columns of a batch, one file per family. Kernels never fail: a
+//! row without a result is NULL.
 
 mod bytes;
 mod cast;
@@ -8,9 +9,9 @@ mod logic;
 mod nested;
 mod number;
 mod text;
+mod three_valued;
 pub(super) mod time;
 mod time_of_day;
-mod truth;
 mod url;
 
 use std::sync::Arc;
@@ -26,7 +27,7 @@ use crate::batch::{DataType, TIME};
 use crate::expr::call::library::Library;
 use crate::expr::call::nested::Nested;
 
-/// The results of an argument: one for each row, or a single one for all of them.
+/// An evaluated argument: one value per row, or a scalar for all rows.
 #[derive(Debug, Clone)]
 pub(super) struct Operand {
     pub(super) array: ArrayRef,
@@ -42,7 +43,7 @@ impl Operand {
         Operand { array, one: true }
     }
 
-    /// As arrow's kernels take it.
+    /// Converts to the operand type of Arrow's kernels.
     fn datum(&self) -> Box<dyn Datum> {
         match self.one {
             true => Box::new(Scalar::new(Arc::clone(&self.array))),
@@ -50,8 +51,8 @@ impl Operand {
         }
     }
 
-    /// With one value for each row, whatever it was.
-    fn spread(&self, rows: usize) -> ArrayRef {
+    /// Returns an array with one value per row, repeating a scalar.
+    fn to_array(&self, rows: usize) -> ArrayRef {
         if !self.one || rows == 1 {
             return Arc::clone(&self.array);
         }
@@ -60,7 +61,7 @@ impl Operand {
             .unwrap_or_else(|_| new_null_array(self.array.data_type(), rows))
     }
 
-    /// Whether it is one value, and that is NULL.
+    /// Returns true for a scalar NULL.
     fn is_null(&self) -> bool {
         self.one && self.array.is_null(0)
     }
@@ -80,11 +81,11 @@ impl Operand {
     }
 
     fn truths(&self, rows: usize) -> BooleanArray {
-        self.spread(rows).as_boolean().clone()
+        self.to_array(rows).as_boolean().clone()
     }
 }
 
-/// An argument of texts, by row.
+/// Row access to a string operand.
 #[derive(Clone, Copy)]
 struct Texts<'a> {
     array: &'a StringArray,
@@ -99,7 +100,7 @@ impl<'a> Texts<'a> {
     }
 }
 
-/// An argument of numbers or moments, by row.
+/// Row access to a primitive operand.
 #[derive(Clone, Copy)]
 struct Values<'a, T: ArrowPrimitiveType> {
     array: &'a PrimitiveArray<T>,
@@ -114,7 +115,7 @@ impl<T: ArrowPrimitiveType> Values<'_, T> {
     }
 }
 
-/// The results of a function for so many rows. The arguments have the types that the function wants.
+/// Evaluates a function for `rows` rows. The operands already have the expected types.
 pub(super) fn call(function: &Function, operands: &[Operand], rows: usize, data_type: &DataType) -> ArrayRef {
     let strict = !matches!(
         function,
@@ -189,12 +190,12 @@ pub(super) fn call(function: &Function, operands: &[Operand], rows: usize, data_
     }
 }
 
-/// What is different for each row.
+/// Evaluates RAND() or UUID().
 fn random(function: &Function, rows: usize) -> ArrayRef {
     let ids = (0..rows).map(|_| uuid::Uuid::new_v4());
     match function {
         Function::Uuid => Arc::new(StringArray::from_iter_values(ids.map(|id| id.to_string()))),
-        // 53 bits are what a DOUBLE has.
+        // A DOUBLE has 53 bits of precision.
         _ => {
             let number = |id: uuid::Uuid| (id.as_u64_pair().1.wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 11) as f64;
             let numbers = ids.map(|id| number(id) / (1_u64 << 53) as f64);
@@ -203,8 +204,8 @@ fn random(function: &Function, rows: usize) -> ArrayRef {
     }
 }
 
-/// Moments, by what they are for a row.
-fn moments(rows: usize, of: impl Fn(usize) -> Option<i64>) -> ArrayRef {
+/// Builds a TIMESTAMP column from a function of the row index.
+fn timestamps(rows: usize, of: impl Fn(usize) -> Option<i64>) -> ArrayRef {
     let values: PrimitiveArray<TimestampMillisecondType> = (0..rows).map(of).collect();
     Arc::new(values)
 }

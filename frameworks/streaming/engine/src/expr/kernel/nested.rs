@@ -1,4 +1,4 @@
-//! Functions of arrays and rows.
+//! Kernels for ARRAY and ROW.
 
 use std::sync::Arc;
 
@@ -15,11 +15,11 @@ use arrow_schema::ArrowError;
 use arrow_select::interleave::interleave;
 use arrow_select::take::take;
 
-use super::{Operand, moments};
+use super::{Operand, timestamps};
 use crate::batch::DataType;
 use crate::expr::call::nested::Nested;
 
-/// The most parts that a text is split into.
+/// Limit on the parts of a split string.
 const PARTS_MAX: usize = 1 << 20;
 
 pub(super) fn call(function: Nested, operands: &[Operand], rows: usize, data_type: &DataType) -> ArrayRef {
@@ -30,7 +30,7 @@ pub(super) fn call(function: Nested, operands: &[Operand], rows: usize, data_typ
         Nested::Split => Ok(split(operands, rows)),
         Nested::Start { size_ms } => {
             let times = operands[0].values::<TimestampMillisecondType>();
-            Ok(moments(rows, |row| Some(start(times.get(row)?, size_ms))))
+            Ok(timestamps(rows, |row| Some(start(times.get(row)?, size_ms))))
         }
         Nested::Ends { size_ms, step_ms } => Ok(ends(operands, rows, size_ms, step_ms, data_type)),
         _ => of_list(function, operands, rows, data_type),
@@ -42,7 +42,7 @@ fn array(operands: &[Operand], rows: usize, data_type: &DataType) -> Result<Arra
     let DataType::List(item) = data_type else {
         return Ok(new_null_array(data_type, rows));
     };
-    let columns: Vec<ArrayRef> = operands.iter().map(|operand| operand.spread(rows)).collect();
+    let columns: Vec<ArrayRef> = operands.iter().map(|operand| operand.to_array(rows)).collect();
     let arrays: Vec<&dyn Array> = columns.iter().map(AsRef::as_ref).collect();
     let places: Vec<(usize, usize)> = (0..rows)
         .flat_map(|row| (0..columns.len()).map(move |column| (column, row)))
@@ -59,7 +59,7 @@ fn row(operands: &[Operand], rows: usize, data_type: &DataType) -> Result<ArrayR
     let DataType::Struct(fields) = data_type else {
         return Ok(new_null_array(data_type, rows));
     };
-    let columns = operands.iter().map(|operand| operand.spread(rows)).collect();
+    let columns = operands.iter().map(|operand| operand.to_array(rows)).collect();
     let array = StructArray::try_new_with_length(fields.clone(), columns, None, rows)?;
     Ok(Arc::new(array))
 }
@@ -70,7 +70,7 @@ fn field(array: &ArrayRef, place: usize) -> Result<ArrayRef, ArrowError> {
     if structure.null_count() == 0 {
         return Ok(Arc::clone(column));
     }
-    // A field of nothing is nothing.
+    // A field of a NULL row is NULL.
     let rows = (0..structure.len()).map(|row| structure.is_valid(row).then_some(row as u32));
     take(column, &rows.collect::<UInt32Array>(), None)
 }
@@ -120,10 +120,10 @@ fn ends(operands: &[Operand], rows: usize, size_ms: i64, step_ms: i64, data_type
     list.map_or_else(|_| new_null_array(data_type, rows), |list| Arc::new(list) as ArrayRef)
 }
 
-/// A function whose first argument is an array.
+/// Evaluates a function whose first argument is an array.
 fn of_list(function: Nested, operands: &[Operand], rows: usize, data_type: &DataType) -> Result<ArrayRef, ArrowError> {
-    let spread = operands[0].spread(rows);
-    let list = spread.as_list::<i32>();
+    let to_array = operands[0].to_array(rows);
+    let list = to_array.as_list::<i32>();
     let range = |row: usize| {
         let offsets = list.value_offsets();
         list.is_valid(row)
@@ -151,7 +151,7 @@ fn of_list(function: Nested, operands: &[Operand], rows: usize, data_type: &Data
                 .collect();
             let places = (0..rows).flat_map(|row| range(row).into_iter().flatten().map(|place| place as u32));
             let elements = take(values, &places.collect::<UInt32Array>(), None)?;
-            let wanted = operands[1].spread(rows);
+            let wanted = operands[1].to_array(rows);
             let of_owner = take(&wanted, &UInt32Array::from(owners.clone()), None)?;
             let equal = crate::compare::equal(&elements, &of_owner)?;
             let mut found = vec![false; rows];
@@ -187,7 +187,7 @@ fn of_list(function: Nested, operands: &[Operand], rows: usize, data_type: &Data
             };
             Arc::new((0..rows).map(of).collect::<Float64Array>())
         }
-        other => unreachable!("{other:?} is no function of an array"),
+        other => unreachable!("{other:?} is not a function of an array"),
     })
 }
 

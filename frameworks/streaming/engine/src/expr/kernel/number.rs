@@ -1,5 +1,5 @@
-//! Calculations with numbers. Those of whole numbers look first whether all results fit, which nearly always they do, and only
-//! then for which rows.
+//! Arithmetic kernels. Integer arithmetic first checks if any row overflows, which is rare, and only then finds out
+//! which.
 
 use std::sync::Arc;
 
@@ -14,8 +14,8 @@ use super::Operand;
 use crate::batch::{DataType, EVENT_TIME, TimeUnit};
 use crate::expr::function::{Function, Math};
 
-/// Whole numbers of a type. Each calculation says whether it failed.
-trait Whole: Copy {
+/// Integer arithmetic. Each operation also returns true on overflow or division by zero.
+trait CheckedInteger: Copy {
     fn add(self, other: Self) -> (Self, bool);
     fn subtract(self, other: Self) -> (Self, bool);
     fn multiply(self, other: Self) -> (Self, bool);
@@ -25,7 +25,7 @@ trait Whole: Copy {
 
 macro_rules! whole {
     ($type:ty) => {
-        impl Whole for $type {
+        impl CheckedInteger for $type {
             #[inline(always)]
             fn add(self, other: Self) -> (Self, bool) {
                 self.overflowing_add(other)
@@ -50,7 +50,7 @@ macro_rules! whole {
                 }
             }
 
-            // What is left of the least number, divided by -1, is nothing, and fits.
+            // MIN % -1 is 0, which does not overflow.
             #[inline(always)]
             fn modulo(self, other: Self) -> (Self, bool) {
                 if other == 0 {
@@ -66,7 +66,7 @@ macro_rules! whole {
 whole!(i32);
 whole!(i64);
 
-/// The values of an argument: one for each row, or the same for all.
+/// The values of an operand: a slice or a scalar.
 #[derive(Clone, Copy)]
 enum Side<'a, T> {
     Rows(&'a [T]),
@@ -93,7 +93,7 @@ fn pairs<T: Copy, U: Copy, R>(left: Side<'_, T>, right: Side<'_, U>, mut of: imp
     }
 }
 
-/// The rows for which no argument is NULL; single values that are have been seen to before.
+/// Combines the null masks of the operands. Scalar NULLs are handled by the caller.
 fn nulls(operands: &[Operand]) -> Option<NullBuffer> {
     let each = operands
         .iter()
@@ -102,7 +102,7 @@ fn nulls(operands: &[Operand]) -> Option<NullBuffer> {
     each.fold(None, |all, one| NullBuffer::union(all.as_ref(), one))
 }
 
-/// Builds a column of results of which some may be none.
+/// Builds a column in which failed results are NULL.
 fn built<P: ArrowPrimitiveType>(results: Vec<(P::Native, bool)>, nulls: Option<NullBuffer>) -> PrimitiveArray<P> {
     let fits = NullBuffer::from_iter(results.iter().map(|(_, failed)| !failed));
     let values: Vec<P::Native> = results.into_iter().map(|(value, _)| value).collect();
@@ -115,7 +115,7 @@ pub(super) fn call(function: &Function, operands: &[Operand], rows: usize, data_
             calculate(function, operands, data_type)
         }
         Function::Math(math) => functions(*math, operands),
-        _ => alone(function, &operands[0], rows, data_type),
+        _ => unary(function, &operands[0], rows, data_type),
     }
 }
 
@@ -125,14 +125,14 @@ fn calculate(function: &Function, operands: &[Operand], data_type: &DataType) ->
         DataType::Int64 => whole::<Int64Type>(function, operands),
         DataType::Float64 => floats(function, operands),
         DataType::Decimal128(precision, scale) => decimals(function, operands, *precision, *scale),
-        _ => spans(function, operands, data_type),
+        _ => temporal(function, operands, data_type),
     }
 }
 
 fn whole<P>(function: &Function, operands: &[Operand]) -> ArrayRef
 where
     P: ArrowPrimitiveType,
-    P::Native: Whole,
+    P::Native: CheckedInteger,
 {
     match function {
         Function::Add => whole_by::<P>(operands, P::Native::add),
@@ -182,7 +182,7 @@ fn floats(function: &Function, operands: &[Operand]) -> ArrayRef {
     Arc::new(PrimitiveArray::<Float64Type>::new(values.into(), nulls))
 }
 
-/// A DECIMAL or a whole number: its digits, how many there may be, and how many of them are behind the point.
+/// A DECIMAL or integer operand, as unscaled values with a precision and a scale.
 struct Digits {
     values: Vec<i128>,
     one: bool,
@@ -206,7 +206,7 @@ impl Digits {
                 let values = array.as_primitive::<Decimal128Type>().values();
                 (values.to_vec(), u32::from(*precision), scale.unsigned_abs().into())
             }
-            other => unreachable!("{other} is no number with digits"),
+            other => unreachable!("{other} is neither an integer nor a DECIMAL"),
         };
         Digits {
             values,
@@ -228,8 +228,8 @@ fn ten(power: u32) -> i256 {
     i256::from_i128(10).wrapping_pow(power)
 }
 
-/// A column of BIGINTs times one number, which is what prices and currencies are: both fit into 64 bits.
-fn times_one(operands: &[Operand], precision: u8, scale: i8) -> Option<ArrayRef> {
+/// The fast path for a BIGINT column times a DECIMAL constant that fits 64 bits, as in currency conversion.
+fn multiply_by_constant(operands: &[Operand], precision: u8, scale: i8) -> Option<ArrayRef> {
     let (rows, one) = match operands {
         [rows, one] if !rows.one && one.one => (rows, one),
         [one, rows] if !rows.one && one.one => (rows, one),
@@ -245,14 +245,14 @@ fn times_one(operands: &[Operand], precision: u8, scale: i8) -> Option<ArrayRef>
 }
 
 fn decimals(function: &Function, operands: &[Operand], precision: u8, scale: i8) -> ArrayRef {
-    if let (Function::Multiply, Some(array)) = (function, times_one(operands, precision, scale)) {
+    if let (Function::Multiply, Some(array)) = (function, multiply_by_constant(operands, precision, scale)) {
         return array;
     }
     let (left, right) = (Digits::new(&operands[0]), Digits::new(&operands[1]));
     let wanted = u32::from(scale.unsigned_abs());
     let nulls = nulls(operands);
     let exact = *function == Function::Multiply && left.scale + right.scale == wanted;
-    // Where the type has room for every result, none needs to be looked at.
+    // If the result type can hold every result, no overflow check is needed.
     let sum = matches!(function, Function::Add | Function::Subtract);
     let array = if exact && left.precision + right.precision <= 38 {
         let values = pairs(left.side(), right.side(), i128::wrapping_mul);
@@ -268,7 +268,7 @@ fn decimals(function: &Function, operands: &[Operand], precision: u8, scale: i8)
     } else {
         let most = ten(u32::from(precision));
         let of = |one: i128, other: i128| {
-            let result = long(function, (one, left.scale), (other, right.scale), wanted);
+            let result = wide_arithmetic(function, (one, left.scale), (other, right.scale), wanted);
             let fits = result.filter(|value| *value < most && *value > most.wrapping_neg());
             match fits.and_then(i256::to_i128) {
                 Some(value) => (value, false),
@@ -283,14 +283,14 @@ fn decimals(function: &Function, operands: &[Operand], precision: u8, scale: i8)
     }
 }
 
-/// Calculates with twice as many digits, and rounds half away from zero.
-fn long(function: &Function, left: (i128, u32), right: (i128, u32), wanted: u32) -> Option<i256> {
+/// Computes with 256 bits, and rounds half away from zero.
+fn wide_arithmetic(function: &Function, left: (i128, u32), right: (i128, u32), wanted: u32) -> Option<i256> {
     let ((one, one_scale), (other, other_scale)) = (left, right);
     let (one, other) = (i256::from_i128(one), i256::from_i128(other));
     match function {
         Function::Multiply => rescaled(one.checked_mul(other)?, one_scale + other_scale, wanted),
         Function::Divide => {
-            // One more digit than wanted, to round by.
+            // One extra digit, for rounding.
             let more = (wanted + 1 + other_scale).saturating_sub(one_scale);
             let dropped = (one_scale).saturating_sub(wanted + 1 + other_scale);
             let one = one.checked_mul(ten(more))?;
@@ -320,8 +320,8 @@ fn rescaled(value: i256, scale: u32, wanted: u32) -> Option<i256> {
     value.checked_add(away)?.checked_div(by)
 }
 
-/// Moments and spans of time.
-fn spans(function: &Function, operands: &[Operand], data_type: &DataType) -> ArrayRef {
+/// Arithmetic on timestamps and intervals.
+fn temporal(function: &Function, operands: &[Operand], data_type: &DataType) -> ArrayRef {
     let numbers = |operand: &Operand| {
         let array = &operand.array;
         let values: Vec<i64> = match array.data_type() {
@@ -377,14 +377,14 @@ fn functions(math: Math, operands: &[Operand]) -> ArrayRef {
             Math::Degrees => one.to_degrees(),
             Math::Radians => one.to_radians(),
         };
-        // Where there is no such number, although there was one to begin with.
+        // A finite argument with a non-finite result is outside the function's domain or range.
         (result, !result.is_finite() && one.is_finite())
     };
     Arc::new(built::<Float64Type>(pairs(one, other, of), nulls(operands)))
 }
 
-/// Functions of one number that have its type, but for SIGN.
-fn alone(function: &Function, operand: &Operand, rows: usize, data_type: &DataType) -> ArrayRef {
+/// Evaluates a unary function. The result has the argument's type, except for SIGN.
+fn unary(function: &Function, operand: &Operand, rows: usize, data_type: &DataType) -> ArrayRef {
     let array = &operand.array;
     let operands = std::slice::from_ref(operand);
     match array.data_type() {
@@ -447,7 +447,7 @@ fn float(function: &Function, value: f64) -> f64 {
     let at = |places: i32, of: fn(f64) -> f64| {
         let factor = 10_f64.powi(places);
         let result = of(value * factor) / factor;
-        // Where the factor is too large for the number, there is nothing to cut off.
+        // If scaling overflows, the number has no digits to remove.
         if result.is_finite() { result } else { value }
     };
     match function {
@@ -457,13 +457,13 @@ fn float(function: &Function, value: f64) -> f64 {
         Function::Ceil => value.ceil(),
         Function::Truncate(places) => at(*places, f64::trunc),
         Function::Round(places) => at(*places, f64::round),
-        other => unreachable!("{other:?} is not of one number"),
+        other => unreachable!("{other:?} is not a unary numeric function"),
     }
 }
 
-/// The value may be any number, because rows that are NULL are computed too.
+/// Evaluates a unary function on an unscaled value. It may be any number, because NULL rows are computed too.
 fn digit(function: &Function, value: i128, scale: u32) -> Option<i128> {
-    // Cuts off so many of the last digits, and puts zeros there.
+    // Replaces the last `count` digits by zeros.
     let cut = |count: i64, toward: fn(i128, i128) -> Option<i128>| {
         let Ok(count) = u32::try_from(count) else {
             return Some(value);
@@ -486,6 +486,6 @@ fn digit(function: &Function, value: i128, scale: u32) -> Option<i128> {
         Function::Round(to) => cut(places(*to), |value, by| {
             Some(value.checked_add(value.signum() * (by / 2))? / by)
         }),
-        other => unreachable!("{other:?} is not of one number"),
+        other => unreachable!("{other:?} is not a unary numeric function"),
     }
 }

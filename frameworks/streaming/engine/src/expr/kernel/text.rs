@@ -1,5 +1,4 @@
-//! Functions of texts. Places and lengths are counted in characters. No function makes a text longer than [`BYTES_MAX`]:
-//! where it would, there is no result.
+//! String kernels. Positions and lengths count characters. A result longer than [`BYTES_MAX`] is NULL.
 
 use std::sync::Arc;
 
@@ -15,12 +14,12 @@ use crate::encoding::text::hex;
 use crate::expr::function::{Change, Ends, Function};
 use crate::expr::replacement::Replacement;
 
-/// The longest text that a function gives, in bytes.
+/// Limit on the length of one result.
 pub(super) const BYTES_MAX: usize = 1 << 20;
-/// The most that all texts of a column have together: less than what its offsets can tell.
+/// Limit on the total length of a column, which stays below the range of its 32-bit offsets.
 const COLUMN_BYTES_MAX: usize = 1 << 30;
 
-/// Makes a column of texts: `of` appends that of a row, and says whether there is one.
+/// Builds a string column. `of` appends the value of a row, or returns `None` for NULL.
 pub(super) fn texts(rows: usize, mut of: impl FnMut(usize, &mut String) -> Option<()>) -> ArrayRef {
     let mut builder = StringBuilder::with_capacity(rows, rows * 16);
     let (mut text, mut all) = (String::new(), 0);
@@ -117,7 +116,7 @@ pub(super) fn call(function: &Function, operands: &[Operand], rows: usize) -> Ar
         Function::ReplaceMatches(matcher) => {
             let by = text(1);
             let regex = matcher.as_regex();
-            // What is the same for all rows is taken apart once.
+            // A constant replacement is parsed once.
             let same = by.one.then(|| by.get(0)).flatten().zip(regex);
             let same = same.map(|(by, regex)| Replacement::new(by, regex));
             texts(rows, |row, into| match &same {
@@ -147,7 +146,7 @@ pub(super) fn call(function: &Function, operands: &[Operand], rows: usize) -> Ar
                 fits.then(|| (0..times).for_each(|_| into.push_str(text)))
             })
         }
-        other => unreachable!("{other:?} is no function of texts"),
+        other => unreachable!("{other:?} is not a string function"),
     }
 }
 
@@ -159,7 +158,7 @@ fn characters(text: &str) -> usize {
     }
 }
 
-/// `CONCAT` leaves out what is NULL, `||` has no result then.
+/// `CONCAT` skips NULLs, while `||` yields NULL.
 fn joined(function: &Function, operands: &[Operand], rows: usize) -> ArrayRef {
     let all: Vec<Texts<'_>> = operands.iter().map(Operand::texts).collect();
     let (separators, parts) = match function {
@@ -217,7 +216,7 @@ fn changed(change: Change, text: &str, into: &mut String) -> Option<()> {
     Some(())
 }
 
-/// A text of just so many characters.
+/// Pads or truncates a string to exactly `length` characters.
 fn padded(text: &str, length: i64, with: &str, left: bool, into: &mut String) -> Option<()> {
     let length = usize::try_from(length).ok().filter(|length| *length <= BYTES_MAX)?;
     let missing = length.saturating_sub(characters(text));
@@ -232,7 +231,7 @@ fn padded(text: &str, length: i64, with: &str, left: bool, into: &mut String) ->
     Some(())
 }
 
-/// The characters from `start`, which counts from 1 and may be before it, to `start + length`.
+/// Returns the characters from `start` to `start + length`. `start` counts from 1 and may be smaller.
 fn substring(text: &str, start: i64, length: i64) -> Option<&str> {
     if length < 0 {
         return None;
@@ -273,7 +272,7 @@ fn matches_replaced(regex: &Regex, text: &str, by: &Replacement<'_>, into: &mut 
     for found in regex.captures_iter(text) {
         let whole = found.get(0)?;
         into.push_str(&text[end..whole.start()]);
-        // No group is longer than the whole.
+        // No group is longer than the whole match.
         if into.len() + groups.saturating_mul(whole.len()) > BYTES_MAX {
             return None;
         }

@@ -1,4 +1,4 @@
-//! Functions of moments, by the calendar that is used everywhere, for all time. A moment is UTC.
+//! Timestamp kernels, in UTC and the proleptic Gregorian calendar.
 
 use std::sync::Arc;
 use std::time::{SystemTime, UNIX_EPOCH};
@@ -8,7 +8,7 @@ use arrow_array::cast::AsArray;
 use arrow_array::types::{Int64Type, TimestampMillisecondType};
 use arrow_array::{Array, ArrayRef, Int64Array, TimestampMillisecondArray, new_null_array};
 
-use super::{Operand, moments};
+use super::{Operand, timestamps};
 use crate::batch::DataType;
 use crate::calendar::{DAY, Date, TimePattern, Unit, clamped_date, first_of_month, month_number, part_of};
 use crate::expr::function::Function;
@@ -22,7 +22,7 @@ pub(super) fn call(function: &Function, operands: &[Operand], rows: usize) -> Ar
     }
     if let Function::Parse(pattern) = function {
         let texts = operands[0].texts();
-        return moments(rows, |row| pattern.read(texts.get(row)?));
+        return timestamps(rows, |row| pattern.read(texts.get(row)?));
     }
     let first = operands[0].values::<TimestampMillisecondType>();
     match function {
@@ -30,20 +30,20 @@ pub(super) fn call(function: &Function, operands: &[Operand], rows: usize) -> Ar
             let values = (0..rows).map(|row| first.get(row).map(|moment| part_of(*part, moment)));
             Arc::new(values.collect::<Int64Array>())
         }
-        Function::Floored(unit) => moments(rows, |row| floored(*unit, first.get(row)?)),
+        Function::Floored(unit) => timestamps(rows, |row| floored(*unit, first.get(row)?)),
         Function::AddMonths => {
             let months = operands[1].values::<Int64Type>();
-            moments(rows, |row| later(first.get(row)?, months.get(row)?))
+            timestamps(rows, |row| add_months(first.get(row)?, months.get(row)?))
         }
         Function::Between(unit) => {
             let second = operands[1].values::<TimestampMillisecondType>();
             let values = (0..rows).map(|row| between(*unit, first.get(row)?, second.get(row)?));
             Arc::new(values.collect::<Int64Array>())
         }
-        Function::Clock(zone) => moments(rows, |row| zone.clock(first.get(row)?)),
-        Function::Moment(zone) => moments(rows, |row| zone.moment(first.get(row)?)),
+        Function::Clock(zone) => timestamps(rows, |row| zone.clock(first.get(row)?)),
+        Function::Moment(zone) => timestamps(rows, |row| zone.moment(first.get(row)?)),
         Function::Format(pattern) => formatted(pattern, rows, |row| first.get(row)),
-        other => unreachable!("{other:?} is no function of moments"),
+        other => unreachable!("{other:?} is not a timestamp function"),
     }
 }
 
@@ -60,10 +60,10 @@ fn floored(unit: Unit, moment: i64) -> Option<i64> {
     day.checked_mul(DAY)
 }
 
-fn later(moment: i64, months: i64) -> Option<i64> {
+fn add_months(moment: i64, months: i64) -> Option<i64> {
     let date = Date::from_days(moment.div_euclid(DAY));
     let months = month_number(date).checked_add(months)?;
-    // Beyond that nothing can be told in milliseconds.
+    // Beyond this, the timestamp would overflow.
     let sane = months.unsigned_abs() < 1 << 40;
     let day = sane.then(|| clamped_date(months, date.day))?.to_days();
     day.checked_mul(DAY)?.checked_add(moment.rem_euclid(DAY))
@@ -76,8 +76,8 @@ fn between(unit: Unit, from: i64, to: i64) -> Option<i64> {
     };
     let date = |moment: i64| Date::from_days(moment.div_euclid(DAY));
     let count = month_number(date(to)) - month_number(date(from));
-    // The last of them may not be whole.
-    let reached = later(from, count)?;
+    // The last month may be incomplete.
+    let reached = add_months(from, count)?;
     let count = match count {
         1.. if reached > to => count - 1,
         ..=-1 if reached < to => count + 1,
@@ -86,7 +86,7 @@ fn between(unit: Unit, from: i64, to: i64) -> Option<i64> {
     Some(count / months)
 }
 
-/// Moments as texts, in the way in which they are written in SQL.
+/// Formats timestamps in SQL syntax.
 pub(super) fn texts(array: &ArrayRef) -> ArrayRef {
     let values = array.as_primitive::<TimestampMillisecondType>();
     let value = |row| values.is_valid(row).then(|| values.value(row));
@@ -139,10 +139,10 @@ mod tests {
         ] {
             assert_eq!(part_of(part, leap), expected, "{part:?}");
         }
-        // A Friday in the last week of the year before.
+        // A Friday in the last ISO week of the previous year.
         assert_eq!(part_of(Part::Of(Unit::Week), moment("2021-01-01 00:00:00")), 53);
         assert_eq!(
-            later(moment("2024-01-31 01:00:00"), 1),
+            add_months(moment("2024-01-31 01:00:00"), 1),
             Some(moment("2024-02-29 01:00:00"))
         );
         assert_eq!(
@@ -179,7 +179,7 @@ mod tests {
                 floored(unit, moment);
                 between(unit, moment, months);
             }
-            later(moment, months);
+            add_months(moment, months);
         }
     }
 }

@@ -6,7 +6,7 @@ use arrow_array::cast::AsArray;
 use arrow_array::types::{Date32Type, DurationMillisecondType, Time64MicrosecondType, TimestampMillisecondType};
 use arrow_array::{ArrayRef, DurationMillisecondArray, StringArray, Time64MicrosecondArray};
 
-use super::{Operand, moments};
+use super::{Operand, timestamps};
 use crate::batch::DataType;
 use crate::calendar::DAY;
 use crate::encoding::text;
@@ -18,7 +18,7 @@ pub(super) fn calculate(function: &Function, operands: &[Operand], rows: usize) 
     match operands[1].array.data_type() {
         DataType::Date32 => {
             let dates = operands[1].values::<Date32Type>();
-            moments(rows, |row| {
+            timestamps(rows, |row| {
                 Some(i64::from(dates.get(row)?) * DAY + times.get(row)? / 1_000)
             })
         }

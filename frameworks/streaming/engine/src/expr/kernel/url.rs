@@ -6,7 +6,7 @@ use crate::expr::call::library::UrlPart;
 
 const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.').remove(b'*');
 
-/// A part of an absolute URL, as it is written.
+/// Returns a part of an absolute URL, without decoding it.
 pub(super) fn part(url: &str, part: UrlPart) -> Option<&str> {
     let (protocol, rest) = url.trim().split_once(':')?;
     let is_allowed = |letter: char| letter.is_ascii_alphanumeric() || "+-.".contains(letter);
@@ -57,7 +57,7 @@ pub(super) fn encode(text: &str, into: &mut String) {
     }
 }
 
-/// None if a `%` lacks its two digits, or the result is not UTF-8.
+/// Returns `None` if a `%` lacks its two digits, or the result is not UTF-8.
 pub(super) fn decode(text: &str, into: &mut String) -> Option<()> {
     let is_escape = |rest: &str| rest.len() >= 2 && rest.as_bytes()[..2].iter().all(u8::is_ascii_hexdigit);
     text.split('%').skip(1).all(is_escape).then_some(())?;

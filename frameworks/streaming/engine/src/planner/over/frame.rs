@@ -7,7 +7,7 @@ use sqlparser::ast::{
 use sqlparser::tokenizer::Span;
 
 use crate::batch::{DataType, EVENT_TIME};
-use crate::expr::{Expr, Function, Value, accepted, common_type};
+use crate::expr::{Expr, Function, Value, common_type, compat};
 use crate::plan::{Bound, Descending, Frame};
 use crate::planner::binder::Binder;
 use crate::planner::decorrelation::KEY_WINDOW;
@@ -48,7 +48,7 @@ pub(super) fn spec_of(over: &WindowType, named: &[NamedWindowDefinition], span: 
             window_frame,
         } = definition(place);
         // The state of a stored job of version 1 is partitioned without the base of a named window.
-        spec.window_name = window_name.filter(|_| !accepted::is_version_1());
+        spec.window_name = window_name.filter(|_| !compat::is_version_1());
         spec.partition_by.splice(..0, partition_by);
         spec.order_by.splice(..0, order_by);
         spec.window_frame = spec.window_frame.or(window_frame);

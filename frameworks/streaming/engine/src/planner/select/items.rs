@@ -7,7 +7,7 @@ use sqlparser::ast::{
 use sqlparser::tokenizer::Span;
 
 use super::{QUALIFY, has_over, plain_text, sort_column_name, whole_number};
-use crate::expr::{Expr, Value, accepted};
+use crate::expr::{Expr, Value, compat};
 use crate::planner::aggregate_function::AggregateCall;
 use crate::planner::binder::Binder;
 use crate::planner::error::PlanError;
@@ -94,7 +94,7 @@ impl SelectList {
             .transpose()?;
         if let Some(ast) = &select.having
             && having.as_ref().is_some_and(has_over)
-            && !accepted::is_accepted()
+            && !compat::is_stored_v1_job()
         {
             let message = "window functions are not allowed in HAVING; use QUALIFY";
             return Err(PlanError::new(ast.span(), message));

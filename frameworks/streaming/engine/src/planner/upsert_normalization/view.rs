@@ -8,7 +8,7 @@ use std::sync::Arc;
 use sqlparser::tokenizer::Span;
 
 use crate::batch::{Field, Schema};
-use crate::expr::{CallError, Expr, accepted};
+use crate::expr::{CallError, Expr, compat};
 use crate::plan::{JoinKind, Kind, projected};
 use crate::planner::builder::{Planner, all};
 use crate::planner::error::PlanError;
@@ -32,7 +32,7 @@ fn inlined(expr: &Expr, columns: &[Expr]) -> Expr {
 impl Planner {
     /// If the relation is a view of a TABLE, returns the columns of its node that hold the primary key.
     pub(in crate::planner) fn table_key(&self, relation: &Relation) -> Option<Vec<usize>> {
-        if accepted::is_version_1() || relation.ranking.is_some() || !matches!(relation.windows, Windows::None) {
+        if compat::is_version_1() || relation.ranking.is_some() || !matches!(relation.windows, Windows::None) {
             return None;
         }
         let view = self.view(relation.node, |expr| {

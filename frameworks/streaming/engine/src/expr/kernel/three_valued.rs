@@ -1,9 +1,9 @@
-//! Conditions with three values: true, false and NULL, which stands for either.
+//! Three-valued logic: TRUE, FALSE and NULL, which means unknown.
 
 use arrow_array::{Array, BooleanArray};
 use arrow_buffer::{BooleanBuffer, NullBuffer};
 
-/// Where a condition has this value; NULL has neither.
+/// Marks the rows where a condition has this value. NULL has neither.
 pub(super) fn is(condition: &BooleanArray, truth: bool) -> BooleanBuffer {
     let values = match truth {
         true => condition.values().clone(),
@@ -15,7 +15,7 @@ pub(super) fn is(condition: &BooleanArray, truth: bool) -> BooleanBuffer {
     }
 }
 
-/// Where there is a value.
+/// Marks the rows that are not NULL.
 pub(super) fn is_known(array: &dyn Array) -> BooleanBuffer {
     let nulls = array.logical_nulls();
     nulls.map_or_else(|| BooleanBuffer::new_set(array.len()), NullBuffer::into_inner)
@@ -33,7 +33,7 @@ pub(super) fn or(left: &BooleanArray, right: &BooleanArray) -> BooleanArray {
     BooleanArray::new(left.values() | right.values(), unknown(left, right, true))
 }
 
-/// A result is known where both sides are, or where one has the value that decides.
+/// A result is known if both sides are, or if one has the deciding value.
 fn unknown(left: &BooleanArray, right: &BooleanArray, decides: bool) -> Option<NullBuffer> {
     let both = NullBuffer::union(left.nulls(), right.nulls())?;
     Some(NullBuffer::new(

@@ -1,4 +1,4 @@
-//! Expressions as SQL.
+//! Formatting of expressions as SQL.
 
 use std::fmt;
 
@@ -18,10 +18,10 @@ impl fmt::Display for Expr {
     }
 }
 
-/// An argument of an operator: in parentheses if it is an operator, too.
-struct Inner<'a>(&'a Expr);
+/// An operand, in parentheses if it is an operator too.
+struct Parenthesized<'a>(&'a Expr);
 
-impl fmt::Display for Inner<'_> {
+impl fmt::Display for Parenthesized<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match &self.0.kind {
             Kind::Call { function, .. } if function.is_operator() => write!(f, "({})", self.0),
@@ -33,7 +33,7 @@ impl fmt::Display for Inner<'_> {
 impl Expr {
     fn show_call(&self, f: &mut fmt::Formatter<'_>, function: &Function, arguments: &[Expr]) -> fmt::Result {
         match (function, arguments) {
-            // What is joined by the same word needs no parentheses.
+            // A chain of the same operator needs no parentheses.
             (Function::And | Function::Or, [left, right]) => {
                 let same = |side: &Expr| side.as_call().is_some_and(|(inner, _)| inner == function);
                 for (place, side) in [left, right].into_iter().enumerate() {
@@ -42,30 +42,32 @@ impl Expr {
                     }
                     match same(side) {
                         true => write!(f, "{side}")?,
-                        false => write!(f, "{}", Inner(side))?,
+                        false => write!(f, "{}", Parenthesized(side))?,
                     }
                 }
                 Ok(())
             }
-            // The planner's arguments of volatile functions are no SQL.
+            // The arguments that the planner adds to volatile functions are not SQL.
             (Function::Random | Function::Uuid, _) => write!(f, "{}()", function.sign()),
             (Function::Now, [stored]) => write!(f, "{stored}"),
-            (Function::IsNull, [of]) => write!(f, "{} IS NULL", Inner(of)),
-            (Function::Is(truth), [of]) => write!(f, "{} IS {}", Inner(of), if *truth { "TRUE" } else { "FALSE" }),
+            (Function::IsNull, [of]) => write!(f, "{} IS NULL", Parenthesized(of)),
+            (Function::Is(truth), [of]) => {
+                write!(f, "{} IS {}", Parenthesized(of), if *truth { "TRUE" } else { "FALSE" })
+            }
             (Function::Not, [of]) => match of.as_call() {
-                Some((Function::IsNull, [of])) => write!(f, "{} IS NOT NULL", Inner(of)),
-                _ => write!(f, "NOT {}", Inner(of)),
+                Some((Function::IsNull, [of])) => write!(f, "{} IS NOT NULL", Parenthesized(of)),
+                _ => write!(f, "NOT {}", Parenthesized(of)),
             },
-            (Function::Negate, [of]) => write!(f, "-{}", Inner(of)),
-            (Function::In(set), [of]) => write!(f, "{} IN ({})", Inner(of), Listed(&set.values)),
+            (Function::Negate, [of]) => write!(f, "-{}", Parenthesized(of)),
+            (Function::In(set), [of]) => write!(f, "{} IN ({})", Parenthesized(of), Listed(&set.values)),
             (Function::Matches(matcher), [of]) if matcher.word != "REGEXP" => {
-                write!(f, "{} {} {}", Inner(of), matcher.word, Quoted(&matcher.text))
+                write!(f, "{} {} {}", Parenthesized(of), matcher.word, Quoted(&matcher.text))
             }
             (Function::Nested(Nested::Field(place)), [of]) => match of.data_type() {
-                crate::batch::DataType::Struct(fields) => write!(f, "{}.{}", Inner(of), fields[*place].name()),
+                crate::batch::DataType::Struct(fields) => write!(f, "{}.{}", Parenthesized(of), fields[*place].name()),
                 _ => write!(f, "{of}"),
             },
-            (Function::Nested(Nested::Element), [list, place]) => write!(f, "{}[{place}]", Inner(list)),
+            (Function::Nested(Nested::Element), [list, place]) => write!(f, "{}[{place}]", Parenthesized(list)),
             (Function::Cast, [of]) => write!(f, "CAST({of} AS {})", type_name(&self.data_type)),
             (Function::Case, [branches @ .., otherwise]) => {
                 f.write_str("CASE")?;
@@ -85,12 +87,18 @@ impl Expr {
             (Function::Floored(unit), [of]) => write!(f, "DATE_TRUNC('{}', {of})", unit.name()),
             (Function::Between(unit), [from, to]) => write!(f, "TIMESTAMPDIFF({}, {from}, {to})", unit.name()),
             (function, [left, right]) if function.is_operator() => {
-                write!(f, "{} {} {}", Inner(left), function.sign(), Inner(right))
+                write!(
+                    f,
+                    "{} {} {}",
+                    Parenthesized(left),
+                    function.sign(),
+                    Parenthesized(right)
+                )
             }
             (Function::Join, parts) => {
                 for (place, part) in parts.iter().enumerate() {
                     let sign = if place > 0 { " || " } else { "" };
-                    write!(f, "{sign}{}", Inner(part))?;
+                    write!(f, "{sign}{}", Parenthesized(part))?;
                 }
                 Ok(())
             }
@@ -99,7 +107,7 @@ impl Expr {
     }
 }
 
-/// Things with commas between them.
+/// A comma-separated list.
 struct Listed<'a, T>(&'a [T]);
 
 impl<T: fmt::Display> fmt::Display for Listed<'_, T> {
@@ -120,7 +128,7 @@ impl fmt::Display for Quoted<'_> {
     }
 }
 
-/// The arguments that are part of the function, as they follow the others.
+/// The constant parameters of a function, formatted as trailing arguments.
 struct Constants<'a>(&'a Function);
 
 impl fmt::Display for Constants<'_> {
@@ -176,7 +184,7 @@ impl Unit {
 }
 
 impl Function {
-    /// Whether it is written between its arguments, or around them without parentheses.
+    /// Returns true if the function is written as an operator.
     fn is_operator(&self) -> bool {
         use Function::{
             Add, And, Compare, Distinct, Divide, In, Is, IsNull, Join, Matches, Modulo, Multiply, Negate, Not, Or,
@@ -203,7 +211,7 @@ impl Function {
         }
     }
 
-    /// The operator or the name by which it is written.
+    /// The operator symbol or function name.
     pub(super) fn sign(&self) -> &'static str {
         match self {
             Function::Add => "+",

@@ -1,7 +1,7 @@
-//! The functions that somebody may have meant who wrote the name of none.
+//! Suggestions for an unknown function name.
 
-/// What functions of other engines and databases are called here.
-const CALLED: &[(&str, &str)] = &[
+/// The equivalents of other engines' functions.
+const EQUIVALENTS: &[(&str, &str)] = &[
     ("CHARINDEX", "POSITION"),
     ("COLLECT", "ARRAY_AGG(x)"),
     ("COLLECT_LIST", "ARRAY_AGG(x)"),
@@ -41,18 +41,18 @@ const CALLED: &[(&str, &str)] = &[
     ("TIMESTAMPTOSTRING", "DATE_FORMAT(TO_TIMESTAMP_LTZ(ms, 3), pattern)"),
     (
         "TOPK",
-        "ROW_NUMBER() OVER (PARTITION BY ... ORDER BY x DESC) in a query, and WHERE n <= 10 around it",
+        "ROW_NUMBER() OVER (PARTITION BY ... ORDER BY x DESC) AS n in a subquery, with WHERE n <= 10 in the \
+         outer query",
     ),
     ("TO_CHAR", "DATE_FORMAT"),
     ("UCASE", "UPPER"),
 ];
 
-/// How many names are told at most.
-const MOST: usize = 5;
+const SUGGESTIONS_MAX: usize = 5;
 
-/// The functions whose names are near to one that nobody knows, the nearest first.
+/// Returns the equivalent of an unknown function, or the most similar names.
 pub(super) fn functions<'a>(name: &str, known: Vec<&'a str>) -> Vec<&'a str> {
-    if let Some((_, called)) = CALLED.iter().find(|(foreign, _)| *foreign == name) {
+    if let Some((_, called)) = EQUIVALENTS.iter().find(|(foreign, _)| *foreign == name) {
         return vec![called];
     }
     let mut near: Vec<(usize, &str)> = known
@@ -60,29 +60,29 @@ pub(super) fn functions<'a>(name: &str, known: Vec<&'a str>) -> Vec<&'a str> {
         .filter_map(|known| Some((distance(known, name)?, known)))
         .collect();
     near.sort_unstable();
-    near.into_iter().take(MOST).map(|(_, known)| known).collect()
+    near.into_iter().take(SUGGESTIONS_MAX).map(|(_, known)| known).collect()
 }
 
-/// How far two names are apart; none where nobody would mistake one for the other.
+/// Returns a distance between two names, or `None` if they are too different.
 fn distance(known: &str, name: &str) -> Option<usize> {
     const LONGEST: usize = 40;
     if name.len() > LONGEST {
         return None;
     }
-    let typos = typos(known.as_bytes(), name.as_bytes());
+    let edit_distance = edit_distance(known.as_bytes(), name.as_bytes());
     let parts = |text: &str| text.split('_').map(str::to_owned).collect::<Vec<_>>();
     let shared = parts(name)
         .iter()
         .any(|part| part.len() > 2 && parts(known).contains(part));
     let longer = known.starts_with(name) || name.starts_with(known);
-    match typos <= 1 + name.len() / 5 {
-        true => Some(typos),
-        false => (shared || longer).then_some(LONGEST + typos),
+    match edit_distance <= 1 + name.len() / 5 {
+        true => Some(edit_distance),
+        false => (shared || longer).then_some(LONGEST + edit_distance),
     }
 }
 
-/// How many letters must be put in, left out or changed to make one name of the other.
-fn typos(one: &[u8], other: &[u8]) -> usize {
+/// The Levenshtein distance.
+fn edit_distance(one: &[u8], other: &[u8]) -> usize {
     let mut row: Vec<usize> = (0..=other.len()).collect();
     for (place, letter) in one.iter().enumerate() {
         let mut before = std::mem::replace(&mut row[0], place + 1);
@@ -115,7 +115,7 @@ mod tests {
                 "{name}"
             );
         }
-        assert!(functions("REGEXP", known()).len() <= MOST);
+        assert!(functions("REGEXP", known()).len() <= SUGGESTIONS_MAX);
         assert!(functions(&"A".repeat(1 << 20), known()).is_empty());
     }
 }
