@@ -1,52 +1,52 @@
-//! The settings of a member.
+//! The configuration of a raft member.
 
-/// So many bytes of committed entries are told at once.
+/// The maximum size of the committed entries in one batch.
 const COMMITTED_BYTES_MAX: u64 = 16 << 20;
 
-/// What a member needs to know beside what it starts from.
+/// The configuration of a [`Member`](crate::Member).
 #[derive(Debug, Clone)]
 pub struct Settings {
-    /// Its id in the group; never 0, never used before by another member.
+    /// The raft id. It must be non-zero, and never reused.
     pub id: u64,
-    /// Election timeouts are drawn from it.
+    /// The seed for election timeouts.
     pub seed: u64,
-    /// An election begins after between one and two times so many ticks without a leader.
+    /// The election timeout is between one and two times this many ticks.
     pub election_ticks: usize,
-    /// A leader is heard of every so many ticks.
+    /// The leader's heartbeat interval.
     pub heartbeat_ticks: usize,
-    /// The largest message of entries, in bytes.
+    /// The size limit of an append message.
     pub message_bytes_max: u64,
-    /// How many messages of entries may be on their way to one member.
+    /// The maximum number of append messages in flight to one member.
     pub messages_in_flight_max: usize,
-    /// Proposals are dropped while so many bytes wait to be committed.
+    /// Proposals are dropped while this many bytes are uncommitted.
     pub uncommitted_bytes_max: u64,
-    /// A compaction keeps so many entries for followers who lag a little.
+    /// The number of entries that compaction keeps for slightly lagging followers.
     pub tail_entries_max: usize,
-    /// And at most so many bytes of them.
+    /// The size limit of those entries.
     pub tail_bytes_max: u64,
-    /// A learner that lacks more entries is not promoted.
+    /// A learner that lags by more entries is not promoted.
     pub behind_entries_max: u64,
-    /// A known bug, for tests that show that it is found.
+    /// A deliberate bug, to test that the checkers detect it.
     #[cfg(feature = "planted-bugs")]
     pub planted: Option<PlantedBug>,
 }
 
-/// A bug that was made once, here or elsewhere.
+/// A deliberate bug for testing the checkers. Each has occurred here or in another implementation.
 #[cfg(feature = "planted-bugs")]
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum PlantedBug {
-    /// A removed leader goes on leading.
+    /// A removed leader keeps leading.
     RemovedLeaderStays,
-    /// Votes and acknowledgements are sent before what they promise is durable.
+    /// Votes and acknowledgements are sent before their state is durable.
     VoteBeforeDurable,
-    /// A snapshot is handed out although its configuration lacks the receiver, who ignores it.
+    /// A snapshot is sent although its configuration lacks the receiver, which ignores it.
     SnapshotIgnored,
-    /// Reads are answered without asking the group who leads.
+    /// Reads are served without confirming leadership.
     StaleRead,
 }
 
 impl Settings {
-    /// The documented defaults, for a tick of 50 ms.
+    /// Returns the documented defaults, for a tick of 50 ms.
     pub fn new(id: u64, seed: u64) -> Self {
         Self {
             id,
@@ -64,7 +64,7 @@ impl Settings {
         }
     }
 
-    /// What raft-rs is told: its own defaults have no pre-vote, no quorum check, one entry a message and no bounds.
+    /// Builds the raft-rs configuration. Its defaults lack pre-vote, the quorum check, batching and size limits.
     pub(crate) fn raft(&self, applied: u64) -> raft::Config {
         raft::Config {
             id: self.id,
@@ -83,7 +83,7 @@ impl Settings {
         }
     }
 
-    /// Whether a known bug is switched on.
+    /// Returns true if the bug is enabled.
     #[cfg(feature = "planted-bugs")]
     pub(crate) fn plants(&self, bug: PlantedBug) -> bool {
         self.planted == Some(bug)

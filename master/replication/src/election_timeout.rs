@@ -1,6 +1,7 @@
-//! Election timeouts from a seed: raft-rs draws them from the thread's random source, and a run could not be replayed.
+//! Deterministic election timeouts. raft-rs draws them from the thread's random source, which would make runs
+//! impossible to replay.
 
-/// The ticks after which this member stands for election in a term: between `election_ticks` and two times as many.
+/// Returns this member's election timeout for a term: between `election_ticks` and twice that.
 pub(crate) fn election_timeout(seed: u64, id: u64, term: u64, election_ticks: usize) -> usize {
     let drawn = mix(mix(mix(seed) ^ id) ^ term);
     election_ticks + (drawn % election_ticks.max(1) as u64) as usize

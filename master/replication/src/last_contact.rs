@@ -1,15 +1,15 @@
-//! The time of the last message of each member.
+//! Tracks the time since each member's last message.
 //!
-//! Time is counted in ticks, so a pause of this member is not held against the others. Raft's `recent_active` does not serve:
-//! it is cleared at every quorum check.
+//! Time is counted in ticks, so a pause of this member does not count against the others. Raft's `recent_active` is
+//! unsuitable, because every quorum check clears it.
 
 use std::collections::BTreeMap;
 
-/// Ticks since the last message, for each member that was heard within the timeout.
+/// Ticks since the last message, for each member that sent one within the timeout.
 #[derive(Debug, Default)]
-pub(crate) struct Contacts(BTreeMap<u64, usize>);
+pub(crate) struct LastContact(BTreeMap<u64, usize>);
 
-impl Contacts {
+impl LastContact {
     pub(crate) fn heard(&mut self, id: u64) {
         self.0.insert(id, 0);
     }
@@ -21,7 +21,7 @@ impl Contacts {
         });
     }
 
-    /// Ticks since the last message of a member; none after the timeout.
+    /// Returns the ticks since a member's last message, or `None` after the timeout.
     pub(crate) fn silent_ticks(&self, id: u64) -> Option<usize> {
         self.0.get(&id).copied()
     }

@@ -1,21 +1,19 @@
 //! One member of the raft group, as a state machine without I/O.
 //!
-//! [`Member`] owns the `RawNode` of raft-rs. Ticks, messages, proposals and finished writes go in. [`Outcome`]s come
-//! out of [`Member::ready`], in the order in which they must be carried out. Time is counted in ticks, and chance comes
-//! from a seed, so a run can be replayed.
+//! [`Member`] owns the `RawNode` of raft-rs. Its inputs are ticks, messages, proposals and completed writes.
+//! [`Member::ready`] returns [`Outcome`]s, in the order in which they must be carried out. Time is counted in ticks and
+//! randomness comes from a seed, so a run can be replayed.
 //!
-//! The disk is asynchronous. The member hands out a [`Write`] and goes on. What depends on it follows when
-//! [`Member::written`] says that it is durable:
+//! Disk writes are asynchronous. The member emits a [`Write`] and continues. Anything that depends on the write waits
+//! until [`Member::written`] reports it as durable:
 //!
-//! - A leader's entries leave for the others beside its own write. They are committed when any majority has them. The
-//!   application hears of them when this member's own disk has them, too. So what it builds on them is never ahead of
-//!   the log.
-//! - Votes, acknowledgements and everything else that a follower says wait for the writes before them.
-//! - A leader's messages wait for the write of its term, if it leads before that is durable. This happens to a master
-//!   that votes alone.
-//! - A snapshot of the leader is reported ([`Outcome::Restored`]) when it is durable. Until then the member stands for
-//!   no election.
-//! - Nothing waits for a write that need not be synced.
+//! - A leader sends entries in parallel with its own write. They are committed when any majority has them, but the
+//!   application gets them only when the local disk has them too. So its state is never ahead of the log.
+//! - Votes, acknowledgements and all other follower messages wait for earlier writes.
+//! - A leader's messages wait until its term is durable. This matters for a sole voter, which wins before that.
+//! - A snapshot from the leader is reported ([`Outcome::Restored`]) once it is durable. Until then the member does not
+//!   campaign.
+//! - Nothing waits for a write that needs no sync.
 
 mod config;
 mod election_timeout;

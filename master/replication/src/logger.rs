@@ -1,10 +1,11 @@
-//! Forwards what raft-rs logs through slog to tracing. Its informational messages are of interest only to developers.
+//! Forwards the slog output of raft-rs to tracing. Its info messages become debug events, since only developers need
+//! them.
 
 use std::fmt::Write as _;
 
 use slog::{Drain, KV as _};
 
-/// A logger whose records become tracing events of the target `raft`.
+/// Returns a logger that emits tracing events with the target `raft`.
 pub(crate) fn logger() -> slog::Logger {
     slog::Logger::root(Forward, slog::o!())
 }

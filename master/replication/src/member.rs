@@ -1,13 +1,13 @@
-//! One member of the group: what is put into it.
+//! The raft member and its inputs.
 //!
-//! Beside raft's node it holds what waits: writes and what they hold back ([`Disk`]), proposals, reads, and a change of the
-//! group. What comes out is in `drive`.
+//! Besides the raft node, a member tracks pending writes and the messages that wait for them ([`Disk`]), proposals,
+//! reads, and a membership change. Its outputs are in `ready.rs`.
 
 use raft::eraftpb::{Entry, HardState, Message, MessageType, Snapshot};
 use raft::{RawNode, SnapshotStatus, StateRole, Storage as _};
 
 use crate::config::Settings;
-use crate::last_contact::Contacts;
+use crate::last_contact::LastContact;
 use crate::membership::{GroupChange, GroupRefusal};
 use crate::membership_change::Change;
 use crate::memory_storage::Memory;
@@ -21,47 +21,47 @@ use crate::status::Status;
 use crate::wire::Refusal;
 use crate::{election_timeout, logger, recovery, status};
 
-/// A member is unreachable after so many election timeouts without a message: two seconds by default.
+/// A member counts as unreachable after this many election timeouts without a message: two seconds by default.
 const CONTACT_TIMEOUTS: usize = 4;
 
-/// Replication failed in a way after which this member must stop.
+/// A fatal replication error. The member must stop.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// raft-rs refused what was asked of it.
-    #[error("raft cannot {action}")]
+    /// raft-rs rejected an operation.
+    #[error("raft failed to {action}")]
     Raft {
-        /// What was attempted.
+        /// The attempted operation.
         action: &'static str,
-        /// Why not.
+        /// The cause.
         source: raft::Error,
     },
-    /// The log on the disk is shorter than what the group knows it to hold: its end is lost. A member that forgot what it
-    /// acknowledged must not go on under its id: wipe it and let it join as another member.
+    /// The log on disk has lost entries that this member acknowledged. It must not continue under its id: wipe it and
+    /// let it join as a new member.
     #[error("the raft log ends with entry {last}, but entry {known} was acknowledged: its end is lost")]
     LogTooShort {
-        /// The last entry.
+        /// The index of the last entry.
         last: u64,
-        /// What was acknowledged.
+        /// The acknowledged index.
         known: u64,
     },
-    /// What the member starts from does not fit together.
-    #[error("the member cannot start from what is on its disk: {problem}")]
-    Unfit {
-        /// What is wrong.
+    /// The persisted state is inconsistent.
+    #[error("the raft state on disk is inconsistent: {problem}")]
+    InconsistentState {
+        /// The inconsistency.
         problem: &'static str,
     },
 }
 
-/// What a member starts from. A newcomer, who gets everything from a leader, starts from the default.
+/// The persisted state that a member starts from. A new member uses the default, and gets everything from the leader.
 #[derive(Debug, Clone, Default)]
 pub struct Start {
     /// The newest durable hard state.
     pub hard_state: HardState,
     /// The newest durable snapshot.
     pub snapshot: Snapshot,
-    /// Every entry after the snapshot. Entries before, which are still there, may come first.
+    /// All entries after the snapshot, optionally preceded by retained earlier ones.
     pub entries: Vec<Entry>,
-    /// An index that is known to be committed, from outside the log; 0 if there is none.
+    /// An index that is known from outside the log to be committed, or 0.
     pub committed: u64,
 }
 
@@ -72,26 +72,26 @@ pub struct Member {
     pub(crate) disk: Disk,
     pub(crate) proposals: Proposals,
     pub(crate) reads: Reads,
-    pub(crate) contacts: Contacts,
+    pub(crate) contacts: LastContact,
     pub(crate) change: Option<Change>,
-    /// What is told by the next [`Member::ready`] before anything else.
+    /// Outcomes that the next [`Member::ready`] returns first.
     pub(crate) outbox: Vec<Outcome>,
     pub(crate) applied: u64,
-    /// How many bytes of entries were told since the last snapshot.
-    pub(crate) told_bytes: u64,
-    /// The term in which this member leads as far as its last `drive` knows; 0 where it does not.
-    pub(crate) reign: u64,
-    /// Whether `Led` was told for it.
+    /// The size of the entries delivered since the last snapshot.
+    pub(crate) delivered_bytes: u64,
+    /// The term in which the last `ready` saw this member lead, or 0.
+    pub(crate) leader_term: u64,
+    /// True once `Led` was reported for that term.
     pub(crate) led: bool,
-    pub(crate) leader_told: u64,
+    pub(crate) reported_leader: u64,
     pub(crate) removed: bool,
-    /// Whether it may stand for election at once, being alone.
+    /// True until the first `ready`, in which a sole member campaigns immediately.
     pub(crate) begins: bool,
-    /// The ticks for which a wanted snapshot is not asked for again; 0 if none was asked for.
+    /// The ticks until a snapshot may be requested again. Zero if none was requested.
     pub(crate) snapshot_asked: usize,
-    /// Who waits for a newer snapshot.
-    pub(crate) wanting: Vec<u64>,
-    /// An index that a leader knows this member to hold, and that its log lacks.
+    /// The followers that wait for a newer snapshot.
+    pub(crate) snapshot_waiters: Vec<u64>,
+    /// An index that this member acknowledged, according to the leader, but that its log lacks.
     pub(crate) lost: Option<u64>,
 }
 
@@ -107,11 +107,11 @@ impl std::fmt::Debug for Member {
 }
 
 impl Member {
-    /// Continues where the member stopped; everything after the snapshot that is committed is told again. Nothing is told
-    /// before the first [`Member::ready`]. A member that is alone in its group stands for election at once.
+    /// Starts from the persisted state. All committed entries after the snapshot are delivered again, beginning with
+    /// the first [`Member::ready`]. A sole member campaigns immediately.
     ///
     /// # Errors
-    /// What it starts from does not fit together.
+    /// The persisted state is inconsistent.
     pub fn start(start: Start, settings: Settings) -> Result<Self, Error> {
         #[allow(unused_mut)]
         let mut memory = recovery::memory(start, &settings)?;
@@ -130,25 +130,25 @@ impl Member {
             settings,
             proposals: Proposals::default(),
             reads: Reads::default(),
-            contacts: Contacts::default(),
+            contacts: LastContact::default(),
             change: None,
             outbox: Vec::new(),
             applied,
-            told_bytes: 0,
-            reign: 0,
+            delivered_bytes: 0,
+            leader_term: 0,
             led: false,
-            leader_told: 0,
+            reported_leader: 0,
             removed: false,
             begins: true,
             snapshot_asked: 0,
-            wanting: Vec::new(),
+            snapshot_waiters: Vec::new(),
             lost: None,
         };
         member.settle();
         Ok(member)
     }
 
-    /// Time stands still, but a leader shows the others that it is there.
+    /// Sends the leader's heartbeat without advancing time.
     pub fn beat(&mut self) {
         if !self.removed && self.leads() {
             self.node.ping();
@@ -156,7 +156,7 @@ impl Member {
         }
     }
 
-    /// One tick of time has passed.
+    /// Advances time by one tick.
     pub fn tick(&mut self) {
         if self.removed {
             return;
@@ -165,16 +165,16 @@ impl Member {
         self.reads.tick(2 * self.settings.heartbeat_ticks);
         self.contacts.tick(CONTACT_TIMEOUTS * self.settings.election_ticks);
         self.snapshot_asked = self.snapshot_asked.saturating_sub(1);
-        if self.leads() || self.may_stand() {
+        if self.leads() || self.may_campaign() {
             self.node.tick();
             self.settle();
         }
     }
 
-    /// Takes a message of another member.
+    /// Handles a message from another member.
     ///
     /// # Errors
-    /// It could not have been sent by a sound member of this group. Nothing is changed.
+    /// No correct member of this group could have sent the message. Nothing is changed.
     pub fn receive(&mut self, message: Message) -> Result<(), Refusal> {
         if self.removed {
             return Err(Refusal::Removed);
@@ -183,40 +183,41 @@ impl Member {
             Verdict::Taken => {}
             Verdict::Ignored => return Ok(()),
             Verdict::Lost { known } => {
-                // The next `drive` says that this member must stop.
+                // The next `ready` returns the fatal error.
                 self.lost = Some(known);
                 return Ok(());
             }
         }
         self.contacts.heard(message.from);
         let unwanted = match message.get_msg_type() {
-            MessageType::MsgTimeoutNow => !self.may_stand(),
-            // Nobody can have answered a request that was not sent yet.
+            MessageType::MsgTimeoutNow => !self.may_campaign(),
+            // The request has not been sent yet, so this cannot be its response.
             MessageType::MsgRequestVoteResponse => self.disk.is_busy() && !self.sends_early(),
             MessageType::MsgRequestPreVoteResponse => self.disk.log_waits(),
             _ => false,
         };
         if !unwanted {
-            // An error says that the message came too late to mean anything.
+            // An error only means that the message is obsolete.
             let _ = self.node.step(message);
             self.settle();
         }
         Ok(())
     }
 
-    /// Puts data, which must not be empty, into the log under a number. True: it comes back as `Committed` or `Dropped`. False: it is not
-    /// in the log, because this member does not lead, hands its leadership over, or too much waits.
+    /// Appends non-empty data to the log. If this returns true, `Committed` or `Dropped` follows for the proposal
+    /// number. It returns false if this member is not the leader, is transferring leadership, or has too much
+    /// uncommitted data.
     #[must_use]
     pub fn propose(&mut self, proposal: u64, data: Vec<u8>) -> bool {
         self.propose_all(vec![(proposal, data)])
     }
 
-    /// As [`Member::propose`], for several at once: all of them are put into the log, in this order, or none is. For raft they are one
-    /// message, so that each costs it less than if it came alone.
+    /// Like [`Member::propose`] for a batch: all entries are appended in order, or none is. One raft message for the
+    /// batch is cheaper than one per entry.
     #[must_use]
     pub fn propose_all(&mut self, proposals: Vec<(u64, Vec<u8>)>) -> bool {
-        // Without this check raft would forward them to the leader, and nobody would hear of them again.
-        if !self.reigns() || proposals.is_empty() || proposals.iter().any(|(_, data)| data.is_empty()) {
+        // Otherwise raft would forward them to the leader, and their outcome would be unknown.
+        if !self.is_established_leader() || proposals.is_empty() || proposals.iter().any(|(_, data)| data.is_empty()) {
             return false;
         }
         let (numbers, entries): (Vec<_>, Vec<_>) = proposals
@@ -237,7 +238,7 @@ impl Member {
         if self.node.raft.step(message).is_err() {
             return false;
         }
-        // Raft does not tell where it put them.
+        // Raft does not return the indices that it assigned.
         let raft = &self.node.raft;
         let first = raft.raft_log.last_index() + 1 - numbers.len() as u64;
         for (index, number) in (first..).zip(numbers) {
@@ -246,9 +247,9 @@ impl Member {
         true
     }
 
-    /// Asks for a linearizable read under a number never used before. Comes back as `Readable` or `Unreadable`, always.
+    /// Requests a linearizable read under a unique number. `Readable` or `Unreadable` always follows.
     pub fn read(&mut self, read: u64) {
-        if !self.reigns() {
+        if !self.is_established_leader() {
             self.outbox.push(Outcome::Unreadable { read });
             return;
         }
@@ -260,19 +261,19 @@ impl Member {
         self.reads.ask(read);
     }
 
-    /// Changes the group, under a number. Comes back as `ChangeDone` (when the configuration is not joint any more) or
+    /// Starts a membership change. `ChangeDone` follows once the configuration is no longer joint, or else
     /// `ChangeDropped`.
     ///
     /// # Errors
-    /// The change is not begun.
+    /// The change was rejected and has not started.
     pub fn change_group(&mut self, change: u64, what: GroupChange) -> Result<(), GroupRefusal> {
         self.begin_change(change, what)
     }
 
-    /// Hands the leadership to another voter, who must have caught up; to the one with the longest log where none is named. False:
-    /// this member does not lead, or there is nobody to lead instead. Raft gives up after an election timeout.
+    /// Transfers leadership to a voter that has caught up, by default the one with the longest log. Returns false if
+    /// this member is not the leader or there is no candidate. Raft aborts the transfer after an election timeout.
     pub fn transfer_leadership(&mut self, to: Option<u64>) -> bool {
-        if !self.reigns() {
+        if !self.is_established_leader() {
             return false;
         }
         let Some(to) = self.successor(to) else { return false };
@@ -281,7 +282,7 @@ impl Member {
         true
     }
 
-    /// A write, and every write before it, is durable.
+    /// Reports that a write and all earlier ones are durable.
     pub fn written(&mut self, number: u64) {
         if self.removed {
             return;
@@ -293,7 +294,7 @@ impl Member {
         self.send(durable.messages);
         for restored in durable.restored {
             self.applied = restored.index;
-            self.told_bytes = 0;
+            self.delivered_bytes = 0;
             self.node.advance_apply_to(restored.index);
             self.outbox.push(Outcome::Restored {
                 index: restored.index,
@@ -303,14 +304,15 @@ impl Member {
         self.settle();
     }
 
-    /// A member cannot be reached: messages to it were lost.
+    /// Reports that messages to a member were lost.
     pub fn unreachable(&mut self, id: u64) {
         if self.leads() {
             self.node.report_unreachable(id);
         }
     }
 
-    /// How sending a snapshot ended. Must be told for every `MsgSnapshot`, else the receiver gets nothing any more.
+    /// Reports the result of sending a snapshot. Required for every `MsgSnapshot`, or replication to the receiver
+    /// stalls.
     pub fn snapshot_sent(&mut self, id: u64, whole: bool) {
         if self.leads() {
             let status = if whole {
@@ -322,16 +324,16 @@ impl Member {
         }
     }
 
-    /// Gives the state of the application as of [`Member::applied`]. The entries that it covers are forgotten, but for a tail that
-    /// followers who lag a little still need.
+    /// Compacts the log with the application state as of [`Member::applied`]. A tail of entries is kept for slightly
+    /// lagging followers.
     pub fn compact(&mut self, data: Vec<u8>) {
         if let Some(mark) = self.mark() {
             self.compact_to(mark, data);
         }
     }
 
-    /// What the state of the application as of [`Member::applied`] stands for, for a later [`Member::compact_to`]. None where nothing
-    /// was told since the newest snapshot.
+    /// Records the position of [`Member::applied`] for a later [`Member::compact_to`]. Returns `None` if nothing was
+    /// applied since the last snapshot.
     pub fn mark(&self) -> Option<Mark> {
         let store = self.node.store();
         if self.removed || self.applied <= store.snapshot_index() {
@@ -343,52 +345,52 @@ impl Member {
                 term: store.term(self.applied).ok()?,
             },
             group: store.conf_state().clone(),
-            told_bytes: self.told_bytes,
+            delivered_bytes: self.delivered_bytes,
         })
     }
 
-    /// Gives the state of the application as it was at the mark; as [`Member::compact`]. Nothing happens where a newer snapshot
-    /// came from the leader meanwhile.
+    /// Like [`Member::compact`], with the application state as of the mark. Does nothing if a newer snapshot has
+    /// arrived from the leader meanwhile.
     pub fn compact_to(&mut self, mark: Mark, data: Vec<u8>) {
         self.snapshot_asked = 0;
         if self.removed || mark.position.index <= self.node.store().snapshot_index() {
             return;
         }
-        self.told_bytes = self.told_bytes.saturating_sub(mark.told_bytes);
+        self.delivered_bytes = self.delivered_bytes.saturating_sub(mark.delivered_bytes);
         let snapshot = mark.snapshot(data);
         self.outbox.push(Outcome::Compact(snapshot.clone()));
         let (entries, bytes) = (self.settings.tail_entries_max, self.settings.tail_bytes_max);
         self.node.mut_store().compact(snapshot, entries, bytes);
-        for id in std::mem::take(&mut self.wanting) {
+        for id in std::mem::take(&mut self.snapshot_waiters) {
             if self.leads() && self.node.raft.prs().get(id).is_some() {
                 self.node.raft.send_append(id);
             }
         }
     }
 
-    /// The index of the newest entry that was told.
+    /// Returns the index of the last delivered entry.
     pub fn applied(&self) -> u64 {
         self.applied
     }
 
-    /// How many entries, and bytes of them, were told since the last snapshot.
+    /// Returns the number and size of the entries delivered since the last snapshot.
     pub fn since_snapshot(&self) -> (u64, u64) {
         let entries = self.applied.saturating_sub(self.node.store().snapshot_index());
-        (entries, self.told_bytes)
+        (entries, self.delivered_bytes)
     }
 
-    /// True in a group of one.
+    /// Returns true in a group of one.
     pub fn is_alone(&self) -> bool {
         let state = self.node.store().conf_state();
         state.voters == [self.settings.id] && state.learners.is_empty() && state.voters_outgoing.is_empty()
     }
 
-    /// Whether it was removed from the group.
+    /// Returns true if this member was removed from the group.
     pub fn is_removed(&self) -> bool {
         self.removed
     }
 
-    /// This member's view of the group.
+    /// Returns this member's view of the group.
     pub fn status(&self) -> Status {
         status::of(self)
     }
@@ -408,24 +410,26 @@ impl Member {
         !self.removed && self.node.raft.state == StateRole::Leader
     }
 
-    /// Whether a member is this one, or was heard lately.
+    /// Returns true for this member, and for any member with a recent message.
     pub(crate) fn reaches(&self, id: u64) -> bool {
         id == self.settings.id || self.contacts.silent_ticks(id).is_some()
     }
 
-    /// Whether it leads, and its last `drive` knows that.
-    pub(crate) fn reigns(&self) -> bool {
-        self.leads() && self.reign == self.node.raft.term
+    /// Returns true if this member leads and the last `ready` has seen that.
+    pub(crate) fn is_established_leader(&self) -> bool {
+        self.leads() && self.leader_term == self.node.raft.term
     }
 
-    /// Whether raft may begin an election. While the disk has a snapshot of the leader to write, raft would look for entries
-    /// that it replaced; and who votes alone would lead with a log that is not durable.
-    pub(crate) fn may_stand(&self) -> bool {
+    /// Returns true if raft may start an election. It may not while a snapshot from the leader is being written,
+    /// because raft would read entries that the snapshot replaced. Nor may a sole voter with pending writes, which
+    /// would lead with a log that is not durable.
+    pub(crate) fn may_campaign(&self) -> bool {
         let unready_alone = self.node.raft.prs().is_singleton() && self.disk.is_busy();
         !(unready_alone || self.disk.is_restoring())
     }
 
-    /// To be called after everything that may change raft's term or role: it drew another election timeout then.
+    /// Overrides raft's random election timeout. Call it after anything that may change the term or role, because raft
+    /// then draws a new one.
     pub(crate) fn settle(&mut self) {
         let Settings {
             seed,

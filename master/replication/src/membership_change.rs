@@ -22,7 +22,7 @@ pub(crate) struct Change {
 
 impl Member {
     pub(crate) fn begin_change(&mut self, number: u64, what: GroupChange) -> Result<(), GroupRefusal> {
-        if !self.reigns() {
+        if !self.is_established_leader() {
             return Err(GroupRefusal::NotLeader);
         }
         let change = self.planned(what)?;

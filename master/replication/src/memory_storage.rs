@@ -19,7 +19,7 @@ pub(crate) struct Memory {
     hard_state: HardState,
     conf_state: ConfState,
     /// Members who need a snapshot and are not in the configuration of the one that is here.
-    wanting: RefCell<Vec<u64>>,
+    snapshot_waiters: RefCell<Vec<u64>>,
     /// A planted bug.
     #[cfg(feature = "planted-bugs")]
     pub(crate) hands_out_any: bool,
@@ -102,7 +102,7 @@ impl Memory {
 
     /// Who needs a newer snapshot than the one that is here, since this was last asked.
     pub(crate) fn take_wanting(&self) -> Vec<u64> {
-        self.wanting.take()
+        self.snapshot_waiters.take()
     }
 
     fn entry(&self, index: u64) -> Option<&Entry> {
@@ -190,9 +190,9 @@ impl Storage for Memory {
     fn snapshot(&self, request_index: u64, to: u64) -> raft::Result<Snapshot> {
         let index = self.snapshot_index();
         if index == 0 || index < request_index || !self.may_have(to) {
-            let mut wanting = self.wanting.borrow_mut();
-            if !wanting.contains(&to) {
-                wanting.push(to);
+            let mut snapshot_waiters = self.snapshot_waiters.borrow_mut();
+            if !snapshot_waiters.contains(&to) {
+                snapshot_waiters.push(to);
             }
             return Err(Error::Store(StorageError::SnapshotTemporarilyUnavailable));
         }

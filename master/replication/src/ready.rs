@@ -36,8 +36,8 @@ impl Member {
         self.reads.release(self.applied, outcomes);
         self.ask_for_snapshot(outcomes);
         let leader = if self.removed { 0 } else { self.node.raft.leader_id };
-        if leader != self.leader_told {
-            self.leader_told = leader;
+        if leader != self.reported_leader {
+            self.reported_leader = leader;
             let id = (leader != 0).then_some(leader);
             outcomes.push(Outcome::Leader { id });
         }
@@ -81,12 +81,12 @@ impl Member {
 
     /// What this member begins by itself; whether there is more to carry out.
     fn go_on(&mut self) -> bool {
-        if std::mem::take(&mut self.begins) && self.is_alone() && self.may_stand() {
+        if std::mem::take(&mut self.begins) && self.is_alone() && self.may_campaign() {
             // Nobody else could lead: waiting for an election timeout would serve nothing.
             let _ = self.node.campaign();
             self.settle();
         }
-        if self.reigns() {
+        if self.is_established_leader() {
             self.leave_joint();
             if self.reads.wants_round() && self.node.raft.commit_to_current_term() {
                 let context = self.reads.begin(self.settings.id, self.node.raft.term);
@@ -98,12 +98,12 @@ impl Member {
 
     fn tell(&mut self, entries: Vec<Entry>, outcomes: &mut Vec<Outcome>) {
         for entry in entries {
-            if entry.term > self.reign {
+            if entry.term > self.leader_term {
                 // What another leader committed is told after the loss of the leadership.
                 self.watch_reign(outcomes);
             }
             self.applied = entry.index;
-            self.told_bytes += entry.data.len() as u64;
+            self.delivered_bytes += entry.data.len() as u64;
             match entry.get_entry_type() {
                 // A new leader's first entry is empty.
                 EntryType::EntryNormal if entry.data.is_empty() => self.change_lost_at(&entry, outcomes),
@@ -117,7 +117,7 @@ impl Member {
             if self.removed {
                 return;
             }
-            if !self.led && self.leads() && self.reign == entry.term {
+            if !self.led && self.leads() && self.leader_term == entry.term {
                 self.led = true;
                 outcomes.push(Outcome::Led { term: entry.term });
             }
@@ -176,11 +176,11 @@ impl Member {
     /// Tells the end of this member's leadership, and what ends with it.
     pub(crate) fn watch_reign(&mut self, outcomes: &mut Vec<Outcome>) {
         let raft = &self.node.raft;
-        let reign = if raft.state == StateRole::Leader { raft.term } else { 0 };
-        if reign == self.reign {
+        let leader_term = if raft.state == StateRole::Leader { raft.term } else { 0 };
+        if leader_term == self.leader_term {
             return;
         }
-        self.reign = reign;
+        self.leader_term = leader_term;
         if std::mem::take(&mut self.led) {
             outcomes.push(Outcome::LostLeadership);
         }
@@ -188,19 +188,19 @@ impl Member {
         outcomes.extend(dropped.map(|proposal| Outcome::Dropped { proposal }));
         self.reads.fail(outcomes);
         self.drop_change(outcomes);
-        self.wanting.clear();
+        self.snapshot_waiters.clear();
         self.snapshot_asked = 0;
     }
 
     /// A newcomer needs a snapshot whose configuration has it: the application is asked for one, now and then until it comes.
     fn ask_for_snapshot(&mut self, outcomes: &mut Vec<Outcome>) {
-        let wanting = self.node.store().take_wanting();
-        if !self.reigns() || wanting.is_empty() {
+        let snapshot_waiters = self.node.store().take_wanting();
+        if !self.is_established_leader() || snapshot_waiters.is_empty() {
             return;
         }
-        for id in wanting {
-            if !self.wanting.contains(&id) {
-                self.wanting.push(id);
+        for id in snapshot_waiters {
+            if !self.snapshot_waiters.contains(&id) {
+                self.snapshot_waiters.push(id);
             }
         }
         if self.snapshot_asked == 0 {

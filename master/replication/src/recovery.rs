@@ -98,7 +98,7 @@ fn fit(mut hard_state: HardState, last_term: u64, commit: u64) -> Result<HardSta
 }
 
 fn unfit(problem: &'static str) -> Error {
-    Error::Unfit { problem }
+    Error::InconsistentState { problem }
 }
 
 #[cfg(test)]
@@ -152,7 +152,7 @@ mod tests {
         let unfit = |change: fn(&mut Start)| {
             let mut start = compacted(5);
             change(&mut start);
-            assert!(matches!(begin(start), Err(Error::Unfit { .. })));
+            assert!(matches!(begin(start), Err(Error::InconsistentState { .. })));
         };
         unfit(|start| start.entries = compacted(13).entries);
         unfit(|start| start.entries.remove(7).clear_data());

@@ -17,7 +17,7 @@ pub struct Mark {
     pub(crate) position: Position,
     pub(crate) group: ConfState,
     /// How many bytes of entries had been told since the snapshot before.
-    pub(crate) told_bytes: u64,
+    pub(crate) delivered_bytes: u64,
 }
 
 impl Mark {

@@ -3,7 +3,7 @@
 //! Streams that a caller may no longer read are closed. Tasks keep running until their framework's failover timeout.
 //! Agents are notified, so that they end the sessions of removed principals.
 
-use crate::calls::authorization::Lost;
+use crate::calls::authorization::RevokedStreams;
 use crate::calls::{LeaderState, framework_state, operator_events};
 use crate::cluster::{agents, frameworks};
 use crate::state::effect::Effect;
@@ -21,16 +21,16 @@ pub(crate) fn review(leader: &mut LeaderState, step: &mut Step<'_>, removed: &[S
     for agent in attached {
         agents::send_access_policy(leader, step, agent, removed);
     }
-    let lost = Lost::find(leader, step);
-    for stream in lost.schedulers {
+    let revoked = RevokedStreams::find(leader, step);
+    for stream in revoked.schedulers {
         step.effects.push(Effect::CloseStream { stream });
         frameworks::disconnected(leader, step, stream);
     }
-    for stream in lost.operators {
+    for stream in revoked.operators {
         step.effects.push(Effect::CloseStream { stream });
         operator_events::left(leader, stream);
     }
-    for stream in lost.watches {
+    for stream in revoked.watches {
         step.effects.push(Effect::CloseStream { stream });
         framework_state::ended(leader, stream);
     }

@@ -174,7 +174,7 @@ fn every_call_is_refused_without_its_right_and_carried_out_with_it() {
             let has = |needed: Right| right.is_some_and(|right| right.includes(needed));
             let may = match need {
                 RequiredPermission::Nothing | RequiredPermission::Known => true,
-                RequiredPermission::ClusterMetrics => [Right::Metrics, Right::List, Right::Run].into_iter().any(has),
+                RequiredPermission::Metrics => [Right::Metrics, Right::List, Right::Run].into_iter().any(has),
                 RequiredPermission::Some(needed) | RequiredPermission::EachOrOwn(needed) => {
                     has(needed) || has(Right::Run)
                 }
@@ -230,7 +230,7 @@ fn a_framework_gets_what_its_credential_says() {
            > 1ms f1 subscribes roles=web,db
            answer rejected: `subscribe.framework_info.roles[1]` is "db"; accepted for services: db/a and below, web and below
            > 1ms f2 subscribes roles=web principal=anna
-           answer rejected: `subscribe.framework_info.principal` is "anna", but the credential is that of services; accepted: "services", or none
+           answer rejected: `subscribe.framework_info.principal` is "anna", but the credential belongs to services; accepted: "services", or none
            > 1ms f3 subscribes roles=web user=deploy
            answer rejected: `subscribe.framework_info.user` is "deploy"; accepted for services: www-data; an administrator can run "proffer access grant services --user deploy"
            > 1ms f4 subscribes roles=web2 user=www-data

@@ -110,7 +110,7 @@ fn p4_a_newcomer_takes_no_entries_before_a_snapshot_and_does_not_vote() {
     };
     assert!(matches!(
         Member::start(start, Settings::new(4, 0)),
-        Err(Error::Unfit { .. })
+        Err(Error::InconsistentState { .. })
     ));
 }
 

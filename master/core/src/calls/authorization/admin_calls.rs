@@ -1,7 +1,8 @@
-//! What administrators order: principals, their grants and tokens, and whether the cluster is closed.
+//! Access management calls: principals, their grants and tokens, and whether authentication is required.
 //!
-//! An order is checked against the registry and proposed as one change. One is on its way at a time: the next is checked against what
-//! the one before left. Tokens are made by whoever asks for them, so no secret comes here.
+//! Each call is validated against the registry and proposed as one change. Only one is pending at a time, so the next
+//! is validated against its result. Clients generate their own tokens and send only a hash, so no secret reaches the
+//! core.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -25,36 +26,36 @@ use crate::state::input::RequestId;
 use crate::state::registry::{Access, Registry};
 use crate::state::step::Step;
 
-/// The level of the registry that introduced principals.
+/// The registry level that added principals.
 const LEVEL: u32 = 4;
-/// So many tokens a principal has, with those that ended. The oldest are forgotten.
+/// The maximum number of tokens per principal, including expired ones. The oldest are dropped.
 const TOKENS_MAX: usize = 8;
-/// So many principals there are.
+/// The maximum number of principals.
 const PRINCIPALS_MAX: usize = 10_000;
 const SHA256_BYTES: usize = 32;
 
-/// Orders that wait.
+/// The queue of access management calls.
 #[derive(Debug, Default)]
-pub(super) struct Orders {
-    /// A change is proposed; what comes meanwhile waits in the queue.
+pub(super) struct AdminQueue {
+    /// True while a change is pending. Further calls wait in `queue`.
     in_flight: bool,
     queue: VecDeque<(RequestId, Caller, wire::Call)>,
 }
 
-impl Orders {
+impl AdminQueue {
     pub(super) fn waiting(&self) -> impl Iterator<Item = RequestId> {
         self.queue.iter().map(|(request, ..)| *request)
     }
 }
 
-/// What an order comes to.
+/// The result of a valid call.
 enum Outcome {
-    /// It changes nothing.
+    /// A response without a registry change.
     Answer(answer::Body),
     Change(Box<Body>, answer::Body),
 }
 
-/// A call about callers.
+/// Authorizes and handles an access management call.
 pub(crate) fn call(
     leader: &mut LeaderState,
     step: &mut Step<'_>,
@@ -74,7 +75,7 @@ pub(crate) fn call(
             let me = whoami(&step.registry.access, caller);
             return respond(step, request, answer::Body::Me(me));
         }
-        // The transport makes the code.
+        // The transport generates the login code.
         call::Body::Page(page) => return respond(step, request, answer::Body::Page(page.clone())),
         call::Body::Show(asked) => {
             let state = show(leader, step, &asked.seen);
@@ -97,14 +98,14 @@ pub(crate) fn call(
     if let Err(why) = feature_level::check_at(step, LEVEL, "managing principals and tokens") {
         return step.effects.answer(request, Answer::Refused(why));
     }
-    if leader.access.orders.in_flight {
-        let orders = &mut leader.access.orders;
-        return orders.queue.push_back((request, caller.clone(), call));
+    if leader.access.admin_queue.in_flight {
+        let admin_queue = &mut leader.access.admin_queue;
+        return admin_queue.queue.push_back((request, caller.clone(), call));
     }
-    match carry_out(leader, step, body) {
+    match plan_change(leader, step, body) {
         Ok(Outcome::Answer(body)) => respond(step, request, body),
         Ok(Outcome::Change(change, answer)) => {
-            leader.access.orders.in_flight = true;
+            leader.access.admin_queue.in_flight = true;
             let event = match &*change {
                 Body::SetAccess(set) => {
                     let kind = if set.access.closed() {
@@ -127,7 +128,7 @@ fn respond(step: &mut Step<'_>, request: RequestId, body: answer::Body) {
     step.effects.answer(request, answered(body));
 }
 
-/// The answer of a master that does not lead, if it has one.
+/// Handles a call on a follower. Returns `None` if it needs the leader.
 pub(crate) fn call_anywhere(registry: &Registry, caller: &Caller, call: &wire::Call) -> Option<Answer> {
     let Some(call::Body::Pass(asked)) = &call.body else {
         return None;
@@ -140,30 +141,30 @@ fn answered(body: answer::Body) -> Answer {
     Answer::Access(Box::new(wire::Answer { body: Some(body) }))
 }
 
-/// The registry has what was proposed.
+/// Responds once the change is committed.
 pub(crate) fn committed(leader: &mut LeaderState, step: &mut Step<'_>, request: RequestId, body: answer::Body) {
     respond(step, request, body);
     run_deferred(leader, step);
 }
 
-/// No order is on its way any more: the next one is carried out.
+/// Starts the next queued call.
 pub(crate) fn run_deferred(leader: &mut LeaderState, step: &mut Step<'_>) {
-    leader.access.orders.in_flight = false;
-    while !leader.access.orders.in_flight
-        && let Some((request, caller, waiting)) = leader.access.orders.queue.pop_front()
+    leader.access.admin_queue.in_flight = false;
+    while !leader.access.admin_queue.in_flight
+        && let Some((request, caller, waiting)) = leader.access.admin_queue.queue.pop_front()
     {
         call(leader, step, request, &caller, waiting);
     }
 }
 
-fn carry_out(leader: &LeaderState, step: &Step<'_>, body: &call::Body) -> Result<Outcome, Answer> {
+fn plan_change(leader: &LeaderState, step: &Step<'_>, body: &call::Body) -> Result<Outcome, Answer> {
     match body {
         call::Body::Switch(switch) => switched(leader, step, switch),
         other => edited(&step.registry.access, other, step.now.as_millis_i64()).map_err(Answer::Rejected),
     }
 }
 
-/// What an order makes of the principals.
+/// Computes a call's change to the principals.
 fn edited(known: &Access, body: &call::Body, now_ms: i64) -> Result<Outcome, Rejection> {
     let done = || answer::Body::Done(Done {});
     let principal = match body {
@@ -186,7 +187,7 @@ fn edited(known: &Access, body: &call::Body, now_ms: i64) -> Result<Outcome, Rej
             };
             return Ok(Outcome::Change(Box::new(Body::SetPrincipals(set)), done()));
         }
-        // They change no principals.
+        // These calls change no principals.
         call::Body::Whoami(_)
         | call::Body::Show(_)
         | call::Body::Switch(_)
@@ -236,7 +237,7 @@ fn whoami(known: &Access, caller: &Caller) -> wire::Me {
         name: (!caller.is_unknown()).then(|| caller.name().to_owned()),
         grants,
         closed: known.is_closed(),
-        // The transport knows which token was shown, and the key of the cluster.
+        // The transport fills these in: it knows the presented token and the cluster key.
         ends_ms: None,
         pin: None,
     }
@@ -252,14 +253,14 @@ fn show(leader: &LeaderState, step: &Step<'_>, seen: &[UnknownCaller]) -> wire::
         closed: step.registry.access.is_closed(),
         principals: principals.map(without_hashes).collect(),
         unknown: unauthenticated::list(leader, step, seen),
-        // The transport knows the key.
+        // The transport fills this in: it knows the cluster key.
         outdated: Vec::new(),
     }
 }
 
 fn find<'a>(known: &'a Access, name: &str) -> Result<&'a Principal, Rejection> {
     known.principal(name).ok_or_else(|| {
-        let problem = format!("is {name:?}, which names no principal");
+        let problem = format!("is {name:?}, which is not a known principal");
         Rejection::new("name", problem, "a name that \"proffer access ls\" lists")
     })
 }
@@ -267,19 +268,16 @@ fn find<'a>(known: &'a Access, name: &str) -> Result<&'a Principal, Rejection> {
 fn added(known: &Access, add: &AddPrincipal, now_ms: i64) -> Result<Principal, Rejection> {
     grant_editing::check_name(&add.name)?;
     if known.principal(&add.name).is_some() {
-        let problem = format!("is {:?}, which is there already", add.name);
-        let accepted = format!(
-            "another name; \"proffer access renew {}\" prints another token",
-            add.name
-        );
+        let problem = format!("is {:?}, which already exists", add.name);
+        let accepted = format!("another name; \"proffer access renew {}\" issues a new token", add.name);
         return Err(Rejection::new("name", problem, accepted));
     }
     if known.principals().count() >= PRINCIPALS_MAX {
-        let problem = format!("is one more than the {PRINCIPALS_MAX} principals that there are");
+        let problem = format!("would exceed the limit of {PRINCIPALS_MAX} principals");
         return Err(Rejection::new(
             "name",
             problem,
-            "a new principal when another is removed",
+            "a new principal after another is removed",
         ));
     }
     Ok(Principal {
@@ -314,7 +312,7 @@ fn issued(known: &Access, token: &wire::NewToken, now_ms: i64) -> Result<Token, 
     })
 }
 
-/// Makes everything as it is wanted, or nothing where a part of it is wrong.
+/// Replaces all principals and grants atomically. Changes nothing if any part is invalid.
 fn applied(known: &Access, apply: &ApplyGrants, now_ms: i64) -> Result<Outcome, Rejection> {
     let mut wanted = BTreeMap::new();
     for (index, named) in apply.principals.iter().enumerate() {
@@ -322,7 +320,7 @@ fn applied(known: &Access, apply: &ApplyGrants, now_ms: i64) -> Result<Outcome, 
         grant_editing::check_name(&named.name).map_err(at)?;
         let grants = grant_editing::checked(&named.grants).map_err(|rejection| at(rejection.within("grants")))?;
         if wanted.insert(named.name.clone(), grants).is_some() {
-            let problem = format!("is {:?} again", named.name);
+            let problem = format!("is a duplicate of {:?}", named.name);
             return Err(at(Rejection::new("name", problem, "each principal once")));
         }
     }
@@ -383,7 +381,8 @@ fn switched(leader: &LeaderState, step: &Step<'_>, switch: &SwitchMode) -> Resul
             None => caller.name.clone(),
         };
         let why = format!(
-            "callers without a credential came within a day: {}. Give them credentials; with --force they are refused from now on",
+            "callers without a credential were seen in the last 24 hours: {}. Give them credentials, or use \
+             --force to reject them from now on",
             event_recording::names(unknown.iter().map(named))
         );
         return Err(Answer::Refused(why));

@@ -1,6 +1,7 @@
-//! What each call needs. The table is complete: a type of call without a row does not compile, and a method without one fails a test.
+//! The required permission of every call and gRPC method. The table is complete: a missing call type fails to compile,
+//! and a missing method fails a test.
 
-// Deprecated calls need rights, too.
+// Deprecated calls need permissions too.
 #![allow(deprecated)]
 
 use proffer_proto::access::{Right, call as access};
@@ -10,7 +11,7 @@ use proffer_proto::v1::{agent, executor, master, scheduler};
 
 use super::required_permission::RequiredPermission;
 
-/// The methods of the gRPC services.
+/// The required permission of each gRPC method.
 pub const METHODS: &[(&str, RequiredPermission)] = &[
     ("/proffer.api.v1.Scheduler/Subscribe", RequiredPermission::Run),
     ("/proffer.api.v1.Scheduler/Submit", RequiredPermission::Stream),
@@ -36,7 +37,7 @@ pub const METHODS: &[(&str, RequiredPermission)] = &[
         "/proffer.api.v1.Masters/Transfer",
         RequiredPermission::Cluster(Right::Operate),
     ),
-    // It holds everything that the masters keep, of every role.
+    // A backup contains the data of all roles.
     (
         "/proffer.api.v1.Backups/Take",
         RequiredPermission::Cluster(Right::Admin),
@@ -46,7 +47,7 @@ pub const METHODS: &[(&str, RequiredPermission)] = &[
     ("/proffer.api.v1.Keys/Next", RequiredPermission::Known),
     ("/proffer.api.v1.Keys/Stage", RequiredPermission::Master),
     ("/proffer.api.v1.Keys/Renew", RequiredPermission::Agent),
-    // The token to join with is in the call.
+    // The join token is in the request.
     ("/proffer.api.v1.Joining/Join", RequiredPermission::Nothing),
     ("/proffer.api.v1.AgentLink/Attach", RequiredPermission::Agent),
     ("/proffer.api.v1.Raft/Deliver", RequiredPermission::Master),
@@ -54,7 +55,7 @@ pub const METHODS: &[(&str, RequiredPermission)] = &[
     ("/proffer.api.v1.Raft/Introduce", RequiredPermission::Master),
     ("/proffer.api.v1.Raft/Found", RequiredPermission::Master),
     ("/proffer.api.v1.Raft/Join", RequiredPermission::Master),
-    // At agents.
+    // Served by agents.
     ("/proffer.api.v1.AgentOperator/Submit", RequiredPermission::Content),
     ("/proffer.api.v1.AgentOperator/Output", RequiredPermission::Content),
     ("/proffer.api.v1.AgentOperator/Input", RequiredPermission::Content),
@@ -62,13 +63,13 @@ pub const METHODS: &[(&str, RequiredPermission)] = &[
     ("/proffer.api.v1.Executor/Submit", RequiredPermission::Content),
 ];
 
-/// What a method needs, by its path; nothing for what is no method.
+/// Returns the required permission of a gRPC path, or `None` for an unknown one.
 pub fn method(path: &str) -> Option<RequiredPermission> {
     let row = METHODS.iter().find(|(known, _)| *known == path);
     row.map(|(_, need)| *need)
 }
 
-/// What a call of the operator API of masters needs.
+/// Returns the required permission of a call of the master's operator API.
 pub fn operator(kind: master::call::Type) -> RequiredPermission {
     use master::call::Type;
     match kind {
@@ -77,7 +78,7 @@ pub fn operator(kind: master::call::Type) -> RequiredPermission {
         Type::GetFlags | Type::GetLoggingLevel | Type::SetLoggingLevel | Type::ListFiles | Type::ReadFile => {
             RequiredPermission::Cluster(Right::Operate)
         }
-        Type::GetMetrics => RequiredPermission::ClusterMetrics,
+        Type::GetMetrics => RequiredPermission::Metrics,
         Type::GetState
         | Type::GetAgents
         | Type::GetFrameworks
@@ -90,7 +91,7 @@ pub fn operator(kind: master::call::Type) -> RequiredPermission {
         | Type::GetLoans
         | Type::GetEvents
         | Type::GetSubjects
-        // The method of the request tells what else it needs.
+        // Further checks depend on the HTTP method of the forwarded request.
         | Type::Ask
         | Type::Explain
         | Type::Subscribe
@@ -117,7 +118,7 @@ pub fn operator(kind: master::call::Type) -> RequiredPermission {
     }
 }
 
-/// What a call of a scheduler needs.
+/// Returns the required permission of a scheduler call.
 pub fn scheduler(kind: scheduler::call::Type) -> RequiredPermission {
     use scheduler::call::Type;
     match kind {
@@ -143,7 +144,7 @@ pub fn scheduler(kind: scheduler::call::Type) -> RequiredPermission {
     }
 }
 
-/// What a call about the frameworks' state needs.
+/// Returns the required permission of a framework state call.
 pub(super) fn state(body: &state::Body) -> RequiredPermission {
     match body {
         state::Body::Get(_) | state::Body::List(_) => RequiredPermission::State(Right::Read),
@@ -151,10 +152,10 @@ pub(super) fn state(body: &state::Body) -> RequiredPermission {
     }
 }
 
-/// What a call about callers needs.
+/// Returns the required permission of an access management call.
 pub(super) fn access(body: &access::Body) -> RequiredPermission {
     match body {
-        // What a pass is for is looked at where it is issued.
+        // The scope of a scoped token is checked when it is issued.
         access::Body::Whoami(_) | access::Body::Pass(_) | access::Body::Page(_) => RequiredPermission::Known,
         access::Body::Task(_) => RequiredPermission::Run,
         access::Body::Show(_)
@@ -167,7 +168,7 @@ pub(super) fn access(body: &access::Body) -> RequiredPermission {
     }
 }
 
-/// What a call of the operator API of agents needs; the role is that of the task.
+/// Returns the required permission of a call of the agent's operator API. It applies to the task's role.
 pub fn agent_operator(kind: agent::call::Type) -> RequiredPermission {
     match right_for(kind) {
         None if kind == agent::call::Type::GetHealth => RequiredPermission::Nothing,
@@ -178,7 +179,7 @@ pub fn agent_operator(kind: agent::call::Type) -> RequiredPermission {
     }
 }
 
-/// What a call of an executor needs: the token that its agent gave it.
+/// Returns the required permission of an executor call: the token from its agent.
 pub fn executor(kind: executor::call::Type) -> RequiredPermission {
     use executor::call::Type;
     match kind {

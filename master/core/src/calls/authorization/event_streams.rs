@@ -1,4 +1,4 @@
-//! Whose the streams of events are, so that they end when their readers may not have them any more.
+//! Tracks the caller of each event stream, so that the stream can be closed when the permission is revoked.
 
 use std::collections::BTreeMap;
 
@@ -11,20 +11,20 @@ use crate::state::caller::Caller;
 use crate::state::input::StreamId;
 use crate::state::step::Step;
 
-/// The streams of operators, and the watches of the frameworks' state.
+/// The open operator streams and framework state watches.
 #[derive(Debug, Default)]
 pub(super) struct Streams(BTreeMap<StreamId, Reader>);
 
 #[derive(Debug)]
 struct Reader {
     caller: Caller,
-    /// The namespace that is watched; none for an operator.
+    /// The watched namespace. `None` for an operator stream.
     watched: Option<String>,
 }
 
-/// Streams whose readers may not have them any more.
+/// Streams whose callers are no longer authorized.
 #[derive(Debug, Default)]
-pub(crate) struct Lost {
+pub(crate) struct RevokedStreams {
     pub(crate) schedulers: Vec<StreamId>,
     pub(crate) operators: Vec<StreamId>,
     pub(crate) watches: Vec<StreamId>,
@@ -56,15 +56,15 @@ impl Streams {
     }
 }
 
-impl Lost {
-    /// What the registry as it is now does not allow.
+impl RevokedStreams {
+    /// Checks all streams against the current registry.
     pub(crate) fn find(leader: &LeaderState, step: &Step<'_>) -> Self {
-        let mut lost = Lost::default();
+        let mut revoked = RevokedStreams::default();
         for (_, framework) in leader.frameworks.iter() {
             if let (Some(stream), Some(caller)) = (framework.stream(), &framework.caller)
                 && !schedulers::may_stay(&step.registry.access, caller, &framework.info)
             {
-                lost.schedulers.push(stream);
+                revoked.schedulers.push(stream);
             }
         }
         for (stream, reader) in &leader.access.streams.0 {
@@ -72,17 +72,17 @@ impl Lost {
             match &reader.watched {
                 Some(namespace) => {
                     if may_use(step, caller, Right::Read, namespace, Keys::Many).is_err() {
-                        lost.watches.push(*stream);
+                        revoked.watches.push(*stream);
                     }
                 }
                 None => {
                     let need = call_table::operator(proffer_proto::v1::master::call::Type::Subscribe);
                     if permit(&step.registry.access, caller, need).is_err() {
-                        lost.operators.push(*stream);
+                        revoked.operators.push(*stream);
                     }
                 }
             }
         }
-        lost
+        revoked
     }
 }

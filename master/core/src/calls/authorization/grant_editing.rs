@@ -1,4 +1,4 @@
-//! Grants as they are checked, put in order, added and taken away.
+//! Validation, normalization, addition and removal of grants.
 
 use std::collections::BTreeSet;
 
@@ -19,10 +19,10 @@ const RIGHTS: [Right; 8] = [
     Right::Metrics,
 ];
 const NAME_BYTES_MAX: usize = 64;
-/// What callers without a name are called in messages.
+/// Names that stand for the local administrator in messages, and so cannot be used for principals.
 const RESERVED: [&str; 2] = ["administrator", "admin"];
 
-/// Checks the name of a principal. It stands in commands and in `Authorization: Basic`.
+/// Validates a principal's name, which must be usable in commands and in `Authorization: Basic`.
 pub(super) fn check_name(name: &str) -> Result<(), Rejection> {
     let good = |c: char| c.is_ascii_alphanumeric() || matches!(c, '.' | '_' | '-' | '@');
     let begins_well = name.starts_with(|c: char| c.is_ascii_alphanumeric());
@@ -36,16 +36,16 @@ pub(super) fn check_name(name: &str) -> Result<(), Rejection> {
     Err(Rejection::new("name", format!("is {name:?}"), accepted))
 }
 
-/// Whether a right is for the whole cluster, and has no roles.
-fn is_of_cluster(right: Right) -> bool {
+/// Returns true if the permission is cluster-wide and takes no roles.
+fn is_cluster_wide(right: Right) -> bool {
     matches!(right, Right::Operate | Right::Admin | Right::Metrics)
 }
 
-/// Every right for every role.
+/// Returns all permissions for all roles.
 pub(super) fn everything() -> Grants {
     let grant = |right: Right| Grant {
         right: right.into(),
-        roles: match is_of_cluster(right) {
+        roles: match is_cluster_wide(right) {
             true => Vec::new(),
             false => vec![ALL.to_owned()],
         },
@@ -57,7 +57,7 @@ pub(super) fn everything() -> Grants {
     }
 }
 
-/// The grants in their one order.
+/// Validates grants and returns their canonical form.
 pub(super) fn checked(grants: &Grants) -> Result<Grants, Rejection> {
     let mut sorted = Grants::default();
     for (index, grant) in grants.rights.iter().enumerate() {
@@ -67,9 +67,9 @@ pub(super) fn checked(grants: &Grants) -> Result<Grants, Rejection> {
             .filter(|right| *right != Right::Unknown);
         let Some(right) = right else {
             let accepted = RIGHTS.map(required_permission::name).join(", ");
-            return Err(at(Rejection::new("right", "is none that there is", accepted)));
+            return Err(at(Rejection::new("right", "is not a known permission", accepted)));
         };
-        if is_of_cluster(right) {
+        if is_cluster_wide(right) {
             if let Some(role) = grant.roles.iter().find(|role| *role != ALL) {
                 let problem = format!(
                     "is {role:?}, but {} is for the whole cluster",
@@ -86,7 +86,7 @@ pub(super) fn checked(grants: &Grants) -> Result<Grants, Rejection> {
         }
         let grant = Grant {
             right: right.into(),
-            roles: match is_of_cluster(right) {
+            roles: match is_cluster_wide(right) {
                 true => Vec::new(),
                 false => grant.roles.clone(),
             },
@@ -135,12 +135,12 @@ fn put(grants: &mut Grants, grant: &Grant) {
         }
     };
     let all: BTreeSet<String> = known.roles.iter().chain(&grant.roles).cloned().collect();
-    // What a role includes need not be named beside it.
+    // Omit roles that another listed role already covers.
     let needed = |role: &&String| !all.iter().any(|other| other != *role && covers(other, role));
     known.roles = all.iter().filter(needed).cloned().collect();
 }
 
-/// Adds grants that are checked.
+/// Adds validated grants.
 pub(super) fn add(grants: &mut Grants, more: &Grants) {
     more.rights.iter().for_each(|grant| put(grants, grant));
     more.users.iter().for_each(|user| push(&mut grants.users, user));
@@ -150,15 +150,15 @@ pub(super) fn add(grants: &mut Grants, more: &Grants) {
     grants.namespaces.sort();
 }
 
-/// Takes grants away that are checked. A right goes for all roles with `all`.
+/// Removes validated grants. The role `all` removes a permission for every role.
 ///
 /// # Errors
-/// Something of it is not granted by itself: taking it away would change nothing, or less than is meant.
+/// Something is not granted explicitly, so removing it would have no effect, or less than intended.
 pub(super) fn remove(grants: &mut Grants, less: &Grants) -> Result<(), Rejection> {
     for grant in &less.rights {
         let right = required_permission::name(grant.right());
         let Some(at) = grants.rights.iter().position(|known| known.right == grant.right) else {
-            let accepted = "a right that the principal has";
+            let accepted = "a permission that the principal has";
             return Err(Rejection::new(
                 "remove.rights",
                 format!("names {right}, which is not granted"),
@@ -171,7 +171,7 @@ pub(super) fn remove(grants: &mut Grants, less: &Grants) -> Result<(), Rejection
         }
         for role in grant.roles.iter().filter(|role| *role != ALL) {
             let Some(at) = known.roles.iter().position(|granted| granted == role) else {
-                let problem = format!("names {right} for {role:?}, which is not granted by itself");
+                let problem = format!("names {right} for {role:?}, which is not granted explicitly");
                 let accepted = format!("the roles of the grant: {}", known.roles.join(", "));
                 return Err(Rejection::new("remove.rights", problem, accepted));
             };
@@ -189,7 +189,7 @@ pub(super) fn remove(grants: &mut Grants, less: &Grants) -> Result<(), Rejection
         for name in less {
             let Some(at) = known.iter().position(|granted| granted == name) else {
                 let problem = format!("names {name:?}, which is not granted");
-                let accepted = format!("one that is: {}", known.join(", "));
+                let accepted = format!("one of those granted: {}", known.join(", "));
                 return Err(Rejection::new(format!("remove.{field}"), problem, accepted));
             };
             known.remove(at);

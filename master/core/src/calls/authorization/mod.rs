@@ -1,8 +1,8 @@
-//! Permissions: who may make which call.
+//! Authorization: decides which caller may make which call.
 //!
-//! The transport finds out who a caller is ([`Caller`](crate::state::caller::Caller)). This module decides what the
-//! caller may do, because frameworks, roles and users are known here, and it uses the registry as it is at that moment.
-//! [`Visibility`](crate::view::Visibility) decides what an answer shows. The masters' processes ask [`permit`] about calls that never reach the core.
+//! The transport authenticates the [`Caller`](crate::state::caller::Caller). Authorization happens here, against the
+//! current registry, because it needs frameworks, roles and users. [`Visibility`](crate::view::Visibility) filters the
+//! responses. The transport calls [`permit`] for calls that never reach the core.
 
 mod admin_calls;
 mod call_table;
@@ -28,7 +28,7 @@ pub(crate) use admin_calls::{call, call_anywhere, committed, run_deferred};
 pub use call_table::{
     METHODS, agent_operator, executor, method, operator as operator_need, scheduler as scheduler_need,
 };
-pub(crate) use event_streams::Lost;
+pub(crate) use event_streams::RevokedStreams;
 pub(crate) use forwarded_requests::{ask, served_roles};
 pub(crate) use namespaces::{state, watch};
 pub use permissions::{ALL, Permissions, covers};
@@ -40,20 +40,20 @@ use crate::calls::LeaderState;
 use crate::state::caller::Caller;
 use crate::state::effect::Answer;
 use crate::state::input::{RequestId, StreamId};
-use crate::state::registry::Access as Known;
+use crate::state::registry::Access as RegistryAccess;
 use crate::state::step::Step;
 
-/// What a leader knows of callers beside the registry.
+/// The leader's authorization state besides the registry.
 #[derive(Debug, Default)]
 pub(crate) struct Access {
-    orders: admin_calls::Orders,
+    admin_queue: admin_calls::AdminQueue,
     streams: event_streams::Streams,
 }
 
 impl Access {
-    /// Every request that waits for a change of another.
+    /// Returns the queued requests.
     pub(crate) fn waiting(&self) -> impl Iterator<Item = RequestId> {
-        self.orders.waiting()
+        self.admin_queue.waiting()
     }
 
     /// Forgets the stream of an operator or a watch.
@@ -61,18 +61,18 @@ impl Access {
         self.streams.remove(stream);
     }
 
-    /// Who is at the other end of an operator's stream.
+    /// Returns the caller of an operator's stream.
     pub(crate) fn reader(&self, stream: StreamId) -> Option<&Caller> {
         self.streams.caller(stream)
     }
 }
 
-/// Why a call is refused.
+/// The reason why a call is denied.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Refusal {
-    /// The caller needs a credential.
+    /// Authentication is required.
     Unidentified,
-    /// The caller is known, and lacks a right.
+    /// The caller is authenticated but lacks a permission.
     Forbidden(String),
 }
 
@@ -85,12 +85,13 @@ impl From<Refusal> for Answer {
     }
 }
 
-/// Checks a call that is about nothing but the cluster, or whose answer is filtered.
+/// Checks a permission without regard to specific roles or objects. Sufficient for cluster-wide calls, and for calls
+/// whose response is filtered.
 ///
 /// # Errors
-/// The caller may not make it.
-pub fn permit(known: &Known, caller: &Caller, need: RequiredPermission) -> Result<(), Refusal> {
-    let powers = Permissions::of(known, caller);
+/// The caller is unauthenticated or lacks the permission.
+pub fn permit(known: &RegistryAccess, caller: &Caller, need: RequiredPermission) -> Result<(), Refusal> {
+    let permissions = Permissions::of(known, caller);
     let lacks = |right| {
         Err(Refusal::Forbidden(required_permission::refusal(
             caller.name(),
@@ -98,32 +99,40 @@ pub fn permit(known: &Known, caller: &Caller, need: RequiredPermission) -> Resul
             None,
         )))
     };
-    match (need, powers) {
+    match (need, permissions) {
         (RequiredPermission::Nothing, _) | (_, Permissions::All) => Ok(()),
         (_, Permissions::None) => Err(Refusal::Unidentified),
         (
-            RequiredPermission::Known
+            RequiredPermission::TMPKNOWN
             | RequiredPermission::Stream
             | RequiredPermission::Content
             | RequiredPermission::State(_),
             _,
         ) => Ok(()),
-        (RequiredPermission::ClusterMetrics, powers)
+        (RequiredPermission::Metrics, permissions)
             if [Right::Metrics, Right::List, Right::Run]
                 .iter()
-                .any(|right| powers.has(*right)) =>
+                .any(|right| permissions.has(*right)) =>
         {
             Ok(())
         }
-        (RequiredPermission::ClusterMetrics, _) => lacks(Right::Metrics),
-        (RequiredPermission::Some(right), powers)
-            if powers.has(right) || powers.has(Right::Run) && right == Right::List =>
+        (RequiredPermission::Metrics, _) => lacks(Right::Metrics),
+        (RequiredPermission::Some(right), permissions)
+            if permissions.has(right) || permissions.has(Right::Run) && right == Right::List =>
         {
             Ok(())
         }
-        (RequiredPermission::EachOrOwn(right), powers) if powers.has(right) || powers.has(Right::Run) => Ok(()),
-        (RequiredPermission::Each(right) | RequiredPermission::Cluster(right), powers) if powers.has(right) => Ok(()),
-        (RequiredPermission::Run, powers) if powers.has(Right::Run) => Ok(()),
+        (RequiredPermission::EachOrOwn(right), permissions)
+            if permissions.has(right) || permissions.has(Right::Run) =>
+        {
+            Ok(())
+        }
+        (RequiredPermission::Each(right) | RequiredPermission::Cluster(right), permissions)
+            if permissions.has(right) =>
+        {
+            Ok(())
+        }
+        (RequiredPermission::Run, permissions) if permissions.has(Right::Run) => Ok(()),
         (
             RequiredPermission::Some(right)
             | RequiredPermission::Each(right)
@@ -132,23 +141,23 @@ pub fn permit(known: &Known, caller: &Caller, need: RequiredPermission) -> Resul
             _,
         ) => lacks(right),
         (RequiredPermission::Run, _) => lacks(Right::Run),
-        // Machines show certificates, which are no business of the core's.
+        // Machines authenticate with certificates, which the transport checks.
         (RequiredPermission::Master | RequiredPermission::Agent, _) => Err(Refusal::Unidentified),
     }
 }
 
-/// Checks an operator's call.
+/// Authorizes an operator call.
 pub(crate) fn operator(leader: &LeaderState, step: &Step<'_>, caller: &Caller, call: &Call) -> Result<(), Answer> {
     let (kind, known) = (call.r#type(), &step.registry.access);
     let need = call_table::operator(kind);
     permit(known, caller, need)?;
-    let powers = Permissions::of(known, caller);
-    if !powers.is_limited() {
+    let permissions = Permissions::of(known, caller);
+    if !permissions.is_limited() {
         return Ok(());
     }
     match need {
         RequiredPermission::Each(right) => {
-            let role = roles_named(call).into_iter().find(|role| !powers.may(right, role));
+            let role = roles_named(call).into_iter().find(|role| !permissions.may(right, role));
             role.map_or(Ok(()), |role| Err(forbidden(caller, right, &role)))
         }
         _ => match (kind, &call.teardown, &call.kill_task) {
@@ -163,7 +172,7 @@ fn forbidden(caller: &Caller, right: Right, role: &str) -> Answer {
     Answer::Forbidden(required_permission::refusal(caller.name(), right, Some(role)))
 }
 
-/// The roles that a call is about which changes something of roles or reservations.
+/// Returns the roles whose quota, weight, reservations or volumes a call changes.
 #[allow(deprecated)]
 fn roles_named(call: &Call) -> Vec<String> {
     let reserved = |resources: &[Resource]| -> Vec<String> {
@@ -206,12 +215,12 @@ fn roles_named(call: &Call) -> Vec<String> {
     if let Some(shrink) = &call.shrink_volume {
         roles.extend(both(std::slice::from_ref(&shrink.volume)));
     }
-    // Unreserved resources are everybody's.
+    // Unreserved resources need no role permission.
     roles.retain(|role| role != proffer_proto::roles::ANY || call.update_weights.is_some());
     roles
 }
 
-/// Checks the subscription of an operator.
+/// Authorizes and tracks an operator's event stream.
 pub(crate) fn operator_stream(
     leader: &mut LeaderState,
     step: &Step<'_>,

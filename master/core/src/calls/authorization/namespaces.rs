@@ -1,4 +1,4 @@
-//! Authorization of calls about the frameworks' state, by namespace.
+//! Authorization of framework state calls, by namespace.
 
 use proffer_proto::access::Right;
 use proffer_proto::permissions::shell_word;
@@ -57,7 +57,7 @@ pub(crate) fn watch(
 
 /// Checks that the caller may read (`Right::Read`) or write (`Right::Manage`) keys of a namespace.
 ///
-/// Only administrators pass for the secrets, so nobody else watches them or gives them to a task token.
+/// Only administrators are allowed in the secrets namespace, so no other caller can watch it or put it in a task token.
 pub(super) fn may_use(
     step: &Step<'_>,
     caller: &Caller,
@@ -73,10 +73,11 @@ pub(super) fn may_use(
     let accepted = match Permissions::of(&registry.access, caller) {
         Permissions::None => return Err(Answer::Unidentified),
         Permissions::Task(scope) if is_in_scope(registry, scope, namespace, keys) => return Ok(()),
-        Permissions::Task(_) => "the keys of the task's token, while its scheduler may write them".to_owned(),
-        powers if is_granted(registry, powers, right, namespace) => return Ok(()),
+        Permissions::Task(_) => "the keys in the task's token, as long as its scheduler may write them".to_owned(),
+        permissions if is_granted(registry, permissions, right, namespace) => return Ok(()),
         _ => format!(
-            "a namespace that {name} has: an administrator can run \"proffer access grant {name} --namespace {}\"",
+            "a namespace granted to {name}: an administrator can run \"proffer access grant {name} --namespace \
+             {}\"",
             shell_word(namespace)
         ),
     };
@@ -87,12 +88,12 @@ pub(super) fn may_use(
     ))
 }
 
-fn is_granted(registry: &Registry, powers: Permissions<'_>, right: Right, namespace: &str) -> bool {
+fn is_granted(registry: &Registry, permissions: Permissions<'_>, right: Right, namespace: &str) -> bool {
     let id = namespace.strip_prefix(OWNED_PREFIX);
     let framework = id.and_then(|id| registry.frameworks.get(&FrameworkId::from(id)));
-    powers.keeps_state_in(namespace)
-        || framework.is_some_and(|framework| powers.owns_framework(&framework.info))
-        || powers.may_all(right)
+    permissions.keeps_state_in(namespace)
+        || framework.is_some_and(|framework| permissions.owns_framework(&framework.info))
+        || permissions.may_all(right)
 }
 
 /// A task token has no expiry. It is valid while its framework exists and the framework's principal may write the namespace.

@@ -1,9 +1,9 @@
-//! Ownership of frameworks, and the checks of calls that name a framework or a task by its id.
+//! Framework ownership, and authorization of calls that name a framework or task by id.
 //!
 //! The checks use only what the masters have stored about the framework, never what the call says about it.
 //!
-//! The stored owner is a name, and an administrator can give the name of a removed principal to a new one. A principal that is
-//! younger than its framework therefore owns it only while it may run in each role that the framework uses.
+//! The stored owner is a name, and an administrator can give a removed principal's name to a new one. So a principal
+//! that is younger than a framework owns it only while it may run in every role that the framework uses.
 
 use std::collections::BTreeSet;
 
@@ -22,10 +22,10 @@ use crate::state::effect::Answer;
 use crate::state::framework::Framework;
 use crate::state::registry::{OWNED_PREFIX, Registry};
 
-/// A framework, and a caller who names it.
+/// A framework, and the caller that wants to act on it.
 pub(super) struct Target<'a> {
     caller: &'a Caller,
-    powers: Permissions<'a>,
+    permissions: Permissions<'a>,
     info: &'a FrameworkInfo,
     /// The roles that a shared scheduler serves; empty for other frameworks.
     served: Vec<&'a str>,
@@ -35,7 +35,7 @@ pub(super) struct Target<'a> {
 
 /// The reason why a caller may not act on a role of a framework.
 pub(super) enum Denial<'a> {
-    /// The caller may list this role, and lacks the right for it.
+    /// The caller may list this role, but lacks the permission for it.
     Role(&'a str),
     /// The caller may list the framework, but not one of the roles.
     HiddenRole,
@@ -44,7 +44,7 @@ pub(super) enum Denial<'a> {
 }
 
 impl<'a> Target<'a> {
-    /// A framework that is registered.
+    /// For a registered framework.
     pub(super) fn new(registry: &'a Registry, caller: &'a Caller, framework: &'a Framework) -> Self {
         let mut target = Self::described(registry, caller, &framework.info);
         target
@@ -53,7 +53,7 @@ impl<'a> Target<'a> {
         target
     }
 
-    /// A framework of which only the description is left.
+    /// For a framework of which only the `FrameworkInfo` remains.
     pub(super) fn described(registry: &'a Registry, caller: &'a Caller, info: &'a FrameworkInfo) -> Self {
         let served = match is_shared(info) {
             true => served_roles(&registry.access, info),
@@ -61,14 +61,14 @@ impl<'a> Target<'a> {
         };
         Self {
             caller,
-            powers: Permissions::of(&registry.access, caller),
+            permissions: Permissions::of(&registry.access, caller),
             info,
             roles: framework_roles(info).chain(served.iter().copied()).collect(),
             served,
         }
     }
 
-    /// Checks a right for the whole framework. One without any role needs the right for every role.
+    /// Checks a permission for the whole framework. A framework without roles needs the permission for every role.
     pub(super) fn check_all(&self, right: Right) -> Result<(), Denial<'a>> {
         match self.roles.is_empty() {
             true => self.check(right, [ALL]),
@@ -76,10 +76,11 @@ impl<'a> Target<'a> {
         }
     }
 
-    /// Checks a right for some roles. The framework's principal has it in the roles in which it may run.
+    /// Checks a permission for some roles. The framework's own principal has it in the roles in which it may run.
     pub(super) fn check(&self, right: Right, roles: impl IntoIterator<Item = &'a str>) -> Result<(), Denial<'a>> {
-        let is_principal = self.powers.owns(self.info.principal());
-        let is_allowed = |role: &str| self.powers.may(right, role) || is_principal && self.powers.may(Right::Run, role);
+        let is_principal = self.permissions.owns(self.info.principal());
+        let is_allowed =
+            |role: &str| self.permissions.may(right, role) || is_principal && self.permissions.may(Right::Run, role);
         let denied: Vec<&str> = roles.into_iter().filter(|role| !is_allowed(role)).collect();
         match denied.first() {
             None => Ok(()),
@@ -90,15 +91,16 @@ impl<'a> Target<'a> {
     }
 
     fn lists(&self, role: &str) -> bool {
-        self.powers.may(Right::List, role) || self.powers.may(Right::Run, role)
+        self.permissions.may(Right::List, role) || self.permissions.may(Right::Run, role)
     }
 
     fn is_visible(&self) -> bool {
-        let is_served = matches!(self.powers, Permissions::Of(principal) if principal.grants.overlaps(&self.served));
-        is_served || self.powers.may_all(Right::List) || self.roles.iter().any(|role| self.lists(role))
+        let is_served =
+            matches!(self.permissions, Permissions::Of(principal) if principal.grants.overlaps(&self.served));
+        is_served || self.permissions.may_all(Right::List) || self.roles.iter().any(|role| self.lists(role))
     }
 
-    /// The answer to a call about the whole framework. `field` is the part of the call that names it.
+    /// Builds the response to a denied call. `field` is the part of the call that names the framework.
     pub(super) fn refuse(&self, right: Right, denial: &Denial<'_>, field: &str) -> Answer {
         match denial {
             Denial::Role(role) => forbidden(self.caller, right, role),
@@ -125,7 +127,8 @@ pub(super) fn subscribe(
     let is_handed_over = principal.grants.namespaces.contains(&namespace);
     let unknown = || Answer::Rejected(frameworks::unknown(id));
     let Some(slot) = leader.framework_ids.get(id) else {
-        // A Mesos scheduler may choose its id. With that of a forgotten framework it would get passes for the sandboxes.
+        // A Mesos scheduler may choose its id. With that of a forgotten framework, it would get scoped tokens for its
+        // sandboxes.
         let is_reserved = is_of_this_cluster(leader, id) && !registry.is_completed(id);
         return match is_reserved && !is_handed_over {
             true => Err(unknown()),
@@ -164,7 +167,7 @@ pub(super) fn teardown(
     };
     let framework = &leader.frameworks[*slot];
     let target = Target::new(registry, caller, framework);
-    if matches!(target.powers, Permissions::Of(principal) if is_owner(leader, registry, principal, framework)) {
+    if matches!(target.permissions, Permissions::Of(principal) if is_owner(leader, registry, principal, framework)) {
         return Ok(());
     }
     let checked = target.check_all(Right::Manage);
@@ -185,7 +188,7 @@ pub(super) fn kill_task(
     let target = Target::new(registry, caller, framework);
     let task = framework.tasks.get(&call.task_id);
     let denial = match task.map(|task| leader.framework_roles[leader.tasks[task].framework_role].role.as_str()) {
-        Some(role) if is_shared(&framework.info) && target.powers.may(Right::Run, role) => return Ok(()),
+        Some(role) if is_shared(&framework.info) && target.permissions.may(Right::Run, role) => return Ok(()),
         Some(role) => match target.check(Right::Manage, [role]) {
             Ok(()) => return Ok(()),
             Err(denial) => denial,
@@ -206,14 +209,14 @@ fn is_owner(leader: &LeaderState, registry: &Registry, principal: &Principal, fr
         && (is_older || may_run_all(leader, principal, framework))
 }
 
-/// Returns whether the principal may run in the framework's roles, and in former roles that still have tasks.
+/// Returns true if the principal may run in the framework's roles, and in former roles that still have tasks.
 fn may_run_all(leader: &LeaderState, principal: &Principal, framework: &Framework) -> bool {
     let of_task = |task| leader.framework_roles[leader.tasks[task].framework_role].role.as_str();
     let mut roles = framework_roles(&framework.info).chain(framework.tasks.iter().map(of_task));
     roles.all(|role| principal.grants.may(Right::Run, role))
 }
 
-/// Returns whether an id has the prefix of the ids that this cluster's masters generate.
+/// Returns true if an id has the prefix that this cluster's masters generate.
 fn is_of_this_cluster(leader: &LeaderState, id: &FrameworkId) -> bool {
     id.value.split('-').next() == leader.incarnation.split('-').next()
 }

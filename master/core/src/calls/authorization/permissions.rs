@@ -1,4 +1,4 @@
-//! What the grants of a caller allow.
+//! The effective permissions of a caller.
 
 use proffer_proto::access::{Principal, Right};
 use proffer_proto::permissions::framework_roles;
@@ -8,21 +8,21 @@ use proffer_proto::v1::FrameworkInfo;
 use crate::state::caller::{Caller, TaskScope};
 use crate::state::registry::Access;
 
-/// What a caller may do at this moment.
+/// A caller's current permissions.
 #[derive(Debug, Clone, Copy)]
 pub enum Permissions<'a> {
-    /// Everything.
+    /// All permissions.
     All,
-    /// What the principal's grants say.
+    /// The grants of a principal.
     Of(&'a Principal),
-    /// What a task needs of the state of its framework.
+    /// A task's access to part of the framework state.
     Task(&'a TaskScope),
-    /// Nothing: it is a stranger, or was removed.
+    /// No permissions: the caller is unauthenticated, or its principal was removed.
     None,
 }
 
 impl<'a> Permissions<'a> {
-    /// Of this caller.
+    /// Looks up a caller's permissions.
     pub fn of(access: &'a Access, caller: &'a Caller) -> Self {
         match caller {
             Caller::Unknown(_) if access.is_closed() => Permissions::None,
@@ -32,12 +32,12 @@ impl<'a> Permissions<'a> {
         }
     }
 
-    /// Whether there is anything that it may not do.
+    /// Returns true unless the caller is unrestricted.
     pub fn is_limited(&self) -> bool {
         !matches!(self, Permissions::All)
     }
 
-    /// Whether the right is granted at all.
+    /// Returns true if the permission is granted for any role.
     pub fn has(&self, right: Right) -> bool {
         match self {
             Permissions::All => true,
@@ -46,7 +46,7 @@ impl<'a> Permissions<'a> {
         }
     }
 
-    /// Whether the right is granted for the role.
+    /// Returns true if the permission is granted for this role.
     pub fn may(&self, right: Right, role: &str) -> bool {
         match self {
             Permissions::All => true,
@@ -55,7 +55,7 @@ impl<'a> Permissions<'a> {
         }
     }
 
-    /// Whether the right is granted for every role.
+    /// Returns true if the permission is granted for every role.
     pub fn may_all(&self, right: Right) -> bool {
         match self {
             Permissions::All => true,
@@ -64,8 +64,8 @@ impl<'a> Permissions<'a> {
         }
     }
 
-    /// Whether a framework's principal has the caller's name. The name may have belonged to another principal before, so the
-    /// caller also needs `run` for the role concerned.
+    /// Returns true if a framework's principal has the caller's name. The name may have belonged to another principal
+    /// before, so the caller also needs `run` for the role concerned.
     pub fn owns(&self, principal: &str) -> bool {
         match self {
             Permissions::All => true,
@@ -74,12 +74,12 @@ impl<'a> Permissions<'a> {
         }
     }
 
-    /// Whether the framework has the caller's name as its principal, and only roles in which the caller may run.
+    /// Returns true if the caller is the framework's principal and may run in all of its roles.
     pub fn owns_framework(&self, framework: &FrameworkInfo) -> bool {
         self.owns(framework.principal()) && framework_roles(framework).all(|role| self.may(Right::Run, role))
     }
 
-    /// Whether it may use a namespace that belongs to no framework, beside what a right for every role allows.
+    /// Returns true if the caller has an explicit grant for this state namespace.
     pub fn keeps_state_in(&self, namespace: &str) -> bool {
         match self {
             Permissions::All => true,
@@ -112,11 +112,15 @@ mod tests {
             },
             ..Principal::default()
         };
-        let powers = Permissions::Of(&principal);
-        assert!(powers.may(Right::List, "db") && powers.may_all(Right::List));
-        assert!(powers.may(Right::Run, "web/a") && !powers.may(Right::Run, "db") && !powers.may_all(Right::Run));
-        assert!(!powers.has(Right::Read) && !powers.may(Right::Read, "web"));
-        assert!(powers.owns("anna") && !powers.owns("") && !powers.owns("bert"));
+        let permissions = Permissions::Of(&principal);
+        assert!(permissions.may(Right::List, "db") && permissions.may_all(Right::List));
+        assert!(
+            permissions.may(Right::Run, "web/a")
+                && !permissions.may(Right::Run, "db")
+                && !permissions.may_all(Right::Run)
+        );
+        assert!(!permissions.has(Right::Read) && !permissions.may(Right::Read, "web"));
+        assert!(permissions.owns("anna") && !permissions.owns("") && !permissions.owns("bert"));
         assert!(!Permissions::None.may(Right::List, "*") && Permissions::All.may(Right::Admin, "*"));
     }
 }

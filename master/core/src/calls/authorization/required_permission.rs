@@ -1,36 +1,36 @@
-//! What a call may need, and what a caller is told who has not got it.
+//! The kinds of permission that a call can require.
 
 use proffer_proto::access::Right;
 pub(crate) use proffer_proto::permissions::refusal;
 
-/// What a caller is told who needs a credential and shows none.
+/// The error message for a caller that must authenticate.
 pub const WITHOUT_CREDENTIAL: &str = "this call needs a credential: set PROFFER_CREDENTIAL or run \"proffer login\"; an administrator \
                                       issues credentials";
 
-/// What a call needs.
+/// The permission that a call requires.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum RequiredPermission {
-    /// Nothing: strangers may make it.
+    /// None: unauthenticated callers are allowed.
     Nothing,
     /// Any credential.
     Known,
-    /// The right for some role, or a framework of the caller's own. The answer has only what the caller may see.
+    /// The permission for at least one role, or an own framework. The response is filtered.
     Some(Right),
-    /// The right to read figures, or to see anything at all.
-    ClusterMetrics,
-    /// The right for each role that the call is about.
+    /// The `metrics` permission, or any permission that can list something.
+    Metrics,
+    /// The permission for every role that the call names.
     Each(Right),
-    /// The same, but nothing where the call is about a framework of the caller's own.
+    /// Like `Each`, but not needed for the caller's own framework.
     EachOrOwn(Right),
-    /// A right for the whole cluster.
+    /// A cluster-wide permission.
     Cluster(Right),
-    /// The right to run frameworks, in each of their roles and as each of their users.
+    /// The `run` permission for each of the framework's roles and users.
     Run,
-    /// The stream of the framework's present subscription.
+    /// The stream id of the framework's current subscription.
     Stream,
-    /// A namespace of the masters' state, to read or to write.
+    /// Read or write access to a namespace of the framework state.
     State(Right),
-    /// It depends on the call that is sent.
+    /// Depends on the call in the request.
     Content,
     /// The certificate of another master.
     Master,
@@ -38,7 +38,7 @@ pub enum RequiredPermission {
     Agent,
 }
 
-/// The right as operators write it.
+/// Returns the permission's name as operators write it.
 pub fn name(right: Right) -> String {
     right.name()
 }

@@ -1,4 +1,4 @@
-//! What schedulers may subscribe with, and as which users their tasks may run.
+//! Authorization of schedulers: their principal, their roles and the Unix users of their tasks.
 
 use proffer_proto::access::{Principal, Right};
 use proffer_proto::permissions::DEFAULT_USER;
@@ -16,7 +16,7 @@ use crate::state::registry::Access;
 use crate::state::slots::FrameworkSlot;
 use crate::state::step::Step;
 
-/// Checks a SUBSCRIBE, and fills in what the caller's credential says.
+/// Authorizes a SUBSCRIBE, and fills in defaults from the caller's credential.
 pub(crate) fn subscribe(
     leader: &LeaderState,
     step: &Step<'_>,
@@ -34,7 +34,7 @@ pub(crate) fn subscribe(
     described.map_err(|rejection| Answer::Rejected(rejection.within("subscribe")))
 }
 
-/// Checks how a framework describes itself: its principal, its roles, and the user of its tasks.
+/// Authorizes the principal, roles and user in a `FrameworkInfo`.
 pub(crate) fn describe(step: &Step<'_>, caller: &Caller, info: &mut FrameworkInfo) -> Result<(), Rejection> {
     if *caller == Caller::Administrator && info.user.is_empty() {
         info.user = DEFAULT_USER.to_owned();
@@ -49,14 +49,14 @@ pub(crate) fn describe(step: &Step<'_>, caller: &Caller, info: &mut FrameworkInf
         "" => info.principal = Some(name.to_string()),
         own if own == &**name => {}
         other => {
-            let problem = format!("is {other:?}, but the credential is that of {name}");
+            let problem = format!("is {other:?}, but the credential belongs to {name}");
             let rejection = Rejection::new("principal", problem, format!("{name:?}, or none"));
             return Err(within(rejection));
         }
     }
     may_have_roles(principal, info).map_err(within)?;
     let known = info.id.as_ref().and_then(|id| step.registry.frameworks.get(id));
-    // What the framework first subscribed with stays. Each launch is checked.
+    // A known framework keeps its original user. Each launch is checked separately.
     if known.is_none() {
         if info.user.is_empty() {
             info.user = principal.grants.default_user().to_owned();
@@ -69,10 +69,10 @@ pub(crate) fn describe(step: &Step<'_>, caller: &Caller, info: &mut FrameworkInf
 }
 
 fn may_have_roles(principal: &Principal, info: &FrameworkInfo) -> Result<(), Rejection> {
-    let powers = Permissions::Of(principal);
+    let permissions = Permissions::Of(principal);
     let Some(role) = offer_preferences::roles_of(info)
         .into_iter()
-        .find(|role| !powers.may(Right::Run, role))
+        .find(|role| !permissions.may(Right::Run, role))
     else {
         return Ok(());
     };
@@ -91,7 +91,7 @@ fn may_have_roles(principal: &Principal, info: &FrameworkInfo) -> Result<(), Rej
     Err(Rejection::new(field, format!("is {role:?}"), accepted))
 }
 
-/// Whether a scheduler that subscribed as this caller may stay.
+/// Returns true if a scheduler that subscribed as this caller is still authorized.
 pub(super) fn may_stay(access: &Access, caller: &Caller, info: &FrameworkInfo) -> bool {
     match Permissions::of(access, caller) {
         Permissions::All => true,
@@ -104,7 +104,7 @@ fn not_as(principal: &Principal, field: &str, user: &str) -> Rejection {
     principal.grants.user_refusal(&principal.name, field, user)
 }
 
-/// The principal whose grants limit the framework, if there is one.
+/// Returns the principal whose grants restrict the framework, if any.
 fn limiting<'a>(leader: &LeaderState, step: &Step<'a>, slot: FrameworkSlot) -> Option<&'a Principal> {
     match &leader.frameworks[slot].caller {
         Some(Caller::Principal(name)) => step.registry.access.principal(name),
@@ -112,7 +112,7 @@ fn limiting<'a>(leader: &LeaderState, step: &Step<'a>, slot: FrameworkSlot) -> O
     }
 }
 
-/// Checks the user of a task that is about to be launched, and names the default where the task names none.
+/// Authorizes the Unix user of a task, and fills in the default if it names none.
 pub(crate) fn run_as(
     leader: &LeaderState,
     step: &Step<'_>,
@@ -137,7 +137,7 @@ pub(crate) fn run_as(
     }
 }
 
-/// The same for an executor.
+/// Like `run_as`, for an executor.
 pub(crate) fn run_executor_as(
     leader: &LeaderState,
     step: &Step<'_>,
@@ -153,7 +153,7 @@ pub(crate) fn run_executor_as(
     let of_framework = &leader.frameworks[slot].info.user;
     match &mut info.command {
         Some(command) => check(principal, of_framework, command).map_err(|rejection| rejection.within("command")),
-        // The agent's own runs as the framework's user.
+        // The default executor runs as the framework's user.
         None if principal.grants.may_run_as(of_framework) => Ok(()),
         None => Err(not_as(principal, "command.user", of_framework)),
     }
@@ -167,7 +167,7 @@ fn check(principal: &Principal, of_framework: &str, command: &mut CommandInfo) -
     Ok(())
 }
 
-/// The Unix user as whom a task runs that may be launched; none where its image says that.
+/// Returns the Unix user of an authorized task, or `None` if its image decides.
 pub fn user_of<'a>(framework: &'a FrameworkInfo, task: &'a TaskInfo) -> Option<&'a str> {
     let (command, container) = match (&task.command, &task.executor) {
         (None, Some(executor)) => (&executor.command, &executor.container),
@@ -180,7 +180,7 @@ pub fn user_of<'a>(framework: &'a FrameworkInfo, task: &'a TaskInfo) -> Option<&
     }
 }
 
-/// The users of an image are not those of the host.
+/// Users inside an image are unrelated to those of the host.
 fn has_image(container: Option<&ContainerInfo>) -> bool {
     container.is_some_and(|container| {
         container.docker.is_some() || container.mesos.as_ref().is_some_and(|mesos| mesos.image.is_some())

@@ -1,4 +1,5 @@
-//! Who gets a pass for an agent. The transport signs it.
+//! Authorization of scoped tokens (`Pass` in the API), which give a caller access to one agent. The transport signs
+//! them.
 
 use std::collections::BTreeSet;
 
@@ -18,7 +19,8 @@ use crate::state::registry::Registry;
 use crate::state::slots::FrameworkSlot;
 use crate::state::step::Step;
 
-/// Looks at what a pass is wanted for. The answer has the agent's certificate, if the caller needs a pass there.
+/// Authorizes a request for a scoped token. The response names the agent's certificate if the caller needs a token
+/// there.
 pub(super) fn check(
     leader: &LeaderState,
     step: &Step<'_>,
@@ -32,14 +34,14 @@ pub(super) fn check(
     Ok(answer(caller, agent))
 }
 
-/// The same at a master that does not lead, which knows no tasks; none where only the leader can say.
+/// Like `check`, on a follower, which knows no tasks. Returns `None` if only the leader can decide.
 pub(crate) fn check_anywhere(
     registry: &Registry,
     caller: &Caller,
     asked: &PassRequest,
 ) -> Option<Result<PassAnswer, Answer>> {
     match is_granted_everywhere(registry, caller, asked) {
-        // An agent that is new may not be known here yet.
+        // This follower may not know a new agent yet.
         Ok(true) => agent(registry, asked).ok().map(|agent| Ok(answer(caller, agent))),
         Ok(false) | Err(_) => None,
     }
@@ -48,7 +50,7 @@ pub(crate) fn check_anywhere(
 fn answer(caller: &Caller, agent: &wire::Agent) -> PassAnswer {
     PassAnswer {
         token: None,
-        // Whoever has no credential is let in by the agents of an open cluster, and does there what he always did.
+        // An unauthenticated caller needs no token: agents admit it while authentication is not required.
         credential: agent.credential.clone().filter(|_| !caller.is_unknown()),
     }
 }
@@ -56,39 +58,39 @@ fn answer(caller: &Caller, agent: &wire::Agent) -> PassAnswer {
 fn agent<'a>(registry: &'a Registry, asked: &PassRequest) -> Result<&'a wire::Agent, Answer> {
     let known = registry.agents.get(&AgentId::from(&*asked.agent_id));
     known.map(|agent| &**agent).ok_or_else(|| {
-        let problem = format!("is {:?}, which names no agent of this cluster", asked.agent_id);
+        let problem = format!("is {:?}, which is not an agent of this cluster", asked.agent_id);
         let accepted = "an id that \"proffer agents\" lists";
         Answer::Rejected(Rejection::new("pass.agent_id", problem, accepted))
     })
 }
 
-/// Whether the right is for every role, so that nobody need know whose the tasks are.
+/// Returns true if the caller has the permission for every role, so that task ownership does not matter.
 fn is_granted_everywhere(registry: &Registry, caller: &Caller, asked: &PassRequest) -> Result<bool, Answer> {
-    let powers = Permissions::of(&registry.access, caller);
-    if matches!(powers, Permissions::None) {
+    let permissions = Permissions::of(&registry.access, caller);
+    if matches!(permissions, Permissions::None) {
         return Err(Answer::Unidentified);
     }
     match (asked.right, asked.right()) {
         (None, _) => Ok(true),
-        (_, Right::Operate) if powers.has(Right::Operate) => Ok(true),
+        (_, Right::Operate) if permissions.has(Right::Operate) => Ok(true),
         (_, Right::Operate) => Err(Answer::Forbidden(required_permission::refusal(
             caller.name(),
             Right::Operate,
             None,
         ))),
-        (_, right @ (Right::List | Right::Read | Right::Exec)) => Ok(powers.may_all(right)),
+        (_, right @ (Right::List | Right::Read | Right::Exec)) => Ok(permissions.may_all(right)),
         (Some(_), _) => {
             let accepted = "LIST, READ, EXEC or OPERATE";
             Err(Answer::Rejected(Rejection::new(
                 "pass.right",
-                "is for no call of agents",
+                "does not apply to any agent call",
                 accepted,
             )))
         }
     }
 }
 
-/// Checks the right for the roles of one executor, or else for every role of the framework.
+/// Checks the permission for the roles of one executor, or else for every role of the framework.
 fn may_within(leader: &LeaderState, step: &Step<'_>, caller: &Caller, asked: &PassRequest) -> Result<(), Answer> {
     let (registry, right) = (step.registry, asked.right());
     let Some(id) = asked.framework_id.as_deref().map(FrameworkId::from) else {
@@ -114,10 +116,10 @@ fn may_within(leader: &LeaderState, step: &Step<'_>, caller: &Caller, asked: &Pa
         false => target.check(right, roles.iter().map(String::as_str)),
     };
     checked.map_err(|denial| match denial {
-        // The agent has not reported its tasks since the election. Clients retry after this answer.
+        // The agent has not reported its tasks since the election. Clients retry after this response.
         Denial::HiddenRole if agent.phase == Phase::Recovered => Answer::NotLeader,
         Denial::HiddenRole => {
-            let problem = format!("is {executor:?}, which names no task or executor of the framework");
+            let problem = format!("is {executor:?}, which is not a task or executor of the framework");
             let accepted = "the id of a task that \"proffer tasks --all\" lists, or of its executor";
             Answer::Rejected(Rejection::new("pass.executor_id", problem, accepted))
         }
@@ -125,7 +127,8 @@ fn may_within(leader: &LeaderState, step: &Step<'_>, caller: &Caller, asked: &Pa
     })
 }
 
-/// The roles of an executor and of its tasks, ended ones included. A pass covers every run of the executor's id on the agent.
+/// Returns the roles of an executor and its tasks, including completed ones. A token covers every run of the executor
+/// id on the agent.
 fn roles_of(leader: &LeaderState, slot: FrameworkSlot, agent: &Agent, executor: &str) -> BTreeSet<String> {
     let framework = &leader.frameworks[slot];
     let known = agent.tasks.iter().map(|task| &leader.tasks[*task]);

@@ -1,4 +1,4 @@
-//! Secrets by role: who stores them, and which tasks get them.
+//! Authorization of secrets by role: who may store them, and which tasks may use them.
 
 use proffer_proto::Rejection;
 use proffer_proto::access::Right;
@@ -14,12 +14,13 @@ use crate::state::effect::Answer;
 use crate::state::registry::Access;
 use crate::state::step::Step;
 
-/// Checks a call about the secrets. A refusal does not depend on whether the secret exists. Lists are filtered by [`is_managed_by`].
+/// Authorizes a call about secrets. A denial does not reveal whether the secret exists. Listings are filtered by
+/// [`is_managed_by`].
 pub(super) fn may_use(access: &Access, caller: &Caller, keys: Keys<'_>) -> Result<(), Answer> {
-    let powers = Permissions::of(access, caller);
-    let need = match (keys, powers) {
-        _ if powers.has(Right::Admin) => return Ok(()),
-        (Keys::One(name), _) if is_managed_by(powers, name) => return Ok(()),
+    let permissions = Permissions::of(access, caller);
+    let need = match (keys, permissions) {
+        _ if permissions.has(Right::Admin) => return Ok(()),
+        (Keys::One(name), _) if is_managed_by(permissions, name) => return Ok(()),
         (Keys::One(name), Permissions::Of(_)) => match role_of(name) {
             Some(ALL) => RequiredPermission::Cluster(Right::Admin),
             Some(role) => return Err(forbidden(caller, Right::Run, role)),
@@ -30,39 +31,39 @@ pub(super) fn may_use(access: &Access, caller: &Caller, keys: Keys<'_>) -> Resul
     permit(access, caller, need).map_err(Answer::from)
 }
 
-/// Returns whether a caller stores, lists and removes a secret: with `run` for its role, or as an administrator.
-pub(crate) fn is_managed_by(powers: Permissions<'_>, name: &str) -> bool {
-    powers.has(Right::Admin) || role_of(name).is_some_and(|role| role != ALL && powers.may(Right::Run, role))
+/// Returns true if the caller may store, list and remove a secret: with `run` for its role, or as an administrator.
+pub(crate) fn is_managed_by(permissions: Permissions<'_>, name: &str) -> bool {
+    permissions.has(Right::Admin) || role_of(name).is_some_and(|role| role != ALL && permissions.may(Right::Run, role))
 }
 
-/// The rejection of a name without a role.
+/// Returns the rejection for a secret name without a role.
 pub(crate) fn invalid_name(name: &str) -> Rejection {
-    let accepted = "ROLE/NAME, such as web/password: tasks of the role, and of those below it, may have the secret";
+    let accepted = "ROLE/NAME, such as web/password: tasks in that role and its child roles may use the secret";
     Rejection::new("key", format!("is {name:?}"), accepted)
 }
 
-/// Checks that a task in this role may have the secrets that it names.
+/// Checks that a task in this role may use the secrets that it names.
 pub(crate) fn of_task(step: &Step<'_>, role: &str, task: &mut TaskInfo) -> Result<(), Rejection> {
     let mut checked = Ok(());
     in_task(task, &mut |secret| check(step, role, secret, &mut checked));
     checked
 }
 
-/// The same for an executor.
+/// Like `of_task`, for an executor.
 pub(crate) fn of_executor(step: &Step<'_>, role: &str, executor: &mut ExecutorInfo) -> Result<(), Rejection> {
     let mut checked = Ok(());
     in_executor(executor, &mut |secret| check(step, role, secret, &mut checked));
     checked
 }
 
-/// A secret of another role is refused in the same words as one that is not there.
+/// A secret of another role gets the same rejection as a missing one.
 fn check(step: &Step<'_>, role: &str, secret: &Secret, checked: &mut Result<(), Rejection>) {
     let Some(name) = name_of(secret).filter(|_| checked.is_ok()) else {
         return;
     };
     let is_for_role = role_of(name).is_some_and(|owner| covers(owner, role));
     if !is_for_role || step.registry.state.get(NAMESPACE, name).is_none() {
-        let problem = format!("is {name:?}, which is no secret of the role {role}");
+        let problem = format!("is {name:?}, which is not a secret of role {role}");
         let accepted = format!("one that \"proffer secret ls\" lists, such as \"{role}/NAME\"");
         *checked = Err(Rejection::new("secret.reference.name", problem, accepted));
     }

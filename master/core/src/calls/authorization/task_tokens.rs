@@ -1,4 +1,4 @@
-//! Task tokens: the keys of the masters' state that a scheduler lets its tasks use.
+//! Authorization of task tokens, which give a scheduler's tasks access to some keys of the framework state.
 
 use proffer_proto::Rejection;
 use proffer_proto::access::{Right, TaskAccess};
@@ -13,9 +13,13 @@ use crate::state::step::Step;
 /// Checks a request for a token. The scheduler must own the framework, and be allowed to write the namespace.
 pub(super) fn check(step: &Step<'_>, caller: &Caller, task: &TaskAccess) -> Result<(), Answer> {
     let framework = step.registry.frameworks.get(&FrameworkId::from(&*task.framework_id));
-    let powers = Permissions::of(&step.registry.access, caller);
-    if !framework.is_some_and(|framework| powers.owns_framework(&framework.info)) {
-        let problem = format!("is {:?}, which is no framework of {}", task.framework_id, caller.name());
+    let permissions = Permissions::of(&step.registry.access, caller);
+    if !framework.is_some_and(|framework| permissions.owns_framework(&framework.info)) {
+        let problem = format!(
+            "is {:?}, which is not a framework of {}",
+            task.framework_id,
+            caller.name()
+        );
         let rejection = Rejection::new("framework_id", problem, "the id of a framework that has subscribed");
         return Err(Answer::Rejected(rejection));
     }

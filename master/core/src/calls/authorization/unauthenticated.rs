@@ -1,4 +1,4 @@
-//! Callers that show no credential while the cluster is open: whoever closes it has to know them.
+//! Lists recent unauthenticated callers, which an administrator must know before requiring authentication.
 
 use std::time::Duration;
 
@@ -10,10 +10,10 @@ use crate::state::caller::Caller;
 use crate::state::step::Step;
 use crate::state::time::Timestamp;
 
-/// Who came before is not told of any more.
+/// Callers last seen longer ago are not listed.
 const REMEMBERED: Duration = Duration::from_secs(24 * 60 * 60);
 
-/// Those of the last day: the frameworks, the agents, and whom else the master has seen.
+/// Returns the unauthenticated frameworks and agents of the last day, plus the other callers in `seen`.
 pub(super) fn list(leader: &LeaderState, step: &Step<'_>, seen: &[UnknownCaller]) -> Vec<UnknownCaller> {
     let now = step.now;
     let frameworks = leader.frameworks.iter().filter_map(|(_, framework)| {
@@ -33,7 +33,7 @@ pub(super) fn list(leader: &LeaderState, step: &Step<'_>, seen: &[UnknownCaller]
     frameworks.chain(agents).chain(seen.iter().cloned()).collect()
 }
 
-/// The agents without a certificate as one caller: there may be thousands.
+/// Summarizes the agents without a certificate as one caller, since there may be thousands.
 fn agents<'a>(agents: impl Iterator<Item = &'a Agent>, now: Timestamp) -> Option<UnknownCaller> {
     let mut agents = agents.filter(|agent| agent.credential.is_none() && agent.unreachable_ms.is_none());
     let first = agents.next()?;
