@@ -235,7 +235,7 @@ mod tests {
         let _reader = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
         let (mut stream, _) = listener.accept().await.unwrap();
         close_if_stalled(&stream, Duration::from_millis(100));
-        let mut answer = tokio::io::start_mirror(b'x');
+        let mut answer = tokio::io::repeat(b'x');
         let sent = tokio::time::timeout(Duration::from_secs(60), tokio::io::copy(&mut answer, &mut stream)).await;
         assert_eq!(sent.unwrap().unwrap_err().kind(), std::io::ErrorKind::TimedOut);
     }

@@ -230,9 +230,9 @@ mod tests {
     #[test]
     fn what_cannot_be_filled_is_rejected_by_its_field() {
         for (template, problem) in [
-            ("{{hots}}", "stands for nothing"),
-            ("{{}}", "stands for nothing"),
-            ("{{attribute.}}", "stands for nothing"),
+            ("{{hots}}", "unknown placeholder"),
+            ("{{}}", "unknown placeholder"),
+            ("{{attribute.}}", "unknown placeholder"),
             ("{{host", "without"),
             ("{{port.admin}}", "`admin`"),
             ("{{peers.admin}}", "`admin`"),

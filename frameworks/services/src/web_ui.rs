@@ -48,7 +48,7 @@ struct HealthSummary {
 
 fn subject(id: &str, service: &ServiceStatus) -> Subject {
     let wanted = if service.removed { 0 } else { service.spec.instances };
-    let summarize = summarize(id, service, wanted);
+    let health = summarize(id, service, wanted);
     let figure = |name: &str, value: f64| Figure {
         name: name.to_owned(),
         value,
@@ -67,9 +67,9 @@ fn subject(id: &str, service: &ServiceStatus) -> Subject {
         kind: KIND.to_owned(),
         name: id.to_owned(),
         role: Some(service.role.clone()),
-        condition: Some(summarize.condition.into()),
-        state: Some(summarize.state.to_owned()),
-        text: Some(summarize.text),
+        condition: Some(health.condition.into()),
+        state: Some(health.state.to_owned()),
+        text: Some(health.text),
         since: None,
         figures: vec![
             figure("ready", service.ready.into()),
@@ -82,8 +82,8 @@ fn subject(id: &str, service: &ServiceStatus) -> Subject {
         parts: instances.into_iter().map(part).collect(),
         path: Some(format!("/v1/services/{id}")),
         details: Some(details.to_string()),
-        finding: summarize.finding.map(str::to_owned),
-        reason: summarize.reason,
+        finding: health.finding.map(str::to_owned),
+        reason: health.reason,
     }
 }
 
@@ -106,7 +106,7 @@ fn summarize(id: &str, service: &ServiceStatus, wanted: u32) -> HealthSummary {
         let left = service.instances.len();
         return summary(
             Condition::Changing,
-            "ending",
+            "stopping",
             format!("{id} is stopping: {left} instances remain."),
         );
     }
@@ -122,10 +122,10 @@ fn summarize(id: &str, service: &ServiceStatus, wanted: u32) -> HealthSummary {
         None => format!("Agent {} is unresponsive.", instance.host),
     });
     if let Some(reason) = silent.as_ref().filter(|_| ready == 0 && is_short) {
-        return fails("no answer", format!("{id} has no responsive instance."), reason);
+        return fails("unresponsive", format!("{id} has no responsive instance."), reason);
     }
     if let Some(reason) = &update.reverts {
-        return fails("reverted", format!("An update of {id} was rolled back."), reason);
+        return fails("rolled back", format!("An update of {id} was rolled back."), reason);
     }
     if update.state == UpdateState::Paused {
         let reason = update.reason.as_deref().unwrap_or_default();
@@ -137,7 +137,7 @@ fn summarize(id: &str, service: &ServiceStatus, wanted: u32) -> HealthSummary {
             1 => format!("An instance of {id} is in a crash loop."),
             several => format!("{several} instances of {id} are in a crash loop."),
         };
-        return fails("crash-loops", text, first.last_end.as_deref().unwrap_or_default());
+        return fails("crash loop", text, first.last_end.as_deref().unwrap_or_default());
     }
     let restarting = service.instances.iter().filter(|one| restarts_frequently(one));
     if let Some(worst) = restarting.max_by_key(|one| one.recent_restarts) {
@@ -154,17 +154,17 @@ fn summarize(id: &str, service: &ServiceStatus, wanted: u32) -> HealthSummary {
         _ => format!("{id} has {ready} of {wanted} instances."),
     };
     let rolls = update.state == UpdateState::Rolling;
-    let summarize = match (is_short, rolls) {
+    let health = match (is_short, rolls) {
         (_, true) if ready == 0 && update.outdated == 0 => summary(Condition::Changing, "starting", text),
-        (_, true) => summary(Condition::Changing, "rolls out", text),
-        (true, false) => summary(Condition::Troubled, "too few", text),
+        (_, true) => summary(Condition::Changing, "updating", text),
+        (true, false) => summary(Condition::Troubled, "degraded", text),
         (false, false) if wanted == 0 => summary(Condition::Away, "no instances", format!("{id} is scaled to zero.")),
-        (false, false) => summary(Condition::Good, "works", text),
+        (false, false) => summary(Condition::Good, "healthy", text),
     };
     HealthSummary {
         finding: is_short.then_some("service-short"),
         reason: silent.filter(|_| is_short),
-        ..summarize
+        ..health
     }
 }
 
@@ -174,14 +174,14 @@ fn restarts_frequently(instance: &Instance) -> bool {
 
 fn part(instance: &Instance) -> Part {
     let (condition, state) = match instance.state {
-        _ if instance.crash_looping => (Condition::Bad, "crash-loops"),
-        _ if instance.silent => (Condition::Bad, "no answer"),
-        State::Unreachable => (Condition::Bad, "no answer"),
+        _ if instance.crash_looping => (Condition::Bad, "crash loop"),
+        _ if instance.silent => (Condition::Bad, "unresponsive"),
+        State::Unreachable => (Condition::Bad, "unresponsive"),
         _ if restarts_frequently(instance) => (Condition::Troubled, "restarts"),
         State::Running if instance.ready => (Condition::Good, "ready"),
         State::Running => (Condition::Changing, "not ready"),
         State::Starting => (Condition::Changing, "starting"),
-        State::Ending => (Condition::Changing, "ending"),
+        State::Ending => (Condition::Changing, "stopping"),
         State::Missing => (Condition::Away, "missing"),
     };
     let ended = instance
@@ -220,42 +220,45 @@ mod tests {
     #[test]
     fn a_service_says_what_it_lacks_before_all_else() {
         let works = told_of(&[true, true], 2, |_| {});
-        assert_eq!(said(&works), ("works", "web has 2 of 2 instances.", None));
+        assert_eq!(said(&works), ("healthy", "web has 2 of 2 instances.", None));
         assert_eq!((works.role(), works.path()), ("shop", "/v1/services/web"));
         let short = told_of(&[true, false], 3, |_| {});
         assert_eq!(
             said(&short),
-            ("too few", "web has 1 of 3 instances.", Some("service-short"))
+            ("degraded", "web has 1 of 3 instances.", Some("service-short"))
         );
         assert_eq!(short.parts[0].name, "1", "the worst comes first");
         let rolls = told_of(&[true], 2, |service| {
             service.update.state = UpdateState::Rolling;
             service.update.outdated = 1;
         });
-        assert_eq!((rolls.state(), rolls.finding()), ("rolls out", "service-short"));
+        assert_eq!((rolls.state(), rolls.finding()), ("updating", "service-short"));
         let failing = told_of(&[true, false], 2, |service| {
             service.instances[1].crash_looping = true;
             service.instances[1].last_end = Some("exit code 1".to_owned());
         });
-        assert_eq!((failing.state(), failing.finding()), ("crash-loops", "service-failing"));
+        assert_eq!((failing.state(), failing.finding()), ("crash loop", "service-failing"));
         assert_eq!(failing.reason(), "exit code 1");
         let reverted = told_of(&[true], 1, |service| {
             service.update.reverts = Some("the canary failed".to_owned());
         });
-        assert_eq!((reverted.state(), reverted.reason()), ("reverted", "the canary failed"));
+        assert_eq!(
+            (reverted.state(), reverted.reason()),
+            ("rolled back", "the canary failed")
+        );
     }
 
     #[test]
     fn frequent_restarts_and_a_silent_last_endpoint_are_findings() {
         let restarts = |times| told_of(&[true], 1, |service| service.instances[0].recent_restarts = times);
         assert_eq!(restarts(2).finding, None);
-        let text = "web restarts frequently: instance 0 ended 3 times in 10 minutes.";
+        let text = "web restarts frequently: instance 0 exited 3 times in 10 minutes.";
         assert_eq!(said(&restarts(3)), ("restarts", text, Some("service-restarts")));
         let silent = told_of(&[true], 1, |service| {
             (service.ready, service.instances[0].silent) = (0, true)
         });
-        let text = "web has no instance that answers.";
-        assert_eq!(said(&silent), ("no answer", text, Some("service-failing")));
-        assert_eq!(silent.reason(), "The agent 10.0.0.1 does not answer.");
+        let text = "web has no responsive instance.";
+        assert_eq!(said(&silent), ("unresponsive", text, Some("service-failing")));
+        assert_eq!(silent.reason(), "Agent 10.0.0.1 is unresponsive.");
     }
 }

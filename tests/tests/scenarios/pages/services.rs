@@ -95,7 +95,7 @@ async fn a_canary_that_fails_is_shown_with_the_way_back() -> anyhow::Result<()> 
     browser.click_text("web").await?;
     browser.until_text("web has 2 of 2 instances").await?;
     put("sleep 0.3; exit 7").await?;
-    browser.until_text("A roll-out of web was reverted").await?;
+    browser.until_text("An update of web was rolled back").await?;
     browser.until_text("exited or lost readiness").await?;
     ensure!(services.running(2).await? == first, "nobody else noticed");
     browser.keep("real-reverted-light-1440").await?;

@@ -175,7 +175,7 @@ fn one_silent_agent_is_left_out_while_others_are_heard_of_and_replaced_when_it_i
     bench.hear(&[], &[], true);
     assert_eq!(bench.stands(), (vec![0, 1, 2], vec![]));
     assert!(bench.plan.is_suspect(bench.now, "a1"), "it was silent a moment ago");
-    assert!(!bench.plan.is_suspect(bench.now + DISTRUST, "a1"));
+    assert!(!bench.plan.is_suspect(bench.now + SUSPECT_FOR, "a1"));
 }
 
 #[test]
