@@ -1,7 +1,7 @@
-//! Connectors: where rows come from, and where they go.
+//! Connectors: the [`Source`] and [`Sink`] traits, and the built-in implementations.
 //!
-//! `WITH (connector = '...')` names a connector. Its other options are its own. [`Options`] is what can be checked when
-//! a job is planned. [`Source`] and [`Sink`] run on a worker.
+//! `WITH (connector = '...')` selects a connector, which defines all other options. [`Options`] are validated when a
+//! job is planned. Sources and sinks run on the workers.
 
 mod blackhole;
 mod files;
@@ -10,14 +10,14 @@ mod http;
 #[cfg(feature = "kafka")]
 mod kafka;
 mod network;
-mod operation;
+mod operation_column;
 mod outbox;
 mod print;
+mod print_table;
 mod registry;
 mod sink;
 mod socket;
 mod source;
-mod table;
 
 pub use self::blackhole::Blackhole;
 #[cfg(feature = "parquet")]
@@ -31,40 +31,40 @@ pub use crate::changes::DELETES;
 pub use crate::intake::{Intake, Rejected};
 pub use crate::options::{OptionError, Options};
 
-/// What failed at a source or a sink.
+/// An error of a source or sink, classified by how to handle it.
 #[derive(Debug, thiserror::Error)]
 pub enum ConnectError {
-    /// Nothing is wrong, but it has enough to do: it is asked again within some milliseconds.
+    /// Backpressure, not a failure. The call is repeated within a few milliseconds.
     #[error("busy")]
     Busy,
-    /// It may work when it is tried again: the other side is away, busy, or slow.
+    /// A retriable error: the peer is down, overloaded or slow.
     #[error("{what}")]
     Again {
-        /// What was tried, and on what.
+        /// The failed operation and its object.
         what: String,
-        /// Why it failed.
+        /// The cause.
         source: Option<Box<dyn std::error::Error + Send + Sync>>,
     },
-    /// It will not work without somebody's help: a position that is no longer there, a permission, a topic that was removed.
+    /// An error that needs manual intervention, such as an expired offset, a missing permission or a deleted topic.
     #[error("{what}")]
     Lost {
-        /// What was tried, and on what.
+        /// The failed operation and its object.
         what: String,
-        /// Why it failed.
+        /// The cause.
         source: Option<Box<dyn std::error::Error + Send + Sync>>,
     },
-    /// It can never work as the job was written, whoever helps: the job ends with it.
+    /// A fatal error: the job cannot work as it is written, and fails.
     #[error("{what}")]
     Hopeless {
-        /// What was tried, and on what.
+        /// The failed operation and its object.
         what: String,
-        /// Why it failed.
+        /// The cause.
         source: Option<Box<dyn std::error::Error + Send + Sync>>,
     },
 }
 
 impl ConnectError {
-    /// Something failed that may work when it is tried again.
+    /// Creates a retriable error.
     pub fn again(what: impl Into<String>, source: impl Into<Box<dyn std::error::Error + Send + Sync>>) -> ConnectError {
         ConnectError::Again {
             what: what.into(),
@@ -72,7 +72,7 @@ impl ConnectError {
         }
     }
 
-    /// Something failed that will not work without somebody's help.
+    /// Creates an error that needs manual intervention.
     pub fn lost(what: impl Into<String>, source: impl Into<Box<dyn std::error::Error + Send + Sync>>) -> ConnectError {
         ConnectError::Lost {
             what: what.into(),
@@ -80,7 +80,7 @@ impl ConnectError {
         }
     }
 
-    /// Something is not as it must be, and nothing else failed.
+    /// Like [`ConnectError::lost`], without an underlying cause.
     pub fn gone(what: impl Into<String>) -> ConnectError {
         ConnectError::Lost {
             what: what.into(),
@@ -88,7 +88,7 @@ impl ConnectError {
         }
     }
 
-    /// Something that is not what the job takes it for.
+    /// Creates a fatal error.
     pub fn hopeless(
         what: impl Into<String>,
         source: impl Into<Box<dyn std::error::Error + Send + Sync>>,

@@ -1,4 +1,4 @@
-//! What connectors over the network share: addresses, and threads of their own.
+//! Shared code of the network connectors: TCP and Unix socket addresses, and background threads.
 
 use std::fmt;
 use std::future::Future;
@@ -11,26 +11,26 @@ use tokio::runtime::{Builder, Runtime};
 
 use super::{ConnectError, OptionError};
 
-/// Where somebody listens.
+/// A TCP or Unix socket address.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Address {
     Tcp(String),
     Unix(PathBuf),
 }
 
-/// A connection of any kind.
+/// A TCP or Unix connection.
 pub(super) trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
 
 impl<T: AsyncRead + AsyncWrite + Send + Unpin> Stream for T {}
 
-/// Accepts connections.
+/// A TCP or Unix listener.
 pub(super) enum Listener {
     Tcp(TcpListener),
     Unix(UnixListener, PathBuf),
 }
 
 impl Address {
-    /// Reads `tcp://HOST:PORT` or `unix:///PATH`.
+    /// Parses `tcp://HOST:PORT` or `unix:///PATH`.
     pub(super) fn parse(key: &'static str, text: &str) -> Result<Address, OptionError> {
         let tcp = |rest: &str| {
             let (host, port) = rest.rsplit_once(':')?;
@@ -45,7 +45,6 @@ impl Address {
         address.ok_or_else(|| OptionError::new(key, "tcp://HOST:PORT or unix:///PATH"))
     }
 
-    /// Connects to whoever listens there.
     pub(super) async fn connect(&self) -> io::Result<Box<dyn Stream>> {
         Ok(match self {
             Address::Tcp(address) => {
@@ -57,7 +56,7 @@ impl Address {
         })
     }
 
-    /// Listens there. A socket in the file system that nobody listens at any more is replaced.
+    /// Binds the address. Replaces a stale Unix socket file.
     pub(super) async fn listen(&self) -> io::Result<Listener> {
         match self {
             Address::Tcp(address) => TcpListener::bind(address).await.map(Listener::Tcp),
@@ -88,7 +87,7 @@ impl fmt::Display for Address {
 }
 
 impl Listener {
-    /// The next connection, and who made it.
+    /// Accepts a connection, and returns it with the name of its peer.
     pub(super) async fn accept(&self) -> io::Result<(Box<dyn Stream>, String)> {
         match self {
             Listener::Tcp(listener) => {
@@ -104,12 +103,12 @@ impl Listener {
     }
 }
 
-/// A thread beside the worker's, which ends with this.
+/// A background runtime with one thread, which stops when this is dropped.
 #[derive(Debug)]
 pub(super) struct Background(Option<Runtime>);
 
 impl Background {
-    /// Starts a thread that does something until it is done, or this is dropped.
+    /// Runs a future until it completes or the result is dropped.
     pub(super) fn start(
         name: &str,
         what: impl Future<Output = ()> + Send + 'static,
@@ -119,7 +118,7 @@ impl Background {
             .thread_name(name)
             .enable_all()
             .build()
-            .map_err(|error| ConnectError::again("cannot start a thread", error))?;
+            .map_err(|error| ConnectError::again("failed to start the background thread of a connector", error))?;
         runtime.spawn(what);
         Ok(Background(Some(runtime)))
     }

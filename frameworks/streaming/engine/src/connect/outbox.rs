@@ -1,4 +1,4 @@
-//! What a sink has given to a thread beside the worker's and is not delivered yet: a queue of bounded size.
+//! A bounded queue from a sink to its background sender, which tracks delivery.
 
 use std::io;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -7,33 +7,33 @@ use tokio::sync::mpsc;
 
 use super::ConnectError;
 
-/// How many parcels are under way at most.
-const PARCELS_MAX: usize = 16;
+/// The capacity of the queue.
+const QUEUE_CAPACITY: usize = 16;
 
 #[derive(Debug, Default)]
 struct State {
-    given: u64,
+    queued: u64,
     delivered: u64,
-    trouble: Option<(String, String)>,
+    error: Option<(String, String)>,
 }
 
-/// The worker's end.
+/// The sink's end of the queue.
 #[derive(Debug)]
 pub(super) struct Outbox<T> {
     queue: mpsc::Sender<T>,
     state: Arc<Mutex<State>>,
 }
 
-/// The end of whoever delivers.
+/// The sender's end of the queue.
 #[derive(Debug)]
 pub(super) struct Outgoing<T> {
     queue: mpsc::Receiver<T>,
     state: Arc<Mutex<State>>,
 }
 
-/// Both ends.
+/// Creates a queue.
 pub(super) fn outbox<T>() -> (Outbox<T>, Outgoing<T>) {
-    let (sender, receiver) = mpsc::channel(PARCELS_MAX);
+    let (sender, receiver) = mpsc::channel(QUEUE_CAPACITY);
     let state = Arc::<Mutex<State>>::default();
     let outbox = Outbox {
         queue: sender,
@@ -43,27 +43,27 @@ pub(super) fn outbox<T>() -> (Outbox<T>, Outgoing<T>) {
 }
 
 impl<T> Outbox<T> {
-    /// Gives what `make` makes, if there is room for it.
-    pub(super) fn give(&self, make: impl FnOnce() -> T) -> Result<(), ConnectError> {
+    /// Queues the result of `make`, unless the queue is full.
+    pub(super) fn push(&self, make: impl FnOnce() -> T) -> Result<(), ConnectError> {
         let Ok(place) = self.queue.try_reserve() else {
-            return Err(self.why());
+            return Err(self.pending_error());
         };
-        self.state.lock().unwrap_or_else(PoisonError::into_inner).given += 1;
+        self.state.lock().unwrap_or_else(PoisonError::into_inner).queued += 1;
         place.send(make());
         Ok(())
     }
 
-    /// Checks that everything was delivered.
-    pub(super) fn settle(&self) -> Result<(), ConnectError> {
+    /// Fails unless everything was delivered.
+    pub(super) fn check_delivered(&self) -> Result<(), ConnectError> {
         let state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
-        let settled = state.delivered == state.given;
+        let settled = state.delivered == state.queued;
         drop(state);
-        if settled { Ok(()) } else { Err(self.why()) }
+        if settled { Ok(()) } else { Err(self.pending_error()) }
     }
 
-    /// Why there is something that was not delivered.
-    fn why(&self) -> ConnectError {
-        match &self.state.lock().unwrap_or_else(PoisonError::into_inner).trouble {
+    /// The reason why delivery is pending: the last error, or backpressure.
+    fn pending_error(&self) -> ConnectError {
+        match &self.state.lock().unwrap_or_else(PoisonError::into_inner).error {
             Some((what, why)) => ConnectError::again(what.clone(), io::Error::other(why.clone())),
             None => ConnectError::Busy,
         }
@@ -71,21 +71,21 @@ impl<T> Outbox<T> {
 }
 
 impl<T> Outgoing<T> {
-    /// The next to be delivered; none when the sink is gone.
+    /// The next item, or `None` once the sink is dropped.
     pub(super) async fn next(&mut self) -> Option<T> {
         self.queue.recv().await
     }
 
-    /// The one that was taken last has arrived.
+    /// Marks the current item as delivered.
     pub(super) fn delivered(&self) {
         let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
         state.delivered += 1;
-        state.trouble = None;
+        state.error = None;
     }
 
-    /// It has not arrived yet, and is tried again.
-    pub(super) fn trouble(&self, what: String, why: &dyn std::fmt::Display) {
+    /// Records an error for the current item, which will be retried.
+    pub(super) fn record_error(&self, what: String, why: &dyn std::fmt::Display) {
         let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
-        state.trouble = Some((what, why.to_string()));
+        state.error = Some((what, why.to_string()));
     }
 }

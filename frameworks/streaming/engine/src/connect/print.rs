@@ -1,5 +1,4 @@
-//! A sink that writes rows to the standard output of its worker, for trying things out. Where rows may be taken back, a sign in front
-//! says which come and which go.
+//! The `print` sink, which writes rows to the worker's standard output. Changelog rows are prefixed with `+` or `-`.
 
 use std::io::{self, Write};
 
@@ -8,7 +7,7 @@ use crate::batch::{RecordBatch, SchemaRef};
 use crate::changes;
 use crate::format::{Encoder, Encoding, Records};
 
-/// What is printed.
+/// The options of a print sink.
 #[derive(Debug)]
 pub(super) struct PrintConfig(Encoding);
 
@@ -27,15 +26,15 @@ impl PrintConfig {
     }
 }
 
-/// The sink.
+/// Prints encoded rows.
 #[derive(Debug)]
 pub(super) struct Print {
     encoder: Box<dyn Encoder>,
-    /// What was not printed yet.
+    /// The records that have not been printed yet.
     records: Records,
 }
 
-/// Records behind a sign: `+` for a row that comes, `-` for one that goes.
+/// Prefixes each record with `+` for an insertion or `-` for a retraction.
 fn signed(records: &Records, operations: &[i8]) -> Vec<u8> {
     let mut text = Vec::with_capacity(records.bytes().len() + 2 * records.len());
     for (record, operation) in records.iter().zip(operations) {
@@ -57,7 +56,7 @@ impl Sink for Print {
         };
         let printed = printed.and_then(|()| output.flush());
         self.records.clear();
-        printed.map_err(|error| ConnectError::lost("cannot print", error))
+        printed.map_err(|error| ConnectError::lost("failed to write to standard output", error))
     }
 
     fn prepare(&mut self, _epoch: u64) -> Result<Option<Vec<u8>>, ConnectError> {

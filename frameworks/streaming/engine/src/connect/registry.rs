@@ -1,14 +1,15 @@
-//! From the options of a `WITH` clause to a source or a sink: checked when a job is planned, opened on its workers.
+//! The connector registry: maps the options of a `WITH` clause to a source or sink. They are validated at planning
+//! time, and opened on the workers.
 //!
-//! A source is asked for some of the columns that its records have: [`Columns`] says which. A schema stands for all of them.
+//! [`Columns`] selects the columns that a source must produce. A plain schema selects all.
 
 use std::collections::BTreeMap;
 
 #[cfg(feature = "kafka")]
 use super::kafka;
-use super::operation::{self, WithOperation};
+use super::operation_column::{self, WithOperation};
 use super::print::PrintConfig;
-use super::table::TableConfig;
+use super::print_table::TableConfig;
 use super::{
     Blackhole, ConnectError, OptionError, Options, Sink, SinkContext, Source, SourceContext, files, generator, http,
     socket,
@@ -40,12 +41,12 @@ impl Connectors for BuiltinConnectors {
     }
 }
 
-/// Checks the options of a source without looking at anything outside.
+/// Validates the options of a source, without I/O.
 pub fn check_source(columns: impl Into<Columns>, options: &BTreeMap<String, String>) -> Result<(), OptionError> {
     SourceConfig::parse(&columns.into(), options).map(drop)
 }
 
-/// Checks the options of a sink without looking at anything outside.
+/// Validates the options of a sink, without I/O.
 pub fn check_sink(schema: &SchemaRef, options: &BTreeMap<String, String>) -> Result<(), OptionError> {
     SinkConfig::parse(schema, options).map(drop)
 }
@@ -56,7 +57,7 @@ pub fn open_source(
     options: &BTreeMap<String, String>,
     context: &SourceContext,
 ) -> Result<Box<dyn Source>, ConnectError> {
-    let config = SourceConfig::parse(&columns.into(), options).map_err(unplanned)?;
+    let config = SourceConfig::parse(&columns.into(), options).map_err(invalid_options)?;
     config.open(context)
 }
 
@@ -66,12 +67,12 @@ pub fn open_sink(
     options: &BTreeMap<String, String>,
     context: &SinkContext,
 ) -> Result<Box<dyn Sink>, ConnectError> {
-    let config = SinkConfig::parse(schema, options).map_err(unplanned)?;
+    let config = SinkConfig::parse(schema, options).map_err(invalid_options)?;
     config.open(context)
 }
 
-fn unplanned(error: OptionError) -> ConnectError {
-    ConnectError::lost("cannot use the options of a connector", error)
+fn invalid_options(error: OptionError) -> ConnectError {
+    ConnectError::lost("invalid connector options", error)
 }
 
 enum SourceConfig {
@@ -119,7 +120,7 @@ enum SinkConfig {
     Kafka(Box<kafka::SinkConfig>),
     Print(PrintConfig),
     Socket(socket::SinkConfig),
-    /// One that also writes what happened to each row, in rows of this schema.
+    /// A sink with an operation column, and its schema.
     WithOperation(Box<SinkConfig>, SchemaRef),
     Table(TableConfig),
 }
@@ -128,11 +129,11 @@ impl SinkConfig {
     fn parse(schema: &SchemaRef, options: &BTreeMap<String, String>) -> Result<SinkConfig, OptionError> {
         let mut options = Options::new(options.clone());
         let connector = connector(&mut options, SINKS)?;
-        let told = match connector.as_str() {
+        let with_operation = match connector.as_str() {
             "blackhole" | "print" => None,
-            _ => operation::parse(schema, &mut options)?,
+            _ => operation_column::parse(schema, &mut options)?,
         };
-        let schema = told.as_ref().unwrap_or(schema);
+        let schema = with_operation.as_ref().unwrap_or(schema);
         let config = match connector.as_str() {
             "blackhole" => SinkConfig::Blackhole,
             "files" => SinkConfig::Files(files::SinkConfig::parse(schema, &mut options)?),
@@ -147,7 +148,7 @@ impl SinkConfig {
             _ => return Err(unknown(SINKS)),
         };
         options.finish()?;
-        Ok(match told {
+        Ok(match with_operation {
             Some(schema) => SinkConfig::WithOperation(Box::new(config), schema),
             None => config,
         })

@@ -1,63 +1,64 @@
-//! Where rows go. What a sink was given in an epoch becomes visible when the snapshot of that epoch counts.
+//! The [`Sink`] trait and its two-phase commit.
 
 use std::fmt;
 
 use super::ConnectError;
 use crate::batch::RecordBatch;
 
-/// What a sink is told about the worker that writes it.
+/// The job and worker for which a sink is opened.
 #[derive(Debug, Clone)]
 pub struct SinkContext {
     /// The public part of the job's [id](crate::job_id).
     pub job: String,
-    /// The attempt.
+    /// The number of the attempt.
     pub attempt: u64,
     /// The sink's name within the job.
     pub sink: String,
-    /// Which of the job's workers this is, from 0.
+    /// The index of this worker.
     pub index: usize,
-    /// How many workers the job has.
+    /// The number of workers.
     pub peers: usize,
-    /// The epoch that the job goes on behind; zero at its beginning. What earlier attempts wrote behind it comes again.
+    /// The restored epoch, or zero for a new job. Output of later epochs is written again.
     pub restored: u64,
 }
 
-/// A sink of a job on one worker.
+/// One worker's instance of a sink.
 ///
-/// A sink that can take part in a snapshot stages what it is given, names it by a *handle* when the epoch ends, and makes it
-/// visible when it is told that the snapshot counts. A worker of a later attempt may be given that handle instead, and again.
-/// Any other sink is at-least-once: it writes at once, and after a failure some rows come twice.
+/// An exactly-once sink stages its output, returns a commit *handle* at the end of each epoch, and publishes the output
+/// when the snapshot is committed. A worker of a later attempt may get the handle instead, possibly more than once. Any
+/// other sink is at-least-once: it writes immediately, and repeats some rows after a failure.
 ///
-/// Its methods do not block for longer than a disk does. What fails with [`ConnectError::Again`] or [`ConnectError::Busy`] is
-/// tried again, and until then the worker reads nothing more.
+/// Methods may block only about as long as disk I/O. A call that fails with [`ConnectError::Again`] or
+/// [`ConnectError::Busy`] is retried, and the worker reads no more input until it succeeds.
 pub trait Sink: fmt::Debug + Send {
-    /// Takes rows: all of them or, where it fails, none.
+    /// Writes a batch atomically: all rows or, on failure, none.
     fn write(&mut self, batch: &RecordBatch) -> Result<(), ConnectError>;
 
-    /// Learns that no more rows will come. One more [`Sink::prepare`] follows.
+    /// Signals the end of the input. One more [`Sink::prepare`] follows.
     fn end(&mut self) {}
 
-    /// Makes what was written since the last call durable but not visible, and names it. None if nothing was written, or
-    /// if this sink is at-least-once: then everything must have arrived. `epoch` is the one that ended;
-    /// [`crate::dataflow::LAST`] behind the last row.
+    /// Pre-commits: makes the output since the last call durable but invisible, and returns its handle. Returns `None`
+    /// if there was no output, or if the sink is at-least-once, in which case everything must be delivered by now.
+    /// `epoch` is the epoch that ended, or [`crate::dataflow::LAST`] after the last row.
     fn prepare(&mut self, epoch: u64) -> Result<Option<Vec<u8>>, ConnectError>;
 
-    /// Makes visible what a handle names. The handle may be one of an earlier attempt, and may be committed already.
+    /// Publishes the output of a handle. Must be idempotent, and accept handles of earlier attempts.
     fn commit(&mut self, handle: &[u8]) -> Result<(), ConnectError>;
 
-    /// Removes what workers of earlier attempts have left and no snapshot names. Called on one worker, after all commits of a restart.
+    /// Aborts the staged output of earlier attempts that is in no snapshot. Called on one worker, after all commits of
+    /// a restore.
     fn sweep(&mut self) -> Result<(), ConnectError> {
         Ok(())
     }
 
-    /// Fails if staged rows are about to expire. The attempt then ends, so that no snapshot is committed with their handle, and the
-    /// next one writes them again. Called about twice a second.
+    /// Fails if staged output is about to expire. The attempt then ends, so that no snapshot is committed with its
+    /// handle, and the next attempt writes the rows again. Called about twice a second.
     fn check_expiry(&mut self) -> Result<(), ConnectError> {
         Ok(())
     }
 
-    /// Whether staged rows hinder others, as an open Kafka transaction does. If the job is cancelled or fails, such a sink is opened
-    /// once more for [`Sink::commit`] and [`Sink::sweep`].
+    /// Returns true if staged output blocks others, as an open Kafka transaction does. If the job is cancelled or
+    /// fails, such a sink is opened once more for [`Sink::commit`] and [`Sink::sweep`].
     fn needs_cleanup(&self) -> bool {
         false
     }

@@ -1,5 +1,5 @@
-//! Where rows come from. A source has splits (files, partitions), each of which one worker reads at a time, and which can be
-//! read again from a position.
+//! The [`Source`] and [`Split`] traits. A source consists of splits, such as files or partitions. Each is read by one
+//! worker at a time, and can be resumed at a position.
 
 use std::fmt;
 use std::sync::Arc;
@@ -7,17 +7,17 @@ use std::time::Instant;
 
 use super::{ConnectError, Intake};
 
-/// Wakes the worker that reads a source, from any thread: there may be something to read.
+/// Wakes the worker of a source from any thread, when data may be available.
 #[derive(Clone)]
 pub struct Waker(Arc<dyn Fn() + Send + Sync>);
 
 impl Waker {
-    /// Calls `wake` to wake.
+    /// Creates a waker that calls `wake`.
     pub fn new(wake: impl Fn() + Send + Sync + 'static) -> Waker {
         Waker(Arc::new(wake))
     }
 
-    /// Wakes nobody.
+    /// A waker that does nothing.
     pub fn none() -> Waker {
         Waker::new(|| {})
     }
@@ -34,125 +34,127 @@ impl fmt::Debug for Waker {
     }
 }
 
-/// What a source is told about the worker that reads it.
+/// The worker on which a source is opened.
 #[derive(Debug, Clone)]
 pub struct SourceContext {
-    /// Which of the job's workers this is, from 0.
+    /// The index of this worker.
     pub index: usize,
-    /// How many workers the job has.
+    /// The number of workers.
     pub peers: usize,
     /// Wakes this worker.
     pub waker: Waker,
 }
 
-/// The splits that a source has now.
+/// The result of split discovery.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Discovered {
-    /// The names of all splits; each worker hears of all and opens those that are its own. A name stays the same for as long
-    /// as a position in it means anything.
+    /// The names of all splits. Every worker discovers all, and opens those assigned to it. A name must be stable for
+    /// as long as its positions are valid.
     pub splits: Vec<String>,
-    /// No other split will ever be there.
+    /// True if no further splits will appear.
     pub complete: bool,
 }
 
-/// A source of a job on one worker. Its methods do not block for longer than a disk does.
+/// One worker's instance of a source. Methods may block only about as long as disk I/O.
 pub trait Source: fmt::Debug + Send {
-    /// Learns, before anything else, which splits this worker is to go on with: earlier attempts have begun and not ended them.
-    /// They are opened once they are among those that [`Source::discover`] tells.
+    /// Called first, with this worker's unfinished splits from the restored snapshot. Each is opened once
+    /// [`Source::discover`] returns it.
     fn begun(&mut self, splits: &[&str]) {
         let _ = splits;
     }
 
-    /// Learns, after [`Source::begun`], how far earlier attempts have read all splits, also those of other workers and those that have ended.
+    /// Called after [`Source::begun`], with the restored positions of all splits, including finished ones and those of
+    /// other workers.
     fn read_before(&mut self, positions: &[(&str, &[u8])]) {
         let _ = positions;
     }
 
-    /// Looks which splits there are. Called at the start and, until they are complete, about every 100 ms.
+    /// Lists the splits. Called at the start, and then about every 100 ms until the list is complete.
     fn discover(&mut self) -> Result<Discovered, ConnectError>;
 
-    /// Learns that the job drains: the next [`Source::discover`] is the last, and must name all splits that are there now. Asked
-    /// again, about every 20 ms, until it returns true.
+    /// Signals a drain: the next [`Source::discover`] is the last, and must return all current splits. Polled about
+    /// every 20 ms until it returns true.
     fn prepare_last_look(&mut self) -> bool {
         true
     }
 
-    /// What is not there yet, though the job was told to read it: told as a trouble, while the source waits for it.
+    /// Describes configured input that does not exist yet. It is reported while the source waits for it.
     fn missing(&self) -> Option<String> {
         None
     }
 
-    /// When the listing began that [`Source::discover`] returned last, for a source whose workers each list the splits themselves.
-    /// A worker does not follow the event time of others until it has listed the splits after them.
+    /// The start time of the listing that [`Source::discover`] last returned, if each worker lists the splits itself. A
+    /// worker follows the event time of others only after it has listed the splits later than they did.
     fn listed_at(&self) -> Option<Instant> {
         None
     }
 
-    /// Whether a split is expected to give more rows once it is at its end. Asked after each [`Source::discover`].
+    /// Predicts whether a split will grow after its current end. Called after each [`Source::discover`].
     fn outlook(&self, split: &str) -> Outlook {
         let _ = split;
         Outlook::Open
     }
 
-    /// Names a split in messages: `file /srv/a.log`.
+    /// Describes a split for messages: `file /srv/a.log`.
     fn describe(&self, split: &str) -> String {
         format!("split {split}")
     }
 
-    /// Begins to read a split: behind `position`, or where the source's options say for one that is new.
+    /// Opens a split at `position` or, for a new split, where the source's options say.
     fn open(&mut self, split: &str, position: Option<&[u8]>) -> Result<Box<dyn Split>, ConnectError>;
 }
 
-/// Whether a split that is at its end is expected to give more rows. It is read on in any case.
+/// A prediction of whether a split will grow after its current end. It affects only the watermark; reading continues
+/// anyway.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Outlook {
     /// It may grow, so it holds back event time.
     Open,
-    /// It appeared complete. It holds back event time until another split appears whose rows continue it.
+    /// It arrived complete. It holds back event time until another split appears whose rows continue it.
     Landed,
     /// Its writer has moved on to another split. It does not hold back event time.
     Rotated,
 }
 
-/// One split that is being read.
+/// The reader of one split.
 pub trait Split: fmt::Debug + Send {
-    /// Reads what is there, about `rows_max` rows at most, in batches that have at most that many.
+    /// Reads up to about `rows_max` available rows, in batches no larger than that.
     fn read(&mut self, rows_max: usize, intake: &mut Intake) -> Result<Progress, ConnectError>;
 
-    /// The position behind everything that was read so far; opened there, a split goes on with the next row.
+    /// The position after the last row read. A split that is opened there continues with the next row.
     fn position(&self) -> Vec<u8>;
 
-    /// Whether everything was given that was there when the split was opened. Asked while there is more: what comes without end
-    /// need not be waited for.
+    /// Returns true once all data that existed when the split was opened has been read. This lets a job stop waiting
+    /// for a split that never runs dry.
     fn has_caught_up(&self) -> bool {
         false
     }
 
-    /// Whether it is known that there is nothing more now. Asked behind [`Progress::Waiting`]: a split that still waits for an answer is not at
-    /// its end, and holds back event time.
+    /// Returns true if no more data is known to be available. Called after [`Progress::Waiting`]: a split that is
+    /// waiting for a response is not at its end, and holds back event time.
     fn is_at_end(&self) -> bool {
         true
     }
 
-    /// Learns that the job is to end: what is there now is read, what comes later is not. The split ends at the next
-    /// [`Progress::Waiting`] in any case; one that never has nothing must end by itself.
+    /// Signals a drain: read the data that exists now, and nothing later. The split ends at the next
+    /// [`Progress::Waiting`]; one that never returns that must end by itself.
     fn drain(&mut self) {}
 
-    /// Learns that everything up to `position`, as it was said before, is in a snapshot that counts: it is not read again.
-    /// Called for the newest such position only.
+    /// Signals that a committed snapshot covers everything up to `position`, which will not be read again. Called only
+    /// for the newest such position.
     fn committed(&mut self, position: &[u8]) {
         let _ = position;
     }
 }
 
-/// Whether a split has more.
+/// The status of a split after a read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Progress {
-    /// There may be more at once.
+    /// More data may be available immediately.
     More,
-    /// There is nothing now; the source wakes its worker when there is, or is asked again within 20 ms.
+    /// No data is available now. The split is polled again within 20 ms, or when the source wakes its worker.
     Waiting,
-    /// There never will be more.
+    /// The split has ended.
     End,
 }

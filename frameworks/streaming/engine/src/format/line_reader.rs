@@ -1,22 +1,22 @@
-//! From the lines of a file or another stream to the batches of an intake.
+//! Decoding of a line-based file or stream into batches, with title and header lines.
 
 use super::{Batcher, Decoding, Lines, Mark, Unfit};
 use crate::intake::Intake;
 
-/// Reads lines as rows.
+/// Decodes lines into rows.
 #[derive(Debug)]
 pub struct LineReader {
-    /// Where it is in the stream.
+    /// The line buffer and its position.
     pub lines: Lines,
     batcher: Batcher,
-    /// So many lines at the beginning are neither names nor rows.
+    /// The number of leading lines to skip (`skip_rows`).
     skipped: u64,
-    /// The names of the columns are still to come.
+    /// True until the header has been read.
     header: bool,
 }
 
 impl LineReader {
-    /// Reads a stream from its first byte on.
+    /// Creates a reader at the start of a stream.
     pub fn new(decoding: &Decoding) -> LineReader {
         LineReader {
             lines: Lines::new(decoding),
@@ -26,16 +26,16 @@ impl LineReader {
         }
     }
 
-    /// Whether the names of the columns are still to come.
+    /// Returns true if the header has not been read yet.
     pub fn wants_header(&self) -> bool {
         self.header
     }
 
-    /// Takes lines that are there, `lines_max` at most, and returns how many. `place` says where a line was.
-    /// Rows may be left for a batch to which others come: see [`LineReader::finish`].
+    /// Decodes up to `lines_max` buffered lines, and returns their number. `place` formats the position of a rejected
+    /// line. Rows may stay buffered until [`LineReader::finish`].
     ///
     /// # Errors
-    /// The names of the columns cannot be read. They are expected in the next line then.
+    /// If the header is invalid. The next line is then tried as the header.
     #[inline]
     pub fn take(
         &mut self,
@@ -48,7 +48,7 @@ impl LineReader {
             let begin = self.lines.mark();
             let Some(piece) = self.lines.next() else { break };
             if self.skipped > 0 && begin.newlines.is_some_and(|before| before < self.skipped) {
-                // A title, or what else people write above their rows.
+                // Skip a title line.
             } else if self.header {
                 self.header = !self.batcher.header(piece)?;
             } else {
@@ -59,12 +59,12 @@ impl LineReader {
         Ok(taken)
     }
 
-    /// Gives the rows that are left: to be called before a read returns.
+    /// Flushes the buffered rows as a batch. Call it before a read returns.
     pub fn finish(&mut self, intake: &mut Intake) {
         self.batcher.finish(intake);
     }
 
-    /// Takes lines that are there with all of their rows, and says whether there may be more than `lines_max`.
+    /// Decodes up to `lines_max` buffered lines, and flushes their rows. Returns true if more lines may be buffered.
     ///
     /// # Errors
     /// As for [`LineReader::take`].
@@ -79,14 +79,14 @@ impl LineReader {
         Ok(taken? == lines_max)
     }
 
-    /// Why a stream that has ended gave no row, if `skip_rows` is more than its lines.
+    /// Returns an error if `skip_rows` exceeded the lines of a stream that has ended.
     pub(crate) fn skipped_everything(&self) -> Option<Unfit> {
         let lines = self.lines.mark().newlines?;
         let is_short = lines > 0 && lines < self.skipped + u64::from(self.skipped > 0 && self.header);
         is_short.then(|| Unfit::new(format!("skip_rows = {} skips all lines", self.skipped)))
     }
 
-    /// The stream begins again.
+    /// Rewinds to the start of the stream.
     pub fn restart(&mut self, decoding: &Decoding) {
         self.lines.seek(Mark::BEGINNING);
         self.header = decoding.has_header();

@@ -12,7 +12,7 @@ mod json;
 mod line_reader;
 mod lines;
 mod raw;
-pub(crate) mod unavailable;
+pub(crate) mod toast_placeholder;
 
 use std::fmt;
 use std::sync::Arc;

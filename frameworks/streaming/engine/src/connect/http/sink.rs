@@ -115,7 +115,7 @@ struct QueuedRequest {
 
 impl Sink for HttpSink {
     fn write(&mut self, batch: &RecordBatch) -> Result<(), ConnectError> {
-        self.outbox.give(|| {
+        self.outbox.push(|| {
             let mut records = Records::default();
             if self.header {
                 self.encoder.header(&mut records);
@@ -131,7 +131,7 @@ impl Sink for HttpSink {
     }
 
     fn prepare(&mut self, epoch: u64) -> Result<Option<Vec<u8>>, ConnectError> {
-        self.outbox.settle()?;
+        self.outbox.check_delivered()?;
         self.epoch = epoch.saturating_add(1);
         Ok(None)
     }
@@ -161,7 +161,7 @@ impl Poster {
                     Ok(Err(error)) => (error, None),
                     Err(_) => ("the request timed out".into(), None),
                 };
-                outgoing.trouble(format!("failed to post to {}", self.config.uri), &why);
+                outgoing.record_error(format!("failed to post to {}", self.config.uri), &why);
                 tokio::time::sleep(later.unwrap_or(backoff)).await;
                 backoff = (backoff * 2).min(RETRY_BACKOFF_MAX);
             }

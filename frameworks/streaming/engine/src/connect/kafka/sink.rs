@@ -11,7 +11,7 @@ use krafka::Compression;
 
 use super::cluster::{Cluster, duration};
 use super::transactions::{PreparedTransaction, Transactions};
-use super::writer::{Line, Settings};
+use super::writer::{Settings, WriterHandle};
 use crate::batch::{DataType, RecordBatch, SchemaRef};
 use crate::connect::{ConnectError, OptionError, Options, Sink, SinkContext};
 use crate::format::{Encoder, Encoding, Records};
@@ -93,7 +93,7 @@ impl SinkConfig {
             compression: self.compression,
         };
         Ok(KafkaSink {
-            line: Line::start(settings)?,
+            writer: WriterHandle::start(settings)?,
             timeout: self.exactly_once.then_some(self.timeout),
             open_since: None,
             prepared_since: VecDeque::new(),
@@ -181,7 +181,7 @@ fn split(records: &Records) -> impl Iterator<Item = Bytes> {
 /// Encodes rows, and passes them to the producer thread.
 #[derive(Debug)]
 pub(in crate::connect) struct KafkaSink {
-    line: Line,
+    writer: WriterHandle,
     /// The transaction timeout, or `None` without transactions.
     timeout: Option<Duration>,
     /// When the current epoch received its first row. The brokers start their timeout no earlier.
@@ -199,13 +199,13 @@ impl Sink for KafkaSink {
     fn write(&mut self, batch: &RecordBatch) -> Result<(), ConnectError> {
         self.open_since.get_or_insert_with(Instant::now);
         let KafkaSink {
-            line,
+            writer,
             encoder,
             records,
             key,
             ..
         } = self;
-        line.write(|| {
+        writer.write(|| {
             let (batch, operations) = changes::split(batch.clone());
             records.clear();
             encoder.encode(&batch, records);
@@ -225,7 +225,7 @@ impl Sink for KafkaSink {
 
     fn prepare(&mut self, _epoch: u64) -> Result<Option<Vec<u8>>, ConnectError> {
         self.restored = None;
-        let prepared = self.line.prepare()?;
+        let prepared = self.writer.prepare()?;
         self.check_expiry()?;
         let since = self.open_since.take();
         let Some(prepared) = prepared else { return Ok(None) };
@@ -244,7 +244,7 @@ impl Sink for KafkaSink {
         } else {
             COMMIT_POLL_TIMEOUT
         };
-        self.line.commit(&prepared, timeout)?;
+        self.writer.commit(&prepared, timeout)?;
         self.prepared_since.retain(|(waiting, _)| *waiting != prepared);
         self.restored
             .iter_mut()
@@ -253,7 +253,7 @@ impl Sink for KafkaSink {
     }
 
     fn sweep(&mut self) -> Result<(), ConnectError> {
-        self.line.sweep(self.restored.clone().unwrap_or_default())?;
+        self.writer.sweep(self.restored.clone().unwrap_or_default())?;
         self.restored = None;
         Ok(())
     }

@@ -120,9 +120,9 @@ pub(super) struct PreparedTransaction {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum CommitOutcome {
     /// The transaction is committed, now or earlier.
-    Seen,
+    Committed,
     /// The brokers have aborted the transaction, with their error.
-    Lost(String),
+    Aborted(String),
 }
 
 /// Commits a transaction. Idempotent. Sets `unanswered` if a request got no response, and so may still be in flight.
@@ -143,8 +143,8 @@ pub(super) async fn commit(
     let ended = with_retries(end).await;
     *unanswered = lost.get();
     match ended {
-        Ok(()) => Ok(CommitOutcome::Seen),
-        Err(error) if is_lost(&error) => Ok(CommitOutcome::Lost(error.to_string())),
+        Ok(()) => Ok(CommitOutcome::Committed),
+        Err(error) if is_lost(&error) => Ok(CommitOutcome::Aborted(error.to_string())),
         Err(error) => Err(error),
     }
 }

@@ -1,17 +1,19 @@
-//! Writes records on a thread of its own, in a transaction for each epoch or as they come.
+//! The Kafka producer thread. It writes each epoch in one transaction, or without transactions for at-least-once
+//! delivery.
 //!
 //! A worker has several producers, each with a transactional id and one transaction at a time:
 //!
 //! ```text
-//! Free ──write──▶ Open ──prepare──▶ Prepared ──commit──▶ Seen ──a later transaction is committed──▶ Free
+//! Free ──write──▶ Open ──prepare──▶ Prepared ──commit──▶ Committed ──a later transaction is committed──▶ Free
 //! ```
 //!
-//! A producer whose transaction was committed is not used again at once: the snapshot that counts still names the transaction,
-//! and whoever goes on from there commits it again; that would commit what the producer has begun since. It is free when a
-//! transaction is committed that was prepared after the worker had learned of the commit: that one's snapshot names it no more.
+//! A producer is not reused directly after its commit. The committed snapshot still lists the transaction, and a
+//! restore would commit it again, which would commit whatever the producer had started since. It becomes free once a
+//! transaction commits that was prepared after the worker learned of the first commit, because that snapshot no longer
+//! lists it.
 //!
-//! The library's producer hears of the commit only then, too. Where an answer was lost it takes a new epoch at once, and with that
-//! brokers before Kafka 4 refuse whoever commits the old transaction again.
+//! The library's producer is notified of the commit only then, too. After a lost response it bumps its epoch at once,
+//! and brokers before Kafka 4 then reject a repeated commit of the old transaction.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -28,91 +30,91 @@ use krafka::producer::{
 };
 use krafka::{Compression, KrafkaError, Record};
 use tokio::sync::Notify;
-use tokio::sync::mpsc::{self as orders, error::TrySendError};
+use tokio::sync::mpsc::{self as commands, error::TrySendError};
 
 use super::abort_stale;
 use super::cluster::{Client, Cluster, REQUEST_TIMEOUT, failed, is_unknown_topic};
-use super::transactions::{self, Committed, Prepared, TransactionalId, Transactions};
+use super::transactions::{self, CommitOutcome, PreparedTransaction, TransactionalId, Transactions};
 use crate::connect::ConnectError;
 
-/// How many batches may wait for the writer.
+/// The capacity of the command queue.
 const BATCHES_MAX: usize = 16;
 /// How long a record is retried before the attempt fails. Commits wait behind writes, so this must stay far below the transaction
 /// timeout: the next attempt commits first.
 const DELIVERY_TIMEOUT: Duration = Duration::from_secs(60);
 const START_TIMEOUT: Duration = Duration::from_secs(90);
-/// For how long a worker waits for an answer before it does something else.
+/// How long the worker blocks for a response before it does other work.
 const POLL_TIMEOUT: Duration = Duration::from_millis(5);
-/// How long the writer may be busy before that is reported as a trouble.
+/// How long the writer may be busy before that is reported as an error.
 const BUSY_MAX: Duration = Duration::from_secs(5);
-const ENDED: &str = "the writer to Kafka has ended";
+const ENDED: &str = "the Kafka producer thread has exited";
 
-/// What is to be written, and how.
+/// The settings of the producer.
 #[derive(Debug, Clone)]
 pub(super) struct Settings {
     pub(super) cluster: Cluster,
     pub(super) topic: String,
-    /// None to write at least once.
+    /// `None` for at-least-once delivery.
     pub(super) transactions: Option<Transactions>,
     pub(super) compression: Compression,
 }
 
 impl Settings {
-    fn cannot_write(&self) -> String {
+    fn write_error_prefix(&self) -> String {
         format!(
-            "cannot write to topic {} in Kafka at {}",
+            "failed to write to topic {} in Kafka at {}",
             self.topic,
             self.cluster.brokers()
         )
     }
 }
 
-/// A key and a value. Without a value, a record deletes what its key had.
-pub(super) type Pair = (Option<Bytes>, Option<Bytes>);
+/// A key and a value. A record without a value is a tombstone.
+pub(super) type KeyValue = (Option<Bytes>, Option<Bytes>);
 
 type Reply<T> = mpsc::Sender<Result<T, ConnectError>>;
 
 #[derive(Debug)]
-enum Order {
-    Write(Vec<Pair>),
-    /// With the transactions that the worker has learned to be committed: its next snapshot does not name them.
-    Prepare(Vec<TransactionalId>, Reply<Option<Prepared>>),
-    Commit(Prepared, Reply<()>),
-    Sweep(Vec<Prepared>, Reply<()>),
+enum Command {
+    Write(Vec<KeyValue>),
+    /// Carries the transactions that the worker knows to be committed, which its next snapshot omits.
+    Prepare(Vec<TransactionalId>, Reply<Option<PreparedTransaction>>),
+    Commit(PreparedTransaction, Reply<()>),
+    Sweep(Vec<PreparedTransaction>, Reply<()>),
 }
 
-/// An answer that is waited for.
-type Answer<T> = mpsc::Receiver<Result<T, ConnectError>>;
+/// A pending response.
+type Response<T> = mpsc::Receiver<Result<T, ConnectError>>;
 
-/// The worker's end of a writer. When this is dropped the writer ends in the middle of things, and nothing that it did is under
-/// way any more; a transaction that is open then is left.
+/// The worker's handle to the producer thread. Dropping it cancels all work in flight and joins the thread. An open
+/// transaction is left open.
 #[derive(Debug)]
-pub(super) struct Line {
-    orders: orders::Sender<Order>,
+pub(super) struct WriterHandle {
+    commands: commands::Sender<Command>,
     stop: Arc<Notify>,
     thread: Option<thread::JoinHandle<()>>,
-    preparing: Option<Answer<Option<Prepared>>>,
-    committing: Option<(Prepared, Answer<()>)>,
-    /// What was committed since the last transaction was prepared.
+    preparing: Option<Response<Option<PreparedTransaction>>>,
+    committing: Option<(PreparedTransaction, Response<()>)>,
+    /// The transactions committed since the last prepare.
     committed: Vec<TransactionalId>,
-    /// Since when the writer was busy whenever it was asked.
+    /// Since when the writer has been busy at every call.
     busy_since: Option<Instant>,
-    /// The start of error messages.
+    /// The prefix of error messages.
     destination: String,
 }
 
-impl Drop for Line {
+impl Drop for WriterHandle {
     fn drop(&mut self) {
         self.stop.notify_one();
         let _ = self.thread.take().map(thread::JoinHandle::join);
     }
 }
 
-impl Line {
-    /// Connects, and makes sure that the topic is there and that transactions work.
-    pub(super) fn start(settings: Settings) -> Result<Line, ConnectError> {
-        let destination = settings.cannot_write();
-        let (orders, taken) = orders::channel(BATCHES_MAX);
+impl WriterHandle {
+    /// Starts the thread, connects, and checks that the topic exists and that transactions work.
+    pub(super) fn start(settings: Settings) -> Result<WriterHandle, ConnectError> {
+        let destination = settings.write_error_prefix();
+        let (commands, taken) = commands::channel(BATCHES_MAX);
         let (tell, begun) = mpsc::channel();
         let stop = Arc::new(Notify::new());
         let stopped = Arc::clone(&stop);
@@ -121,18 +123,21 @@ impl Line {
             match runtime {
                 Ok(runtime) => {
                     runtime.block_on(write(settings, taken, &stopped, &tell));
-                    // Nobody waits for a name that is being looked up.
+                    // Do not wait for pending DNS lookups.
                     runtime.shutdown_background();
                 }
-                Err(error) => drop(tell.send(Err(ConnectError::lost("cannot start a writer to Kafka", error)))),
+                Err(error) => drop(tell.send(Err(ConnectError::lost(
+                    "failed to start the Kafka producer runtime",
+                    error,
+                )))),
             }
         };
         let thread = thread::Builder::new()
             .name("kafka-writer".to_owned())
             .spawn(write)
-            .map_err(|error| ConnectError::again("cannot start a writer to Kafka", error))?;
-        let line = Line {
-            orders,
+            .map_err(|error| ConnectError::again("failed to start the Kafka producer thread", error))?;
+        let handle = WriterHandle {
+            commands,
             stop,
             thread: Some(thread),
             preparing: None,
@@ -142,18 +147,18 @@ impl Line {
             destination,
         };
         let begun = begun.recv_timeout(START_TIMEOUT);
-        begun.map_err(|_| line.unresponsive())??;
-        Ok(line)
+        begun.map_err(|_| handle.unresponsive())??;
+        Ok(handle)
     }
 
-    /// Writes records, if there is room for them.
+    /// Queues records, unless the queue is full.
     pub(super) fn write(
         &mut self,
-        records: impl FnOnce() -> Result<Vec<Pair>, ConnectError>,
+        records: impl FnOnce() -> Result<Vec<KeyValue>, ConnectError>,
     ) -> Result<(), ConnectError> {
-        let refused = match self.orders.try_reserve() {
+        let refused = match self.commands.try_reserve() {
             Ok(place) => {
-                place.send(Order::Write(records()?));
+                place.send(Command::Write(records()?));
                 self.busy_since = None;
                 return Ok(());
             }
@@ -162,31 +167,31 @@ impl Line {
         Err(self.refused(&refused))
     }
 
-    /// Sees to it that everything is with the brokers. Returns the transaction that it is in, if there is one.
-    pub(super) fn prepare(&mut self) -> Result<Option<Prepared>, ConnectError> {
-        let answer = match self.preparing.take() {
-            Some(answer) => answer,
+    /// Flushes all records to the brokers. Returns their transaction, if there is one.
+    pub(super) fn prepare(&mut self) -> Result<Option<PreparedTransaction>, ConnectError> {
+        let response = match self.preparing.take() {
+            Some(response) => response,
             None => {
                 let committed = self.committed.clone();
-                let answer = self.ask(|reply| Order::Prepare(committed, reply))?;
+                let response = self.send_command(|reply| Command::Prepare(committed, reply))?;
                 self.committed.clear();
-                answer
+                response
             }
         };
-        self.wait(&answer, POLL_TIMEOUT).unwrap_or_else(|| {
-            self.preparing = Some(answer);
+        self.wait(&response, POLL_TIMEOUT).unwrap_or_else(|| {
+            self.preparing = Some(response);
             Err(self.busy())
         })
     }
 
-    /// Commits a transaction. Waits for so long at most, and goes on with that when it is asked again.
-    pub(super) fn commit(&mut self, prepared: &Prepared, timeout: Duration) -> Result<(), ConnectError> {
-        let answer = match self.committing.take() {
-            Some((asked, answer)) if asked == *prepared => answer,
-            _ => self.ask(|reply| Order::Commit(prepared.clone(), reply))?,
+    /// Commits a transaction. Blocks for at most `timeout`; the next call resumes waiting.
+    pub(super) fn commit(&mut self, prepared: &PreparedTransaction, timeout: Duration) -> Result<(), ConnectError> {
+        let response = match self.committing.take() {
+            Some((asked, response)) if asked == *prepared => response,
+            _ => self.send_command(|reply| Command::Commit(prepared.clone(), reply))?,
         };
-        let Some(committed) = self.wait(&answer, timeout) else {
-            self.committing = Some((prepared.clone(), answer));
+        let Some(committed) = self.wait(&response, timeout) else {
+            self.committing = Some((prepared.clone(), response));
             return Err(self.busy());
         };
         committed?;
@@ -194,31 +199,31 @@ impl Line {
         Ok(())
     }
 
-    /// Aborts what earlier attempts have left, but for what was committed just now.
-    pub(super) fn sweep(&mut self, committed: Vec<Prepared>) -> Result<(), ConnectError> {
-        let answer = self.ask(|reply| Order::Sweep(committed, reply))?;
-        self.wait(&answer, START_TIMEOUT)
+    /// Aborts the transactions of earlier attempts, except for those just `committed`.
+    pub(super) fn sweep(&mut self, committed: Vec<PreparedTransaction>) -> Result<(), ConnectError> {
+        let response = self.send_command(|reply| Command::Sweep(committed, reply))?;
+        self.wait(&response, START_TIMEOUT)
             .unwrap_or_else(|| Err(self.unresponsive()))
     }
 
-    fn ask<T>(&mut self, order: impl FnOnce(Reply<T>) -> Order) -> Result<Answer<T>, ConnectError> {
-        let (reply, answer) = mpsc::channel();
-        let refused = match self.orders.try_reserve() {
+    fn send_command<T>(&mut self, command: impl FnOnce(Reply<T>) -> Command) -> Result<Response<T>, ConnectError> {
+        let (reply, response) = mpsc::channel();
+        let refused = match self.commands.try_reserve() {
             Ok(place) => {
-                place.send(order(reply));
-                return Ok(answer);
+                place.send(command(reply));
+                return Ok(response);
             }
             Err(error) => error,
         };
         Err(self.refused(&refused))
     }
 
-    /// None where there is no answer yet.
-    fn wait<T>(&mut self, answer: &Answer<T>, timeout: Duration) -> Option<Result<T, ConnectError>> {
-        match answer.recv_timeout(timeout) {
-            Ok(answer) => {
+    /// Returns `None` if there is no response yet.
+    fn wait<T>(&mut self, response: &Response<T>, timeout: Duration) -> Option<Result<T, ConnectError>> {
+        match response.recv_timeout(timeout) {
+            Ok(response) => {
                 self.busy_since = None;
-                Some(answer)
+                Some(response)
             }
             Err(RecvTimeoutError::Timeout) => None,
             Err(RecvTimeoutError::Disconnected) => Some(Err(ConnectError::gone(ENDED))),
@@ -232,7 +237,7 @@ impl Line {
         }
     }
 
-    /// Nothing is wrong, unless it lasts.
+    /// Backpressure, which becomes an error after [`BUSY_MAX`].
     fn busy(&mut self) -> ConnectError {
         let since = *self.busy_since.get_or_insert_with(Instant::now);
         match since.elapsed() < BUSY_MAX {
@@ -244,14 +249,14 @@ impl Line {
     fn unresponsive(&self) -> ConnectError {
         ConnectError::again(
             &*self.destination,
-            "the brokers do not answer, or do not accept the records",
+            "the brokers are not responding, or not accepting the records",
         )
     }
 }
 
 async fn write(
     settings: Settings,
-    mut orders: orders::Receiver<Order>,
+    mut commands: commands::Receiver<Command>,
     stop: &Notify,
     begun: &mpsc::Sender<Result<(), ConnectError>>,
 ) {
@@ -265,12 +270,12 @@ async fn write(
     };
     let _ = begun.send(Ok(()));
     let work = async {
-        while let Some(order) = orders.recv().await {
-            match order {
-                Order::Write(records) => writer.write(records).await,
-                Order::Prepare(committed, reply) => drop(reply.send(writer.prepare(&committed).await)),
-                Order::Commit(prepared, reply) => drop(reply.send(writer.commit(&prepared).await)),
-                Order::Sweep(committed, reply) => drop(reply.send(writer.sweep(&committed).await)),
+        while let Some(command) = commands.recv().await {
+            match command {
+                Command::Write(records) => writer.write(records).await,
+                Command::Prepare(committed, reply) => drop(reply.send(writer.prepare(&committed).await)),
+                Command::Commit(prepared, reply) => drop(reply.send(writer.commit(&prepared).await)),
+                Command::Sweep(committed, reply) => drop(reply.send(writer.sweep(&committed).await)),
             }
         }
     };
@@ -282,34 +287,34 @@ async fn write(
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Stage {
+enum SlotState {
     Free,
     Open,
-    /// With the number of the transaction, counted from 1.
+    /// Carries the 1-based number of the transaction.
     Prepared(u64),
-    /// Committed, and perhaps named by the next snapshot all the same.
-    Seen,
-    /// Not named by the snapshots of this transaction and of later ones.
-    Unnamed(u64),
+    /// Committed, but the next snapshot may still list it.
+    Committed,
+    /// No longer listed by the snapshots of the transaction with this number and later ones.
+    Unlisted(u64),
 }
 
 struct Slot {
     name: TransactionalId,
     producer: TransactionalProducer,
-    stage: Stage,
-    /// A request to commit may still be on its way, and must not find another transaction under the same epoch.
+    stage: SlotState,
+    /// True if a commit request may still be in flight. It must not hit another transaction with the same epoch.
     unanswered: bool,
 }
 
 struct Writer {
     settings: Settings,
     kafka: Client,
-    /// Without transactions.
+    /// The producer without transactions.
     plain: Option<Producer>,
     slots: Vec<Slot>,
     prepared: u64,
     deliveries: VecDeque<DeliveryHandle>,
-    /// Why nothing more can be prepared: rows are missing since then.
+    /// The first write error. Rows are missing after it, so nothing more can be prepared.
     failure: Option<KrafkaError>,
 }
 
@@ -329,22 +334,24 @@ impl Writer {
         if let Some(own) = &writer.settings.transactions {
             if own.reuses_id {
                 let swept = abort_stale::earlier_runs(&writer.kafka, own, &writer.settings.topic).await;
-                // A server that cannot list transactions is no news.
+                // Do not warn about a server that cannot list transactions.
                 swept.err().filter(KrafkaError::is_retriable).inspect(warn_not_swept);
             }
             writer.slot().await?;
         } else {
             let producer = writer.builder().build().await;
             let brokers = writer.settings.cluster.brokers();
-            writer.plain =
-                Some(producer.map_err(|error| failed(format!("cannot write to Kafka at {brokers}"), error))?);
+            writer.plain = Some(
+                producer
+                    .map_err(|error| failed(format!("failed to create a producer for Kafka at {brokers}"), error))?,
+            );
         }
         Ok(writer)
     }
 
-    /// A producer would wait for a topic that is not there.
+    /// Fails early for a missing topic, for which a producer would wait.
     async fn check_topic(&self) -> Result<(), ConnectError> {
-        let (topic, what) = (&self.settings.topic, || self.settings.cannot_write());
+        let (topic, what) = (&self.settings.topic, || self.settings.write_error_prefix());
         let admin = self.kafka.admin().default_api_timeout(REQUEST_TIMEOUT);
         let described = admin.describe_topics([topic], DescribeTopicsOptions::default()).await;
         match described.map_err(|error| failed(what(), error))?.remove(topic) {
@@ -364,12 +371,12 @@ impl Writer {
     }
 
     fn open_slot(&self) -> Option<usize> {
-        self.slots.iter().position(|slot| slot.stage == Stage::Open)
+        self.slots.iter().position(|slot| slot.stage == SlotState::Open)
     }
 
-    /// A producer that may begin a transaction.
+    /// Returns a producer that can begin a transaction, and creates one if needed.
     async fn slot(&mut self) -> Result<usize, ConnectError> {
-        let free = self.slots.iter().position(|slot| slot.stage == Stage::Free);
+        let free = self.slots.iter().position(|slot| slot.stage == SlotState::Free);
         if let Some(free) = free
             && self.slots[free].is_ready().await
         {
@@ -377,8 +384,8 @@ impl Writer {
         }
         let place = free.unwrap_or(self.slots.len());
         let transactions = self.settings.transactions.as_ref();
-        let transactions =
-            transactions.ok_or_else(|| ConnectError::gone("a sink without transactions has begun one"))?;
+        let transactions = transactions
+            .ok_or_else(|| ConnectError::gone("internal error: an at-least-once sink tried to begin a transaction"))?;
         let name = TransactionalId {
             prefix: transactions.prefix.clone(),
             attempt: transactions.attempt,
@@ -391,7 +398,7 @@ impl Writer {
         let slot = Slot {
             name,
             producer,
-            stage: Stage::Free,
+            stage: SlotState::Free,
             unanswered: false,
         };
         match self.slots.get_mut(place) {
@@ -401,7 +408,7 @@ impl Writer {
         Ok(place)
     }
 
-    /// Says what can be done where brokers do not do transactions.
+    /// Adds advice to an error from initializing transactions.
     fn refused(&self, error: KrafkaError) -> ConnectError {
         let brokers = self.settings.cluster.brokers();
         let hint = match &error {
@@ -412,14 +419,17 @@ impl Writer {
             KrafkaError::Broker {
                 code: ErrorCode::TransactionalIdAuthorizationFailed,
                 ..
-            } => "; allow its user to write with transactional ids that begin with transactional_id",
+            } => "; allow the user to write with transactional ids that have the prefix transactional_id",
             error if error.is_retriable() => "",
-            _ => "; where it has none, guarantee = 'at-least-once' does without",
+            _ => "; if it does not support them, set guarantee = 'at-least-once'",
         };
-        failed(format!("cannot use transactions of Kafka at {brokers}{hint}"), error)
+        failed(
+            format!("failed to initialize transactions in Kafka at {brokers}{hint}"),
+            error,
+        )
     }
 
-    /// Closes the producers that have nothing under way. One with a transaction would abort it.
+    /// Closes the idle producers. Closing one with an open transaction would abort it.
     fn close(&mut self) {
         if let Some(producer) = &self.plain {
             let _ = producer.close().now_or_never();
@@ -430,7 +440,7 @@ impl Writer {
         }
     }
 
-    async fn write(&mut self, records: Vec<Pair>) {
+    async fn write(&mut self, records: Vec<KeyValue>) {
         if self.failure.is_some() {
             return;
         }
@@ -445,7 +455,7 @@ impl Writer {
         }
     }
 
-    async fn enqueue(&mut self, records: Vec<Pair>) -> krafka::Result<()> {
+    async fn enqueue(&mut self, records: Vec<KeyValue>) -> krafka::Result<()> {
         let open = match self.open_slot() {
             _ if self.plain.is_some() => 0,
             Some(open) => open,
@@ -455,7 +465,7 @@ impl Writer {
                     .await
                     .map_err(|error| KrafkaError::illegal_state(proffer_errors::with_causes(&error)))?;
                 self.slots[slot].producer.begin()?;
-                self.slots[slot].stage = Stage::Open;
+                self.slots[slot].stage = SlotState::Open;
                 slot
             }
         };
@@ -476,10 +486,10 @@ impl Writer {
         Ok(())
     }
 
-    async fn prepare(&mut self, committed: &[TransactionalId]) -> Result<Option<Prepared>, ConnectError> {
+    async fn prepare(&mut self, committed: &[TransactionalId]) -> Result<Option<PreparedTransaction>, ConnectError> {
         for slot in &mut self.slots {
-            if slot.stage == Stage::Seen && committed.contains(&slot.name) {
-                slot.stage = Stage::Unnamed(self.prepared + 1);
+            if slot.stage == SlotState::Committed && committed.contains(&slot.name) {
+                slot.stage = SlotState::Unlisted(self.prepared + 1);
             }
         }
         let open = self.open_slot();
@@ -497,27 +507,27 @@ impl Writer {
             self.failure.get_or_insert(error);
         }
         if let Some(error) = &self.failure {
-            return Err(ConnectError::lost(self.settings.cannot_write(), error.clone()));
+            return Err(ConnectError::lost(self.settings.write_error_prefix(), error.clone()));
         }
         let (Some(open), Some(transactions)) = (open, &self.settings.transactions) else {
             return Ok(None);
         };
         self.prepared += 1;
         let slot = &mut self.slots[open];
-        slot.stage = Stage::Prepared(self.prepared);
+        slot.stage = SlotState::Prepared(self.prepared);
         Ok(Some(slot.transaction(transactions.workers)))
     }
 
-    async fn commit(&mut self, prepared: &Prepared) -> Result<(), ConnectError> {
+    async fn commit(&mut self, prepared: &PreparedTransaction) -> Result<(), ConnectError> {
         let mut unanswered = false;
         let committed = transactions::commit(&self.kafka, prepared, &mut unanswered).await;
         if let Some(slot) = self.slots.iter_mut().find(|slot| slot.name == prepared.name) {
             slot.unanswered |= unanswered;
         }
         let id = prepared.name.id();
-        match committed.map_err(|error| failed(format!("cannot commit transaction {id} of Kafka"), error))? {
-            Committed::Seen => {}
-            Committed::Lost(why)
+        match committed.map_err(|error| failed(format!("failed to commit Kafka transaction {id}"), error))? {
+            CommitOutcome::Committed => {}
+            CommitOutcome::Aborted(why)
                 if self
                     .settings
                     .transactions
@@ -527,15 +537,16 @@ impl Writer {
                 tracing::warn!(
                     transaction = id,
                     why,
-                    "rows of a sink are lost: Kafka has aborted their transaction"
+                    "sink output is lost because Kafka aborted its transaction"
                 );
             }
-            Committed::Lost(why) => {
+            CommitOutcome::Aborted(why) => {
                 let what = format!(
-                    "Kafka has aborted transaction {id}, which the job's snapshot names ({why}): it waited for longer than \
-                     transaction_timeout_ms, or the snapshot is an old one; with lost = 'skip' the job continues without it"
+                    "Kafka has aborted transaction {id} of the job's snapshot ({why}): it was open for longer \
+                     than transaction_timeout_ms, or the snapshot is old; with lost = 'skip' the job continues \
+                     without it"
                 );
-                // Commits are made in order, so every later transaction would stay open until it is lost, too.
+                // Commits happen in order, so every later transaction would stay open until it timed out too.
                 self.failure.get_or_insert(KrafkaError::illegal_state(&what));
                 return Err(ConnectError::gone(what));
             }
@@ -544,23 +555,23 @@ impl Writer {
         Ok(())
     }
 
-    /// A transaction was committed: those that were before it was prepared are named by no snapshot that counts.
-    fn free(&mut self, prepared: &Prepared) {
+    /// Records a commit, and frees the producers that its snapshot no longer lists.
+    fn free(&mut self, prepared: &PreparedTransaction) {
         let number = self.slots.iter_mut().find_map(|slot| match slot.stage {
-            Stage::Prepared(number) if slot.name == prepared.name => {
-                slot.stage = Stage::Seen;
+            SlotState::Prepared(number) if slot.name == prepared.name => {
+                slot.stage = SlotState::Committed;
                 Some(number)
             }
             _ => None,
         });
         for slot in &mut self.slots {
-            if matches!((slot.stage, number), (Stage::Unnamed(first), Some(number)) if first <= number) {
-                slot.stage = Stage::Free;
+            if matches!((slot.stage, number), (SlotState::Unlisted(first), Some(number)) if first <= number) {
+                slot.stage = SlotState::Free;
             }
         }
     }
 
-    async fn sweep(&self, committed: &[Prepared]) -> Result<(), ConnectError> {
+    async fn sweep(&self, committed: &[PreparedTransaction]) -> Result<(), ConnectError> {
         let Some(own) = &self.settings.transactions else {
             return Ok(());
         };
@@ -568,7 +579,7 @@ impl Writer {
             Err(error) if error.is_retriable() => {
                 let brokers = self.settings.cluster.brokers();
                 Err(failed(
-                    format!("cannot abort open transactions in Kafka at {brokers}"),
+                    format!("failed to abort open transactions in Kafka at {brokers}"),
                     error,
                 ))
             }
@@ -581,18 +592,18 @@ impl Writer {
 }
 
 fn warn_not_swept(error: &KrafkaError) {
-    tracing::warn!(%error, "cannot abort old transactions: readers wait until these time out");
+    tracing::warn!(%error, "failed to abort old transactions; consumers will block until they time out");
 }
 
 impl Slot {
-    /// Lets the producer know that its transaction was committed. Returns whether it may begin another.
+    /// Notifies the producer that its transaction was committed. Returns true if it can begin another.
     async fn is_ready(&self) -> bool {
         !self.unanswered && (self.producer.state() == TransactionState::Ready || self.producer.commit().await.is_ok())
     }
 
-    /// The transaction that is open or was prepared.
-    fn transaction(&self, workers: usize) -> Prepared {
-        Prepared {
+    /// The open or prepared transaction.
+    fn transaction(&self, workers: usize) -> PreparedTransaction {
+        PreparedTransaction {
             name: self.name.clone(),
             workers,
             producer: self.producer.producer_id(),

@@ -1,4 +1,4 @@
-//! Streams of lines over TCP and Unix sockets. Nothing can be read or written twice there: no row is staged or replayed.
+//! The `socket` connector: lines over TCP and Unix sockets. It has no replay and no staging.
 
 mod sink;
 mod source;

@@ -1,7 +1,7 @@
-//! Writes lines to whoever listens.
+//! The socket sink, which connects to a listener and writes lines.
 //!
-//! Rows are sent at once. After a restart those behind the last snapshot are sent again; of those that were on their way when
-//! a connection broke, the last are sent again and others may be lost: nobody says there what has arrived.
+//! Rows are sent immediately, without acknowledgements. After a restart, the rows since the last snapshot are sent
+//! again. When a connection breaks, the current batch is sent again, and earlier rows in flight may be lost.
 
 use std::io;
 use std::time::Duration;
@@ -17,7 +17,7 @@ use crate::format::{Encoder, Encoding, Records};
 const RETRY_BACKOFF: Duration = Duration::from_millis(50);
 const RETRY_BACKOFF_MAX: Duration = Duration::from_secs(2);
 
-/// What a sink of sockets was asked for.
+/// The options of a socket sink.
 #[derive(Debug)]
 pub(in crate::connect) struct SinkConfig {
     address: Address,
@@ -53,7 +53,7 @@ impl SinkConfig {
     }
 }
 
-/// The sink.
+/// Encodes batches, and queues them for the background thread.
 #[derive(Debug)]
 pub(in crate::connect) struct SocketSink {
     encoder: Box<dyn Encoder>,
@@ -63,7 +63,7 @@ pub(in crate::connect) struct SocketSink {
 
 struct Sender {
     address: Address,
-    /// What every connection begins with.
+    /// The header line, sent at the start of every connection.
     header: Vec<u8>,
     stream: Option<Box<dyn Stream>>,
 }
@@ -74,7 +74,7 @@ impl Sender {
             let mut backoff = RETRY_BACKOFF;
             while let Err(error) = self.send(records.bytes()).await {
                 self.stream = None;
-                outgoing.trouble(format!("cannot send to {}", self.address), &error);
+                outgoing.record_error(format!("failed to send to {}", self.address), &error);
                 tokio::time::sleep(backoff).await;
                 backoff = (backoff * 2).min(RETRY_BACKOFF_MAX);
             }
@@ -98,7 +98,7 @@ impl Sender {
 
 impl Sink for SocketSink {
     fn write(&mut self, batch: &RecordBatch) -> Result<(), ConnectError> {
-        self.outbox.give(|| {
+        self.outbox.push(|| {
             let mut records = Records::default();
             self.encoder.encode(batch, &mut records);
             records
@@ -106,7 +106,7 @@ impl Sink for SocketSink {
     }
 
     fn prepare(&mut self, _epoch: u64) -> Result<Option<Vec<u8>>, ConnectError> {
-        self.outbox.settle().map(|()| None)
+        self.outbox.check_delivered().map(|()| None)
     }
 
     fn commit(&mut self, _handle: &[u8]) -> Result<(), ConnectError> {

@@ -1,7 +1,7 @@
-//! Reads lines from connections, which others make or which it makes itself.
+//! The socket source, which reads lines from inbound or outbound connections.
 //!
-//! What was received goes through a queue of bounded size to the worker; while that is full nothing is read, and the other
-//! side has to wait.
+//! Received data reaches the worker through a bounded queue. While it is full, reading stops, which applies
+//! backpressure to the peer.
 
 use std::collections::HashMap;
 use std::io;
@@ -19,20 +19,20 @@ use crate::connect::{
 use crate::format::{Columns, Decoding, LineReader};
 
 const CHUNK_BYTES: usize = 64 << 10;
-/// How many chunks wait for the worker at most.
+/// The capacity of the queue, in chunks.
 const CHUNKS_MAX: usize = 32;
-const TURN_BYTES: u64 = 1 << 20;
+const BYTES_PER_READ: u64 = 1 << 20;
 const CONNECTIONS_MAX: usize = 256;
 const RETRY_BACKOFF: Duration = Duration::from_millis(100);
 const RETRY_BACKOFF_MAX: Duration = Duration::from_secs(2);
 const SPLIT: &str = "socket";
 
-/// What a source of sockets was asked for.
+/// The options of a socket source.
 #[derive(Debug, Clone)]
 pub(in crate::connect) struct SourceConfig {
     address: Address,
     listen: bool,
-    /// Whether it ends with the first connection.
+    /// True if the source ends with its first connection.
     bounded: bool,
     decoding: Decoding,
 }
@@ -56,7 +56,7 @@ impl SourceConfig {
     }
 }
 
-/// The source. It has one split, so that one worker listens or connects.
+/// The socket source. It has a single split, so only one worker listens or connects.
 #[derive(Debug)]
 pub(in crate::connect) struct SocketSource {
     config: SourceConfig,
@@ -73,17 +73,17 @@ impl Source for SocketSource {
 
     fn open(&mut self, _split: &str, _position: Option<&[u8]>) -> Result<Box<dyn Split>, ConnectError> {
         let (events, received) = mpsc::channel(CHUNKS_MAX);
-        let trouble = Trouble::default();
+        let last_error = LastError::default();
         let receiver = Receiver {
             config: self.config.clone(),
             events,
             waker: self.waker.clone(),
-            trouble: trouble.clone(),
+            last_error: last_error.clone(),
         };
         Ok(Box::new(Connections {
             decoding: self.config.decoding.clone(),
             received,
-            trouble,
+            last_error,
             open: HashMap::new(),
             behind: None,
             _background: Background::start("socket", receiver.run())?,
@@ -91,16 +91,16 @@ impl Source for SocketSource {
     }
 }
 
-/// Why there is no connection.
+/// The last error from listening or connecting.
 #[derive(Debug, Clone, Default)]
-struct Trouble(Arc<Mutex<Option<(String, io::Error)>>>);
+struct LastError(Arc<Mutex<Option<(String, io::Error)>>>);
 
-impl Trouble {
-    fn set(&self, trouble: Option<(String, io::Error)>) {
-        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = trouble;
+impl LastError {
+    fn set(&self, last_error: Option<(String, io::Error)>) {
+        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = last_error;
     }
 
-    fn tell(&self) -> Result<(), ConnectError> {
+    fn check(&self) -> Result<(), ConnectError> {
         match &*self.0.lock().unwrap_or_else(PoisonError::into_inner) {
             Some((what, error)) => Err(ConnectError::again(
                 what.clone(),
@@ -117,13 +117,13 @@ enum Event {
     Closed(u64),
 }
 
-/// What goes on in the thread beside the worker's.
+/// The background task that receives data.
 #[derive(Clone)]
 struct Receiver {
     config: SourceConfig,
     events: mpsc::Sender<Event>,
     waker: Waker,
-    trouble: Trouble,
+    last_error: LastError,
 }
 
 impl Receiver {
@@ -138,9 +138,9 @@ impl Receiver {
                 Ok(()) if self.config.bounded => return,
                 Ok(()) => RETRY_BACKOFF,
                 Err(error) => {
-                    let verb = if self.config.listen { "listen at" } else { "connect to" };
-                    self.trouble
-                        .set(Some((format!("cannot {verb} {}", self.config.address), error)));
+                    let verb = if self.config.listen { "listen on" } else { "connect to" };
+                    self.last_error
+                        .set(Some((format!("failed to {verb} {}", self.config.address), error)));
                     self.waker.wake();
                     (backoff * 2).min(RETRY_BACKOFF_MAX)
                 }
@@ -151,17 +151,17 @@ impl Receiver {
 
     async fn connect(&self, number: u64) -> io::Result<()> {
         let stream = self.config.address.connect().await?;
-        self.trouble.set(None);
+        self.last_error.set(None);
         self.receive(number, self.config.address.to_string(), stream).await;
         Ok(())
     }
 
     async fn listen(&self) -> io::Result<()> {
         let listener = self.config.address.listen().await?;
-        self.trouble.set(None);
+        self.last_error.set(None);
         let places = Arc::new(Semaphore::new(CONNECTIONS_MAX));
         for number in 0.. {
-            // Whoever comes when all places are taken waits.
+            // At the connection limit, further clients wait in the backlog.
             let Ok(place) = Arc::clone(&places).acquire_owned().await else {
                 break;
             };
@@ -179,20 +179,20 @@ impl Receiver {
         Ok(())
     }
 
-    /// Receives until the connection ends, or nobody wants to know any more.
+    /// Receives until the connection ends or the split is dropped.
     async fn receive(&self, number: u64, peer: String, mut stream: Box<dyn Stream>) {
-        let mut told = self.events.send(Event::Opened(number, peer.clone())).await;
-        while told.is_ok() {
+        let mut sent = self.events.send(Event::Opened(number, peer.clone())).await;
+        while sent.is_ok() {
             let mut chunk = Vec::with_capacity(CHUNK_BYTES);
             match stream.read_buf(&mut chunk).await {
                 Ok(0) => break,
                 Ok(_) => {
                     chunk.shrink_to_fit();
-                    told = self.events.send(Event::Bytes(number, chunk)).await;
+                    sent = self.events.send(Event::Bytes(number, chunk)).await;
                     self.waker.wake();
                 }
                 Err(error) => {
-                    tracing::info!(peer, error = %error, "connection of a source broke");
+                    tracing::info!(peer, error = %error, "connection of the socket source failed");
                     break;
                 }
             }
@@ -202,27 +202,27 @@ impl Receiver {
     }
 }
 
-/// A connection whose lines are being read.
+/// An open connection.
 #[derive(Debug)]
 struct Connection {
     peer: String,
     reader: LineReader,
 }
 
-/// The one split: all connections that there are.
+/// The single split, which covers all connections.
 #[derive(Debug)]
 struct Connections {
     decoding: Decoding,
     received: mpsc::Receiver<Event>,
-    trouble: Trouble,
+    last_error: LastError,
     open: HashMap<u64, Connection>,
-    /// The connection that may have more lines than the last read took.
+    /// The connection that may still have buffered lines.
     behind: Option<u64>,
     _background: Background,
 }
 
 impl Connections {
-    /// Takes lines of a connection, and says whether there may be more.
+    /// Decodes lines of a connection. Returns true if more may be buffered.
     fn read_lines(&mut self, number: u64, lines_max: usize, intake: &mut Intake) -> bool {
         let Some(connection) = self.open.get_mut(&number) else {
             return false;
@@ -234,7 +234,7 @@ impl Connections {
         {
             Ok(more) => more,
             Err(unfit) => {
-                // Nobody knows what its lines are.
+                // Without a valid header, the connection's lines cannot be decoded.
                 intake.rejected.push(Rejected::new(&unfit, peer.clone(), b""));
                 self.open.remove(&number);
                 false
@@ -279,21 +279,21 @@ impl Split for Connections {
             {
                 connection.reader.lines.rest();
             }
-            if intake.bytes >= TURN_BYTES {
+            if intake.bytes >= BYTES_PER_READ {
                 return Ok(Progress::More);
             }
             match self.received.try_recv() {
                 Ok(event) => self.take(event, intake),
                 Err(mpsc::error::TryRecvError::Disconnected) => return Ok(Progress::End),
                 Err(mpsc::error::TryRecvError::Empty) => {
-                    self.trouble.tell()?;
+                    self.last_error.check()?;
                     return Ok(Progress::Waiting);
                 }
             }
         }
     }
 
-    /// There is none: what was read cannot be read again.
+    /// A socket cannot be replayed, so it has no position.
     fn position(&self) -> Vec<u8> {
         Vec::new()
     }

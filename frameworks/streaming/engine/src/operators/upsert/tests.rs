@@ -8,7 +8,7 @@ use proptest::prelude::*;
 
 use super::*;
 use crate::batch::{DataType, Field, Schema};
-use crate::format::unavailable::PLACEHOLDER;
+use crate::format::toast_placeholder::PLACEHOLDER;
 use crate::operators::settle::Settle;
 use crate::operators::testing::{Between, Instances, between};
 use crate::operators::top::TopN;

@@ -11,7 +11,7 @@ use arrow_select::interleave::interleave;
 
 use crate::batch::row_text;
 use crate::changes;
-use crate::format::unavailable;
+use crate::format::toast_placeholder;
 use crate::operator::{Fault, Output, UNKNOWN_VALUE};
 
 /// Access to the rows that an operator has stored, by key slot.
@@ -61,7 +61,7 @@ impl Upserts {
             return Ok(());
         }
         let values = (0..self.rows.num_columns()).filter(|column| !keys.contains(column));
-        let marked = values.filter_map(|column| Some((column, unavailable::rows(self.rows.column(column))?)));
+        let marked = values.filter_map(|column| Some((column, toast_placeholder::rows(self.rows.column(column))?)));
         let marked: Vec<_> = marked.collect();
         if marked.is_empty() {
             return Ok(());

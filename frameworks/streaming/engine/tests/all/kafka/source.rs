@@ -125,7 +125,7 @@ fn new_partitions_are_found_and_those_that_vanish_are_missed() {
         });
     };
     let gone = &mut **splits.get_mut("a1/0").unwrap();
-    missed(gone, "partition a1/0 is no longer there");
+    missed(gone, "partition a1/0 no longer exists");
     let position = gone.position();
     kafka.write([number("a2", 0, 6)]);
     assert_eq!(
@@ -138,10 +138,10 @@ fn new_partitions_are_found_and_those_that_vanish_are_missed() {
     later.begun(&["a1/0", "b1/0"]);
     assert_eq!(later.discover().unwrap().splits, ["a1/0", "a2/0", "a3/0"]);
     let mut split = later.open("a1/0", Some(&position)).unwrap();
-    missed(&mut *split, "partition a1/0 is no longer there");
+    missed(&mut *split, "partition a1/0 no longer exists");
     kafka.broker.create_topic("a1", 1);
     kafka.write([number("a1", 0, 7)]);
-    missed(&mut *split, "created again");
+    missed(&mut *split, "recreated");
     let mut skipping = open(&kafka, &[&options[..], &[("lost", "skip")]].concat()).unwrap();
     let mut split = skipping.open("a1/0", Some(&position)).unwrap();
     assert_eq!(read(&mut *split, 1).0, ["7 a1 0 0 5 NULL {}"]);
@@ -205,7 +205,7 @@ fn a_topic_that_is_not_there_is_named_at_the_start() {
     let kafka = Kafka::start(&[]);
     let error = open(&kafka, &[("topic", "t")]).unwrap_err().to_string();
     assert!(
-        error.starts_with("there is no topic t in Kafka at 127.0.0.1:"),
+        error.starts_with("topic t does not exist in Kafka at 127.0.0.1:"),
         "{error}"
     );
 }
@@ -223,7 +223,7 @@ fn an_outage_is_reported_with_its_cause_and_ends() {
     assert!(
         error
             .to_string()
-            .starts_with("cannot read partition t/0 from Kafka at 127.0.0.1:"),
+            .starts_with("failed to read partition t/0 from Kafka at 127.0.0.1:"),
         "{error}"
     );
     kafka.broker.restart(0);

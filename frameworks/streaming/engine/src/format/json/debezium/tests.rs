@@ -9,7 +9,7 @@ use crate::batch::{DataType, EVENT_TIME, Field, Schema, TIME};
 use crate::changes::BEFORE;
 use crate::expr::list_of;
 use crate::format::json::JsonEncoder;
-use crate::format::{Encoder, Records, unavailable};
+use crate::format::{Encoder, Records, toast_placeholder};
 use crate::operators::rows_of;
 use crate::options::Options;
 
@@ -296,17 +296,17 @@ fn every_form_of_the_placeholder_is_recognised_in_every_type_that_can_hold_it() 
     .map(list_of);
     for data_type in [DataType::Utf8, DataType::Binary, row].into_iter().chain(lists) {
         let mut decoder = decoder(data_type.clone(), &[]);
-        for form in unavailable::JSON_FORMS.into_iter().chain(["null"]) {
+        for form in toast_placeholder::JSON_FORMS.into_iter().chain(["null"]) {
             decoder
                 .record(insert(Value::Null, &form.replace(',', ", ")).as_bytes())
                 .unwrap();
         }
-        let found = unavailable::rows(decoder.take().column(1)).map(|rows| rows.count_set_bits());
-        assert_eq!(found, Some(unavailable::JSON_FORMS.len()), "{data_type}");
+        let found = toast_placeholder::rows(decoder.take().column(1)).map(|rows| rows.count_set_bits());
+        assert_eq!(found, Some(toast_placeholder::JSON_FORMS.len()), "{data_type}");
     }
     let found = read(
         &mut decoder(MONEY, &[]),
-        &insert(Value::Null, unavailable::JSON_FORMS[0]),
+        &insert(Value::Null, toast_placeholder::JSON_FORMS[0]),
     );
     assert!(found.contains("REPLICA IDENTITY FULL"), "{found}");
 }

@@ -8,7 +8,7 @@ use crate::calendar::DAY;
 use crate::encoding::json_nested::{Kind, Node};
 use crate::encoding::json_write::put_text;
 use crate::encoding::text::{self, Timestamps};
-use crate::format::{Unfit, unavailable};
+use crate::format::{Unfit, toast_placeholder};
 
 /// 0001-01-01 and 9999-12-31, which stand for `-infinity` and `infinity`.
 const FIRST_DAY: i64 = -719_162;
@@ -57,8 +57,8 @@ impl ValueWriter {
     /// Appends the value of a column.
     pub(super) fn column(&mut self, value: &[u8], encoding: &Encoding, field: &Field) -> Result<(), Unfit> {
         let target = field.data_type();
-        let written = if unavailable::is_in_json(value) {
-            unavailable::write_json(target, &mut self.json).ok_or(ValueError::Unavailable)
+        let written = if toast_placeholder::is_in_json(value) {
+            toast_placeholder::write_json(target, &mut self.json).ok_or(ValueError::Unavailable)
         } else if is_plain(value, encoding, target) {
             self.json.extend_from_slice(value);
             Ok(())

@@ -95,7 +95,7 @@ pub(super) fn removed_offsets_are_reported_or_skipped(kafka: &Kafka) {
     let error = read(&mut *failing.open("retained/0", Some(&position)).unwrap(), 1).unwrap_err();
     assert_eq!(
         error.to_string(),
-        "offset 3 of partition retained/0 is no longer there: Kafka has removed 5 offsets that were not read; with lost = 'skip' \
+        "offset 3 of partition retained/0 is no longer available: Kafka has deleted 5 unread offsets; with lost = 'skip' \
          the job continues at offset 8"
     );
     let mut skipping = open(kafka, &[("topic", "retained"), ("lost", "skip")]);
@@ -117,6 +117,6 @@ pub(super) fn a_recreated_topic_is_reported_or_read_once(kafka: &Kafka) {
     kafka.create_topic("twice", 1);
     kafka.produce("twice", numbered(10..16));
     let error = read(&mut *failing, 1).unwrap_err().to_string();
-    assert!(error.contains("twice/0 was removed and created again"), "{error}");
+    assert!(error.contains("twice/0 was deleted and recreated"), "{error}");
     assert_eq!(read(&mut *skipping, 6).unwrap(), Vec::from_iter(10..16));
 }

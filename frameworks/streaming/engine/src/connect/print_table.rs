@@ -1,4 +1,4 @@
-//! Rows as a table that people read, on standard output. All of them come to one worker.
+//! The `table` format of the print sink: aligned columns on standard output. All rows go to one worker.
 
 use std::io::{self, Write};
 
@@ -9,10 +9,10 @@ use crate::batch::{DataType, RecordBatch, SchemaRef};
 use crate::capabilities::ROWS_OPTION;
 use crate::changes;
 
-/// No column is made wider than that for a long value.
+/// Long values do not widen a column beyond this.
 const WIDTH_MAX: usize = 40;
 
-/// What is printed.
+/// The options of a table sink.
 #[derive(Debug)]
 pub(super) struct TableConfig {
     schema: SchemaRef,
@@ -27,9 +27,9 @@ impl TableConfig {
         })
     }
 
-    pub(super) fn open(self) -> Table {
+    pub(super) fn open(self) -> TablePrinter {
         let fields = self.schema.fields().iter();
-        Table {
+        TablePrinter {
             widths: fields.map(|field| field.name().chars().count()).collect(),
             schema: self.schema,
             begun: false,
@@ -38,19 +38,19 @@ impl TableConfig {
     }
 }
 
-/// The sink.
+/// Prints rows as a table.
 #[derive(Debug)]
-pub(super) struct Table {
+pub(super) struct TablePrinter {
     schema: SchemaRef,
-    /// How wide the columns are so far.
+    /// The current column widths.
     widths: Vec<usize>,
     begun: bool,
-    /// How many rows are still wanted.
+    /// The number of rows left to print.
     left: u64,
 }
 
-impl Table {
-    /// The values of a batch as texts, by row.
+impl TablePrinter {
+    /// Formats the values of a batch, by row.
     fn cells(&self, batch: &RecordBatch) -> Result<Vec<Vec<String>>, arrow_schema::ArrowError> {
         let options = FormatOptions::new()
             .with_null("NULL")
@@ -66,7 +66,7 @@ impl Table {
         (0..rows).map(row).collect()
     }
 
-    /// The lines of a batch. Where its rows come and go, a sign says which.
+    /// Formats a batch as lines. Changelog rows are prefixed with `+` or `-`.
     fn text(&mut self, batch: &RecordBatch) -> Result<String, arrow_schema::ArrowError> {
         let (batch, operations) = changes::split(batch.clone());
         let cells = self.cells(&batch)?;
@@ -93,7 +93,7 @@ impl Table {
         Ok(text)
     }
 
-    /// Appends a line: numbers stand at the right of their column.
+    /// Appends a line, with numbers aligned to the right.
     fn line<'a>(&self, cells: impl Iterator<Item = &'a str>, text: &mut String) {
         let begin = text.len();
         for ((cell, width), field) in cells.zip(&self.widths).zip(self.schema.fields()) {
@@ -117,7 +117,7 @@ fn is_number(data_type: &DataType) -> bool {
     data_type.is_numeric()
 }
 
-/// A value on one line.
+/// Escapes control characters, so that a value stays on one line.
 fn plain(cell: &str) -> String {
     let shown = |character: char| match character {
         '\n' => "\\n".to_owned(),
@@ -130,14 +130,14 @@ fn plain(cell: &str) -> String {
     }
 }
 
-impl Sink for Table {
+impl Sink for TablePrinter {
     fn write(&mut self, batch: &RecordBatch) -> Result<(), ConnectError> {
         let text = self
             .text(batch)
-            .map_err(|error| ConnectError::lost("cannot print", error))?;
+            .map_err(|error| ConnectError::lost("failed to format rows as a table", error))?;
         let mut output = io::stdout().lock();
         let printed = output.write_all(text.as_bytes()).and_then(|()| output.flush());
-        printed.map_err(|error| ConnectError::lost("cannot print", error))
+        printed.map_err(|error| ConnectError::lost("failed to write to standard output", error))
     }
 
     fn prepare(&mut self, _epoch: u64) -> Result<Option<Vec<u8>>, ConnectError> {
@@ -189,7 +189,7 @@ mod tests {
              /ä\\nb      12  1970-01-01 00:00:00\n\
              NULL     NULL  1970-01-01 00:00:01.500\n"
         );
-        // No more rows are wanted behind the third.
+        // The limit is three rows.
         let more = batch(
             vec![Some("c"), Some("d")],
             vec![Some(1), Some(1_234_567)],

@@ -1,4 +1,4 @@
-//! A column that says what happened to a row, for sinks that write every change: `insert`, `update_before`, `update_after` or `delete`.
+//! The operation column, with which a sink writes a changelog: `insert`, `update_before`, `update_after` or `delete`.
 
 use std::sync::Arc;
 
@@ -9,7 +9,7 @@ use crate::batch::{DataType, Field, Schema, SchemaRef};
 use crate::capabilities::OPERATION_OPTION;
 use crate::changes::{self, DELETE, UPDATE_AFTER, UPDATE_BEFORE};
 
-/// The schema of what is written, if the options ask for the column.
+/// Returns the schema with the operation column, if the options ask for one.
 pub(super) fn parse(schema: &SchemaRef, options: &mut Options) -> Result<Option<SchemaRef>, OptionError> {
     let Some(name) = options.text(OPERATION_OPTION) else {
         return Ok(None);
@@ -17,7 +17,7 @@ pub(super) fn parse(schema: &SchemaRef, options: &mut Options) -> Result<Option<
     if name.is_empty() || schema.column_with_name(&name).is_some() {
         return Err(OptionError::new(
             OPERATION_OPTION,
-            "a name that no column of the rows has",
+            "a name that differs from all other columns",
         ));
     }
     let mut fields = schema.fields().to_vec();
@@ -34,7 +34,7 @@ fn word(operation: i8) -> &'static str {
     }
 }
 
-/// Writes rows with the column to another sink.
+/// Wraps a sink, and appends the operation column to each row.
 #[derive(Debug)]
 pub(super) struct WithOperation {
     sink: Box<dyn Sink>,
@@ -42,7 +42,7 @@ pub(super) struct WithOperation {
 }
 
 impl WithOperation {
-    /// The sink takes rows of this schema.
+    /// `schema` is that of the inner sink.
     pub(super) fn new(sink: Box<dyn Sink>, schema: SchemaRef) -> WithOperation {
         WithOperation { sink, schema }
     }
@@ -62,7 +62,7 @@ impl Sink for WithOperation {
         columns.push(words);
         let batch = RecordBatch::try_new(Arc::clone(&self.schema), columns);
         self.sink
-            .write(&batch.map_err(|error| ConnectError::lost("cannot say what happened to rows", error))?)
+            .write(&batch.map_err(|error| ConnectError::lost("failed to add the operation column", error))?)
     }
 
     fn end(&mut self) {

@@ -29,7 +29,7 @@ pub(super) const JSON_FORMS: [&str; 8] = [
     AS_NUMBERS,
 ];
 
-/// Whether a JSON value is the placeholder.
+/// Returns true if a JSON value is the placeholder.
 pub(super) fn is_in_json(value: &[u8]) -> bool {
     let compact = || value.iter().copied().filter(|byte| !byte.is_ascii_whitespace());
     value.len() > PLACEHOLDER.len() && JSON_FORMS.iter().any(|form| form.bytes().eq(compact()))
@@ -67,7 +67,7 @@ fn holds_bytes(element: &DataType) -> bool {
     )
 }
 
-/// The rows of a column that hold the placeholder. None if no row does.
+/// The rows of a column that hold the placeholder, or `None` if no row does.
 pub(crate) fn rows(column: &dyn Array) -> Option<BooleanBuffer> {
     match column.data_type() {
         DataType::Utf8 => {
