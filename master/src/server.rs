@@ -505,7 +505,7 @@ impl Startup {
         }
         if let Some(founding) = founded {
             for (id, address) in founders.others(identity.member) {
-                founders.tell(id, address, founding.cluster_id.clone(), founding.cluster.clone());
+                founders.announce(id, address, founding.cluster_id.clone(), founding.cluster.clone());
             }
         }
         Ok(running)

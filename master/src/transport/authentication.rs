@@ -25,9 +25,9 @@ use tonic::Status;
 
 use super::client_certificate::Caller as Peer;
 use super::operator_http::forward::FORWARDED_FOR;
-use super::plain::Plain;
+use super::plaintext::PlaintextPolicy;
 use super::ui::login;
-use super::{pages, status};
+use super::{error_responses, status};
 use crate::access::audit::Audit;
 use crate::access::credentials::{self, Owner, authenticate};
 use crate::access::session;
@@ -44,7 +44,7 @@ pub(super) struct Authentication {
     pub(super) authority: Option<Arc<Authority>>,
     pub(super) unauthenticated_callers: UnauthenticatedCallers,
     pub(super) audit: Audit,
-    pub(super) plain: Plain,
+    pub(super) plain: PlaintextPolicy,
 }
 
 /// Returns the owner of a request's credential.
@@ -113,7 +113,7 @@ pub(super) async fn authenticate_request(
                 response
             }
             _ if is_health_check(request.uri().path()) => without_details(next.run(request).await),
-            _ => login::instead(request.uri(), request.headers()).unwrap_or_else(|| {
+            _ => login::redirect_to_login(request.uri(), request.headers()).unwrap_or_else(|| {
                 state.audit.count_unauthenticated();
                 unauthorized(request.headers(), WITHOUT_CREDENTIAL)
             }),
@@ -142,7 +142,7 @@ pub(super) async fn authenticate_request(
             return match is_grpc(request.headers()) {
                 true => status::of_refusal(&refusal).into_http(),
                 false if is_page(request.uri().path()) => login::forbidden(request.headers(), &refusal),
-                false => pages::refused(&refusal),
+                false => error_responses::refused(&refusal),
             };
         }
         request.extensions_mut().insert(owner);
@@ -267,7 +267,7 @@ fn unauthorized(headers: &HeaderMap, text: &str) -> Response {
     if is_grpc(headers) {
         return Status::unauthenticated(text).into_http();
     }
-    let mut response = pages::refused(&Refusal::new(StatusCode::UNAUTHORIZED, text));
+    let mut response = error_responses::refused(&Refusal::new(StatusCode::UNAUTHORIZED, text));
     let scheme = HeaderValue::from_static("Basic realm=\"proffer\"");
     response.headers_mut().insert(WWW_AUTHENTICATE, scheme);
     response

@@ -11,7 +11,7 @@ use axum::response::Response;
 use proffer_http::guard::is_grpc;
 use proffer_identity::Machine;
 
-use super::pages;
+use super::error_responses;
 use crate::driver::Handle;
 
 /// The peer of a connection, available as an extension of every request.
@@ -82,7 +82,7 @@ pub(super) async fn guard(State(handle): State<Option<Handle>>, request: Request
                 reason,
                 "rejected a machine certificate"
             );
-            pages::forbidden(is_grpc(request.headers()), reason)
+            error_responses::forbidden(is_grpc(request.headers()), reason)
         }
     }
 }

@@ -7,7 +7,7 @@ use http::header::HeaderValue;
 use proffer_http::guard::is_grpc;
 use proffer_proto::metadata::CLUSTER;
 
-use super::pages;
+use super::error_responses;
 
 /// This master's cluster.
 #[derive(Debug, Clone)]
@@ -47,7 +47,7 @@ pub(super) async fn guard(State(cluster): State<Cluster>, request: Request, next
     let mut response = match theirs {
         Some(theirs) if !cluster.matches(Some(theirs)) => {
             let grpc = is_grpc(request.headers());
-            pages::misdirected(grpc, cluster.mismatch_message(theirs))
+            error_responses::misdirected(grpc, cluster.mismatch_message(theirs))
         }
         _ => next.run(request).await,
     };

@@ -25,8 +25,8 @@ use tokio_rustls::server::TlsStream;
 use tower::Service as _;
 
 use super::client_certificate::Caller;
+use super::error_responses;
 use super::http::ConnectionCloser;
-use super::pages;
 use super::tls::{self, Certificates};
 use super::write_coalescing::CoalescingStream;
 
@@ -118,7 +118,7 @@ async fn respond(mut router: Router, request: Request) -> Response {
         Ok(Err(never)) => match never {},
         Err(_) => {
             tracing::error!(path, "request handler panicked; please report the panic message above");
-            pages::broken(grpc)
+            error_responses::broken(grpc)
         }
     }
 }
@@ -191,7 +191,7 @@ where
         let router = routers.borrow().clone();
         async move {
             match refused {
-                Some(refusal) => pages::refused(&refusal),
+                Some(refusal) => error_responses::refused(&refusal),
                 None => respond(router, request).await,
             }
         }

@@ -9,6 +9,7 @@ mod backups;
 mod batched_calls;
 mod client_certificate;
 mod cluster_id;
+mod error_responses;
 mod forming;
 mod http;
 mod joining;
@@ -18,11 +19,10 @@ mod listener;
 mod masters;
 mod operator;
 mod operator_http;
-mod pages;
-mod plain;
+mod plaintext;
 mod raft;
 mod scheduler;
-mod state;
+mod state_store;
 mod status;
 mod tls;
 mod ui;
@@ -145,7 +145,7 @@ pub fn router(
     let submit = axum::routing::post(large_grpc_responses::submit).with_state(submit);
     let cluster = cluster_id::Cluster::new(&me.cluster_id, &about.cluster);
     let link = AgentLinkServer::new(agent_link::Service::new(handle.clone(), me.address.clone(), bounds));
-    let state = StateServer::new(state::Service::new(handle.clone(), bounds, authority.clone()));
+    let state = StateServer::new(state_store::Service::new(handle.clone(), bounds, authority.clone()));
     let backups = BackupsServer::new(backups::Service::new(handle.clone(), me.clone()));
     let masters = MastersServer::new(masters::Service::new(handle.clone()));
     let unauthenticated_callers = UnauthenticatedCallers::default();
@@ -165,7 +165,7 @@ pub fn router(
         authority: authority.clone(),
         unauthenticated_callers,
         audit,
-        plain: plain::Plain {
+        plain: plaintext::PlaintextPolicy {
             setting: plain,
             has_tls: authority.is_some(),
         },
@@ -191,7 +191,7 @@ pub fn router(
         .merge(operator_http::router(context.clone(), forwarding.clone()))
         .merge(ui::router(context, forwarding, agents))
         .merge(login)
-        .fallback(pages::unknown)
+        .fallback(error_responses::unknown)
         .layer(axum::middleware::from_fn_with_state(
             Some(handle),
             client_certificate::guard,

@@ -1,4 +1,4 @@
-//! What other masters ask of a master that is of a cluster.
+//! The gRPC `Raft` service of a master that belongs to a cluster.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -22,28 +22,28 @@ use crate::peers::PROTOCOL;
 use crate::peers::{Dial, Incoming};
 use crate::work_directory::CLOSED_FROM_LEVEL;
 
-/// What this master says to those that have not heard of the cluster yet, and which of them it is saying it to.
+/// The initial members, and the announcements to those that do not know the cluster yet.
 #[derive(Debug, Clone)]
 pub struct Founders {
     members: Arc<[Member]>,
     dial: Dial,
-    telling: Arc<Mutex<BTreeSet<u64>>>,
+    in_flight: Arc<Mutex<BTreeSet<u64>>>,
 }
 
 impl Founders {
-    /// `members` began the cluster together; nobody, where this master was not one of several.
+    /// Creates the set. `members` is empty unless this master was one of several initial members.
     pub fn new(members: Vec<Member>, dial: Dial) -> Self {
         Self {
             members: members.into(),
             dial,
-            telling: Arc::default(),
+            in_flight: Arc::default(),
         }
     }
 
-    /// Tells a member at an address that the cluster is founded, unless that is under way.
-    pub fn tell(&self, id: u64, address: String, cluster_id: String, cluster: String) {
-        let telling = || self.telling.lock();
-        if !telling().insert(id) {
+    /// Announces the founded cluster to a member, unless an announcement is in flight.
+    pub fn announce(&self, id: u64, address: String, cluster_id: String, cluster: String) {
+        let in_flight = || self.in_flight.lock();
+        if !in_flight().insert(id) {
             return;
         }
         let founding = Founding {
@@ -55,20 +55,20 @@ impl Founders {
         let all = self.clone();
         tokio::spawn(async move {
             match formation::announce(&all.dial, &address, founding).await {
-                Ok(()) => tracing::info!(member = id, address, "a master knows that the group is formed"),
-                // It asks again.
+                Ok(()) => tracing::info!(member = id, address, "announced the new group to a master"),
+                // The member keeps polling.
                 Err(reason) => tracing::warn!(
                     member = id,
                     address,
                     reason,
-                    "a master does not take the founding of the group"
+                    "failed to announce the new group to a master"
                 ),
             }
-            all.telling.lock().remove(&id);
+            all.in_flight.lock().remove(&id);
         });
     }
 
-    /// Everyone but this master.
+    /// Returns the initial members except this master.
     pub fn others(&self, me: u64) -> Vec<(u64, String)> {
         let others = self.members.iter().filter(|member| member.id != me);
         others.map(|member| (member.id, member.address.clone())).collect()
@@ -95,19 +95,20 @@ impl Service {
         }
     }
 
-    /// Answers a master that is of no cluster yet.
+    /// Handles the introduction of a master that has no cluster yet.
     fn greet(&self, who: &Introduction) -> Result<Introduction, Status> {
         let me = self.incoming.me();
         if !self.founders.contain(who.member) {
             return Err(Status::failed_precondition(format!(
-                "this master belongs to cluster {} ({}), which has no member {}, the master at {}: its work directory is new. \
-                 To let it in, start it with --join={} instead of --peers; if it was a member before it lost its work directory, also \
-                 take the member that it was out of the group with `proffer masters rm MASTER`",
+                "this master belongs to cluster {} ({}), and member {} at {} is not part of it: its work \
+                 directory is new. To add it, start it with --join={} instead of --peers. If it was a member \
+                 before it lost its work directory, also remove the old member with `proffer masters rm MASTER`",
                 me.cluster_id, me.cluster, who.member, who.address, me.address
             )));
         }
         let (cluster_id, cluster) = (me.cluster_id.clone(), me.cluster.clone());
-        self.founders.tell(who.member, who.address.clone(), cluster_id, cluster);
+        self.founders
+            .announce(who.member, who.address.clone(), cluster_id, cluster);
         Ok(me.introduction(self.handle.leader()))
     }
 }
@@ -124,14 +125,14 @@ impl Raft for Service {
 
     async fn introduce(&self, request: Request<Introduction>) -> Result<Response<Introduction>, Status> {
         let machine = machine_of(&request);
-        let who = proved(request.into_inner(), machine);
+        let who = cap_unproven_level(request.into_inner(), machine);
         check(&who)?;
         let me = self.incoming.me();
         match &who.cluster_id {
             None => return self.greet(&who).map(Response::new),
             Some(theirs) if *theirs == me.cluster_id => {
-                let record_address = self.incoming.record_address(who.member, &who.address);
-                record_address.map_err(Status::failed_precondition)?;
+                let recorded = self.incoming.record_address(who.member, &who.address);
+                recorded.map_err(Status::failed_precondition)?;
             }
             Some(theirs) => {
                 self.incoming.log_foreign_master(&who.address, theirs);
@@ -158,7 +159,7 @@ impl Raft for Service {
 
     async fn join(&self, request: Request<JoinRequest>) -> Result<Response<JoinAnswer>, Status> {
         let machine = machine_of(&request);
-        let newcomer = proved(request.into_inner().newcomer, machine);
+        let newcomer = cap_unproven_level(request.into_inner().newcomer, machine);
         check(&newcomer)?;
         let (reply, answered) = oneshot::channel();
         let request = driver::Request::Join { newcomer, reply };
@@ -167,7 +168,7 @@ impl Raft for Service {
     }
 }
 
-/// The machine whose certificate the caller has shown.
+/// Returns the machine of the client certificate.
 fn machine_of<T>(request: &Request<T>) -> Option<Machine> {
     request
         .extensions()
@@ -175,9 +176,9 @@ fn machine_of<T>(request: &Request<T>) -> Option<Machine> {
         .and_then(|caller| caller.machine.clone())
 }
 
-/// What a master says of itself, as far as it has proved it. Only who has the key of the cluster can make the certificate of a master, and
-/// without the key no master takes part in what closed groups do.
-fn proved(who: Introduction, machine: Option<Machine>) -> Introduction {
+/// Caps an introduction's level unless its certificate proves that it has the cluster key, which the levels with
+/// authentication require.
+fn cap_unproven_level(who: Introduction, machine: Option<Machine>) -> Introduction {
     match machine {
         Some(Machine::Master { member }) if member == who.member => who,
         _ => Introduction {
@@ -187,16 +188,16 @@ fn proved(who: Introduction, machine: Option<Machine>) -> Introduction {
     }
 }
 
-/// Whether a master could be who it says.
+/// Validates an introduction.
 pub(super) fn check(who: &Introduction) -> Result<(), Status> {
     if who.protocol != PROTOCOL {
         return Err(Status::invalid_argument(format!(
-            "protocol: it is {}, and {PROTOCOL} is accepted",
+            "protocol: version {} is not supported; accepted: {PROTOCOL}",
             who.protocol
         )));
     }
     if who.member == 0 {
-        return Err(Status::invalid_argument("member: 0 is no master's id"));
+        return Err(Status::invalid_argument("member: 0 is not a valid id"));
     }
     host_and_port(&who.address).map_err(|accepted| Status::invalid_argument(format!("address: {accepted}")))?;
     Ok(())

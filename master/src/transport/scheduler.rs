@@ -39,7 +39,7 @@ impl Scheduler for Service {
         let (outbox, reader) = outbox(self.bounds, move || handle.end(ClosedStream::Scheduler(stream)));
         let text = uuid::Uuid::new_v4().to_string();
         let metadata = MetadataValue::try_from(text.as_str())
-            .map_err(|_| Status::internal("a stream id cannot be sent as metadata"))?;
+            .map_err(|_| Status::internal("failed to encode the stream id as metadata"))?;
         let (reply, answered) = oneshot::channel();
         let subscribe = driver::Request::Subscribe {
             caller: authentication::caller(request.extensions()),
@@ -91,7 +91,7 @@ impl Scheduler for Service {
     }
 }
 
-/// The subscription that the caller says it has.
+/// Returns the stream id in the call's metadata.
 fn stream_id(metadata: &MetadataMap) -> Option<String> {
     let text = metadata.get(STREAM_ID)?.to_str().ok()?;
     Some(text.to_owned())

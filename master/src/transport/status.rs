@@ -1,4 +1,4 @@
-//! Answers of the driver as gRPC has them.
+//! The mapping from the driver's replies to gRPC statuses.
 
 use http::StatusCode;
 use proffer_http::Refusal;
@@ -11,18 +11,18 @@ use tonic::{Code, Status};
 
 use crate::driver::{Handle, Request};
 
-/// Hands a request to the driver and waits for its answer.
+/// Sends a request to the driver and waits for the reply.
 pub(super) async fn send<T>(handle: &Handle, answered: oneshot::Receiver<T>, request: Request) -> Result<T, Status> {
     handle.send(request).await.map_err(|_| stopping())?;
     answered.await.map_err(|_| stopping())
 }
 
-/// Nothing is answered any more.
+/// Returns the status during shutdown.
 pub(super) fn stopping() -> Status {
     Status::unavailable("the master is stopping")
 }
 
-/// As [`send`], to the core; an answer that refuses is an error.
+/// Like [`send`], for a request to the core. A rejection becomes an error.
 pub(super) async fn ask(
     handle: &Handle,
     answered: oneshot::Receiver<Answer>,
@@ -31,7 +31,7 @@ pub(super) async fn ask(
     accepted(handle, send(handle, answered, request).await?)
 }
 
-/// The answer, or the status of one that refuses.
+/// Converts a rejection to a status, and passes other replies through.
 pub(super) fn accepted(handle: &Handle, answer: Answer) -> Result<Answer, Status> {
     match answer {
         Answer::Rejected(rejection) | Answer::NoEffect(rejection) | Answer::Removed(rejection) => {
@@ -48,7 +48,7 @@ pub(super) fn accepted(handle: &Handle, answer: Answer) -> Result<Answer, Status
     }
 }
 
-/// A refusal that HTTP has a status for.
+/// Converts an HTTP error to a gRPC status.
 pub(super) fn of_refusal(refusal: &Refusal) -> Status {
     let code = match refusal.status {
         StatusCode::BAD_REQUEST => Code::InvalidArgument,
@@ -62,12 +62,12 @@ pub(super) fn of_refusal(refusal: &Refusal) -> Status {
     Status::new(code, refusal.text.clone())
 }
 
-/// Where to go instead.
+/// Returns the status that redirects a client to the leader.
 pub(super) fn not_leader(leader: Option<String>) -> Status {
     let Some(leader) = leader else {
-        return Status::unavailable("no master leads at the moment; try again");
+        return Status::unavailable("there is no leader at the moment; try again");
     };
-    let mut status = Status::unavailable(format!("this master does not lead; {leader} does"));
+    let mut status = Status::unavailable(format!("this master is not the leader; the leader is {leader}"));
     if let Ok(value) = MetadataValue::try_from(leader) {
         status.metadata_mut().insert(LEADER, value);
     }

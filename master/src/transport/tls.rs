@@ -1,4 +1,4 @@
-//! The server's side of TLS: which certificate a client gets, and which machine it is.
+//! Server-side TLS: selects the certificate, and identifies the client's machine.
 
 use std::io;
 use std::sync::Arc;
@@ -10,16 +10,17 @@ use tokio::sync::watch;
 use tokio_rustls::LazyConfigAcceptor;
 use tokio_rustls::server::TlsStream;
 
-/// The certificates of this master, as soon as it has the cluster's key.
+/// This master's certificates, once it has the cluster key.
 pub type Certificates = watch::Receiver<Option<Arc<server::Server>>>;
 
-/// Whether this master leads. It is said anew whenever another master is heard to lead.
+/// True while this master is the leader. It is also updated on each message from another leader.
 type Leads = watch::Receiver<bool>;
 
-/// A client that wants the leader waits so long for an election. After that it is let in, and hears what this master knows.
-const ELECTION_WITHIN: Duration = Duration::from_secs(2);
+/// How long a client that wants the leader waits for an election. After that it is accepted, and gets this master's
+/// usual response.
+const ELECTION_WAIT: Duration = Duration::from_secs(2);
 
-/// Shakes hands with a client.
+/// Performs the TLS handshake.
 pub(super) async fn accept(
     stream: TcpStream,
     certificates: &server::Server,
@@ -39,12 +40,13 @@ pub(super) async fn accept(
     Ok((stream, machine))
 }
 
-/// The leader that this master knows may be the one that the client has just lost. So only what is heard from now on counts.
+/// Returns true if another master is confirmed as leader. Only fresh evidence counts, because the known leader may be
+/// the one that the client has just lost.
 async fn another_leads(mut leads: Leads) -> bool {
     if *leads.borrow_and_update() {
         return false;
     }
-    let heard = tokio::time::timeout(ELECTION_WITHIN, leads.changed()).await;
+    let heard = tokio::time::timeout(ELECTION_WAIT, leads.changed()).await;
     matches!(heard, Ok(Ok(()))) && !*leads.borrow()
 }
 

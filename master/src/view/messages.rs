@@ -1,6 +1,6 @@
-//! The answers of the operator API that may be long, in both of its encodings.
+//! The large responses of the operator API, as JSON and protobuf.
 //!
-//! They are the same, byte for byte, as if the whole message was made first and then encoded.
+//! The output is byte for byte the same as encoding the whole message at once.
 
 use std::sync::Arc;
 
@@ -19,16 +19,16 @@ use super::outline::{Outline, Write};
 
 /// A part of a message.
 enum Part {
-    /// Fields that are short.
+    /// Small fields, already encoded.
     Fields { encoded: Vec<u8>, json: Vec<u8> },
     /// A repeated field: its number, its name, and its entries.
     List(u32, &'static str, List),
-    /// A field that is such a message itself.
+    /// A nested message.
     Message(u32, &'static str, Vec<Part>),
 }
 
 impl Part {
-    /// The fields that are set in a message.
+    /// Encodes the set fields of a message.
     fn of<M: Compiled>(message: &M) -> Self {
         let json = message.encoded_as_json();
         Part::Fields {
@@ -74,7 +74,7 @@ fn state() -> Vec<Part> {
     ]
 }
 
-/// The long field of an answer, and its type.
+/// Returns the response type and its large field.
 fn field(kind: Type) -> Option<(response::Type, Part)> {
     Some(match kind {
         Type::GetState => (response::Type::GetState, Part::Message(9, "get_state", state())),
@@ -92,12 +92,12 @@ fn field(kind: Type) -> Option<(response::Type, Part)> {
     })
 }
 
-/// Whether the answer to a call grows with the cluster.
+/// Returns true if the response to a call grows with the cluster.
 pub fn is_long(kind: Type) -> bool {
     field(kind).is_some()
 }
 
-/// The answer to a call that [`is_long`]; nothing for others.
+/// Plans the response to a call for which [`is_long`] is true. The plan is empty for other calls.
 pub(super) fn answer(view: &View, kind: Type, encoding: Encoding) -> Outline {
     let Some((number, part)) = field(kind) else {
         return Outline::default();
@@ -118,7 +118,7 @@ pub(super) fn answer(view: &View, kind: Type, encoding: Encoding) -> Outline {
     write(view, parts, encoding)
 }
 
-/// The event with which an operator's stream begins.
+/// Plans the SUBSCRIBED event of an operator's stream.
 pub fn subscribed(view: &View, encoding: Encoding) -> Outline {
     let begun = Subscribed {
         heartbeat_interval_seconds: Some(view.heartbeat_interval().as_secs_f64()),
@@ -186,7 +186,7 @@ fn as_json(view: &View, parts: Vec<Part>, outline: &mut Outline) {
     outline.text(b"}");
 }
 
-/// How the entries of a list are written as JSON.
+/// Returns the JSON encoder for a list's entries.
 fn json_of(list: List) -> Write {
     let form = match list {
         List::Tasks | List::CompletedTasks | List::UnreachableTasks => Form::of::<Task>(),
@@ -203,7 +203,8 @@ fn json_of(list: List) -> Write {
     })
 }
 
-/// A message begins with its length: that of tasks is known before they are written, all else is written at once.
+/// Plans a protobuf message and computes its length. Task lengths are known in advance, so tasks are encoded lazily;
+/// other lists are encoded now.
 fn as_protobuf(view: &View, parts: Vec<Part>) -> (Outline, usize) {
     let mut outline = Outline::default();
     let mut length = 0;
@@ -223,7 +224,7 @@ fn as_protobuf(view: &View, parts: Vec<Part>) -> (Outline, usize) {
                     let write: Write = Arc::new(move |view, entries, out| {
                         let (encoded, places) = view.write_all(entries);
                         for place in places {
-                            begin(number, place.len(), out);
+                            write_field_header(number, place.len(), out);
                             out.extend_from_slice(&encoded[place]);
                         }
                     });
@@ -235,7 +236,7 @@ fn as_protobuf(view: &View, parts: Vec<Part>) -> (Outline, usize) {
                 for entry in entries {
                     one.clear();
                     view.write(entry, &mut one);
-                    begin(number, one.len(), &mut all);
+                    write_field_header(number, one.len(), &mut all);
                     all.extend_from_slice(&one);
                 }
                 length += all.len();
@@ -244,7 +245,7 @@ fn as_protobuf(view: &View, parts: Vec<Part>) -> (Outline, usize) {
             Part::Message(number, _, parts) => {
                 let (inner, inner_length) = as_protobuf(view, parts);
                 let mut beginning = Vec::new();
-                begin(number, inner_length, &mut beginning);
+                write_field_header(number, inner_length, &mut beginning);
                 length += beginning.len() + inner_length;
                 outline.text(&beginning);
                 outline.append(inner);
@@ -254,8 +255,8 @@ fn as_protobuf(view: &View, parts: Vec<Part>) -> (Outline, usize) {
     (outline, length)
 }
 
-/// What stands before a message that is a field of another.
-fn begin(number: u32, length: usize, out: &mut Vec<u8>) {
+/// Writes the tag and the length of a nested message.
+fn write_field_header(number: u32, length: usize, out: &mut Vec<u8>) {
     encode_key(number, WireType::LengthDelimited, out);
     encode_varint(length as u64, out);
 }

@@ -1,9 +1,9 @@
-//! Answers to those who read. They are written from a [`View`] of the cluster, outside the driver's thread and two at a
-//! time.
+//! The read path. Responses are encoded from a [`View`] of the cluster, on a pool of two threads rather than by the
+//! driver.
 //!
-//! A long answer is never in memory as a whole: it is written piece by piece, as its reader takes it. Readers of equal
-//! visibility who ask for the same before an answer begins share it. Each piece is written once for all who read at about the same speed.
-//! So a hundred readers cost little more than a few, and a slow one delays nobody.
+//! A large response is never fully in memory: it is encoded in chunks as the client reads. Clients with the same
+//! request and visibility filter share a response if they ask before it starts, and each chunk is encoded once for all
+//! that read at a similar speed. So a hundred readers cost little more than a few, and a slow one delays no others.
 //!
 //! [`View`]: proffer_master_core::view::View
 

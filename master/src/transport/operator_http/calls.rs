@@ -11,12 +11,12 @@ use proffer_proto::v1::master::call::Type;
 use prost::Message as _;
 
 use super::{Context, core_requests, events, process_calls, responses};
-use crate::transport::{CALL_BYTES_MAX, pages};
+use crate::transport::{CALL_BYTES_MAX, error_responses};
 use crate::view::{is_long, place};
 
 pub(super) async fn answer(context: Context, request: Request) -> Response {
     let answer = respond(&context, request).await;
-    answer.unwrap_or_else(|refusal| pages::refused(&refusal))
+    answer.unwrap_or_else(|refusal| error_responses::refused(&refusal))
 }
 
 async fn respond(context: &Context, request: Request) -> Result<Response, Refusal> {

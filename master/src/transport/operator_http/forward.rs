@@ -1,7 +1,6 @@
-//! A master that does not lead hands requests on to the leader, and the leader's answers back, streams too.
+//! Request forwarding: a follower proxies requests to the leader, including streamed responses.
 //!
-//! Nothing is collected on the way: a reader that does not read stops the leader from sending. A request is handed on once; a
-//! master that does not lead refuses one that another master sent.
+//! Nothing is buffered, so backpressure reaches the leader. A request is forwarded at most once.
 
 use std::time::Duration;
 
@@ -18,17 +17,17 @@ use proffer_proto::metadata::CLUSTER;
 use super::Context;
 use crate::peers::Dial;
 use crate::transport::caller::Caller as Peer;
-use crate::transport::pages;
+use crate::transport::error_responses;
 
-/// Says that a master sent the request, and which.
+/// The header that names the forwarding master.
 pub(in crate::transport) const FORWARDED_BY: HeaderName = HeaderName::from_static(guard::FORWARDED_BY);
-/// From where the request came to that master.
+/// The header with the original client's address.
 pub(in crate::transport) const FORWARDED_FOR: HeaderName = HeaderName::from_static("proffer-forwarded-for");
 const CONNECT_WITHIN: Duration = Duration::from_secs(2);
-/// Longer than the leader lets any caller wait for the beginning of an answer.
+/// Longer than any request may wait on the leader before its response starts.
 const ANSWERS_WITHIN: Duration = Duration::from_secs(130);
 
-/// What belongs to one connection, and what a browser said of its page to the first master, which has looked at it.
+/// Hop-by-hop headers, and the browser's origin headers, which this master has already checked.
 const LEFT_OUT: [HeaderName; 11] = [
     header::CONNECTION,
     header::HOST,
@@ -55,40 +54,44 @@ impl Forwarding {
     }
 }
 
-/// Lets requests through on the leader, and hands them on elsewhere.
+/// Middleware that passes requests through on the leader, and forwards them on a follower.
 pub(super) async fn to_leader(State(forwarding): State<Forwarding>, request: Request, next: Next) -> Response {
-    let unavailable = |text: String| pages::refused(&Refusal::new(StatusCode::SERVICE_UNAVAILABLE, text));
+    let unavailable = |text: String| error_responses::refused(&Refusal::new(StatusCode::SERVICE_UNAVAILABLE, text));
     let Some(leader) = forwarding.context.handle.leader() else {
-        return unavailable("no master leads at the moment; try again".to_owned());
+        return unavailable("there is no leader at the moment; try again".to_owned());
     };
     if leader == forwarding.context.me.address {
         return next.run(request).await;
     }
     if request.headers().contains_key(&FORWARDED_BY) {
-        return unavailable(format!("this master does not lead any more; {leader} does: try again"));
+        return unavailable(format!(
+            "this master is no longer the leader; the leader is {leader}: try again"
+        ));
     }
     match forwarding.hand_on(&leader, request).await {
         Ok(response) => response,
-        Err(reason) => unavailable(format!("{leader} leads, but does not answer: {reason}")),
+        Err(reason) => unavailable(format!(
+            "failed to forward the request to the leader {leader}: {reason}"
+        )),
     }
 }
 
 impl Forwarding {
-    /// Has the leader answer.
+    /// Forwards a request to the leader.
     pub(in crate::transport) async fn hand_on(&self, leader: &str, request: Request) -> Result<Response, String> {
         let opening = tokio::time::timeout(CONNECT_WITHIN, self.dial.open(leader)).await;
-        let connection = opening.map_err(|_| "it cannot be reached in time".to_owned())??;
+        let connection = opening.map_err(|_| "connection timed out".to_owned())??;
         let answer = send_once(connection, self.addressed(leader, request)?);
         let answer = tokio::time::timeout(ANSWERS_WITHIN, answer).await;
-        let answer = answer.map_err(|_| "it took too long".to_owned())?;
+        let answer = answer.map_err(|_| "request timed out".to_owned())?;
         let mut answer = answer.map_err(|error| error.to_string())?.map(Body::new);
         leave_out(answer.headers_mut());
-        // This master says itself of which cluster it is.
+        // This master adds its own cluster header.
         answer.headers_mut().remove(CLUSTER);
         Ok(answer)
     }
 
-    /// The request as the leader gets it.
+    /// Rewrites a request for the leader.
     fn addressed(&self, leader: &str, request: Request) -> Result<Request, String> {
         let me = &self.context.me;
         let value = |text: &str| HeaderValue::from_str(text).map_err(|error| error.to_string());

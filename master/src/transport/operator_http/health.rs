@@ -11,7 +11,7 @@ use serde_json::json;
 
 use super::Context;
 use crate::driver::MastersCall;
-use crate::transport::{MasterDescription, masters, pages};
+use crate::transport::{MasterDescription, error_responses, masters};
 
 /// How long a health check waits for the driver.
 const DRIVER_TIMEOUT: Duration = Duration::from_secs(1);
@@ -97,7 +97,7 @@ pub(super) async fn redirect(context: Context) -> Response {
             [(header::LOCATION, format!("//{leader}"))],
         )
             .into_response(),
-        None => pages::refused(&Refusal::new(
+        None => error_responses::refused(&Refusal::new(
             StatusCode::SERVICE_UNAVAILABLE,
             "there is no leader at the moment; try again",
         )),

@@ -7,7 +7,7 @@ use http::StatusCode;
 use proffer_http::Refusal;
 use proffer_proto::v1::TimeInfo;
 
-use crate::transport::pages;
+use crate::transport::error_responses;
 
 /// The result of parsing a query string.
 pub(super) type ParsedQuery<T> = Result<Query<T>, QueryRejection>;
@@ -36,5 +36,5 @@ pub(super) fn seconds(time: Option<&TimeInfo>) -> f64 {
 }
 
 pub(super) fn or_error_response(page: Result<Response, Refusal>) -> Response {
-    page.unwrap_or_else(|refusal| pages::refused(&refusal))
+    page.unwrap_or_else(|refusal| error_responses::refused(&refusal))
 }

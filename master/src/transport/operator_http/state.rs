@@ -1,4 +1,4 @@
-//! The whole cluster as tools of Mesos read it: `/state`.
+//! The Mesos-compatible `/state` endpoint.
 
 use std::collections::BTreeMap;
 
@@ -59,7 +59,7 @@ struct Page<'a> {
     recovered_slaves: Listed<'a>,
     #[serde(flatten)]
     frameworks: Frameworks<'a>,
-    /// There are none, but tools expect the field.
+    /// Always empty, but tools expect the field.
     orphan_tasks: [(); 0],
 }
 

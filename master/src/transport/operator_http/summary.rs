@@ -1,4 +1,4 @@
-//! The cluster in short, as tools of Mesos read it: `/state-summary`.
+//! The Mesos-compatible `/state-summary` endpoint.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -17,10 +17,10 @@ use crate::view::{Listed, Sketch, shown_agents};
 pub(super) async fn page(context: Context) -> Response {
     let about = context.about.clone();
     let page = context.page(("/state-summary", ()), move |view| {
-        let (by_agent, by_framework) = tallies(view);
-        let in_short = shown_agents(move |agent: &Agent, out| {
+        let (by_agent, by_framework) = count_tasks(view);
+        let summary = shown_agents(move |agent: &Agent, out| {
             let tally = by_agent.get(agents::id(&agent.agent_info));
-            json::append(&InShort(Subject::Agent(agent), tally), out);
+            json::append(&SummaryJson(Subject::Agent(agent), tally), out);
         });
         let frameworks: Vec<Framework> = view.frameworks().map(|framework| framework.message()).collect();
         let (hostname, _) = about.advertise.rsplit_once(':').unwrap_or((&about.advertise, ""));
@@ -28,11 +28,11 @@ pub(super) async fn page(context: Context) -> Response {
         sketch.write(&Page {
             hostname,
             cluster: &about.cluster,
-            slaves: sketch.list(view.entries(List::Agents), &in_short),
+            slaves: sketch.list(view.entries(List::Agents), &summary),
             frameworks: frameworks
                 .iter()
                 .map(|framework| {
-                    InShort(
+                    SummaryJson(
                         Subject::Framework(framework),
                         by_framework.get(frameworks::id(framework)),
                     )
@@ -48,34 +48,39 @@ struct Page<'a> {
     hostname: &'a str,
     cluster: &'a str,
     slaves: Listed<'a>,
-    frameworks: Vec<InShort<'a>>,
+    frameworks: Vec<SummaryJson<'a>>,
 }
 
-/// The tasks of an agent by state and framework, or those of a framework by state and agent.
+/// The task counts of an agent or a framework by state, with the ids of the frameworks or agents on the other side.
 #[derive(Default)]
-struct Tally {
+struct TaskCounts {
     states: BTreeMap<i32, u64>,
-    partners: BTreeSet<String>,
+    related_ids: BTreeSet<String>,
 }
 
-impl Tally {
-    fn count(&mut self, state: TaskState, partner: &str) {
+impl TaskCounts {
+    fn count(&mut self, state: TaskState, related_id: &str) {
         *self.states.entry(state as i32).or_default() += 1;
-        if !self.partners.contains(partner) {
-            self.partners.insert(partner.to_owned());
+        if !self.related_ids.contains(related_id) {
+            self.related_ids.insert(related_id.to_owned());
         }
     }
 }
 
-type Tallies = BTreeMap<String, Tally>;
+type TaskCountsById = BTreeMap<String, TaskCounts>;
 
-fn tallies(view: &View) -> (Tallies, Tallies) {
-    let (mut by_agent, mut by_framework) = (Tallies::new(), Tallies::new());
+fn count_tasks(view: &View) -> (TaskCountsById, TaskCountsById) {
+    let (mut by_agent, mut by_framework) = (TaskCountsById::new(), TaskCountsById::new());
     let mut count = |agent: &str, framework: &str, state: TaskState| {
-        for (tallies, subject, partner) in [(&mut by_agent, agent, framework), (&mut by_framework, framework, agent)] {
-            match tallies.get_mut(subject) {
-                Some(tally) => tally.count(state, partner),
-                None => tallies.entry(subject.to_owned()).or_default().count(state, partner),
+        for (count_tasks, subject, related_id) in
+            [(&mut by_agent, agent, framework), (&mut by_framework, framework, agent)]
+        {
+            match count_tasks.get_mut(subject) {
+                Some(tally) => tally.count(state, related_id),
+                None => count_tasks
+                    .entry(subject.to_owned())
+                    .or_default()
+                    .count(state, related_id),
             }
         }
     };
@@ -90,7 +95,7 @@ fn tallies(view: &View) -> (Tallies, Tallies) {
     (by_agent, by_framework)
 }
 
-/// The states that tools expect, also where no task is in one.
+/// The states that are always listed, even with a count of 0.
 const STATES: [TaskState; 10] = [
     TaskState::TaskStaging,
     TaskState::TaskStarting,
@@ -109,12 +114,12 @@ enum Subject<'a> {
     Framework(&'a Framework),
 }
 
-struct InShort<'a>(Subject<'a>, Option<&'a Tally>);
+struct SummaryJson<'a>(Subject<'a>, Option<&'a TaskCounts>);
 
-impl Serialize for InShort<'_> {
+impl Serialize for SummaryJson<'_> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let mut map = serializer.serialize_map(None)?;
-        let partners = match self.0 {
+        let related_ids = match self.0 {
             Subject::Agent(agent) => {
                 agents::registered(&mut map, agent)?;
                 "framework_ids"
@@ -131,9 +136,9 @@ impl Serialize for InShort<'_> {
         let ids: Vec<&str> = self
             .1
             .iter()
-            .flat_map(|tally| tally.partners.iter().map(String::as_str))
+            .flat_map(|tally| tally.related_ids.iter().map(String::as_str))
             .collect();
-        map.serialize_entry(partners, &ids)?;
+        map.serialize_entry(related_ids, &ids)?;
         map.end()
     }
 }

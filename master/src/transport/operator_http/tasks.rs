@@ -1,4 +1,4 @@
-//! Tasks as tools of Mesos read them: `/tasks`.
+//! The Mesos-compatible `/tasks` endpoint.
 
 use axum::response::Response;
 use proffer_http::Refusal;
@@ -10,8 +10,8 @@ use super::query::{self, IdFilter, ParsedQuery, or_error_response};
 use super::task_json;
 use crate::view::{Listed, Sketch, decode_entry};
 
-/// How many are listed if the question does not say.
-const LISTED: usize = 100;
+/// The default of the `limit` parameter.
+const DEFAULT_LIMIT: usize = 100;
 
 #[derive(Debug, Clone, serde::Deserialize)]
 pub(super) struct Parameters {
@@ -45,7 +45,7 @@ async fn list(context: &Context, asked: ParsedQuery<Parameters>) -> Result<Respo
         }
         let (offset, limit) = (
             parameters.offset.unwrap_or_default(),
-            parameters.limit.unwrap_or(LISTED),
+            parameters.limit.unwrap_or(DEFAULT_LIMIT),
         );
         let tasks = tasks.into_iter().skip(offset).take(limit).map(|(_, entry)| entry);
         let sketch = Sketch::default();
@@ -61,7 +61,7 @@ struct Page<'a> {
     tasks: Listed<'a>,
 }
 
-/// Those that run, those that are out of sight, and those that have ended and are remembered.
+/// Returns the active, unreachable and completed tasks.
 pub(super) fn all(view: &View) -> impl Iterator<Item = Entry> {
     let lists = [List::Tasks, List::UnreachableTasks, List::CompletedTasks];
     lists.into_iter().flat_map(|list| view.entries(list))

@@ -1,4 +1,4 @@
-//! Files of tasks, for browsers that cannot reach the agents: this master asks the agent, and passes on what it says.
+//! Sandbox files in the web UI. The master proxies them from the agent, which browsers may not be able to reach.
 
 use std::sync::{Arc, LazyLock};
 use std::time::Duration;
@@ -19,38 +19,38 @@ use tokio::time::{Instant, sleep_until};
 
 use super::{Site, live};
 
-/// How long an agent may take to begin its answer.
-pub(super) const ANSWERS_WITHIN: Duration = Duration::from_secs(5);
-/// So much of the end of a file is on its page.
-const END_BYTES: u64 = 64 << 10;
-/// So much of what a task wrote is on the task's page.
+/// The timeout for the start of an agent's response.
+pub(super) const AGENT_TIMEOUT: Duration = Duration::from_secs(5);
+/// How much of a file's tail is shown.
+const TAIL_BYTES: u64 = 64 << 10;
+/// How many lines of output a task's page shows.
 const LINES: usize = 20;
 const LINES_BYTES: u64 = 8 << 10;
-/// What a task writes is sent at most four times a second, and no more at once than anybody can read.
-const PACE: Duration = Duration::from_millis(250);
+/// The minimum interval between updates of a followed file. Each update is also limited in size.
+const UPDATE_INTERVAL: Duration = Duration::from_millis(250);
 const PIECE_BYTES: usize = 64 << 10;
-const BEAT: Duration = Duration::from_secs(2);
-/// A folder, in the mode of a file.
+const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(2);
+/// The directory bit of a file mode.
 const FOLDER: u32 = 0o040_000;
 
-/// Streams of files that are open at a time.
+/// Limits the concurrent file streams.
 static STREAMS: LazyLock<Arc<Semaphore>> = LazyLock::new(|| Arc::new(Semaphore::new(64)));
 
-/// The sandbox of a task at its agent.
+/// A task's sandbox on its agent.
 struct Sandbox<'a> {
     site: &'a Site,
     task: &'a Task,
     address: &'a str,
 }
 
-/// A part of a file, as agents tell it.
+/// An agent's response to `/files/read`.
 #[derive(Debug, Deserialize)]
 struct Part {
     offset: u64,
     data: String,
 }
 
-/// A file in a folder, as agents tell it.
+/// An entry of an agent's response to `/files/browse`.
 #[derive(Debug, Deserialize)]
 struct Entry {
     path: String,
@@ -63,17 +63,16 @@ struct Entry {
 impl<'a> Sandbox<'a> {
     fn of(site: &'a Site, model: &'a Model, framework: &str, id: &str) -> Result<Self, String> {
         let task = model.task(framework, id);
-        let task = task.ok_or_else(|| "The task is forgotten.".to_owned())?;
+        let task = task.ok_or_else(|| "The task is no longer known.".to_owned())?;
         site.reader().may_read(model, task)?;
         let agent = task.agent.map(|at| &model.agents[at]);
-        let agent = agent
-            .ok_or_else(|| "The agent of the task is not there any more, and its files are gone with it.".to_owned())?;
+        let agent = agent.ok_or_else(|| "The task's agent was removed, so its files are gone.".to_owned())?;
         if agent.state == AgentState::NoAnswer || agent.address.is_empty() {
             let since = agent
                 .since
                 .map(|since| format!(" since {}", text::short_clock(since, model.at)));
             return Err(format!(
-                "{} has not answered{}. Its files can be read again when it is back.",
+                "{} has been unresponsive{}. Its files are available again when it reconnects.",
                 agent.host,
                 since.unwrap_or_default()
             ));
@@ -91,7 +90,7 @@ impl<'a> Sandbox<'a> {
             path => format!("{}/{path}", self.task.sandbox()),
         };
         let address = format!("/files/{what}?path={}{more}", text::encoded(&path, ""));
-        let request = Request::get(self.address, address).within(ANSWERS_WITHIN);
+        let request = Request::get(self.address, address).within(AGENT_TIMEOUT);
         let Task {
             id,
             agent_id,
@@ -110,24 +109,24 @@ impl<'a> Sandbox<'a> {
 
     async fn ask<T: for<'de> Deserialize<'de>>(&self, what: &str, path: &str, more: &str) -> Result<T, String> {
         let answer = self.request(what, path, more).await.send().await;
-        let answer = answer.map_err(|error| format!("The agent at {} does not answer: {error}.", self.address))?;
+        let answer = answer.map_err(|error| format!("Failed to reach the agent at {}: {error}.", self.address))?;
         if !answer.status.is_success() {
             return Err(answer.text());
         }
         answer.json().map_err(|error| error.to_string())
     }
 
-    /// The last bytes of a file, from the beginning of a line on.
+    /// Reads the tail of a file, starting at a line boundary.
     async fn end(&self, path: &str, most: u64) -> Result<Log, String> {
         let size = self.ask::<Part>("read", path, "&offset=-1").await?.offset;
-        // No further than where following goes on.
+        // Stop at the offset where following resumes.
         let read = |from: u64| async move {
             let range = format!("&offset={from}&length={}", size.saturating_sub(from));
             self.ask::<Part>("read", path, &range).await
         };
         let mut from = size.saturating_sub(most);
         let mut part = read(from).await?;
-        // Output that was removed reads as zeros, and the answer ends with them.
+        // Rotated output reads as zeros, and the response ends with them.
         if !part.data.is_empty() && part.data.bytes().all(|byte| byte == 0) {
             from += part.data.len() as u64;
             part = read(from).await?;
@@ -174,13 +173,13 @@ impl<'a> Sandbox<'a> {
     }
 }
 
-/// Returns whether a task is visible, and the caller may read its files.
+/// Returns true if the task is visible and the caller may read its files.
 pub(super) fn is_readable(site: &Site, model: &Model, framework: &str, id: &str) -> bool {
     let task = model.task(framework, id);
     task.is_some_and(|task| site.reader().may_read(model, task).is_ok())
 }
 
-/// The last lines that a task wrote; of one that failed, those on standard error.
+/// Returns a task's last lines of output: standard error if it has terminated and wrote any, or else standard output.
 pub(super) async fn last_lines(site: &Site, model: &Model, framework: &str, id: &str) -> Option<Result<Log, String>> {
     let sandbox = match Sandbox::of(site, model, framework, id) {
         Ok(sandbox) => sandbox,
@@ -201,8 +200,8 @@ pub(super) async fn last_lines(site: &Site, model: &Model, framework: &str, id: 
     Some(sandbox.end("stdout", LINES_BYTES).await.map(cut))
 }
 
-/// A folder, or the end of a file.
-pub(super) async fn look(site: &Site, model: &Model, framework: &str, id: &str, path: &str, extras: &mut Extras) {
+/// Loads a directory listing, or the tail of a file.
+pub(super) async fn load(site: &Site, model: &Model, framework: &str, id: &str, path: &str, extras: &mut Extras) {
     let sandbox = match Sandbox::of(site, model, framework, id) {
         Ok(sandbox) => sandbox,
         Err(problem) => {
@@ -214,9 +213,9 @@ pub(super) async fn look(site: &Site, model: &Model, framework: &str, id: &str, 
         extras.files = Some(sandbox.list("").await);
         return;
     }
-    match sandbox.end(path, END_BYTES).await {
+    match sandbox.end(path, TAIL_BYTES).await {
         Ok(log) => extras.log = Some(Ok(log)),
-        // Folders cannot be read.
+        // The path may be a directory.
         Err(problem) => match sandbox.list(path).await {
             Ok(files) if !files.is_empty() => extras.files = Some(Ok(files)),
             _ => extras.log = Some(Err(problem)),
@@ -224,23 +223,23 @@ pub(super) async fn look(site: &Site, model: &Model, framework: &str, id: &str, 
     }
 }
 
-/// A whole file. Whatever it is, browsers keep it and do not show it.
+/// Streams a whole file as an attachment, so that browsers never render it.
 pub(super) async fn download(site: &Site, model: &Model, framework: &str, id: &str, path: &str) -> Response {
     let refused = |status: StatusCode, text: String| (status, text).into_response();
     let sandbox = match Sandbox::of(site, model, framework, id) {
         Ok(sandbox) => sandbox,
         Err(problem) => return refused(StatusCode::NOT_FOUND, problem),
     };
-    let Ok(place) = STREAMS.clone().try_acquire_owned() else {
+    let Ok(permit) = STREAMS.clone().try_acquire_owned() else {
         return refused(
             StatusCode::SERVICE_UNAVAILABLE,
-            "Too many files are read at the moment; try again.".to_owned(),
+            "Too many files are open at the moment; try again.".to_owned(),
         );
     };
     let stream = match sandbox.request("download", path, "").await.open().await {
         Ok(stream) if stream.status.is_success() => stream,
         Ok(stream) => return refused(stream.status, "The agent has no such file.".to_owned()),
-        Err(error) => return refused(StatusCode::BAD_GATEWAY, format!("The agent does not answer: {error}.")),
+        Err(error) => return refused(StatusCode::BAD_GATEWAY, format!("Failed to reach the agent: {error}.")),
     };
     let name = path.rsplit('/').next().unwrap_or_default();
     let disposition = format!("attachment; filename*=UTF-8''{}", text::encoded(name, ""));
@@ -255,28 +254,28 @@ pub(super) async fn download(site: &Site, model: &Model, framework: &str, id: &s
             HeaderValue::from_str(&disposition).unwrap_or(HeaderValue::from_static("attachment")),
         ),
     ];
-    let pieces = unfold((stream, place), |(mut stream, place)| async {
+    let pieces = unfold((stream, permit), |(mut stream, permit)| async {
         let piece = stream.next().await.transpose()?;
-        Some((piece, (stream, place)))
+        Some((piece, (stream, permit)))
     });
     (headers, Body::from_stream(pieces)).into_response()
 }
 
-/// What a task writes into a file, as events of a page.
-pub(super) struct Following {
+/// A followed file, as a source of server-sent events.
+pub(super) struct FileFollower {
     stream: Stream,
-    /// Where the next byte is in the file.
+    /// The file offset of the next byte.
     at: u64,
-    /// What was not sent yet.
+    /// The bytes not yet sent.
     bytes: Vec<u8>,
-    /// How much was dropped, because more came than anybody reads.
-    passed: u64,
+    /// The number of bytes skipped because output arrived too fast.
+    skipped: u64,
     has_ended: bool,
     sent: Instant,
-    _place: OwnedSemaphorePermit,
+    _permit: OwnedSemaphorePermit,
 }
 
-/// Follows a file from a place on.
+/// Starts following a file at an offset.
 pub(super) async fn follow(
     site: &Site,
     model: &Model,
@@ -284,41 +283,42 @@ pub(super) async fn follow(
     id: &str,
     path: &str,
     from: u64,
-) -> Result<Following, StatusCode> {
+) -> Result<FileFollower, StatusCode> {
     if model.task(framework, id).is_some() && !is_readable(site, model, framework, id) {
         return Err(StatusCode::FORBIDDEN);
     }
     let Ok(sandbox) = Sandbox::of(site, model, framework, id) else {
         return Err(StatusCode::NOT_FOUND);
     };
-    let Ok(place) = STREAMS.clone().try_acquire_owned() else {
+    let Ok(permit) = STREAMS.clone().try_acquire_owned() else {
         return Err(StatusCode::SERVICE_UNAVAILABLE);
     };
     let request = sandbox.request("follow", path, &format!("&offset={from}")).await;
     match request.open().await {
-        Ok(stream) if stream.status.is_success() => Ok(Following {
+        Ok(stream) if stream.status.is_success() => Ok(FileFollower {
             stream,
             at: from,
             bytes: Vec::new(),
-            passed: 0,
+            skipped: 0,
             has_ended: false,
             sent: Instant::now(),
-            _place: place,
+            _permit: permit,
         }),
         Ok(stream) => Err(stream.status),
         Err(_) => Err(StatusCode::BAD_GATEWAY),
     }
 }
 
-impl Following {
-    /// What was written since the last event, or a sign of life. None where the agent is away: the browser asks again, for what it lacks.
+impl FileFollower {
+    /// Returns the new output, or a heartbeat. Returns `None` if the agent fails; the browser then reconnects from its
+    /// offset.
     pub(super) async fn next(&mut self) -> Option<Bytes> {
         let begun = Instant::now();
         loop {
             let end = if self.bytes.is_empty() {
-                begun + BEAT
+                begun + HEARTBEAT_INTERVAL
             } else {
-                self.sent + PACE
+                self.sent + UPDATE_INTERVAL
             };
             tokio::select! {
                 biased;
@@ -340,7 +340,7 @@ impl Following {
                 &format!("{}\n{written}", self.at - self.bytes.len() as u64),
             );
         }
-        live::beat(&mut out);
+        live::heartbeat(&mut out);
         Some(out.into())
     }
 
@@ -348,11 +348,11 @@ impl Following {
         self.at += piece.len() as u64;
         self.bytes.extend_from_slice(piece);
         let surplus = self.bytes.len().saturating_sub(PIECE_BYTES);
-        self.passed += surplus as u64;
+        self.skipped += surplus as u64;
         self.bytes.drain(..surplus);
     }
 
-    /// What can be shown of it. A letter of which a part is missing waits for the rest.
+    /// Takes the displayable output. An incomplete UTF-8 character stays buffered.
     fn written(&mut self) -> String {
         let whole = match std::str::from_utf8(&self.bytes) {
             Err(error) if error.error_len().is_none() && !self.has_ended => error.valid_up_to(),
@@ -360,9 +360,9 @@ impl Following {
         };
         let bytes: Vec<u8> = self.bytes.drain(..whole).collect();
         let written = text::written(&String::from_utf8_lossy(&bytes));
-        match std::mem::take(&mut self.passed) {
+        match std::mem::take(&mut self.skipped) {
             0 => written,
-            passed => format!("\n… {} passed by …\n{written}", text::bytes(passed)),
+            skipped => format!("\n… {} skipped …\n{written}", text::bytes(skipped)),
         }
     }
 }

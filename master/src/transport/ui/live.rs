@@ -1,7 +1,9 @@
-//! Keeps open pages up to date: one stream of server-sent events a page, with the parts that have changed, at most once a second.
+//! Live updates of open pages: each has a stream of server-sent events with the changed fragments, at most once a
+//! second.
 //!
-//! The state is sent and not its history, so a reader that comes back gets every part again. A caller's streams of one page share what was written.
-//! A stream ends when its caller's permissions change or its credential ends. The browser then connects again, and is checked again.
+//! The stream carries state, not history, so a client that reconnects gets all fragments again. A caller's streams of
+//! the same page share the rendering. A stream ends when the caller's permissions change or its credential expires; the
+//! browser then reconnects and is authorized again.
 
 use std::collections::HashMap;
 use std::convert::Infallible;
@@ -24,82 +26,82 @@ use proffer_pages::site::Reply;
 use proffer_pages::text::clock;
 use tokio::sync::{Mutex, OnceCell, OwnedSemaphorePermit, Semaphore};
 
-use super::page::{Wish, extras};
-use super::turn::Turn;
+use super::page::{PageRequest, extras};
+use super::tick::Tick;
 use super::{Site, files, model};
 use crate::transport::authentication;
 use crate::view;
 
-/// More pages are not kept up to date: they say how old they are.
+/// The limit on live pages. Further pages show their age instead.
 const STREAMS_MAX: usize = 512;
-/// Proxies must not collect a stream.
+/// Disables buffering in reverse proxies.
 const UNBUFFERED: HeaderName = HeaderName::from_static("x-accel-buffering");
 
-/// The open streams, and what was written for them lately.
+/// The stream limit and the cache of recent renderings.
 #[derive(Debug)]
 pub(super) struct Streams {
-    places: Arc<Semaphore>,
-    written: Mutex<HashMap<String, (Turn, Shared)>>,
+    permits: Arc<Semaphore>,
+    written: Mutex<HashMap<String, (Tick, Shared)>>,
 }
 
 impl Default for Streams {
     fn default() -> Self {
         Self {
-            places: Arc::new(Semaphore::new(STREAMS_MAX)),
+            permits: Arc::new(Semaphore::new(STREAMS_MAX)),
             written: Mutex::default(),
         }
     }
 }
 
-/// The parts of a page in their order.
+/// The fragments of a page, in order.
 type Parts = Vec<Part>;
-/// The first reader writes them, and the others wait for that.
+/// The first client renders the page, and the others wait for it.
 type Shared = Arc<OnceCell<Arc<Parts>>>;
 
-/// The stream of a page; its address is in `page`.
+/// Handles `/ui/live`. The `page` parameter is the page's URL.
 pub(super) async fn stream(site: Site, request: Request) -> Response {
-    let Ok(place) = site.live.places.clone().try_acquire_owned() else {
+    let Ok(place) = site.live.permits.clone().try_acquire_owned() else {
         return StatusCode::SERVICE_UNAVAILABLE.into_response();
     };
     let query = Query::read("/ui/live", request.uri().query().unwrap_or_default());
     let page = query.get("page").unwrap_or("/ui/");
     let (path, behind) = page.split_once('?').unwrap_or((page, ""));
-    let wish = Wish::at(path, behind, request.headers());
-    let admission = Admission::of(&site, request.extensions());
-    if let Place::File { framework, id, path } = Place::of(&wish.path) {
+    let page_request = PageRequest::at(path, behind, request.headers());
+    let authorization = StreamAuthorization::of(&site, request.extensions());
+    if let Place::File { framework, id, path } = Place::of(&page_request.path) {
         let from = query.get("from").and_then(|from| from.parse().ok()).unwrap_or_default();
         let Ok(model) = site.model().await else {
             return StatusCode::SERVICE_UNAVAILABLE.into_response();
         };
         return match files::follow(&site, &model, &framework, &id, &path, from).await {
-            Ok(events) => admission.stream(unfold((events, place), |(mut events, place)| async {
+            Ok(events) => authorization.stream(unfold((events, place), |(mut events, place)| async {
                 let event = events.next().await?;
                 Some((event, (events, place)))
             })),
             Err(status) => status.into_response(),
         };
     }
-    let reading = Reading {
+    let reading = LivePage {
         site,
-        wish,
+        page_request,
         sent: Sent::default(),
         last: None,
-        _place: place,
+        _permit: place,
     };
-    admission.stream(unfold(reading, |mut reading| async {
+    authorization.stream(unfold(reading, |mut reading| async {
         let events = reading.next().await?;
         Some((events, reading))
     }))
 }
 
-/// The permissions and the credential with which a stream began.
-struct Admission {
+/// The permissions and the credential expiry with which a stream started.
+struct StreamAuthorization {
     site: Site,
     reader: Reader,
     ends_ms: Option<i64>,
 }
 
-impl Admission {
+impl StreamAuthorization {
     fn of(site: &Site, extensions: &Extensions) -> Self {
         Self {
             site: site.clone(),
@@ -108,75 +110,76 @@ impl Admission {
         }
     }
 
-    fn holds(&self) -> bool {
+    fn is_valid(&self) -> bool {
         self.site.reader() == self.reader && self.ends_ms.is_none_or(|ends| model::now() < ends)
     }
 
-    /// Sends events for as long as it holds.
+    /// Sends events while the authorization is valid.
     fn stream(self, events: impl Stream<Item = Bytes> + Send + 'static) -> Response {
         let headers = [
             (header::CONTENT_TYPE, HeaderValue::from_static("text/event-stream")),
             (UNBUFFERED, HeaderValue::from_static("no")),
         ];
-        let events = events.take_while(move |_| ready(self.holds()));
+        let events = events.take_while(move |_| ready(self.is_valid()));
         (headers, Body::from_stream(events.map(Ok::<_, Infallible>))).into_response()
     }
 }
 
-/// Tells the time and the version of the pages, by which a browser knows that it is heard.
-pub(super) fn beat(out: &mut String) {
+/// Appends a heartbeat with the time and the asset version, which tells the browser that it is connected.
+pub(super) fn heartbeat(out: &mut String) {
     let now = model::now();
     event(out, "beat", &format!("{}\n{}", clock(now, now), assets::hash()));
 }
 
-/// A page that somebody has open.
-struct Reading {
+/// An open page.
+struct LivePage {
     site: Site,
-    wish: Wish,
+    page_request: PageRequest,
     sent: Sent,
-    /// When it was sent the last.
-    last: Option<Turn>,
-    _place: OwnedSemaphorePermit,
+    /// The tick of the last update.
+    last: Option<Tick>,
+    _permit: OwnedSemaphorePermit,
 }
 
-impl Reading {
-    /// What has changed; none where this master leads no more, so that the browser comes back and finds who does.
+impl LivePage {
+    /// Returns the changed fragments. Returns `None` after losing leadership, so that the browser reconnects through
+    /// the new leader.
     async fn next(&mut self) -> Option<Bytes> {
         if let Some(last) = self.last {
-            last.over().await;
+            last.wait_for_next().await;
         }
-        self.last = Some(Turn::now());
+        self.last = Some(Tick::now());
         if !self.site.context.leads() {
             return None;
         }
-        let parts = self.site.parts(&self.wish).await.ok()?;
+        let parts = self.site.parts(&self.page_request).await.ok()?;
         let mut out = String::new();
         self.sent.update(&parts, &mut out);
-        beat(&mut out);
+        heartbeat(&mut out);
         Some(out.into())
     }
 }
 
 impl Site {
-    /// The parts of a page, written at most once a second.
-    async fn parts(&self, wish: &Wish) -> Result<Arc<Parts>, Refusal> {
+    /// Returns the fragments of a page, rendered at most once a second.
+    async fn parts(&self, page_request: &PageRequest) -> Result<Arc<Parts>, Refusal> {
         let mut written = self.live.written.lock().await;
-        let turn = Turn::now();
-        written.retain(|_, (at, _)| *at == turn);
+        let tick = Tick::now();
+        written.retain(|_, (at, _)| *at == tick);
         let (_, shared) = written
-            .entry(wish.key(self))
-            .or_insert((turn, Shared::default()))
+            .entry(page_request.key(self))
+            .or_insert((tick, Shared::default()))
             .clone();
         drop(written);
-        shared.get_or_try_init(|| self.write_parts(wish)).await.cloned()
+        shared.get_or_try_init(|| self.write_parts(page_request)).await.cloned()
     }
 
-    async fn write_parts(&self, wish: &Wish) -> Result<Arc<Parts>, Refusal> {
-        let place = Place::of(&wish.path);
+    async fn write_parts(&self, page_request: &PageRequest) -> Result<Arc<Parts>, Refusal> {
+        let place = Place::of(&page_request.path);
         let model = self.model_for(&place).await?;
-        let extras = extras(self, &model, &place, &wish.query).await;
-        let (site, wish) = (self.clone(), wish.clone());
-        let write = move || match wish.reply(&site, &model, &extras) {
+        let extras = extras(self, &model, &place, &page_request.query).await;
+        let (site, page_request) = (self.clone(), page_request.clone());
+        let write = move || match page_request.reply(&site, &model, &extras) {
             Reply::Page(_, html) => parts(&html),
             Reply::Elsewhere(_) => Vec::new(),
         };

@@ -1,4 +1,4 @@
-//! The page at which people log in who have a credential, and how they leave.
+//! Login and logout of the web UI.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime};
@@ -25,12 +25,12 @@ use crate::driver::Handle;
 use crate::transport::authentication;
 use crate::transport::client_certificate::Caller as Peer;
 
-/// Where people log in.
+/// The path of the login page.
 pub(in crate::transport) const PAGE: &str = "/ui/login";
-const DONE: &str = "/ui/do/log-in";
-const LEAVE: &str = "/ui/do/log-out";
+const LOG_IN: &str = "/ui/do/log-in";
+const LOG_OUT: &str = "/ui/do/log-out";
 const FORM_BYTES_MAX: usize = 4 << 10;
-const CODE_REFUSED: &str = "This address was good for one visit within a minute. `proffer open` gives another.";
+const CODE_REFUSED: &str = "This login link has expired or was already used. Run `proffer open` for a new one.";
 
 #[derive(Debug, Clone)]
 struct Login {
@@ -39,19 +39,19 @@ struct Login {
     codes: LoginCodes,
 }
 
-/// What a browser gets that is logged in.
+/// A session cookie.
 struct Cookie {
     name: String,
     value: String,
     lasts: Duration,
 }
 
-/// Every master lets people in by itself.
+/// Returns the login routes, which every master serves itself.
 pub(in crate::transport) fn router(handle: Handle, authority: Option<Arc<Authority>>, codes: LoginCodes) -> Router {
     Router::new()
         .route(PAGE, get(page))
-        .route(DONE, post(enter))
-        .route(LEAVE, post(leave))
+        .route(LOG_IN, post(log_in))
+        .route(LOG_OUT, post(log_out))
         .layer(from_fn(headers::secure))
         .with_state(Login {
             handle,
@@ -60,13 +60,13 @@ pub(in crate::transport) fn router(handle: Handle, authority: Option<Arc<Authori
         })
 }
 
-/// Whether it needs no permission: what is needed to log in and out.
+/// Returns true for the paths that need no permission: login, logout and static assets.
 pub(in crate::transport) fn is_open(path: &str) -> bool {
-    [PAGE, DONE, LEAVE].contains(&path) || path.starts_with("/ui/static/")
+    [PAGE, LOG_IN, LOG_OUT].contains(&path) || path.starts_with("/ui/static/")
 }
 
-/// Sends a browser that shows no credential to the page where it can.
-pub(in crate::transport) fn instead(uri: &Uri, headers: &HeaderMap) -> Option<Response> {
+/// Redirects an unauthenticated browser to the login page.
+pub(in crate::transport) fn redirect_to_login(uri: &Uri, headers: &HeaderMap) -> Option<Response> {
     let accept = headers.get(header::ACCEPT).and_then(|accept| accept.to_str().ok());
     let is_page = uri.path() == "/" || uri.path() == "/ui" || uri.path().starts_with("/ui/");
     if !is_page || !accept.is_some_and(|accept| accept.contains("text/html")) {
@@ -76,7 +76,7 @@ pub(in crate::transport) fn instead(uri: &Uri, headers: &HeaderMap) -> Option<Re
     Some(Redirect::to(&format!("{PAGE}?back={}", encoded(back, "/"))).into_response())
 }
 
-/// The answer to a caller who may see no page at all: the reason, and the form for another token.
+/// Returns the login form, with the reason, to a caller who may not see any page.
 pub(in crate::transport) fn forbidden(headers: &HeaderMap, refusal: &Refusal) -> Response {
     let page = headers::secured(write(headers, "", &refusal.text));
     (refusal.status, Extension(RejectionReason(refusal.text.clone())), page).into_response()
@@ -84,7 +84,7 @@ pub(in crate::transport) fn forbidden(headers: &HeaderMap, refusal: &Refusal) ->
 
 async fn page(State(login): State<Login>, request: Request) -> Response {
     let (uri, headers) = (request.uri(), request.headers());
-    // A token is not typed where others can read it on the way. The same port answers TLS.
+    // Never show the token form over plaintext. The same port serves TLS.
     let peer = request.extensions().get::<Peer>();
     let is_readable = peer.is_some_and(|peer| !peer.is_encrypted && !peer.address.ip().to_canonical().is_loopback());
     let host = headers.get(header::HOST).and_then(|host| host.to_str().ok());
@@ -97,11 +97,12 @@ async fn page(State(login): State<Login>, request: Request) -> Response {
     let Some(code) = query.get("code") else {
         return write(headers, back, "");
     };
-    let to = Some(back).filter(|back| is_own(back)).unwrap_or("/ui/");
+    let to = Some(back).filter(|back| is_ui_path(back)).unwrap_or("/ui/");
     let visitor = login.codes.redeem(code, Instant::now());
     match visitor.and_then(|visitor| login.begin(visitor, SystemTime::now())) {
-        Some(cookie) => cookie.give(to, request.extensions()),
-        // Browsers may have opened the address before they were told to. An open cluster asks nobody.
+        Some(cookie) => cookie.set_and_redirect(to, request.extensions()),
+        // The browser may have prefetched the link and be logged in already. If authentication is optional, no login is
+        // needed.
         None if !authentication::caller(request.extensions()).is_unknown() || !login.handle.access().is_closed() => {
             Redirect::to(to).into_response()
         }
@@ -118,23 +119,23 @@ fn refused(headers: &HeaderMap, back: &str, why: &str) -> Response {
 fn write(headers: &HeaderMap, back: &str, refusal: &str) -> Response {
     let cookies = headers.get(header::COOKIE).and_then(|cookies| cookies.to_str().ok());
     let html = site::login(cookies.map_or(Theme::System, Theme::of_cookie), back, refusal);
-    headers::packed(headers, "text/html; charset=utf-8", html.as_bytes())
+    headers::compressed(headers, "text/html; charset=utf-8", html.as_bytes())
 }
 
-async fn enter(State(login): State<Login>, request: Request) -> Response {
+async fn log_in(State(login): State<Login>, request: Request) -> Response {
     let (head, body) = request.into_parts();
     let Ok(form) = to_bytes(body, FORM_BYTES_MAX).await else {
         return StatusCode::PAYLOAD_TOO_LARGE.into_response();
     };
-    let form = Query::read(DONE, &String::from_utf8_lossy(&form));
-    let back = form.get("back").filter(|back| is_own(back)).unwrap_or("/ui/");
+    let form = Query::read(LOG_IN, &String::from_utf8_lossy(&form));
+    let back = form.get("back").filter(|back| is_ui_path(back)).unwrap_or("/ui/");
     match login.begin_with(form.get("token").unwrap_or_default(), SystemTime::now()) {
-        Ok(cookie) => cookie.give(back, &head.extensions),
+        Ok(cookie) => cookie.set_and_redirect(back, &head.extensions),
         Err(refusal) => refused(&head.headers, back, &refusal),
     }
 }
 
-async fn leave(State(login): State<Login>, request: Request) -> Response {
+async fn log_out(State(login): State<Login>, request: Request) -> Response {
     let Some(authority) = &login.authority else {
         return Redirect::to(PAGE).into_response();
     };
@@ -143,19 +144,19 @@ async fn leave(State(login): State<Login>, request: Request) -> Response {
         value: String::new(),
         lasts: Duration::ZERO,
     };
-    ended.give(PAGE, request.extensions())
+    ended.set_and_redirect(PAGE, request.extensions())
 }
 
-/// A page of these, so that nobody is sent elsewhere after he has logged in.
-fn is_own(back: &str) -> bool {
+/// Returns true for a URL of this UI, which prevents open redirects after login.
+fn is_ui_path(back: &str) -> bool {
     back.starts_with("/ui/")
-        && !back.starts_with(DONE)
+        && !back.starts_with(LOG_IN)
         && back.bytes().all(|byte| byte.is_ascii_graphic() && byte != b'\\')
 }
 
 impl Cookie {
-    /// Gives it to the browser, and sends that to a page.
-    fn give(self, page: &str, extensions: &Extensions) -> Response {
+    /// Sets the cookie and redirects to `page`.
+    fn set_and_redirect(self, page: &str, extensions: &Extensions) -> Response {
         let is_encrypted = extensions.get::<Peer>().is_some_and(|peer| peer.is_encrypted);
         let secure = if is_encrypted { "; Secure" } else { "" };
         let Self { name, value, lasts } = self;
@@ -170,12 +171,12 @@ impl Cookie {
 }
 
 impl Login {
-    /// A session for whoever knows a token.
+    /// Starts a session for a token.
     fn begin_with(&self, token: &str, now: SystemTime) -> Result<Cookie, String> {
         let authority = self
             .authority
             .as_deref()
-            .ok_or("This cluster has no key, and so no tokens.")?;
+            .ok_or("This cluster has no key, so it has no tokens.")?;
         let token: Token = token
             .trim()
             .parse()
@@ -183,10 +184,10 @@ impl Login {
         let owner = credentials::authenticate(&token, &self.handle.access(), Some(authority), now);
         let owner = owner.map_err(|refusal| refusal.to_string())?;
         let visitor = LoginUser { owner, token: token.id };
-        Ok(self.begin(visitor, now).ok_or("This token is for a program.")?)
+        Ok(self.begin(visitor, now).ok_or("Task tokens cannot log in.")?)
     }
 
-    /// A session; none for programs, or without the key of the cluster.
+    /// Starts a session. Returns `None` for a task, or without a cluster key.
     fn begin(&self, visitor: LoginUser, now: SystemTime) -> Option<Cookie> {
         let authority = self.authority.as_deref()?;
         let (value, lasts) = session::begin(authority, visitor, now)?;
@@ -208,7 +209,7 @@ mod tests {
             ("/ui/\\evil.example", false),
             ("/ui/do/log-in", false),
         ] {
-            assert_eq!(is_own(back), own, "{back}");
+            assert_eq!(is_ui_path(back), own, "{back}");
         }
     }
 }

@@ -1,17 +1,17 @@
-//! The web pages. Every master serves all of them under `/ui/`.
+//! The web UI, which every master serves under `/ui/`.
 //!
-//! The leader writes the pages, because they are about the cluster. Other masters forward requests to it.
-//! `proffer-pages` decides what is on a page. This module has the answers that a page is made of, the headers, and the
-//! stream that keeps a page up to date. Every read and change is made as the caller.
+//! The leader renders the pages, and followers forward requests to it. `proffer-pages` defines their content. This
+//! module fetches the data, sets the headers and streams live updates. Every read and change runs with the caller's
+//! permissions.
 
-mod change;
+mod actions;
 mod files;
 mod headers;
 mod live;
 pub(super) mod login;
 mod model;
 mod page;
-mod turn;
+mod tick;
 mod usage;
 
 use std::convert::Infallible;
@@ -32,31 +32,31 @@ use proffer_proto::access::Grants;
 use super::agents::AgentTokens;
 use super::operator_http::Context;
 use super::operator_http::forward::{FORWARDED_BY, Forwarding};
-use super::{identify, pages};
+use super::{authentication, pages};
 
-/// What all pages need.
+/// The state that all UI handlers share.
 #[derive(Debug, Clone)]
 pub(super) struct Site {
     context: Context,
     forwarding: Forwarding,
     agents: AgentTokens,
-    latest: Arc<model::Latest>,
+    latest: Arc<model::ModelCache>,
     live: Arc<live::Streams>,
 }
 
-/// Handlers get the site with the caller of their request in it.
+/// Extracts the state with the request's caller.
 impl FromRequestParts<Site> for Site {
     type Rejection = Infallible;
 
     async fn from_request_parts(parts: &mut Parts, site: &Site) -> Result<Self, Infallible> {
         Ok(Site {
-            context: site.context.of(identify::caller(&parts.extensions)),
+            context: site.context.of(authentication::caller(&parts.extensions)),
             ..site.clone()
         })
     }
 }
 
-/// The routes of the pages.
+/// Returns the routes of the web UI.
 pub(super) fn router(context: Context, forwarding: Forwarding, agents: AgentTokens) -> Router {
     let site = Site {
         context,
@@ -69,7 +69,7 @@ pub(super) fn router(context: Context, forwarding: Forwarding, agents: AgentToke
         .route("/ui/", get(page::page))
         .route("/ui/{*page}", get(page::page))
         .route("/ui/live", get(live::stream))
-        .route("/ui/do/{verb}", post(change::change).get(page::page))
+        .route("/ui/do/{verb}", post(actions::change).get(page::page))
         .route_layer(from_fn_with_state(site.clone(), at_leader));
     let own = Router::new()
         .route("/ui", get(|| async { Redirect::permanent("/ui/") }))
@@ -81,7 +81,7 @@ pub(super) fn router(context: Context, forwarding: Forwarding, agents: AgentToke
         .with_state(site)
 }
 
-/// Browsers are sent to the pages. Others are told what there is, as on any path without a page.
+/// Redirects browsers to the UI. Other clients get the usual 404, which lists the main paths.
 async fn root(uri: Uri, headers: HeaderMap) -> Response {
     let accept = headers.get(header::ACCEPT).and_then(|accept| accept.to_str().ok());
     match accept.is_some_and(|accept| accept.contains("text/html")) {
@@ -90,15 +90,16 @@ async fn root(uri: Uri, headers: HeaderMap) -> Response {
     }
 }
 
-/// Lets requests through on the leader, and hands them on elsewhere. Without a leader, the page says so.
+/// Middleware that passes requests through on the leader and forwards them on a follower. Without a leader, it shows a
+/// page that says so.
 async fn at_leader(site: Site, request: Request, next: Next) -> Response {
-    let is_handed_on = request.headers().contains_key(&FORWARDED_BY);
+    let is_forwarded = request.headers().contains_key(&FORWARDED_BY);
     let is_stream = request.uri().path() == "/ui/live";
-    let asked = page::Wish::of(&request);
+    let asked = page::PageRequest::of(&request);
     match site.context.handle.leader() {
         Some(leader) if leader == site.context.me.address => return next.run(request).await,
-        Some(leader) if !is_handed_on => {
-            // One that leads no more, or not yet, has no page either.
+        Some(leader) if !is_forwarded => {
+            // A master that is no longer or not yet the leader returns 503.
             if let Ok(answer) = site.forwarding.hand_on(&leader, request).await
                 && (is_stream || answer.status() != StatusCode::SERVICE_UNAVAILABLE)
             {
@@ -107,17 +108,17 @@ async fn at_leader(site: Site, request: Request, next: Next) -> Response {
         }
         _ => {}
     }
-    if is_stream || is_handed_on {
+    if is_stream || is_forwarded {
         return StatusCode::SERVICE_UNAVAILABLE.into_response();
     }
     page::leaderless(&site, &asked).await
 }
 
-/// Keeps the colours that somebody chose, and goes back.
+/// Stores the chosen theme in a cookie, and redirects back.
 async fn theme(uri: Uri) -> Response {
     let theme = Theme::named(uri.path().rsplit('/').next().unwrap_or_default());
     let query = proffer_pages::query::Query::read("", uri.query().unwrap_or_default());
-    // Only to pages of this master: an address of another site begins with two slashes, or with its scheme.
+    // Redirect only within the UI. An external URL starts with two slashes or a scheme.
     let back = query
         .get("back")
         .filter(|back| back.starts_with("/ui/") && !back.contains(char::is_control));
@@ -130,7 +131,7 @@ async fn theme(uri: Uri) -> Response {
 }
 
 impl Site {
-    /// The caller, with its present permissions.
+    /// Returns the caller with its current permissions.
     fn reader(&self) -> Reader {
         let caller = &self.context.caller;
         Reader {

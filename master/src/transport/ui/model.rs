@@ -1,4 +1,4 @@
-//! What pages are made of: asked of the core at most once a second for each visibility, however many read, and not at all while nobody does.
+//! The cluster model behind the pages. It is built on demand, at most once a second for each visibility filter.
 
 use std::borrow::Cow;
 use std::collections::HashMap;
@@ -27,30 +27,30 @@ use serde_json::Value;
 use tokio::sync::Mutex;
 
 use super::Site;
-use super::turn::Turn;
+use super::tick::Tick;
 use crate::driver::MastersCall;
 use crate::transport::masters;
 use crate::transport::operator_http::{core_requests, process_calls};
 use crate::view::{discard, place};
 
-/// A page does not wait longer for a scheduler.
-const SCHEDULER_ANSWERS_WITHIN: DurationInfo = DurationInfo {
+/// How long a page waits for a scheduler.
+const SCHEDULER_TIMEOUT: DurationInfo = DurationInfo {
     nanoseconds: 2_000_000_000,
 };
-/// So many of the latest events are kept for the pages.
+/// How many recent events are kept for the pages.
 const EVENTS_MAX: usize = 200;
 
-/// The state of a visibility is dropped if nobody has read a page with it for this long.
+/// A visibility filter's cache entry is dropped after this long without use.
 const IDLE_MAX: Duration = Duration::from_secs(600);
 
-/// What was read last for each visibility, and when it was last used.
+/// The cached model of each visibility filter, with the time of its last use.
 #[derive(Debug, Default)]
-pub(super) struct Latest(Mutex<HashMap<Visibility, (Instant, SharedRead)>>);
+pub(super) struct ModelCache(Mutex<HashMap<Visibility, (Instant, SharedEntry)>>);
 
-type SharedRead = Arc<Mutex<Read>>;
+type SharedEntry = Arc<Mutex<CacheEntry>>;
 
-impl Latest {
-    async fn of(&self, visibility: Visibility) -> SharedRead {
+impl ModelCache {
+    async fn of(&self, visibility: Visibility) -> SharedEntry {
         let mut all = self.0.lock().await;
         all.retain(|_, (used, _)| used.elapsed() < IDLE_MAX);
         let now = Instant::now();
@@ -61,16 +61,16 @@ impl Latest {
 }
 
 #[derive(Debug, Default)]
-struct Read {
-    model: Option<(Turn, Arc<Model>)>,
+struct CacheEntry {
+    model: Option<(Tick, Arc<Model>)>,
     watch: Watch,
     events: Vec<get_events::Event>,
     last_event: u64,
 }
 
-struct TasksOf(Arc<View>);
+struct ViewTasks(Arc<View>);
 
-impl TaskSource for TasksOf {
+impl TaskSource for ViewTasks {
     fn active(&self) -> impl Iterator<Item = Active<'_>> {
         let on_agents = self.0.agents().map(|agent| Active::OnAgent {
             agent_id: &agent.id().value,
@@ -93,16 +93,16 @@ impl TaskSource for TasksOf {
     }
 }
 
-/// Milliseconds since 1970.
+/// Returns the time in milliseconds since the Unix epoch.
 pub(super) fn now() -> Millis {
     unix_time::now().as_millis().try_into().unwrap_or(Millis::MAX)
 }
 
 impl Site {
-    /// The cluster as it was within the last second.
+    /// Returns a model that is at most a second old, with its tasks loaded.
     pub(super) async fn model(&self) -> Result<Arc<Model>, Refusal> {
         let model = self.model_without_tasks().await?;
-        // Here, or the first look at a task would hold up a thread that serves agents.
+        // Load the tasks on the reader pool, so that the first access does not block a runtime thread.
         let read = move || {
             model.tasks.rows();
             model
@@ -110,7 +110,7 @@ impl Site {
         place().await.work(read).await
     }
 
-    /// The same for a page, which may need no tasks.
+    /// Returns the model for a page, and loads tasks only if the page needs them.
     pub(super) async fn model_for(&self, page: &Place) -> Result<Arc<Model>, Refusal> {
         match page.has_tasks() {
             true => self.model().await,
@@ -119,35 +119,35 @@ impl Site {
     }
 
     async fn model_without_tasks(&self) -> Result<Arc<Model>, Refusal> {
-        let turn = Turn::now();
+        let tick = Tick::now();
         let visibility = self.context.visibility();
         let shared = self.latest.of(visibility.clone()).await;
         let mut latest = shared.lock().await;
         if let Some((read, model)) = &latest.model
-            && *read >= turn
+            && *read >= tick
         {
             return Ok(model.clone());
         }
         let mut model = self.read(&mut latest, visibility).await?;
         latest.watch.look(&mut model);
         let model = Arc::new(model);
-        discard(latest.model.replace((turn, model.clone())));
-        // That of a large cluster is not kept for readers who may never come.
+        discard(latest.model.replace((tick, model.clone())));
+        // Evict the model after this tick, because that of a large cluster uses much memory.
         drop(latest);
         tokio::spawn(async move {
-            Turn::now().over().await;
-            discard(shared.lock().await.model.take_if(|(read, _)| *read == turn));
+            Tick::now().wait_for_next().await;
+            discard(shared.lock().await.model.take_if(|(read, _)| *read == tick));
         });
         Ok(model)
     }
 
-    /// The caller changed something: its next page has to show it.
-    pub(super) async fn forget(&self) {
+    /// Invalidates the caller's cached model after a change.
+    pub(super) async fn invalidate_model(&self) {
         let shared = self.latest.of(self.context.visibility()).await;
         discard(shared.lock().await.model.take());
     }
 
-    async fn read(&self, latest: &mut Read, visibility: Visibility) -> Result<Model, Refusal> {
+    async fn read(&self, latest: &mut CacheEntry, visibility: Visibility) -> Result<Model, Refusal> {
         let metrics = match process_calls::answer(&self.context, &of(Type::GetMetrics)).await {
             Some(answer) => answer?.unwrap_or_default().get_metrics.unwrap_or_default().metrics,
             None => Vec::new(),
@@ -188,25 +188,25 @@ impl Site {
                 get_frameworks: read(Type::GetFrameworks).get_frameworks,
                 ..GetState::default()
             };
-            Model::read(now(), &state, TasksOf(view), &answers)
+            Model::read(now(), &state, ViewTasks(view), &answers)
         };
         place().await.work(write).await
     }
 
-    /// The group as this master knows it.
+    /// Returns this master's list of the group.
     pub(super) async fn masters(&self) -> MastersList {
         masters::list(&self.context.handle, MastersCall::List)
             .await
             .unwrap_or_default()
     }
 
-    /// What was wanted of a service when, as its scheduler says it.
+    /// Fetches a service's version history from its scheduler.
     pub(super) async fn versions(&self, service: &Subject) -> Result<Value, String> {
         let ask = call::Ask {
             framework_id: service.framework_id.as_str().into(),
             method: "GET".to_owned(),
             path: format!("{}/versions", service.path),
-            timeout: Some(SCHEDULER_ANSWERS_WITHIN),
+            timeout: Some(SCHEDULER_TIMEOUT),
             ..call::Ask::default()
         };
         let call = Call {
@@ -219,8 +219,9 @@ impl Site {
         body.ok_or_else(|| error_of(&answer))
     }
 
-    /// What would follow from a change, in sentences; none where nobody can say, or before anything is typed.
-    pub(super) async fn rehearse(
+    /// Performs a dry run of an action, and returns its consequences as sentences. Returns `None` if it has no dry run,
+    /// or the form is still empty.
+    pub(super) async fn dry_run(
         &self,
         model: &Model,
         deed: &Deed,
@@ -247,7 +248,7 @@ impl Site {
         }
     }
 
-    /// Why a framework, or all frameworks of a role, are not offered more.
+    /// Explains why a framework, or the frameworks of a role, get no more offers.
     pub(super) async fn explain(&self, framework: Option<&str>, role: Option<&str>) -> Result<Explain, String> {
         let explain = call::Explain {
             framework_id: framework.map(FrameworkId::from),
@@ -262,13 +263,13 @@ impl Site {
     }
 }
 
-/// The body of a scheduler's answer, unless it is no JSON or would take too much memory.
+/// Parses a scheduler's response, unless it is not JSON or would use too much memory.
 fn json_of(answer: &response::Ask) -> Option<Value> {
     expansion::check_json(answer.body()).ok()?;
     serde_json::from_slice(answer.body()).ok()
 }
 
-/// The reason that a scheduler gives for a refusal.
+/// Returns the error message in a scheduler's response.
 pub(super) fn error_of(answer: &response::Ask) -> String {
     let why = json_of(answer).and_then(|body| body["error"].as_str().map(str::to_owned));
     why.unwrap_or_else(|| format!("the scheduler answered with status {}", answer.status))

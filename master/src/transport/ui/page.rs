@@ -1,4 +1,4 @@
-//! Writes pages.
+//! The page handler: gathers a page's data and renders it.
 
 use axum::extract::Request;
 use axum::response::{IntoResponse as _, Redirect, Response};
@@ -18,24 +18,24 @@ use crate::view;
 
 const HTML: &str = "text/html; charset=utf-8";
 
-/// What a request says about the page that it wants.
+/// The parts of a request that select and style a page.
 #[derive(Debug, Clone)]
-pub(super) struct Wish {
+pub(super) struct PageRequest {
     pub(super) path: String,
     pub(super) query: String,
     pub(super) theme: Theme,
-    /// The master that the browser reaches, if it is another.
+    /// The master that the browser is connected to, if the request was forwarded.
     served_by: Option<String>,
     headers: HeaderMap,
 }
 
-impl Wish {
+impl PageRequest {
     pub(super) fn of(request: &Request) -> Self {
         let uri = request.uri();
         Self::at(uri.path(), uri.query().unwrap_or_default(), request.headers())
     }
 
-    /// Another page for the same browser.
+    /// Describes a page with the same browser's headers.
     pub(super) fn at(path: &str, query: &str, headers: &HeaderMap) -> Self {
         let text = |name: &header::HeaderName| headers.get(name).and_then(|value| value.to_str().ok());
         Self {
@@ -47,7 +47,7 @@ impl Wish {
         }
     }
 
-    /// The key under which a page is shared. Pages of different callers or permissions are never shared.
+    /// Returns the cache key of a page. Pages are never shared between callers or permissions.
     pub(super) fn key(&self, site: &Site) -> String {
         let Self {
             path,
@@ -59,7 +59,7 @@ impl Wish {
         format!("{:?}", (path, query, theme, served_by, site.reader()))
     }
 
-    /// What a page looks like at this moment.
+    /// Renders the page.
     pub(super) fn reply(&self, site: &Site, model: &Model, extras: &Extras) -> Reply {
         let asked = Asked {
             path: &self.path,
@@ -76,7 +76,7 @@ impl Wish {
     fn answer(&self, site: &Site, model: &Model, extras: &Extras) -> Response {
         match self.reply(site, model, extras) {
             Reply::Page(status, html) => {
-                let mut response = headers::packed(&self.headers, HTML, html.as_bytes());
+                let mut response = headers::compressed(&self.headers, HTML, html.as_bytes());
                 *response.status_mut() = StatusCode::from_u16(status).unwrap_or(StatusCode::OK);
                 response
             }
@@ -85,35 +85,42 @@ impl Wish {
     }
 }
 
-/// Any page.
+/// Handles any page.
 pub(super) async fn page(site: Site, request: Request) -> Response {
-    let wish = Wish::of(&request);
-    let place = Place::of(&wish.path);
+    let page_request = PageRequest::of(&request);
+    let place = Place::of(&page_request.path);
     let model = match site.model_for(&place).await {
         Ok(model) => model,
-        Err(_) => return leaderless(&site, &wish).await,
+        Err(_) => return leaderless(&site, &page_request).await,
     };
     if let Place::File { framework, id, path } = &place
-        && wish.query.split('&').any(|parameter| parameter == "download")
-        // Otherwise the page says that the task is missing, or which permission is.
+        && page_request.query.split('&').any(|parameter| parameter == "download")
+        // Otherwise the page reports the missing task or permission.
         && files::is_readable(&site, &model, framework, id)
     {
         return files::download(&site, &model, framework, id, path).await;
     }
-    let extras = extras(&site, &model, &place, &wish.query).await;
-    write(&site, wish, model, extras).await
+    let extras = extras(&site, &model, &place, &page_request.query).await;
+    write(&site, page_request, model, extras).await
 }
 
-/// Writes a page where that may take long.
-pub(super) async fn write(site: &Site, wish: Wish, model: std::sync::Arc<Model>, extras: Extras) -> Response {
+/// Renders a page on the reader pool.
+pub(super) async fn write(
+    site: &Site,
+    page_request: PageRequest,
+    model: std::sync::Arc<Model>,
+    extras: Extras,
+) -> Response {
     let own = site.clone();
-    let written = view::place().await.work(move || wish.answer(&own, &model, &extras));
+    let written = view::place()
+        .await
+        .work(move || page_request.answer(&own, &model, &extras));
     written
         .await
         .unwrap_or_else(|Refusal { status, text }| (status, text).into_response())
 }
 
-/// What a page needs beside the model.
+/// Fetches the data that a page needs besides the model.
 pub(super) async fn extras(site: &Site, model: &Model, place: &Place, query: &str) -> Extras {
     let mut extras = Extras::default();
     match place {
@@ -131,10 +138,10 @@ pub(super) async fn extras(site: &Site, model: &Model, place: &Place, query: &st
         }
         Place::Agent(id) => {
             if let Some(agent) = model.agents.iter().find(|agent| agent.id == *id) {
-                extras.usage = usage::look(&site.agents, agent, None).await;
+                extras.usage = usage::fetch(&site.agents, agent, None).await;
             }
         }
-        // One that is not there may wait for an offer.
+        // An unknown task may be waiting for an offer.
         Place::Task { framework, id }
             if model.framework(framework).is_some() && model.task(framework, id).is_none() =>
         {
@@ -149,31 +156,31 @@ pub(super) async fn extras(site: &Site, model: &Model, place: &Place, query: &st
             if let Some(deed) = Deed::read(verb, &query)
                 && site.reader().may_change(model, &deed).is_ok()
             {
-                extras.follows = site.rehearse(model, &deed, &query).await;
+                extras.follows = site.dry_run(model, &deed, &query).await;
             }
         }
-        Place::File { framework, id, path } => files::look(site, model, framework, id, path, &mut extras).await,
+        Place::File { framework, id, path } => files::load(site, model, framework, id, path, &mut extras).await,
         _ => {}
     }
     extras
 }
 
-/// What a task uses while it runs.
+/// Fetches the resource usage of a running task.
 async fn usage_of(site: &Site, model: &Model, framework: &str, id: &str) -> Option<Result<Usage, String>> {
     let task = model.task(framework, id)?;
     let agent = task.agent.filter(|_| !task.state.is_terminal())?;
-    usage::look(&site.agents, &model.agents[agent], Some(task)).await
+    usage::fetch(&site.agents, &model.agents[agent], Some(task)).await
 }
 
-/// What is known while nobody leads: the masters.
-pub(super) async fn leaderless(site: &Site, wish: &Wish) -> Response {
+/// Renders the page for a cluster without a leader, which shows only the masters.
+pub(super) async fn leaderless(site: &Site, page_request: &PageRequest) -> Response {
     let mut masters = site.masters().await;
-    // What this master heard of an earlier leader is not true any more.
+    // The last known leader is stale.
     for master in &mut masters.masters {
         master.leads = false;
     }
     let model = Model::of_masters(model::now(), &masters);
-    let mut response = wish.answer(site, &model, &Extras::default());
+    let mut response = page_request.answer(site, &model, &Extras::default());
     *response.status_mut() = StatusCode::SERVICE_UNAVAILABLE;
     response
 }

@@ -1,4 +1,4 @@
-//! What an agent says of the last half hour.
+//! Resource usage of the last half hour, fetched from an agent.
 
 use http::StatusCode;
 use proffer_http::client::Request;
@@ -8,11 +8,12 @@ use proffer_pages::text::encoded;
 use proffer_pages::usage::Usage;
 use proffer_proto::access::{PassRequest, Right};
 
-use super::files::ANSWERS_WITHIN;
-use crate::transport::agent_tokens::Agents;
+use super::files::AGENT_TIMEOUT;
+use crate::transport::agent_tokens::AgentTokens;
 
-/// What the containers of an agent use; of one task there is the whole half hour. None where the agent is away, or too old to know.
-pub(super) async fn look(agents: &Agents, agent: &Agent, task: Option<&Task>) -> Option<Result<Usage, String>> {
+/// Fetches the usage of an agent's containers, or the full history of one task. Returns `None` if the agent is
+/// unreachable or too old to report it.
+pub(super) async fn fetch(agents: &AgentTokens, agent: &Agent, task: Option<&Task>) -> Option<Result<Usage, String>> {
     let is_away = matches!(agent.state, AgentState::NoAnswer | AgentState::NotBack);
     if is_away || agent.address.is_empty() {
         return None;
@@ -22,16 +23,16 @@ pub(super) async fn look(agents: &Agents, agent: &Agent, task: Option<&Task>) ->
         format!("?framework_id={framework}&task_id={id}")
     });
     let path = format!("/monitor/usage{}", about.unwrap_or_default());
-    let request = Request::get(&agent.address, path).within(ANSWERS_WITHIN);
+    let request = Request::get(&agent.address, path).within(AGENT_TIMEOUT);
     let whole = PassRequest {
         agent_id: agent.id.clone(),
         right: Some(Right::List.into()),
         ..PassRequest::default()
     };
-    // Pages show only the agent's sums, and the container of a task that the caller sees.
+    // Pages show only the agent's totals, and the container of a task that the caller may see.
     let answer = match agents.admit(&Caller::Administrator, request, whole).await.send().await {
         Ok(answer) => answer,
-        Err(error) => return Some(Err(format!("The agent does not answer: {error}."))),
+        Err(error) => return Some(Err(format!("Failed to reach the agent: {error}."))),
     };
     match answer.status {
         StatusCode::NOT_FOUND => None,

@@ -1,4 +1,4 @@
-//! Carries out what somebody decided on a page. The guard of the port lets only forms of our own pages come here.
+//! Execution of actions submitted in the web UI. The listener has already rejected cross-site forms.
 
 use axum::body::to_bytes;
 use axum::extract::Request;
@@ -10,7 +10,7 @@ use proffer_pages::Extras;
 use proffer_pages::deeds::Deed;
 use proffer_pages::query::Query;
 
-use super::page::{self, Wish};
+use super::page::{self, PageRequest};
 use super::{Site, model};
 use crate::transport::operator_http::core_requests;
 
@@ -25,7 +25,7 @@ pub(super) async fn change(site: Site, request: Request) -> Response {
     let form = String::from_utf8_lossy(&form).into_owned();
     let path = head.uri.path().to_owned();
     let query = Query::read(&path, &form);
-    let wish = Wish::at(&path, &form, &head.headers);
+    let page_request = PageRequest::at(&path, &form, &head.headers);
     let Some(deed) = Deed::read(path.rsplit('/').next().unwrap_or_default(), &query) else {
         return StatusCode::BAD_REQUEST.into_response();
     };
@@ -34,17 +34,17 @@ pub(super) async fn change(site: Site, request: Request) -> Response {
         Err(refusal) => return (refusal.status, refusal.text).into_response(),
     };
     if site.reader().may_change(&model, &deed).is_err() {
-        // The page of the question names the missing permission.
-        return page::write(&site, wish, model, Extras::default()).await;
+        // The confirmation page names the missing permission.
+        return page::write(&site, page_request, model, Extras::default()).await;
     }
     let done = match deed.call(&model, &query) {
         Ok(call) => core_requests::call(&site.context, call).await.and_then(accepted),
         Err(problem) => Err(Refusal::new(StatusCode::CONFLICT, problem)),
     };
-    site.forget().await;
+    site.invalidate_model().await;
     match done {
         Ok(()) => {
-            tracing::info!(path, deed = ?deed, "changed from a page");
+            tracing::info!(path, deed = ?deed, "executed an action from the web UI");
             Redirect::to(&deed.subject_page()).into_response()
         }
         Err(Refusal { status, text }) => {
@@ -52,7 +52,7 @@ pub(super) async fn change(site: Site, request: Request) -> Response {
                 refusal: text,
                 ..Extras::default()
             };
-            let mut response = page::write(&site, wish, model, extras).await;
+            let mut response = page::write(&site, page_request, model, extras).await;
             *response.status_mut() = match status {
                 StatusCode::FORBIDDEN => status,
                 _ => StatusCode::CONFLICT,
@@ -62,7 +62,7 @@ pub(super) async fn change(site: Site, request: Request) -> Response {
     }
 }
 
-/// A scheduler may refuse what the masters let through.
+/// Checks for an error from the scheduler, which may reject what the master allowed.
 fn accepted(answer: Answer) -> Result<(), Refusal> {
     let Answer::Response(response) = answer else {
         return Ok(());

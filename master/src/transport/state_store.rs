@@ -1,4 +1,4 @@
-//! The frameworks' state, at the leading master.
+//! The gRPC `State` service: the replicated key-value store for frameworks.
 
 use std::sync::Arc;
 
@@ -22,7 +22,7 @@ type Answers = std::pin::Pin<Box<dyn tokio_stream::Stream<Item = Result<state::A
 pub(super) struct Service {
     handle: Handle,
     bounds: QueueLimits,
-    /// With which secrets are encrypted.
+    /// The key that encrypts secrets.
     authority: Option<Arc<Authority>>,
 }
 
@@ -96,7 +96,7 @@ impl batched_calls::Message for Calls {
         let is_list = |call: &Call| matches!(call.body, Some(call::Body::List(_)));
         match self.calls.iter().position(|call| is_list(&call.call)) {
             Some(index) => Err(Status::invalid_argument(format!(
-                "calls[{index}].call.list: a list is accepted by Submit only"
+                "calls[{index}].call.list: listing is supported only by Submit"
             ))),
             None => Ok(self.calls.into_iter().map(|call| (call.number, call.call)).collect()),
         }
@@ -120,5 +120,5 @@ fn to_wire(handle: &Handle, (number, answer): Answered) -> NumberedAnswer {
 }
 
 fn unknown() -> Status {
-    Status::internal("the master has no answer to this call")
+    Status::internal("internal error: unexpected response to this call")
 }

@@ -1,4 +1,4 @@
-//! Requests that come without TLS: who may make them, and what the others are told.
+//! The policy for plaintext requests, and the response to those that it rejects.
 
 use std::net::{IpAddr, SocketAddr, UdpSocket};
 
@@ -10,21 +10,21 @@ use proffer_http::guard::is_grpc;
 use tonic::Status;
 
 use super::client_certificate::Caller as Peer;
-use super::pages;
+use super::error_responses;
 use crate::config::PlainHttp;
 
-const REFUSED: &str = "this port wants TLS and a credential: see \"proffer login --help\"";
+const REFUSED: &str = "this port requires TLS and a credential: see \"proffer login --help\"";
 
-/// Who may do without TLS.
+/// The policy for requests without TLS.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Plain {
+pub(super) struct PlaintextPolicy {
     pub(super) setting: Option<PlainHttp>,
-    /// Whether this master can do with it.
+    /// True if this master can serve TLS.
     pub(super) has_tls: bool,
 }
 
-impl Plain {
-    /// Whether a request is taken as it comes.
+impl PlaintextPolicy {
+    /// Returns true if the request's transport is acceptable.
     pub(super) fn allows(self, peer: &Peer, is_closed: bool) -> bool {
         if peer.is_encrypted || !self.has_tls {
             return true;
@@ -33,11 +33,11 @@ impl Plain {
             Some(PlainHttp::All) => true,
             Some(PlainHttp::No) => false,
             None if !is_closed => true,
-            None | Some(PlainHttp::Loopback) => is_of_this_host(peer.address.ip()),
+            None | Some(PlainHttp::Loopback) => is_local(peer.address.ip()),
         }
     }
 
-    /// Leads browsers to TLS, and advises all others.
+    /// Redirects browsers to TLS, and returns an error to other clients.
     pub(super) fn refuse(self, request: &Request) -> Response {
         let text = |name: header::HeaderName| request.headers().get(name).and_then(|value| value.to_str().ok());
         if is_grpc(request.headers()) {
@@ -48,12 +48,12 @@ impl Plain {
             let path = request.uri().path_and_query().map_or("/", |path| path.as_str());
             return Redirect::temporary(&format!("https://{host}{path}")).into_response();
         }
-        pages::refused(&Refusal::new(StatusCode::FORBIDDEN, REFUSED))
+        error_responses::refused(&Refusal::new(StatusCode::FORBIDDEN, REFUSED))
     }
 }
 
-/// Nobody binds to an address of another host.
-fn is_of_this_host(address: IpAddr) -> bool {
+/// Returns true for a local address, which is one that can be bound.
+fn is_local(address: IpAddr) -> bool {
     address.to_canonical().is_loopback() || UdpSocket::bind(SocketAddr::new(address, 0)).is_ok()
 }
 
@@ -76,7 +76,7 @@ mod tests {
             (Some(PlainHttp::No), true, false, false),
             (Some(PlainHttp::All), true, true, true),
         ] {
-            let plain = Plain { setting, has_tls: true };
+            let plain = PlaintextPolicy { setting, has_tls: true };
             assert_eq!(plain.allows(&near, is_closed), near_may, "{setting:?} {is_closed}");
             assert_eq!(plain.allows(&far, is_closed), far_may, "{setting:?} {is_closed}");
             assert!(plain.allows(&peer("192.0.2.1:1", true), is_closed));
@@ -85,7 +85,7 @@ mod tests {
 
     #[test]
     fn browsers_are_led_to_tls() {
-        let plain = Plain {
+        let plain = PlaintextPolicy {
             setting: None,
             has_tls: true,
         };

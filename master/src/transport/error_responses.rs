@@ -1,4 +1,4 @@
-//! What every part of the port answers to requests that lead nowhere: objects that programs can read.
+//! The error responses that all routes share, as JSON or gRPC statuses.
 
 use axum::Extension;
 use axum::http::{HeaderMap, Method, StatusCode, Uri};
@@ -10,37 +10,38 @@ use tonic::Status;
 
 use crate::access::audit::RejectionReason;
 
-/// The answer to a method that a path does not take; the header `Allow` names those that it takes.
+/// Returns 405. The `Allow` header lists the supported methods.
 pub(super) async fn wrong_method(method: Method, uri: Uri) -> Response {
-    let text = format!("{} does not take {method}", uri.path());
+    let text = format!("{} does not support {method}", uri.path());
     refused(&Refusal::new(StatusCode::METHOD_NOT_ALLOWED, text))
 }
 
-/// tonic's own fallback would answer every unknown path as gRPC does, with status 200.
+/// Returns 404. tonic's own fallback would send a gRPC error with status 200 for every unknown path.
 pub(super) async fn unknown(uri: Uri, headers: HeaderMap) -> Response {
     if is_grpc(&headers) {
-        return Status::unimplemented(format!("there is no method {}", uri.path())).into_http();
+        return Status::unimplemented(format!("unknown method {}", uri.path())).into_http();
     }
-    let body = json!({ "error": format!("there is nothing at {}", uri.path()), "paths": ["/openapi.json", "/api/v1", "/health"] });
+    let body =
+        json!({ "error": format!("unknown path {}", uri.path()), "paths": ["/openapi.json", "/api/v1", "/health"] });
     (StatusCode::NOT_FOUND, Json(body)).into_response()
 }
 
-/// The answer to a request that is refused.
+/// Returns the response for a rejected request.
 pub(super) fn refused(refusal: &Refusal) -> Response {
     let body = Json(json!({ "error": refusal.text }));
     (refusal.status, Extension(RejectionReason(refusal.text.clone())), body).into_response()
 }
 
-/// The answer of a handler that panicked.
+/// Returns the response after a handler panicked.
 pub(super) fn broken(grpc: bool) -> Response {
-    let error = "the master failed to handle this call; its log says more";
+    let error = "internal error; see the master's log";
     if grpc {
         return Status::internal(error).into_http();
     }
     (StatusCode::INTERNAL_SERVER_ERROR, Json(json!({ "error": error }))).into_response()
 }
 
-/// The answer to a machine whose certificate does not allow the call.
+/// Returns the response for a machine whose certificate does not allow the call.
 pub(super) fn forbidden(grpc: bool, error: &str) -> Response {
     if grpc {
         return Status::permission_denied(error).into_http();
@@ -48,7 +49,7 @@ pub(super) fn forbidden(grpc: bool, error: &str) -> Response {
     (StatusCode::FORBIDDEN, Json(json!({ "error": error }))).into_response()
 }
 
-/// The answer to a call that came to the wrong cluster.
+/// Returns the response for a call that was meant for another cluster.
 pub(super) fn misdirected(grpc: bool, error: String) -> Response {
     if grpc {
         return Status::unavailable(error).into_http();

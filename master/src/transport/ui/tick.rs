@@ -1,0 +1,24 @@
+//! The one-second tick of the web UI. All pages update on the same tick, so they share models and renderings without
+//! added delay.
+
+use std::sync::LazyLock;
+use std::time::Duration;
+
+use tokio::time::{Instant, sleep_until};
+
+static START: LazyLock<Instant> = LazyLock::new(Instant::now);
+
+/// The number of a tick.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Tick(u64);
+
+impl Tick {
+    pub(super) fn now() -> Self {
+        Self(START.elapsed().as_secs())
+    }
+
+    /// Waits until the next tick starts.
+    pub(super) async fn wait_for_next(self) {
+        sleep_until(*START + Duration::from_secs(self.0 + 1)).await;
+    }
+}
