@@ -63,7 +63,7 @@ pub enum Error {
     },
     /// The work directory cannot be used.
     #[error(transparent)]
-    Home(#[from] work_directory::Error),
+    WorkDirectory(#[from] work_directory::Error),
     /// The snapshot or the log cannot be decoded.
     #[error("failed to decode the registry in the work directory")]
     Content(#[from] driver::Error),
@@ -116,13 +116,13 @@ fn encode_file(head: &BackupHead, registry: &[u8]) -> Vec<u8> {
 /// # Errors
 /// The master is running or has no cluster, or its work directory is corrupt.
 pub fn from_work_directory(path: &Path, version: &str) -> Result<Vec<u8>, Error> {
-    let home = WorkDirectory::open(path)?.into_home()?;
+    let storage = WorkDirectory::open(path)?.into_storage()?;
     let mut master = Master::new(Config::default());
-    master.restore(driver::log_entry::decode_registry(home.snapshot.data.clone())?);
+    master.restore(driver::log_entry::decode_registry(storage.snapshot.data.clone())?);
     let mut effects = Effects::new();
-    let mut position = home.recovered.snapshot;
+    let mut position = storage.recovered.snapshot;
     // The last entries may be uncommitted. They are included, because this master would have committed them if elected.
-    for entry in &home.recovered.entries {
+    for entry in &storage.recovered.entries {
         position = Position {
             index: entry.index,
             term: entry.term,
@@ -138,14 +138,14 @@ pub fn from_work_directory(path: &Path, version: &str) -> Result<Vec<u8>, Error>
             drop(effects.drain());
         }
     }
-    position.term = position.term.max(home.recovered.hard_state.term);
+    position.term = position.term.max(storage.recovered.hard_state.term);
     let kept = RegistryBackup {
         position,
         image: master.image(),
     };
     Ok(encode(
-        &home.identity.cluster_id,
-        &home.identity.cluster,
+        &storage.identity.cluster_id,
+        &storage.identity.cluster,
         version,
         &kept,
     ))
@@ -200,7 +200,7 @@ impl Backup {
     /// The directory is in use or already belongs to a master, or the disk failed.
     pub fn restore(self, path: &Path, address: &str, version: &str) -> Result<(), Error> {
         let mut directory = WorkDirectory::open(path)?;
-        if let Some(work_directory::Standing::Formed(identity)) = directory.standing() {
+        if let Some(work_directory::Membership::Formed(identity)) = directory.membership() {
             return Err(Error::Occupied {
                 path: path.to_path_buf(),
                 cluster_id: identity.cluster_id.clone(),
@@ -208,7 +208,7 @@ impl Backup {
         }
         let Self { head, mut registry } = self;
         reset_for_restore(&mut registry);
-        let member = directory.member(work_directory::Way::Peers)?;
+        let member = directory.member(work_directory::BootstrapMethod::Peers)?;
         registry.members = vec![Member {
             id: member,
             address: address.to_owned(),
@@ -219,7 +219,7 @@ impl Backup {
             index: head.index + VERSIONS_SKIPPED,
             term: head.term + TERMS_SKIPPED,
         };
-        directory.go_on(&registry, position, &head.cluster_id, &head.cluster)?;
+        directory.restore(&registry, position, &head.cluster_id, &head.cluster)?;
         Ok(())
     }
 }

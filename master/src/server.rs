@@ -35,7 +35,10 @@ use crate::driver::{self, Request, Settings};
 use crate::formation::{self, Formation, Forming};
 use crate::peers::Dial;
 use crate::transport;
-use crate::work_directory::{CLOSED_FROM_LEVEL, Home, Standing, Way, WorkDirectory, begins_closed, new_cluster_id};
+use crate::work_directory::{
+    AUTHENTICATION_LEVEL, BootstrapMethod, Membership, Storage, WorkDirectory, new_cluster_id,
+    requires_authentication_at,
+};
 
 const VERSION: &str = env!("CARGO_PKG_VERSION");
 /// The capacity of the queue of peer calls during formation.
@@ -189,8 +192,8 @@ impl Startup {
         ended: watch::Receiver<bool>,
     ) -> anyhow::Result<JoinHandle<anyhow::Result<()>>> {
         let mut directory = self.read_key(directory).await?;
-        let way = match (directory.standing(), &self.config.begin) {
-            (Some(Standing::Formed(identity)), begin) => {
+        let way = match (directory.membership(), &self.config.begin) {
+            (Some(Membership::Formed(identity)), begin) => {
                 if *begin != Bootstrap::Alone {
                     let cluster_id = &identity.cluster_id;
                     tracing::info!(
@@ -200,9 +203,9 @@ impl Startup {
                 }
                 None
             }
-            (_, Bootstrap::Peers(peers)) if peers.len() > 1 => Some(Way::Peers),
-            (_, Bootstrap::Join(_)) => Some(Way::Join),
-            (Some(Standing::Apart(_)), Bootstrap::Alone) => anyhow::bail!(
+            (_, Bootstrap::Peers(peers)) if peers.len() > 1 => Some(BootstrapMethod::Peers),
+            (_, Bootstrap::Join(_)) => Some(BootstrapMethod::Join),
+            (Some(Membership::Unformed(_)), Bootstrap::Alone) => anyhow::bail!(
                 "the master in {} has not joined its group yet: start it with the same --peers or --join as \
                  before, or with a different --work-dir",
                 self.config.work_dir.display()
@@ -223,14 +226,14 @@ impl Startup {
         .await??;
         if let Some(authority) = self.authority.clone() {
             self.enable_tls(authority, member).await?;
-        } else if way == Way::Peers {
+        } else if way == BootstrapMethod::Peers {
             let problem = format!(
                 "{} is missing, and the masters of a new group must share this key. Generate it once with \
                  `(umask 077; proffer access key > cluster.key)`, and copy it to each master before starting \
                  them",
                 self.key_file.display()
             );
-            anyhow::ensure!(!begins_closed(self.config.level), problem);
+            anyhow::ensure!(!requires_authentication_at(self.config.level), problem);
             tracing::warn!("{problem}. Without it, this group will not use TLS");
         }
         let me = self.member(member);
@@ -244,7 +247,7 @@ impl Startup {
         let exchange = Formation::new(me.clone(), self.config.cluster.clone(), new_cluster_id(), peers).with_key(pin);
         let forming = Forming {
             introduction: exchange.introduction(),
-            asked: (way == Way::Peers).then_some(asked),
+            asked: (way == BootstrapMethod::Peers).then_some(asked),
             waits_for: blockers,
         };
         drop(self.routers.send_replace(transport::forming(forming, self.about())));
@@ -285,7 +288,7 @@ impl Startup {
         let (directory, authority) = blocking(move || {
             let files = KeyFiles::beside(&path);
             if let Some(new) = files.take()? {
-                directory.know_key(new.pin())?;
+                directory.record_key(new.pin())?;
                 files.finish_rotation()?;
                 dial.expect_other_key();
             }
@@ -293,22 +296,22 @@ impl Startup {
                 dial.expect_other_key();
             }
             let authority = keys::read(&path)?;
-            if let Some(Standing::Formed(identity)) = directory.standing()
+            if let Some(Membership::Formed(identity)) = directory.membership()
                 && !(new_key && authority.is_some())
             {
                 keys::check(&path, authority.as_deref(), identity.pin)?;
             }
             if let Some(authority) = &authority {
                 // If an operator replaced a compromised key, a staged key may be compromised too.
-                if matches!(directory.standing(), Some(Standing::Formed(identity)) if identity.pin != Some(authority.pin())) {
+                if matches!(directory.membership(), Some(Membership::Formed(identity)) if identity.pin != Some(authority.pin())) {
                     files.finish_rotation()?;
                 }
-                directory.know_key(authority.pin())?;
+                directory.record_key(authority.pin())?;
             }
             Ok::<_, anyhow::Error>((directory, authority))
         })
         .await??;
-        if let (Some(Standing::Formed(identity)), Some(authority)) = (directory.standing(), &authority) {
+        if let (Some(Membership::Formed(identity)), Some(authority)) = (directory.membership(), &authority) {
             self.enable_tls(authority.clone(), identity.member).await?;
         }
         self.authority = authority;
@@ -390,7 +393,7 @@ impl Startup {
         let (path, fetched) = (self.key_file.clone(), authority.clone());
         directory = blocking(move || {
             keys::write(&path, &fetched)?;
-            directory.know_key(fetched.pin())?;
+            directory.record_key(fetched.pin())?;
             Ok::<_, anyhow::Error>(directory)
         })
         .await??;
@@ -411,11 +414,11 @@ impl Startup {
         let path = self.key_file.clone();
         let (directory, authority, member) = blocking(move || {
             let authority = keys::read_or_generate(&path)?;
-            directory.know_key(authority.pin())?;
-            let id = directory.member(Way::Peers)?;
+            directory.record_key(authority.pin())?;
+            let id = directory.member(BootstrapMethod::Peers)?;
             let cluster_id = new_cluster_id();
             directory.found(&cluster_id, &cluster, &[Member { id, ..unnamed }])?;
-            let access = match begins_closed(level) {
+            let access = match requires_authentication_at(level) {
                 true => "closed: every caller needs a credential",
                 false => "open: callers need no credential until `proffer access require-auth`",
             };
@@ -432,7 +435,7 @@ impl Startup {
                 name: &self.config.cluster,
                 address: &self.advertise,
                 key: &self.key_file,
-                is_closed: begins_closed(self.config.level),
+                is_closed: requires_authentication_at(self.config.level),
             };
             eprint!("{}", welcome::text(&authority, &new, SystemTime::now()));
         }
@@ -445,8 +448,8 @@ impl Startup {
         let about = self.about();
         let administrator = self.administrator();
         let bounds = self.config.stream_bounds;
-        let home = blocking(move || directory.into_home()).await??;
-        let identity = home.identity.clone();
+        let storage = blocking(move || directory.into_storage()).await??;
+        let identity = storage.identity.clone();
         let founders = transport::Founders::new(identity.founders.clone(), self.dial.clone());
         let level = self.level();
         let keys = self.keys().await?;
@@ -473,7 +476,7 @@ impl Startup {
             audit_log: Some(self.audit.for_driver()),
             leads: self.leads,
         };
-        let running = blocking(move || start(home, &config, address, settings)).await??;
+        let running = blocking(move || start(storage, &config, address, settings)).await??;
         if let Some(authority) = self.authority.clone() {
             tokio::spawn(administrator::renew_periodically(
                 administrator,
@@ -537,7 +540,7 @@ impl Startup {
     fn level(&self) -> u32 {
         match self.authority {
             Some(_) => self.config.level,
-            None => self.config.level.min(CLOSED_FROM_LEVEL - 1),
+            None => self.config.level.min(AUTHENTICATION_LEVEL - 1),
         }
     }
 
@@ -602,14 +605,14 @@ async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) 
 }
 
 fn start(
-    home: Home,
+    storage: Storage,
     config: &Config,
     address: SocketAddr,
     settings: Settings,
 ) -> Result<driver::Running, driver::Error> {
     let core = proffer_master_core::Config {
         version: VERSION.to_owned(),
-        master_info: Some(master_info(&home, config, address, &settings.advertise)),
+        master_info: Some(master_info(&storage, config, address, &settings.advertise)),
         ping_interval: config.agent_ping_interval,
         ping_misses: config.agent_ping_misses,
         agent_timeout: config.agent_ping_interval * config.agent_ping_misses,
@@ -626,7 +629,7 @@ fn start(
         level: config.level,
         ..proffer_master_core::Config::default()
     };
-    driver::start(home, core, settings)
+    driver::start(storage, core, settings)
 }
 
 /// Checks that `--peers` includes this master, and that `--join` names another one. The advertised address is not known
@@ -676,7 +679,7 @@ fn machine_name() -> String {
     rustix::system::uname().nodename().to_string_lossy().into_owned()
 }
 
-fn master_info(home: &Home, config: &Config, address: SocketAddr, advertise: &str) -> v1::MasterInfo {
+fn master_info(storage: &Storage, config: &Config, address: SocketAddr, advertise: &str) -> v1::MasterInfo {
     let (host, port) = advertise.rsplit_once(':').unwrap_or((advertise, "5050"));
     let port = port.parse().unwrap_or(5050u16);
     let ip = match address {
@@ -684,7 +687,7 @@ fn master_info(home: &Home, config: &Config, address: SocketAddr, advertise: &st
         SocketAddr::V6(_) => 0,
     };
     v1::MasterInfo {
-        id: format!("{}-{}", home.identity.cluster_id, home.identity.member),
+        id: format!("{}-{}", storage.identity.cluster_id, storage.identity.member),
         ip,
         port: u32::from(port),
         pid: Some(format!("master@{advertise}")),

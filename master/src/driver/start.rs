@@ -22,7 +22,7 @@ use crate::applied::AppliedRegistry;
 use crate::clock::Clock;
 use crate::log::Writer;
 use crate::peers::{Incoming, LocalMember, Peers};
-use crate::work_directory::Home;
+use crate::work_directory::Storage;
 
 /// A started driver.
 #[derive(Debug)]
@@ -40,7 +40,7 @@ pub struct Running {
 ///
 /// # Errors
 /// The contents of the work directory cannot be used.
-pub fn start(home: Home, mut core: proffer_master_core::Config, settings: Settings) -> Result<Running, Error> {
+pub fn start(storage: Storage, mut core: proffer_master_core::Config, settings: Settings) -> Result<Running, Error> {
     let (requests, request_receiver) = mpsc::channel(QUEUE_LENGTH);
     let (ended_streams, ended_stream_receiver) = mpsc::unbounded_channel();
     let (peer_events, peer_event_receiver) = mpsc::channel(PEER_EVENTS_LENGTH);
@@ -49,9 +49,9 @@ pub fn start(home: Home, mut core: proffer_master_core::Config, settings: Settin
     let (latest, latest_receiver) = watch::channel(EventCursor::default());
     let (ended, ended_receiver) = oneshot::channel();
     let me = LocalMember {
-        cluster_id: home.identity.cluster_id.clone(),
-        cluster: home.identity.cluster.clone(),
-        member: home.identity.member,
+        cluster_id: storage.identity.cluster_id.clone(),
+        cluster: storage.identity.cluster.clone(),
+        member: storage.identity.member,
         address: settings.advertise.clone(),
         level: settings.level,
         version: core.version.clone(),
@@ -61,7 +61,7 @@ pub fn start(home: Home, mut core: proffer_master_core::Config, settings: Settin
     let publishers = Publishers { leader, latest, access };
     let prober = Prober::new(&requests);
     core.probes = prober.is_some();
-    let mut driver = Driver::new(home, core, settings, me, peers, publishers)?;
+    let mut driver = Driver::new(storage, core, settings, me, peers, publishers)?;
     driver.prober = prober;
     let written = driver.writer.written().clone();
     let inbox = Inbox {
@@ -104,7 +104,7 @@ pub fn start(home: Home, mut core: proffer_master_core::Config, settings: Settin
 
 impl Driver {
     pub(super) fn new(
-        home: Home,
+        storage: Storage,
         core: proffer_master_core::Config,
         settings: Settings,
         me: LocalMember,
@@ -112,9 +112,9 @@ impl Driver {
         publishers: Publishers,
     ) -> Result<Self, Error> {
         let mut master = Master::new(core);
-        let snapshot_index = home.recovered.snapshot.index;
-        let last = snapshot_index + home.recovered.entries.len() as u64;
-        let (applied, registry, restored) = match AppliedRegistry::open(&home.registry) {
+        let snapshot_index = storage.recovered.snapshot.index;
+        let last = snapshot_index + storage.recovered.entries.len() as u64;
+        let (applied, registry, restored) = match AppliedRegistry::open(&storage.registry) {
             Ok((_, _, index)) if index > last => return Err(Error::LogTooShort { last, known: index }),
             Ok((applied, registry, index)) if index >= snapshot_index => (Some(applied), registry, index),
             Ok((_, _, index)) => {
@@ -125,7 +125,7 @@ impl Driver {
                 );
                 (
                     None,
-                    log_entry::decode_registry(home.snapshot.data.clone())?,
+                    log_entry::decode_registry(storage.snapshot.data.clone())?,
                     snapshot_index,
                 )
             }
@@ -133,28 +133,28 @@ impl Driver {
                 tracing::info!(reason = %error, "rebuilding the registry cache from the snapshot and the log");
                 (
                     None,
-                    log_entry::decode_registry(home.snapshot.data.clone())?,
+                    log_entry::decode_registry(storage.snapshot.data.clone())?,
                     snapshot_index,
                 )
             }
         };
         master.restore(registry);
-        let snapshots = SnapshotPolicy::new(settings.snapshot_entries, home.snapshot.data.len() as u64);
+        let snapshots = SnapshotPolicy::new(settings.snapshot_entries, storage.snapshot.data.len() as u64);
         let start = Start {
-            hard_state: home.recovered.hard_state,
-            snapshot: home.snapshot,
-            entries: home.recovered.entries,
+            hard_state: storage.recovered.hard_state,
+            snapshot: storage.snapshot,
+            entries: storage.recovered.entries,
             committed: restored,
         };
         let (seed, _) = uuid::Uuid::new_v4().as_u64_pair();
         let member = Member::start(start, proffer_replication::Settings::new(me.member, seed))?;
         let notify = Arc::new(Notify::new());
-        let newest = home.recovered.snapshot;
+        let newest = storage.recovered.snapshot;
         let writer =
-            Writer::start(Box::new(home.wal), home.snapshots, newest, notify.clone()).map_err(Error::Thread)?;
+            Writer::start(Box::new(storage.wal), storage.snapshots, newest, notify.clone()).map_err(Error::Thread)?;
         let is_missing = applied.is_none();
         let mut registry_writer =
-            RegistryWriter::start(home.registry, applied, restored, notify.clone()).map_err(Error::Thread)?;
+            RegistryWriter::start(storage.registry, applied, restored, notify.clone()).map_err(Error::Thread)?;
         if is_missing {
             registry_writer.rebuild(restored, master.image());
         }
@@ -199,7 +199,7 @@ impl Driver {
             behind: HashSet::new(),
             notify,
             stopping: None,
-            _lock: home.lock,
+            _lock: storage.lock,
         })
     }
 }

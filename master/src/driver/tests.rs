@@ -16,7 +16,7 @@ use crate::log::snapshots::Snapshots;
 use crate::log::{self, Batch, LogStore, Position, WriteError};
 use crate::reply_queue::answers;
 use crate::stream_queue::{QueueLimits, outbox};
-use crate::work_directory::Home;
+use crate::work_directory::Storage;
 
 fn subscribe() -> Call {
     Call {
@@ -62,7 +62,7 @@ async fn driver_of_several(directory: &std::path::Path) -> Result<Driver, Error>
 }
 
 fn unsettled(directory: &std::path::Path, level: u32) -> Result<Driver, Error> {
-    let home = Home::open(directory, "test").unwrap();
+    let home = Storage::open(directory, "test").unwrap();
     let (events, _) = mpsc::channel(1);
     let (leader, _) = watch::channel(None);
     let (access, _) = watch::channel(Arc::default());
@@ -205,7 +205,7 @@ async fn p13_a_snapshot_that_is_wanted_is_taken_and_has_the_newcomer() {
     assert_eq!(entries, 0, "it is taken though none was due");
     driver.stop().unwrap();
     drop(driver);
-    let home = Home::open(directory.path(), "test").unwrap();
+    let home = Storage::open(directory.path(), "test").unwrap();
     assert_eq!(home.snapshot.get_metadata().get_conf_state().learners, [77]);
 }
 
@@ -219,7 +219,7 @@ async fn p14_empty_entries_and_every_kind_of_change_are_applied_and_counted() {
     first.stop().unwrap();
     drop(first);
 
-    let mut home = Home::open(directory.path(), "test").unwrap();
+    let mut home = Storage::open(directory.path(), "test").unwrap();
     let entry = |after: u64, kind: EntryType, data: Vec<u8>| Entry {
         index: last + after,
         term,
@@ -272,7 +272,7 @@ async fn p14_an_entry_that_is_not_understood_ends_the_master() {
     let (last, term) = (first.member.status().last, first.member.status().term);
     first.stop().unwrap();
     drop(first);
-    let mut home = Home::open(directory.path(), "test").unwrap();
+    let mut home = Storage::open(directory.path(), "test").unwrap();
     let strange = Entry {
         index: last + 1,
         term,

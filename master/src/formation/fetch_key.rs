@@ -1,4 +1,4 @@
-//! How a master that joins gets the cluster's key: with a token, which is good for one master.
+//! Fetching the cluster key with a single-use join token.
 
 use std::time::Duration;
 
@@ -11,22 +11,22 @@ use tonic::{Code, Status};
 
 use crate::peers::{Dial, reason_of};
 
-const ANSWER_WITHIN: Duration = Duration::from_secs(15);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(15);
 
-/// The group does not take the token, and will not take it later.
+/// A permanent rejection of the join token.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
-#[error("the master at {address} refuses the token to join with: {reason}")]
+#[error("the master at {address} rejected the join token: {reason}")]
 pub struct Refused {
-    /// Which master.
+    /// The master's address.
     pub address: String,
-    /// Why.
+    /// The reason.
     pub reason: String,
 }
 
-/// Asks the masters at these addresses until one has answered. `dial` trusts the cluster that the token is of, and nobody else.
+/// Tries the given masters until one responds. `dial` must trust only the token's cluster.
 ///
 /// # Errors
-/// The token is not accepted.
+/// The token was rejected.
 pub async fn fetch_key(
     dial: Dial,
     addresses: Vec<String>,
@@ -39,55 +39,56 @@ pub async fn fetch_key(
         let address = search.next_candidate();
         let (delay, problem) = match ask(&dial, &address, &token, pin).await {
             Ok(authority) => return Ok(authority),
-            Err(Problem::Refused(reason)) => return Err(Refused { address, reason }),
-            Err(Problem::Elsewhere(leader)) => {
-                let problem = format!("the master at {address} says that {leader} leads, which does not answer yet");
+            Err(FetchError::Refused(reason)) => return Err(Refused { address, reason }),
+            Err(FetchError::Redirect(leader)) => {
+                let problem =
+                    format!("the master at {address} redirects to the leader {leader}, which is not responding yet");
                 match search.failed(MasterFailure::NotLeader(Some(leader))) {
                     Duration::ZERO => continue,
                     delay => (delay, problem),
                 }
             }
-            Err(Problem::Later(problem)) => (
+            Err(FetchError::Transient(problem)) => (
                 search.failed(MasterFailure::Unreachable),
-                format!("the master at {address} cannot be asked for the key of the cluster: {problem}"),
+                format!("failed to fetch the cluster key from the master at {address}: {problem}"),
             ),
         };
         let is_news = waits_for.send_replace(vec![problem.clone()]) != [problem.clone()];
         if is_news {
-            tracing::warn!(problem, "this master has no `cluster.key` yet, and tries again");
+            tracing::warn!(problem, "this master has no `cluster.key` yet; retrying");
         }
         tokio::time::sleep(delay).await;
     }
 }
 
-enum Problem {
+enum FetchError {
     Refused(String),
-    Elsewhere(String),
-    Later(String),
+    Redirect(String),
+    Transient(String),
 }
 
-async fn ask(dial: &Dial, address: &str, token: &str, pin: Pin) -> Result<Authority, Problem> {
-    let mut client = dial.connect_to_join(address).await.map_err(Problem::Later)?;
+async fn ask(dial: &Dial, address: &str, token: &str, pin: Pin) -> Result<Authority, FetchError> {
+    let mut client = dial.connect_to_join(address).await.map_err(FetchError::Transient)?;
     let request = JoinRequest {
         token: token.to_owned(),
         public_key: None,
     };
-    let answer = tokio::time::timeout(ANSWER_WITHIN, client.join(request)).await;
-    let answer = answer.map_err(|_| Problem::Later("it does not answer".to_owned()))?;
+    let answer = tokio::time::timeout(REQUEST_TIMEOUT, client.join(request)).await;
+    let answer = answer.map_err(|_| FetchError::Transient("request timed out".to_owned()))?;
     let answer = answer.map_err(|status| problem(&status))?.into_inner();
     let authority = answer.cluster_key.and_then(|key| Authority::from_pem(&key).ok());
     authority
         .filter(|authority| authority.pin() == pin)
-        .ok_or_else(|| Problem::Refused("it answers with something else than the key".to_owned()))
+        .ok_or_else(|| FetchError::Refused("its response does not contain the expected key".to_owned()))
 }
 
-fn problem(status: &Status) -> Problem {
+fn problem(status: &Status) -> FetchError {
     let leader = status.metadata().get(LEADER).and_then(|leader| leader.to_str().ok());
     match (status.code(), leader) {
-        (_, Some(leader)) if !leader.is_empty() => Problem::Elsewhere(leader.to_owned()),
+        (_, Some(leader)) if !leader.is_empty() => FetchError::Redirect(leader.to_owned()),
         (Code::Unauthenticated | Code::InvalidArgument | Code::FailedPrecondition, _) => {
-            Problem::Refused(status.message().to_owned())
+            FetchError::Refused(status.message().to_owned())
         }
-        _ => Problem::Later(reason_of(status)),
+        _ => FetchError::Transient(reason_of(status)),
     }
 }

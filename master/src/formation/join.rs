@@ -1,4 +1,4 @@
-//! How a master joins a group that is there: it asks for the leader, and becomes a learner.
+//! Joining an existing group: the master finds the leader and becomes a learner.
 
 use std::time::Duration;
 
@@ -10,9 +10,9 @@ use crate::peers::PROTOCOL;
 use crate::peers::{Dial, reason_of};
 use crate::work_directory::{self, WorkDirectory};
 
-const ANSWER_WITHIN: Duration = Duration::from_secs(15);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(15);
 
-/// Waits until a group takes this master in, and that is durable here.
+/// Retries until the group accepts this master, and records that durably.
 ///
 /// # Errors
 /// The work directory cannot be written.
@@ -30,17 +30,19 @@ pub async fn join(
         let (failure, problem) = match ask(&dial, &address, &me).await {
             Ok(join_answer::Body::Joined(joined)) => break joined,
             Ok(join_answer::Body::Leader(leader)) => {
-                let problem =
-                    format!("the master at {address} says that {leader} leads, which does not take this one in yet");
+                let problem = format!(
+                    "the master at {address} redirects to the leader {leader}, which has not accepted this \
+                     master yet"
+                );
                 (MasterFailure::NotLeader(Some(leader)), problem)
             }
             Ok(join_answer::Body::Refusal(refusal)) => (
                 MasterFailure::NotLeader(None),
-                format!("the master at {address} refuses: {refusal}"),
+                format!("the master at {address} rejected the join: {refusal}"),
             ),
             Err(problem) => (
                 MasterFailure::Unreachable,
-                format!("the master at {address} cannot be asked: {problem}"),
+                format!("failed to reach the master at {address}: {problem}"),
             ),
         };
         let is_redirect = matches!(failure, MasterFailure::NotLeader(Some(_)));
@@ -56,7 +58,7 @@ pub async fn join(
             news
         });
         if news {
-            tracing::warn!(problem, "this master has not joined yet, and tries again");
+            tracing::warn!(problem, "this master has not joined yet; retrying");
         }
         tokio::time::sleep(delay).await;
     };
@@ -66,7 +68,7 @@ pub async fn join(
     tracing::info!(
         cluster_id,
         member = me.member,
-        "joined as a learner, which gets the log and does not vote; `proffer masters add {}` lets it vote once it has caught up",
+        "joined as a non-voting learner; once it has caught up, promote it with `proffer masters add {}`",
         me.address
     );
     let writing = tokio::task::spawn_blocking(move || {
@@ -82,13 +84,13 @@ pub async fn join(
 async fn ask(dial: &Dial, address: &str, me: &Introduction) -> Result<join_answer::Body, String> {
     let mut client = dial.connect(address).await?;
     let request = JoinRequest { newcomer: me.clone() };
-    let answer = tokio::time::timeout(ANSWER_WITHIN, client.join(request)).await;
-    let answer = answer.map_err(|_| "it does not answer".to_owned())?;
+    let answer = tokio::time::timeout(REQUEST_TIMEOUT, client.join(request)).await;
+    let answer = answer.map_err(|_| "request timed out".to_owned())?;
     let JoinAnswer { body } = answer.map_err(|status| reason_of(&status))?.into_inner();
-    body.ok_or_else(|| "its answer is empty".to_owned())
+    body.ok_or_else(|| "its response is empty".to_owned())
 }
 
-/// What a newcomer says of itself.
+/// Returns the introduction of a master without a cluster.
 pub(crate) fn introduction(me: &proffer_proto::registry::Member) -> Introduction {
     Introduction {
         protocol: PROTOCOL,

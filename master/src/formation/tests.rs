@@ -109,7 +109,7 @@ fn the_first_founds_once_all_are_there_and_others_wait_to_be_told() {
         exchange(1, "a:1", ABC),
         inputs,
         &[
-            "tell the master at c:1 does not answer yet",
+            "tell waiting for the master at c:1, which is not reachable yet",
             "write made-by-1 [1, 2, 3]",
             "formed made-by-1 [1, 2, 3] founder",
         ],
@@ -136,7 +136,7 @@ fn the_first_founds_once_all_are_there_and_others_wait_to_be_told() {
         b,
         inputs,
         &[
-            "tell the master at c:1 does not answer yet",
+            "tell waiting for the master at c:1, which is not reachable yet",
             "write made-by-1 [1, 2, 3]",
             "answer 7 yes",
             "answer 8 yes",
@@ -160,8 +160,8 @@ fn a_master_that_stopped_answering_is_not_founded_with() {
         exchange(1, "a:1", ABC),
         inputs,
         &[
-            "tell the master at c:1 does not answer yet",
-            "tell the master at b:1 does not answer yet",
+            "tell waiting for the master at c:1, which is not reachable yet",
+            "tell waiting for the master at b:1, which is not reachable yet",
             "write made-by-1 [1, 3, 22]",
         ],
     );
@@ -176,8 +176,8 @@ fn a_master_that_is_not_among_the_founded_refuses() {
         protocol: 2,
         ..made_by_1(&[2])
     };
-    let waits = "tell the master at a:1 does not answer yet";
-    let waits_too = "tell the master at c:1 does not answer yet";
+    let waits = "tell waiting for the master at a:1, which is not reachable yet";
+    let waits_too = "tell waiting for the master at c:1, which is not reachable yet";
     check(
         exchange(2, "b:1", ABC),
         vec![
@@ -273,7 +273,7 @@ fn a_new_master_among_those_who_have_a_cluster_founds_nothing_and_says_so_again_
         exchange(1, "a:1", ABC),
         vec![heard(formed), foreign.clone(), foreign, Input::Remind],
         &[
-            "tell the master at b:1 does not answer yet",
+            "tell waiting for the master at b:1, which is not reachable yet",
             told_c,
             told_b,
             told_c,

@@ -22,7 +22,7 @@ use tower::ServiceExt as _;
 use super::operator::Service;
 use super::operator_http::Context;
 use super::{CALL_BYTES_MAX, authentication, status};
-use crate::view::{SharedResponse, is_long};
+use crate::view::{SharedResponse, is_streamed};
 
 /// The path of `Operator.Submit`.
 pub(super) const PATH: &str = "/proffer.api.v1.Operator/Submit";
@@ -52,7 +52,7 @@ pub(super) async fn submit(State(submit): State<Submit>, request: Request) -> Re
             return Status::out_of_range(text).into_http();
         }
     };
-    if let Some(kind) = kind(&body).filter(|kind| is_long(*kind)) {
+    if let Some(kind) = kind(&body).filter(|kind| is_streamed(*kind)) {
         if !context.leads() {
             return status::not_leader(context.handle.leader()).into_http();
         }

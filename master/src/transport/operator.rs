@@ -15,7 +15,7 @@ use super::operator_http::{Context, events, process_calls};
 use super::{authentication, status};
 use crate::driver;
 use crate::encoded_event::EncodedEvent;
-use crate::view::place;
+use crate::view::reader_permit;
 
 #[derive(Debug)]
 pub(super) struct Service {
@@ -77,7 +77,7 @@ impl Operator for Service {
         let events = events::subscribe(&context, |_| ()).await;
         let (view, events) = events.map_err(|refusal| status::of_refusal(&refusal))?;
         let begin = move || events::subscribed_event(&view);
-        let first = place().await.work(begin).await;
+        let first = reader_permit().await.run(begin).await;
         let first = first.map_err(|refusal| status::of_refusal(&refusal))?;
         let decoded = |event: Result<EncodedEvent, Status>| {
             let event = Event::decode_from(&event?.0);

@@ -20,7 +20,7 @@ use crate::driver::{self, Handle};
 use crate::formation;
 use crate::peers::PROTOCOL;
 use crate::peers::{Dial, Incoming};
-use crate::work_directory::CLOSED_FROM_LEVEL;
+use crate::work_directory::AUTHENTICATION_LEVEL;
 
 /// The initial members, and the announcements to those that do not know the cluster yet.
 #[derive(Debug, Clone)]
@@ -182,7 +182,7 @@ fn cap_unproven_level(who: Introduction, machine: Option<Machine>) -> Introducti
     match machine {
         Some(Machine::Master { member }) if member == who.member => who,
         _ => Introduction {
-            level: who.level.min(CLOSED_FROM_LEVEL - 1),
+            level: who.level.min(AUTHENTICATION_LEVEL - 1),
             ..who
         },
     }

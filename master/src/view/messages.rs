@@ -15,7 +15,7 @@ use proffer_proto::v1::master::{Event, Response};
 use proffer_proto::v1::{AgentInfo, Task};
 use prost::encoding::{WireType, encode_key, encode_varint, encoded_len_varint, key_len};
 
-use super::outline::{Outline, Write};
+use super::plan::{EntryEncoder, ResponsePlan};
 
 /// A part of a message.
 enum Part {
@@ -93,14 +93,14 @@ fn field(kind: Type) -> Option<(response::Type, Part)> {
 }
 
 /// Returns true if the response to a call grows with the cluster.
-pub fn is_long(kind: Type) -> bool {
+pub fn is_streamed(kind: Type) -> bool {
     field(kind).is_some()
 }
 
-/// Plans the response to a call for which [`is_long`] is true. The plan is empty for other calls.
-pub(super) fn answer(view: &View, kind: Type, encoding: Encoding) -> Outline {
+/// Plans the response to a call for which [`is_streamed`] is true. The plan is empty for other calls.
+pub(super) fn answer(view: &View, kind: Type, encoding: Encoding) -> ResponsePlan {
     let Some((number, part)) = field(kind) else {
-        return Outline::default();
+        return ResponsePlan::default();
     };
     let mut parts = vec![
         Part::of(&Response {
@@ -119,7 +119,7 @@ pub(super) fn answer(view: &View, kind: Type, encoding: Encoding) -> Outline {
 }
 
 /// Plans the SUBSCRIBED event of an operator's stream.
-pub fn subscribed(view: &View, encoding: Encoding) -> Outline {
+pub fn subscribed(view: &View, encoding: Encoding) -> ResponsePlan {
     let begun = Subscribed {
         heartbeat_interval_seconds: Some(view.heartbeat_interval().as_secs_f64()),
         ..Subscribed::default()
@@ -138,56 +138,56 @@ pub fn subscribed(view: &View, encoding: Encoding) -> Outline {
     write(view, parts, encoding)
 }
 
-fn write(view: &View, parts: Vec<Part>, encoding: Encoding) -> Outline {
+fn write(view: &View, parts: Vec<Part>, encoding: Encoding) -> ResponsePlan {
     match encoding {
         Encoding::Json => {
-            let mut outline = Outline::default();
-            as_json(view, parts, &mut outline);
-            outline
+            let mut plan = ResponsePlan::default();
+            as_json(view, parts, &mut plan);
+            plan
         }
         Encoding::Protobuf => {
-            let (mut outline, length) = as_protobuf(view, parts);
-            outline.length = Some(length);
-            outline
+            let (mut plan, length) = as_protobuf(view, parts);
+            plan.length = Some(length);
+            plan
         }
     }
 }
 
-fn as_json(view: &View, parts: Vec<Part>, outline: &mut Outline) {
+fn as_json(view: &View, parts: Vec<Part>, plan: &mut ResponsePlan) {
     let mut before: &[u8] = b"{";
     for part in parts {
         match part {
             Part::Fields { json, .. } if json.is_empty() => continue,
             Part::Fields { json, .. } => {
-                outline.text(before);
-                outline.text(&json);
+                plan.text(before);
+                plan.text(&json);
             }
             Part::List(_, name, list) => {
                 let entries = view.entries(list);
                 if entries.is_empty() {
                     continue;
                 }
-                outline.text(before);
-                outline.text(format!("\"{name}\":[").as_bytes());
-                outline.list(&entries, ",", &json_of(list));
-                outline.text(b"]");
+                plan.text(before);
+                plan.text(format!("\"{name}\":[").as_bytes());
+                plan.list(&entries, ",", &json_of(list));
+                plan.text(b"]");
             }
             Part::Message(_, name, parts) => {
-                outline.text(before);
-                outline.text(format!("\"{name}\":").as_bytes());
-                as_json(view, parts, outline);
+                plan.text(before);
+                plan.text(format!("\"{name}\":").as_bytes());
+                as_json(view, parts, plan);
             }
         }
         before = b",";
     }
     if before == b"{" {
-        outline.text(before);
+        plan.text(before);
     }
-    outline.text(b"}");
+    plan.text(b"}");
 }
 
 /// Returns the JSON encoder for a list's entries.
-fn json_of(list: List) -> Write {
+fn json_of(list: List) -> EntryEncoder {
     let form = match list {
         List::Tasks | List::CompletedTasks | List::UnreachableTasks => Form::of::<Task>(),
         List::Executors => Form::of::<get_executors::Executor>(),
@@ -205,14 +205,14 @@ fn json_of(list: List) -> Write {
 
 /// Plans a protobuf message and computes its length. Task lengths are known in advance, so tasks are encoded lazily;
 /// other lists are encoded now.
-fn as_protobuf(view: &View, parts: Vec<Part>) -> (Outline, usize) {
-    let mut outline = Outline::default();
+fn as_protobuf(view: &View, parts: Vec<Part>) -> (ResponsePlan, usize) {
+    let mut plan = ResponsePlan::default();
     let mut length = 0;
     for part in parts {
         match part {
             Part::Fields { encoded, .. } => {
                 length += encoded.len();
-                outline.text(&encoded);
+                plan.text(&encoded);
             }
             Part::List(number, _, list) => {
                 let entries = view.entries(list);
@@ -221,14 +221,14 @@ fn as_protobuf(view: &View, parts: Vec<Part>) -> (Outline, usize) {
                     .map(|length| length.map(|length| key_len(number) + encoded_len_varint(length as u64) + length))
                     .sum();
                 if let Some(known) = known {
-                    let write: Write = Arc::new(move |view, entries, out| {
+                    let write: EntryEncoder = Arc::new(move |view, entries, out| {
                         let (encoded, places) = view.write_all(entries);
                         for place in places {
                             write_field_header(number, place.len(), out);
                             out.extend_from_slice(&encoded[place]);
                         }
                     });
-                    outline.list(&entries, "", &write);
+                    plan.list(&entries, "", &write);
                     length += known;
                     continue;
                 }
@@ -240,19 +240,19 @@ fn as_protobuf(view: &View, parts: Vec<Part>) -> (Outline, usize) {
                     all.extend_from_slice(&one);
                 }
                 length += all.len();
-                outline.text(&all);
+                plan.text(&all);
             }
             Part::Message(number, _, parts) => {
                 let (inner, inner_length) = as_protobuf(view, parts);
                 let mut beginning = Vec::new();
                 write_field_header(number, inner_length, &mut beginning);
                 length += beginning.len() + inner_length;
-                outline.text(&beginning);
-                outline.append(inner);
+                plan.text(&beginning);
+                plan.append(inner);
             }
         }
     }
-    (outline, length)
+    (plan, length)
 }
 
 /// Writes the tag and the length of a nested message.

@@ -7,16 +7,16 @@
 //!
 //! [`View`]: proffer_master_core::view::View
 
-mod answer;
+mod json_planner;
 mod messages;
-mod outline;
-mod places;
+mod plan;
+mod reader_pool;
 mod readers;
-mod sketch;
+mod shared_response;
 
-pub use answer::SharedResponse;
-pub use messages::{is_long, subscribed};
-pub use outline::{Outline, Write};
-pub use places::{Place, discard, place};
-pub use readers::{Question, Readers};
-pub use sketch::{Listed, Sketch, decode_entry, shown, shown_agents};
+pub use json_planner::{JsonPlanner, LazyList, agent_encoder, decode_entry, entry_encoder};
+pub use messages::{is_streamed, subscribed};
+pub use plan::{EntryEncoder, ResponsePlan};
+pub use reader_pool::{ReaderPermit, drop_on_reader_pool, reader_permit};
+pub use readers::{ReadRequest, Readers};
+pub use shared_response::SharedResponse;

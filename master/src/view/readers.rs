@@ -1,4 +1,4 @@
-//! Those who read at the same time.
+//! Request coalescing: concurrent identical reads share one response.
 
 use std::pin::pin;
 use std::sync::{Arc, Weak};
@@ -12,32 +12,32 @@ use proffer_proto::v1::master::call::Type;
 use tokio::sync::{Notify, Semaphore};
 use tokio::time::Instant;
 
-use super::answer::SharedResponse;
 use super::messages;
-use super::outline::Outline;
-use super::places::place;
+use super::plan::ResponsePlan;
+use super::reader_pool::reader_permit;
+use super::shared_response::SharedResponse;
 use crate::driver::Handle;
 
-/// So many answers are begun at a time. Who comes later waits, and shares the next with all who ask for the same.
-const BEGUN_AT_ONCE: usize = 2;
-/// An answer that has waited so long for its readers holds up nobody any more. Waiting for a processor does not count: more answers
-/// at once would make each of them slower still.
-const HOLDS_UP: Duration = Duration::from_secs(1);
-const LOOK_EVERY: Duration = Duration::from_millis(50);
+/// The limit on responses in progress. Later requests wait, and identical ones share the next response.
+const CONCURRENT_MAX: usize = 2;
+/// A response that has waited this long for its readers releases its permit. Time spent waiting for the pool does not
+/// count, because more concurrency would only slow each response.
+const IDLE_MAX: Duration = Duration::from_secs(1);
+const IDLE_CHECK_INTERVAL: Duration = Duration::from_millis(50);
 
-/// What is asked. Equal questions of one moment have the same answer for callers of equal visibility.
+/// The identity of a read. Concurrent equal requests with the same visibility filter share a response.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
-pub enum Question {
-    /// A call whose answer [`is_long`](super::is_long).
+pub enum ReadRequest {
+    /// A call for which [`is_streamed`](super::is_streamed) is true.
     Call(Type, Encoding),
-    /// A page, by its path and query.
+    /// A JSON endpoint, by its path and query.
     Page(String),
 }
 
-/// The key under which answers are shared.
-type Key = (Question, Visibility);
+/// The key under which responses are shared.
+type Key = (ReadRequest, Visibility);
 
-/// Gives views of the cluster, and answers that are made of them.
+/// The source of cluster views and of responses built from them.
 #[derive(Debug, Clone)]
 pub struct Readers {
     handle: Handle,
@@ -46,28 +46,28 @@ pub struct Readers {
 
 #[derive(Debug)]
 struct State {
-    turns: Arc<Semaphore>,
-    /// One after the other looks whether somebody has begun what he asks for.
-    beginning: tokio::sync::Mutex<()>,
-    begun: Mutex<Vec<Begun>>,
-    has_begun: Notify,
+    permits: Arc<Semaphore>,
+    /// Serializes the check for a matching response with the start of a new one.
+    start_lock: tokio::sync::Mutex<()>,
+    started: Mutex<Vec<Started>>,
+    on_started: Notify,
 }
 
 #[derive(Debug)]
-struct Begun {
-    question: Key,
+struct Started {
+    request: Key,
     at: Instant,
     answer: Weak<SharedResponse>,
 }
 
 impl Readers {
-    /// Who reads what this driver knows.
+    /// Creates the read path for a driver.
     pub fn new(handle: Handle) -> Self {
         let state = State {
-            turns: Arc::new(Semaphore::new(BEGUN_AT_ONCE)),
-            beginning: tokio::sync::Mutex::default(),
-            begun: Mutex::default(),
-            has_begun: Notify::new(),
+            permits: Arc::new(Semaphore::new(CONCURRENT_MAX)),
+            start_lock: tokio::sync::Mutex::default(),
+            started: Mutex::default(),
+            on_started: Notify::new(),
         };
         Self {
             handle,
@@ -75,99 +75,99 @@ impl Readers {
         }
     }
 
-    /// The cluster as it is now: with all that was changed before by who asks.
+    /// Returns the current view, which includes the caller's earlier changes.
     ///
     /// # Errors
-    /// 503 where this master does not lead, or stops.
+    /// 503 if this master is not the leader, or is stopping.
     pub async fn view(&self, visibility: Visibility) -> Result<Arc<View>, Refusal> {
         let refused = |text: &str| Refusal::new(StatusCode::SERVICE_UNAVAILABLE, text);
         let view = self.handle.view().await;
         let view = view.map_err(|_| refused("the master is stopping"))?;
-        let view = view.ok_or_else(|| refused("this master does not lead"))?;
+        let view = view.ok_or_else(|| refused("this master is not the leader"))?;
         Ok(Arc::new(view.with_visibility(visibility)))
     }
 
-    /// Answers a call whose answer [`is_long`](super::is_long).
+    /// Responds to a call for which [`is_streamed`](super::is_streamed) is true.
     ///
     /// # Errors
-    /// As [`Readers::view`].
+    /// See [`Readers::view`].
     pub async fn call(
         &self,
         kind: Type,
         encoding: Encoding,
         visibility: Visibility,
     ) -> Result<Arc<SharedResponse>, Refusal> {
-        let outline = move |view: &View| messages::answer(view, kind, encoding);
-        self.answer(Question::Call(kind, encoding), visibility, outline).await
+        let plan = move |view: &View| messages::answer(view, kind, encoding);
+        self.answer(ReadRequest::Call(kind, encoding), visibility, plan).await
     }
 
-    /// Answers a question, or shares the answer that somebody has begun since it was asked.
+    /// Starts a response, or shares a matching one that started after this request arrived.
     ///
     /// # Errors
-    /// As [`Readers::view`].
+    /// See [`Readers::view`].
     pub async fn answer(
         &self,
-        question: Question,
+        request: ReadRequest,
         visibility: Visibility,
-        outline: impl FnOnce(&View) -> Outline + Send + 'static,
+        plan: impl FnOnce(&View) -> ResponsePlan + Send + 'static,
     ) -> Result<Arc<SharedResponse>, Refusal> {
         let asked = Instant::now();
-        let question = (question, visibility);
+        let request = (request, visibility);
         let state = &*self.state;
-        let mut turn = pin!(state.turns.clone().acquire_owned());
-        let turn = loop {
-            let mut news = pin!(state.has_begun.notified());
+        let mut permit = pin!(state.permits.clone().acquire_owned());
+        let permit = loop {
+            let mut news = pin!(state.on_started.notified());
             news.as_mut().enable();
-            if let Some(answer) = state.find(&question, asked) {
+            if let Some(answer) = state.find(&request, asked) {
                 return Ok(answer);
             }
             tokio::select! {
-                turn = &mut turn => break turn.ok(),
+                permit = &mut permit => break permit.ok(),
                 () = news => {}
             }
         };
-        let _alone = state.beginning.lock().await;
-        if let Some(answer) = state.find(&question, asked) {
+        let _alone = state.start_lock.lock().await;
+        if let Some(answer) = state.find(&request, asked) {
             return Ok(answer);
         }
         let at = Instant::now();
-        let view = self.view(question.1.clone()).await?;
-        let (outline, view) = place().await.work(move || (outline(&view), view)).await?;
-        let answer = Arc::new(SharedResponse::new(view, outline, turn));
-        let is_there = |begun: &Begun| begun.answer.strong_count() > 0;
-        let mut all = state.begun.lock();
+        let view = self.view(request.1.clone()).await?;
+        let (plan, view) = reader_permit().await.run(move || (plan(&view), view)).await?;
+        let answer = Arc::new(SharedResponse::new(view, plan, permit));
+        let is_there = |started: &Started| started.answer.strong_count() > 0;
+        let mut all = state.started.lock();
         all.retain(is_there);
-        all.push(Begun {
-            question,
+        all.push(Started {
+            request,
             at,
             answer: Arc::downgrade(&answer),
         });
         drop(all);
-        state.has_begun.notify_waiters();
-        tokio::spawn(watch_over(Arc::downgrade(&answer)));
+        state.on_started.notify_waiters();
+        tokio::spawn(release_when_idle(Arc::downgrade(&answer)));
         Ok(answer)
     }
 }
 
-/// Gives the turn of an answer to others where its readers are slow.
-async fn watch_over(begun: Weak<SharedResponse>) {
+/// Releases a response's permit if its readers are slow.
+async fn release_when_idle(started: Weak<SharedResponse>) {
     let mut idle = Duration::ZERO;
     loop {
-        tokio::time::sleep(LOOK_EVERY).await;
-        let Some(answer) = begun.upgrade() else { return };
-        idle += LOOK_EVERY * u32::from(answer.is_idle());
-        if idle >= HOLDS_UP {
+        tokio::time::sleep(IDLE_CHECK_INTERVAL).await;
+        let Some(answer) = started.upgrade() else { return };
+        idle += IDLE_CHECK_INTERVAL * u32::from(answer.is_idle());
+        if idle >= IDLE_MAX {
             return answer.release_permit();
         }
     }
 }
 
 impl State {
-    fn find(&self, question: &Key, asked: Instant) -> Option<Arc<SharedResponse>> {
-        let all = self.begun.lock();
+    fn find(&self, request: &Key, asked: Instant) -> Option<Arc<SharedResponse>> {
+        let all = self.started.lock();
         let mut fitting = all
             .iter()
-            .filter(|begun| begun.at >= asked && begun.question == *question);
-        fitting.find_map(|begun| begun.answer.upgrade())
+            .filter(|started| started.at >= asked && started.request == *request);
+        fitting.find_map(|started| started.answer.upgrade())
     }
 }

@@ -1,22 +1,22 @@
-//! What is in the registry of a group that begins.
+//! The initial registry of a new group.
 
 use proffer_proto::access::Access;
 use proffer_proto::registry::{Member, Registry};
 
-/// Groups that begin at this level of the registry or a later one are closed, and their masters need a key.
-pub const CLOSED_FROM_LEVEL: u32 = 4;
+/// New groups at this level or above require authentication, and their masters need a cluster key.
+pub const AUTHENTICATION_LEVEL: u32 = 4;
 
-/// Whether a group that begins at this level is closed.
-pub fn begins_closed(level: u32) -> bool {
-    level >= CLOSED_FROM_LEVEL
+/// Returns true if a new group at this level requires authentication.
+pub fn requires_authentication_at(level: u32) -> bool {
+    level >= AUTHENTICATION_LEVEL
 }
 
-/// The registry that a group begins with; the same at each of its masters.
+/// Returns the initial registry, which is identical on all masters of the group.
 pub fn first_registry(members: &[Member]) -> Registry {
     let mut members = members.to_vec();
     members.sort_by_key(|member| member.id);
     let level = members.iter().map(|member| member.level).min();
-    let is_closed = level.is_some_and(begins_closed);
+    let is_closed = level.is_some_and(requires_authentication_at);
     Registry {
         level,
         members,

@@ -1,6 +1,6 @@
-//! The file `identity`: who a master is, and whether it is of a cluster yet.
+//! The `identity` file: a master's member id and, once formed, its cluster.
 //!
-//! Format 1 knows masters of a group of one only, whose member id is 1.
+//! Format 1 supports only single masters, whose member id is 1.
 
 use std::fs;
 use std::io;
@@ -15,56 +15,56 @@ use super::{Error, io_error};
 
 const FORMAT: u32 = 2;
 
-/// What a work directory says of its master.
+/// The membership recorded in a work directory.
 #[derive(Debug, Clone, PartialEq)]
-pub enum Standing {
-    /// It is of no cluster yet.
-    Apart(Apart),
-    /// It is of a cluster, for good.
+pub enum Membership {
+    /// The master has no cluster yet.
+    Unformed(Unformed),
+    /// The master belongs to a cluster, permanently.
     Formed(Identity),
 }
 
-/// A master that is of no cluster yet.
+/// A master that has no cluster yet.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Apart {
-    /// The id under which others may know it already.
+pub struct Unformed {
+    /// Its member id, which peers may already know.
     pub member: u64,
-    /// How it is to find its cluster.
-    pub way: Way,
+    /// Its bootstrap method.
+    pub way: BootstrapMethod,
 }
 
 /// How a master finds its cluster.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
-pub enum Way {
-    /// It founds one with others.
+pub enum BootstrapMethod {
+    /// It forms a new one with its peers.
     Peers,
-    /// It joins one.
+    /// It joins an existing one.
     Join,
 }
 
-/// Who a master is, for as long as its work directory exists.
+/// A master's identity, which lasts as long as its work directory.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Identity {
     /// The cluster's random id.
     pub cluster_id: String,
-    /// The cluster's name, for people.
+    /// The cluster's display name.
     pub cluster: String,
     /// The master's id in the group.
     pub member: u64,
-    /// The initial members, where this master is one of several.
+    /// The initial members, if this master was one of several.
     pub founders: Vec<Member>,
-    /// The pin of `cluster.key`, once the master has had that file: without it, it could not speak to its agents any more.
+    /// The pin of `cluster.key`, once the master has used one. From then on its agents require that key.
     pub pin: Option<Pin>,
 }
 
-/// The file.
+/// The file's JSON format.
 #[derive(Serialize, Deserialize)]
 struct Record {
     format: u32,
     member: u64,
     #[serde(skip_serializing_if = "Option::is_none")]
-    way: Option<Way>,
+    way: Option<BootstrapMethod>,
     #[serde(skip_serializing_if = "Option::is_none")]
     cluster_id: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -83,53 +83,53 @@ struct Founder {
     version: String,
 }
 
-/// An id that no other master has: random, and neither 0 nor negative where somebody takes it for signed.
+/// Generates a random member id that is above 1 and fits in an `i64`.
 pub(super) fn new_member() -> u64 {
     (uuid::Uuid::new_v4().as_u64_pair().1 >> 1).max(2)
 }
 
-/// Reads the file of a work directory, if there is one.
-pub(super) fn read(directory: &Path) -> Result<Option<Standing>, Error> {
+/// Reads the identity file, if it exists.
+pub(super) fn read(directory: &Path) -> Result<Option<Membership>, Error> {
     let path = directory.join("identity");
     let text = match fs::read(&path) {
         Ok(text) => text,
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
         Err(error) => return Err(io_error("read", &path)(error)),
     };
-    let not_ours = |problem| Error::NotOurs {
+    let invalid = |problem| Error::Invalid {
         path: directory.to_path_buf(),
         problem,
     };
     let damaged = |reason: String| {
-        not_ours(format!(
-            "its file `identity` is damaged ({reason}). {}",
+        invalid(format!(
+            "its `identity` file is corrupt ({reason}). {}",
             crate::log::ADVICE
         ))
     };
     let record: Record = serde_json::from_slice(&text).map_err(|error| damaged(error.to_string()))?;
     if !(1..=FORMAT).contains(&record.format) {
         let format = record.format;
-        return Err(not_ours(format!(
-            "its format is {format}, and this version knows 1 to {FORMAT}"
+        return Err(invalid(format!(
+            "its format is {format}, and this version supports 1 to {FORMAT}"
         )));
     }
-    standing(record)
+    membership(record)
         .map(Some)
         .ok_or_else(|| damaged("a field is missing".to_owned()))
 }
 
-/// Makes the file durable.
-pub(super) fn write(directory: &Path, standing: &Standing) -> Result<(), Error> {
+/// Writes the identity file durably.
+pub(super) fn write(directory: &Path, membership: &Membership) -> Result<(), Error> {
     let path = directory.join("identity");
-    let text = serde_json::to_vec_pretty(&record(standing)).map_err(io::Error::other);
+    let text = serde_json::to_vec_pretty(&record(membership)).map_err(io::Error::other);
     text.and_then(|text| write_private(&path, &text))
         .map_err(io_error("write", &path))
 }
 
-fn standing(record: Record) -> Option<Standing> {
+fn membership(record: Record) -> Option<Membership> {
     let member = record.member;
     if let Some(way) = record.way {
-        return Some(Standing::Apart(Apart { member, way }));
+        return Some(Membership::Unformed(Unformed { member, way }));
     }
     let founders = record.founders.into_iter().map(|founder| Member {
         id: founder.id,
@@ -137,7 +137,7 @@ fn standing(record: Record) -> Option<Standing> {
         level: founder.level,
         version: founder.version,
     });
-    Some(Standing::Formed(Identity {
+    Some(Membership::Formed(Identity {
         cluster_id: record.cluster_id?,
         cluster: record.cluster?,
         member,
@@ -149,18 +149,18 @@ fn standing(record: Record) -> Option<Standing> {
     }))
 }
 
-fn record(standing: &Standing) -> Record {
-    match standing {
-        Standing::Apart(apart) => Record {
+fn record(membership: &Membership) -> Record {
+    match membership {
+        Membership::Unformed(unformed) => Record {
             format: FORMAT,
-            member: apart.member,
-            way: Some(apart.way),
+            member: unformed.member,
+            way: Some(unformed.way),
             cluster_id: None,
             cluster: None,
             founders: Vec::new(),
             pin: None,
         },
-        Standing::Formed(identity) => Record {
+        Membership::Formed(identity) => Record {
             format: FORMAT,
             member: identity.member,
             way: None,
@@ -185,20 +185,20 @@ fn record(standing: &Standing) -> Record {
 mod tests {
     use super::*;
 
-    fn reread(standing: &Standing) -> Standing {
+    fn reread(membership: &Membership) -> Membership {
         let directory = tempfile::tempdir().unwrap();
-        write(directory.path(), standing).unwrap();
+        write(directory.path(), membership).unwrap();
         read(directory.path()).unwrap().unwrap()
     }
 
     #[test]
     fn what_is_written_is_read() {
-        let apart = Standing::Apart(Apart {
+        let unformed = Membership::Unformed(Unformed {
             member: new_member(),
-            way: Way::Join,
+            way: BootstrapMethod::Join,
         });
-        assert_eq!(reread(&apart), apart);
-        let formed = Standing::Formed(Identity {
+        assert_eq!(reread(&unformed), unformed);
+        let formed = Membership::Formed(Identity {
             cluster_id: "c".to_owned(),
             cluster: "blue".to_owned(),
             member: u64::MAX >> 1,
@@ -218,12 +218,12 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("identity");
         std::fs::write(&path, r#"{"format":1,"cluster_id":"c","cluster":"blue","member":1}"#).unwrap();
-        let Some(Standing::Formed(identity)) = read(directory.path()).unwrap() else {
+        let Some(Membership::Formed(identity)) = read(directory.path()).unwrap() else {
             panic!("it is formed");
         };
         assert_eq!((identity.member, identity.cluster_id.as_str()), (1, "c"));
         for (text, problem) in [
-            (r#"{"format":3,"member":1}"#, "this version knows 1 to 2"),
+            (r#"{"format":3,"member":1}"#, "this version supports 1 to 2"),
             (r#"{"format":2,"member":1}"#, "a field is missing"),
             (r#"{"format":2,"#, "is damaged"),
         ] {

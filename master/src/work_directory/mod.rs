@@ -2,18 +2,18 @@
 //!
 //! ```text
 //! <work_dir>/lock                 held while a master runs
-//! <work_dir>/identity             JSON: who this master is, and of which cluster
+//! <work_dir>/identity             JSON: the member id and the cluster
 //! <work_dir>/cluster.key          the key that all masters of the cluster share, unless a flag names another file
-//! <work_dir>/admin                the token of whoever can read this directory
+//! <work_dir>/admin                the local administrator token
 //! <work_dir>/log/*.wal            the raft log
-//! <work_dir>/snapshots/*.snapshot the registry that the log continues
-//! <work_dir>/registry/            the applied registry; may be removed while no master runs
+//! <work_dir>/snapshots/*.snapshot registry snapshots
+//! <work_dir>/registry/            the registry cache; may be removed while no master runs
 //! ```
 //!
-//! Directories have mode 0700 and files 0600: the log has the environments and files of all services.
+//! Directories have mode 0700 and files 0600, because the log contains the environments and files of all services.
 //!
-//! The identity is written twice: with the master's id before anybody hears of it, and with the cluster's id after the
-//! log and the first snapshot are durable. If a crash came before the second write, what it left is made again.
+//! The identity is written twice: with the member id before that is announced, and with the cluster id once the log and
+//! the first snapshot are durable. After a crash between the two, the log and the snapshot are recreated.
 
 mod first_registry;
 mod identity;
@@ -32,15 +32,15 @@ use proffer_proto::registry::{Member, Registry};
 use proffer_replication::eraftpb::{HardState, Snapshot};
 use proffer_replication::{bootstrap, position};
 
-pub use first_registry::{CLOSED_FROM_LEVEL, begins_closed, first_registry};
-pub use identity::{Apart, Identity, Standing, Way};
+pub use first_registry::{AUTHENTICATION_LEVEL, first_registry, requires_authentication_at};
+pub use identity::{BootstrapMethod, Identity, Membership, Unformed};
 
 use crate::faults;
 use crate::log::snapshots::{self, Snapshots};
 use crate::log::{self, Directory, Options, Position, Recovered, Wal};
 
-/// The master's entries in the directory. Each may have one more extension.
-const OWN: [&str; 7] = [
+/// The master's entries in the directory. Each may have an additional extension.
+const ENTRIES: [&str; 7] = [
     "lock",
     "identity",
     "cluster.key",
@@ -53,36 +53,36 @@ const OWN: [&str; 7] = [
 /// The work directory cannot be used.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// Another process has it.
-    #[error("another master runs with the work directory {}; give this one another --work-dir", path.display())]
+    /// Another process holds the lock.
+    #[error("work directory {} is in use by another master; use a different --work-dir", path.display())]
     InUse {
         /// The directory.
         path: PathBuf,
     },
-    /// An operation of the file system failed.
-    #[error("cannot {action} {}", path.display())]
+    /// A file system operation failed.
+    #[error("failed to {action} {}", path.display())]
     Io {
-        /// What was attempted.
+        /// The operation.
         action: &'static str,
         /// The file.
         path: PathBuf,
-        /// Why it failed.
+        /// The cause.
         source: io::Error,
     },
-    /// It does not hold what a work directory holds.
-    #[error("the work directory {} cannot be used: {problem}", path.display())]
-    NotOurs {
+    /// The directory's contents are invalid.
+    #[error("cannot use work directory {}: {problem}", path.display())]
+    Invalid {
         /// The directory.
         path: PathBuf,
-        /// Why not.
+        /// The reason.
         problem: String,
     },
     /// The log cannot be used.
-    #[error("cannot open the raft log in {}", path.display())]
+    #[error("failed to open the raft log in {}", path.display())]
     Log {
-        /// Where it is.
+        /// The log directory.
         path: PathBuf,
-        /// Why not.
+        /// The cause.
         source: log::Error,
     },
     /// The snapshot cannot be used.
@@ -90,98 +90,98 @@ pub enum Error {
     Snapshot(#[from] snapshots::Error),
 }
 
-/// A locked work directory. The lock is held until this, or what is made of it, is dropped.
+/// A locked work directory. The lock is held until this, or the [`Storage`] made from it, is dropped.
 #[derive(Debug)]
 pub struct WorkDirectory {
     path: PathBuf,
     lock: File,
-    standing: Option<Standing>,
-    /// Of the cluster's key.
+    membership: Option<Membership>,
+    /// The pin of the cluster key.
     pin: Option<Pin>,
 }
 
-/// The work directory of a master that is of a cluster, open. The lock is held until this is dropped.
+/// The opened storage of a master that belongs to a cluster. It holds the work directory's lock.
 #[derive(Debug)]
-pub struct Home {
-    /// Who the master is.
+pub struct Storage {
+    /// The master's identity.
     pub identity: Identity,
     /// The raft log.
     pub wal: Wal,
-    /// What the log held.
+    /// The log's contents at startup.
     pub recovered: Recovered,
-    /// The snapshot that the log continues.
+    /// The snapshot that the log follows.
     pub snapshot: Snapshot,
-    /// The snapshots.
+    /// The snapshot directory.
     pub snapshots: Snapshots,
-    /// Where the applied registry is.
+    /// The path of the registry cache.
     pub registry: PathBuf,
     /// The held lock.
     pub lock: File,
 }
 
 impl WorkDirectory {
-    /// Locks a work directory; creates it if it is missing, and makes it private.
+    /// Locks a work directory, creating it if necessary, and makes it private.
     ///
     /// # Errors
-    /// Another master has it, its identity cannot be read, or the file system failed.
+    /// The directory is in use, its identity cannot be read, or the file system failed.
     pub fn open(path: &Path) -> Result<Self, Error> {
         modes::create_directory(path, PRIVATE_DIRECTORY).map_err(io_error("create", path))?;
         let lock = lock(path)?;
-        if let Err(error) = modes::protect_state(path, &OWN) {
-            tracing::warn!(path = %path.display(), %error, "cannot make the work directory private; tasks may be able to read it");
+        if let Err(error) = modes::protect_state(path, &ENTRIES) {
+            tracing::warn!(path = %path.display(), %error, "failed to make the work directory private; tasks may be able to read it");
         }
         Ok(Self {
             path: path.to_path_buf(),
             lock,
-            standing: identity::read(path)?,
+            membership: identity::read(path)?,
             pin: None,
         })
     }
 
-    /// Who the master is; none where the directory is new.
-    pub fn standing(&self) -> Option<&Standing> {
-        self.standing.as_ref()
+    /// Returns the recorded membership, or `None` for a new directory.
+    pub fn membership(&self) -> Option<&Membership> {
+        self.membership.as_ref()
     }
 
-    /// The master has the cluster's key from now on, and keeps that in mind once it is of a cluster.
+    /// Records the cluster key's pin. It is persisted once the master belongs to a cluster.
     ///
     /// # Errors
     /// The file system failed.
-    pub fn know_key(&mut self, pin: Pin) -> Result<(), Error> {
+    pub fn record_key(&mut self, pin: Pin) -> Result<(), Error> {
         self.pin = Some(pin);
-        match self.standing.clone() {
-            Some(Standing::Formed(identity)) if identity.pin != self.pin => {
+        match self.membership.clone() {
+            Some(Membership::Formed(identity)) if identity.pin != self.pin => {
                 let pin = self.pin;
-                self.write(Standing::Formed(Identity { pin, ..identity }))
+                self.write(Membership::Formed(Identity { pin, ..identity }))
             }
             _ => Ok(()),
         }
     }
 
-    /// Gives a master that is of no cluster an id, durable when this returns; the one that it has, unless it was to find its
-    /// cluster another way: then those who know it under that id need not expect it any more.
+    /// Returns the durable member id of a master without a cluster, and generates one if necessary. A change of
+    /// bootstrap method generates a new id, so that peers stop expecting the old one.
     ///
     /// # Errors
-    /// It is of a cluster, there is a log without an identity, or the file system failed.
-    pub fn member(&mut self, way: Way) -> Result<u64, Error> {
-        match &self.standing {
-            Some(Standing::Formed(identity)) => {
-                return Err(self.not_ours(format!("it is of cluster {} already", identity.cluster_id)));
+    /// The master belongs to a cluster, there is a log without an identity, or the file system failed.
+    pub fn member(&mut self, way: BootstrapMethod) -> Result<u64, Error> {
+        match &self.membership {
+            Some(Membership::Formed(identity)) => {
+                return Err(self.invalid(format!("it already belongs to cluster {}", identity.cluster_id)));
             }
-            Some(Standing::Apart(apart)) if apart.way == way => return Ok(apart.member),
-            Some(Standing::Apart(_)) => {}
+            Some(Membership::Unformed(unformed)) if unformed.way == way => return Ok(unformed.member),
+            Some(Membership::Unformed(_)) => {}
             None => self.clear()?,
         }
         let member = identity::new_member();
-        self.write(Standing::Apart(Apart { member, way }))?;
+        self.write(Membership::Unformed(Unformed { member, way }))?;
         faults::MEMBER_NAMED.pass();
         Ok(member)
     }
 
-    /// Makes durable that the master begins a cluster together with these members, itself among them.
+    /// Durably creates a new cluster with these members, which include this master.
     ///
     /// # Errors
-    /// It has no id yet or is of a cluster, or the file system failed.
+    /// The master has no id or already has a cluster, or the file system failed.
     pub fn found(&mut self, cluster_id: &str, cluster: &str, members: &[Member]) -> Result<(), Error> {
         let voters: Vec<u64> = first_registry(members).members.iter().map(|member| member.id).collect();
         let data = first_registry(members).encoded();
@@ -191,20 +191,20 @@ impl WorkDirectory {
         self.begin(&bootstrap(&voters, data), state, cluster_id, cluster, founders)
     }
 
-    /// Makes durable that the master is of a cluster that is there already. Its log is empty and begins before that of
-    /// every founder, so that the leader must send a snapshot.
+    /// Durably records membership in an existing cluster. The log is empty and starts before every founder's, so the
+    /// leader must send a snapshot.
     ///
     /// # Errors
-    /// It has no id yet or is of a cluster, or the file system failed.
+    /// The master has no id or already has a cluster, or the file system failed.
     pub fn join(&mut self, cluster_id: &str, cluster: &str) -> Result<(), Error> {
         self.begin(&Snapshot::default(), HardState::default(), cluster_id, cluster, &[])
     }
 
-    /// Makes durable that the master goes on alone with what another group had, from this place on.
+    /// Durably creates a single-master group from a restored registry, at the given log position.
     ///
     /// # Errors
-    /// It has no id yet or is of a cluster, or the file system failed.
-    pub fn go_on(
+    /// The master has no id or already has a cluster, or the file system failed.
+    pub fn restore(
         &mut self,
         registry: &Registry,
         position: Position,
@@ -220,13 +220,13 @@ impl WorkDirectory {
         self.begin(&snapshot, state, cluster_id, cluster, &[])
     }
 
-    /// Opens what a master that is of a cluster needs.
+    /// Opens the log and the snapshots.
     ///
     /// # Errors
-    /// It is of none, it is damaged, or the file system failed.
-    pub fn into_home(self) -> Result<Home, Error> {
-        let Some(Standing::Formed(identity)) = self.standing else {
-            return Err(self.not_ours("its master is of no cluster yet".to_owned()));
+    /// The master has no cluster, the data is corrupt, or the file system failed.
+    pub fn into_storage(self) -> Result<Storage, Error> {
+        let Some(Membership::Formed(identity)) = self.membership else {
+            return Err(self.invalid("its master has no cluster yet".to_owned()));
         };
         let log_path = self.path.join("log");
         let in_log = |source| Error::Log {
@@ -237,13 +237,13 @@ impl WorkDirectory {
         let (mut wal, recovered) = Wal::open(disk, Options::default()).map_err(in_log)?;
         let snapshots = open_snapshots(&self.path)?;
         let snapshot = match recovered.snapshot {
-            // A newcomer that has not heard of the leader yet.
+            // A new member that has not received the leader's snapshot yet.
             Position { index: 0, .. } => Snapshot::default(),
             position => snapshots.load(position)?,
         };
         snapshots.remove_others(recovered.snapshot);
         wal.size_segments(snapshot.data.len() as u64);
-        Ok(Home {
+        Ok(Storage {
             identity,
             wal,
             recovered,
@@ -254,7 +254,7 @@ impl WorkDirectory {
         })
     }
 
-    /// Snapshot, log, identity, in this order.
+    /// Writes the snapshot, the log and the identity, in this order.
     fn begin(
         &mut self,
         snapshot: &Snapshot,
@@ -263,8 +263,8 @@ impl WorkDirectory {
         cluster: &str,
         founders: &[Member],
     ) -> Result<(), Error> {
-        let Some(Standing::Apart(Apart { member, .. })) = self.standing else {
-            return Err(self.not_ours("it is of a cluster already, or was given no id".to_owned()));
+        let Some(Membership::Unformed(Unformed { member, .. })) = self.membership else {
+            return Err(self.invalid("it already belongs to a cluster, or has no member id".to_owned()));
         };
         self.clear()?;
         let place = position(snapshot);
@@ -277,7 +277,7 @@ impl WorkDirectory {
         let created = Wal::create(disk, Options::default(), place, state);
         created.map_err(|source| Error::Log { path: log_path, source })?;
         faults::BEGIN_BEFORE_IDENTITY.pass();
-        self.write(Standing::Formed(Identity {
+        self.write(Membership::Formed(Identity {
             cluster_id: cluster_id.to_owned(),
             cluster: cluster.to_owned(),
             member,
@@ -288,7 +288,7 @@ impl WorkDirectory {
         Ok(())
     }
 
-    /// Removes the log of an attempt that was interrupted.
+    /// Removes the log of an interrupted bootstrap.
     fn clear(&self) -> Result<(), Error> {
         let log_path = self.path.join("log");
         let disk = Directory::create(&log_path).map_err(io_error("create", &log_path))?;
@@ -302,39 +302,39 @@ impl WorkDirectory {
         Ok(())
     }
 
-    fn write(&mut self, standing: Standing) -> Result<(), Error> {
-        identity::write(&self.path, &standing)?;
-        self.standing = Some(standing);
+    fn write(&mut self, membership: Membership) -> Result<(), Error> {
+        identity::write(&self.path, &membership)?;
+        self.membership = Some(membership);
         Ok(())
     }
 
-    fn not_ours(&self, problem: String) -> Error {
-        Error::NotOurs {
+    fn invalid(&self, problem: String) -> Error {
+        Error::Invalid {
             path: self.path.clone(),
             problem,
         }
     }
 }
 
-impl Home {
-    /// Opens the work directory of a master that is of a cluster, or makes a cluster of one, whose registry is empty.
+impl Storage {
+    /// Opens a master's storage, or creates a single-master cluster with an empty registry.
     ///
     /// # Errors
-    /// Another master has it, it is damaged, it waits for others, or the file system failed.
+    /// The directory is in use, corrupt or waiting for peers, or the file system failed.
     pub fn open(path: &Path, cluster: &str) -> Result<Self, Error> {
         let mut directory = WorkDirectory::open(path)?;
-        if directory.standing().is_none() {
-            let member = directory.member(Way::Peers)?;
+        if directory.membership().is_none() {
+            let member = directory.member(BootstrapMethod::Peers)?;
             let mut state = HardState::default();
             (state.term, state.commit) = (1, 1);
             let cluster_id = new_cluster_id();
             directory.begin(&bootstrap(&[member], Vec::new()), state, &cluster_id, cluster, &[])?;
         }
-        directory.into_home()
+        directory.into_storage()
     }
 }
 
-/// An id that no other cluster has.
+/// Generates a random cluster id.
 pub fn new_cluster_id() -> String {
     uuid::Uuid::new_v4().to_string()
 }
@@ -357,21 +357,21 @@ fn lock(path: &Path) -> Result<File, Error> {
     }
 }
 
-/// A log without an identity that names its cluster is of an attempt that was interrupted, unless something was written to it.
+/// Removes a log that has no cluster identity. It is left over from an interrupted bootstrap, unless it has entries.
 fn remove_unfinished(path: &Path, log_path: &Path) -> Result<(), Error> {
     let disk = Directory::create(log_path).map_err(io_error("open", log_path))?;
     let used = match Wal::open(disk, Options::default()) {
         Ok((_, recovered)) => !recovered.entries.is_empty() || recovered.snapshot.index > 1,
         Err(log::Error::Io { .. } | log::Error::Failed) => true,
-        // An interrupted creation leaves one segment, which was never written.
+        // An interrupted creation leaves one blank segment.
         Err(log::Error::Damaged { offset, .. }) => offset != 0,
         Err(log::Error::Incomplete { .. }) => true,
     };
     if used {
-        return Err(Error::NotOurs {
+        return Err(Error::Invalid {
             path: path.to_path_buf(),
             problem: format!(
-                "it has a raft log, but its file `identity` names no cluster. {}",
+                "it has a raft log, but its `identity` file names no cluster. {}",
                 log::ADVICE
             ),
         });

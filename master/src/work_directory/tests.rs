@@ -18,22 +18,22 @@ fn open(path: &Path) -> WorkDirectory {
 #[test]
 fn a_master_keeps_its_id_unless_it_is_to_find_its_cluster_another_way() {
     let directory = tempfile::tempdir().unwrap();
-    let first = open(directory.path()).member(Way::Peers).unwrap();
+    let first = open(directory.path()).member(BootstrapMethod::Peers).unwrap();
     assert!(first > 1 && first < 1 << 63, "{first}");
-    assert_eq!(open(directory.path()).member(Way::Peers).unwrap(), first);
-    let joining = open(directory.path()).member(Way::Join).unwrap();
+    assert_eq!(open(directory.path()).member(BootstrapMethod::Peers).unwrap(), first);
+    let joining = open(directory.path()).member(BootstrapMethod::Join).unwrap();
     assert_ne!(joining, first);
-    let refused = open(directory.path()).into_home().unwrap_err().to_string();
-    assert!(refused.contains("of no cluster yet"), "{refused}");
-    let refused = Home::open(directory.path(), "blue").unwrap_err().to_string();
-    assert!(refused.contains("of no cluster yet"), "{refused}");
+    let refused = open(directory.path()).into_storage().unwrap_err().to_string();
+    assert!(refused.contains("has no cluster yet"), "{refused}");
+    let refused = Storage::open(directory.path(), "blue").unwrap_err().to_string();
+    assert!(refused.contains("has no cluster yet"), "{refused}");
 
     let mut joined = open(directory.path());
     joined.join("the-cluster", "blue").unwrap();
-    let refused = joined.member(Way::Join).unwrap_err().to_string();
+    let refused = joined.member(BootstrapMethod::Join).unwrap_err().to_string();
     assert!(refused.contains("of cluster the-cluster already"), "{refused}");
     assert!(joined.join("another", "blue").is_err());
-    let home = joined.into_home().unwrap();
+    let home = joined.into_storage().unwrap();
     assert_eq!(
         (home.identity.member, home.identity.cluster_id.as_str()),
         (joining, "the-cluster")
@@ -47,12 +47,12 @@ fn a_master_keeps_its_id_unless_it_is_to_find_its_cluster_another_way() {
 #[test]
 fn all_founders_begin_with_the_same_snapshot() {
     let (one, other) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
-    let ids = [&one, &other].map(|directory| open(directory.path()).member(Way::Peers).unwrap());
+    let ids = [&one, &other].map(|directory| open(directory.path()).member(BootstrapMethod::Peers).unwrap());
     let members = ids.map(member);
     let homes = [&one, &other].map(|directory| {
         let mut directory = open(directory.path());
         directory.found("the-cluster", "blue", &members).unwrap();
-        directory.into_home().unwrap()
+        directory.into_storage().unwrap()
     });
     assert_eq!(homes[0].snapshot, homes[1].snapshot);
     assert_eq!(homes[0].identity.founders, members);
@@ -67,21 +67,21 @@ fn all_founders_begin_with_the_same_snapshot() {
 fn what_an_interrupted_founding_left_is_made_anew_and_a_used_log_is_not() {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path();
-    let id = open(path).member(Way::Peers).unwrap();
+    let id = open(path).member(BootstrapMethod::Peers).unwrap();
     let waiting = fs::read(path.join("identity")).unwrap();
     open(path).found("first", "blue", &[member(id)]).unwrap();
     // As after a crash just before the identity was written.
     fs::write(path.join("identity"), &waiting).unwrap();
-    assert_eq!(open(path).member(Way::Peers).unwrap(), id);
+    assert_eq!(open(path).member(BootstrapMethod::Peers).unwrap(), id);
     let mut second = open(path);
     second.found("second", "blue", &[member(id), member(id + 1)]).unwrap();
-    let home = second.into_home().unwrap();
+    let home = second.into_storage().unwrap();
     assert_eq!(home.identity.cluster_id, "second");
     assert_eq!(home.snapshot.get_metadata().get_conf_state().voters, [id, id + 1]);
     drop(home);
 
     // A log that was written to is nobody's to remove.
-    let mut home = open(path).into_home().unwrap();
+    let mut home = open(path).into_storage().unwrap();
     let mut entry = proffer_replication::eraftpb::Entry::default();
     (entry.index, entry.term) = (2, 2);
     let batch = log::Batch {
@@ -97,7 +97,7 @@ fn what_an_interrupted_founding_left_is_made_anew_and_a_used_log_is_not() {
         }
         let begun = (|| {
             let mut directory = WorkDirectory::open(path)?;
-            let id = directory.member(Way::Peers)?;
+            let id = directory.member(BootstrapMethod::Peers)?;
             directory.found("third", "blue", &[member(id)])
         })();
         let refused = begun.unwrap_err().to_string();
@@ -109,7 +109,7 @@ fn what_an_interrupted_founding_left_is_made_anew_and_a_used_log_is_not() {
 fn a_directory_that_an_earlier_release_left_open_becomes_private() {
     use std::os::unix::fs::MetadataExt as _;
     let directory = tempfile::tempdir().unwrap();
-    drop(Home::open(directory.path(), "blue").unwrap());
+    drop(Storage::open(directory.path(), "blue").unwrap());
     fs::create_dir(directory.path().join("registry.values")).unwrap();
     fs::write(directory.path().join("registry.values/1"), "").unwrap();
     let mut all = vec![directory.path().to_owned()];
@@ -125,7 +125,7 @@ fn a_directory_that_an_earlier_release_left_open_becomes_private() {
         next += 1;
     }
     assert!(all.len() >= 9, "{all:?}");
-    drop(Home::open(directory.path(), "blue").unwrap());
+    drop(Storage::open(directory.path(), "blue").unwrap());
     for path in all {
         assert_eq!(path.metadata().unwrap().mode() & 0o077, 0, "{}", path.display());
     }

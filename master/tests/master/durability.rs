@@ -198,7 +198,7 @@ async fn a_work_directory_has_one_master() -> anyhow::Result<()> {
     let directory = tempfile::tempdir()?;
     let first = master(directory.path()).await?;
     let refusal = format!("{:#}", master(directory.path()).await.unwrap_err());
-    anyhow::ensure!(refusal.contains("another master runs"), "{refusal}");
+    anyhow::ensure!(refusal.contains("is in use by another master"), "{refusal}");
     first.stop().await?;
     master(directory.path()).await?.stop().await
 }

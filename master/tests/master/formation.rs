@@ -408,7 +408,10 @@ async fn a_master_that_waits_says_so_and_stops_at_once() -> anyhow::Result<()> {
     let peers = group.peers();
     group.0[1].start(peers).await?;
     group.0[1]
-        .waits_for(&format!("the master at {} does not answer yet", group.0[0].address))
+        .waits_for(&format!(
+            "waiting for the master at {}, which is not reachable yet",
+            group.0[0].address
+        ))
         .await?;
     let mut client = SchedulerClient::new(group.0[1].channel().await?);
     let refused = client.submit(subscribe(framework("early", 1.0))).await.unwrap_err();

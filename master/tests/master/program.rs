@@ -84,7 +84,7 @@ async fn a_killed_master_forgets_nothing_and_a_second_one_is_refused() -> anyhow
         .output()?;
     let message = String::from_utf8_lossy(&refused.stderr).into_owned();
     anyhow::ensure!(
-        !refused.status.success() && message.contains("another master runs"),
+        !refused.status.success() && message.contains("is in use by another master"),
         "{message}"
     );
 

@@ -92,7 +92,7 @@ pub(super) async fn log() -> anyhow::Result<()> {
     let browser = Browser::start().await?;
     let page = links::file(&framework.id().value, "writer", "stdout");
     browser.enter(&mut cluster, 0, &page).await?;
-    browser.until_text("passed by").await?;
+    browser.until_text("skipped").await?;
     let before = Metrics::of(&browser).await?;
     tokio::time::sleep(Duration::from_secs(super::seconds(60)?)).await;
     Metrics::of(&browser).await?.print("log", &before);

@@ -12,7 +12,7 @@ use hyper_util::rt::TokioIo;
 use proffer_http::leader_search::{LeaderSearch, MasterFailure, SearchPolicy};
 use proffer_http::tls::{Connector, HANDSHAKE_WITHIN};
 use proffer_identity::{Machine, client};
-use proffer_master::transport::Gathered;
+use proffer_master::transport::CoalescingStream;
 use proffer_proto::api::agent_link_client::AgentLinkClient;
 use rustls::ClientConfig;
 use tokio::net::TcpStream;
@@ -98,11 +98,11 @@ impl Connections {
 }
 
 /// Batches writes, so that sharing a connection among many agents costs the simulation little CPU.
-async fn connect(master: Uri) -> io::Result<TokioIo<Gathered<TcpStream>>> {
+async fn connect(master: Uri) -> io::Result<TokioIo<CoalescingStream<TcpStream>>> {
     let authority = master.authority().ok_or(io::ErrorKind::InvalidInput)?;
     let stream = TcpStream::connect(authority.as_str()).await?;
     stream.set_nodelay(true)?;
-    Ok(TokioIo::new(Gathered::new(stream)))
+    Ok(TokioIo::new(CoalescingStream::new(stream)))
 }
 
 /// The reconnect loop.

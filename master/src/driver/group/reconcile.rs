@@ -9,12 +9,12 @@ use proffer_proto::registry::{Member, PutMember, RaiseLevel};
 use super::join::member_of;
 use crate::driver::Driver;
 use crate::peers::PROTOCOL;
-use crate::work_directory::CLOSED_FROM_LEVEL;
+use crate::work_directory::AUTHENTICATION_LEVEL;
 
 /// Level 1 has no member records.
 const LEVEL_MIN: u32 = 1;
 /// The highest level that a group without a cluster key can reach.
-const LEVEL_WITHOUT_KEY: u32 = CLOSED_FROM_LEVEL - 1;
+const LEVEL_WITHOUT_KEY: u32 = AUTHENTICATION_LEVEL - 1;
 
 /// The reconciliation state.
 #[derive(Debug, Default)]

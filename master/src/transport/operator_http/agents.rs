@@ -15,7 +15,7 @@ use serde::ser::{Serialize, SerializeMap, Serializer};
 use super::Context;
 use super::query::{self, IdFilter, ParsedQuery, or_error_response, seconds};
 use super::resources::{ResourceTotals, full, text_of_ranges, text_of_set};
-use crate::view::{Listed, Sketch, Write, shown, shown_agents};
+use crate::view::{EntryEncoder, JsonPlanner, LazyList, agent_encoder, entry_encoder};
 
 #[derive(Debug, serde::Deserialize)]
 pub(super) struct Parameters {
@@ -39,26 +39,26 @@ async fn list(context: &Context, asked: ParsedQuery<Parameters>) -> Result<Respo
             });
             entries
         };
-        let sketch = Sketch::default();
-        let whole = shown_agents(|agent: &Agent, out| json::append(&FullAgentJson(agent), out));
+        let planner = JsonPlanner::default();
+        let whole = agent_encoder(|agent: &Agent, out| json::append(&FullAgentJson(agent), out));
         let page = Page {
-            slaves: sketch.list(selected(List::Agents), &whole),
-            recovered_slaves: sketch.list(selected(List::RecoveredAgents), &recovered()),
+            slaves: planner.list(selected(List::Agents), &whole),
+            recovered_slaves: planner.list(selected(List::RecoveredAgents), &recovered()),
         };
-        sketch.write(&page)
+        planner.write(&page)
     });
     page.await
 }
 
 #[derive(serde::Serialize)]
 struct Page<'a> {
-    slaves: Listed<'a>,
-    recovered_slaves: Listed<'a>,
+    slaves: LazyList<'a>,
+    recovered_slaves: LazyList<'a>,
 }
 
 /// Returns the encoder for agents that have not reregistered since the election.
-pub(super) fn recovered() -> Write {
-    shown(|agent: &v1::AgentInfo, out| json::append(&AgentInfoJson(agent), out))
+pub(super) fn recovered() -> EntryEncoder {
+    entry_encoder(|agent: &v1::AgentInfo, out| json::append(&AgentInfoJson(agent), out))
 }
 
 pub(super) fn id(agent: &v1::AgentInfo) -> &str {

@@ -12,7 +12,7 @@ use prost::Message as _;
 
 use super::{Context, core_requests, events, process_calls, responses};
 use crate::transport::{CALL_BYTES_MAX, error_responses};
-use crate::view::{is_long, place};
+use crate::view::{is_streamed, reader_permit};
 
 pub(super) async fn answer(context: Context, request: Request) -> Response {
     let answer = respond(&context, request).await;
@@ -35,7 +35,7 @@ async fn respond(context: &Context, request: Request) -> Result<Response, Refusa
             None => Ok(StatusCode::OK.into_response()),
         };
     }
-    if is_long(kind) {
+    if is_streamed(kind) {
         let answer = context.readers.call(kind, wanted, context.visibility()).await?;
         return Ok(responses::long(wanted, answer));
     }
@@ -52,7 +52,7 @@ async fn encoded(encoding: Encoding, response: master::Response) -> Result<Respo
     let body = if response.encoded_len() <= responses::SMALL_BYTES {
         encoding.encode(&response)
     } else {
-        place().await.work(move || encoding.encode(&response)).await?
+        reader_permit().await.run(move || encoding.encode(&response)).await?
     };
     Ok(responses::answer(encoding.media_type(), body))
 }

@@ -29,7 +29,7 @@ use crate::driver::{ClosedStream, Request};
 use crate::encoded_event::{EncodedEvent, WAITING_BYTES_MAX};
 use crate::stream_queue::{Outbox, QueueLimits, Reader, outbox};
 use crate::transport::http::ConnectionCloser;
-use crate::view::{SharedResponse, place, subscribed};
+use crate::view::{SharedResponse, reader_permit, subscribed};
 
 /// The heartbeat interval. It matches the one that the core reports in SUBSCRIBED.
 const HEARTBEAT: Duration = Duration::from_secs(15);
@@ -120,7 +120,7 @@ impl Events {
 /// Handles SUBSCRIBE over HTTP.
 pub(super) async fn stream(context: &Context, head: &Parts, encoding: Encoding) -> Result<Response, Refusal> {
     let (view, events) = subscribe(context, |outbox| ConnectionCloser::with(head, outbox)).await?;
-    let first = place().await.work(move || state(view, encoding)).await?;
+    let first = reader_permit().await.run(move || state(view, encoding)).await?;
     let records = events.into_stream().then(move |event| async move {
         match event {
             Ok(event) => record(encoding, event).await,
@@ -133,8 +133,8 @@ pub(super) async fn stream(context: &Context, head: &Parts, encoding: Encoding) 
 
 /// Streams the first record, which has the cluster's state.
 fn state(view: Arc<View>, encoding: Encoding) -> BoxStream<'static, Result<Bytes, String>> {
-    let outline = subscribed(&view, encoding);
-    let state = SharedResponse::with_length(view, outline);
+    let plan = subscribed(&view, encoding);
+    let state = SharedResponse::with_length(view, plan);
     let length = state.length().unwrap_or_default();
     if length <= WHOLE_BYTES_MAX {
         return once(ready(Ok(recordio::write(length, |out| state.write(out))))).boxed();
@@ -147,7 +147,7 @@ async fn record(encoding: Encoding, event: EncodedEvent) -> Result<Bytes, String
     if event.0.len() <= responses::SMALL_BYTES {
         return Ok(framed(encoding, &event));
     }
-    let written = place().await.work(move || framed(encoding, &event));
+    let written = reader_permit().await.run(move || framed(encoding, &event));
     written.await.map_err(|refusal| refusal.text)
 }
 

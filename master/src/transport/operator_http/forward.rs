@@ -23,12 +23,12 @@ use crate::transport::error_responses;
 pub(in crate::transport) const FORWARDED_BY: HeaderName = HeaderName::from_static(guard::FORWARDED_BY);
 /// The header with the original client's address.
 pub(in crate::transport) const FORWARDED_FOR: HeaderName = HeaderName::from_static("proffer-forwarded-for");
-const CONNECT_WITHIN: Duration = Duration::from_secs(2);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 /// Longer than any request may wait on the leader before its response starts.
-const ANSWERS_WITHIN: Duration = Duration::from_secs(130);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(130);
 
 /// Hop-by-hop headers, and the browser's origin headers, which this master has already checked.
-const LEFT_OUT: [HeaderName; 11] = [
+const STRIPPED_HEADERS: [HeaderName; 11] = [
     header::CONNECTION,
     header::HOST,
     header::ORIGIN,
@@ -68,7 +68,7 @@ pub(super) async fn to_leader(State(forwarding): State<Forwarding>, request: Req
             "this master is no longer the leader; the leader is {leader}: try again"
         ));
     }
-    match forwarding.hand_on(&leader, request).await {
+    match forwarding.forward(&leader, request).await {
         Ok(response) => response,
         Err(reason) => unavailable(format!(
             "failed to forward the request to the leader {leader}: {reason}"
@@ -78,14 +78,14 @@ pub(super) async fn to_leader(State(forwarding): State<Forwarding>, request: Req
 
 impl Forwarding {
     /// Forwards a request to the leader.
-    pub(in crate::transport) async fn hand_on(&self, leader: &str, request: Request) -> Result<Response, String> {
-        let opening = tokio::time::timeout(CONNECT_WITHIN, self.dial.open(leader)).await;
+    pub(in crate::transport) async fn forward(&self, leader: &str, request: Request) -> Result<Response, String> {
+        let opening = tokio::time::timeout(CONNECT_TIMEOUT, self.dial.open(leader)).await;
         let connection = opening.map_err(|_| "connection timed out".to_owned())??;
         let answer = send_once(connection, self.addressed(leader, request)?);
-        let answer = tokio::time::timeout(ANSWERS_WITHIN, answer).await;
+        let answer = tokio::time::timeout(RESPONSE_TIMEOUT, answer).await;
         let answer = answer.map_err(|_| "request timed out".to_owned())?;
         let mut answer = answer.map_err(|error| error.to_string())?.map(Body::new);
-        leave_out(answer.headers_mut());
+        strip_headers(answer.headers_mut());
         // This master adds its own cluster header.
         answer.headers_mut().remove(CLUSTER);
         Ok(answer)
@@ -103,7 +103,7 @@ impl Forwarding {
         let path = head.uri.path_and_query().map_or("/", |path| path.as_str());
         head.uri = path.parse::<Uri>().map_err(|error| error.to_string())?;
         head.version = Version::HTTP_11;
-        leave_out(&mut head.headers);
+        strip_headers(&mut head.headers);
         head.headers.insert(header::HOST, value(leader)?);
         head.headers.insert(FORWARDED_BY, value(&me.address)?);
         head.headers.insert(CLUSTER, value(&me.cluster_id)?);
@@ -111,8 +111,8 @@ impl Forwarding {
     }
 }
 
-fn leave_out(headers: &mut HeaderMap) {
-    for name in &LEFT_OUT {
+fn strip_headers(headers: &mut HeaderMap) {
+    for name in &STRIPPED_HEADERS {
         headers.remove(name);
     }
 }

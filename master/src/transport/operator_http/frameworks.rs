@@ -14,7 +14,7 @@ use super::Context;
 use super::query::{self, IdFilter, ParsedQuery, or_error_response, seconds};
 use super::resources::{ResourceTotals, role};
 use super::task_json;
-use crate::view::{Listed, Sketch, shown};
+use crate::view::{JsonPlanner, LazyList, entry_encoder};
 
 #[derive(Debug, serde::Deserialize)]
 pub(super) struct Parameters {
@@ -29,8 +29,8 @@ async fn list(context: &Context, asked: ParsedQuery<Parameters>) -> Result<Respo
     let parameters = query::read(asked)?;
     let question = ("/frameworks", parameters.framework_id.clone());
     let page = context.page(question, move |view| {
-        let sketch = Sketch::default();
-        sketch.write(&Frameworks::of(&sketch, view, &IdFilter(parameters.framework_id)))
+        let planner = JsonPlanner::default();
+        planner.write(&Frameworks::of(&planner, view, &IdFilter(parameters.framework_id)))
     });
     page.await
 }
@@ -45,27 +45,27 @@ pub(super) struct Frameworks<'a> {
 }
 
 impl<'a> Frameworks<'a> {
-    pub(super) fn of(sketch: &'a Sketch, view: &View, selection: &IdFilter) -> Self {
+    pub(super) fn of(planner: &'a JsonPlanner, view: &View, selection: &IdFilter) -> Self {
         let task = task_json::write();
-        let running = shown(|executor: &Executor, out| json::append(&ExecutorJson(executor), out));
+        let running = entry_encoder(|executor: &Executor, out| json::append(&ExecutorJson(executor), out));
         let known = view.frameworks();
         let known = known.filter(|framework| selection.accepts(&framework.id().value));
         let whole = known.map(|framework| FrameworkJson {
             framework: framework.message(),
-            tasks: sketch.list(framework.entries(List::Tasks), &task),
-            unreachable_tasks: sketch.list(framework.entries(List::UnreachableTasks), &task),
-            completed_tasks: sketch.list(framework.entries(List::CompletedTasks), &task),
-            executors: sketch.list(view.executors_of(framework.id()), &running),
+            tasks: planner.list(framework.entries(List::Tasks), &task),
+            unreachable_tasks: planner.list(framework.entries(List::UnreachableTasks), &task),
+            completed_tasks: planner.list(framework.entries(List::CompletedTasks), &task),
+            executors: planner.list(view.executors_of(framework.id()), &running),
         });
         let removed = view.removed_frameworks();
         let removed = removed.filter(|framework| selection.accepts(id(framework)));
         let removed = removed.map(|framework| {
             let executors = framework.framework_info.id.as_ref().map(|id| view.executors_of(id));
             FrameworkJson {
-                tasks: sketch.list(Vec::new(), &task),
-                unreachable_tasks: sketch.list(Vec::new(), &task),
-                completed_tasks: sketch.list(Vec::new(), &task),
-                executors: sketch.list(executors.unwrap_or_default(), &running),
+                tasks: planner.list(Vec::new(), &task),
+                unreachable_tasks: planner.list(Vec::new(), &task),
+                completed_tasks: planner.list(Vec::new(), &task),
+                executors: planner.list(executors.unwrap_or_default(), &running),
                 framework,
             }
         });
@@ -100,10 +100,10 @@ pub(super) fn summary<M: SerializeMap>(map: &mut M, framework: &Framework) -> Re
 
 struct FrameworkJson<'a> {
     framework: Framework,
-    tasks: Listed<'a>,
-    unreachable_tasks: Listed<'a>,
-    completed_tasks: Listed<'a>,
-    executors: Listed<'a>,
+    tasks: LazyList<'a>,
+    unreachable_tasks: LazyList<'a>,
+    completed_tasks: LazyList<'a>,
+    executors: LazyList<'a>,
 }
 
 impl Serialize for FrameworkJson<'_> {

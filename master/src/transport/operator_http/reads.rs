@@ -10,7 +10,7 @@ use proffer_proto::v1::master::{Call, Response, response};
 use tokio::time::timeout_at;
 
 use super::{Context, core_requests, process_calls};
-use crate::view::place;
+use crate::view::reader_permit;
 
 /// The longest that a call waits for the next event.
 const WAIT_MAX: Duration = Duration::from_secs(10);
@@ -38,16 +38,16 @@ impl Context {
 
     /// Handles a read-only call without parameters.
     pub(super) async fn get(&self, kind: Type) -> Result<Response, Refusal> {
-        let place = match kind {
+        let permit = match kind {
             Type::GetHealth | Type::GetVersion | Type::GetMaster | Type::GetWeights | Type::GetMaintenanceSchedule => {
                 None
             }
-            _ => Some(place().await),
+            _ => Some(reader_permit().await),
         };
         let view = self.view().await?;
         let read = move || view.read(kind).unwrap_or_default();
-        let mut response = match place {
-            Some(place) => place.work(read).await?,
+        let mut response = match permit {
+            Some(permit) => permit.run(read).await?,
             None => read(),
         };
         process_calls::complete(self, &mut response);

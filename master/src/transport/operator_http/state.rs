@@ -17,7 +17,7 @@ use super::agents::{self, AgentJson};
 use super::frameworks::Frameworks;
 use super::query::{IdFilter, or_error_response};
 use crate::transport::MasterDescription;
-use crate::view::{Listed, Sketch, shown_agents};
+use crate::view::{JsonPlanner, LazyList, agent_encoder};
 
 pub(super) async fn page(context: Context) -> Response {
     or_error_response(write(&context).await)
@@ -31,8 +31,8 @@ async fn write(context: &Context) -> Result<Response, Refusal> {
     }
     let page = move |view: &View| {
         let info = view.master_info().cloned().unwrap_or_default();
-        let sketch = Sketch::default();
-        sketch.write(&Page::of(&sketch, &about, &info, view))
+        let planner = JsonPlanner::default();
+        planner.write(&Page::of(&planner, &about, &info, view))
     };
     context.page(("/state", has_flags), page).await
 }
@@ -55,8 +55,8 @@ struct Page<'a> {
     leader_info: serde_json::Value,
     cluster: &'a str,
     flags: BTreeMap<&'a str, &'a str>,
-    slaves: Listed<'a>,
-    recovered_slaves: Listed<'a>,
+    slaves: LazyList<'a>,
+    recovered_slaves: LazyList<'a>,
     #[serde(flatten)]
     frameworks: Frameworks<'a>,
     /// Always empty, but tools expect the field.
@@ -64,9 +64,9 @@ struct Page<'a> {
 }
 
 impl<'a> Page<'a> {
-    fn of(sketch: &'a Sketch, about: &'a MasterDescription, master: &'a MasterInfo, view: &'a View) -> Self {
+    fn of(planner: &'a JsonPlanner, about: &'a MasterDescription, master: &'a MasterInfo, view: &'a View) -> Self {
         let (activated_slaves, deactivated_slaves, unreachable_slaves) = agents::counts(view);
-        let registered = shown_agents(|agent: &Agent, out| json::append(&AgentJson(agent), out));
+        let registered = agent_encoder(|agent: &Agent, out| json::append(&AgentJson(agent), out));
         let flag = |flag: &'a Flag| (flag.name.as_str(), flag.value());
         Page {
             version: about.plain_version(),
@@ -93,9 +93,9 @@ impl<'a> Page<'a> {
             }),
             cluster: &about.cluster,
             flags: about.settings.iter().map(flag).collect(),
-            slaves: sketch.list(view.entries(List::Agents), &registered),
-            recovered_slaves: sketch.list(view.entries(List::RecoveredAgents), &agents::recovered()),
-            frameworks: Frameworks::of(sketch, view, &IdFilter(None)),
+            slaves: planner.list(view.entries(List::Agents), &registered),
+            recovered_slaves: planner.list(view.entries(List::RecoveredAgents), &agents::recovered()),
+            frameworks: Frameworks::of(planner, view, &IdFilter(None)),
             orphan_tasks: [],
         }
     }

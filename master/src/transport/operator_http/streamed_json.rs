@@ -5,17 +5,17 @@ use proffer_http::{Encoding, Refusal};
 use proffer_master_core::view::View;
 
 use super::{Context, responses};
-use crate::view::{Outline, Question};
+use crate::view::{ReadRequest, ResponsePlan};
 
 impl Context {
     /// Streams a JSON response. Concurrent requests with the same path, parameters and visibility share it.
     pub(super) async fn page(
         &self,
         (path, parameters): (&str, impl std::fmt::Debug),
-        outline: impl FnOnce(&View) -> Outline + Send + 'static,
+        plan: impl FnOnce(&View) -> ResponsePlan + Send + 'static,
     ) -> Result<Response, Refusal> {
-        let question = Question::Page(format!("{path} {parameters:?}"));
-        let answer = self.readers.answer(question, self.visibility(), outline).await?;
+        let request = ReadRequest::Page(format!("{path} {parameters:?}"));
+        let answer = self.readers.answer(request, self.visibility(), plan).await?;
         Ok(responses::long(Encoding::Json, answer))
     }
 }

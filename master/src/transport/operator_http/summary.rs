@@ -12,23 +12,23 @@ use serde::ser::{Serialize, SerializeMap, Serializer};
 
 use super::query::or_error_response;
 use super::{Context, agents, frameworks};
-use crate::view::{Listed, Sketch, shown_agents};
+use crate::view::{JsonPlanner, LazyList, agent_encoder};
 
 pub(super) async fn page(context: Context) -> Response {
     let about = context.about.clone();
     let page = context.page(("/state-summary", ()), move |view| {
         let (by_agent, by_framework) = count_tasks(view);
-        let summary = shown_agents(move |agent: &Agent, out| {
+        let summary = agent_encoder(move |agent: &Agent, out| {
             let tally = by_agent.get(agents::id(&agent.agent_info));
             json::append(&SummaryJson(Subject::Agent(agent), tally), out);
         });
         let frameworks: Vec<Framework> = view.frameworks().map(|framework| framework.message()).collect();
         let (hostname, _) = about.advertise.rsplit_once(':').unwrap_or((&about.advertise, ""));
-        let sketch = Sketch::default();
-        sketch.write(&Page {
+        let planner = JsonPlanner::default();
+        planner.write(&Page {
             hostname,
             cluster: &about.cluster,
-            slaves: sketch.list(view.entries(List::Agents), &summary),
+            slaves: planner.list(view.entries(List::Agents), &summary),
             frameworks: frameworks
                 .iter()
                 .map(|framework| {
@@ -47,7 +47,7 @@ pub(super) async fn page(context: Context) -> Response {
 struct Page<'a> {
     hostname: &'a str,
     cluster: &'a str,
-    slaves: Listed<'a>,
+    slaves: LazyList<'a>,
     frameworks: Vec<SummaryJson<'a>>,
 }
 

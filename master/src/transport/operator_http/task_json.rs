@@ -5,11 +5,11 @@ use proffer_proto::v1::{Task, TaskStatus};
 use serde::ser::{Serialize, SerializeMap as _, Serializer};
 
 use super::resources::{ResourceTotals, role};
-use crate::view::{Write, shown};
+use crate::view::{EntryEncoder, entry_encoder};
 
 /// Returns the encoder for a list of tasks.
-pub(super) fn write() -> Write {
-    shown(|task: &Task, out| json::append(&TaskJson(task), out))
+pub(super) fn write() -> EntryEncoder {
+    entry_encoder(|task: &Task, out| json::append(&TaskJson(task), out))
 }
 
 struct TaskJson<'a>(&'a Task);

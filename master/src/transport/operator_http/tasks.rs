@@ -8,7 +8,7 @@ use proffer_proto::v1::Task;
 use super::Context;
 use super::query::{self, IdFilter, ParsedQuery, or_error_response};
 use super::task_json;
-use crate::view::{Listed, Sketch, decode_entry};
+use crate::view::{JsonPlanner, LazyList, decode_entry};
 
 /// The default of the `limit` parameter.
 const DEFAULT_LIMIT: usize = 100;
@@ -48,9 +48,9 @@ async fn list(context: &Context, asked: ParsedQuery<Parameters>) -> Result<Respo
             parameters.limit.unwrap_or(DEFAULT_LIMIT),
         );
         let tasks = tasks.into_iter().skip(offset).take(limit).map(|(_, entry)| entry);
-        let sketch = Sketch::default();
-        sketch.write(&Page {
-            tasks: sketch.list(tasks.collect(), &task_json::write()),
+        let planner = JsonPlanner::default();
+        planner.write(&Page {
+            tasks: planner.list(tasks.collect(), &task_json::write()),
         })
     });
     page.await
@@ -58,7 +58,7 @@ async fn list(context: &Context, asked: ParsedQuery<Parameters>) -> Result<Respo
 
 #[derive(serde::Serialize)]
 struct Page<'a> {
-    tasks: Listed<'a>,
+    tasks: LazyList<'a>,
 }
 
 /// Returns the active, unreachable and completed tasks.

@@ -183,6 +183,6 @@ impl Site {
             Reply::Page(_, html) => parts(&html),
             Reply::Elsewhere(_) => Vec::new(),
         };
-        Ok(Arc::new(view::place().await.work(write).await?))
+        Ok(Arc::new(view::reader_permit().await.run(write).await?))
     }
 }

@@ -100,7 +100,7 @@ async fn at_leader(site: Site, request: Request, next: Next) -> Response {
         Some(leader) if leader == site.context.me.address => return next.run(request).await,
         Some(leader) if !is_forwarded => {
             // A master that is no longer or not yet the leader returns 503.
-            if let Ok(answer) = site.forwarding.hand_on(&leader, request).await
+            if let Ok(answer) = site.forwarding.forward(&leader, request).await
                 && (is_stream || answer.status() != StatusCode::SERVICE_UNAVAILABLE)
             {
                 return answer;

@@ -11,8 +11,8 @@ use proffer_master_core::view::{View, Visibility};
 use proffer_pages::Model;
 use proffer_pages::deeds::{Deed, rehearsed};
 use proffer_pages::model::{Millis, SERVICE, Subject};
-use proffer_pages::place::Place;
 use proffer_pages::query::Query;
+use proffer_pages::reader_permit::Place;
 use proffer_pages::reading::Answers;
 use proffer_pages::task_source::{Active, TaskSource};
 use proffer_pages::watch::Watch;
@@ -31,7 +31,7 @@ use super::tick::Tick;
 use crate::driver::MastersCall;
 use crate::transport::masters;
 use crate::transport::operator_http::{core_requests, process_calls};
-use crate::view::{discard, place};
+use crate::view::{drop_on_reader_pool, reader_permit};
 
 /// How long a page waits for a scheduler.
 const SCHEDULER_TIMEOUT: DurationInfo = DurationInfo {
@@ -107,7 +107,7 @@ impl Site {
             model.tasks.rows();
             model
         };
-        place().await.work(read).await
+        reader_permit().await.run(read).await
     }
 
     /// Returns the model for a page, and loads tasks only if the page needs them.
@@ -131,12 +131,12 @@ impl Site {
         let mut model = self.read(&mut latest, visibility).await?;
         latest.watch.look(&mut model);
         let model = Arc::new(model);
-        discard(latest.model.replace((tick, model.clone())));
+        drop_on_reader_pool(latest.model.replace((tick, model.clone())));
         // Evict the model after this tick, because that of a large cluster uses much memory.
         drop(latest);
         tokio::spawn(async move {
             Tick::now().wait_for_next().await;
-            discard(shared.lock().await.model.take_if(|(read, _)| *read == tick));
+            drop_on_reader_pool(shared.lock().await.model.take_if(|(read, _)| *read == tick));
         });
         Ok(model)
     }
@@ -144,7 +144,7 @@ impl Site {
     /// Invalidates the caller's cached model after a change.
     pub(super) async fn invalidate_model(&self) {
         let shared = self.latest.of(self.context.visibility()).await;
-        discard(shared.lock().await.model.take());
+        drop_on_reader_pool(shared.lock().await.model.take());
     }
 
     async fn read(&self, latest: &mut CacheEntry, visibility: Visibility) -> Result<Model, Refusal> {
@@ -190,7 +190,7 @@ impl Site {
             };
             Model::read(now(), &state, ViewTasks(view), &answers)
         };
-        place().await.work(write).await
+        reader_permit().await.run(write).await
     }
 
     /// Returns this master's list of the group.

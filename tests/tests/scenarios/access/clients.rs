@@ -135,7 +135,7 @@ async fn without_tls_callers_on_the_same_host_need_a_token_at_followers_too() ->
     ensure!(health.starts_with("HTTP/1.1 200 "), "{health}");
     let advice = raw(&address, &get("/state", "")).await?;
     ensure!(
-        advice.starts_with("HTTP/1.1 403 ") && advice.contains("wants TLS"),
+        advice.starts_with("HTTP/1.1 403 ") && advice.contains("requires TLS"),
         "{advice}"
     );
     Ok(())

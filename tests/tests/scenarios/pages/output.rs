@@ -114,12 +114,12 @@ async fn a_flood_passes_by_and_an_agent_that_is_away_is_named() -> anyhow::Resul
     browser
         .enter(&mut cluster, 0, &links::file(id, "flood", "stdout"))
         .await?;
-    browser.until_text("passed by").await?;
+    browser.until_text("skipped").await?;
 
     browser.enter(&mut cluster, 0, &links::task(id, "flood")).await?;
     cluster.agent(0).kill();
     browser
-        .until_text("Its files can be read again when it is back")
+        .until_text("Its files are available again when it reconnects")
         .await?;
     ensure!(browser.text("h1").await?.contains("flood"));
     cluster.restart_agent(0).await?;

@@ -75,7 +75,7 @@ fn return_to_a_backup(systems: &Systems, page: &mut Page<'_>) -> anyhow::Result<
         proffer masters restore /var/backups/proffer-* 2>&1 || systemctl start proffer-master";
     let refusal = systems.run("n1", without_link)?;
     ensure!(
-        refusal.contains("/var/lib/private/proffer/master is of a master"),
+        refusal.contains("/var/lib/private/proffer/master already belongs to a master"),
         "{refusal}"
     );
     wait_until_healthy(systems)?;

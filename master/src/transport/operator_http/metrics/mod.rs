@@ -22,7 +22,7 @@ use tokio::sync::{Mutex, oneshot};
 
 use super::{Context, ask, query, rendering};
 use crate::driver::{MasterMetrics, Request};
-use crate::view::place;
+use crate::view::reader_permit;
 
 const CACHE_TTL: Duration = Duration::from_secs(1);
 
@@ -40,7 +40,7 @@ impl Context {
         }
         let (reply, answered) = oneshot::channel();
         let master_metrics = ask::send(&self.handle, Request::Metrics { reply }, answered).await?;
-        let master_metrics = Arc::new(place().await.work(|| master_metrics.count()).await?);
+        let master_metrics = Arc::new(reader_permit().await.run(|| master_metrics.count()).await?);
         *latest = Some((Instant::now(), master_metrics.clone()));
         Ok(master_metrics)
     }

@@ -11,20 +11,20 @@ use proffer_http::Refusal;
 use proffer_master_core::view::View;
 use tokio::sync::OwnedSemaphorePermit;
 
-use super::outline::{Outline, Piece};
-use super::places::{PLACES, failed, place};
+use super::plan::{Chunk, ResponsePlan};
+use super::reader_pool::{THREADS_MAX, panic_error, reader_permit};
 
 /// Encoded chunks are cached for readers that lag by up to this many. For slower readers they are encoded again.
 const CACHED_CHUNKS: usize = 32;
 /// Chunks requested at a time: each thread of the pool encodes one and has one queued.
-const READ_AHEAD: usize = 2 * PLACES;
+const READ_AHEAD: usize = 2 * THREADS_MAX;
 
 /// A response body that is encoded chunk by chunk, as its readers consume it.
 #[derive(Debug)]
 pub struct SharedResponse {
     view: Arc<View>,
     length: Option<usize>,
-    chunks: Vec<Piece>,
+    chunks: Vec<Chunk>,
     /// One slot for each chunk, filled if the chunk was encoded recently.
     cache: Vec<tokio::sync::Mutex<Option<Bytes>>>,
     /// The indices of the filled slots, oldest first.
@@ -36,12 +36,12 @@ pub struct SharedResponse {
 }
 
 impl SharedResponse {
-    pub(super) fn new(view: Arc<View>, outline: Outline, permit: Option<OwnedSemaphorePermit>) -> Self {
-        let length = outline.length;
-        let chunks = outline.into_pieces();
+    pub(super) fn new(view: Arc<View>, plan: ResponsePlan, permit: Option<OwnedSemaphorePermit>) -> Self {
+        let length = plan.length;
+        let chunks = plan.into_chunks();
         Self {
             view,
-            length: length.or_else(|| chunks.iter().map(Piece::length).sum()),
+            length: length.or_else(|| chunks.iter().map(Chunk::length).sum()),
             cache: chunks.iter().map(|_| tokio::sync::Mutex::default()).collect(),
             chunks,
             cached: Mutex::default(),
@@ -51,10 +51,10 @@ impl SharedResponse {
     }
 
     /// Creates a response for one reader, with a known length. Finding the length may take an extra encoding pass.
-    pub fn with_length(view: Arc<View>, outline: Outline) -> Self {
-        let mut response = Self::new(view, outline, None);
+    pub fn with_length(view: Arc<View>, plan: ResponsePlan) -> Self {
+        let mut response = Self::new(view, plan, None);
         let mut encoded = Vec::new();
-        let length = |chunk: &Piece| {
+        let length = |chunk: &Chunk| {
             encoded.clear();
             chunk.write(&response.view, &mut encoded);
             encoded.len()
@@ -92,7 +92,7 @@ impl SharedResponse {
         let chunks = stream::iter(0..self.chunks.len()).map(move |index| {
             // Spawned, because other readers may wait for this chunk while this one is stalled.
             let chunk = tokio::spawn(self.clone().chunk(index));
-            async { chunk.await.unwrap_or_else(|_| Err(failed())) }
+            async { chunk.await.unwrap_or_else(|_| Err(panic_error())) }
         });
         chunks.buffered(READ_AHEAD).boxed()
     }
@@ -101,7 +101,7 @@ impl SharedResponse {
         if index + 1 == self.chunks.len() {
             self.release_permit();
         }
-        if let Piece::Text(text) = &self.chunks[index] {
+        if let Chunk::Text(text) = &self.chunks[index] {
             return Ok(text.clone());
         }
         let mut slot = self.cache[index].lock().await;
@@ -110,7 +110,7 @@ impl SharedResponse {
         }
         let _in_progress = self.in_progress.clone();
         let response = self.clone();
-        let encoded = place().await.work(move || response.encode(index)).await?;
+        let encoded = reader_permit().await.run(move || response.encode(index)).await?;
         *slot = Some(encoded.clone());
         drop(slot);
         self.note_cached(index);

@@ -1,0 +1,70 @@
+//! The reader pool: two low-priority threads for expensive read work.
+
+use std::sync::LazyLock;
+
+use http::StatusCode;
+use proffer_http::Refusal;
+use tokio::runtime::{Builder, Runtime};
+use tokio::sync::{Semaphore, SemaphorePermit};
+
+/// Two threads are enough for readers. More would take CPU time from scheduling.
+pub(super) const THREADS_MAX: usize = 2;
+
+static PERMITS: Semaphore = Semaphore::const_new(THREADS_MAX);
+
+/// Under CPU contention, offers and launches get nine times the share of readers.
+const NICENESS: i32 = 10;
+
+/// Only this runtime's blocking pool is used. Its threads exit when idle.
+static THREADS: LazyLock<Runtime> = LazyLock::new(|| {
+    let threads = Builder::new_current_thread()
+        .thread_name("readers")
+        .on_thread_start(lower_priority)
+        .build();
+    threads.expect("building a runtime without drivers cannot fail")
+});
+
+fn lower_priority() {
+    // Relative to the process, not to the spawning thread, whose priority may be lowered already.
+    let niceness = rustix::process::getpriority_process(Some(rustix::process::getpid())).unwrap_or_default() + NICENESS;
+    // On Linux this sets the priority of one thread. A failure is harmless.
+    let _ = rustix::process::setpriority_process(Some(rustix::thread::gettid()), niceness);
+}
+
+/// A permit to run one job on the reader pool.
+#[derive(Debug)]
+pub struct ReaderPermit {
+    /// The semaphore is never closed.
+    _permit: Option<SemaphorePermit<'static>>,
+}
+
+/// Waits for a permit.
+pub async fn reader_permit() -> ReaderPermit {
+    ReaderPermit {
+        _permit: PERMITS.acquire().await.ok(),
+    }
+}
+
+impl ReaderPermit {
+    /// Runs a job on the pool.
+    ///
+    /// # Errors
+    /// The job panicked.
+    pub async fn run<T: Send + 'static>(self, work: impl FnOnce() -> T + Send + 'static) -> Result<T, Refusal> {
+        let done = THREADS.spawn_blocking(work).await;
+        done.map_err(|_| panic_error())
+    }
+}
+
+/// Drops a large value on the pool, because a million deallocations would stall a runtime thread.
+pub fn drop_on_reader_pool(large: Option<impl Send + 'static>) {
+    if let Some(large) = large {
+        THREADS.spawn_blocking(move || drop(large));
+    }
+}
+
+/// Returns the error for a job that panicked.
+pub(super) fn panic_error() -> Refusal {
+    let text = "internal error while encoding the response; see the master's log";
+    Refusal::new(StatusCode::INTERNAL_SERVER_ERROR, text)
+}
