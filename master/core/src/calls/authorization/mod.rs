@@ -103,7 +103,7 @@ pub fn permit(known: &RegistryAccess, caller: &Caller, need: RequiredPermission)
         (RequiredPermission::Nothing, _) | (_, Permissions::All) => Ok(()),
         (_, Permissions::None) => Err(Refusal::Unidentified),
         (
-            RequiredPermission::TMPKNOWN
+            RequiredPermission::Known
             | RequiredPermission::Stream
             | RequiredPermission::Content
             | RequiredPermission::State(_),
