@@ -99,8 +99,9 @@ fn no_modules_import_each_other() {
         None,
         &mut imports,
     );
+    // Guards against a scan that finds nothing. The modules of a small crate may be independent.
     assert!(
-        imports.values().filter(|used| !used.is_empty()).count() > 5,
+        (1..=5).contains(&imports.len()) || imports.values().filter(|used| !used.is_empty()).count() > 5,
         "{imports:?}"
     );
     assert_eq!(find(&imports), None, "these modules import each other");

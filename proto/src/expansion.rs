@@ -9,9 +9,12 @@
 use prost::Name;
 
 use crate::Rejection;
-use crate::limits::{DECODED_BYTES_MAX, INTERNAL_DECODED_BYTES_MAX};
-use crate::required::{DEPTH_MAX, malformed, next_field, occurrences};
+use crate::wire_format::{DEPTH_MAX, malformed, next_field, occurrences};
 
+/// The memory that one decoded request may take.
+pub const DECODED_BYTES_MAX: usize = 64 << 20;
+/// The same for a message of an agent or of another master. A registration lists all tasks of an agent.
+pub const INTERNAL_DECODED_BYTES_MAX: usize = 512 << 20;
 /// Shorter messages cannot reach the limit, and are not scanned.
 const UNSCANNED_BYTES_MAX: usize = 16 << 10;
 /// The allocator's overhead for one allocation.

@@ -29,6 +29,7 @@ pub mod resources;
 pub mod roles;
 pub mod secrets;
 pub mod states;
+mod wire_format;
 
 /// The messages of the v1 API, by their packages.
 #[allow(missing_docs, deprecated, clippy::all)]

@@ -2,12 +2,9 @@
 
 use prost::{Message, Name};
 
+pub use crate::expansion::{DECODED_BYTES_MAX, INTERNAL_DECODED_BYTES_MAX};
 use crate::{Rejection, expansion};
 
-/// The memory that one decoded request may take.
-pub const DECODED_BYTES_MAX: usize = 64 << 20;
-/// The same for a message of an agent or of another master. A registration lists all tasks of an agent.
-pub const INTERNAL_DECODED_BYTES_MAX: usize = 512 << 20;
 /// The largest encoded message between an agent and a master.
 pub const LINK_MESSAGE_BYTES_MAX: usize = 64 << 20;
 /// The largest encoded task, executor or status.

@@ -9,10 +9,9 @@ mod fast_path;
 use bytes::Bytes;
 use prost::{DecodeError, Message, Name};
 
+pub use crate::wire_format::DEPTH_MAX;
+use crate::wire_format::{malformed, next_field, occurrences};
 use crate::{Rejection, expansion};
-
-/// How deep messages may be nested; prost has the same limit.
-pub const DEPTH_MAX: u32 = 100;
 
 /// The required-field rules of one message type.
 pub(crate) struct MessageRule {
@@ -130,10 +129,6 @@ pub(crate) fn checked<T: Name>(
     })
 }
 
-pub(crate) fn malformed(what: &str) -> Rejection {
-    Rejection::new("", format!("is malformed: {what}"), "the protobuf encoding of its type")
-}
-
 /// A stack of the occurrences of message fields that are being checked, shared by all levels to avoid allocations.
 struct Walk<'a> {
     /// Each occurrence's field index and bytes.
@@ -208,101 +203,6 @@ impl<'a> Walk<'a> {
         self.parts.truncate(base);
         Ok(())
     }
-}
-
-/// Counts the top-level occurrences of a field in well-formed bytes.
-pub(crate) fn occurrences(mut bytes: &[u8], number: u32) -> usize {
-    let mut count = 0;
-    while let (false, Ok((found, _))) = (bytes.is_empty(), next_field(&mut bytes)) {
-        count += usize::from(found == number);
-    }
-    count
-}
-
-/// Consumes one field, and returns its number and, if it is length-delimited, its payload.
-#[inline]
-pub(crate) fn next_field<'a>(bytes: &mut &'a [u8]) -> Result<(u32, Option<&'a [u8]>), Rejection> {
-    let (number, wire) = key(bytes)?;
-    let payload = match wire {
-        3 => {
-            skip_group(bytes, number)?;
-            None
-        }
-        4 => {
-            return Err(malformed(&format!(
-                "field {number} ends a group that was never started"
-            )));
-        }
-        wire => value(bytes, number, wire)?,
-    };
-    Ok((number, payload))
-}
-
-fn key(bytes: &mut &[u8]) -> Result<(u32, u8), Rejection> {
-    let key = varint(bytes)?;
-    let number = u32::try_from(key >> 3).unwrap_or(0);
-    if number == 0 || number >= 1 << 29 {
-        return Err(malformed(&format!("{} is not a valid field number", key >> 3)));
-    }
-    Ok((number, (key & 7) as u8))
-}
-
-/// Consumes a value of any wire type but a group.
-fn value<'a>(bytes: &mut &'a [u8], number: u32, wire: u8) -> Result<Option<&'a [u8]>, Rejection> {
-    match wire {
-        0 => varint(bytes).map(|_| None),
-        1 => take(bytes, 8, number).map(|_| None),
-        2 => {
-            let length = varint(bytes)?;
-            take(bytes, length, number).map(Some)
-        }
-        5 => take(bytes, 4, number).map(|_| None),
-        other => Err(malformed(&format!("field {number} has wire type {other}"))),
-    }
-}
-
-/// Skips to the end of a group; the open groups are kept in a list, not on the call stack.
-fn skip_group(bytes: &mut &[u8], number: u32) -> Result<(), Rejection> {
-    let mut open = vec![number];
-    while let Some(&innermost) = open.last() {
-        match key(bytes)? {
-            (inner, 3) if open.len() < DEPTH_MAX as usize => open.push(inner),
-            (inner, 3) => {
-                return Err(malformed(&format!(
-                    "group {inner} is nested more than {DEPTH_MAX} deep"
-                )));
-            }
-            (ended, 4) if ended == innermost => {
-                open.pop();
-            }
-            (ended, 4) => {
-                return Err(malformed(&format!(
-                    "group {innermost} is closed by the end tag of group {ended}"
-                )));
-            }
-            (inner, wire) => {
-                value(bytes, inner, wire)?;
-            }
-        }
-    }
-    Ok(())
-}
-
-fn take<'a>(bytes: &mut &'a [u8], length: u64, number: u32) -> Result<&'a [u8], Rejection> {
-    let available = bytes.len();
-    let length = usize::try_from(length).ok().filter(|length| *length <= available);
-    let Some(length) = length else {
-        return Err(malformed(&format!(
-            "field {number} is longer than the {available} bytes left"
-        )));
-    };
-    let (taken, rest) = bytes.split_at(length);
-    *bytes = rest;
-    Ok(taken)
-}
-
-fn varint(bytes: &mut &[u8]) -> Result<u64, Rejection> {
-    fast_path::varint(bytes).ok_or_else(|| malformed("a varint is truncated or longer than ten bytes"))
 }
 
 #[cfg(test)]

@@ -522,7 +522,7 @@ impl ::prost::Name for Call {
         "/mesos.v1.agent.Call".into()
     }
 }
-/// The answer to a call.
+/// The response to a call.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Response {
     #[prost(enumeration = "response::Type", optional, tag = "1")]
@@ -658,7 +658,7 @@ pub mod response {
         pub size: u64,
         #[prost(bytes = "vec", required, tag = "2")]
         pub data: ::prost::alloc::vec::Vec<u8>,
-        /// Where what is kept begins, if `offset` lies before it. What was removed reads as zeros.
+        /// The first retained offset, if `offset` lies before it. Removed data reads as zeros.
         #[prost(uint64, optional, tag = "1000")]
         pub kept_from: ::core::option::Option<u64>,
     }
@@ -716,7 +716,7 @@ pub mod response {
             pub resource_statistics: ::core::option::Option<
                 super::super::super::ResourceStatistics,
             >,
-            /// Proffer: the task whose container it is; unset for that of a custom executor.
+            /// Proffer: the container's task; unset for the container of a custom executor.
             #[prost(message, optional, tag = "1000")]
             pub task_id: ::core::option::Option<super::super::super::TaskId>,
         }

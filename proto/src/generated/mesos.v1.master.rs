@@ -352,7 +352,7 @@ pub mod call {
         pub force: ::core::option::Option<bool>,
         #[prost(message, repeated, tag = "2")]
         pub quota_configs: ::prost::alloc::vec::Vec<super::super::quota::QuotaConfig>,
-        /// Nothing is changed; the answer is what would be violated.
+        /// Changes nothing, and returns the violations.
         #[prost(bool, optional, tag = "1000")]
         pub dry_run: ::core::option::Option<bool>,
     }
@@ -445,7 +445,7 @@ pub mod call {
             "/mesos.v1.master.Call.KillTask".into()
         }
     }
-    /// One of them, or both: a role of a framework.
+    /// Selects a framework, a role, or one role of a framework.
     #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
     pub struct Explain {
         #[prost(message, optional, tag = "1")]
@@ -485,15 +485,15 @@ pub mod call {
             "/mesos.v1.master.Call.GetEvents".into()
         }
     }
-    /// A request in the terms of HTTP.
+    /// An HTTP-style request to a scheduler.
     #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
     pub struct Ask {
         #[prost(message, required, tag = "1")]
         pub framework_id: super::super::FrameworkId,
-        /// GET or HEAD to look, any other to change something.
+        /// GET or HEAD to read, any other method to make a change.
         #[prost(string, required, tag = "2")]
         pub method: ::prost::alloc::string::String,
-        /// With the query.
+        /// The path, including the query.
         #[prost(string, required, tag = "3")]
         pub path: ::prost::alloc::string::String,
         /// 2 MiB at most.
@@ -502,7 +502,7 @@ pub mod call {
         /// How long the scheduler may take: 30 seconds if unset, 120 seconds at most.
         #[prost(message, optional, tag = "5")]
         pub timeout: ::core::option::Option<super::super::DurationInfo>,
-        /// `gzip` if the body of the answer may be packed. 15 MiB of that are a much longer answer.
+        /// `gzip` if the response body may be compressed, which lets its 15 MiB hold a much larger response.
         #[prost(string, optional, tag = "6")]
         pub accept_encoding: ::core::option::Option<::prost::alloc::string::String>,
     }
@@ -573,15 +573,15 @@ pub mod call {
         MarkAgentGone = 32,
         /// Kills one task on behalf of an operator.
         KillTask = 1000,
-        /// Asks why a framework or a role is not offered more.
+        /// Explains why a framework or a role is not offered more.
         Explain = 1001,
-        /// Asks what is lent as revocable, and what of it is being taken back.
+        /// Lists revocable resources in use, and pending preemptions.
         GetLoans = 1002,
-        /// Asks what happened in the cluster.
+        /// Lists cluster events.
         GetEvents = 1003,
-        /// Makes a request of a framework's scheduler.
+        /// Forwards a request to a framework's scheduler.
         Ask = 1005,
-        /// Asks what schedulers have published of what they run.
+        /// Lists the workloads that schedulers have published.
         GetSubjects = 1006,
     }
     impl Type {
@@ -705,7 +705,7 @@ impl ::prost::Name for Call {
         "/mesos.v1.master.Call".into()
     }
 }
-/// The answer to a call.
+/// The response to a call.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Response {
     #[prost(enumeration = "response::Type", optional, tag = "1")]
@@ -942,10 +942,10 @@ pub mod response {
             pub estimated_drain_start_time: ::core::option::Option<
                 super::super::super::TimeInfo,
             >,
-            /// Since when the agent is unreachable.
+            /// The time at which the agent became unreachable.
             #[prost(message, optional, tag = "1000")]
             pub unreachable_time: ::core::option::Option<super::super::super::TimeInfo>,
-            /// What of the allocated resources is in use: `cpus`, `mem` and `disk` of each role, some seconds old.
+            /// The measured usage of `cpus`, `mem` and `disk` by role, a few seconds old.
             #[prost(message, repeated, tag = "1001")]
             pub resources_in_use: ::prost::alloc::vec::Vec<
                 super::super::super::Resource,
@@ -1021,10 +1021,11 @@ pub mod response {
             pub offer_constraints: ::core::option::Option<
                 super::super::super::scheduler::OfferConstraints,
             >,
-            /// Its scheduler answers requests that come through the masters, by ASK.
+            /// Its scheduler accepts requests through the masters, by ASK.
             #[prost(bool, optional, tag = "1000")]
             pub takes_requests: ::core::option::Option<bool>,
-            /// For a shared scheduler: the roles in which it may run workloads, with those below them; `all` is every role.
+            /// For a shared scheduler: the roles, including their children, in which it may run workloads; `all` is every
+            /// role.
             #[prost(string, repeated, tag = "1001")]
             pub served_roles: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
         }
@@ -1232,17 +1233,17 @@ pub mod response {
         pub struct Violation {
             #[prost(string, required, tag = "1")]
             pub role: ::prost::alloc::string::String,
-            /// The resource, where it is about one.
+            /// The resource concerned, if any.
             #[prost(string, optional, tag = "2")]
             pub resource: ::core::option::Option<::prost::alloc::string::String>,
-            /// The field of the call, what is wrong with it, and what would be accepted.
+            /// The field of the call, its problem, and the accepted values.
             #[prost(string, required, tag = "3")]
             pub field: ::prost::alloc::string::String,
             #[prost(string, required, tag = "4")]
             pub problem: ::prost::alloc::string::String,
             #[prost(string, required, tag = "5")]
             pub accepted: ::prost::alloc::string::String,
-            /// `force` sets it all the same.
+            /// `force` overrides this violation.
             #[prost(bool, required, tag = "6")]
             pub forcible: bool,
         }
@@ -1267,12 +1268,12 @@ pub mod response {
             "/mesos.v1.master.Response.UpdateQuota".into()
         }
     }
-    /// Some agents have not come back since the master was elected. What runs on them is missing in the answer.
+    /// Some agents have not reregistered since the election, so their tasks are missing from the response.
     #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
     pub struct Incomplete {
         #[prost(uint32, required, tag = "1")]
         pub agents_missing: u32,
-        /// How many agents are expected, with those that are missing.
+        /// The number of expected agents, including the missing ones.
         #[prost(uint32, required, tag = "2")]
         pub agents: u32,
     }
@@ -1286,7 +1287,7 @@ pub mod response {
             "/mesos.v1.master.Response.Incomplete".into()
         }
     }
-    /// What happened in the cluster, oldest first.
+    /// Cluster events, oldest first.
     #[derive(Clone, PartialEq, ::prost::Message)]
     pub struct GetEvents {
         #[prost(message, repeated, tag = "1")]
@@ -1299,18 +1300,18 @@ pub mod response {
     pub mod get_events {
         #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
         pub struct Event {
-            /// Grows from event to event. All masters use the same numbers.
+            /// Increases with each event. All masters use the same numbers.
             #[prost(uint64, required, tag = "1")]
             pub number: u64,
             #[prost(message, required, tag = "2")]
             pub time: super::super::super::TimeInfo,
-            /// What happened, such as `agent-unreachable`. Frameworks use words of their own.
+            /// The type of event, such as `agent-unreachable`. Frameworks define their own types.
             #[prost(string, required, tag = "3")]
             pub kind: ::prost::alloc::string::String,
-            /// The name of what it happened to: a host, a framework, a task, a service.
+            /// The name of the affected object: a host, a framework, a task or a service.
             #[prost(string, required, tag = "4")]
             pub subject: ::prost::alloc::string::String,
-            /// Why it happened, or more about it.
+            /// The cause, or further details.
             #[prost(string, optional, tag = "5")]
             pub message: ::core::option::Option<::prost::alloc::string::String>,
             #[prost(message, optional, tag = "6")]
@@ -1342,10 +1343,10 @@ pub mod response {
             "/mesos.v1.master.Response.GetEvents".into()
         }
     }
-    /// What the scheduler answered.
+    /// The scheduler's response.
     #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
     pub struct Ask {
-        /// A status of HTTP.
+        /// An HTTP status code.
         #[prost(uint32, required, tag = "1")]
         pub status: u32,
         #[prost(bytes = "vec", optional, tag = "2")]
@@ -1353,7 +1354,7 @@ pub mod response {
         /// The media type of the body.
         #[prost(string, optional, tag = "3")]
         pub content_type: ::core::option::Option<::prost::alloc::string::String>,
-        /// `gzip` if the body is packed.
+        /// `gzip` if the body is compressed.
         #[prost(string, optional, tag = "4")]
         pub content_encoding: ::core::option::Option<::prost::alloc::string::String>,
     }
@@ -1407,18 +1408,18 @@ pub mod response {
             "/mesos.v1.master.Response.GetSubjects".into()
         }
     }
-    /// What is lent as revocable because nobody wants it who may have it, by agent.
+    /// Idle reserved or guaranteed resources that are allocated to others as revocable, by agent.
     #[derive(Clone, PartialEq, ::prost::Message)]
     pub struct GetLoans {
         #[prost(message, repeated, tag = "1")]
         pub agents: ::prost::alloc::vec::Vec<get_loans::Agent>,
-        /// Since the master was elected: offers of what was idle,
+        /// Since the election: the number of offers of idle resources.
         #[prost(uint64, required, tag = "2")]
         pub offers: u64,
-        /// tasks whose frameworks were asked to end them,
+        /// The number of tasks whose preemption was announced to their frameworks.
         #[prost(uint64, required, tag = "3")]
         pub tasks_recalled: u64,
-        /// those of them that ended without being killed, and those that were killed.
+        /// The number of those tasks that stopped in time; `tasks_killed` counts those that were killed.
         #[prost(uint64, required, tag = "4")]
         pub tasks_returned: u64,
         #[prost(uint64, required, tag = "5")]
@@ -1426,7 +1427,7 @@ pub mod response {
     }
     /// Nested message and enum types in `GetLoans`.
     pub mod get_loans {
-        /// What a task holds of it, or an offer that is not answered.
+        /// The revocable resources of one task, or of an outstanding offer.
         #[derive(Clone, PartialEq, ::prost::Message)]
         pub struct Loan {
             #[prost(message, required, tag = "1")]
@@ -1450,7 +1451,7 @@ pub mod response {
                 "/mesos.v1.master.Response.GetLoans.Loan".into()
             }
         }
-        /// Who wants what of it back.
+        /// A framework and the resources that are being preempted for it.
         #[derive(Clone, PartialEq, ::prost::Message)]
         pub struct Wanted {
             #[prost(message, required, tag = "1")]
@@ -1474,7 +1475,7 @@ pub mod response {
         }
         #[derive(Clone, PartialEq, ::prost::Message)]
         pub struct Recall {
-            /// The tasks that have not ended then are killed.
+            /// Tasks that are still running at this time are killed.
             #[prost(message, required, tag = "1")]
             pub deadline: super::super::super::TimeInfo,
             #[prost(bool, required, tag = "2")]
@@ -1498,7 +1499,7 @@ pub mod response {
             pub agent_id: super::super::super::AgentId,
             #[prost(string, required, tag = "2")]
             pub hostname: ::prost::alloc::string::String,
-            /// What of the agent stands behind the loans.
+            /// The agent's non-revocable resources that back the revocable ones.
             #[prost(message, repeated, tag = "3")]
             pub backing: ::prost::alloc::vec::Vec<super::super::super::Resource>,
             #[prost(message, repeated, tag = "4")]
@@ -1527,18 +1528,18 @@ pub mod response {
             "/mesos.v1.master.Response.GetLoans".into()
         }
     }
-    /// Why each role of a framework, or each framework of a role, is not offered more; true at one moment.
+    /// A snapshot of the reasons that each role of a framework, or each framework of a role, is not offered more.
     #[derive(Clone, PartialEq, ::prost::Message)]
     pub struct Explain {
         #[prost(message, repeated, tag = "1")]
         pub claims: ::prost::alloc::vec::Vec<explain::Claim>,
-        /// So many more claims are not explained, because it would take too long.
+        /// The number of further framework roles that were skipped to bound the time.
         #[prost(uint32, optional, tag = "2")]
         pub omitted: ::core::option::Option<u32>,
     }
     /// Nested message and enum types in `Explain`.
     pub mod explain {
-        /// Who has offers that were not answered, or gangs that wait.
+        /// A framework that holds resources in outstanding offers or for waiting gangs.
         #[derive(Clone, PartialEq, ::prost::Message)]
         pub struct Holder {
             #[prost(message, required, tag = "1")]
@@ -1547,7 +1548,7 @@ pub mod response {
             pub framework_name: ::prost::alloc::string::String,
             #[prost(string, required, tag = "3")]
             pub role: ::prost::alloc::string::String,
-            /// How many offers; for GANG, how many agents something is held on.
+            /// The number of offers; for GANG, the number of agents with held resources.
             #[prost(uint32, required, tag = "4")]
             pub offers: u32,
             #[prost(message, repeated, tag = "5")]
@@ -1555,7 +1556,7 @@ pub mod response {
             /// When the oldest of these offers was made.
             #[prost(message, optional, tag = "6")]
             pub since: ::core::option::Option<super::super::super::TimeInfo>,
-            /// When the first of them may be rescinded for the role that waits; unset where no offer has a deadline.
+            /// The earliest time at which one of them may be rescinded for the waiting role; unset if no offer has a deadline.
             #[prost(message, optional, tag = "7")]
             pub until: ::core::option::Option<super::super::super::TimeInfo>,
         }
@@ -1573,11 +1574,11 @@ pub mod response {
         pub struct Reason {
             #[prost(enumeration = "reason::Kind", required, tag = "1")]
             pub kind: i32,
-            /// How many agents it is about.
+            /// The number of agents with this reason.
             #[prost(uint32, required, tag = "2")]
             pub agents: u32,
-            /// The most that one of them has free of what may be offered to the role, and which agent that is. For HELD with what is in
-            /// the offers.
+            /// The largest free resources that one of these agents could offer to the role, and that agent. For HELD it
+            /// includes the offered resources.
             #[prost(message, repeated, tag = "3")]
             pub largest: ::prost::alloc::vec::Vec<super::super::super::Resource>,
             #[prost(message, optional, tag = "4")]
@@ -1607,25 +1608,25 @@ pub mod response {
             #[repr(i32)]
             pub enum Kind {
                 Unknown = 0,
-                /// It wants no offers.
+                /// The framework has suppressed offers.
                 Suppressed = 1,
                 /// Its scheduler is not connected.
                 FrameworkAway = 2,
                 /// It is being removed.
                 FrameworkEnding = 3,
-                /// The framework does not name the role any more.
+                /// The framework is no longer subscribed to the role.
                 RoleLeft = 4,
-                /// What is free there is in its own offers.
+                /// The free resources are in the framework's own offers.
                 Offered = 5,
                 /// Everything is used by tasks and executors.
                 InUse = 6,
-                /// What it could have is in the offers of `holders`.
+                /// The resources are in the offers of `holders`.
                 Held = 7,
-                /// It refused what is free; the first refusal ends at `until`.
+                /// An offer filter covers the free resources; the first filter expires at `until`.
                 Filtered = 8,
-                /// The limit of `role` for `resource` leaves no more.
+                /// The quota limit of `role` for `resource` is reached.
                 Limit = 9,
-                /// The rest is kept free for the guarantees of other roles.
+                /// The remaining resources are headroom for the guarantees of other roles.
                 Guarantees = 10,
                 /// Its offer constraints do not accept the agent.
                 Constraints = 11,
@@ -1633,30 +1634,30 @@ pub mod response {
                 Region = 12,
                 /// The agent has GPUs.
                 Gpus = 13,
-                /// What is free is reserved for others, or revocable.
+                /// The free resources are reserved for others, or revocable.
                 Reserved = 14,
-                /// What is free is less than it takes.
+                /// The free resources are below the framework's minimum.
                 TooSmall = 15,
-                /// No shape that it asked for fits.
+                /// None of its requested resource shapes fits.
                 Demand = 16,
-                /// All that it asked for was launched.
+                /// All of its requested resources were launched.
                 DemandMet = 17,
                 AgentDraining = 18,
                 AgentDeactivated = 19,
-                /// The agent's connection is broken.
+                /// The agent is disconnected.
                 AgentDisconnected = 20,
                 AgentUnreachable = 21,
-                /// The agent has not come back since the master was elected.
+                /// The agent has not reregistered since the election.
                 AgentNotBack = 22,
                 /// The agent is about to leave.
                 AgentLeaving = 23,
                 /// It is about to be offered.
                 Pending = 24,
-                /// What it could have is held for gangs of `holders`, which wait for their last members.
+                /// The resources are held for gangs of `holders`, which wait for their last members.
                 Gang = 25,
-                /// What it could have is lent to `holders`; where it is being taken back, it is there at `until` at the latest.
+                /// `holders` use the resources as revocable. If they are being preempted, they are free by `until`.
                 Lent = 26,
-                /// Its scheduler reads its events more slowly than they come.
+                /// Its scheduler is not keeping up with its events.
                 FrameworkBehind = 27,
             }
             impl Kind {
@@ -1754,10 +1755,11 @@ pub mod response {
             pub allocated: ::prost::alloc::vec::Vec<super::super::super::Resource>,
             #[prost(message, repeated, tag = "5")]
             pub offered: ::prost::alloc::vec::Vec<super::super::super::Resource>,
-            /// Together they are about every agent once.
+            /// Every agent is counted under exactly one reason.
             #[prost(message, repeated, tag = "6")]
             pub reasons: ::prost::alloc::vec::Vec<Reason>,
-            /// The framework let offers be rescinded that others waited for, and is offered until then only what no other wants.
+            /// The framework held offers until they were rescinded for others, so until this time it is offered only
+            /// uncontended resources.
             #[prost(message, optional, tag = "7")]
             pub last_until: ::core::option::Option<super::super::super::TimeInfo>,
         }
@@ -1815,7 +1817,7 @@ pub mod response {
         GetMaintenanceStatus = 16,
         GetMaintenanceSchedule = 17,
         GetQuota = 18,
-        /// The answer to a dry run of UPDATE_QUOTA.
+        /// The response to a dry run of UPDATE_QUOTA.
         UpdateQuota = 1000,
         Explain = 1001,
         GetLoans = 1002,

@@ -155,7 +155,7 @@ impl ::prost::Name for DurationInfo {
         "/mesos.v1.DurationInfo".into()
     }
 }
-/// Where a process listens.
+/// A network address.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Address {
     #[prost(string, optional, tag = "1")]
@@ -199,7 +199,7 @@ impl ::prost::Name for Url {
         "/mesos.v1.URL".into()
     }
 }
-/// A window during which a machine is planned to be away.
+/// A window during which a machine is planned to be unavailable.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Unavailability {
     #[prost(message, required, tag = "1")]
@@ -331,13 +331,14 @@ pub struct FrameworkInfo {
         ::prost::alloc::string::String,
         OfferFilters,
     >,
-    /// Proffer: says a master to agents; the principal's tasks may not run as root, whatever name root has on the agent's host.
+    /// Proffer: set by a master for agents. The principal's tasks may not run as root, under any user name on the agent's
+    /// host.
     #[prost(bool, optional, tag = "1000")]
     pub not_as_root: ::core::option::Option<bool>,
 }
 /// Nested message and enum types in `FrameworkInfo`.
 pub mod framework_info {
-    /// A behaviour that the framework declares to understand.
+    /// A feature that the framework declares support for.
     #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
     pub struct Capability {
         #[prost(enumeration = "capability::Type", optional, tag = "1")]
@@ -367,9 +368,11 @@ pub mod framework_info {
             MultiRole = 6,
             ReservationRefinement = 7,
             RegionAware = 8,
-            /// It is offered what is lent until `lent_until`, and launches only tasks there that end before.
+            /// It is offered resources that are held for a gang until `lent_until`, and launches only tasks on them that end
+            /// before then.
             Backfill = 1000,
-            /// Proffer: what is offered to it may be shown to others of this capability; who accepts first has it.
+            /// Proffer: its offers may also go to other frameworks with this capability; the first to accept gets the
+            /// resources.
             OptimisticOffers = 1001,
         }
         impl Type {
@@ -501,7 +504,7 @@ pub mod check_info {
             "/mesos.v1.CheckInfo.Tcp".into()
         }
     }
-    /// Proffer: asks `grpc.health.v1.Health/Check` on this port of 127.0.0.1.
+    /// Proffer: calls `grpc.health.v1.Health/Check` on this port of 127.0.0.1.
     #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
     pub struct Grpc {
         #[prost(uint32, required, tag = "1")]
@@ -653,7 +656,7 @@ pub mod health_check {
             "/mesos.v1.HealthCheck.TCPCheckInfo".into()
         }
     }
-    /// Proffer: asks `grpc.health.v1.Health/Check` on this port of the local host.
+    /// Proffer: calls `grpc.health.v1.Health/Check` on this port of the local host.
     #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
     pub struct GrpcCheckInfo {
         #[prost(uint32, required, tag = "1")]
@@ -783,7 +786,7 @@ pub mod command_info {
         pub cache: ::core::option::Option<bool>,
         #[prost(string, optional, tag = "5")]
         pub output_file: ::core::option::Option<::prost::alloc::string::String>,
-        /// Ours: `sha256:` and 64 hexadecimal digits. What does not have this content is not used.
+        /// Proffer: `sha256:` and 64 hexadecimal digits. An artifact with another checksum is not used.
         #[prost(string, optional, tag = "1000")]
         pub checksum: ::core::option::Option<::prost::alloc::string::String>,
     }
@@ -889,7 +892,7 @@ impl ::prost::Name for ExecutorInfo {
         "/mesos.v1.ExecutorInfo".into()
     }
 }
-/// Where a machine stands.
+/// The location of a machine.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct DomainInfo {
     #[prost(message, optional, tag = "1")]
@@ -1309,7 +1312,7 @@ impl ::prost::Name for Value {
         "/mesos.v1.Value".into()
     }
 }
-/// A named fact about an agent that is no resource.
+/// A named property of an agent that is not a resource.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Attribute {
     #[prost(string, required, tag = "1")]
@@ -1384,7 +1387,7 @@ pub mod resource {
             "/mesos.v1.Resource.AllocationInfo".into()
         }
     }
-    /// For whom the resource is kept; a stack of these refines a reservation.
+    /// A reservation for a role; a stack of these refines a reservation.
     #[derive(Clone, PartialEq, ::prost::Message)]
     pub struct ReservationInfo {
         #[prost(string, optional, tag = "1")]
@@ -1395,7 +1398,7 @@ pub mod resource {
         pub role: ::core::option::Option<::prost::alloc::string::String>,
         #[prost(enumeration = "reservation_info::Type", optional, tag = "4")]
         pub r#type: ::core::option::Option<i32>,
-        /// Proffer: a name that who reserves may give the reservation, to find it again.
+        /// Proffer: an optional name, by which the reservation's creator can find it again.
         #[prost(string, optional, tag = "1000")]
         pub id: ::core::option::Option<::prost::alloc::string::String>,
     }
@@ -1451,7 +1454,7 @@ pub mod resource {
             "/mesos.v1.Resource.ReservationInfo".into()
         }
     }
-    /// What makes a disk resource more than space.
+    /// The persistence, mount and source of a disk resource.
     #[derive(Clone, PartialEq, ::prost::Message)]
     pub struct DiskInfo {
         #[prost(message, optional, tag = "1")]
@@ -1596,7 +1599,7 @@ pub mod resource {
             "/mesos.v1.Resource.DiskInfo".into()
         }
     }
-    /// Marks a resource that may be taken back.
+    /// Marks a resource that can be preempted.
     #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
     pub struct RevocableInfo {}
     impl ::prost::Name for RevocableInfo {
@@ -1898,7 +1901,7 @@ impl ::prost::Name for DiskStatistics {
         "/mesos.v1.DiskStatistics".into()
     }
 }
-/// A sample of what a container uses.
+/// A sample of a container's resource usage.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ResourceStatistics {
     #[prost(double, required, tag = "1")]
@@ -2013,7 +2016,7 @@ pub struct ResourceStatistics {
     pub net_rate_statistics: ::core::option::Option<resource_statistics::RateStatistics>,
     #[prost(message, optional, tag = "55")]
     pub net_ephemeral_ports: ::core::option::Option<value::Range>,
-    /// Ours: waiting for resources, where the kernel counts it, and the most memory that was charged.
+    /// Proffer: pressure stall information, if the kernel provides it, and the peak memory usage.
     #[prost(message, optional, tag = "1000")]
     pub pressure: ::core::option::Option<PressureStatistics>,
     #[prost(uint64, optional, tag = "1001")]
@@ -2096,7 +2099,7 @@ impl ::prost::Name for ResourceStatistics {
         "/mesos.v1.ResourceStatistics".into()
     }
 }
-/// Ours: how much of the time the processes of a container stood still for want of a resource.
+/// Proffer: the time for which a container's processes were stalled on a resource.
 #[derive(Clone, Copy, PartialEq, ::prost::Message)]
 pub struct PressureStatistics {
     #[prost(message, optional, tag = "1")]
@@ -2110,12 +2113,12 @@ pub struct PressureStatistics {
 pub mod pressure_statistics {
     #[derive(Clone, Copy, PartialEq, ::prost::Message)]
     pub struct Pressure {
-        /// Of the last ten seconds, in percent: some of its processes, all of them.
+        /// The percentage of the last ten seconds in which some, or all, of its processes were stalled.
         #[prost(double, optional, tag = "1")]
         pub some_percent: ::core::option::Option<f64>,
         #[prost(double, optional, tag = "2")]
         pub full_percent: ::core::option::Option<f64>,
-        /// Since the start.
+        /// Totals since the container started.
         #[prost(double, optional, tag = "3")]
         pub some_total_secs: ::core::option::Option<f64>,
         #[prost(double, optional, tag = "4")]
@@ -2328,7 +2331,7 @@ impl ::prost::Name for PerfStatistics {
         "/mesos.v1.PerfStatistics".into()
     }
 }
-/// What a framework asks of offers to a role.
+/// A framework's minimum requirements for offers to a role.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct OfferFilters {
     #[prost(message, optional, tag = "1")]
@@ -2382,14 +2385,14 @@ impl ::prost::Name for OfferFilters {
         "/mesos.v1.OfferFilters".into()
     }
 }
-/// What a framework would like to be offered.
+/// Resources that a framework would like to be offered.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Request {
     #[prost(message, optional, tag = "1")]
     pub agent_id: ::core::option::Option<AgentId>,
     #[prost(message, repeated, tag = "2")]
     pub resources: ::prost::alloc::vec::Vec<Resource>,
-    /// How often this is wanted.
+    /// The number of such resource sets that are wanted.
     #[prost(uint32, optional, tag = "1000", default = "1")]
     pub count: ::core::option::Option<u32>,
 }
@@ -2428,23 +2431,23 @@ pub struct Offer {
     pub allocation_info: ::core::option::Option<resource::AllocationInfo>,
     #[prost(message, optional, tag = "11")]
     pub domain: ::core::option::Option<DomainInfo>,
-    /// Proffer: the offer is rescinded then if it was neither accepted nor declined.
+    /// Proffer: the offer is rescinded at this time unless it was accepted or declined.
     #[prost(message, optional, tag = "1001")]
     pub deadline: ::core::option::Option<TimeInfo>,
-    /// Proffer: from then on it is rescinded as soon as another framework waits for what it holds.
+    /// Proffer: from this time on, the offer is rescinded as soon as another framework waits for its resources.
     #[prost(message, optional, tag = "1002")]
     pub patient_until: ::core::option::Option<TimeInfo>,
-    /// What is offered is held for a gang that waits. A task on it needs a `max_completion_time` that ends before, and is killed
-    /// where the gang has found the rest of its places earlier.
+    /// The resources are held for a waiting gang. A task on them needs a `max_completion_time` that ends before this time,
+    /// and is killed if the gang can start earlier.
     #[prost(message, optional, tag = "1000")]
     pub lent_until: ::core::option::Option<TimeInfo>,
-    /// Proffer: others with the capability OPTIMISTIC_OFFERS may be shown the same.
+    /// Proffer: the same resources may be offered to other frameworks with the capability OPTIMISTIC_OFFERS.
     #[prost(bool, optional, tag = "1003")]
     pub shared: ::core::option::Option<bool>,
 }
 /// Nested message and enum types in `Offer`.
 pub mod offer {
-    /// What an ACCEPT asks for.
+    /// An operation of an ACCEPT call.
     #[derive(Clone, PartialEq, ::prost::Message)]
     pub struct Operation {
         #[prost(enumeration = "operation::Type", optional, tag = "1")]
@@ -2735,7 +2738,7 @@ impl ::prost::Name for Offer {
         "/mesos.v1.Offer".into()
     }
 }
-/// Asks for resources back.
+/// Asks a framework to release resources.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct InverseOffer {
     #[prost(message, required, tag = "1")]
@@ -2824,7 +2827,7 @@ impl ::prost::Name for TaskGroupInfo {
         "/mesos.v1.TaskGroupInfo".into()
     }
 }
-/// What the master and the agent know of a task.
+/// A task, as the master and the agent track it.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Task {
     #[prost(string, required, tag = "1")]
@@ -2875,7 +2878,7 @@ impl ::prost::Name for Task {
         "/mesos.v1.Task".into()
     }
 }
-/// The resources whose limit a container went over.
+/// The resources whose limit a container exceeded.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct TaskResourceLimitation {
     #[prost(message, repeated, tag = "1")]
@@ -2907,7 +2910,7 @@ impl ::prost::Name for Uuid {
         "/mesos.v1.UUID".into()
     }
 }
-/// What the master and the agent know of an offer operation.
+/// An offer operation, as the master and the agent track it.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Operation {
     #[prost(message, optional, tag = "1")]
@@ -3020,7 +3023,7 @@ pub mod check_status_info {
             "/mesos.v1.CheckStatusInfo.Tcp".into()
         }
     }
-    /// Proffer: whether the service says SERVING; unset where it cannot be asked.
+    /// Proffer: whether the service reports SERVING; unset if it cannot be reached.
     #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
     pub struct Grpc {
         #[prost(bool, optional, tag = "1")]
@@ -3082,7 +3085,7 @@ pub struct TaskStatus {
     pub check_status: ::core::option::Option<CheckStatusInfo>,
     #[prost(message, optional, tag = "16")]
     pub limitation: ::core::option::Option<TaskResourceLimitation>,
-    /// Proffer: how the program of a task ended, as waitpid(2) tells it; unset while it runs, and where nobody knows.
+    /// Proffer: the wait status of the task's program, as in waitpid(2); unset while it runs, or if it is unknown.
     #[prost(int32, optional, tag = "1000")]
     pub exit_status: ::core::option::Option<i32>,
 }
@@ -3156,7 +3159,7 @@ pub mod task_status {
         GcError = 4,
         InvalidFrameworkid = 5,
         InvalidOffers = 6,
-        /// Proffer: what was offered went to another framework with the capability OPTIMISTIC_OFFERS, which accepted it first.
+        /// Proffer: another framework with the capability OPTIMISTIC_OFFERS accepted these resources first.
         OfferConflict = 1010,
         IoSwitchboardExited = 27,
         MasterDisconnected = 7,
@@ -3177,11 +3180,11 @@ pub mod task_status {
         TaskInvalid = 14,
         TaskUnauthorized = 15,
         TaskUnknown = 16,
-        /// Too few members of the gang found a place in time: none was launched.
+        /// Too few members of the gang could be placed in time, so none was launched.
         GangDeadline = 1000,
-        /// The gang was launched with others of its members.
+        /// The gang was launched without this member.
         GangSurplus = 1001,
-        /// The gang, or this member, was given up before it was launched.
+        /// The gang, or this member, was cancelled before the launch.
         GangCancelled = 1002,
     }
     impl Reason {
@@ -3305,7 +3308,7 @@ impl ::prost::Name for TaskStatus {
         "/mesos.v1.TaskStatus".into()
     }
 }
-/// How long the declined resources are not to be offered again.
+/// How long declined resources are withheld from the framework.
 #[derive(Clone, Copy, PartialEq, ::prost::Message)]
 pub struct Filters {
     #[prost(double, optional, tag = "1", default = "5")]
@@ -4287,7 +4290,7 @@ impl ::prost::Name for SeccompInfo {
         "/mesos.v1.SeccompInfo".into()
     }
 }
-/// What is particular to Linux containers.
+/// Linux-specific container settings.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct LinuxInfo {
     #[deprecated]
@@ -4518,7 +4521,7 @@ impl ::prost::Name for TtyInfo {
         "/mesos.v1.TTYInfo".into()
     }
 }
-/// How a task or executor is contained.
+/// The container configuration of a task or executor.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ContainerInfo {
     #[prost(enumeration = "container_info::Type", required, tag = "1")]
@@ -4537,10 +4540,11 @@ pub struct ContainerInfo {
     pub linux_info: ::core::option::Option<LinuxInfo>,
     #[prost(message, optional, tag = "9")]
     pub rlimit_info: ::core::option::Option<RLimitInfo>,
-    /// Standard input and both outputs are one terminal, to which operators can attach; what it shows is in the file `stdout` too.
+    /// Standard input, output and error are one terminal, to which operators can attach. Its output is also written to the
+    /// file `stdout`.
     #[prost(message, optional, tag = "10")]
     pub tty_info: ::core::option::Option<TtyInfo>,
-    /// Proffer: without a terminal, standard input is a pipe to which operators can attach, and not empty.
+    /// Proffer: without a terminal, standard input is a pipe to which operators can attach, instead of being empty.
     #[prost(bool, optional, tag = "1000")]
     pub stdin: ::core::option::Option<bool>,
 }
@@ -4705,7 +4709,7 @@ impl ::prost::Name for ContainerInfo {
         "/mesos.v1.ContainerInfo".into()
     }
 }
-/// What the agent knows of a running container.
+/// The status of a running container.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ContainerStatus {
     #[prost(message, repeated, tag = "1")]
@@ -4727,7 +4731,7 @@ impl ::prost::Name for ContainerStatus {
         "/mesos.v1.ContainerStatus".into()
     }
 }
-/// What the agent knows of the control groups of a container.
+/// The cgroups of a container.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct CgroupInfo {
     #[prost(message, optional, tag = "1")]
@@ -4943,7 +4947,7 @@ impl ::prost::Name for CgroupInfo {
         "/mesos.v1.CgroupInfo".into()
     }
 }
-/// Free key-value pairs.
+/// Free-form key-value pairs.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Labels {
     #[prost(message, repeated, tag = "1")]
@@ -5015,7 +5019,7 @@ impl ::prost::Name for Ports {
         "/mesos.v1.Ports".into()
     }
 }
-/// How a task is to be found by others.
+/// Service discovery information of a task.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct DiscoveryInfo {
     #[prost(enumeration = "discovery_info::Visibility", required, tag = "1")]
@@ -5149,7 +5153,7 @@ impl ::prost::Name for Flag {
         "/mesos.v1.Flag".into()
     }
 }
-/// A role with its weight and use.
+/// A role with its weight and usage.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Role {
     #[prost(string, required, tag = "1")]
@@ -5491,7 +5495,7 @@ impl OperationState {
         }
     }
 }
-/// How far the draining of an agent has come.
+/// The progress of an agent's drain.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
 #[repr(i32)]
 pub enum DrainState {

@@ -193,28 +193,28 @@ pub mod event {
             "/mesos.v1.scheduler.Event.Error".into()
         }
     }
-    /// A request in the terms of HTTP, to be answered by ANSWER. The master has checked that the caller may make it.
+    /// An HTTP-style request, to which the scheduler responds with ANSWER. The master has authorized it.
     #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
     pub struct Ask {
         #[prost(uint64, required, tag = "1")]
         pub id: u64,
         #[prost(string, required, tag = "2")]
         pub method: ::prost::alloc::string::String,
-        /// With the query.
+        /// The path, including the query.
         #[prost(string, required, tag = "3")]
         pub path: ::prost::alloc::string::String,
         #[prost(bytes = "vec", optional, tag = "4")]
         pub body: ::core::option::Option<::prost::alloc::vec::Vec<u8>>,
-        /// The name of the caller; unset for the administrator, and for a caller without a credential.
+        /// The caller's name; unset for the administrator and for an unauthenticated caller.
         #[prost(string, optional, tag = "5")]
         pub caller: ::core::option::Option<::prost::alloc::string::String>,
-        /// The roles in which the caller may run something, with those below them; `all` is every role.
+        /// The roles, including their children, in which the caller may run workloads; `all` is every role.
         #[prost(string, repeated, tag = "6")]
         pub roles: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
-        /// Whether the caller may see environments and other contents, not only how things are.
+        /// True if the caller may read environments and other contents, not only status.
         #[prost(bool, optional, tag = "7")]
         pub reads: ::core::option::Option<bool>,
-        /// `gzip` if the body of the answer may be packed.
+        /// `gzip` if the response body may be compressed.
         #[prost(string, optional, tag = "8")]
         pub accept_encoding: ::core::option::Option<::prost::alloc::string::String>,
         /// A shared scheduler checks these against the role and the user of each workload. Older masters leave the field unset.
@@ -223,7 +223,7 @@ pub mod event {
     }
     /// Nested message and enum types in `Ask`.
     pub mod ask {
-        /// A caller's permissions beside `roles`. A role includes the roles below it; `all` is every role.
+        /// A caller's permissions besides `roles`. A role includes its children; `all` is every role.
         #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
         pub struct Permissions {
             /// The roles whose workloads the caller may list.
@@ -232,7 +232,7 @@ pub mod event {
             /// The roles whose environments and other contents the caller may read.
             #[prost(string, repeated, tag = "2")]
             pub read: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
-            /// The Unix users as which the caller's workloads may run; `all` is every user but root. None: `nobody`.
+            /// The Unix users that the caller's workloads may run as; `all` is every user but root. Empty means `nobody`.
             #[prost(string, repeated, tag = "3")]
             pub users: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
         }
@@ -282,7 +282,7 @@ pub mod event {
         Failure = 6,
         Error = 7,
         Heartbeat = 8,
-        /// Somebody makes a request of the scheduler. Only sent to schedulers that said in PUBLISH that they take requests.
+        /// A client's request to the scheduler. Sent only to schedulers that have set `takes_requests` in PUBLISH.
         Ask = 1000,
     }
     impl Type {
@@ -338,16 +338,16 @@ impl ::prost::Name for Event {
         "/mesos.v1.scheduler.Event".into()
     }
 }
-/// Something that a scheduler runs, such as a service or a streaming job, as the web pages and `proffer status` show it.
+/// A published workload, such as a service or a streaming job, as the web UI and `proffer status` show it.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Subject {
-    /// What it is: 1 to 32 lower-case letters and hyphens. Pages of their own have `service` and `job`.
+    /// The type of workload: 1 to 32 lower-case letters and hyphens. `service` and `job` have pages of their own.
     #[prost(string, required, tag = "1")]
     pub kind: ::prost::alloc::string::String,
     /// 1 to 255 bytes.
     #[prost(string, required, tag = "2")]
     pub name: ::prost::alloc::string::String,
-    /// Whose resources it has; the framework's first role if unset. Who may list this role sees it.
+    /// The role whose resources it uses; the framework's first role if unset. Callers who may list this role can see it.
     #[prost(string, optional, tag = "3")]
     pub role: ::core::option::Option<::prost::alloc::string::String>,
     #[prost(enumeration = "subject::Condition", optional, tag = "4")]
@@ -358,25 +358,25 @@ pub struct Subject {
     /// A sentence about it.
     #[prost(string, optional, tag = "6")]
     pub text: ::core::option::Option<::prost::alloc::string::String>,
-    /// Since when the condition holds.
+    /// The time of the last change of the condition.
     #[prost(message, optional, tag = "7")]
     pub since: ::core::option::Option<super::TimeInfo>,
     #[prost(message, repeated, tag = "8")]
     pub figures: ::prost::alloc::vec::Vec<subject::Figure>,
-    /// The worst first, where there are too many for all of them.
+    /// The least healthy first, if there are too many to include all.
     #[prost(message, repeated, tag = "9")]
     pub parts: ::prost::alloc::vec::Vec<subject::Part>,
-    /// The path at which requests about it are made, such as `/v1/services/web`.
+    /// The path of its API requests, such as `/v1/services/web`.
     #[prost(string, optional, tag = "10")]
     pub path: ::core::option::Option<::prost::alloc::string::String>,
     /// A JSON object for pages that know the kind.
     #[prost(string, optional, tag = "11")]
     pub details: ::core::option::Option<::prost::alloc::string::String>,
-    /// The finding that the condition is, such as `service-short`, where it is worth a look. `proffer status` and the first page show it with
-    /// `text` and `reason` when it has held for some time.
+    /// The kind of finding, such as `service-short`, if the condition needs attention. After it has lasted some time,
+    /// `proffer status` and the overview page show it with `text` and `reason`.
     #[prost(string, optional, tag = "12")]
     pub finding: ::core::option::Option<::prost::alloc::string::String>,
-    /// Why it is so, or what to do.
+    /// The cause, or the remedy.
     #[prost(string, optional, tag = "13")]
     pub reason: ::core::option::Option<::prost::alloc::string::String>,
 }
@@ -414,7 +414,7 @@ pub mod subject {
         /// The condition in a word or two.
         #[prost(string, optional, tag = "4")]
         pub state: ::core::option::Option<::prost::alloc::string::String>,
-        /// More about it.
+        /// Further details.
         #[prost(string, optional, tag = "5")]
         pub text: ::core::option::Option<::prost::alloc::string::String>,
     }
@@ -428,7 +428,7 @@ pub mod subject {
             "/mesos.v1.scheduler.Subject.Part".into()
         }
     }
-    /// How it is. Pages have a shape and a colour for each.
+    /// The health of a workload. The web UI has a shape and a colour for each value.
     #[derive(
         Clone,
         Copy,
@@ -444,12 +444,12 @@ pub mod subject {
     pub enum Condition {
         Unknown = 0,
         Good = 1,
-        /// It is being changed, or starts.
+        /// It is starting or being updated.
         Changing = 2,
-        /// It needs a look.
+        /// It needs attention.
         Troubled = 3,
         Bad = 4,
-        /// It has ended, or does nothing.
+        /// It has ended, or is idle.
         Away = 5,
     }
     impl Condition {
@@ -491,7 +491,7 @@ impl ::prost::Name for Subject {
         "/mesos.v1.scheduler.Subject".into()
     }
 }
-/// The answer to a call.
+/// The response to a call.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Response {
     #[prost(enumeration = "response::Type", optional, tag = "1")]
@@ -923,32 +923,32 @@ pub mod call {
         pub operations: ::prost::alloc::vec::Vec<super::super::offer::Operation>,
         #[prost(message, optional, tag = "3")]
         pub filters: ::core::option::Option<super::super::Filters>,
-        /// Instead of `operations`. The offers may be of many agents, and none is needed.
+        /// An alternative to `operations`. The offers may come from many agents, and none is required.
         #[prost(message, optional, tag = "1000")]
         pub gang: ::core::option::Option<accept::Gang>,
     }
     /// Nested message and enum types in `Accept`.
     pub mod accept {
-        /// Tasks on one or many agents that are launched whole or not at all.
+        /// Tasks on one or more agents that are launched all or nothing.
         #[derive(Clone, PartialEq, ::prost::Message)]
         pub struct Gang {
-            /// Chosen by the framework; new among its gangs that wait.
+            /// Chosen by the framework; unique among its waiting gangs.
             #[prost(string, required, tag = "1")]
             pub id: ::prost::alloc::string::String,
-            /// Each is launched on the agent that it names, or, where it names none (an empty `agent_id`), where the master finds room.
-            /// `ports` given as a scalar are so many, which the master chooses.
+            /// Each is launched on the agent that it names, or placed by the master if its `agent_id` is empty. A scalar
+            /// `ports` is a number of ports for the master to choose.
             #[prost(message, repeated, tag = "2")]
             pub members: ::prost::alloc::vec::Vec<super::super::super::TaskInfo>,
-            /// At least so many members are launched; all of them if unset.
+            /// The minimum number of members to launch; all of them if unset.
             #[prost(uint32, optional, tag = "3")]
             pub minimum: ::core::option::Option<u32>,
-            /// So long the gang waits for room for its last members; not at all if unset.
+            /// How long the gang waits for resources for its last members; it does not wait if unset.
             #[prost(message, optional, tag = "4")]
             pub max_wait: ::core::option::Option<super::super::super::DurationInfo>,
-            /// Whose share it is; only needed where the framework has several roles and no offer tells it.
+            /// The role to allocate to. Needed only if the framework has several roles and no offer determines it.
             #[prost(string, optional, tag = "5")]
             pub role: ::core::option::Option<::prost::alloc::string::String>,
-            /// Until all members that were launched are running, the end of one ends the others.
+            /// Until all launched members are running, the end of one kills the others.
             #[prost(bool, optional, tag = "6")]
             pub together: ::core::option::Option<bool>,
         }
@@ -1251,16 +1251,16 @@ pub mod call {
             "/mesos.v1.scheduler.Call.UpdateFramework".into()
         }
     }
-    /// The master drops reports of a framework that sends more than one a second for long.
+    /// The master drops the reports of a framework whose sustained rate is above one a second.
     #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
     pub struct Report {
-        /// What happened: 1 to 32 lower-case letters and hyphens, such as `deployed`.
+        /// The type of event: 1 to 32 lower-case letters and hyphens, such as `deployed`.
         #[prost(string, required, tag = "1")]
         pub kind: ::prost::alloc::string::String,
-        /// The name of what it happened to, such as a service: 1 to 255 bytes.
+        /// The name of the affected object, such as a service: 1 to 255 bytes.
         #[prost(string, required, tag = "2")]
         pub subject: ::prost::alloc::string::String,
-        /// Why it happened, or more about it: 1024 bytes at most.
+        /// The cause, or further details: at most 1024 bytes.
         #[prost(string, optional, tag = "3")]
         pub message: ::core::option::Option<::prost::alloc::string::String>,
     }
@@ -1274,17 +1274,17 @@ pub mod call {
             "/mesos.v1.scheduler.Call.Report".into()
         }
     }
-    /// Masters keep what is published in memory: 64 KiB a subject, 16 MiB a framework. They forget all of it when the framework subscribes
-    /// again, and a subject that was not published for an hour.
+    /// Masters keep published workloads in memory, up to 64 KiB each and 16 MiB for a framework. They drop all of them
+    /// when the framework resubscribes, and any that was not published for an hour.
     #[derive(Clone, PartialEq, ::prost::Message)]
     pub struct Publish {
-        /// New ones, and those that have changed.
+        /// New and changed workloads.
         #[prost(message, repeated, tag = "1")]
         pub subjects: ::prost::alloc::vec::Vec<super::Subject>,
-        /// Those that are no more.
+        /// Removed workloads.
         #[prost(message, repeated, tag = "2")]
         pub removed: ::prost::alloc::vec::Vec<publish::Name>,
-        /// The scheduler answers requests: it gets ASK events from then on.
+        /// The scheduler accepts requests, and gets ASK events from now on.
         #[prost(bool, optional, tag = "3")]
         pub takes_requests: ::core::option::Option<bool>,
     }
@@ -1320,10 +1320,10 @@ pub mod call {
     }
     #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
     pub struct Answer {
-        /// That of the ASK.
+        /// The id of the ASK.
         #[prost(uint64, required, tag = "1")]
         pub id: u64,
-        /// A status of HTTP.
+        /// An HTTP status code.
         #[prost(uint32, required, tag = "2")]
         pub status: u32,
         #[prost(bytes = "vec", optional, tag = "3")]
@@ -1331,7 +1331,7 @@ pub mod call {
         /// The media type of the body.
         #[prost(string, optional, tag = "4")]
         pub content_type: ::core::option::Option<::prost::alloc::string::String>,
-        /// `gzip` if the body is packed.
+        /// `gzip` if the body is compressed.
         #[prost(string, optional, tag = "5")]
         pub content_encoding: ::core::option::Option<::prost::alloc::string::String>,
     }
@@ -1376,11 +1376,11 @@ pub mod call {
         Request = 11,
         Suppress = 12,
         UpdateFramework = 17,
-        /// Adds an event to those that operators see.
+        /// Adds an event to the cluster's event log.
         Report = 1000,
-        /// Tells what the framework runs, for the web pages and `proffer status`.
+        /// Publishes the framework's workloads, for the web UI and `proffer status`.
         Publish = 1001,
-        /// Answers an ASK.
+        /// Responds to an ASK.
         Answer = 1002,
     }
     impl Type {
@@ -1452,7 +1452,7 @@ impl ::prost::Name for Call {
         "/mesos.v1.scheduler.Call".into()
     }
 }
-/// The answer to a scheduler call.
+/// The response to a scheduler call.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ApiResult {
     #[prost(uint32, required, tag = "1")]

@@ -3,7 +3,7 @@
 pub struct Grant {
     #[prost(enumeration = "Right", required, tag = "1")]
     pub right: i32,
-    /// A role includes the roles below it; `all` is every role. Empty for OPERATE, ADMIN and METRICS, which are for the whole cluster.
+    /// A role includes its children; `all` is every role. Empty for OPERATE, ADMIN and METRICS, which are cluster-wide.
     #[prost(string, repeated, tag = "2")]
     pub roles: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
@@ -17,16 +17,17 @@ impl ::prost::Name for Grant {
         "/proffer.access.v1.Grant".into()
     }
 }
-/// What a principal may do. Grants only add: there is no order, and none takes anything away.
+/// A principal's permissions. Grants are additive and unordered; there are no deny rules.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Grants {
-    /// At most one for a right, sorted by right; the roles of each are sorted.
+    /// At most one for each permission, sorted by permission, each with sorted roles.
     #[prost(message, repeated, tag = "1")]
     pub rights: ::prost::alloc::vec::Vec<Grant>,
-    /// The Unix users as which its tasks may run; `all` is every user but root. The first is the default. None: `nobody`.
+    /// The Unix users that its tasks may run as; `all` is every user but root. The first is the default. Empty means
+    /// `nobody`.
     #[prost(string, repeated, tag = "2")]
     pub users: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
-    /// Where its frameworks keep state, beside their own namespaces. `all` is every namespace.
+    /// The state namespaces that its frameworks may use besides their own. `all` is every namespace.
     #[prost(string, repeated, tag = "3")]
     pub namespaces: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
@@ -40,14 +41,14 @@ impl ::prost::Name for Grants {
         "/proffer.access.v1.Grants".into()
     }
 }
-/// A caller with a name.
+/// A named user or program.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Principal {
     #[prost(string, required, tag = "1")]
     pub name: ::prost::alloc::string::String,
     #[prost(message, required, tag = "2")]
     pub grants: Grants,
-    /// The latest last.
+    /// Oldest first.
     #[prost(message, repeated, tag = "3")]
     pub tokens: ::prost::alloc::vec::Vec<Token>,
     #[prost(int64, required, tag = "4")]
@@ -63,10 +64,10 @@ impl ::prost::Name for Principal {
         "/proffer.access.v1.Principal".into()
     }
 }
-/// What the masters know of a token. Its secret is known to its owner alone.
+/// The stored form of a token. Only its owner knows the secret.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Token {
-    /// Names the token, and is a part of it. No secret.
+    /// Identifies the token, and is a part of it. It is not secret.
     #[prost(bytes = "vec", required, tag = "1")]
     pub id: ::prost::alloc::vec::Vec<u8>,
     /// SHA-256 of the secret.
@@ -74,7 +75,7 @@ pub struct Token {
     pub sha256: ::prost::alloc::vec::Vec<u8>,
     #[prost(int64, required, tag = "3")]
     pub issued_ms: i64,
-    /// By the clocks of the masters. Absent: it is valid until it is removed.
+    /// Expiry time by the masters' clocks. Absent: it is valid until it is removed.
     #[prost(int64, optional, tag = "4")]
     pub ends_ms: ::core::option::Option<i64>,
 }
@@ -88,10 +89,10 @@ impl ::prost::Name for Token {
         "/proffer.access.v1.Token".into()
     }
 }
-/// Who may call a cluster.
+/// The authentication mode of a cluster.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Access {
-    /// Every caller needs a credential. Otherwise callers without one may do everything.
+    /// True if authentication is required. Otherwise unauthenticated callers have all permissions.
     #[prost(bool, optional, tag = "1", default = "false")]
     pub closed: ::core::option::Option<bool>,
 }
@@ -105,8 +106,7 @@ impl ::prost::Name for Access {
         "/proffer.access.v1.Access".into()
     }
 }
-/// A call about who may call. All but Whoami are for principals with the right ADMIN. What it changes is changed as a whole or not at
-/// all.
+/// An access management call. All but Whoami need the permission ADMIN. Each call is atomic.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Call {
     #[prost(oneof = "call::Body", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11")]
@@ -150,7 +150,7 @@ impl ::prost::Name for Call {
         "/proffer.access.v1.Call".into()
     }
 }
-/// Asks who the caller is.
+/// Requests the caller's identity and permissions.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Whoami {}
 impl ::prost::Name for Whoami {
@@ -163,10 +163,10 @@ impl ::prost::Name for Whoami {
         "/proffer.access.v1.Whoami".into()
     }
 }
-/// Asks for the principals, and for callers without a credential.
+/// Requests the principals and the recent unauthenticated callers.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ShowAccess {
-    /// Filled in by the master: callers without a credential that it has seen.
+    /// Filled in by the master: the unauthenticated callers that it has seen.
     #[prost(message, repeated, tag = "1")]
     pub seen: ::prost::alloc::vec::Vec<UnknownCaller>,
 }
@@ -180,7 +180,7 @@ impl ::prost::Name for ShowAccess {
         "/proffer.access.v1.ShowAccess".into()
     }
 }
-/// A token that the caller has made: its secret never leaves the caller.
+/// A token that the caller has generated. Its secret never leaves the caller.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct NewToken {
     #[prost(bytes = "vec", required, tag = "1")]
@@ -188,7 +188,7 @@ pub struct NewToken {
     /// SHA-256 of the secret.
     #[prost(bytes = "vec", required, tag = "2")]
     pub sha256: ::prost::alloc::vec::Vec<u8>,
-    /// How long it is valid, by the clocks of the masters. Absent: until it is removed.
+    /// Lifetime by the masters' clocks. Absent: it is valid until it is removed.
     #[prost(int64, optional, tag = "3")]
     pub valid_ms: ::core::option::Option<i64>,
 }
@@ -221,7 +221,8 @@ impl ::prost::Name for AddPrincipal {
         "/proffer.access.v1.AddPrincipal".into()
     }
 }
-/// Its credentials are refused from then on, and its streams end. Tasks run on until the failover timeout of their framework.
+/// Removes a principal: its credentials are rejected and its streams are closed. Its tasks run until their framework's
+/// failover timeout.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RemovePrincipal {
     #[prost(string, required, tag = "1")]
@@ -256,14 +257,14 @@ impl ::prost::Name for ChangeGrants {
         "/proffer.access.v1.ChangeGrants".into()
     }
 }
-/// Gives a principal another token.
+/// Adds a new token to a principal.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RenewToken {
     #[prost(string, required, tag = "1")]
     pub name: ::prost::alloc::string::String,
     #[prost(message, required, tag = "2")]
     pub token: NewToken,
-    /// How long its earlier tokens are valid yet.
+    /// How long its previous tokens stay valid.
     #[prost(int64, required, tag = "3")]
     pub grace_ms: i64,
 }
@@ -277,12 +278,12 @@ impl ::prost::Name for RenewToken {
         "/proffer.access.v1.RenewToken".into()
     }
 }
-/// Makes the principals and their permissions as they are here. Who is not here is removed; who is new has no token yet.
+/// Replaces all principals and their permissions. Unlisted principals are removed; new ones have no token yet.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ApplyGrants {
     #[prost(message, repeated, tag = "1")]
     pub principals: ::prost::alloc::vec::Vec<NamedGrants>,
-    /// Nothing is changed; the answer is what would be.
+    /// Changes nothing, and returns what would change.
     #[prost(bool, optional, tag = "2", default = "false")]
     pub dry_run: ::core::option::Option<bool>,
 }
@@ -313,12 +314,12 @@ impl ::prost::Name for NamedGrants {
         "/proffer.access.v1.NamedGrants".into()
     }
 }
-/// Closes the cluster, or opens it.
+/// Sets whether authentication is required.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct SwitchMode {
     #[prost(bool, required, tag = "1")]
     pub closed: bool,
-    /// Closes it although callers without a credential came within a day: they are refused from then on.
+    /// Requires authentication even if there were unauthenticated callers in the last 24 hours.
     #[prost(bool, optional, tag = "2", default = "false")]
     pub force: ::core::option::Option<bool>,
     /// As in ShowAccess.
@@ -335,8 +336,8 @@ impl ::prost::Name for SwitchMode {
         "/proffer.access.v1.SwitchMode".into()
     }
 }
-/// Asks for a token with which a task of a framework uses single keys of its state, as long as the framework exists. It is for the
-/// framework's scheduler, which may use these keys itself.
+/// Requests a token with which a framework's task can use specific keys of its state, for the framework's lifetime. The
+/// caller is the framework's scheduler, which must have access to these keys itself.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct TaskAccess {
     #[prost(string, required, tag = "1")]
@@ -345,7 +346,7 @@ pub struct TaskAccess {
     pub namespace: ::prost::alloc::string::String,
     #[prost(string, repeated, tag = "3")]
     pub keys: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
-    /// In the answer.
+    /// Set in the response.
     #[prost(string, optional, tag = "4")]
     pub token: ::core::option::Option<::prost::alloc::string::String>,
 }
@@ -359,19 +360,19 @@ impl ::prost::Name for TaskAccess {
         "/proffer.access.v1.TaskAccess".into()
     }
 }
-/// Asks for a pass, with which an agent lets the caller do something for a minute. The leading master issues it; any master does for a
-/// caller who has the right for every role.
+/// Requests a scoped token ("pass") that an agent accepts for one minute. The leading master issues it; any master does
+/// for a caller who has the permission for every role.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct PassRequest {
     #[prost(string, required, tag = "1")]
     pub agent_id: ::prost::alloc::string::String,
-    /// LIST, READ, EXEC or OPERATE. Absent: only the certificate is asked for.
+    /// LIST, READ, EXEC or OPERATE. Absent: only the agent's certificate id is requested.
     #[prost(enumeration = "Right", optional, tag = "2")]
     pub right: ::core::option::Option<i32>,
-    /// Only for what belongs to this framework. Absent: for the whole agent.
+    /// Restricts the token to this framework. Absent: it covers the whole agent.
     #[prost(string, optional, tag = "3")]
     pub framework_id: ::core::option::Option<::prost::alloc::string::String>,
-    /// Only for this executor of the framework. A task without one has its own id as that of its executor.
+    /// Restricts the token to this executor. A task without an executor uses its own id.
     #[prost(string, optional, tag = "4")]
     pub executor_id: ::core::option::Option<::prost::alloc::string::String>,
 }
@@ -387,10 +388,10 @@ impl ::prost::Name for PassRequest {
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct PassAnswer {
-    /// The pass. Absent: the agent lets the caller in without one, because the cluster is open.
+    /// The scoped token. Absent: none is needed, because the cluster does not require authentication.
     #[prost(string, optional, tag = "1")]
     pub token: ::core::option::Option<::prost::alloc::string::String>,
-    /// The id of the agent's certificate. Absent: it has none, and speaks no TLS.
+    /// The id of the agent's certificate. Absent: it has none, and does not use TLS.
     #[prost(string, optional, tag = "2")]
     pub credential: ::core::option::Option<::prost::alloc::string::String>,
 }
@@ -404,11 +405,11 @@ impl ::prost::Name for PassAnswer {
         "/proffer.access.v1.PassAnswer".into()
     }
 }
-/// Asks for a code with which a browser is logged in to the web pages as the caller: once, within a minute, and at the master that
-/// answers.
+/// Requests a code that logs a browser in to the web UI as the caller: once, within a minute, and only at the responding
+/// master.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct PageCode {
-    /// In the answer. Absent: the caller shows no credential, and cannot log in.
+    /// Set in the response. Absent: the caller is unauthenticated, and cannot log in.
     #[prost(string, optional, tag = "1")]
     pub code: ::core::option::Option<::prost::alloc::string::String>,
 }
@@ -471,17 +472,17 @@ impl ::prost::Name for Done {
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Me {
-    /// Absent: the caller shows no credential.
+    /// Absent: the caller is unauthenticated.
     #[prost(string, optional, tag = "1")]
     pub name: ::core::option::Option<::prost::alloc::string::String>,
     #[prost(message, required, tag = "2")]
     pub grants: Grants,
-    /// When the token ends that the caller has shown.
+    /// Expiry time of the caller's token.
     #[prost(int64, optional, tag = "3")]
     pub ends_ms: ::core::option::Option<i64>,
     #[prost(bool, required, tag = "4")]
     pub closed: bool,
-    /// What tokens name the cluster by. Absent: it has no key, and so no tokens.
+    /// The fingerprint of the cluster key, which tokens contain. Absent: the cluster has no key, and so no tokens.
     #[prost(string, optional, tag = "5")]
     pub pin: ::core::option::Option<::prost::alloc::string::String>,
 }
@@ -502,10 +503,10 @@ pub struct State {
     /// Without the hashes of their tokens. Sorted by name.
     #[prost(message, repeated, tag = "2")]
     pub principals: ::prost::alloc::vec::Vec<Principal>,
-    /// Callers without a credential of the last day, while the cluster is open.
+    /// Unauthenticated callers of the last 24 hours, while authentication is not required.
     #[prost(message, repeated, tag = "3")]
     pub unknown: ::prost::alloc::vec::Vec<UnknownCaller>,
-    /// Agents that have not registered since the cluster got its key, and had a certificate of an earlier one. Sorted by id.
+    /// Agents with a certificate of a previous cluster key that have not registered since the rotation. Sorted by id.
     #[prost(message, repeated, tag = "4")]
     pub outdated: ::prost::alloc::vec::Vec<OutdatedAgent>,
 }
@@ -538,14 +539,14 @@ impl ::prost::Name for OutdatedAgent {
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct UnknownCaller {
-    /// What it is or did, such as `framework web`.
+    /// A description of the caller, such as `framework web`.
     #[prost(string, required, tag = "1")]
     pub name: ::prost::alloc::string::String,
     #[prost(string, optional, tag = "2")]
     pub address: ::core::option::Option<::prost::alloc::string::String>,
     #[prost(int64, required, tag = "3")]
     pub last_ms: i64,
-    /// Whether it is connected.
+    /// True if it is connected.
     #[prost(bool, required, tag = "4")]
     pub connected: bool,
 }
@@ -579,26 +580,28 @@ impl ::prost::Name for Changes {
         "/proffer.access.v1.Changes".into()
     }
 }
-/// What a grant allows. READ, EXEC and MANAGE include LIST for their roles; no other right includes another.
+/// A permission. READ, EXEC and MANAGE imply LIST for their roles; no other permission implies another.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
 #[repr(i32)]
 pub enum Right {
     Unknown = 0,
-    /// Lists, figures and explanations; never output, environment or secrets.
+    /// Lists, metrics and explanations; never output, environment or secrets.
     List = 1,
     /// Logs, sandboxes and stored state.
     Read = 2,
     /// Commands in containers.
     Exec = 3,
-    /// Frameworks of these roles: their tasks, reservations and state. A framework's principal may list, read and exec what is its own.
+    /// Running frameworks in these roles, with their tasks, reservations and state. A framework's principal may list, read
+    /// and exec in its own tasks.
     Run = 4,
-    /// Quotas, weights and reservations; the end of tasks and frameworks of others.
+    /// Quotas, weights and reservations; killing the tasks and frameworks of other principals.
     Manage = 5,
     /// Agents, maintenance, the group of masters, flags and logs of the processes.
     Operate = 6,
-    /// Principals and their permissions, and so in the end everything.
+    /// Principals and their permissions, which indirectly gives every permission.
     Admin = 7,
-    /// The figures of masters and agents, for programs such as Prometheus. Of a principal that has no other right, agents know the tokens.
+    /// Metrics of masters and agents, for programs such as Prometheus. Agents know the tokens of principals that have only
+    /// this permission.
     Metrics = 8,
 }
 impl Right {
@@ -640,7 +643,7 @@ pub struct JoinRequest {
     /// `pfr_agent_…` or `pfr_master_…`.
     #[prost(string, required, tag = "1")]
     pub token: ::prost::alloc::string::String,
-    /// An agent's new public key: a point of P-256, not compressed. A master has none: it gets the key of the cluster.
+    /// An agent's new public key: an uncompressed P-256 point. A master sends none, and receives the cluster key.
     #[prost(bytes = "vec", optional, tag = "2")]
     pub public_key: ::core::option::Option<::prost::alloc::vec::Vec<u8>>,
 }
@@ -656,7 +659,7 @@ impl ::prost::Name for JoinRequest {
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct JoinAnswer {
-    /// For an agent: its certificate, then that of the cluster's authority, in DER.
+    /// For an agent: its certificate, then the cluster's CA certificate, in DER.
     #[prost(bytes = "vec", repeated, tag = "1")]
     pub certificates: ::prost::alloc::vec::Vec<::prost::alloc::vec::Vec<u8>>,
     /// For a master: the content of `cluster.key`.
@@ -685,16 +688,16 @@ impl ::prost::Name for RotateKey {
         "/proffer.access.v1.RotateKey".into()
     }
 }
-/// The masters are about to start again with the new key.
+/// The masters are about to restart with the new key.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct KeyRotated {
-    /// What tokens name the cluster by from now on.
+    /// The fingerprint of the new key.
     #[prost(string, required, tag = "1")]
     pub pin: ::prost::alloc::string::String,
-    /// How many agents got a certificate of the new key.
+    /// Number of agents that got a certificate of the new key.
     #[prost(uint64, required, tag = "2")]
     pub certified: u64,
-    /// How many others have a certificate, and got none.
+    /// Number of other agents with a certificate, which got no new one.
     #[prost(uint64, required, tag = "3")]
     pub missed: u64,
 }
@@ -708,10 +711,10 @@ impl ::prost::Name for KeyRotated {
         "/proffer.access.v1.KeyRotated".into()
     }
 }
-/// Is answered when the master has a key that it is to take.
+/// A long poll that returns when the master has a staged key.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct AwaitKey {
-    /// The pin of the last answer: another one is waited for.
+    /// The pin of the previous response; the call waits for a different one.
     #[prost(string, optional, tag = "1")]
     pub known: ::core::option::Option<::prost::alloc::string::String>,
 }
@@ -742,7 +745,7 @@ impl ::prost::Name for NextKey {
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct StageKey {
-    /// The content of the next `cluster.key`. Absent: the master is only asked whether it would take one.
+    /// The content of the next `cluster.key`. Absent: only checks that the master would accept one.
     #[prost(string, optional, tag = "1")]
     pub cluster_key: ::core::option::Option<::prost::alloc::string::String>,
 }

@@ -135,7 +135,7 @@ pub mod scheduler_client {
                 .insert(GrpcMethod::new("proffer.api.v1.Scheduler", "Subscribe"));
             self.inner.server_streaming(req, path, codec).await
         }
-        /// Every other call. An OK status means accepted, not yet carried out.
+        /// Every other call. An OK status means that the call was accepted, not that it has been carried out.
         pub async fn submit(
             &mut self,
             request: impl tonic::IntoRequest<
@@ -162,8 +162,8 @@ pub mod scheduler_client {
                 .insert(GrpcMethod::new("proffer.api.v1.Scheduler", "Submit"));
             self.inner.unary(req, path, codec).await
         }
-        /// Many of them at a time: what each costs the caller and the master is much less than with `Submit`. The stream's metadata carries
-        /// the stream id.
+        /// Batched calls, which cost the caller and the master much less than `Submit`. The stream's metadata carries the
+        /// stream id.
         pub async fn submit_many(
             &mut self,
             request: impl tonic::IntoStreamingRequest<
@@ -223,7 +223,7 @@ pub mod scheduler_server {
                 super::super::super::super::mesos::v1::scheduler::Call,
             >,
         ) -> std::result::Result<tonic::Response<Self::SubscribeStream>, tonic::Status>;
-        /// Every other call. An OK status means accepted, not yet carried out.
+        /// Every other call. An OK status means that the call was accepted, not that it has been carried out.
         async fn submit(
             &self,
             request: tonic::Request<
@@ -242,8 +242,8 @@ pub mod scheduler_server {
             >
             + std::marker::Send
             + 'static;
-        /// Many of them at a time: what each costs the caller and the master is much less than with `Submit`. The stream's metadata carries
-        /// the stream id.
+        /// Batched calls, which cost the caller and the master much less than `Submit`. The stream's metadata carries the
+        /// stream id.
         async fn submit_many(
             &self,
             request: tonic::Request<
@@ -1457,7 +1457,7 @@ pub mod agent_operator_client {
                 .insert(GrpcMethod::new("proffer.api.v1.AgentOperator", "Output"));
             self.inner.server_streaming(req, path, codec).await
         }
-        /// ATTACH_CONTAINER_INPUT: first the container, then what it reads. Answered when the caller ends the stream.
+        /// ATTACH_CONTAINER_INPUT: first the container id, then its input. Returns when the caller closes the stream.
         pub async fn input(
             &mut self,
             request: impl tonic::IntoStreamingRequest<
@@ -1520,7 +1520,7 @@ pub mod agent_operator_server {
             &self,
             request: tonic::Request<super::super::super::super::mesos::v1::agent::Call>,
         ) -> std::result::Result<tonic::Response<Self::OutputStream>, tonic::Status>;
-        /// ATTACH_CONTAINER_INPUT: first the container, then what it reads. Answered when the caller ends the stream.
+        /// ATTACH_CONTAINER_INPUT: first the container id, then its input. Returns when the caller closes the stream.
         async fn input(
             &self,
             request: tonic::Request<
@@ -2125,7 +2125,7 @@ pub mod joining_client {
     )]
     use tonic::codegen::*;
     use tonic::codegen::http::Uri;
-    /// Machines that have no certificate yet, at any master.
+    /// Joining of machines that have no certificate yet. Any master serves it.
     #[derive(Debug, Clone)]
     pub struct JoiningClient<T> {
         inner: tonic::client::Grpc<T>,
@@ -2255,7 +2255,7 @@ pub mod joining_server {
             tonic::Status,
         >;
     }
-    /// Machines that have no certificate yet, at any master.
+    /// Joining of machines that have no certificate yet. Any master serves it.
     #[derive(Debug)]
     pub struct JoiningServer<T> {
         inner: Arc<T>,
@@ -2512,7 +2512,7 @@ pub mod raft_client {
             self.inner = self.inner.max_encoding_message_size(limit);
             self
         }
-        /// Raft messages, as long as the connection holds.
+        /// A stream of Raft messages, for the lifetime of the connection.
         pub async fn deliver(
             &mut self,
             request: impl tonic::IntoStreamingRequest<
@@ -2539,7 +2539,7 @@ pub mod raft_client {
                 .insert(GrpcMethod::new("proffer.api.v1.Raft", "Deliver"));
             self.inner.client_streaming(req, path, codec).await
         }
-        /// One snapshot; answered when it is whole and handed over.
+        /// Transfers one snapshot. Returns when it is complete and has been handed over.
         pub async fn send_snapshot(
             &mut self,
             request: impl tonic::IntoStreamingRequest<
@@ -2566,7 +2566,7 @@ pub mod raft_client {
                 .insert(GrpcMethod::new("proffer.api.v1.Raft", "SendSnapshot"));
             self.inner.client_streaming(req, path, codec).await
         }
-        /// Each tells the other who it is.
+        /// Exchanges the identities of two masters.
         pub async fn introduce(
             &mut self,
             request: impl tonic::IntoRequest<super::super::super::raft::v1::Introduction>,
@@ -2650,7 +2650,7 @@ pub mod raft_server {
     /// Generated trait containing gRPC methods that should be implemented for use with RaftServer.
     #[async_trait]
     pub trait Raft: std::marker::Send + std::marker::Sync + 'static {
-        /// Raft messages, as long as the connection holds.
+        /// A stream of Raft messages, for the lifetime of the connection.
         async fn deliver(
             &self,
             request: tonic::Request<
@@ -2660,7 +2660,7 @@ pub mod raft_server {
             tonic::Response<super::super::super::raft::v1::StreamEnd>,
             tonic::Status,
         >;
-        /// One snapshot; answered when it is whole and handed over.
+        /// Transfers one snapshot. Returns when it is complete and has been handed over.
         async fn send_snapshot(
             &self,
             request: tonic::Request<
@@ -2670,7 +2670,7 @@ pub mod raft_server {
             tonic::Response<super::super::super::raft::v1::StreamEnd>,
             tonic::Status,
         >;
-        /// Each tells the other who it is.
+        /// Exchanges the identities of two masters.
         async fn introduce(
             &self,
             request: tonic::Request<super::super::super::raft::v1::Introduction>,
@@ -3063,7 +3063,7 @@ pub mod masters_client {
     )]
     use tonic::codegen::*;
     use tonic::codegen::http::Uri;
-    /// The group of masters; any master lists what it knows, the leading master changes it.
+    /// Membership of the masters. Any master lists its view; only the leader makes changes.
     #[derive(Debug, Clone)]
     pub struct MastersClient<T> {
         inner: tonic::client::Grpc<T>,
@@ -3290,7 +3290,7 @@ pub mod masters_server {
             tonic::Status,
         >;
     }
-    /// The group of masters; any master lists what it knows, the leading master changes it.
+    /// Membership of the masters. Any master lists its view; only the leader makes changes.
     #[derive(Debug)]
     pub struct MastersServer<T> {
         inner: Arc<T>,
@@ -3610,7 +3610,7 @@ pub mod access_client {
     )]
     use tonic::codegen::*;
     use tonic::codegen::http::Uri;
-    /// Who may call the cluster, at the leading master.
+    /// Management of principals and permissions, at the leading master.
     #[derive(Debug, Clone)]
     pub struct AccessClient<T> {
         inner: tonic::client::Grpc<T>,
@@ -3738,7 +3738,7 @@ pub mod access_server {
             tonic::Status,
         >;
     }
-    /// Who may call the cluster, at the leading master.
+    /// Management of principals and permissions, at the leading master.
     #[derive(Debug)]
     pub struct AccessServer<T> {
         inner: Arc<T>,
@@ -3913,7 +3913,7 @@ pub mod keys_client {
     )]
     use tonic::codegen::*;
     use tonic::codegen::http::Uri;
-    /// Replaces the key of the cluster.
+    /// Rotation of the cluster key.
     #[derive(Debug, Clone)]
     pub struct KeysClient<T> {
         inner: tonic::client::Grpc<T>,
@@ -3994,7 +3994,7 @@ pub mod keys_client {
             self.inner = self.inner.max_encoding_message_size(limit);
             self
         }
-        /// Of administrators, at the leading master.
+        /// Called by administrators, at the leading master.
         pub async fn rotate(
             &mut self,
             request: impl tonic::IntoRequest<super::super::super::access::v1::RotateKey>,
@@ -4019,7 +4019,7 @@ pub mod keys_client {
                 .insert(GrpcMethod::new("proffer.api.v1.Keys", "Rotate"));
             self.inner.unary(req, path, codec).await
         }
-        /// Of programs that stay connected, at any master. They know the masters by the next pin as soon as those show it.
+        /// Called by long-running clients, at any master. They trust the next pin as soon as the masters present it.
         pub async fn next(
             &mut self,
             request: impl tonic::IntoRequest<super::super::super::access::v1::AwaitKey>,
@@ -4041,7 +4041,7 @@ pub mod keys_client {
             req.extensions_mut().insert(GrpcMethod::new("proffer.api.v1.Keys", "Next"));
             self.inner.unary(req, path, codec).await
         }
-        /// Internal: of the leading master, at the others.
+        /// Internal: called by the leading master at the others.
         pub async fn stage(
             &mut self,
             request: impl tonic::IntoRequest<super::super::super::access::v1::StageKey>,
@@ -4065,7 +4065,7 @@ pub mod keys_client {
             req.extensions_mut().insert(GrpcMethod::new("proffer.api.v1.Keys", "Stage"));
             self.inner.unary(req, path, codec).await
         }
-        /// Internal: of agents that were told the next pin, once each.
+        /// Internal: called once by each agent that has received the next pin.
         pub async fn renew(
             &mut self,
             request: impl tonic::IntoRequest<
@@ -4106,7 +4106,7 @@ pub mod keys_server {
     /// Generated trait containing gRPC methods that should be implemented for use with KeysServer.
     #[async_trait]
     pub trait Keys: std::marker::Send + std::marker::Sync + 'static {
-        /// Of administrators, at the leading master.
+        /// Called by administrators, at the leading master.
         async fn rotate(
             &self,
             request: tonic::Request<super::super::super::access::v1::RotateKey>,
@@ -4114,7 +4114,7 @@ pub mod keys_server {
             tonic::Response<super::super::super::access::v1::KeyRotated>,
             tonic::Status,
         >;
-        /// Of programs that stay connected, at any master. They know the masters by the next pin as soon as those show it.
+        /// Called by long-running clients, at any master. They trust the next pin as soon as the masters present it.
         async fn next(
             &self,
             request: tonic::Request<super::super::super::access::v1::AwaitKey>,
@@ -4122,7 +4122,7 @@ pub mod keys_server {
             tonic::Response<super::super::super::access::v1::NextKey>,
             tonic::Status,
         >;
-        /// Internal: of the leading master, at the others.
+        /// Internal: called by the leading master at the others.
         async fn stage(
             &self,
             request: tonic::Request<super::super::super::access::v1::StageKey>,
@@ -4130,7 +4130,7 @@ pub mod keys_server {
             tonic::Response<super::super::super::access::v1::Done>,
             tonic::Status,
         >;
-        /// Internal: of agents that were told the next pin, once each.
+        /// Internal: called once by each agent that has received the next pin.
         async fn renew(
             &self,
             request: tonic::Request<super::super::super::access::v1::RenewCertificate>,
@@ -4139,7 +4139,7 @@ pub mod keys_server {
             tonic::Status,
         >;
     }
-    /// Replaces the key of the cluster.
+    /// Rotation of the cluster key.
     #[derive(Debug)]
     pub struct KeysServer<T> {
         inner: Arc<T>,
@@ -4459,7 +4459,7 @@ pub mod backups_client {
     )]
     use tonic::codegen::*;
     use tonic::codegen::http::Uri;
-    /// Everything that the masters keep, from the leading one.
+    /// Backups of the masters' state, from the leader.
     #[derive(Debug, Clone)]
     pub struct BackupsClient<T> {
         inner: tonic::client::Grpc<T>,
@@ -4597,7 +4597,7 @@ pub mod backups_server {
             request: tonic::Request<super::super::super::masters::v1::TakeBackup>,
         ) -> std::result::Result<tonic::Response<Self::TakeStream>, tonic::Status>;
     }
-    /// Everything that the masters keep, from the leading one.
+    /// Backups of the masters' state, from the leader.
     #[derive(Debug)]
     pub struct BackupsServer<T> {
         inner: Arc<T>,
@@ -4879,7 +4879,7 @@ pub mod state_client {
                 .insert(GrpcMethod::new("proffer.api.v1.State", "Submit"));
             self.inner.unary(req, path, codec).await
         }
-        /// Many calls at a time: what each costs the caller and the master is much less than with `Submit`.
+        /// Batched calls, which cost the caller and the master much less than `Submit`.
         pub async fn submit_many(
             &mut self,
             request: impl tonic::IntoStreamingRequest<
@@ -4965,7 +4965,7 @@ pub mod state_server {
             >
             + std::marker::Send
             + 'static;
-        /// Many calls at a time: what each costs the caller and the master is much less than with `Submit`.
+        /// Batched calls, which cost the caller and the master much less than `Submit`.
         async fn submit_many(
             &self,
             request: tonic::Request<

@@ -19,10 +19,10 @@ pub struct MastersList {
     pub cluster: ::prost::alloc::string::String,
     #[prost(uint64, required, tag = "3")]
     pub term: u64,
-    /// Absent while nobody leads.
+    /// Absent while there is no leader.
     #[prost(uint64, optional, tag = "4")]
     pub leader: ::core::option::Option<u64>,
-    /// The format of the registry that every member understands.
+    /// The registry format level that every member supports.
     #[prost(uint32, required, tag = "5")]
     pub level: u32,
     #[prost(message, repeated, tag = "6")]
@@ -52,12 +52,12 @@ pub struct Master {
     pub role: i32,
     #[prost(bool, required, tag = "6")]
     pub leads: bool,
-    /// What the leader knows of it: whether it was heard of lately, and how many entries it lacks.
+    /// Known only to the leader: whether the member responded recently, and how many entries it is behind.
     #[prost(bool, optional, tag = "7")]
     pub reachable: ::core::option::Option<bool>,
     #[prost(uint64, optional, tag = "8")]
     pub behind_entries: ::core::option::Option<u64>,
-    /// A snapshot is on its way to it.
+    /// A snapshot is being sent to it.
     #[prost(bool, optional, tag = "9")]
     pub receives_snapshot: ::core::option::Option<bool>,
 }
@@ -78,9 +78,9 @@ pub mod master {
     pub enum Role {
         Unknown = 0,
         Voter = 1,
-        /// Gets the log and does not vote.
+        /// Receives the log but does not vote.
         Learner = 2,
-        /// Votes until the change of the group that is under way is done.
+        /// Votes until the current membership change completes.
         Leaving = 3,
     }
     impl Role {
@@ -118,13 +118,13 @@ impl ::prost::Name for Master {
         "/proffer.masters.v1.Master".into()
     }
 }
-/// Makes a learner a voter once it has caught up; answered when that is committed, or refused.
+/// Promotes a learner to a voter once it has caught up. Returns when the change is committed or rejected.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct AddMaster {
     /// `host:port` or the member's id.
     #[prost(string, required, tag = "1")]
     pub master: ::prost::alloc::string::String,
-    /// Leaves in the same step; `host:port` or id. Not the leader: transfer the leadership first.
+    /// A member to remove in the same change, by `host:port` or id. It must not be the leader.
     #[prost(string, optional, tag = "2")]
     pub replaces: ::core::option::Option<::prost::alloc::string::String>,
 }
@@ -138,7 +138,7 @@ impl ::prost::Name for AddMaster {
         "/proffer.masters.v1.AddMaster".into()
     }
 }
-/// Takes a member out of the group; answered when that is committed. A leader hands its leadership over first.
+/// Removes a member. Returns when the change is committed. A leader first transfers its leadership.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RemoveMaster {
     #[prost(string, required, tag = "1")]
@@ -154,7 +154,7 @@ impl ::prost::Name for RemoveMaster {
         "/proffer.masters.v1.RemoveMaster".into()
     }
 }
-/// Hands the leadership over; answered when another leads.
+/// Transfers the leadership. Returns when another master leads.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct TransferLeadership {
     /// `host:port` or id of a voter; the leader chooses if absent.
@@ -171,7 +171,7 @@ impl ::prost::Name for TransferLeadership {
         "/proffer.masters.v1.TransferLeadership".into()
     }
 }
-/// Asks the leading master for everything that the masters keep, as it is now.
+/// Requests a backup of the masters' current state from the leader.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct TakeBackup {}
 impl ::prost::Name for TakeBackup {
@@ -184,7 +184,7 @@ impl ::prost::Name for TakeBackup {
         "/proffer.masters.v1.TakeBackup".into()
     }
 }
-/// A piece of a backup. All pieces one after the other are the file.
+/// A chunk of a backup. The file is the concatenation of all chunks.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct BackupPiece {
     #[prost(bytes = "vec", required, tag = "1")]
@@ -200,21 +200,21 @@ impl ::prost::Name for BackupPiece {
         "/proffer.masters.v1.BackupPiece".into()
     }
 }
-/// What a backup says of itself.
+/// The header of a backup.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct BackupHead {
     #[prost(string, required, tag = "1")]
     pub cluster_id: ::prost::alloc::string::String,
     #[prost(string, required, tag = "2")]
     pub cluster: ::prost::alloc::string::String,
-    /// The last change that is in it, and the term in which it was taken.
+    /// The index of the last change in it, and the term in which it was taken.
     #[prost(uint64, required, tag = "3")]
     pub index: u64,
     #[prost(uint64, required, tag = "4")]
     pub term: u64,
     #[prost(int64, required, tag = "5")]
     pub taken_ms: i64,
-    /// The program that took it.
+    /// The version of the program that took it.
     #[prost(string, required, tag = "6")]
     pub version: ::prost::alloc::string::String,
 }
@@ -230,7 +230,7 @@ impl ::prost::Name for BackupHead {
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct GroupChanged {
-    /// The group as it is now.
+    /// The current membership.
     #[prost(message, required, tag = "1")]
     pub masters: MastersList,
 }

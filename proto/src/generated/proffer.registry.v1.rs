@@ -2,8 +2,8 @@
 /// One change of the registry.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Change {
-    /// What operators are told of the change. It changes nothing in the registry, so masters that do not know it skip it. An event
-    /// without a change comes with a `forget_completed` that forgets nothing.
+    /// An event that describes the change to operators. It does not affect the registry, so older masters skip it. An
+    /// event without a change is sent with an empty `forget_completed`.
     #[prost(message, optional, boxed, tag = "100")]
     pub event: ::core::option::Option<::prost::alloc::boxed::Box<Event>>,
     #[prost(
@@ -112,14 +112,14 @@ impl ::prost::Name for Event {
         "/proffer.registry.v1.Event".into()
     }
 }
-/// A new agent may offer its resources.
+/// Admits a new agent.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct AdmitAgent {
     #[prost(message, required, tag = "1")]
     pub agent: super::super::super::mesos::v1::AgentInfo,
     #[prost(int64, required, tag = "2")]
     pub at_ms: i64,
-    /// Level 4. The id of the agent's certificate: no other registers under this agent's id.
+    /// Level 4. The id of the agent's certificate; no other certificate can register under this agent id.
     #[prost(string, optional, tag = "3")]
     pub credential: ::core::option::Option<::prost::alloc::string::String>,
 }
@@ -133,7 +133,7 @@ impl ::prost::Name for AdmitAgent {
         "/proffer.registry.v1.AdmitAgent".into()
     }
 }
-/// A known agent came back with other resources or attributes, or has a certificate now.
+/// A known agent reregistered with other resources or attributes, or with its first certificate.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct UpdateAgent {
     #[prost(message, required, tag = "1")]
@@ -184,7 +184,7 @@ impl ::prost::Name for MarkReachable {
         "/proffer.registry.v1.MarkReachable".into()
     }
 }
-/// The agent never comes back; its id is remembered and refused. Its certificate is revoked.
+/// Marks an agent as permanently gone. Its id is remembered and rejected, and its certificate is revoked.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct MarkGone {
     #[prost(message, required, tag = "1")]
@@ -205,7 +205,7 @@ impl ::prost::Name for MarkGone {
         "/proffer.registry.v1.MarkGone".into()
     }
 }
-/// The agent left in order.
+/// The agent unregistered.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RemoveAgent {
     #[prost(message, required, tag = "1")]
@@ -239,7 +239,7 @@ impl ::prost::Name for PutFramework {
         "/proffer.registry.v1.PutFramework".into()
     }
 }
-/// The framework's stream broke; it is removed when the deadline has passed.
+/// The framework disconnected. It is removed after the deadline.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct FrameworkDisconnected {
     #[prost(message, required, tag = "1")]
@@ -272,7 +272,7 @@ impl ::prost::Name for FrameworkConnected {
         "/proffer.registry.v1.FrameworkConnected".into()
     }
 }
-/// Teardown, or the failover timeout ran out. The id is remembered and refused.
+/// Removes a framework after a teardown or its failover timeout. The id is remembered and rejected.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RemoveFramework {
     #[prost(message, required, tag = "1")]
@@ -312,7 +312,7 @@ impl ::prost::Name for ForgetCompleted {
         "/proffer.registry.v1.ForgetCompleted".into()
     }
 }
-/// A master joined, or came back with another address or version.
+/// A master joined, or restarted with another address or version.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct PutMember {
     #[prost(message, required, tag = "1")]
@@ -328,7 +328,7 @@ impl ::prost::Name for PutMember {
         "/proffer.registry.v1.PutMember".into()
     }
 }
-/// A master left. Its id is remembered and refused.
+/// Removes a master. Its id is remembered and rejected.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RemoveMember {
     #[prost(uint64, required, tag = "1")]
@@ -344,7 +344,7 @@ impl ::prost::Name for RemoveMember {
         "/proffer.registry.v1.RemoveMember".into()
     }
 }
-/// Every member understands this level: changes that it introduced may be proposed. Never goes down.
+/// Every member supports this level, so the changes that it introduced may be proposed. The level never decreases.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RaiseLevel {
     #[prost(uint32, required, tag = "1")]
@@ -370,7 +370,7 @@ pub struct WriteState {
     /// Absent: the key is deleted.
     #[prost(bytes = "bytes", optional, tag = "3")]
     pub value: ::core::option::Option<::prost::bytes::Bytes>,
-    /// The version that the key must have; 0: it must not be there. Unconditional if absent.
+    /// The version that the key must have; 0 means that it must not exist. Unconditional if absent.
     #[prost(uint64, optional, tag = "4")]
     pub expected_version: ::core::option::Option<u64>,
 }
@@ -384,7 +384,7 @@ impl ::prost::Name for WriteState {
         "/proffer.registry.v1.WriteState".into()
     }
 }
-/// What operators want of an agent now; replaces what they wanted before.
+/// Replaces an agent's deactivation and drain state.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct SetStanding {
     #[prost(message, required, tag = "1")]
@@ -402,7 +402,7 @@ impl ::prost::Name for SetStanding {
         "/proffer.registry.v1.SetStanding".into()
     }
 }
-/// Plans the maintenance of machines; replaces the plan before.
+/// Replaces the maintenance schedule.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct SetMaintenance {
     #[prost(message, required, tag = "1")]
@@ -418,7 +418,7 @@ impl ::prost::Name for SetMaintenance {
         "/proffer.registry.v1.SetMaintenance".into()
     }
 }
-/// Sets the quotas of these roles; one with neither guarantees nor limits is none.
+/// Sets the quotas of these roles. A quota with neither guarantees nor limits is removed.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct SetQuotas {
     #[prost(message, repeated, tag = "1")]
@@ -434,7 +434,7 @@ impl ::prost::Name for SetQuotas {
         "/proffer.registry.v1.SetQuotas".into()
     }
 }
-/// Sets the weights of these roles; 1000 is what a role has that nobody gave one.
+/// Sets the weights of these roles, in thousandths. The default is 1000.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct SetWeights {
     #[prost(message, repeated, tag = "1")]
@@ -450,7 +450,7 @@ impl ::prost::Name for SetWeights {
         "/proffer.registry.v1.SetWeights".into()
     }
 }
-/// Closes or opens the cluster.
+/// Sets whether authentication is required.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct SetAccess {
     #[prost(message, required, tag = "1")]
@@ -466,10 +466,10 @@ impl ::prost::Name for SetAccess {
         "/proffer.registry.v1.SetAccess".into()
     }
 }
-/// Puts and removes principals, all in one step.
+/// Stores and removes principals atomically.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct SetPrincipals {
-    /// Each replaces the one of its name.
+    /// Each replaces the principal with the same name.
     #[prost(message, repeated, tag = "1")]
     pub principals: ::prost::alloc::vec::Vec<super::super::access::v1::Principal>,
     #[prost(string, repeated, tag = "2")]
@@ -485,17 +485,17 @@ impl ::prost::Name for SetPrincipals {
         "/proffer.registry.v1.SetPrincipals".into()
     }
 }
-/// Uses a join token, if it may be used once more: that is decided when the change is applied.
+/// Consumes one use of a join token. Whether a use remains is decided when the change is applied.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct SpendToken {
     #[prost(bytes = "bytes", required, tag = "1")]
     pub id: ::prost::bytes::Bytes,
-    /// How often it may be used in all. 0 revokes the token.
+    /// The total number of allowed uses. 0 revokes the token.
     #[prost(uint32, required, tag = "2")]
     pub uses_max: u32,
     #[prost(int64, required, tag = "3")]
     pub at_ms: i64,
-    /// When the token ends; it is forgotten some time after that. Absent: it never ends.
+    /// Expiry time; the token is forgotten some time later. Absent: it never expires.
     #[prost(int64, optional, tag = "4")]
     pub ends_ms: ::core::option::Option<i64>,
 }
@@ -509,7 +509,7 @@ impl ::prost::Name for SpendToken {
         "/proffer.registry.v1.SpendToken".into()
     }
 }
-/// The certificate of a machine is not accepted any more.
+/// Revokes a machine's certificate.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RevokeCredential {
     #[prost(string, required, tag = "1")]
@@ -525,8 +525,8 @@ impl ::prost::Name for RevokeCredential {
         "/proffer.registry.v1.RevokeCredential".into()
     }
 }
-/// What a role, with all roles below it, is guaranteed and limited to, in thousandths by the names of resources. Of resources that are
-/// no amounts it is counted how many: ports by 1000 each.
+/// The guarantees and limits of a role and its children, in thousandths by resource name. Each element of a non-scalar
+/// resource, such as a port, counts as 1000.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Quota {
     #[prost(string, required, tag = "1")]
@@ -570,7 +570,7 @@ impl ::prost::Name for Weight {
         "/proffer.registry.v1.Weight".into()
     }
 }
-/// What of an agent is reserved or a volume now; replaces the layout before.
+/// Replaces an agent's dynamic reservations and persistent volumes.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct SetLayout {
     #[prost(message, required, tag = "1")]
@@ -588,16 +588,16 @@ impl ::prost::Name for SetLayout {
         "/proffer.registry.v1.SetLayout".into()
     }
 }
-/// What operations have made of an agent's resources.
+/// The result of offer operations on an agent's resources.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Layout {
-    /// Grows with every change of `resources`.
+    /// Increases with every change of `resources`.
     #[prost(uint64, required, tag = "1")]
     pub version: u64,
-    /// What is reserved dynamically, and the persistent volumes. The rest is as the agent declares it.
+    /// The dynamic reservations and persistent volumes. All other resources are as the agent declares them.
     #[prost(message, repeated, tag = "2")]
     pub resources: ::prost::alloc::vec::Vec<super::super::super::mesos::v1::Resource>,
-    /// Volumes that are no more. Kept until the agent has said that it applied their version.
+    /// Destroyed volumes, kept until the agent confirms that it has applied their version.
     #[prost(message, repeated, tag = "3")]
     pub destroyed: ::prost::alloc::vec::Vec<Destroyed>,
     /// Operations with an id whose final status is not acknowledged.
@@ -614,12 +614,12 @@ impl ::prost::Name for Layout {
         "/proffer.registry.v1.Layout".into()
     }
 }
-/// A volume that is no more.
+/// A destroyed volume.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Destroyed {
     #[prost(message, required, tag = "1")]
     pub volume: super::super::super::mesos::v1::Resource,
-    /// The version of the layout that did without it first.
+    /// The first version of the layout without it.
     #[prost(uint64, required, tag = "2")]
     pub version: u64,
 }
@@ -633,7 +633,7 @@ impl ::prost::Name for Destroyed {
         "/proffer.registry.v1.Destroyed".into()
     }
 }
-/// An operation that is done with the layout's `version`, and with the agent's word that it has applied that.
+/// An operation that completes when the agent confirms that it has applied the layout's `version`.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Operation {
     #[prost(message, required, tag = "1")]
@@ -642,10 +642,10 @@ pub struct Operation {
     pub info: super::super::super::mesos::v1::offer::Operation,
     #[prost(uint64, required, tag = "3")]
     pub version: u64,
-    /// Names its final status.
+    /// The UUID of its final status.
     #[prost(bytes = "bytes", required, tag = "4")]
     pub uuid: ::prost::bytes::Bytes,
-    /// What it made.
+    /// The resources that it produced.
     #[prost(message, repeated, tag = "5")]
     pub converted: ::prost::alloc::vec::Vec<super::super::super::mesos::v1::Resource>,
 }
@@ -659,10 +659,10 @@ impl ::prost::Name for Operation {
         "/proffer.registry.v1.Operation".into()
     }
 }
-/// What operators want of an agent. Unset: that it is offered.
+/// An agent's deactivation and drain state. Unset: the agent is offered normally.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Standing {
-    /// Nothing of it is offered. Always set while it is drained.
+    /// The agent's resources are not offered. Always set during a drain.
     #[prost(bool, optional, tag = "1", default = "false")]
     pub deactivated: ::core::option::Option<bool>,
     #[prost(message, optional, tag = "2")]
@@ -678,14 +678,14 @@ impl ::prost::Name for Standing {
         "/proffer.registry.v1.Standing".into()
     }
 }
-/// An agent's tasks are to end.
+/// A drain of the agent's tasks.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Drain {
     #[prost(message, required, tag = "1")]
     pub config: super::super::super::mesos::v1::DrainConfig,
     #[prost(int64, required, tag = "2")]
     pub started_ms: i64,
-    /// All have ended, and their frameworks know it.
+    /// All tasks have ended, and their frameworks have acknowledged it.
     #[prost(bool, optional, tag = "3", default = "false")]
     pub drained: ::core::option::Option<bool>,
 }
@@ -699,14 +699,14 @@ impl ::prost::Name for Drain {
         "/proffer.registry.v1.Drain".into()
     }
 }
-/// When machines are not available, and which have been taken down.
+/// The maintenance schedule, and the machines that are down.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Maintenance {
     #[prost(message, optional, tag = "1")]
     pub schedule: ::core::option::Option<
         super::super::super::mesos::v1::maintenance::Schedule,
     >,
-    /// Machines of the schedule whose agents were sent away.
+    /// Scheduled machines whose agents were removed.
     #[prost(message, repeated, tag = "2")]
     pub down: ::prost::alloc::vec::Vec<super::super::super::mesos::v1::MachineId>,
 }
@@ -752,7 +752,7 @@ pub struct Registry {
     pub quotas: ::prost::alloc::vec::Vec<Quota>,
     #[prost(message, repeated, tag = "11")]
     pub weights: ::prost::alloc::vec::Vec<Weight>,
-    /// From here on: level 4. Absent: open.
+    /// From here on: level 4. Absent: authentication is not required.
     #[prost(message, optional, tag = "12")]
     pub access: ::core::option::Option<super::super::access::v1::Access>,
     /// Sorted by name.
@@ -802,10 +802,10 @@ impl ::prost::Name for SpentToken {
 pub struct Member {
     #[prost(uint64, required, tag = "1")]
     pub id: u64,
-    /// Where it is reached, `host:port`.
+    /// Its `host:port`.
     #[prost(string, required, tag = "2")]
     pub address: ::prost::alloc::string::String,
-    /// The newest level that it understands, and its version for people.
+    /// The newest level that it supports, and its program version.
     #[prost(uint32, required, tag = "3")]
     pub level: u32,
     #[prost(string, required, tag = "4")]
@@ -855,10 +855,11 @@ pub struct Agent {
     /// Level 2. Unset: the agent is offered.
     #[prost(message, optional, tag = "4")]
     pub standing: ::core::option::Option<Standing>,
-    /// Level 3. Unset: all is as the agent declares it.
+    /// Level 3. Unset: the resources are as the agent declares them.
     #[prost(message, optional, tag = "5")]
     pub layout: ::core::option::Option<Layout>,
-    /// Level 4. The id of the agent's certificate. Unset: it has none, and whoever names the agent's id may be the agent.
+    /// Level 4. The id of the agent's certificate. Unset: it has none, and any caller with the agent's id can register as
+    /// the agent.
     #[prost(string, optional, tag = "6")]
     pub credential: ::core::option::Option<::prost::alloc::string::String>,
 }

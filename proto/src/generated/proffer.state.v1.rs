@@ -2,8 +2,8 @@
 /// One call. Exactly one of the fields is set.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Call {
-    /// Whose keys. 1 to 256 bytes of `A-Z a-z 0-9 . _ - /`. `framework/<framework id>` belongs to a registered framework and goes with it;
-    /// any other name stays until its keys are deleted.
+    /// The namespace: 1 to 256 bytes of `A-Z a-z 0-9 . _ - /`. `framework/<framework id>` belongs to a registered
+    /// framework and is removed with it. Any other namespace stays until its keys are deleted.
     #[prost(string, required, tag = "1")]
     pub namespace: ::prost::alloc::string::String,
     #[prost(oneof = "call::Body", tags = "2, 3, 4, 5")]
@@ -58,7 +58,7 @@ pub struct Put {
     /// At most 1 MiB.
     #[prost(bytes = "bytes", required, tag = "2")]
     pub value: ::prost::bytes::Bytes,
-    /// The version that the key must have now; 0: it must not be there. Unconditional if absent.
+    /// The version that the key must have; 0 means that it must not exist. Unconditional if absent.
     #[prost(uint64, optional, tag = "3")]
     pub expected_version: ::core::option::Option<u64>,
 }
@@ -72,7 +72,7 @@ impl ::prost::Name for Put {
         "/proffer.state.v1.Put".into()
     }
 }
-/// Answered by `Answer.done` or `Answer.conflict`. A key that is not there is deleted without a word, unless a version is expected.
+/// Answered by `Answer.done` or `Answer.conflict`. Deleting a missing key succeeds, unless a version is expected.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Delete {
     #[prost(string, required, tag = "1")]
@@ -98,7 +98,7 @@ pub struct List {
     /// Continues after this key.
     #[prost(string, optional, tag = "2")]
     pub after: ::core::option::Option<::prost::alloc::string::String>,
-    /// At most so many entries, and never more than 4 MiB of them; 1000 if absent.
+    /// The maximum number of entries; 1000 if absent. A response never has more than 4 MiB of them.
     #[prost(uint32, optional, tag = "3")]
     pub limit: ::core::option::Option<u32>,
     /// Leaves the values out.
@@ -122,7 +122,7 @@ pub struct Entry {
     /// Absent only where a list leaves values out.
     #[prost(bytes = "bytes", optional, tag = "2")]
     pub value: ::core::option::Option<::prost::bytes::Bytes>,
-    /// Grows with every write of the key, over deletions too.
+    /// Increases with every write of the key, also across deletions.
     #[prost(uint64, required, tag = "3")]
     pub version: u64,
 }
@@ -167,7 +167,7 @@ impl ::prost::Name for Answer {
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Got {
-    /// Absent where the key is not there.
+    /// Absent if the key does not exist.
     #[prost(message, optional, tag = "1")]
     pub entry: ::core::option::Option<Entry>,
 }
@@ -183,7 +183,7 @@ impl ::prost::Name for Got {
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Done {
-    /// The key's version now; for a deletion, the version that the deletion had.
+    /// The key's new version; for a deletion, the version of the deletion.
     #[prost(uint64, required, tag = "1")]
     pub version: u64,
 }
@@ -200,7 +200,7 @@ impl ::prost::Name for Done {
 /// The key did not have the expected version; nothing changed.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Conflict {
-    /// Absent where the key is not there.
+    /// Absent if the key does not exist.
     #[prost(message, optional, tag = "1")]
     pub entry: ::core::option::Option<Entry>,
 }
@@ -218,7 +218,7 @@ impl ::prost::Name for Conflict {
 pub struct Listed {
     #[prost(message, repeated, tag = "1")]
     pub entries: ::prost::alloc::vec::Vec<Entry>,
-    /// Whether there are more after the last one.
+    /// True if more entries follow the last one.
     #[prost(bool, required, tag = "2")]
     pub more: bool,
 }
@@ -232,8 +232,8 @@ impl ::prost::Name for Listed {
         "/proffer.state.v1.Listed".into()
     }
 }
-/// Calls on a stream, as many in a message as wait: at most 1024, and at most 4 MiB of them. They are carried out as those of
-/// `Submit` are, in no order that is promised. A list is not taken here.
+/// A batch of at most 1024 calls and 4 MiB. They are handled like those of `Submit`, in no guaranteed order. List calls
+/// are not allowed.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Calls {
     #[prost(message, repeated, tag = "1")]
@@ -251,7 +251,7 @@ impl ::prost::Name for Calls {
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct NumberedCall {
-    /// Names the answer; the caller's choice.
+    /// Chosen by the caller, to match the response.
     #[prost(uint64, required, tag = "1")]
     pub number: u64,
     #[prost(message, required, tag = "2")]
@@ -267,8 +267,8 @@ impl ::prost::Name for NumberedCall {
         "/proffer.state.v1.NumberedCall".into()
     }
 }
-/// Answers on a stream, as many in a message as there are, in any order. Every call gets one. A master takes no more calls of a stream
-/// while 1024 of its answers have not been read.
+/// A batch of responses, in any order. Every call gets one. A master stops reading a stream's calls while 1024 of its
+/// responses are unread.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Answers {
     #[prost(message, repeated, tag = "1")]
@@ -311,15 +311,15 @@ impl ::prost::Name for NumberedAnswer {
         "/proffer.state.v1.NumberedAnswer".into()
     }
 }
-/// What `Submit` would say by its status.
+/// The error status that `Submit` would return.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Refusal {
-    /// gRPC's code.
+    /// The gRPC status code.
     #[prost(int32, required, tag = "1")]
     pub code: i32,
     #[prost(string, required, tag = "2")]
     pub message: ::prost::alloc::string::String,
-    /// Where the leader is, `host:port`, where the master does not lead and knows who does.
+    /// The leader's `host:port`, if this master is a follower that knows it.
     #[prost(string, optional, tag = "3")]
     pub leader: ::core::option::Option<::prost::alloc::string::String>,
 }
@@ -395,7 +395,7 @@ impl ::prost::Name for Deleted {
         "/proffer.state.v1.Deleted".into()
     }
 }
-/// Everything that was there when the watch began has been sent.
+/// All keys that existed when the watch began have been sent.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Current {}
 impl ::prost::Name for Current {

@@ -1,6 +1,7 @@
 //! The fast path of the required-field check, for complete messages in which each singular field occurs once.
 
 use super::{MESSAGES, MessageRule};
+use crate::wire_format::try_varint;
 
 /// Returns true if a message certainly has all required fields. False is inconclusive: fields may be split or unusually
 /// encoded.
@@ -30,33 +31,19 @@ pub(super) fn is_complete(rule: &'static MessageRule, bytes: &[u8], depth: u32) 
 /// malformed bytes.
 #[inline]
 fn field<'a>(bytes: &mut &'a [u8]) -> Option<(u32, Option<&'a [u8]>)> {
-    let key = u32::try_from(varint(bytes)?).ok()?;
+    let key = u32::try_from(try_varint(bytes)?).ok()?;
     let number = key >> 3;
     let length = match key & 7 {
         0 => {
-            varint(bytes)?;
+            try_varint(bytes)?;
             return Some((number, None)).filter(|_| number > 0);
         }
         1 => 8,
-        2 => usize::try_from(varint(bytes)?).ok()?,
+        2 => usize::try_from(try_varint(bytes)?).ok()?,
         5 => 4,
         _ => return None,
     };
     let (payload, rest) = bytes.split_at_checked(length)?;
     *bytes = rest;
     Some((number, (key & 7 == 2).then_some(payload))).filter(|_| number > 0)
-}
-
-/// Consumes a varint. Returns `None` if it is truncated or longer than ten bytes.
-#[inline]
-pub(super) fn varint(bytes: &mut &[u8]) -> Option<u64> {
-    let mut value = 0u64;
-    for (index, &byte) in bytes.iter().enumerate().take(10) {
-        value |= u64::from(byte & 0x7f) << (7 * index);
-        if byte < 0x80 {
-            *bytes = &bytes[index + 1..];
-            return Some(value);
-        }
-    }
-    None
 }
