@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use proffer_http::leader_search::{LeaderSearch, MasterFailure, SearchPolicy};
-use proffer_http::tls::HANDSHAKE_WITHIN;
+use proffer_http::tls::HANDSHAKE_TIMEOUT;
 use proffer_proto::api::agent_link_client::AgentLinkClient;
 use proffer_proto::limits::LINK_MESSAGE_BYTES_MAX;
 use proffer_proto::link::{AgentMessage, MasterMessage, Ping, master_message};
@@ -96,7 +96,7 @@ async fn connect(search: &LeaderSearch, identity: &mut Identity) -> Result<Chann
         JoinError::Unreached(reason) => Ended::unreached(reason),
         JoinError::Status(status) => Ended::by(&status),
     })?;
-    let timeout = timeout + HANDSHAKE_WITHIN;
+    let timeout = timeout + HANDSHAKE_TIMEOUT;
     match tokio::time::timeout(timeout, identity.connect(&endpoint, search.is_leader_only())).await {
         Ok(connected) => connected.map_err(Ended::unreached),
         Err(_) => Err(Ended::unreached(format!(

@@ -7,7 +7,7 @@ use std::fmt;
 use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
 
-use proffer_images::{Ids, Upper};
+use proffer_images::{Ids, WritableLayer};
 use proffer_proto::v1::capability_info::Capability;
 use serde::{Deserialize, Serialize};
 
@@ -222,9 +222,9 @@ impl ImageRoot {
     pub const OWN: &str = ".image";
 
     /// Returns the writable layer in a sandbox.
-    pub(crate) fn upper(&self, sandbox: &Path) -> Upper {
+    pub(crate) fn upper(&self, sandbox: &Path) -> WritableLayer {
         let layers = self.layers.iter().map(|name| self.directory.join(name));
-        Upper::new(&sandbox.join(Self::OWN), layers, self.ids)
+        WritableLayer::new(&sandbox.join(Self::OWN), layers, self.ids)
     }
 
     /// Creates the writable layer, with the mount points that the image lacks.
@@ -233,7 +233,7 @@ impl ImageRoot {
         upper.make()?;
         match self.has_places {
             true => Ok(()),
-            false => upper.make_places(&self.working_directory),
+            false => upper.create_mount_points(&self.working_directory),
         }
     }
 

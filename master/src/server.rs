@@ -320,7 +320,7 @@ impl Startup {
 
     /// Enables TLS with this member's certificate, and writes the administrator token.
     async fn enable_tls(&mut self, authority: Arc<Authority>, member: u64) -> anyhow::Result<()> {
-        let credential = authority.equip(&Machine::Master { member });
+        let credential = authority.issue_credential(&Machine::Master { member });
         self.dial = self.dial.over_tls(client::settings(authority.pin(), Some(&credential)));
         let mut server = tls::Server::new(authority.clone(), member, self.hosts());
         if let Some(own) = self.host_certificate.clone() {

@@ -14,7 +14,7 @@ use tonic::metadata::{Ascii, MetadataValue};
 use tonic::{Request as Wrapped, Status, Streaming};
 
 use crate::batched_calls::{BatchError, CALL_BYTES_MAX, CallProtocol, CallStream, Outgoing, ResponseFuture};
-use crate::cluster_channel::Line;
+use crate::cluster_channel::MasterChannel;
 use crate::masters::leader_of;
 
 /// The metadata key of the id of a subscription.
@@ -89,7 +89,7 @@ pub(crate) struct PendingCall {
 /// What every call carries.
 #[derive(Debug, Clone)]
 struct Subscription {
-    client: SchedulerClient<Line>,
+    client: SchedulerClient<MasterChannel>,
     stream_id: MetadataValue<Ascii>,
 }
 
@@ -142,7 +142,7 @@ impl CallProtocol for Subscription {
 
 impl Calls {
     pub(crate) fn new(
-        client: SchedulerClient<Line>,
+        client: SchedulerClient<MasterChannel>,
         stream_id: MetadataValue<Ascii>,
         framework_id: FrameworkId,
     ) -> Self {
@@ -511,7 +511,7 @@ mod tests {
     #[tokio::test]
     async fn who_waits_for_an_answer_does_not_hold_the_call() {
         let channel = Endpoint::from_static("http://127.0.0.1:1").connect_lazy();
-        let client = SchedulerClient::new(Line::new(channel, Default::default(), None));
+        let client = SchedulerClient::new(MasterChannel::new(channel, Default::default(), None));
         let calls = Calls::new(client, MetadataValue::from_static("s"), "f".into());
         let acknowledge = calls.acknowledge("a".into(), "t".into(), vec![0; 16]);
         let accept = calls.accept(vec!["o".into()], Vec::new(), None);

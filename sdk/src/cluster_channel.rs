@@ -46,7 +46,7 @@ impl ClusterId {
 
 /// A connection to a master, for the clients of its services. Cheap to clone; the clones share the connection.
 #[derive(Debug, Clone)]
-pub struct Line {
+pub struct MasterChannel {
     channel: Channel,
     cluster: ClusterId,
     /// The caller's.
@@ -55,9 +55,9 @@ pub struct Line {
     _key_watcher: Option<Arc<JoinSet<()>>>,
 }
 
-impl Line {
+impl MasterChannel {
     pub(crate) fn new(channel: Channel, cluster: ClusterId, credential: Option<Credential>) -> Self {
-        Line {
+        MasterChannel {
             channel,
             cluster,
             credential,
@@ -70,7 +70,7 @@ impl Line {
         let credential = self.credential.clone().filter(Credential::outlives_key);
         let watcher =
             credential.map(|credential| Arc::new(JoinSet::from_iter([watch_key_rotation(self.clone(), credential)])));
-        Line {
+        MasterChannel {
             _key_watcher: watcher,
             ..self
         }
@@ -78,7 +78,7 @@ impl Line {
 }
 
 /// Long-polls the master for the next cluster key, and passes its pin to the credential.
-async fn watch_key_rotation(line: Line, credential: Credential) {
+async fn watch_key_rotation(line: MasterChannel, credential: Credential) {
     let (mut client, mut known) = (KeysClient::new(line), None);
     // Older masters lack this call. If the connection breaks, its user opens a new one with a new watcher.
     while let Ok(next) = client.next(AwaitKey { known }).await {
@@ -89,7 +89,7 @@ async fn watch_key_rotation(line: Line, credential: Credential) {
     }
 }
 
-impl Service<Request<Body>> for Line {
+impl Service<Request<Body>> for MasterChannel {
     type Response = Response<Body>;
     type Error = Error;
     type Future = BoxFuture<'static, Result<Response<Body>, Error>>;

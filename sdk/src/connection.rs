@@ -16,7 +16,7 @@ use tokio::time::Instant;
 use tonic::Streaming;
 
 use crate::calls::{CallError, Calls, STREAM_ID_METADATA};
-use crate::cluster_channel::Line;
+use crate::cluster_channel::MasterChannel;
 use crate::masters::{Masters, leader_of};
 
 /// The interval of heartbeats where the master does not say.
@@ -162,7 +162,7 @@ impl Failure {
     }
 }
 
-async fn subscribe(line: Line, call: Call) -> Result<(Events, Calls), Failure> {
+async fn subscribe(line: MasterChannel, call: Call) -> Result<(Events, Calls), Failure> {
     let mut client = SchedulerClient::new(line).max_decoding_message_size(MESSAGE_BYTES_MAX);
     let opened = client.subscribe(call).await;
     let response = opened.map_err(|status| Failure::from_status(&status))?;

@@ -63,7 +63,7 @@ impl RunError {
         }
     }
 
-    /// Whether another process has subscribed with the framework's id, or [`Context::give_way`] was called.
+    /// Whether another process has subscribed with the framework's id, or [`Context::step_down`] was called.
     pub fn is_replaced(&self) -> bool {
         matches!(self, RunError::Ended(why) if why.contains(REPLACED))
     }
@@ -158,7 +158,7 @@ impl<S: Scheduler> Driver<S> {
     }
 
     /// Answers requests that are made through the masters. They have checked that the callers may make them; an extension
-    /// [`Asker`](crate::Asker) tells who they are.
+    /// [`Caller`](crate::Caller) tells who they are.
     pub fn answer(&mut self, router: axum::Router) {
         self.requests.answer_with(router);
         self.context.publisher().take_requests();

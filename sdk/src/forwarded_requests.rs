@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 use tokio::task::JoinSet;
 use tower::ServiceExt as _;
 
-use crate::asker::{Asker, HIDDEN};
+use crate::caller::{Caller, HIDDEN};
 use crate::calls::build;
 use crate::gzip::{GZIP, UNCOMPRESSED_BYTES_MAX, compress};
 use crate::scheduler::Outbox;
@@ -24,7 +24,7 @@ const COMPRESSED_BYTES_MIN: usize = 64 << 10;
 /// [`from_fn`](axum::middleware::from_fn).
 #[deprecated = "ignores the role of a workload; check `Asker::reads_in` in the handler, and replace contents with `HIDDEN`"]
 pub async fn hide_contents(fields: &[&str], request: Request<Body>, next: Next) -> Response {
-    let hides = request.extensions().get::<Asker>().is_some_and(|asker| !asker.reads);
+    let hides = request.extensions().get::<Caller>().is_some_and(|caller| !caller.reads);
     let answer = next.run(request).await;
     if !hides {
         return answer;
@@ -102,13 +102,13 @@ async fn answer(router: Router, ask: event::Ask) -> call::Answer {
         content_type: Some("application/json".to_owned()),
         content_encoding: None,
     };
-    let asker = Asker::of(&ask);
+    let caller = Caller::of(&ask);
     let request = Request::builder()
         .method(ask.method.as_str())
         .uri(ask.path)
         .header(header::HOST, "localhost")
         .header(header::CONTENT_TYPE, "application/json")
-        .extension(asker)
+        .extension(caller)
         .body(Body::from(ask.body.unwrap_or_default()));
     let request = match request {
         Ok(request) => request,
@@ -154,9 +154,9 @@ mod tests {
 
     #[tokio::test]
     async fn handlers_know_who_asks() {
-        let say = async |Extension(asker): Extension<Asker>, body: Bytes| {
-            let name = asker.name().unwrap_or("nobody").to_owned();
-            let may = asker.runs_in("web/shop") && !asker.runs_in("web2");
+        let say = async |Extension(caller): Extension<Caller>, body: Bytes| {
+            let name = caller.name().unwrap_or("nobody").to_owned();
+            let may = caller.runs_in("web/shop") && !caller.runs_in("web2");
             (StatusCode::CREATED, format!("{name} {may} {}", body.len()))
         };
         let router = Router::new().route("/v1/things", post(say));
@@ -195,7 +195,7 @@ mod tests {
         assert_eq!((answered.status, answered.content_encoding()), (200, GZIP));
         let body = answered.body.unwrap();
         assert!(body.len() < 1 << 20);
-        assert!(crate::gzip::unpack(&body).unwrap() == list.as_bytes());
+        assert!(crate::gzip::decompress(&body).unwrap() == list.as_bytes());
     }
 
     #[test]

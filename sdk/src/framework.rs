@@ -143,7 +143,7 @@ impl Framework {
         self.capability(capability::Type::Backfill)
     }
 
-    /// Declares that the scheduler serves several teams, and authorizes each request itself with its [`Asker`](crate::Asker).
+    /// Declares that the scheduler serves several teams, and authorizes each request itself with its [`Caller`](crate::Caller).
     ///
     /// The masters then forward requests from every caller who has `list` or `run` for a role in which this framework may run.
     pub fn shared(mut self) -> Self {

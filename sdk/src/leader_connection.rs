@@ -10,7 +10,7 @@ use tokio::sync::Mutex;
 use tokio::time::Instant;
 
 use crate::batched_calls::CallStream;
-use crate::cluster_channel::Line;
+use crate::cluster_channel::MasterChannel;
 use crate::masters::Masters;
 use crate::state_calls::StateCalls;
 
@@ -43,7 +43,7 @@ struct Inner {
 pub(crate) struct Connection {
     number: u64,
     pub(crate) address: String,
-    pub(crate) line: Line,
+    pub(crate) line: MasterChannel,
     /// For calls about the frameworks' state.
     pub(crate) calls: Arc<CallStream<StateCalls>>,
     /// It has answered as the leader.

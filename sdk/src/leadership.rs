@@ -17,11 +17,11 @@
 //!       +--------------------- finds another one named ----------------+
 //! ```
 //!
-//! A [`Door`] is the control port of such a scheduler: while it stands by, whoever asks there is sent to the active one.
+//! A [`ControlListener`] is the control port of such a scheduler: while it stands by, whoever asks there is sent to the active one.
 //!
 //! The module `program`, which is there with the feature of that name, puts all this together.
 
-mod door;
+mod control_listener;
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -31,7 +31,7 @@ use serde::{Deserialize, Serialize};
 use tokio::net::TcpStream;
 use tokio::time::Instant;
 
-pub use self::door::Door;
+pub use self::control_listener::ControlListener;
 use crate::masters::Masters;
 use crate::state::{Entry, Outcome, State, StateError};
 
@@ -337,3 +337,7 @@ fn own_network() -> String {
 fn failed(action: &'static str) -> impl FnOnce(StateError) -> LeadershipError {
     move |source| LeadershipError::State { action, source }
 }
+
+/// The former name of [`ControlListener`].
+#[deprecated(note = "renamed to `ControlListener`")]
+pub type Door = ControlListener;

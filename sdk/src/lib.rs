@@ -90,9 +90,9 @@
 //! }
 //! ```
 
-mod asker;
 mod backoff;
 mod batched_calls;
+mod caller;
 mod calls;
 mod cluster_channel;
 mod connection;
@@ -104,10 +104,14 @@ mod framework;
 mod framework_id_store;
 pub mod gang;
 mod gzip;
+#[cfg(test)]
+#[path = "../../tests/imports.rs"]
+mod imports;
 mod leader_connection;
 pub mod leadership;
 mod master_group;
 mod masters;
+pub mod offer_constraints;
 mod offer_gate;
 pub mod offers;
 pub mod operations;
@@ -128,13 +132,12 @@ pub mod task;
 mod tasks;
 pub mod testing;
 pub mod unschedulable;
-pub mod wishes;
 #[cfg(feature = "yaml")]
 pub mod yaml;
 
-pub use asker::{Asker, Forbidden, HIDDEN, RunAs};
+pub use caller::{Caller, Forbidden, HIDDEN, RunAs};
 pub use calls::{CallError, Calls, STREAM_ID_METADATA};
-pub use cluster_channel::Line;
+pub use cluster_channel::MasterChannel;
 pub use connection::{Disconnected, Events, SubscribeRejected, connect, connect_with};
 pub use credential::{CREDENTIAL_VARIABLE, Credential, InvalidCredential};
 pub use driver::{Driver, RunError, run};
@@ -156,3 +159,17 @@ pub use tasks::{KnownTask, TaskTable, is_over, is_terminal};
 #[cfg(feature = "program")]
 pub use clap;
 pub use {axum, bytes, futures_util, prost, tokio, tonic};
+
+/// The former name of [`Caller`].
+#[deprecated(note = "renamed to `Caller`")]
+pub type Asker = Caller;
+
+/// The former name of [`MasterChannel`].
+#[deprecated(note = "renamed to `MasterChannel`")]
+pub type Line = MasterChannel;
+
+/// The former name of [`offer_constraints`].
+#[deprecated(note = "renamed to `offer_constraints`")]
+pub mod wishes {
+    pub use super::offer_constraints::*;
+}

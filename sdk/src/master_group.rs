@@ -13,7 +13,7 @@ use tokio::time::{Instant, timeout, timeout_at};
 use tonic::{Code, Response, Status};
 
 use crate::calls::is_denial;
-use crate::cluster_channel::Line;
+use crate::cluster_channel::MasterChannel;
 use crate::leader_connection::{Connection, Leader};
 use crate::masters::{Masters, leader_of};
 
@@ -37,7 +37,7 @@ pub struct GroupClient {
     masters: Masters,
     leader: Leader,
     timeout: Duration,
-    patience: Duration,
+    change_timeout: Duration,
 }
 
 /// Why the group was not listed or changed.
@@ -69,7 +69,11 @@ impl GroupClient {
     /// Gives up looking for the leader after this time unless told otherwise.
     pub const TIMEOUT: Duration = Duration::from_secs(10);
     /// Gives up waiting for a change after this time unless told otherwise.
-    pub const PATIENCE: Duration = Duration::from_secs(120);
+    pub const CHANGE_TIMEOUT: Duration = Duration::from_secs(120);
+
+    /// The former name of [`CHANGE_TIMEOUT`](Self::CHANGE_TIMEOUT).
+    #[deprecated(note = "renamed to `CHANGE_TIMEOUT`")]
+    pub const PATIENCE: Duration = Self::CHANGE_TIMEOUT;
 
     /// Connects when it is asked.
     pub fn new(masters: Masters) -> Self {
@@ -77,7 +81,7 @@ impl GroupClient {
             leader: Leader::new(masters.clone()),
             masters,
             timeout: Self::TIMEOUT,
-            patience: Self::PATIENCE,
+            change_timeout: Self::CHANGE_TIMEOUT,
         }
     }
 
@@ -88,9 +92,15 @@ impl GroupClient {
     }
 
     /// Gives up waiting for a change that a leader has begun after this time.
-    pub fn patience(mut self, patience: Duration) -> Self {
-        self.patience = patience;
+    pub fn change_timeout(mut self, change_timeout: Duration) -> Self {
+        self.change_timeout = change_timeout;
         self
+    }
+
+    /// The former name of [`change_timeout`](Self::change_timeout).
+    #[deprecated(note = "renamed to `change_timeout`")]
+    pub fn patience(self, timeout: Duration) -> Self {
+        self.change_timeout(timeout)
     }
 
     /// The group as the leader knows it; as a follower does, where no leader answers.
@@ -175,7 +185,7 @@ impl GroupClient {
             let Ok(connection) = timeout_at(deadline, self.leader.connection()).await else {
                 return Err(GroupError::Unavailable(self.leader.why().await));
             };
-            let status = match timeout(self.patience, take_backup(&connection)).await {
+            let status = match timeout(self.change_timeout, take_backup(&connection)).await {
                 Ok(Ok(file)) => {
                     self.leader.confirm(&connection).await;
                     return Ok(file);
@@ -188,7 +198,7 @@ impl GroupClient {
                 Ok(Err(status)) if is_denial(&status) => return Err(GroupError::Rejected(status.message().to_owned())),
                 Ok(Err(status)) => status,
                 Err(_) => {
-                    let text = format!("the backup timed out after {} s", self.patience.as_secs());
+                    let text = format!("the backup timed out after {} s", self.change_timeout.as_secs());
                     return Err(GroupError::Unavailable(text));
                 }
             };
@@ -214,8 +224,8 @@ impl GroupClient {
                     .await;
                 continue;
             }
-            let Ok(answered) = timeout(self.patience, submit(&connection, change.clone())).await else {
-                let text = format!("no response within {} s", self.patience.as_secs());
+            let Ok(answered) = timeout(self.change_timeout, submit(&connection, change.clone())).await else {
+                let text = format!("no response within {} s", self.change_timeout.as_secs());
                 return Err(GroupError::Uncertain(text));
             };
             let status = match answered {
@@ -288,7 +298,7 @@ async fn ask(masters: Masters, address: String) -> Result<MastersList, GroupErro
     list(&address, line.map_err(|error| GroupError::Unavailable(error.why))?).await
 }
 
-async fn list(address: &str, line: Line) -> Result<MastersList, GroupError> {
+async fn list(address: &str, line: MasterChannel) -> Result<MastersList, GroupError> {
     let mut client = MastersClient::new(line);
     match timeout(LIST_TIMEOUT, client.list(ListMasters {})).await {
         Ok(Ok(listed)) => Ok(listed.into_inner()),

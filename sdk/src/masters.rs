@@ -13,7 +13,7 @@ use proffer_identity::client::{is_other_cluster, speaks_no_tls};
 use proffer_proto::metadata;
 use tonic::transport::{Channel, Endpoint};
 
-use crate::cluster_channel::{ClusterId, Line};
+use crate::cluster_channel::{ClusterId, MasterChannel};
 use crate::credential::{Credential, InvalidCredential};
 
 /// The metadata key under which a follower names the leader.
@@ -122,7 +122,7 @@ impl Masters {
     ///
     /// # Errors
     /// It cannot be reached.
-    pub async fn connect(&self, address: &str) -> Result<Line, Unreachable> {
+    pub async fn connect(&self, address: &str) -> Result<MasterChannel, Unreachable> {
         self.line(address, CONNECT_TIMEOUT)
             .await
             .map_err(|error| Unreachable(error.why))
@@ -148,7 +148,7 @@ impl Masters {
     }
 
     /// Opens a connection to one of the masters, or to one that another named; the error says which and why.
-    pub(crate) async fn line(&self, address: &str, timeout: Duration) -> Result<Line, ConnectError> {
+    pub(crate) async fn line(&self, address: &str, timeout: Duration) -> Result<MasterChannel, ConnectError> {
         let credential = self.credential().map_err(|error| ConnectError {
             is_foreign: false,
             has_other_key: false,
@@ -172,7 +172,7 @@ impl Masters {
         let is_replaced = error.has_other_key && self.was_trusted.load(Ordering::Relaxed);
         if self.uses_discovered_credential() && !is_replaced {
             let channel = open(address, "master", timeout, None).await?;
-            return Ok(Line::new(channel, self.cluster.clone(), None));
+            return Ok(MasterChannel::new(channel, self.cluster.clone(), None));
         }
         if error.has_other_key {
             let mut foreign = self.foreign.lock().unwrap_or_else(PoisonError::into_inner);
@@ -188,9 +188,9 @@ impl Masters {
         !self.was_trusted.load(Ordering::Relaxed) && foreign.len() * 2 >= self.addresses.len()
     }
 
-    fn line_of(&self, channel: Channel, credential: Option<Credential>) -> Line {
+    fn line_of(&self, channel: Channel, credential: Option<Credential>) -> MasterChannel {
         self.was_trusted.fetch_or(credential.is_some(), Ordering::Relaxed);
-        let line = Line::new(channel, self.cluster.clone(), credential);
+        let line = MasterChannel::new(channel, self.cluster.clone(), credential);
         // A token that was found is looked for again at each connection.
         if self.uses_discovered_credential() {
             line

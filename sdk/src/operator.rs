@@ -18,16 +18,16 @@ use crate::leader_connection::{Connection, Leader};
 use crate::masters::{Masters, leader_of, open};
 
 mod access;
+mod agent_tokens;
 mod events;
 mod explain;
 mod maintenance;
-mod passes;
 mod revocable;
 mod roles;
 mod scheduler_requests;
 
 pub use access::AccessClient;
-pub use passes::Passes;
+pub use agent_tokens::AgentTokens;
 
 pub use crate::master_group::{GroupClient, GroupError};
 
@@ -100,7 +100,7 @@ impl OperatorClient {
         let mut all = attached.chain(recovered);
         let found = all.find(|(pid, info)| serves_at(info, pid.as_deref(), address));
         match found.and_then(|(_, info)| info.id) {
-            Some(id) => AgentClient::connect_with(address, Passes::new(&self.masters, id)).await,
+            Some(id) => AgentClient::connect_with(address, AgentTokens::new(&self.masters, id)).await,
             // The masters know it by another address, or not at all. In an open cluster it answers nevertheless.
             None => AgentClient::connect(address).await,
         }
@@ -244,7 +244,7 @@ pub struct AgentClient {
     /// `Bearer` and the agent's token.
     authorization: Option<MetadataValue<Ascii>>,
     /// Where there is no such token.
-    passes: Option<Passes>,
+    passes: Option<AgentTokens>,
 }
 
 impl AgentClient {
@@ -257,7 +257,7 @@ impl AgentClient {
     }
 
     /// Connects to the agent at `host:port`, and shows it passes of its masters where it wants them.
-    pub async fn connect_with(address: &str, passes: Passes) -> Result<Self, CallError> {
+    pub async fn connect_with(address: &str, passes: AgentTokens) -> Result<Self, CallError> {
         let connector = passes.connector().await?;
         let channel = open(address, "agent", CONNECT_TIMEOUT, connector).await;
         channel
@@ -265,7 +265,7 @@ impl AgentClient {
             .map_err(|error| CallError::Disconnected(error.why))
     }
 
-    fn on(channel: Channel, passes: Option<Passes>) -> Self {
+    fn on(channel: Channel, passes: Option<AgentTokens>) -> Self {
         AgentClient {
             client: AgentOperatorClient::new(channel).max_decoding_message_size(RESPONSE_BYTES_MAX),
             authorization: None,
@@ -410,3 +410,7 @@ fn serves_at(info: &AgentInfo, pid: Option<&str>, address: &str) -> bool {
 fn missing(field: &str) -> CallError {
     CallError::Disconnected(format!("the response lacks `{field}`"))
 }
+
+/// The former name of [`AgentTokens`].
+#[deprecated(note = "renamed to `AgentTokens`")]
+pub type Passes = AgentTokens;

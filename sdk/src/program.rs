@@ -50,15 +50,15 @@
 //!
 //! `docs/first-framework.md` explains a whole program, which keeps facts of its own.
 //!
-//! A program that runs within another one, as in tests, does without arguments: [`listen`] gives a [`Seat`], and [`Seat::lead`] a [`Handle`].
+//! A program that runs within another one, as in tests, does without arguments: [`listen`] gives a [`Standby`], and [`Standby::lead`] a [`Handle`].
 
 mod args;
+mod authorization;
 mod config;
-mod guard;
 mod handle;
 mod run;
 mod standby;
-mod turn;
+mod term;
 mod workload_help;
 
 use std::net::SocketAddr;
@@ -68,8 +68,8 @@ pub use args::Args;
 pub use config::{Config, namespace};
 pub use handle::{Ended, Handle};
 pub use run::{main, run, start_logging};
-pub use standby::{Seat, listen};
-pub use turn::{Turn, insist};
+pub use standby::{Standby, listen};
+pub use term::{LeadershipTerm, retry_while_unavailable};
 pub use workload_help::workload_help;
 
 use crate::driver::{Driver, RunError};
@@ -89,7 +89,7 @@ pub trait Program: Sized + Send + 'static {
     type Error: From<Error> + Send + 'static;
 
     /// It is this process's turn: reads what earlier ones kept, and makes the scheduler. An error ends the program.
-    fn begin(&mut self, turn: &mut Turn) -> impl Future<Output = Result<Start<Self>, Self::Error>> + Send;
+    fn begin(&mut self, term: &mut LeadershipTerm) -> impl Future<Output = Result<Start<Self>, Self::Error>> + Send;
 
     /// The scheduler runs, and takes requests.
     fn begun(&mut self, _remote: &Self::Remote) -> impl Future<Output = Result<(), Self::Error>> + Send {
@@ -144,3 +144,14 @@ pub enum Error {
     #[error("the scheduler panicked")]
     Failed(#[source] tokio::task::JoinError),
 }
+
+/// The former name of [`Standby`].
+#[deprecated(note = "renamed to `Standby`")]
+pub type Seat<P> = Standby<P>;
+
+/// The former name of [`LeadershipTerm`].
+#[deprecated(note = "renamed to `LeadershipTerm`")]
+pub type Turn = LeadershipTerm;
+
+#[deprecated(note = "renamed to `retry_while_unavailable`")]
+pub use retry_while_unavailable as insist;

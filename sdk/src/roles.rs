@@ -9,7 +9,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use crate::operator::{AccessClient, OperatorClient};
-use crate::{Asker, CallError, Context, Forbidden, Framework, Masters};
+use crate::{CallError, Caller, Context, Forbidden, Framework, Masters};
 
 /// The timeout of a question to the masters. The event loop waits for the answer.
 const TIMEOUT: Duration = Duration::from_secs(2);
@@ -36,7 +36,7 @@ pub struct Roles {
     framework: Framework,
     masters: Masters,
     /// Unrestricted until the masters have answered otherwise.
-    permissions: Asker,
+    permissions: Caller,
     /// The framework's Unix user according to the masters, who fill it in and never change it.
     user: Option<String>,
     refreshed_at: Option<Instant>,
@@ -51,7 +51,7 @@ impl Roles {
             subscribed: BTreeSet::new(),
             framework,
             masters,
-            permissions: Asker::unrestricted(),
+            permissions: Caller::unrestricted(),
             user: None,
             refreshed_at: None,
             is_update_refused: false,
@@ -153,7 +153,7 @@ impl Roles {
             Ok(me) => {
                 self.permissions = me
                     .name
-                    .map_or_else(Asker::unrestricted, |name| Asker::new(name, me.grants))
+                    .map_or_else(Caller::unrestricted, |name| Caller::new(name, me.grants))
             }
             Err(error) => tracing::debug!(%error, "failed to read the scheduler's permissions"),
         }

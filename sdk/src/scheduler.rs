@@ -256,7 +256,7 @@ impl Options {
         self
     }
 
-    /// Only wants offers of agents that the constraints accept; [`crate::wishes`] makes them.
+    /// Only wants offers of agents that the constraints accept; [`crate::offer_constraints`] makes them.
     pub fn offer_constraints(mut self, constraints: OfferConstraints) -> Self {
         self.offer_constraints = Some(constraints);
         self
@@ -523,7 +523,7 @@ impl<M> Context<M> {
         self.send_framework_update();
     }
 
-    /// Changes which agents are offered, by role; [`crate::wishes`] makes constraints.
+    /// Changes which agents are offered, by role; [`crate::offer_constraints`] makes constraints.
     pub fn constrain(&mut self, constraints: Option<OfferConstraints>) {
         self.constraints = constraints;
         self.send_framework_update();
@@ -570,8 +570,14 @@ impl<M> Context<M> {
 
     /// Ends the run because another process has taken over, as a [`Fence`](crate::leadership::Fence) tells: [`crate::run`] returns an error
     /// for which [`RunError::is_replaced`](crate::RunError::is_replaced) holds.
-    pub fn give_way(&mut self) {
+    pub fn step_down(&mut self) {
         self.end(ExitMode::StepDown);
+    }
+
+    /// The former name of [`step_down`](Self::step_down).
+    #[deprecated(note = "renamed to `step_down`")]
+    pub fn give_way(&mut self) {
+        self.step_down();
     }
 
     pub(crate) fn end(&mut self, ending: ExitMode) {

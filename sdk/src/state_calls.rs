@@ -5,12 +5,12 @@ use proffer_proto::state::{Answers, Call, Calls, NumberedCall, Refusal, answer, 
 use tonic::{Status, Streaming};
 
 use crate::batched_calls::{CallProtocol, Outgoing};
-use crate::cluster_channel::Line;
+use crate::cluster_channel::MasterChannel;
 use crate::connection::MESSAGE_BYTES_MAX;
 
 /// At the master of a connection.
 #[derive(Debug)]
-pub(crate) struct StateCalls(pub(crate) Line);
+pub(crate) struct StateCalls(pub(crate) MasterChannel);
 
 impl CallProtocol for StateCalls {
     type Call = Call;

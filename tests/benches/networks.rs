@@ -11,7 +11,7 @@ use std::process::Command;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, ensure};
-use proffer_network::{DEFAULT, Networks, PortMapping, Protocol, Request, Settings, Wanted};
+use proffer_network::{DEFAULT, NetworkRequest, Networks, PortMapping, Protocol, Request, Settings};
 use proffer_proto::v1::{ContainerInfo, NetworkInfo, TaskInfo, TaskState, container_info, network_info};
 use proffer_sdk::Task;
 use proffer_tests::bench::{self, Figure, monotonic_nanos};
@@ -133,14 +133,14 @@ fn task(offer: &proffer_proto::v1::Offer, kind: &str) -> anyhow::Result<TaskInfo
 
 fn request(port: u16) -> Request {
     Request {
-        networks: vec![Wanted {
+        networks: vec![NetworkRequest {
             name: DEFAULT.into(),
             ports: vec![PortMapping {
                 protocol: Protocol::Tcp,
                 host: port,
                 container: 80,
             }],
-            ..Wanted::default()
+            ..NetworkRequest::default()
         }],
         hostname: "bench".into(),
         is_kept: true,

@@ -11,7 +11,7 @@ use proffer_files::atomic::write_private;
 use proffer_identity::administrators;
 use proffer_proto::access::{Grant, Grants, Right};
 use proffer_proto::permissions::{ALL, ROOT};
-use proffer_sdk::{CREDENTIAL_VARIABLE, Credential, Line, Masters};
+use proffer_sdk::{CREDENTIAL_VARIABLE, Credential, MasterChannel, Masters};
 use tonic::metadata::{Ascii, MetadataValue};
 use tonic::service::Interceptor;
 use tonic::service::interceptor::InterceptedService;
@@ -86,12 +86,12 @@ pub fn masters(addresses: &str) -> anyhow::Result<Masters> {
 }
 
 /// Connects to a master with the default token, for calls that the SDK does not wrap.
-pub async fn connect(master: &str) -> anyhow::Result<Line> {
+pub async fn connect(master: &str) -> anyhow::Result<MasterChannel> {
     Ok(masters(master)?.connect(master).await?)
 }
 
 /// The same with the administrator's token, which also stands in for the certificate of a simulated agent.
-pub async fn connect_as_administrator(master: &str) -> anyhow::Result<Line> {
+pub async fn connect_as_administrator(master: &str) -> anyhow::Result<MasterChannel> {
     Ok(master.parse::<Masters>()?.connect(master).await?)
 }
 

@@ -126,7 +126,7 @@ impl Image {
     }
 
     /// The name of the layer that goes below them in a container.
-    pub fn places(&self) -> &str {
+    pub fn mount_point_layer(&self) -> &str {
         MOUNT_POINT_LAYER
     }
 

@@ -38,5 +38,5 @@ pub use config::Config;
 pub use layer::Ids;
 pub use manifest::architecture;
 pub use name::Name;
-pub use store::{Figures, Order, Pulled, Reclaim, Settings, Source, Store};
-pub use writable_layer::{NAMES, Place, Upper};
+pub use store::{ImageRequest, Pulled, Reclaim, Settings, Source, Store, StoreMetrics};
+pub use writable_layer::{HOST_NAME_FILES, MountPoint, WritableLayer};

@@ -44,7 +44,7 @@ pub struct Settings {
     /// How much one image may hold, unpacked.
     pub bytes_max: u64,
     /// How long a registry that is busy is waited for.
-    pub patience: Duration,
+    pub retry_timeout: Duration,
     /// Archives and layouts, which are looked at first.
     pub local: Option<PathBuf>,
     /// What the operator says of registries.
@@ -68,7 +68,7 @@ pub enum Source {
 
 /// What is asked for.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Order {
+pub struct ImageRequest {
     /// The image.
     pub source: Source,
     /// Whether what is here will do, though its name may stand for another by now.
@@ -77,7 +77,7 @@ pub struct Order {
     pub credentials: Option<Vec<u8>>,
 }
 
-impl Order {
+impl ImageRequest {
     /// Under which an image is remembered.
     pub fn key(&self) -> String {
         match &self.source {
@@ -112,7 +112,7 @@ impl From<VersionedImage> for Pulled {
 
 /// Figures for the operator.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct Figures {
+pub struct StoreMetrics {
     /// Images that are kept.
     pub images: u64,
     /// Their layers.
@@ -160,7 +160,7 @@ struct SharedPull {
 
 /// What a pull needs to know.
 struct Request {
-    order: Order,
+    order: ImageRequest,
     cache: Arc<ImageCache>,
     key: String,
     login: Option<Login>,
@@ -207,7 +207,7 @@ impl Store {
     }
 
     /// The image if it is here, and nobody has to be asked. Takes no time.
-    pub fn present(&self, order: &Order) -> Option<Pulled> {
+    pub fn present(&self, order: &ImageRequest) -> Option<Pulled> {
         let local = self.local(order);
         if order.credentials.is_some() || !order.cached && local.is_none() {
             return None;
@@ -232,7 +232,7 @@ impl Store {
     /// What is wrong, for the user.
     pub fn get(
         self: &Arc<Self>,
-        order: &Order,
+        order: &ImageRequest,
         wanted: &dyn Fn() -> bool,
         report: &mut dyn FnMut(&str),
     ) -> Result<Pulled, String> {
@@ -291,11 +291,11 @@ impl Store {
     }
 
     /// Figures for the operator.
-    pub fn figures(&self) -> Figures {
+    pub fn figures(&self) -> StoreMetrics {
         let caches = self.caches();
         let counts = caches.iter().map(|cache| cache.count());
         let (images, layers) = counts.fold((0, 0), |sum, count| (sum.0 + count.0, sum.1 + count.1));
-        Figures {
+        StoreMetrics {
             images,
             layers,
             pulling: self.active_pulls.lock().len() as u64,
@@ -310,7 +310,7 @@ impl Store {
     }
 
     /// What was pulled with a task's own credentials is for those alone who have the same.
-    fn request(&self, order: &Order) -> Result<Request, String> {
+    fn request(&self, order: &ImageRequest) -> Result<Request, String> {
         let mut login = None;
         if let (Some(credentials), Source::Docker(name)) = (&order.credentials, &order.source) {
             let hosts = Hosts::read(self.settings.registries.as_deref())?;
@@ -486,7 +486,7 @@ impl Store {
         }
     }
 
-    fn local(&self, order: &Order) -> Option<(PathBuf, String)> {
+    fn local(&self, order: &ImageRequest) -> Option<(PathBuf, String)> {
         match (&order.source, &self.settings.local) {
             (Source::Docker(name), Some(directory)) => local::find(directory, name),
             _ => None,
@@ -499,7 +499,7 @@ impl Store {
             hosts: &Hosts::read(self.settings.registries.as_deref())?,
             logins: &Logins::of_agent(self.settings.docker_config.as_deref())?,
             settings: &self.settings.transport,
-            retry_time: self.settings.patience,
+            retry_time: self.settings.retry_timeout,
             progress,
         };
         context.sources(name, own)

@@ -13,7 +13,7 @@ use crate::layer_stack::LayerStack;
 
 /// What is to be at a place.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Place {
+pub enum MountPoint {
     /// A directory, with these permissions where it is made.
     Directory(u32),
     /// Anything but a directory.
@@ -21,31 +21,31 @@ pub enum Place {
 }
 
 /// The files by which programs find other hosts, and their own. Containers have the host's.
-pub const NAMES: [&str; 3] = ["etc/hosts", "etc/hostname", "etc/resolv.conf"];
+pub const HOST_NAME_FILES: [&str; 3] = ["etc/hosts", "etc/hostname", "etc/resolv.conf"];
 
-/// What every container mounts something on, or expects, beside the [`NAMES`].
-const STANDARD_MOUNT_POINTS: [(&str, Place); 5] = [
-    ("proc", Place::Directory(0o555)),
-    ("sys", Place::Directory(0o555)),
-    ("dev", Place::Directory(0o755)),
-    ("tmp", Place::Directory(0o1777)),
-    ("mnt/mesos/sandbox", Place::Directory(0o755)),
+/// What every container mounts something on, or expects, beside the [`HOST_NAME_FILES`].
+const STANDARD_MOUNT_POINTS: [(&str, MountPoint); 5] = [
+    ("proc", MountPoint::Directory(0o555)),
+    ("sys", MountPoint::Directory(0o555)),
+    ("dev", MountPoint::Directory(0o755)),
+    ("tmp", MountPoint::Directory(0o1777)),
+    ("mnt/mesos/sandbox", MountPoint::Directory(0o755)),
 ];
 
 /// The usual places and the working directory.
-fn places(working_directory: &Path) -> impl Iterator<Item = (PathBuf, Place)> {
+fn mount_points(working_directory: &Path) -> impl Iterator<Item = (PathBuf, MountPoint)> {
     let usual = STANDARD_MOUNT_POINTS
         .into_iter()
-        .chain(NAMES.map(|name| (name, Place::File)));
-    let usual = usual.map(|(path, place)| (Path::new("/").join(path), place));
-    usual.chain([(working_directory.to_owned(), Place::Directory(0o755))])
+        .chain(HOST_NAME_FILES.map(|name| (name, MountPoint::File)));
+    let usual = usual.map(|(path, mount_point)| (Path::new("/").join(path), mount_point));
+    usual.chain([(working_directory.to_owned(), MountPoint::Directory(0o755))])
 }
 
-/// Whether [`Upper::make_places`] would have nothing to make on these layers, and nothing to refuse.
+/// Whether [`WritableLayer::create_mount_points`] would have nothing to make on these layers, and nothing to refuse.
 pub(crate) fn has_places(layers: &LayerStack, working_directory: &Path) -> bool {
-    places(working_directory).all(|(path, place)| {
+    mount_points(working_directory).all(|(path, mount_point)| {
         let seen = layers.find(&path, true).ok().flatten();
-        seen.is_some_and(|seen| seen.metadata.is_dir() == (place != Place::File))
+        seen.is_some_and(|seen| seen.metadata.is_dir() == (mount_point != MountPoint::File))
     })
 }
 
@@ -58,26 +58,26 @@ pub(crate) fn create_mount_point_layer(layer: &Path, ids: Option<Ids>) -> io::Re
     if layer.exists() {
         return Ok(());
     }
-    let upper = Upper::new(&making, std::iter::empty(), ids);
+    let upper = WritableLayer::new(&making, std::iter::empty(), ids);
     upper.make()?;
-    upper.make_places(Path::new("/"))?;
+    upper.create_mount_points(Path::new("/"))?;
     fs::rename(making.join("upper"), layer)?;
     fs::remove_dir_all(making)
 }
 
 /// A writable layer on those of an image.
 #[derive(Debug)]
-pub struct Upper {
+pub struct WritableLayer {
     directory: PathBuf,
     stack: LayerStack,
     ids: Option<Ids>,
 }
 
-impl Upper {
+impl WritableLayer {
     /// In `directory`, on these layers, uppermost first.
     pub fn new(directory: &Path, layers: impl Iterator<Item = PathBuf>, ids: Option<Ids>) -> Self {
         let own = directory.join("upper");
-        Upper {
+        WritableLayer {
             directory: directory.to_owned(),
             stack: LayerStack(std::iter::once(own).chain(layers).collect()),
             ids,
@@ -99,10 +99,10 @@ impl Upper {
     /// Makes the usual places and the working directory, where the image has none.
     ///
     /// # Errors
-    /// As [`Upper::make_place`], with the path.
-    pub fn make_places(&self, working_directory: &Path) -> io::Result<()> {
-        for (path, place) in places(working_directory) {
-            let made = self.make_place(&path, place);
+    /// As [`WritableLayer::create_mount_point`], with the path.
+    pub fn create_mount_points(&self, working_directory: &Path) -> io::Result<()> {
+        for (path, mount_point) in mount_points(working_directory) {
+            let made = self.create_mount_point(&path, mount_point);
             made.map_err(|error| io::Error::new(error.kind(), format!("{} {error}", path.display())))?;
         }
         Ok(())
@@ -120,13 +120,13 @@ impl Upper {
     ///
     /// # Errors
     /// There is something else in its place.
-    pub fn make_place(&self, path: &Path, place: Place) -> io::Result<()> {
+    pub fn create_mount_point(&self, path: &Path, mount_point: MountPoint) -> io::Result<()> {
         let way = self.stack.walk(path, true)?;
         if let Some(seen) = way.seen {
-            return match (place, seen.metadata.is_dir()) {
-                (Place::Directory(_), true) | (Place::File, false) => Ok(()),
-                (Place::Directory(_), false) => Err(io::Error::other("exists and is not a directory")),
-                (Place::File, true) => Err(io::Error::other("exists and is a directory")),
+            return match (mount_point, seen.metadata.is_dir()) {
+                (MountPoint::Directory(_), true) | (MountPoint::File, false) => Ok(()),
+                (MountPoint::Directory(_), false) => Err(io::Error::other("exists and is not a directory")),
+                (MountPoint::File, true) => Err(io::Error::other("exists and is a directory")),
             };
         }
         if way.is_blocked {
@@ -146,9 +146,9 @@ impl Upper {
         for name in between {
             self.make_directory(&mut own, name, 0o755)?;
         }
-        match place {
-            Place::Directory(mode) => self.make_directory(&mut own, last, mode),
-            Place::File => {
+        match mount_point {
+            MountPoint::Directory(mode) => self.make_directory(&mut own, last, mode),
+            MountPoint::File => {
                 own.push(last);
                 OpenOptions::new().write(true).create_new(true).mode(0o644).open(&own)?;
                 self.own(&own, 0o644)

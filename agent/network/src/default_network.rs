@@ -165,7 +165,7 @@ impl DefaultNetwork {
         };
         self.state.lock().links.insert(address, link);
         faults::LINKED.pass();
-        self.lead(address, ports)?;
+        self.forward_ports(address, ports)?;
         Ok(Some(()))
     }
 
@@ -186,7 +186,7 @@ impl DefaultNetwork {
     }
 
     /// Leads host ports to a container. One may still be that of another whose traces are being removed.
-    pub(crate) fn lead(&self, address: Ipv4Addr, ports: &[PortMapping]) -> Result<(), Error> {
+    pub(crate) fn forward_ports(&self, address: Ipv4Addr, ports: &[PortMapping]) -> Result<(), Error> {
         let led = self
             .sockets()
             .and_then(|sockets| self.try_forward_ports(sockets, address, ports));

@@ -41,7 +41,7 @@ pub enum Error {
 
 impl Error {
     /// Whether the request is at fault, and not the host.
-    pub fn is_of_request(&self) -> bool {
+    pub fn is_invalid_request(&self) -> bool {
         matches!(self, Error::Unknown { .. } | Error::Refused { .. })
     }
 

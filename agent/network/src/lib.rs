@@ -28,7 +28,7 @@ pub use default_network::DEFAULT;
 pub use dns::FILES;
 pub use error::Error;
 pub use links::HOST_ADDRESS;
-pub use networks::{Availability, Joined, Network, Networks, Origin, Request, Settings, Wanted};
+pub use networks::{Availability, Joined, Network, NetworkRequest, Networks, Origin, Request, Settings};
 pub use ports::{PortMapping, Protocol};
 pub use sock_diag::socket_cgroup;
 pub use subnet::Subnet;

@@ -87,7 +87,7 @@ impl Default for Settings {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Request {
     /// The networks, of which the first is `eth0`. Without any it has nothing but `lo`.
-    pub networks: Vec<Wanted>,
+    pub networks: Vec<NetworkRequest>,
     /// The container's name in its network.
     pub hostname: String,
     /// Whether the network stays while no process is in it, as a pod's does.
@@ -96,7 +96,7 @@ pub struct Request {
 
 /// One network.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Wanted {
+pub struct NetworkRequest {
     /// Its name.
     pub name: String,
     /// Host ports that lead to the container.
@@ -250,7 +250,7 @@ impl Networks {
     ///
     /// # Errors
     /// The kernel refuses it.
-    pub fn lead(&self, container: &str, ports: &[PortMapping]) -> Result<(), Error> {
+    pub fn forward_ports(&self, container: &str, ports: &[PortMapping]) -> Result<(), Error> {
         let mut containers = self.0.containers.lock();
         let networks = containers.get_mut(container).map(|entry| &mut entry.record.networks);
         let Some(network) = networks.into_iter().flatten().find(|network| network.plugins.is_none()) else {
@@ -270,7 +270,7 @@ impl Networks {
         drop(containers);
         let written = record.map_or(Ok(()), |record| self.0.records.write(&record));
         written.map_err(system(format!("write the network record of {container}")))?;
-        self.0.default.lead(address, &new)
+        self.0.default.forward_ports(address, &new)
     }
 
     /// The container's program runs, or never will.
@@ -335,7 +335,7 @@ impl Networks {
     }
 
     /// Looks whether somebody has changed what should be there, and repairs it. Tries again what plugins could not undo.
-    pub fn look_after(&self) {
+    pub fn reconcile(&self) {
         let (mut addresses, mut owed) = (HashMap::new(), Vec::new());
         for (container, entry) in self.0.containers.lock().iter() {
             match entry.is_disconnecting {
@@ -396,7 +396,7 @@ impl Networks {
 
 /// A network that was found by its name.
 struct ResolvedNetwork {
-    wanted: Wanted,
+    wanted: NetworkRequest,
     /// None for the default network.
     configuration: Option<Configuration>,
 }
@@ -454,7 +454,7 @@ impl Inner {
     }
 
     fn choose(&self, request: &Request) -> Result<Vec<ResolvedNetwork>, Error> {
-        let choose = |wanted: &Wanted| {
+        let choose = |wanted: &NetworkRequest| {
             let configuration = match wanted.name.as_str() {
                 DEFAULT => None,
                 name => match cni::find(&self.settings.cni_configurations, name) {
@@ -602,7 +602,7 @@ impl Inner {
         &self,
         container: &str,
         interface: &str,
-        wanted: &Wanted,
+        wanted: &NetworkRequest,
         namespace: &Namespace,
     ) -> Result<(), Error> {
         let mut others = Vec::new();
@@ -649,7 +649,7 @@ impl Inner {
     fn connect_by_plugins(
         &self,
         target: &AttachTarget<'_>,
-        wanted: &Wanted,
+        wanted: &NetworkRequest,
         configuration: &Configuration,
     ) -> Result<DnsConfig, Error> {
         let failed = |problem: String| Error::failed(&configuration.name, problem);
@@ -716,7 +716,7 @@ fn disconnected_error(container: &str) -> Error {
 }
 
 /// What plugins are told that know these capabilities.
-fn runtime(wanted: &Wanted, names: &DnsConfig) -> Map<String, Value> {
+fn runtime(wanted: &NetworkRequest, names: &DnsConfig) -> Map<String, Value> {
     let mut runtime = Map::new();
     if !wanted.ports.is_empty() {
         let port = |port: &PortMapping| {

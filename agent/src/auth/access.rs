@@ -10,7 +10,7 @@ use std::time::Instant;
 
 use parking_lot::Mutex;
 use proffer_files::atomic::write_private;
-use proffer_identity::{Credential, Inspector, Pass, PassRefusal, Token, server};
+use proffer_identity::{Credential, ScopedToken, ScopedTokenError, ScopedTokenVerifier, Token, server};
 use proffer_proto::compiled::Compiled as _;
 use proffer_proto::link;
 use proffer_units::unix_time;
@@ -36,7 +36,7 @@ struct Inner {
 #[derive(Debug)]
 struct Certificate {
     settings: Arc<ServerConfig>,
-    inspector: Inspector,
+    inspector: ScopedTokenVerifier,
 }
 
 #[derive(Debug, Default)]
@@ -68,7 +68,7 @@ impl Access {
 
     /// The agent has this certificate.
     pub(crate) fn certify(&self, credential: &Credential) {
-        if let Some(inspector) = Inspector::new(credential) {
+        if let Some(inspector) = ScopedTokenVerifier::new(credential) {
             let settings = server::of_agent(credential);
             *self.0.certificate.lock() = Some(Arc::new(Certificate { settings, inspector }));
         }
@@ -121,8 +121,8 @@ impl Access {
     ///
     /// # Errors
     /// Why it allows nothing.
-    pub(crate) fn pass(&self, text: &str) -> Result<Pass, PassRefusal> {
-        let certificate = self.0.certificate.lock().clone().ok_or(PassRefusal::Unknown)?;
+    pub(crate) fn pass(&self, text: &str) -> Result<ScopedToken, ScopedTokenError> {
+        let certificate = self.0.certificate.lock().clone().ok_or(ScopedTokenError::Unknown)?;
         let now_ms = self.0.told.lock().now_ms();
         certificate.inspector.check(text, now_ms)
     }
@@ -211,7 +211,7 @@ mod tests {
             unreachable!("it is an agent's")
         };
         let pass = |ends_ms| {
-            let pass = Pass {
+            let pass = ScopedToken {
                 caller: "anna".to_owned(),
                 agent: credential.clone(),
                 right: 2,
@@ -224,15 +224,15 @@ mod tests {
         let access = open(&directory);
         assert_eq!(
             access.pass(&pass(i64::MAX)),
-            Err(PassRefusal::Unknown),
+            Err(ScopedTokenError::Unknown),
             "it has no certificate"
         );
-        access.certify(&authority.equip(&machine));
+        access.certify(&authority.issue_credential(&machine));
         for ahead in [0, HOUR_MS, -HOUR_MS] {
             let masters_ms = own_time_ms() + ahead;
             access.hear_time(masters_ms);
             assert!(access.pass(&pass(masters_ms + 60_000)).is_ok());
-            assert_eq!(access.pass(&pass(masters_ms)), Err(PassRefusal::Ended));
+            assert_eq!(access.pass(&pass(masters_ms)), Err(ScopedTokenError::Ended));
         }
     }
 

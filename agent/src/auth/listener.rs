@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use axum::serve::Listener;
 use proffer_http::first_byte;
-use proffer_http::newcomers::Newcomers;
+use proffer_http::pending_connections::PendingConnections;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::mpsc;
@@ -52,13 +52,13 @@ impl Port {
 }
 
 async fn accept(mut listener: TcpListener, access: Access, served: mpsc::Sender<(Connection, SocketAddr)>) {
-    let newcomers = Newcomers::default();
+    let pending_connections = PendingConnections::default();
     loop {
         let (stream, address) = tokio::select! {
             accepted = Listener::accept(&mut listener) => accepted,
             () = served.closed() => return,
         };
-        let (access, served, mut place) = (access.clone(), served.clone(), newcomers.enter(address.ip()));
+        let (access, served, mut place) = (access.clone(), served.clone(), pending_connections.enter(address.ip()));
         tokio::spawn(async move {
             let opened = tokio::select! {
                 opened = tokio::time::timeout(SPEAKS_WITHIN, open(stream, &access)) => opened,

@@ -201,7 +201,7 @@ impl Images {
             directory: store(directory, ids),
             ids,
             bytes_max: args.image_bytes_max,
-            patience: args.image_retry_timeout,
+            retry_timeout: args.image_retry_timeout,
             local: args.image_dir.clone(),
             registries: args.registries.clone(),
             docker_config: args.docker_config.clone(),

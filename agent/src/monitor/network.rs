@@ -18,7 +18,7 @@ pub(crate) async fn run(launcher: Arc<Launcher>, events: mpsc::Sender<Event>) {
         tokio::time::sleep(INTERVAL).await;
         let launcher = Arc::clone(&launcher);
         let inspected = tokio::task::spawn_blocking(move || {
-            launcher.networks.look_after();
+            launcher.networks.reconcile();
             networks::attributes(&launcher.config.attributes, &launcher.networks)
         });
         if let Ok(attributes) = inspected.await {

@@ -7,7 +7,7 @@ use proffer_agent::spec::output_labels;
 use proffer_proto::access::Right;
 use proffer_proto::v1::Task;
 use proffer_sdk::CallError;
-use proffer_sdk::operator::{AgentClient, OperatorClient, Passes};
+use proffer_sdk::operator::{AgentClient, AgentTokens, OperatorClient};
 
 use super::session::stdio::{Stream, WriteError, warn};
 use super::{ClusterArgs, agents, all_tasks, is_active, session};
@@ -274,7 +274,7 @@ pub(crate) async fn connect_to_agent(
     cluster: &ClusterArgs,
     operator: &mut OperatorClient,
     task: &Task,
-    passes: &Passes,
+    passes: &AgentTokens,
 ) -> Result<AgentClient, Failure> {
     let agents = operator.get_agents().await.map_err(|error| cluster.failure(error))?;
     let agent = agents

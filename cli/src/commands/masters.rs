@@ -202,7 +202,7 @@ fn group(cluster: &ClusterArgs) -> GroupClient {
 }
 
 fn client_with_wait(cluster: &ClusterArgs, wait: &WaitArgs) -> GroupClient {
-    group(cluster).patience(Duration::from_secs(wait.wait))
+    group(cluster).change_timeout(Duration::from_secs(wait.wait))
 }
 
 fn failure(cluster: &ClusterArgs, error: GroupError) -> Failure {

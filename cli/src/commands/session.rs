@@ -10,7 +10,7 @@ use proffer_proto::v1::agent::process_io::{Control, Data, control, data};
 use proffer_proto::v1::agent::{Call, ProcessIo, process_io};
 use proffer_proto::v1::{ContainerId, Task, TtyInfo};
 use proffer_sdk::CallError;
-use proffer_sdk::operator::{AgentClient, Passes};
+use proffer_sdk::operator::{AgentClient, AgentTokens};
 
 use self::stdio::{Stream, WriteError};
 use super::{ClusterArgs, is_active, logs, state_name};
@@ -56,15 +56,15 @@ impl TargetArgs {
 }
 
 /// Returns the source of scoped tokens for a task's executor.
-pub(crate) fn passes(cluster: &ClusterArgs, task: &Task) -> Passes {
+pub(crate) fn passes(cluster: &ClusterArgs, task: &Task) -> AgentTokens {
     let executor = task.executor_id.clone();
     let executor = executor.unwrap_or_else(|| task.task_id.value.as_str().into());
-    Passes::new(&cluster.master, task.agent_id.clone()).within(&task.framework_id, &executor)
+    AgentTokens::new(&cluster.master, task.agent_id.clone()).within(&task.framework_id, &executor)
 }
 
 /// Returns true if the masters issue a scoped token for `exec`. They issue none if the caller has no credential or the
 /// agent no certificate.
-pub(crate) async fn has_scoped_token(passes: &Passes) -> Result<bool, Failure> {
+pub(crate) async fn has_scoped_token(passes: &AgentTokens) -> Result<bool, Failure> {
     let token = passes.token(Right::Exec).await;
     token
         .map(|token| token.is_some())

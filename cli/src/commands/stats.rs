@@ -8,7 +8,7 @@ use proffer_proto::v1::ResourceStatistics;
 use proffer_proto::v1::agent::response::get_containers::Container;
 use proffer_proto::v1::cgroup_info::blkio::Operation;
 use proffer_sdk::CallError;
-use proffer_sdk::operator::{AgentClient, Passes};
+use proffer_sdk::operator::{AgentClient, AgentTokens};
 use proffer_units::format_bytes;
 use serde::Serialize;
 
@@ -118,12 +118,12 @@ pub(crate) async fn run(cluster: &ClusterArgs, output: &OutputArgs, args: &Stats
     let mut asked = Vec::new();
     for agent in &all.agents {
         let id = agent.agent_info.id.clone().unwrap_or_default();
-        let passes: Vec<Passes> = match wanted.is_some() || is_limited {
+        let passes: Vec<AgentTokens> = match wanted.is_some() || is_limited {
             true => {
                 let own = tasks.iter().filter(|task| task.agent_id == id);
                 own.map(|task| session::passes(cluster, task)).collect()
             }
-            false => vec![Passes::new(&cluster.master, id)],
+            false => vec![AgentTokens::new(&cluster.master, id)],
         };
         for passes in passes {
             let address = agents::address(agent);
@@ -173,7 +173,7 @@ pub(crate) async fn run(cluster: &ClusterArgs, output: &OutputArgs, args: &Stats
 /// Samples an agent's containers twice, `interval` apart.
 async fn containers(
     address: &str,
-    passes: Passes,
+    passes: AgentTokens,
     interval: Duration,
 ) -> Result<(Vec<Container>, Vec<Container>), CallError> {
     let mut agent = AgentClient::connect_with(address, passes).await?;

@@ -37,7 +37,7 @@ use proffer_errors::with_causes;
 use proffer_http::guard::{Hosts, check_page};
 use proffer_http::metrics::CONTENT_TYPE;
 use proffer_proto::Rejection;
-use proffer_sdk::Asker;
+use proffer_sdk::Caller;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
@@ -68,7 +68,7 @@ impl FromRequestParts<Remote> for Authorized {
     type Rejection = Infallible;
 
     async fn from_request_parts(parts: &mut Parts, remote: &Remote) -> Result<Self, Infallible> {
-        let asker = Asker::from_request_parts(parts, remote).await?;
+        let asker = Caller::from_request_parts(parts, remote).await?;
         Ok(Self(remote.on_behalf_of(asker)))
     }
 }
@@ -130,7 +130,7 @@ impl<S: Send + Sync> FromRequestParts<S> for ChangeParams {
 
     async fn from_request_parts(parts: &mut Parts, state: &S) -> Result<Self, QueryRejection> {
         let Query(mut terms) = Query::<Self>::from_request_parts(parts, state).await?;
-        let asker = parts.extensions.get::<Asker>().and_then(Asker::name);
+        let asker = parts.extensions.get::<Caller>().and_then(Caller::name);
         terms.by = asker.map(str::to_owned).or(terms.by);
         Ok(terms)
     }

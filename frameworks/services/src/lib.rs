@@ -66,7 +66,7 @@ pub use program::{Args, main_with};
 pub use remote::{Remote, RequestError};
 pub use scheduler::{Accepted, ChangeError};
 pub use spec::ServiceSpec;
-pub use startup::{Handle, Seat, ServicesProgram, listen};
+pub use startup::{Handle, ServicesProgram, Standby, listen};
 pub use store::{Namespace, StateLocation, StoreError};
 
 /// The configuration of the services scheduler.

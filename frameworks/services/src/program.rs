@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use anyhow::Context as _;
 use proffer_sdk::program;
 
-use crate::startup::{Seat, listen_with};
+use crate::startup::{Standby, listen_with};
 use crate::{Config, DnsConfig, Error, ServiceSpec, StateLocation};
 
 /// Run the services scheduler
@@ -66,7 +66,7 @@ pub fn main_with(args: Args) -> anyhow::Result<()> {
     Ok(())
 }
 
-async fn seat(config: Config, specs: Vec<ServiceSpec>) -> Result<Seat, Error> {
+async fn seat(config: Config, specs: Vec<ServiceSpec>) -> Result<Standby, Error> {
     let program::Config {
         masters, name, role, ..
     } = &config.program;

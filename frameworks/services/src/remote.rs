@@ -6,7 +6,7 @@ use std::time::Duration;
 use proffer_proto::Rejection;
 use proffer_proto::permissions::ALL;
 use proffer_sdk::operator::OperatorClient;
-use proffer_sdk::{Asker, CallError, Masters, Sender};
+use proffer_sdk::{CallError, Caller, Masters, Sender};
 use proffer_units::unix_time;
 use tokio::sync::{oneshot, watch};
 use tokio::time::Instant;
@@ -58,7 +58,7 @@ pub struct Remote {
     role: String,
     cluster_cache: Arc<ClusterCache>,
     /// The caller whose permissions limit every request.
-    asker: Asker,
+    asker: Caller,
 }
 
 /// The last cluster snapshot and its expiry, for clients that poll a pending service.
@@ -88,12 +88,12 @@ impl Remote {
             masters,
             role,
             cluster_cache: Arc::default(),
-            asker: Asker::unrestricted(),
+            asker: Caller::unrestricted(),
         }
     }
 
     /// Makes requests with the permissions of a caller. Only the subscriptions, such as [`watch`](Self::watch), stay unfiltered.
-    pub(crate) fn on_behalf_of(&self, asker: Asker) -> Self {
+    pub(crate) fn on_behalf_of(&self, asker: Caller) -> Self {
         Self { asker, ..self.clone() }
     }
 

@@ -296,7 +296,7 @@ impl Services {
     fn is_overtaken(&mut self, context: &mut Context<Message>, error: &StoreError) -> bool {
         let overtaken = matches!(error, StoreError::Overtaken(_));
         if overtaken {
-            context.give_way();
+            context.step_down();
         }
         overtaken
     }

@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
 use axum::serve::ListenerExt as _;
-use proffer_sdk::program::{self, Program, Turn, insist};
+use proffer_sdk::program::{self, LeadershipTerm, Program, retry_while_unavailable};
 use proffer_sdk::state::State;
 use proffer_sdk::{Driver, Options, Roles};
 use tokio::net::TcpStream;
@@ -24,7 +24,7 @@ use crate::{
 const STANDBY_WARNING_DELAY: Duration = Duration::from_secs(2);
 
 /// A standby scheduler that can become active. Its control port redirects to the active one.
-pub type Seat = program::Seat<ServicesProgram>;
+pub type Standby = program::Standby<ServicesProgram>;
 
 /// A running scheduler. Dropping it stops the scheduler like `kill -9`: its instances keep running.
 pub type Handle = program::Handle<ServicesProgram>;
@@ -56,13 +56,13 @@ impl Drop for Mirror {
     }
 }
 
-/// Opens the control port. [`Seat::lead`] then starts the scheduler.
-pub async fn listen(config: Config) -> Result<Seat, Error> {
+/// Opens the control port. [`Standby::lead`] then starts the scheduler.
+pub async fn listen(config: Config) -> Result<Standby, Error> {
     listen_with(config, Vec::new()).await
 }
 
 /// Like [`listen`], with services to apply at the first activation.
-pub(crate) async fn listen_with(config: Config, specs: Vec<ServiceSpec>) -> Result<Seat, Error> {
+pub(crate) async fn listen_with(config: Config, specs: Vec<ServiceSpec>) -> Result<Standby, Error> {
     let address = config.program.control;
     let listener = proffer_http::listen(address);
     let listener = listener.map_err(|source| program::Error::Listen { address, source })?;
@@ -80,7 +80,7 @@ pub(crate) async fn listen_with(config: Config, specs: Vec<ServiceSpec>) -> Resu
         mirror: None,
         config: config.clone(),
     };
-    Ok(Seat::at(listener, config.program, program)?)
+    Ok(Standby::at(listener, config.program, program)?)
 }
 
 /// Sets `TCP_USER_TIMEOUT`, so that the kernel closes a connection whose peer stops reading.
@@ -98,12 +98,13 @@ impl ServicesProgram {
     }
 
     /// Opens the store.
-    async fn open(&self, turn: &Turn) -> Result<(Store, Recovered), Error> {
+    async fn open(&self, turn: &LeadershipTerm) -> Result<(Store, Recovered), Error> {
         let namespace = match &self.config.state {
             StateLocation::Directory(path) => return Ok(Store::directory(path)?),
             StateLocation::Masters(namespace) => namespace,
         };
-        let opened = insist(|| Store::replicated(turn.masters(), namespace, turn.fence().clone())).await?;
+        let opened =
+            retry_while_unavailable(|| Store::replicated(turn.masters(), namespace, turn.fence().clone())).await?;
         tracing::info!("this scheduler is now active");
         Ok(opened)
     }
@@ -144,9 +145,9 @@ impl Program for ServicesProgram {
     type Remote = Remote;
     type Error = Error;
 
-    async fn begin(&mut self, turn: &mut Turn) -> Result<(Driver<Services>, Remote), Error> {
+    async fn begin(&mut self, turn: &mut LeadershipTerm) -> Result<(Driver<Services>, Remote), Error> {
         let (mut store, mut recovered) = self.open(turn).await?;
-        if turn.is_anew() {
+        if turn.is_new_framework() {
             tracing::warn!("the framework was removed; registering a new one and restarting all services");
             recovered.framework_id = None;
             for launch in recovered.launches.drain(..) {

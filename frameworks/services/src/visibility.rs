@@ -2,14 +2,14 @@
 
 use std::collections::BTreeMap;
 
-use proffer_sdk::Asker;
+use proffer_sdk::Caller;
 
 use crate::catalogue::{Catalogue, SchedulerStats, ServiceStatus};
 use crate::versions::Versions;
 
 impl Catalogue {
     /// Filters the catalogue for a caller.
-    pub(crate) fn seen_by(&self, asker: &Asker) -> Self {
+    pub(crate) fn seen_by(&self, asker: &Caller) -> Self {
         let services = self.services.iter();
         let services = services.filter_map(|(id, service)| Some((id.clone(), service.seen_by(asker)?)));
         let services: BTreeMap<_, _> = services.collect();
@@ -28,7 +28,7 @@ impl Catalogue {
 }
 
 impl ServiceStatus {
-    fn seen_by(&self, asker: &Asker) -> Option<Self> {
+    fn seen_by(&self, asker: &Caller) -> Option<Self> {
         let mut seen = asker.lists_in(&self.role).then(|| self.clone())?;
         if !asker.reads_in(&self.role) {
             seen.spec.hide_contents();
@@ -40,7 +40,7 @@ impl ServiceStatus {
 
 impl Versions {
     /// Filters the history for a caller. Each version is checked by its own role, because a service can change roles.
-    pub(crate) fn seen_by(mut self, asker: &Asker, default_role: &str) -> Option<Self> {
+    pub(crate) fn seen_by(mut self, asker: &Caller, default_role: &str) -> Option<Self> {
         self.history
             .retain(|past| asker.lists_in(past.spec.role_or(default_role)));
         for version in self.history.iter_mut().chain([&mut self.current]) {

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use proffer_identity::{Authority, Pass};
+use proffer_identity::{Authority, ScopedToken};
 use proffer_proto::access::{PassAnswer, PassRequest};
 use proffer_units::unix_time;
 
@@ -20,7 +20,7 @@ pub fn issue(
         return Some(answer);
     };
     let ends = unix_time::now() + VALID;
-    let pass = Pass {
+    let pass = ScopedToken {
         caller: caller.to_owned(),
         agent: agent.clone(),
         right: u8::try_from(right).ok()?,

@@ -14,7 +14,7 @@ use hyper_util::rt::{TokioExecutor, TokioTimer};
 use hyper_util::server::conn::auto::Builder;
 use proffer_http::first_byte;
 use proffer_http::guard::{self, Hosts};
-use proffer_http::newcomers::{Newcomers, Place};
+use proffer_http::pending_connections::{PendingConnections, PendingSlot};
 use proffer_identity::Machine;
 use rustix::net::sockopt::set_tcp_user_timeout;
 use tokio::io::{AsyncRead, AsyncWrite};
@@ -67,7 +67,7 @@ impl Port {
 
 /// Serves until `stopped` is set, then gives connections a short time to finish.
 pub async fn serve(listener: TcpListener, port: Port, mut stopped: watch::Receiver<bool>) {
-    let newcomers = Newcomers::default();
+    let pending_connections = PendingConnections::default();
     let mut connections = JoinSet::new();
     loop {
         let accepted = tokio::select! {
@@ -82,7 +82,7 @@ pub async fn serve(listener: TcpListener, port: Port, mut stopped: watch::Receiv
                     stream,
                     address,
                     port.clone(),
-                    newcomers.clone(),
+                    pending_connections.clone(),
                     stopped.clone(),
                 ));
             }
@@ -127,7 +127,7 @@ async fn connection(
     stream: TcpStream,
     address: SocketAddr,
     port: Port,
-    newcomers: Newcomers,
+    pending_connections: PendingConnections,
     mut stopped: watch::Receiver<bool>,
 ) {
     let timeout_set = set_tcp_user_timeout(&stream, TCP_USER_TIMEOUT_MS).map_err(io::Error::from);
@@ -135,7 +135,7 @@ async fn connection(
         tracing::debug!(%error, %address, "failed to set socket options");
         return;
     }
-    let mut place = newcomers.enter(address.ip());
+    let mut place = pending_connections.enter(address.ip());
     let opened = tokio::select! {
         // Boxed, so that the handshake's memory is freed afterwards.
         opened = tokio::time::timeout(HANDSHAKE_TIMEOUT, Box::pin(open(stream, &port))) => opened,
@@ -176,7 +176,7 @@ async fn open(stream: TcpStream, port: &Port) -> io::Result<Opened> {
     }
 }
 
-async fn serve_http<S>(stream: S, place: Place, caller: Caller, port: Port, mut stopped: watch::Receiver<bool>)
+async fn serve_http<S>(stream: S, place: PendingSlot, caller: Caller, port: Port, mut stopped: watch::Receiver<bool>)
 where
     S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
 {

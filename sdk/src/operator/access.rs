@@ -185,7 +185,7 @@ impl AccessClient {
         }
     }
 
-    /// A pass, with which an agent lets the caller do something for a minute. [`Passes`](super::Passes) ask for them as they are needed.
+    /// A pass, with which an agent lets the caller do something for a minute. [`AgentTokens`](super::AgentTokens) ask for them as they are needed.
     pub async fn pass(&mut self, request: PassRequest) -> Result<PassAnswer, CallError> {
         match self.submit(Body::Pass(request)).await? {
             Answered::Pass(pass) => Ok(pass),

@@ -27,7 +27,7 @@ pub struct Config {
     pub namespace: String,
     /// Whether other processes of the name may be there, so that this one stands by until it is the active one.
     pub takes_turns: bool,
-    /// Whether requests that need no credential on this host need none from other hosts, either: see [`Turn::open`](super::Turn::open).
+    /// Whether requests that need no credential on this host need none from other hosts, either: see [`LeadershipTerm::open`](super::LeadershipTerm::open).
     pub opens_to_hosts: bool,
     /// Whether the scheduler authorizes each request itself: see [`Framework::shared`].
     pub is_shared: bool,

@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 
 use tokio::task::{JoinError, JoinHandle, JoinSet};
 
-use super::{Error, Program, Seat};
+use super::{Error, Program, Standby};
 use crate::driver::{Driver, RunError};
 use crate::leadership::Lease;
 use crate::scheduler::{ExitMode, Stopper};
@@ -14,7 +14,7 @@ use crate::scheduler::{ExitMode, Stopper};
 pub struct Handle<P: Program> {
     remote: P::Remote,
     /// Present until the scheduler has ended.
-    seat: Option<Seat<P>>,
+    standby: Option<Standby<P>>,
     stopper: Stopper,
     scheduler: JoinHandle<SchedulerResult<P::Error>>,
     /// How it ended, until that was told.
@@ -29,9 +29,9 @@ pub enum Ended<P: Program> {
     /// At the wish of the scheduler, or of the [`Handle`].
     Stopped,
     /// Another process is the active one now. This one may stand by.
-    Replaced(Seat<P>),
+    Replaced(Standby<P>),
     /// The framework was removed while no scheduler of it was connected. The next turn begins a new one.
-    Removed(Seat<P>),
+    Removed(Standby<P>),
     /// It cannot go on.
     Failed(P::Error),
 }
@@ -48,7 +48,7 @@ pub(super) enum SchedulerExit<E> {
 
 impl<P: Program> Handle<P> {
     pub(super) fn new(
-        seat: Seat<P>,
+        standby: Standby<P>,
         remote: P::Remote,
         stopper: Stopper,
         scheduler: JoinHandle<SchedulerResult<P::Error>>,
@@ -56,7 +56,7 @@ impl<P: Program> Handle<P> {
     ) -> Self {
         Self {
             remote,
-            seat: Some(seat),
+            standby: Some(standby),
             stopper,
             scheduler,
             end: None,
@@ -65,8 +65,8 @@ impl<P: Program> Handle<P> {
     }
 
     pub(super) async fn begun(&mut self) -> Result<(), P::Error> {
-        match &mut self.seat {
-            Some(seat) => seat.begun(&self.remote).await,
+        match &mut self.standby {
+            Some(standby) => standby.begun(&self.remote).await,
             None => Ok(()),
         }
     }
@@ -78,12 +78,12 @@ impl<P: Program> Handle<P> {
 
     /// Where the control port listens.
     pub fn control(&self) -> SocketAddr {
-        self.seat.as_ref().map_or(([0; 4], 0).into(), Seat::control)
+        self.standby.as_ref().map_or(([0; 4], 0).into(), Standby::control)
     }
 
     /// The program that runs.
     pub fn program(&self) -> Option<&P> {
-        self.seat.as_ref().map(Seat::program)
+        self.standby.as_ref().map(Standby::program)
     }
 
     /// Ends the scheduler; its tasks go on, and another process may take over.
@@ -108,7 +108,7 @@ impl<P: Program> Handle<P> {
     pub fn abort(&mut self) {
         self.scheduler.abort();
         self.beside.abort_all();
-        self.seat.iter().for_each(|seat| seat.door.abort());
+        self.standby.iter().for_each(|standby| standby.listener.abort());
     }
 
     /// Waits for the end of the scheduler.
@@ -137,12 +137,12 @@ impl<P: Program> Handle<P> {
             Some(Err(error)) => return Ended::Failed(Error::Failed(error).into()),
         };
         // Whoever asks waits until it is known again which process is the active one.
-        self.seat.iter().for_each(|seat| seat.door.close());
-        match (end, self.seat.take()) {
-            (SchedulerExit::Runtime(Error::Replaced), Some(seat)) => Ended::Replaced(seat),
-            (SchedulerExit::Runtime(Error::Removed), Some(mut seat)) => {
-                seat.is_anew = true;
-                Ended::Removed(seat)
+        self.standby.iter().for_each(|standby| standby.listener.close());
+        match (end, self.standby.take()) {
+            (SchedulerExit::Runtime(Error::Replaced), Some(standby)) => Ended::Replaced(standby),
+            (SchedulerExit::Runtime(Error::Removed), Some(mut standby)) => {
+                standby.is_new_framework = true;
+                Ended::Removed(standby)
             }
             (SchedulerExit::Runtime(error), _) => Ended::Failed(error.into()),
             (SchedulerExit::Program(error), _) => Ended::Failed(error),

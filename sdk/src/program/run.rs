@@ -7,7 +7,7 @@ use proffer_files::atomic::write_atomically;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tracing_subscriber::EnvFilter;
 
-use super::{Args, Ended, Error, Program, Seat, listen};
+use super::{Args, Ended, Error, Program, Standby, listen};
 
 impl Args {
     /// Runs a program until SIGTERM or SIGINT, or until its scheduler stops itself. Its tasks go on unless the scheduler tears the
@@ -27,12 +27,15 @@ impl Args {
 ///
 /// # Errors
 /// The program cannot start, or cannot go on.
-pub fn main<P: Program>(args: &Args, seat: impl Future<Output = Result<Seat<P>, P::Error>>) -> Result<(), P::Error> {
+pub fn main<P: Program>(
+    args: &Args,
+    standby: impl Future<Output = Result<Standby<P>, P::Error>>,
+) -> Result<(), P::Error> {
     start_logging(&args.log_level);
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     runtime
         .map_err(Error::Start)?
-        .block_on(run(args.address_file.as_deref(), seat))
+        .block_on(run(args.address_file.as_deref(), standby))
 }
 
 /// Logs to stderr what the level or the directives say, unless the process has set up logging before.
@@ -51,12 +54,12 @@ pub fn start_logging(log_level: &str) {
 /// The program cannot start, or cannot go on.
 pub async fn run<P: Program>(
     address_file: Option<&Path>,
-    seat: impl Future<Output = Result<Seat<P>, P::Error>>,
+    standby: impl Future<Output = Result<Standby<P>, P::Error>>,
 ) -> Result<(), P::Error> {
     let mut signals = Signals::new().map_err(Error::Start)?;
-    let mut seat = seat.await?;
+    let mut standby = standby.await?;
     if let Some(path) = address_file {
-        let written = write_atomically(path, seat.control().to_string());
+        let written = write_atomically(path, standby.control().to_string());
         written.map_err(|source| Error::AddressFile {
             path: path.to_owned(),
             source,
@@ -64,20 +67,20 @@ pub async fn run<P: Program>(
     }
     loop {
         let mut handle = tokio::select! {
-            led = seat.lead() => led?,
+            led = standby.lead() => led?,
             () = signals.end() => return Ok(()),
         };
         let ended = tokio::select! {
             ended = handle.ended() => ended,
             () = signals.end() => return handle.stop().await,
         };
-        seat = match ended {
+        standby = match ended {
             Ended::Stopped => return Ok(()),
-            Ended::Replaced(seat) => {
+            Ended::Replaced(standby) => {
                 tracing::warn!("another scheduler of this name has become active; switching to standby");
-                seat
+                standby
             }
-            Ended::Removed(seat) => seat,
+            Ended::Removed(standby) => standby,
             Ended::Failed(error) => return Err(error),
         };
     }

@@ -8,38 +8,38 @@ use axum::{Json, Router};
 use serde_json::json;
 use tokio::task::JoinSet;
 
-use super::guard::Guard;
+use super::authorization::Guard;
 use super::handle::drive;
-use super::{Config, Error, Handle, Program, Turn};
-use crate::leadership::{Candidate, Door, Fence, Leader};
+use super::{Config, Error, Handle, LeadershipTerm, Program};
+use crate::leadership::{Candidate, ControlListener, Fence, Leader};
 use crate::state::State;
 
 /// A program that may become the active one of its name. Its control port tells who is so meanwhile.
 #[derive(Debug)]
-pub struct Seat<P> {
+pub struct Standby<P> {
     config: Config,
     control: SocketAddr,
-    pub(super) door: Door,
+    pub(super) listener: ControlListener,
     program: P,
     /// Whether the framework is to be a new one, as the old one was removed with its tasks.
-    pub(super) is_anew: bool,
+    pub(super) is_new_framework: bool,
 }
 
-/// Begins to listen; [`Seat::lead`] makes a running scheduler of it.
+/// Begins to listen; [`Standby::lead`] makes a running scheduler of it.
 ///
 /// # Errors
 /// The control port cannot be had.
-pub async fn listen<P: Program>(config: Config, program: P) -> Result<Seat<P>, Error> {
+pub async fn listen<P: Program>(config: Config, program: P) -> Result<Standby<P>, Error> {
     let address = config.control;
     let listener = proffer_http::listen(address);
-    Seat::at(
+    Standby::at(
         listener.map_err(|source| Error::Listen { address, source })?,
         config,
         program,
     )
 }
 
-impl<P: Program> Seat<P> {
+impl<P: Program> Standby<P> {
     /// The same with a control port that listens already.
     ///
     /// # Errors
@@ -52,9 +52,9 @@ impl<P: Program> Seat<P> {
         Ok(Self {
             config,
             control,
-            door: Door::open(listener),
+            listener: ControlListener::open(listener),
             program,
-            is_anew: false,
+            is_new_framework: false,
         })
     }
 
@@ -74,41 +74,41 @@ impl<P: Program> Seat<P> {
     /// The masters keep no state, or the program cannot begin.
     pub async fn lead(mut self) -> Result<Handle<P>, P::Error> {
         let state = State::of(self.config.masters.clone(), &self.config.namespace);
-        let (door, program) = (&self.door, &mut self.program);
+        let (listener, program) = (&self.listener, &mut self.program);
         let lease = if self.config.takes_turns {
             let (masters, me) = (self.config.masters.clone(), Leader::new(self.control));
             let candidate = Candidate::new(masters, &self.config.namespace, me);
             let lease = candidate.lead(|leader| {
                 let active = leader.map(Leader::control);
                 program.stand_by(active);
-                door.stand_by(active);
+                listener.stand_by(active);
             });
             Some(lease.await.map_err(Error::from)?)
         } else {
             None
         };
-        let mut turn = Turn {
+        let mut term = LeadershipTerm {
             config: self.config.clone(),
             control: self.control,
             fence: lease
                 .as_ref()
                 .map_or_else(|| Fence::alone(state.clone()), |lease| lease.fence()),
             state,
-            is_anew: std::mem::take(&mut self.is_anew),
+            is_new_framework: std::mem::take(&mut self.is_new_framework),
             open: vec!["/metrics"],
             router: Router::new().route("/health", get(async || Json(json!({ "active": true })))),
             beside: JoinSet::new(),
         };
-        let (mut driver, remote) = self.program.begin(&mut turn).await?;
-        let guard = Guard::new(self.config.clone(), turn.open, driver.description(), driver.publisher());
+        let (mut driver, remote) = self.program.begin(&mut term).await?;
+        let guard = Guard::new(self.config.clone(), term.open, driver.description(), driver.publisher());
         guard.refresh().await;
-        tracing::debug!(target: "proffer::routes", router = ?turn.router, "serving routes");
-        driver.answer(turn.router.clone());
-        self.door.enter(guard.before(turn.router));
-        turn.beside.spawn(guard.follow());
+        tracing::debug!(target: "proffer::routes", router = ?term.router, "serving routes");
+        driver.answer(term.router.clone());
+        self.listener.enter(guard.before(term.router));
+        term.beside.spawn(guard.follow());
         let stopper = driver.stopper();
         let scheduler = tokio::spawn(drive::<P>(driver, lease));
-        let mut handle = Handle::new(self, remote, stopper, scheduler, turn.beside);
+        let mut handle = Handle::new(self, remote, stopper, scheduler, term.beside);
         handle.begun().await?;
         Ok(handle)
     }

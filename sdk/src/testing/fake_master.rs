@@ -26,7 +26,7 @@ use super::fake_state::{FakeState, Mishap};
 use super::mailbox::Mailbox;
 use crate::calls::STREAM_ID_METADATA;
 use crate::masters::{LEADER_METADATA, Masters};
-use crate::offer_gate::QUESTION;
+use crate::offer_gate::PROBE_PREFIX;
 
 type EventSender = mpsc::UnboundedSender<Result<Event, Status>>;
 
@@ -342,7 +342,7 @@ fn question(call: &Call) -> Option<&TaskId> {
     let [task] = call.reconcile.as_ref()?.tasks.as_slice() else {
         return None;
     };
-    Some(&task.task_id).filter(|id| id.value.starts_with(QUESTION))
+    Some(&task.task_id).filter(|id| id.value.starts_with(PROBE_PREFIX))
 }
 
 impl Shared {

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use proffer_proto::v1::scheduler::call;
-use proffer_sdk::program::{Config, Ended, Error, Program, Start, Turn, listen};
+use proffer_sdk::program::{Config, Ended, Error, LeadershipTerm, Program, Start, listen};
 use proffer_sdk::testing::FakeMaster;
 use proffer_sdk::{Context, Driver, Scheduler, Sender, State};
 use tokio::sync::mpsc;
@@ -18,7 +18,7 @@ impl Scheduler for Idle {
     type Message = ();
 
     async fn message(&mut self, context: &mut Context<()>, _: ()) {
-        context.give_way();
+        context.step_down();
     }
 }
 
@@ -30,8 +30,8 @@ impl Program for IdleProgram {
     type Remote = Sender<()>;
     type Error = Error;
 
-    async fn begin(&mut self, turn: &mut Turn) -> Result<Start<Self>, Error> {
-        let driver = Driver::new(Idle(turn.state().clone()), turn.options());
+    async fn begin(&mut self, term: &mut LeadershipTerm) -> Result<Start<Self>, Error> {
+        let driver = Driver::new(Idle(term.state().clone()), term.options());
         let sender = driver.sender();
         Ok((driver, sender))
     }
@@ -81,14 +81,14 @@ async fn the_next_program_takes_over_what_the_one_before_left() {
 async fn a_program_that_gave_way_may_have_another_turn() {
     let mut master = FakeMaster::start().await;
     let (seen, _heard) = mpsc::unbounded_channel();
-    let seat = listen(Config::new(master.masters(), "idle"), IdleProgram(seen)).await;
-    let mut handle = seat.unwrap().lead().await.unwrap();
+    let standby = listen(Config::new(master.masters(), "idle"), IdleProgram(seen)).await;
+    let mut handle = standby.unwrap().lead().await.unwrap();
     master.subscribe().await;
     handle.remote().send(()).unwrap();
-    let Ended::Replaced(seat) = timeout(PATIENCE, handle.ended()).await.unwrap() else {
+    let Ended::Replaced(standby) = timeout(PATIENCE, handle.ended()).await.unwrap() else {
         panic!("it goes on");
     };
-    let again = timeout(PATIENCE, seat.lead()).await.unwrap().unwrap();
+    let again = timeout(PATIENCE, standby.lead()).await.unwrap().unwrap();
     master.subscribe().await;
     master.error("Framework has been removed");
     let ended = timeout(PATIENCE, again.wait()).await.unwrap();

@@ -27,7 +27,7 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::sync::Notify;
 
 use crate::body;
-use crate::newcomers::Place;
+use crate::pending_connections::PendingSlot;
 
 /// For the first head of a connection, and for a later one that has begun. Up to one tick is added.
 const HEAD_TIMEOUT: Duration = Duration::from_secs(25);
@@ -42,14 +42,14 @@ const PROGRESS_BYTES_MIN: usize = 256;
 
 /// Serves a connection until it ends or times out. When `stop` completes, requests in progress may finish.
 ///
-/// The connection keeps its `place` among the newcomers until its first request.
+/// The connection keeps its `slot` among the newcomers until its first request.
 ///
 /// # Errors
 /// The connection broke.
 pub async fn serve<S, H, F>(
     builder: &Builder<TokioExecutor>,
     stream: S,
-    place: Place,
+    slot: PendingSlot,
     handler: H,
     stop: impl Future<Output = ()>,
 ) -> Result<(), Box<dyn Error + Send + Sync>>
@@ -73,7 +73,7 @@ where
     let mut connection = pin!(builder.serve_connection_with_upgrades(TokioIo::new(stream), service));
     tokio::select! {
         result = connection.as_mut() => return result,
-        () = activity.evicted(place) => return Ok(()),
+        () = activity.evicted(slot) => return Ok(()),
         () = stop => {}
         () = activity.expired(None) => {
             if activity.awaits_head() {
@@ -109,13 +109,13 @@ impl Activity {
     }
 
     /// Completes if the connection loses its place before its first request.
-    async fn evicted(&self, mut place: Place) {
+    async fn evicted(&self, mut slot: PendingSlot) {
         tokio::select! {
             biased;
             () = self.first_request.notified() => {}
-            () = place.lost() => return,
+            () = slot.lost() => return,
         }
-        drop(place);
+        drop(slot);
         pending().await
     }
 

@@ -13,7 +13,7 @@
 //! | [`metrics`] | writes what Prometheus reads |
 //! | [`timeout()`] | limits the wait for a peer, not counting pauses of this process |
 //! | [`tls`] | opens encrypted connections |
-//! | [`first_byte`], [`newcomers`] | take encrypted connections beside others, and never too many |
+//! | [`first_byte`], [`pending_connections`] | take encrypted connections beside others, and never too many |
 
 pub mod body;
 pub mod channel;
@@ -22,10 +22,13 @@ pub mod connection;
 mod encoding;
 pub mod first_byte;
 pub mod guard;
+#[cfg(test)]
+#[path = "../../../tests/imports.rs"]
+mod imports;
 pub mod leader_search;
 mod listen;
 pub mod metrics;
-pub mod newcomers;
+pub mod pending_connections;
 pub mod pool;
 pub mod proxy;
 mod serve;
@@ -63,4 +66,10 @@ impl Refusal {
         let text = text.into();
         Self { status, text }
     }
+}
+
+/// The former name of [`pending_connections`].
+#[deprecated(note = "renamed to `pending_connections`")]
+pub mod newcomers {
+    pub use super::pending_connections::{PendingConnections as Newcomers, PendingSlot as Place};
 }

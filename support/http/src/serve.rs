@@ -13,7 +13,7 @@ use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tower::ServiceExt as _;
 
-use crate::newcomers::Newcomers;
+use crate::pending_connections::PendingConnections;
 use crate::{Duplex, connection};
 
 /// Adds the caller to the extensions of a request.
@@ -42,7 +42,7 @@ where
 
 struct Server {
     router: Router,
-    newcomers: Newcomers,
+    pending_connections: PendingConnections,
     /// Dropping it stops the connections.
     running: watch::Sender<()>,
 }
@@ -52,13 +52,17 @@ impl Server {
         Self {
             // This makes the routes once, and not for each request.
             router: router.with_state(()),
-            newcomers: Newcomers::default(),
+            pending_connections: PendingConnections::default(),
             running: watch::Sender::new(()),
         }
     }
 
     fn spawn(&self, stream: Box<dyn Duplex>, ip: IpAddr, identify: Identify) {
-        let (router, place, mut running) = (self.router.clone(), self.newcomers.enter(ip), self.running.subscribe());
+        let (router, slot, mut running) = (
+            self.router.clone(),
+            self.pending_connections.enter(ip),
+            self.running.subscribe(),
+        );
         let handler = move |mut request: Request| {
             identify(request.extensions_mut());
             let response = router.clone().oneshot(request);
@@ -75,7 +79,7 @@ impl Server {
                 let _ = running.changed().await;
             };
             // A broken connection is the peer's to report.
-            let _ = connection::serve(&builder, stream, place, handler, stop).await;
+            let _ = connection::serve(&builder, stream, slot, handler, stop).await;
         });
     }
 }

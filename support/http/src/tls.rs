@@ -22,7 +22,10 @@ const MASTER_PORT: u16 = 5050;
 
 /// How long a master that was reached may take to shake hands. All agents come to a new leader at once, and each that gives up
 /// costs it another handshake.
-pub const HANDSHAKE_WITHIN: Duration = Duration::from_secs(5);
+pub const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
+/// The former name of [`HANDSHAKE_TIMEOUT`].
+#[deprecated(note = "renamed to `HANDSHAKE_TIMEOUT`")]
+pub const HANDSHAKE_WITHIN: Duration = HANDSHAKE_TIMEOUT;
 
 /// Opens connections to machines of one cluster.
 #[derive(Debug, Clone)]

@@ -156,7 +156,7 @@ impl Authority {
     }
 
     /// A machine's credential with a new key.
-    pub fn equip(&self, machine: &Machine) -> Credential {
+    pub fn issue_credential(&self, machine: &Machine) -> Credential {
         let key = MachineKey::generate();
         let certificate = self
             .certify(machine, key.public())
@@ -166,7 +166,7 @@ impl Authority {
 
     /// A server's credential for browsers and foreign programs, which ask for a host by its name or address and accept nothing that is
     /// valid for long.
-    pub fn equip_host(&self, names: &[String], now: SystemTime) -> Credential {
+    pub fn issue_host_credential(&self, names: &[String], now: SystemTime) -> Credential {
         let key = MachineKey::generate();
         let mut params = leaf(names.first().map_or(MASTER_NAME, String::as_str));
         // A clock that is a little behind is common.
@@ -180,6 +180,18 @@ impl Authority {
             .and_then(|public| params.signed_by(&public, &self.issuer).ok())
             .expect("all subject names are valid host names");
         Credential::new(key, vec![certificate.into(), self.certificate.clone()])
+    }
+
+    /// The former name of [`issue_credential`](Self::issue_credential).
+    #[deprecated(note = "renamed to `issue_credential`")]
+    pub fn equip(&self, machine: &Machine) -> Credential {
+        self.issue_credential(machine)
+    }
+
+    /// The former name of [`issue_host_credential`](Self::issue_host_credential).
+    #[deprecated(note = "renamed to `issue_host_credential`")]
+    pub fn equip_host(&self, names: &[String], now: SystemTime) -> Credential {
+        self.issue_host_credential(names, now)
     }
 }
 

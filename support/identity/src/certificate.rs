@@ -171,7 +171,7 @@ mod tests {
         };
         assert_eq!(credential[..8], authority.pin().to_string()[..8]);
         for machine in [Machine::Master { member: u64::MAX }, agent] {
-            let credential = authority.equip(&machine);
+            let credential = authority.issue_credential(&machine);
             let read = Credential::from_pem(&credential.to_pem()).unwrap();
             assert_eq!(read.machine(), Some(machine));
             assert_eq!(read.pin(), Some(authority.pin()));

@@ -12,12 +12,15 @@ mod authority;
 mod base32;
 mod certificate;
 pub mod client;
+#[cfg(test)]
+#[path = "../../../tests/imports.rs"]
+mod imports;
 mod join_token;
 mod key_derivation;
-mod pass;
 mod pem;
 mod pin;
 mod provider;
+mod scoped_token;
 pub mod server;
 mod shared_key;
 mod token;
@@ -27,9 +30,9 @@ pub use authority::{Authority, KeyError, NotAPublicKey, NotCertified, certificat
 pub use certificate::{Credential, Machine, MachineKey, NotACredential};
 pub use join_token::{JoinRefusal, JoinToken};
 pub use key_derivation::{Key, Purpose};
-pub use pass::{Inspector, Pass, PassRefusal, is_pass};
 pub use pin::{NotAPin, Pin};
 pub use provider::{provider, random, sha256};
+pub use scoped_token::{ScopedToken, ScopedTokenError, ScopedTokenVerifier, is_scoped_token};
 pub use shared_key::SharedKey;
 pub use token::{CredentialError, ID_MAX, Kind, Secret, Token, TokenError};
 
@@ -40,3 +43,16 @@ pub const LEADER_ONLY: &[u8] = b"proffer-leader";
 
 /// The name that all agents have.
 pub const AGENT_NAME: &str = "agent.proffer.internal";
+
+/// The former name of [`ScopedToken`].
+#[deprecated(note = "renamed to `ScopedToken`")]
+pub type Pass = ScopedToken;
+
+/// The former name of [`ScopedTokenVerifier`].
+#[deprecated(note = "renamed to `ScopedTokenVerifier`")]
+pub type Inspector = ScopedTokenVerifier;
+
+#[deprecated(note = "renamed to `ScopedTokenError`")]
+pub use ScopedTokenError as PassRefusal;
+#[deprecated(note = "renamed to `is_scoped_token`")]
+pub use is_scoped_token as is_pass;

@@ -34,7 +34,7 @@ pub struct Server {
 impl Server {
     /// A master that is this member of its group. `hosts` are its names and addresses.
     pub fn new(authority: Arc<Authority>, member: u64, hosts: Vec<String>) -> Self {
-        let credential = authority.equip(&Machine::Master { member });
+        let credential = authority.issue_credential(&Machine::Master { member });
         let mut roots = RootCertStore::empty();
         roots
             .add(authority.certificate().clone())
@@ -89,7 +89,7 @@ impl Server {
         }
         let builder = ServerConfig::builder_with_provider(provider()).with_safe_default_protocol_versions();
         let builder = builder.expect("the provider supports the default TLS versions");
-        let mut credential = self.authority.equip_host(&self.hosts, now);
+        let mut credential = self.authority.issue_host_credential(&self.hosts, now);
         if !self.chain.is_empty() {
             credential.chain.truncate(1);
             credential.chain.extend_from_slice(&self.chain);

@@ -59,7 +59,7 @@ fn machines_know_each_other_and_others_need_no_certificate() {
     let authority = Arc::new(Authority::generate());
     let master = master(&authority);
     for machine in [Machine::Master { member: 8 }, Machine::new_agent(authority.pin())] {
-        let credential = authority.equip(&machine);
+        let credential = authority.issue_credential(&machine);
         let connection = shake(&master, caller(&authority, Some(&credential)), MASTER_NAME).unwrap();
         assert_eq!(server::peer(connection.peer_certificates()), Some(machine));
     }
@@ -82,7 +82,7 @@ fn a_server_of_another_cluster_is_refused_and_so_is_an_agent_that_plays_master()
 #[test]
 fn a_machine_of_another_cluster_is_refused() {
     let (authority, other) = (Arc::new(Authority::generate()), Authority::generate());
-    let stranger = other.equip(&Machine::Master { member: 8 });
+    let stranger = other.issue_credential(&Machine::Master { member: 8 });
     let (_, error) = *shake(&master(&authority), caller(&authority, Some(&stranger)), MASTER_NAME).unwrap_err();
     assert!(matches!(error, Some(rustls::Error::InvalidCertificate(_))), "{error:?}");
 }

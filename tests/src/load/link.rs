@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use hyper_util::rt::TokioIo;
 use proffer_http::leader_search::{LeaderSearch, MasterFailure, SearchPolicy};
-use proffer_http::tls::{Connector, HANDSHAKE_WITHIN};
+use proffer_http::tls::{Connector, HANDSHAKE_TIMEOUT};
 use proffer_identity::{Machine, client};
 use proffer_master::transport::CoalescingStream;
 use proffer_proto::api::agent_link_client::AgentLinkClient;
@@ -46,7 +46,7 @@ pub(super) struct Connections {
 impl Connections {
     pub(super) fn new(options: &FleetOptions) -> Self {
         let tls = options.authority.as_ref().map(|authority| {
-            let credential = authority.equip(&Machine::new_agent(authority.pin()));
+            let credential = authority.issue_credential(&Machine::new_agent(authority.pin()));
             client::settings(authority.pin(), Some(&credential))
         });
         Connections {
@@ -83,7 +83,7 @@ impl Connections {
                     true => client::for_leader(tls),
                     false => tls.clone(),
                 });
-                let endpoint = endpoint.connect_timeout(reached_within + HANDSHAKE_WITHIN);
+                let endpoint = endpoint.connect_timeout(reached_within + HANDSHAKE_TIMEOUT);
                 let dial = move |address| {
                     let tls = tls.clone();
                     async move { tls.open_within(&address, reached_within).await.map(TokioIo::new) }

@@ -4,8 +4,8 @@ use anyhow::ensure;
 use proffer_proto::v1::TaskState;
 use proffer_proto::v1::framework_info::capability::Type as Capability;
 use proffer_sdk::Framework;
+use proffer_sdk::offer_constraints::{Attribute, constraints, demand};
 use proffer_sdk::offers::is_conflict;
-use proffer_sdk::wishes::{Attribute, constraints, demand};
 use proffer_tests::{Cluster, TestFramework, require_isolation};
 
 use crate::{proffer, shell, until};

@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use super::fixture::*;
-use crate::{Order, Source, checksum, manifest};
+use crate::{ImageRequest, Source, checksum, manifest};
 
 fn write(path: &Path, bytes: impl AsRef<[u8]>) {
     std::fs::create_dir_all(path.parent().unwrap()).unwrap();
@@ -110,7 +110,7 @@ fn an_application_container_image_lies_on_its_dependencies() {
     );
     write(&path("app-latest"), &app);
     let ask = |name: &str| {
-        let order = Order {
+        let order = ImageRequest {
             source: Source::Appc(name.into(), None),
             ..order("x")
         };

@@ -65,7 +65,7 @@ fn a_layer_that_is_not_what_it_should_be_is_tried_twice_and_named() {
     let cases: [(Change, &str); 4] = [
         (|reply| reply.body[1000] ^= 1, "does not match its digest"),
         (|reply| reply.body.extend(b"rubbish"), "that the manifest declares"),
-        (|reply| reply.body.truncate(1000), "ended after 1000 bytes"),
+        (|reply| reply.body.truncate(1000), "closed after 1000 bytes"),
         (|reply| *reply = super::fixture::reply("404 Not Found", b""), "no such"),
     ];
     for (change, says) in cases {
@@ -196,7 +196,7 @@ fn a_mirror_may_have_its_path_before_or_after_v2() {
             settings.registries = Some(hosts);
         });
         let (pulled, log) = place.get_with_log(&order(&format!("{}/test:1", origin.address)));
-        assert!(pulled.is_ok() && !log.contains("skipped"), "{path}: {log}");
+        assert!(pulled.is_ok() && !log.contains("skipping"), "{path}: {log}");
         assert_eq!(origin.heads(), [""; 0]);
     }
 }
@@ -213,7 +213,7 @@ fn what_is_no_image_for_this_machine_is_named() {
     for (tag, says) in [
         ("index", "the image is built for linux/mips, not for linux/"),
         ("text", "invalid manifest"),
-        ("long", "longer than"),
+        ("long", "larger than"),
         ("absent", "has no such tag"),
     ] {
         let error = Place::new().get(&format!("{}/test:{tag}", server.address)).unwrap_err();

@@ -13,7 +13,7 @@ use flate2::Compression;
 use flate2::write::GzEncoder;
 
 use crate::transport::{self, Proxies};
-use crate::{Ids, Image, Order, Pulled, Settings, Source, Store, checksum, manifest};
+use crate::{Ids, Image, ImageRequest, Pulled, Settings, Source, Store, checksum, manifest};
 
 pub(super) const IDS: Ids = Ids {
     first: 500_000,
@@ -343,7 +343,7 @@ impl Place {
             directory: directory.path().join("store"),
             ids: Some(IDS),
             bytes_max: 1 << 30,
-            patience: Duration::from_secs(5),
+            retry_timeout: Duration::from_secs(5),
             local: None,
             registries: None,
             docker_config: None,
@@ -373,7 +373,7 @@ impl Place {
     }
 
     /// Also returns what goes to `fetch.log`.
-    pub(super) fn get_with_log(&self, order: &Order) -> (Result<Pulled, String>, String) {
+    pub(super) fn get_with_log(&self, order: &ImageRequest) -> (Result<Pulled, String>, String) {
         let mut log = String::new();
         let pulled = self.store.get(order, &|| true, &mut |line| log.extend([line, "\n"]));
         (pulled, log)
@@ -387,8 +387,8 @@ impl Place {
     }
 }
 
-pub(super) fn order(name: &str) -> Order {
-    Order {
+pub(super) fn order(name: &str) -> ImageRequest {
+    ImageRequest {
         source: Source::Docker(name.parse().unwrap()),
         cached: true,
         credentials: None,

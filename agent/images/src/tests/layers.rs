@@ -327,7 +327,7 @@ fn nothing_leaves_the_directory_of_a_layer() {
             "too many levels of symbolic links",
         ),
         (vec![link("x", EntryType::Link, "../../x")], "`..`"),
-        (vec![link("x", EntryType::Link, "nowhere")], "is not there"),
+        (vec![link("x", EntryType::Link, "nowhere")], "does not exist"),
         (vec![file(".wh.", "")], "whiteout without a file name"),
         (vec![file("d/.wh...", "")], "whiteout without a file name"),
     ] {

@@ -3,7 +3,7 @@
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use super::fixture::*;
-use crate::Order;
+use crate::ImageRequest;
 
 /// A registry that gives its images to ada only, by a token of its own that is good for so many requests.
 fn guarded(uses: usize) -> Server {
@@ -58,7 +58,7 @@ fn what_was_pulled_with_a_tasks_own_credentials_is_nobody_elses() {
     let (server, place) = (guarded(100), Place::new());
     let name = format!("{}/test:1", server.address);
     let ask = |login: &str| {
-        let order = Order {
+        let order = ImageRequest {
             credentials: Some(credentials(&server, login)),
             ..order(&name)
         };
@@ -97,7 +97,7 @@ fn credentials_go_to_no_other_host() {
             false => usual,
         }
     });
-    let order = Order {
+    let order = ImageRequest {
         credentials: Some(credentials(&server, "ada:secret")),
         ..order(&format!("{}/test:1", server.address))
     };
@@ -115,7 +115,7 @@ fn a_challenge_of_a_blob_store_is_not_answered() {
         true => reply(&format!("307 Redirect\r\nLocation: http://{there}{path}"), b""),
         false => usual,
     });
-    let order = Order {
+    let order = ImageRequest {
         credentials: Some(credentials(&server, "ada:secret")),
         ..order(&format!("{}/test:1", server.address))
     };
@@ -151,7 +151,7 @@ fn an_identity_token_is_exchanged_and_follows_no_redirect() {
             r#"{{"auths": {{"{}": {{"identitytoken": "{token}"}}}}}}"#,
             server.address
         );
-        let order = Order {
+        let order = ImageRequest {
             credentials: Some(config.into_bytes()),
             ..order(&format!("{}/test:1", server.address))
         };
@@ -163,7 +163,7 @@ fn an_identity_token_is_exchanged_and_follows_no_redirect() {
             .unwrap_err()
             .ends_with("denies access to the identity token")
     );
-    assert!(pull("moved").unwrap_err().contains("answers 307"));
+    assert!(pull("moved").unwrap_err().contains("returned 307"));
     assert_eq!(other.heads(), [""; 0]);
 }
 
@@ -178,7 +178,7 @@ fn a_mirror_gets_no_login_of_the_registry_and_a_malformed_file_shows_none() {
         let text = format!("['{}']\n{table}", server.address);
         std::fs::write(place.settings.registries.as_ref().unwrap(), text).unwrap();
     };
-    let order = Order {
+    let order = ImageRequest {
         credentials: Some(credentials(&server, "ada:secret")),
         ..order(&format!("{}/test:1", server.address))
     };

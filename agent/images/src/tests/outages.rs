@@ -4,7 +4,7 @@ use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::sync::{Arc, Mutex};
 
 use super::fixture::*;
-use crate::Order;
+use crate::ImageRequest;
 
 /// A registry with tokens, whose next answers a test can replace.
 struct Flaky {
@@ -53,8 +53,8 @@ fn broken_body() -> Reply {
     }
 }
 
-fn newest(name: &str) -> Order {
-    Order {
+fn newest(name: &str) -> ImageRequest {
+    ImageRequest {
         cached: false,
         ..order(name)
     }
@@ -82,7 +82,7 @@ fn the_image_on_disk_is_used_unless_the_registry_itself_refuses_it() {
         return;
     }
     let registry = Flaky::start();
-    let mut place = Place::with(|settings| settings.patience = std::time::Duration::from_secs(3600));
+    let mut place = Place::with(|settings| settings.retry_timeout = std::time::Duration::from_secs(3600));
     let digest = place.get(&registry.name()).unwrap().digest;
     for (part, failure, is_used) in [
         ("/token", reply("503 Unavailable", b""), true),

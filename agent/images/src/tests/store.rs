@@ -4,7 +4,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use super::fixture::*;
-use crate::Order;
+use crate::ImageRequest;
 
 #[test]
 fn those_who_want_an_image_at_once_share_one_pull() {
@@ -61,7 +61,7 @@ fn a_tag_that_moved_is_noticed_when_asked_for() {
     let (old, mut place) = (Server::of(small("old")), Place::new());
     let name = format!("{}/test:1", old.address);
     let read = |pulled: crate::Pulled| Mounted::new(&pulled.image).read("a");
-    let newest = Order {
+    let newest = ImageRequest {
         cached: false,
         ..order(&name)
     };
@@ -109,7 +109,7 @@ fn a_tag_that_moved_is_noticed_when_asked_for() {
     place.restart();
     let name = format!("{}/test:1", moved.address);
     assert_eq!(read(place.get(&name).unwrap()), "old");
-    let newest = Order {
+    let newest = ImageRequest {
         cached: false,
         ..order(&name)
     };
@@ -194,11 +194,13 @@ fn a_container_makes_only_the_places_that_its_image_hides() {
     let (server, place) = (Server::of(content), Place::new());
     let image = place.get(&format!("{}/test:1", server.address)).unwrap().image;
     let (directory, layers) = image.layers();
-    let layers = layers.chain([image.places()]).map(|name| directory.join(name));
+    let layers = layers
+        .chain([image.mount_point_layer()])
+        .map(|name| directory.join(name));
     let own = place.settings.directory.with_file_name("own");
-    let upper = crate::Upper::new(&own, layers, place.settings.ids);
+    let upper = crate::WritableLayer::new(&own, layers, place.settings.ids);
     upper.make().unwrap();
-    upper.make_places("/".as_ref()).unwrap();
+    upper.create_mount_points("/".as_ref()).unwrap();
     let made = std::fs::read_dir(own.join("upper")).unwrap();
     assert_eq!(
         made.map(|entry| entry.unwrap().file_name()).collect::<Vec<_>>(),

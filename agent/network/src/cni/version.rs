@@ -66,7 +66,7 @@ mod tests {
             problem,
             "old: supports CNI 0.1.0, 0.2.0, but the configuration requires 1.0.0"
         );
-        assert!(choose(&list("7.0.0"), &[]).unwrap_err().contains("1.1.0 are accepted"));
+        assert!(choose(&list("7.0.0"), &[]).unwrap_err().ends_with("1.0.0, 1.1.0"));
         assert!(!passes_result_to_delete("0.3.1") && passes_result_to_delete("1.0.0"));
     }
 }

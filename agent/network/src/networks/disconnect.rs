@@ -109,7 +109,7 @@ impl Inner {
         }
     }
 
-    /// Undoes what a record says. What cannot be undone is owed, and tried again by [`Networks::look_after`].
+    /// Undoes what a record says. What cannot be undone is owed, and tried again by [`Networks::reconcile`].
     pub(super) fn leave(&self, record: &Record, connections: ConntrackState) {
         let container = &record.container;
         let mut is_done = true;

@@ -95,8 +95,8 @@ fn the_host_is_no_router_for_others() {
         );
         assert_eq!(ask("198.51.100.2:80"), "guest");
         assert!(host.on_other(|| is_silent("198.51.100.2:80")));
-        networks.look_after();
-        networks.look_after();
+        networks.reconcile();
+        networks.reconcile();
         assert_eq!(log::count("start the agent with --host-forwarding all"), 1);
         for container in ["guest", "web"] {
             networks.disconnect(container);
@@ -120,7 +120,7 @@ fn the_host_forwards_for_others_when_the_agent_is_restarted_with_that_setting() 
         settings.forwards_for_others = true;
         let next = proffer_network::Networks::new(settings);
         next.recover(|_| true).unwrap();
-        next.look_after();
+        next.reconcile();
         assert_eq!(host.on_other(|| ask("198.51.100.2:80")), "guest");
     });
 }
@@ -197,8 +197,8 @@ fn containers_that_end_together_leave_no_connections_and_their_addresses_to_othe
 
         // Where no address is left, those of ended containers are not waited for.
         networks.disconnect_soon(stays);
-        networks.look_after();
-        networks.look_after();
+        networks.reconcile();
+        networks.reconcile();
         for name in &names {
             networks.connect(&format!("next-{name}"), &wanted(&[])).unwrap();
         }
@@ -287,9 +287,9 @@ fn a_link_goes_though_a_socket_keeps_the_network_of_its_container() {
             inside(&network.namespace, || UdpSocket::bind("0.0.0.0:0").unwrap())
         });
         networks.disconnect("first");
-        networks.look_after();
+        networks.reconcile();
         assert_eq!(links(), 2);
-        networks.look_after();
+        networks.reconcile();
         assert_eq!(links(), 1);
         networks.disconnect("second");
         networks.leave().unwrap();

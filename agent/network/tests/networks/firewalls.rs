@@ -274,7 +274,7 @@ fn the_remedy_for_ufw_outlasts_a_reboot() {
         scene.assert_blocked("ufw");
         assert!(scene.repair("ufw").starts_with("the firewall (ufw) drops forwarded"));
         sh("nft flush ruleset; /lib/ufw/ufw-init start; iptables -S FORWARD | grep DROP");
-        scene.networks.look_after();
+        scene.networks.reconcile();
         scene.assert_works("after a reboot");
     });
 }
@@ -308,7 +308,7 @@ fn the_remedy_for_firewalld_outlasts_a_reboot() {
         drop(firewalld);
         nft("flush ruleset");
         let _firewalld = start();
-        scene.networks.look_after();
+        scene.networks.reconcile();
         scene.assert_works("after a reboot");
     });
 }

@@ -10,7 +10,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::thread;
 use std::time::Duration;
 
-use proffer_network::{Network, Networks, PortMapping, Protocol, Request, Settings, Wanted};
+use proffer_network::{Network, NetworkRequest, Networks, PortMapping, Protocol, Request, Settings};
 use rustix::mount::{MountPropagationFlags, mount_change};
 use rustix::thread::{LinkNameSpaceType, UnshareFlags, move_into_link_name_space};
 
@@ -203,10 +203,10 @@ pub(crate) fn wait_until(mut holds: impl FnMut() -> Result<(), String>) {
 /// A request for the default network.
 pub(crate) fn wanted(ports: &[PortMapping]) -> Request {
     Request {
-        networks: vec![Wanted {
+        networks: vec![NetworkRequest {
             name: proffer_network::DEFAULT.into(),
             ports: ports.to_vec(),
-            ..Wanted::default()
+            ..NetworkRequest::default()
         }],
         hostname: "box".into(),
         is_kept: true,

@@ -95,7 +95,7 @@ fn resolvers_that_serve_only_the_host_answer_its_containers() {
         sh("echo nameserver 127.0.0.1 >/etc/resolv.conf; echo 1 >/proc/sys/net/ipv4/conf/all/rp_filter");
         let dnsmasq =
             start("dnsmasq -d -C /dev/null -R --bind-interfaces -a 127.0.0.1 --address=/web.example.org/192.0.2.7");
-        networks.look_after();
+        networks.reconcile();
         assert_resolves(&first);
         drop(dnsmasq);
 

@@ -23,7 +23,7 @@ fn a_route_within_the_subnet_is_in_the_way() {
             error.to_string(),
             format!("network default: unavailable on this agent: {obstacle}")
         );
-        assert!(!error.is_of_request());
+        assert!(!error.is_invalid_request());
         assert_eq!(crate::host::run("nft", &["list", "ruleset"]), "", "nothing was changed");
     });
 }

@@ -3,7 +3,7 @@
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 
-use proffer_network::{Network, Protocol, Request, Wanted};
+use proffer_network::{Network, NetworkRequest, Protocol, Request};
 
 use crate::host::{HOST, Host, OTHER, ask, inside, ip, is_silent, nft, on_host, port, run, serve, wait_until, wanted};
 
@@ -27,14 +27,14 @@ esac
 echo "$CNI_COMMAND $(basename $0) $CNI_IFNAME netns=${CNI_NETNS:+there} $input" >>DIRECTORY/calls
 "#;
 
-fn network(name: &str) -> Wanted {
-    Wanted {
+fn network(name: &str) -> NetworkRequest {
+    NetworkRequest {
         name: name.into(),
-        ..Wanted::default()
+        ..NetworkRequest::default()
     }
 }
 
-fn request(networks: Vec<Wanted>) -> Request {
+fn request(networks: Vec<NetworkRequest>) -> Request {
     Request {
         networks,
         hostname: "box".into(),
@@ -216,7 +216,7 @@ fn a_plugin_that_fails_is_named_and_the_others_are_undone() {
             (
                 "silent",
                 "[ $CNI_COMMAND = DEL ] || { echo no bridge >&2; exit 3; }",
-                "network web: silent: ended with exit status: 3: no bridge",
+                "network web: silent: failed with exit status: 3: no bridge",
             ),
         ] {
             plugin(host, name, act);
@@ -255,7 +255,7 @@ fn networks_that_cannot_be_joined_say_why() {
             unknown.to_string(),
             r#"no network "web" on this agent; available networks: default"#
         );
-        assert!(unknown.is_of_request());
+        assert!(unknown.is_invalid_request());
         configure(
             host,
             "missing",
@@ -292,10 +292,10 @@ fn what_a_plugin_cannot_undo_is_tried_again() {
         networks.disconnect("a");
         let deletions = || calls(host).iter().filter(|call| call.starts_with("DEL")).count();
         wait_until(|| if deletions() > 0 { Ok(()) } else { Err("no DEL".into()) });
-        networks.look_after();
+        networks.reconcile();
         assert!(deletions() > 1);
         std::fs::write(flag, "").unwrap();
-        networks.look_after();
+        networks.reconcile();
         wait_for_records(host, 0);
     });
 }
@@ -339,7 +339,7 @@ fn what_no_plugin_implements_is_refused() {
             let addresses = vec![address.parse().unwrap()];
             networks.connect(
                 container,
-                &request(vec![Wanted {
+                &request(vec![NetworkRequest {
                     ports,
                     addresses,
                     ..network("web")
@@ -348,7 +348,7 @@ fn what_no_plugin_implements_is_refused() {
         };
         let error = connect("a", vec![port(Protocol::Tcp, 31000, 80)], "10.1.0.5").unwrap_err();
         assert!(
-            error.is_of_request() && error.to_string().contains("`portMappings`"),
+            error.is_invalid_request() && error.to_string().contains("`portMappings`"),
             "{error}"
         );
         assert!(calls(host).is_empty());

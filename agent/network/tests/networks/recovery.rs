@@ -68,12 +68,12 @@ fn what_somebody_flushed_comes_back() {
         ] {
             nft(harm);
             assert_ne!(run("nft", &["list", "ruleset"]), whole, "{harm}");
-            networks.look_after();
+            networks.reconcile();
             assert_eq!(run("nft", &["list", "ruleset"]).len(), whole.len(), "{harm}");
             assert_eq!(host.on_other(|| ask(&format!("{HOST}:31000"))), "web", "{harm}");
         }
         std::fs::write("/proc/sys/net/ipv4/ip_forward", "0").unwrap();
-        networks.look_after();
+        networks.reconcile();
         assert_eq!(host.on_other(|| ask(&format!("{HOST}:31699"))), "web");
         // A removed link is reported once, and does not keep the container's end from being cleaned up.
         log::capture();
@@ -84,7 +84,7 @@ fn what_somebody_flushed_comes_back() {
             .unwrap();
         ip(&format!("link delete {}", link.split('@').next().unwrap()));
         for warnings in [0, 1, 1] {
-            networks.look_after();
+            networks.reconcile();
             assert_eq!(log::count("veth link was removed"), warnings);
         }
         networks.disconnect("web");
@@ -130,9 +130,9 @@ fn a_container_that_has_just_exited_is_no_lost_link() {
         // No process is in its network, so the link goes.
         networks.started("short");
         host.traces_at_rest();
-        networks.look_after();
+        networks.reconcile();
         networks.disconnect("short");
-        networks.look_after();
+        networks.reconcile();
         assert_eq!(log::count("veth link was removed"), 0);
     });
 }
@@ -150,7 +150,9 @@ fn a_launch_repairs_the_table() {
         let client = networks.connect("client", &wanted(&[])).unwrap();
         assert_eq!(inside(&client.namespace, || ask(&format!("{OTHER}:80"))), "other");
         nft("flush ruleset");
-        networks.lead("web", &[port(Protocol::Tcp, 31001, 80)]).unwrap();
+        networks
+            .forward_ports("web", &[port(Protocol::Tcp, 31001, 80)])
+            .unwrap();
         for port in [31000, 31001] {
             assert_eq!(host.on_other(|| ask(&format!("{HOST}:{port}"))), "web");
         }
@@ -179,7 +181,7 @@ fn udp_that_began_while_the_table_was_missing_works_after_the_repair() {
         }
         let tracked = || std::fs::read_to_string("/proc/sys/net/netfilter/nf_conntrack_count").unwrap();
         wait_until(|| (tracked().trim() == "2").then_some(()).ok_or_else(tracked));
-        networks.look_after();
+        networks.reconcile();
         for (socket, to, name) in &flows {
             assert_eq!(ask_udp(socket, to), *name);
         }

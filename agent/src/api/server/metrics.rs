@@ -198,7 +198,7 @@ fn of_fetcher(figures: fetcher::Figures) -> Vec<v1::Metric> {
     .to_vec()
 }
 
-fn of_images(figures: proffer_images::Figures) -> Vec<v1::Metric> {
+fn of_images(figures: proffer_images::StoreMetrics) -> Vec<v1::Metric> {
     [
         ("agent/images", figures.images),
         ("agent/image_layers", figures.layers),

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use axum::extract::{Query, Request};
 use axum::http::{HeaderMap, HeaderValue, Uri, header};
-use proffer_identity::{Pass, is_pass};
+use proffer_identity::{ScopedToken, is_scoped_token};
 use proffer_proto::access::Right;
 use proffer_proto::agent_rights::right_for;
 use proffer_proto::api::agent_operator_server::SERVICE_NAME;
@@ -46,7 +46,7 @@ pub(super) enum Permit {
     /// To read figures.
     Figures,
     /// What the pass says.
-    Pass(Arc<Pass>),
+    ScopedToken(Arc<ScopedToken>),
 }
 
 /// What a call is about.
@@ -70,10 +70,10 @@ impl Permit {
         let credential = shown.and_then(|shown| shown.to_str().ok()?.split_once(' '));
         let credential = credential.map(|(_, credential)| credential.trim());
         match credential.filter(|credential| credential.starts_with(CREDENTIALS_BEGIN)) {
-            Some(pass) if is_pass(pass) => {
+            Some(pass) if is_scoped_token(pass) => {
                 let pass = api.access.pass(pass);
                 let pass = pass.map_err(|refusal| Status::unauthenticated(refusal.to_string()))?;
-                return Ok(Permit::Pass(Arc::new(pass)));
+                return Ok(Permit::ScopedToken(Arc::new(pass)));
             }
             Some(token) if api.access.reads_figures(token) => return Ok(Permit::Figures),
             Some(_) if is_closed => return Err(Status::unauthenticated(FOR_MASTERS)),
@@ -98,7 +98,7 @@ impl Permit {
     /// The name of a caller that may be removed while it is served.
     pub(super) fn caller(&self) -> Option<&str> {
         match self {
-            Permit::Pass(pass) => Some(&pass.caller),
+            Permit::ScopedToken(pass) => Some(&pass.caller),
             Permit::Anybody(_) | Permit::Owner | Permit::Figures => None,
         }
     }
@@ -126,7 +126,7 @@ impl Permit {
         let pass = match self {
             Permit::Anybody(_) | Permit::Owner => return Ok(()),
             Permit::Figures => return Err(Status::permission_denied(OF_FIGURES)),
-            Permit::Pass(pass) => pass,
+            Permit::ScopedToken(pass) => pass,
         };
         let allowed = Right::try_from(i32::from(pass.right)).unwrap_or(Right::Unknown);
         if let Some(right) = right.filter(|right| *right != allowed) {
@@ -151,7 +151,7 @@ impl Permit {
     }
 }
 
-fn covers(pass: &Pass, subject: &Subject) -> bool {
+fn covers(pass: &ScopedToken, subject: &Subject) -> bool {
     match subject {
         Subject::Agent => pass.framework.is_empty(),
         Subject::Executor { framework, executor } => {
@@ -187,7 +187,7 @@ impl Api {
                 false => Ok(()),
             };
         }
-        let Permit::Pass(_) = permit else {
+        let Permit::ScopedToken(_) = permit else {
             return permit.check(right, &Subject::Agent);
         };
         let subject = match kind {
@@ -206,7 +206,7 @@ impl Api {
     /// Checks what a stream of input is for.
     pub(super) async fn authorize_input(&self, permit: &Permit, container: &WireId) -> Result<(), Status> {
         match permit {
-            Permit::Pass(_) => permit.check(Some(Right::Exec), &self.subject(container).await?),
+            Permit::ScopedToken(_) => permit.check(Some(Right::Exec), &self.subject(container).await?),
             _ => Ok(()),
         }
     }
@@ -236,7 +236,7 @@ impl Api {
 impl Permit {
     fn check_right(&self, right: Option<Right>) -> Result<(), Status> {
         match self {
-            Permit::Pass(pass) => {
+            Permit::ScopedToken(pass) => {
                 let own = Subject::Executor {
                     framework: pass.framework.clone(),
                     executor: pass.executor.clone(),
@@ -249,7 +249,7 @@ impl Permit {
 
     /// Takes out of a list what the pass is not for.
     pub(super) fn filter(&self, mut list: GetContainers) -> GetContainers {
-        if let Permit::Pass(pass) = self {
+        if let Permit::ScopedToken(pass) = self {
             list.containers.retain(|container| {
                 let subject = Subject::Executor {
                     framework: container.framework_id.clone().unwrap_or_default().value,
@@ -292,7 +292,7 @@ mod tests {
     use super::*;
 
     fn pass(right: Right, framework: &str, executor: &str) -> Permit {
-        Permit::Pass(Arc::new(Pass {
+        Permit::ScopedToken(Arc::new(ScopedToken {
             caller: "anna".to_owned(),
             agent: String::new(),
             right: right as u8,

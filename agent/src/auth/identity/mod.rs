@@ -215,7 +215,13 @@ mod tests {
         assert!(matches!(open(Some(&token(Kind::Master))), Err(Error::Kind(_))));
         assert!(matches!(open(Some(&agent[..40])), Err(Error::Token(_))));
 
-        std::fs::write(&file, authority.equip(&Machine::new_agent(authority.pin())).to_pem()).unwrap();
+        std::fs::write(
+            &file,
+            authority
+                .issue_credential(&Machine::new_agent(authority.pin()))
+                .to_pem(),
+        )
+        .unwrap();
         for token in [None, Some("@/gone"), Some(&agent[..40])] {
             let opened = open(token).unwrap();
             assert!(matches!(opened.standing, Standing::Known(..)) && opened.access.tls().is_some());

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use hyper_util::rt::TokioIo;
 use proffer_errors::with_causes;
 use proffer_http::channel;
-use proffer_http::tls::{self, Connector, HANDSHAKE_WITHIN};
+use proffer_http::tls::{self, Connector, HANDSHAKE_TIMEOUT};
 use proffer_identity::client;
 use rustls::ClientConfig;
 use tonic::transport::{Channel, Endpoint};
@@ -28,13 +28,13 @@ pub(super) async fn connect_plainly(endpoint: &Endpoint) -> Result<Channel, Stri
 
 /// Connects over TLS, to masters of one cluster only. The endpoint's limit is for reaching one; its handshake may take longer.
 pub(super) async fn connect(endpoint: &Endpoint, settings: &Arc<ClientConfig>) -> Result<Channel, Refused> {
-    let reached_within = endpoint.get_connect_timeout().unwrap_or(HANDSHAKE_WITHIN);
+    let reached_within = endpoint.get_connect_timeout().unwrap_or(HANDSHAKE_TIMEOUT);
     let connector = Connector::to_masters(settings.clone());
     let dial = move |address| {
         let connector = connector.clone();
         async move { connector.open_within(&address, reached_within).await.map(TokioIo::new) }
     };
-    let patient = endpoint.clone().connect_timeout(reached_within + HANDSHAKE_WITHIN);
+    let patient = endpoint.clone().connect_timeout(reached_within + HANDSHAKE_TIMEOUT);
     let connected = channel::open_by(patient, dial).await;
     connected.map_err(|error| {
         let address = endpoint.uri().authority().map_or("", |authority| authority.as_str());

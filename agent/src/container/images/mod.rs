@@ -15,7 +15,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use proffer_images::{Config, Figures, Ids, Image, Settings, Store};
+use proffer_images::{Config, Ids, Image, Settings, Store, StoreMetrics};
 use proffer_proto::v1;
 use serde::{Deserialize, Serialize};
 use tokio::sync::Semaphore;
@@ -98,7 +98,7 @@ impl ContainerImage {
                 let (directory, layers) = image.layers();
                 (
                     directory.to_owned(),
-                    layers.chain([image.places()]).map(str::to_owned).collect(),
+                    layers.chain([image.mount_point_layer()]).map(str::to_owned).collect(),
                 )
             }
             None => Default::default(),
@@ -279,7 +279,7 @@ impl Images {
         swept.map_err(|error| error.to_string())
     }
 
-    pub(crate) fn figures(&self) -> Figures {
+    pub(crate) fn figures(&self) -> StoreMetrics {
         self.store.figures()
     }
 

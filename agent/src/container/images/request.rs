@@ -1,6 +1,6 @@
 //! Parsing of the image request in a `ContainerInfo`. Pure.
 
-use proffer_images::{Order, Source};
+use proffer_images::{ImageRequest, Source};
 use proffer_proto::v1::container_info::{DockerInfo, Type};
 use proffer_proto::{redact, secrets, v1};
 
@@ -8,7 +8,7 @@ use proffer_proto::{redact, secrets, v1};
 ///
 /// # Errors
 /// An invalid or unsupported field.
-pub(crate) fn of(container: &v1::ContainerInfo) -> Result<Option<(Order, String)>, String> {
+pub(crate) fn of(container: &v1::ContainerInfo) -> Result<Option<(ImageRequest, String)>, String> {
     let image = container.mesos.as_ref().and_then(|mesos| mesos.image.as_ref());
     match (container.r#type(), &container.docker, image) {
         (Type::Docker, Some(docker), None) => of_docker(docker).map(Some),
@@ -25,7 +25,7 @@ pub(crate) fn has_image(container: Option<&v1::ContainerInfo>) -> bool {
     container.is_some_and(|container| !matches!(of(container), Ok(None)))
 }
 
-fn of_docker(docker: &DockerInfo) -> Result<(Order, String), String> {
+fn of_docker(docker: &DockerInfo) -> Result<(ImageRequest, String), String> {
     if docker.privileged() {
         return Err("container.docker.privileged: is not supported; request capabilities in `linux_info`".into());
     }
@@ -37,7 +37,7 @@ fn of_docker(docker: &DockerInfo) -> Result<(Order, String), String> {
 }
 
 #[allow(deprecated, reason = "a deprecated field must be rejected, not ignored")]
-fn of_mesos(image: &v1::Image) -> Result<(Order, String), String> {
+fn of_mesos(image: &v1::Image) -> Result<(ImageRequest, String), String> {
     let missing = |field: &str| format!("container.mesos.image.{field}: must be set for this `type`");
     match image.r#type() {
         v1::image::Type::Docker => {
@@ -47,7 +47,7 @@ fn of_mesos(image: &v1::Image) -> Result<(Order, String), String> {
             }
             let credentials = docker.config.as_ref().map(secrets::value).transpose();
             let credentials = credentials.map_err(|problem| format!("container.mesos.image.docker.config{problem}"))?;
-            let order = Order {
+            let order = ImageRequest {
                 credentials: credentials.map(<[u8]>::to_vec),
                 ..named(&docker.name, image.cached())?
             };
@@ -60,7 +60,7 @@ fn of_mesos(image: &v1::Image) -> Result<(Order, String), String> {
             }
             let labels = appc.labels.iter().flat_map(|labels| &labels.labels);
             let version = { labels }.find(|label| label.key == "version");
-            let order = Order {
+            let order = ImageRequest {
                 source: Source::Appc(appc.name.clone(), version.and_then(|label| label.value.clone())),
                 cached: image.cached(),
                 credentials: None,
@@ -71,9 +71,9 @@ fn of_mesos(image: &v1::Image) -> Result<(Order, String), String> {
 }
 
 /// Parses the name of an image in a registry.
-pub(super) fn named(name: &str, cached: bool) -> Result<Order, String> {
+pub(super) fn named(name: &str, cached: bool) -> Result<ImageRequest, String> {
     let name = name.parse().map_err(|problem| format!("image: {problem}"))?;
-    Ok(Order {
+    Ok(ImageRequest {
         source: Source::Docker(name),
         cached,
         credentials: None,

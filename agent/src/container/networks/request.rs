@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use proffer_network::{DEFAULT, Network, PortMapping, Protocol, Request, Wanted};
+use proffer_network::{DEFAULT, Network, NetworkRequest, PortMapping, Protocol, Request};
 use proffer_proto::v1;
 use proffer_proto::v1::container_info::docker_info;
 use serde_json::{Value, json};
@@ -107,7 +107,7 @@ fn ports(resources: &[&[v1::Resource]]) -> impl Iterator<Item = u16> {
     })
 }
 
-fn check(networks: &[Wanted], allocated: &BTreeSet<u16>) -> Result<(), String> {
+fn check(networks: &[NetworkRequest], allocated: &BTreeSet<u16>) -> Result<(), String> {
     let mut taken = BTreeSet::new();
     for (index, network) in networks.iter().enumerate() {
         let field = format!("container.network_infos[{index}].port_mappings");
@@ -131,7 +131,7 @@ fn check(networks: &[Wanted], allocated: &BTreeSet<u16>) -> Result<(), String> {
 }
 
 /// Returns `None` for the host network.
-fn networks(container: &v1::ContainerInfo) -> Result<Option<Vec<Wanted>>, String> {
+fn networks(container: &v1::ContainerInfo) -> Result<Option<Vec<NetworkRequest>>, String> {
     let infos = container.network_infos.iter().enumerate();
     // As in Mesos, an empty entry means the host network.
     let infos = infos.filter(|(_, info)| !info.name().is_empty() || !info.port_mappings.is_empty());
@@ -150,9 +150,9 @@ fn networks(container: &v1::ContainerInfo) -> Result<Option<Vec<Wanted>>, String
         docker_info::Network::Host => return Ok(None),
         docker_info::Network::None => return Ok(Some(Vec::new())),
         docker_info::Network::Bridge => {
-            named = vec![Wanted {
+            named = vec![NetworkRequest {
                 name: DEFAULT.into(),
-                ..Wanted::default()
+                ..NetworkRequest::default()
             }];
         }
         docker_info::Network::User if named.is_empty() => {
@@ -166,7 +166,7 @@ fn networks(container: &v1::ContainerInfo) -> Result<Option<Vec<Wanted>>, String
     Ok(Some(named))
 }
 
-fn wanted(index: usize, info: &v1::NetworkInfo) -> Result<Wanted, String> {
+fn wanted(index: usize, info: &v1::NetworkInfo) -> Result<NetworkRequest, String> {
     let field = format!("container.network_infos[{index}]");
     if !info.groups.is_empty() {
         return Err(format!("{field}.groups: not supported; leave it empty"));
@@ -183,7 +183,7 @@ fn wanted(index: usize, info: &v1::NetworkInfo) -> Result<Wanted, String> {
         let parsed = address.parse();
         parsed.map_err(|_| format!("{field}.ip_addresses: {address:?} is not an IP address"))
     });
-    Ok(Wanted {
+    Ok(NetworkRequest {
         name: match info.name() {
             "" => DEFAULT.into(),
             name => name.to_owned(),

@@ -21,7 +21,7 @@ use proffer_proto::access::Right;
 use proffer_proto::roles;
 use proffer_proto::v1::{ContainerId, TaskStatus};
 use proffer_sdk::offers::Constraint;
-use proffer_sdk::operator::Passes;
+use proffer_sdk::operator::AgentTokens;
 use proffer_sdk::{Driver, Framework, Masters, Options, RunError, Sender, Task, wishes};
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
@@ -253,9 +253,9 @@ impl RunArgs {
             return Ok(options);
         }
         let wanted = self.attribute.iter();
-        let wanted = wanted.map(|(name, value)| wishes::Attribute::named(name).equals(value));
+        let wanted = wanted.map(|(name, value)| offer_constraints::Attribute::named(name).equals(value));
         let wanted: Vec<_> = wanted.collect();
-        Ok(options.offer_constraints(wishes::constraints([(role.to_owned(), [wanted])])))
+        Ok(options.offer_constraints(offer_constraints::constraints([(role.to_owned(), [wanted])])))
     }
 }
 
@@ -381,7 +381,7 @@ impl<'a> Run<'a> {
             return Ok(());
         };
         let executor = place.task_id.value.as_str().into();
-        let passes = Passes::new(&self.masters, place.agent_id.clone()).within(&place.framework_id, &executor);
+        let passes = AgentTokens::new(&self.masters, place.agent_id.clone()).within(&place.framework_id, &executor);
         let token = match (&self.args.token_file, has_input) {
             (Some(path), _) => Some(session::read_token(path)?),
             (None, true) if !session::has_scoped_token(&passes).await? => {

@@ -10,7 +10,7 @@ use proffer_http::tls::Connector;
 use proffer_proto::access::Right;
 use proffer_proto::v1::ContainerId;
 use proffer_sdk::CallError;
-use proffer_sdk::operator::Passes;
+use proffer_sdk::operator::AgentTokens;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
@@ -37,7 +37,7 @@ const ERROR_BYTES_MAX: usize = 64 * 1024;
 #[derive(Debug, Clone)]
 pub(super) struct AgentEndpoint {
     pub(super) address: String,
-    pub(super) passes: Passes,
+    pub(super) passes: AgentTokens,
     /// The agent's own token, used if the masters issue no scoped tokens.
     pub(super) token: Option<String>,
 }

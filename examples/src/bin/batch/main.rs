@@ -7,7 +7,7 @@ use std::path::PathBuf;
 
 use proffer_sdk::clap::{self, Parser};
 use proffer_sdk::offers::Matcher;
-use proffer_sdk::program::{self, Program, Turn, insist};
+use proffer_sdk::program::{self, LeadershipTerm, Program, retry_while_unavailable};
 use proffer_sdk::proto::v1::{FrameworkId, TaskState, TaskStatus};
 use proffer_sdk::{Context, Driver, Offers, Scheduler, State, Task, is_over};
 
@@ -40,7 +40,7 @@ impl Batch {
     /// Records a command's result. The write happens before the update is acknowledged, so after a crash either the
     /// result is stored or the next scheduler gets the update again.
     async fn record_result(&mut self, number: usize, how: &str) {
-        let kept = insist(|| self.state.put(format!("done/{number}"), how.to_owned())).await;
+        let kept = retry_while_unavailable(|| self.state.put(format!("done/{number}"), how.to_owned())).await;
         if let Err(error) = kept {
             tracing::error!(number, %error, "failed to record the result of a command");
         }
@@ -121,9 +121,9 @@ impl Program for BatchProgram {
     type Remote = ();
     type Error = anyhow::Error;
 
-    async fn begin(&mut self, turn: &mut Turn) -> anyhow::Result<(Driver<Batch>, ())> {
+    async fn begin(&mut self, turn: &mut LeadershipTerm) -> anyhow::Result<(Driver<Batch>, ())> {
         let state = turn.state().clone();
-        let done = insist(|| state.keys("done/")).await?;
+        let done = retry_while_unavailable(|| state.keys("done/")).await?;
         let done: BTreeSet<String> = done.into_iter().map(|key| key.name).collect();
         let stage = |number| match done.contains(&format!("done/{number}")) {
             true => Stage::Done,

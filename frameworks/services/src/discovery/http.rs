@@ -17,7 +17,7 @@ use axum::{Json, Router, routing::get};
 use futures_util::stream::{self, Stream};
 use proffer_proto::Rejection;
 use proffer_proto::permissions::ALL;
-use proffer_sdk::Asker;
+use proffer_sdk::Caller;
 use serde_json::json;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 
@@ -68,7 +68,7 @@ struct DiscoveryRequest {
     /// The long-poll timeout.
     wait: Duration,
     /// The caller, if it may list only some roles.
-    limited: Option<Asker>,
+    limited: Option<Caller>,
 }
 
 impl DiscoveryRequest {
@@ -125,7 +125,7 @@ impl DiscoveryRequest {
 async fn discovery(
     State(shared): State<Shared>,
     Query(query): Query<BTreeMap<String, String>>,
-    asker: Asker,
+    asker: Caller,
     headers: HeaderMap,
 ) -> Response {
     let request = match DiscoveryRequest::read(&query) {

@@ -59,7 +59,7 @@ impl Bench {
     }
 
     /// Makes a request such as `GET /v1/services`.
-    async fn ask(&self, asker: &Asker, line: &str, body: &str) -> (u16, Value) {
+    async fn ask(&self, asker: &Caller, line: &str, body: &str) -> (u16, Value) {
         let (method, path) = line.split_once(' ').unwrap();
         let request = Request::builder()
             .method(method)
@@ -76,7 +76,7 @@ impl Bench {
         (status, serde_json::from_slice(&body).unwrap_or_else(|_| text()))
     }
 
-    async fn put(&self, asker: &Asker, id: &str, fields: &str) -> (u16, Value) {
+    async fn put(&self, asker: &Caller, id: &str, fields: &str) -> (u16, Value) {
         let body = format!("{{id: {id}, {fields}}}");
         self.ask(asker, &format!("PUT /v1/services/{id}"), &body).await
     }
@@ -111,7 +111,7 @@ fn offer(role: &str) -> Offer {
     offer
 }
 
-fn caller(right: Right, roles: &[&str], user: &str) -> Asker {
+fn caller(right: Right, roles: &[&str], user: &str) -> Caller {
     let grant = Grant {
         right: right.into(),
         roles: roles.iter().map(|role| (*role).to_owned()).collect(),
@@ -121,14 +121,14 @@ fn caller(right: Right, roles: &[&str], user: &str) -> Asker {
         users: vec![user.to_owned()],
         ..Grants::default()
     };
-    Asker::new("caller", grants)
+    Caller::new("caller", grants)
 }
 
-fn anna() -> Asker {
+fn anna() -> Caller {
     caller(Right::Run, &["a"], "daemon")
 }
 
-fn bert() -> Asker {
+fn bert() -> Caller {
     caller(Right::Run, &["b"], "www-data")
 }
 
@@ -217,7 +217,7 @@ async fn the_unix_user_is_checked_after_the_defaults_in_every_change() {
         let users = (status != 403).then_some((spec.user.as_deref(), spec.host_user.as_deref()));
         assert_eq!(users, expected, "{fields}: {answer}");
     }
-    assert_eq!(bench.put(&Asker::unrestricted(), "web", "command: y").await.0, 200);
+    assert_eq!(bench.put(&Caller::unrestricted(), "web", "command: y").await.0, 200);
     let as_root = bench.status("web");
     assert_eq!((as_root.role.as_str(), as_root.spec.user), ("a", None));
     for (what, body) in [("scale", r#"{"instances": 2}"#), ("restart", "")] {
@@ -232,7 +232,7 @@ async fn the_unix_user_is_checked_after_the_defaults_in_every_change() {
 #[tokio::test]
 async fn a_move_needs_both_roles_and_leaves_no_volumes_behind() {
     let mut bench = Bench::start().await;
-    let (admin, both) = (Asker::unrestricted(), caller(Right::Run, &["a", "b"], "www-data"));
+    let (admin, both) = (Caller::unrestricted(), caller(Right::Run, &["a", "b"], "www-data"));
     assert_eq!(
         bench.put(&both, "web", "command: x").await.0,
         403,

@@ -3,7 +3,7 @@
 use proffer_proto::Rejection;
 use proffer_proto::v1::Request;
 use proffer_proto::v1::scheduler::{AttributeConstraint, OfferConstraints};
-use proffer_sdk::wishes::{self, Attribute};
+use proffer_sdk::offer_constraints::{self, Attribute};
 
 use crate::spec::{Constraint, Operator, ServiceSpec};
 
@@ -18,7 +18,7 @@ const GROUPS_MAX: usize = 64;
 pub fn constraints<'a>(role: &str, missing: impl IntoIterator<Item = &'a ServiceSpec>) -> Option<OfferConstraints> {
     let groups: Vec<Vec<_>> = missing.into_iter().map(of_service).collect();
     let anywhere = groups.is_empty() || groups.len() > GROUPS_MAX || groups.iter().any(Vec::is_empty);
-    (!anywhere).then(|| wishes::constraints([(role, groups)]))
+    (!anywhere).then(|| offer_constraints::constraints([(role, groups)]))
 }
 
 fn of_service(spec: &ServiceSpec) -> Vec<AttributeConstraint> {
@@ -72,7 +72,10 @@ pub(crate) fn demand_by_role<'a>(
         if own.is_empty() || all.len() + own.len() > SHAPES_MAX {
             return Vec::new();
         }
-        all.extend(own.into_iter().map(|request| wishes::demand_for(role, request)));
+        all.extend(
+            own.into_iter()
+                .map(|request| offer_constraints::demand_for(role, request)),
+        );
     }
     all
 }
@@ -94,5 +97,5 @@ fn request((cpus, mem, disk, ports): &Shape, count: u32) -> Result<Request, Reje
         // Only the number of ports matters.
         text.push_str(&format!(";ports:[1-{ports}]"));
     }
-    wishes::demand(&text, count)
+    offer_constraints::demand(&text, count)
 }

@@ -6,7 +6,7 @@
 use proffer_proto::Rejection;
 use proffer_proto::access::Right;
 use proffer_proto::permissions::ROOT;
-use proffer_sdk::{Asker, Context};
+use proffer_sdk::{Caller, Context};
 
 use super::{ChangeError, Message, Services};
 use crate::spec::{AffinityTo, ServiceSpec, marathon};
@@ -76,7 +76,7 @@ impl Services {
     }
 
     /// Checks that the caller may change or remove an existing service. One that it may not list is unknown.
-    pub(super) fn require_run(&self, asker: &Asker, id: &str) -> Result<(), ChangeError> {
+    pub(super) fn require_run(&self, asker: &Caller, id: &str) -> Result<(), ChangeError> {
         let role = self
             .owner(id)
             .filter(|role| self.versions.contains_key(id) && asker.lists_in(role));
@@ -88,7 +88,7 @@ impl Services {
     pub(super) async fn admit(
         &mut self,
         context: &mut Context<Message>,
-        asker: &Asker,
+        asker: &Caller,
         id: &str,
         mut change: Change,
     ) -> Result<(Change, Option<Versions>), ChangeError> {
@@ -132,7 +132,7 @@ impl Services {
     }
 
     /// The scheduler's own role is stored only if it was named, so that older schedulers can read the service.
-    fn fill_in_role(&self, asker: &Asker, spec: &mut ServiceSpec) -> Result<(), ChangeError> {
+    fn fill_in_role(&self, asker: &Caller, spec: &mut ServiceSpec) -> Result<(), ChangeError> {
         let default = self.roles.own();
         let owner = self.owner(&spec.id);
         let visible = owner.filter(|role| asker.lists_in(role));
@@ -153,7 +153,7 @@ impl Services {
     }
 
     /// Moving a service to another role needs `run` for both roles, and is impossible with persistent volumes.
-    fn check_role(&self, asker: &Asker, spec: &ServiceSpec) -> Result<(), ChangeError> {
+    fn check_role(&self, asker: &Caller, spec: &ServiceSpec) -> Result<(), ChangeError> {
         let default = self.roles.own();
         let role = spec.role_or(default);
         asker.require(Right::Run, role)?;
@@ -184,7 +184,7 @@ impl Services {
     async fn fill_in_user(
         &mut self,
         context: &mut Context<Message>,
-        asker: &Asker,
+        asker: &Caller,
         spec: &mut ServiceSpec,
     ) -> Result<(), ChangeError> {
         let Some(user) = self.host_user(context, asker, spec).await? else {
@@ -204,7 +204,7 @@ impl Services {
     async fn host_user(
         &mut self,
         context: &mut Context<Message>,
-        asker: &Asker,
+        asker: &Caller,
         spec: &ServiceSpec,
     ) -> Result<Option<String>, ChangeError> {
         if spec.images().all(|image| image.is_some()) {
@@ -225,7 +225,7 @@ impl Services {
     }
 
     /// An affinity counts only instances of the same role, because it would reveal where others run.
-    fn check_affinities(&self, asker: &Asker, spec: &ServiceSpec) -> Result<(), Rejection> {
+    fn check_affinities(&self, asker: &Caller, spec: &ServiceSpec) -> Result<(), Rejection> {
         let role = spec.role_or(self.roles.own());
         for (index, affinity) in spec.affinity.iter().enumerate() {
             if let AffinityTo::Service { service } = &affinity.to

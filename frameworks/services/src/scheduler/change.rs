@@ -1,7 +1,7 @@
 //! Service changes, from users and from finished or failed updates. Each is stored before the plan sees it.
 
 use proffer_proto::Rejection;
-use proffer_sdk::{Asker, Context};
+use proffer_sdk::{Caller, Context};
 
 use super::launching::OfferDecisions;
 use super::{Accepted, ChangeError, Message, Request, Services};
@@ -168,7 +168,7 @@ impl Services {
             change: Change::Revert(reason),
             expected: None,
             author: None,
-            asker: Asker::unrestricted(),
+            asker: Caller::unrestricted(),
         };
         match self.change(context, request).await {
             Ok(accepted) => {
@@ -303,7 +303,7 @@ impl Services {
     pub(super) async fn remove(
         &mut self,
         context: &mut Context<Message>,
-        asker: &Asker,
+        asker: &Caller,
         id: String,
     ) -> Result<(), ChangeError> {
         self.require_run(asker, &id)?;

@@ -1,7 +1,7 @@
 //! Messages to the scheduler's event loop, and their replies.
 
 use proffer_proto::Rejection;
-use proffer_sdk::{Asker, Forbidden};
+use proffer_sdk::{Caller, Forbidden};
 use tokio::sync::oneshot;
 
 use crate::agent_metadata::AgentsById;
@@ -16,11 +16,11 @@ pub enum Message {
     /// Creates or changes a service.
     Change(Request, oneshot::Sender<Result<Accepted, ChangeError>>),
     /// Authorizes a specification without applying it. The reply has its defaults filled in.
-    Admit(Asker, Box<ServiceSpec>, oneshot::Sender<Result<Admitted, ChangeError>>),
+    Admit(Caller, Box<ServiceSpec>, oneshot::Sender<Result<Admitted, ChangeError>>),
     /// Fetches the version history of a service.
     Versions(String, oneshot::Sender<Option<Versions>>),
     /// Removes a service.
-    Remove(Asker, String, oneshot::Sender<Result<(), ChangeError>>),
+    Remove(Caller, String, oneshot::Sender<Result<(), ChangeError>>),
     /// The drain period of an instance is over.
     Drained {
         /// The task id.
@@ -57,7 +57,7 @@ pub struct Request {
     /// The author, for the version history.
     pub author: Option<String>,
     /// The caller to authorize.
-    pub asker: Asker,
+    pub asker: Caller,
 }
 
 /// An authorized change, and the versions to which it applies.

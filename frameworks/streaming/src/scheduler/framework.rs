@@ -7,7 +7,7 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 use proffer_sdk::proto::v1::scheduler::{Call, call};
 use proffer_sdk::proto::v1::task_status::{Reason, Source};
 use proffer_sdk::proto::v1::{FrameworkId, InverseOffer, Offer, OfferId, TaskStatus};
-use proffer_sdk::{Asker, Context, Framework, KnownTask, Offers, Roles, Scheduler};
+use proffer_sdk::{Caller, Context, Framework, KnownTask, Offers, Roles, Scheduler};
 use proffer_stream_engine::job_id;
 use tokio::sync::{oneshot, watch};
 
@@ -41,7 +41,7 @@ pub enum Message {
     Change {
         name: String,
         change: Change,
-        asker: Asker,
+        asker: Caller,
         answer: oneshot::Sender<Result<Accepted, Refusal>>,
     },
     /// Where worker 0 of a job is.
@@ -236,7 +236,7 @@ impl Streaming {
     pub(super) fn note(&mut self, context: &mut Context<Message>, kept: Result<(), StoreError>, what: &str) -> bool {
         let Err(error) = kept else { return true };
         if matches!(error, StoreError::Overtaken) {
-            context.give_way();
+            context.step_down();
         } else {
             tracing::warn!(error = &error as &dyn std::error::Error, "{what}");
         }

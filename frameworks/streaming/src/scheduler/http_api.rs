@@ -33,7 +33,7 @@ use axum::routing::{get, post};
 use axum::{Json, Router};
 use proffer_errors::with_causes;
 use proffer_http::guard::{Hosts, check_page};
-use proffer_sdk::Asker;
+use proffer_sdk::Caller;
 use proffer_sdk::proto::Rejection;
 use proffer_sdk::proto::access::Right;
 use proffer_sdk::proto::permissions::ALL;
@@ -61,14 +61,14 @@ struct Api {
 /// The jobs as one caller sees them.
 struct Jobs {
     api: Api,
-    asker: Asker,
+    asker: Caller,
 }
 
 impl FromRequestParts<Api> for Jobs {
     type Rejection = Infallible;
 
     async fn from_request_parts(parts: &mut Parts, api: &Api) -> Result<Self, Infallible> {
-        let (api, asker) = (api.clone(), Asker::from_request_parts(parts, &()).await?);
+        let (api, asker) = (api.clone(), Caller::from_request_parts(parts, &()).await?);
         Ok(Self { api, asker })
     }
 }

@@ -56,7 +56,7 @@ pub use self::job::JobPhase;
 pub(crate) use self::permissions::Refusal;
 pub use self::program::{Args, main_with};
 pub use self::record::Outcome;
-pub use self::seat::{Handle, HasEnded, Remote, Seat, StreamingProgram, listen};
+pub use self::seat::{Handle, HasEnded, Remote, Standby, StreamingProgram, listen};
 pub use self::spec::JobSpec;
 pub use self::store::StoreError;
 pub use self::worker::{AskError, Contact};

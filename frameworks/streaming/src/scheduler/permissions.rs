@@ -6,7 +6,7 @@
 use proffer_errors::with_causes;
 use proffer_sdk::proto::access::Right;
 use proffer_sdk::proto::roles;
-use proffer_sdk::{Asker, CallError, Context, Forbidden};
+use proffer_sdk::{CallError, Caller, Context, Forbidden};
 
 use super::change::{Change, ChangeError};
 use super::framework::{Message, Streaming};
@@ -34,7 +34,7 @@ impl Streaming {
     pub(super) async fn authorize(
         &mut self,
         context: &mut Context<Message>,
-        asker: &Asker,
+        asker: &Caller,
         name: &str,
         change: &mut Change,
     ) -> Result<(), Refusal> {
@@ -78,7 +78,7 @@ impl Streaming {
 fn fill_in(
     spec: &mut JobSpec,
     existing: Option<&JobSpec>,
-    asker: &Asker,
+    asker: &Caller,
     default_role: &str,
     inherited: Option<&str>,
 ) -> Result<(), Refusal> {
@@ -122,7 +122,7 @@ mod tests {
         let read = |fields| JobSpec::from_yaml(&format!("{{name: job, sql: x, {fields}}}")).unwrap();
         let (mut spec, existing) = (read(fields), existing.map(read));
         let inherited = spec.image.is_none().then_some("nobody");
-        let anna = Asker::new("anna", grants);
+        let anna = Caller::new("anna", grants);
         match fill_in(&mut spec, existing.as_ref(), &anna, "shared", inherited) {
             Ok(()) => format!("{}/{}", spec.role_or("shared"), spec.user.as_deref().unwrap_or("-")),
             Err(refusal) => refusal.to_string(),

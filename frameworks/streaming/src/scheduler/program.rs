@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use proffer_sdk::program;
 
-use super::{Config, Error, STORE, Seat, listen, worker};
+use super::{Config, Error, STORE, Standby, listen, worker};
 
 /// Runs the scheduler of streaming jobs
 #[derive(Clone, Debug, clap::Parser)]
@@ -36,7 +36,7 @@ pub fn main_with(args: Args) -> anyhow::Result<()> {
     Ok(())
 }
 
-async fn seat(config: Config) -> Result<Seat, Error> {
+async fn seat(config: Config) -> Result<Standby, Error> {
     tracing::info!(masters = %config.masters, name = config.name, role = config.role, "the scheduler of streaming jobs starts");
     listen(config).await
 }

@@ -3,9 +3,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use proffer_sdk::program::{self, Program, Turn, insist};
+use proffer_sdk::program::{self, LeadershipTerm, Program, retry_while_unavailable};
 use proffer_sdk::restore::WriteCache;
-use proffer_sdk::{Asker, Driver, Options, Sender};
+use proffer_sdk::{Caller, Driver, Options, Sender};
 use tokio::sync::{oneshot, watch};
 
 use super::catalogue::Catalogue;
@@ -18,7 +18,7 @@ use super::worker::Contact;
 use super::{Config, Error, subjects};
 
 /// A scheduler that may become the active one. Its control port tells who is so meanwhile.
-pub type Seat = program::Seat<StreamingProgram>;
+pub type Standby = program::Standby<StreamingProgram>;
 
 /// A running scheduler. Dropping it ends the scheduler like `kill -9` does: its jobs go on.
 pub type Handle = program::Handle<StreamingProgram>;
@@ -31,11 +31,11 @@ pub struct StreamingProgram {
     cache: WriteCache,
 }
 
-/// Begins to listen; [`Seat::lead`] makes a scheduler of it.
+/// Begins to listen; [`Standby::lead`] makes a scheduler of it.
 ///
 /// # Errors
 /// The control port cannot be had, or the place of snapshots is none.
-pub async fn listen(config: Config) -> Result<Seat, Error> {
+pub async fn listen(config: Config) -> Result<Standby, Error> {
     super::spec::validate_store(&config.store)?;
     let program = StreamingProgram {
         config: config.clone(),
@@ -49,14 +49,14 @@ impl Program for StreamingProgram {
     type Remote = Remote;
     type Error = Error;
 
-    async fn begin(&mut self, turn: &mut Turn) -> Result<(Driver<Streaming>, Remote), Error> {
+    async fn begin(&mut self, turn: &mut LeadershipTerm) -> Result<(Driver<Streaming>, Remote), Error> {
         let open = || {
             let (fence, cache) = (turn.fence().clone(), self.cache.clone());
             Store::open(turn.state().clone(), fence, cache)
         };
-        let (store, mut recovered) = insist(open).await?;
+        let (store, mut recovered) = retry_while_unavailable(open).await?;
         tracing::info!(jobs = recovered.jobs.len(), "this scheduler is the active one");
-        if turn.is_anew() {
+        if turn.is_new_framework() {
             tracing::warn!("the framework was removed: begins a new one, with all jobs from their snapshots");
             store.forget_framework().await?;
             recovered.framework_id = None;
@@ -108,7 +108,7 @@ impl Remote {
     /// # Errors
     /// The scheduler has ended; within, why the change was not made.
     pub async fn change(&self, name: &str, change: Change) -> Result<Result<Accepted, ChangeError>, HasEnded> {
-        let changed = self.change_as(Asker::unrestricted(), name, change).await?;
+        let changed = self.change_as(Caller::unrestricted(), name, change).await?;
         Ok(changed.map_err(|refusal| match refusal {
             Refusal::Change(error) => error,
             refusal => ChangeError::Conflict(refusal.to_string()),
@@ -118,7 +118,7 @@ impl Remote {
     /// Changes a job, if the caller may.
     pub(crate) async fn change_as(
         &self,
-        asker: Asker,
+        asker: Caller,
         name: &str,
         change: Change,
     ) -> Result<Result<Accepted, Refusal>, HasEnded> {

@@ -9,7 +9,7 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, DuplexStream};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::*;
-use crate::newcomers::Newcomers;
+use crate::pending_connections::PendingConnections;
 
 const DAY: Duration = Duration::from_secs(24 * 3600);
 const LARGE_BYTES: usize = 1 << 20;
@@ -42,15 +42,15 @@ async fn handle(request: Request<Body>) -> Response<Body> {
     Response::builder().status(status).body(body).unwrap()
 }
 
-fn connect_among(newcomers: &Newcomers) -> DuplexStream {
+fn connect_among(pending_connections: &PendingConnections) -> DuplexStream {
     let (client, server) = tokio::io::duplex(4096);
-    let place = newcomers.enter(Ipv4Addr::LOCALHOST.into());
+    let place = pending_connections.enter(Ipv4Addr::LOCALHOST.into());
     tokio::spawn(async move { serve(&Builder::new(TokioExecutor::new()), server, place, handle, pending()).await });
     client
 }
 
 fn connect() -> DuplexStream {
-    connect_among(&Newcomers::default())
+    connect_among(&PendingConnections::default())
 }
 
 async fn ask(client: &mut DuplexStream, request: &[u8]) {
@@ -156,12 +156,12 @@ async fn streams_have_no_timeout_but_other_bodies_do() {
 
 #[tokio::test(start_paused = true)]
 async fn a_connection_is_a_newcomer_until_its_first_request() {
-    let newcomers = Newcomers::default();
-    let (mut served, mut waiting) = (connect_among(&newcomers), connect_among(&newcomers));
+    let pending_connections = PendingConnections::default();
+    let (mut served, mut waiting) = (connect_among(&pending_connections), connect_among(&pending_connections));
     ask(&mut served, GET).await;
     waiting.write_all(b"GET /").await.unwrap();
     let address = Ipv4Addr::LOCALHOST.into();
-    let _flood: Vec<Place> = (0..5_000).map(|_| newcomers.enter(address)).collect();
+    let _flood: Vec<PendingSlot> = (0..5_000).map(|_| pending_connections.enter(address)).collect();
     assert_eq!(closed_after(waiting).await.0, 0);
     ask(&mut served, GET).await;
 }

@@ -48,7 +48,7 @@ async fn nobody_else_registers_as_an_agent_that_has_a_certificate() -> anyhow::R
     };
 
     // Another machine of the cluster, and one without a certificate.
-    let other = authority.equip(&Machine::new_agent(authority.pin()));
+    let other = authority.issue_credential(&Machine::new_agent(authority.pin()));
     let refused = register(channel(&address, &authority, &other).await?, info.clone()).await?;
     let refused = message(refused)?;
     ensure!(refused.contains("another certificate"), "{refused}");

@@ -7,7 +7,7 @@ use proffer_http::client::Request;
 use proffer_http::tls::Connector;
 use proffer_proto::access::{PassRequest, Right};
 use proffer_proto::v1::{AgentId, FrameworkId, TaskId, TaskState};
-use proffer_sdk::operator::{AccessClient, AgentClient, OperatorClient, Passes};
+use proffer_sdk::operator::{AccessClient, AgentClient, AgentTokens, OperatorClient};
 use proffer_sdk::{Framework, Masters};
 use proffer_tests::{Cluster, DEADLINE, TestFramework, require_isolation};
 use serde_json::Value;
@@ -36,9 +36,9 @@ impl Running {
         )
     }
 
-    fn passes(&self, masters: &Masters) -> Passes {
+    fn passes(&self, masters: &Masters) -> AgentTokens {
         let executor = self.task.value.as_str().into();
-        Passes::new(masters, self.agent.clone()).within(&self.framework, &executor)
+        AgentTokens::new(masters, self.agent.clone()).within(&self.framework, &executor)
     }
 }
 
@@ -186,7 +186,7 @@ async fn agents_of_a_closed_cluster_let_in_whoever_has_a_pass() -> anyhow::Resul
     ensure!(page.text().contains(WRITTEN), "{}", page.text());
 
     // Removing a principal ends its open streams.
-    let reading = Passes::new(&with_token(&masters, &anna)?, one.agent.clone());
+    let reading = AgentTokens::new(&with_token(&masters, &anna)?, one.agent.clone());
     let token = reading.token(Right::Read).await?.context("a pass")?;
     let path = format!("/files/follow?path={}", one.file());
     let mut followed = Request::get(&one.address, path).token(&token).open().await?;

@@ -23,7 +23,7 @@ async fn an_agent_s_certificate_opens_nothing_but_the_link_of_agents() -> anyhow
         .await?;
     let authority = authority(&mut cluster)?;
     let address = cluster.local().master_address().to_owned();
-    let agent = authority.equip(&Machine::new_agent(authority.pin()));
+    let agent = authority.issue_credential(&Machine::new_agent(authority.pin()));
     let channel_of_agent = channel(&address, &authority, &agent).await?;
     let refused = |status: Result<(), Status>| match status {
         Err(status) => ensure_refused(&status),
@@ -58,7 +58,7 @@ async fn an_agent_s_certificate_opens_nothing_but_the_link_of_agents() -> anyhow
             .map(drop),
     )?;
 
-    let master = authority.equip(&Machine::Master { member: 7 });
+    let master = authority.issue_credential(&Machine::Master { member: 7 });
     let channel_of_master = channel(&address, &authority, &master).await?;
     MastersClient::new(channel_of_master).list(ListMasters {}).await?;
     cluster.stop().await

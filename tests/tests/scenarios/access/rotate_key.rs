@@ -87,7 +87,7 @@ async fn all_go_on_but_an_agent_that_was_off() -> anyhow::Result<()> {
     stale.pin = present.pin();
     let refused = proffer_as(&address, &stale.to_string(), &["access", "ls"]).await?;
     ensure!(refused.status.code() == Some(5), "{refused:?}");
-    let thief = earlier.equip(&Machine::Master { member: 1 });
+    let thief = earlier.issue_credential(&Machine::Master { member: 1 });
     let staged = async {
         let mut client = KeysClient::new(channel(&address, &present, &thief).await?);
         anyhow::Ok(client.stage(StageKey::default()).await?)
@@ -146,7 +146,7 @@ async fn every_master_has_to_be_there_and_only_machines_hand_out_keys() -> anyho
     let plain = tonic::transport::Endpoint::from_shared(format!("http://{address}"))?;
     let refused = KeysClient::new(plain.connect().await?).stage(stage.clone()).await;
     ensure!(refused.is_err());
-    let agent = present.equip(&Machine::new_agent(present.pin()));
+    let agent = present.issue_credential(&Machine::new_agent(present.pin()));
     let mut agent = KeysClient::new(channel(&address, &present, &agent).await?);
     let refused = agent.stage(stage.clone()).await;
     ensure!(refused.is_err_and(|status| status.code() == Code::PermissionDenied));
@@ -159,7 +159,7 @@ async fn every_master_has_to_be_there_and_only_machines_hand_out_keys() -> anyho
     );
 
     // The next key certifies only agents that the leader is waiting for.
-    let master = present.equip(&Machine::Master { member: 1 });
+    let master = present.issue_credential(&Machine::Master { member: 1 });
     let mut master = KeysClient::new(channel(&address, &present, &master).await?);
     master.stage(stage).await?;
     let public_key = MachineKey::generate().public().to_vec();

@@ -5,8 +5,8 @@ use proffer_proto::v1::scheduler::Subject;
 use proffer_proto::v1::{FrameworkId, master};
 use proffer_sdk::axum::Router;
 use proffer_sdk::axum::http::{StatusCode, Uri};
-use proffer_sdk::program::{Config, Error, Program, Start, Turn, listen};
-use proffer_sdk::{Asker, Driver, Framework, Scheduler};
+use proffer_sdk::program::{Config, Error, LeadershipTerm, Program, Start, listen};
+use proffer_sdk::{Caller, Driver, Framework, Scheduler};
 use proffer_tests::{Caller, Cluster, DEADLINE, Teams, require_isolation, until};
 use serde_json::{Value, json};
 
@@ -24,7 +24,7 @@ impl Program for EchoScheduler {
     type Remote = ();
     type Error = Error;
 
-    async fn begin(&mut self, turn: &mut Turn) -> Result<Start<Self>, Error> {
+    async fn begin(&mut self, turn: &mut LeadershipTerm) -> Result<Start<Self>, Error> {
         let options = proffer_sdk::Options::new(turn.masters().clone(), turn.framework().roles(["a", "b"]));
         let driver = Driver::new(EchoScheduler, options);
         for role in ["a", "b"] {
@@ -36,7 +36,7 @@ impl Program for EchoScheduler {
                 ..Subject::default()
             });
         }
-        let answer = async |asker: Asker, uri: Uri| match uri.path() {
+        let answer = async |asker: Caller, uri: Uri| match uri.path() {
             "/missing" => (StatusCode::NOT_FOUND, MARKER.to_owned()),
             _ => (StatusCode::OK, format!("{asker:?}")),
         };

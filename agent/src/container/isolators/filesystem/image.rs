@@ -7,7 +7,7 @@
 use std::ffi::CStr;
 use std::path::Path;
 
-use proffer_images::NAMES;
+use proffer_images::HOST_NAME_FILES;
 use proffer_shim::plan::{OWN_SLOT, Step};
 
 use super::NO_SUID;
@@ -25,7 +25,9 @@ pub(super) fn change_root(container: &ContainerSpec, image: &ImageRoot, plan: &m
         source,
     })?;
     let mut attached = vec![("sys", "sys", true)];
-    let names = NAMES.into_iter().filter(|name| Path::new("/").join(name).is_file());
+    let names = HOST_NAME_FILES
+        .into_iter()
+        .filter(|name| Path::new("/").join(name).is_file());
     attached.extend(names.map(|name| (name, name, true)));
     let sandbox = container.sandbox.display().to_string();
     attached.push((&sandbox, &ImageRoot::SANDBOX[1..], false));

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use anyhow::{Context as _, ensure};
 use proffer_proto::access::Right;
 use proffer_proto::v1::{self, agent, master};
-use proffer_sdk::operator::Passes;
+use proffer_sdk::operator::AgentTokens;
 use proffer_tests::{Caller, DEADLINE};
 use serde_json::{Value, json};
 
@@ -137,7 +137,7 @@ async fn ask_control_ports(caller: &Caller, targets: &Targets, found: &mut Findi
 async fn ask_agent(caller: &Caller, targets: &Targets, found: &mut Findings) -> anyhow::Result<()> {
     let task = targets.tasks.iter().find(|task| task.task_id.value == "unhealthy");
     let task = task.context("the task whose check fails")?;
-    let whole = Passes::new(&caller.masters(), task.agent_id.clone());
+    let whole = AgentTokens::new(&caller.masters(), task.agent_id.clone());
     let own = whole.clone().within(&task.framework_id, &"unhealthy".into());
     let file = format!("/frameworks/{}/executors/unhealthy/runs/latest/note", task.framework_id);
     let mut paths = [

@@ -28,7 +28,7 @@ fn broker() -> Kafka {
 /// The port shows the certificate and key `own`, or else a certificate issued by `ca`.
 fn behind_tls(kafka: &Kafka, directory: &Path, own: Option<String>) -> String {
     let authority = Authority::generate();
-    let client = authority.equip(&Machine::new_agent(authority.pin()));
+    let client = authority.issue_credential(&Machine::new_agent(authority.pin()));
     std::fs::write(directory.join("ca"), authority.certificate_pem()).unwrap();
     std::fs::write(directory.join("client"), client.to_pem()).unwrap();
     let issued = || authority.equip_host(&["127.0.0.1".to_owned()], SystemTime::now());

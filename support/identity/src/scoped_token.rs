@@ -20,7 +20,7 @@ const TEXTS: usize = 4;
 
 /// What a pass says.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Pass {
+pub struct ScopedToken {
     /// Who shows it, for logs.
     pub caller: String,
     /// The agent that it is for, by the id of its certificate.
@@ -37,7 +37,7 @@ pub struct Pass {
 
 /// Why a pass is of no use.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-pub enum PassRefusal {
+pub enum ScopedTokenError {
     /// No master of this cluster signed it.
     #[error("this credential is not accepted")]
     Unknown,
@@ -50,11 +50,11 @@ pub enum PassRefusal {
 }
 
 /// Whether a text looks like a pass, and not like another kind of credential.
-pub fn is_pass(text: &str) -> bool {
+pub fn is_scoped_token(text: &str) -> bool {
     text.starts_with(PREFIX)
 }
 
-impl Pass {
+impl ScopedToken {
     /// The pass as it is handed out; none where the names in it are too long.
     pub fn sign(&self, authority: &Authority) -> Option<String> {
         let content = self.encode()?;
@@ -103,12 +103,12 @@ impl Pass {
 
 /// Checks the passes that an agent is shown.
 #[derive(Debug, Clone)]
-pub struct Inspector {
+pub struct ScopedTokenVerifier {
     authority: CertificateDer<'static>,
     agent: String,
 }
 
-impl Inspector {
+impl ScopedTokenVerifier {
     /// For the agent that has this certificate; none for another machine.
     pub fn new(credential: &Credential) -> Option<Self> {
         let Some(Machine::Agent { credential: agent }) = credential.machine() else {
@@ -122,19 +122,19 @@ impl Inspector {
     ///
     /// # Errors
     /// Why it allows nothing.
-    pub fn check(&self, text: &str, now_ms: i64) -> Result<Pass, PassRefusal> {
+    pub fn check(&self, text: &str, now_ms: i64) -> Result<ScopedToken, ScopedTokenError> {
         let parts = text.strip_prefix(PREFIX).filter(|_| text.len() <= LENGTH_MAX);
         let parts = parts.and_then(|parts| parts.split_once('_'));
         let decoded =
             parts.and_then(|(content, signature)| Some((base32::decode(content)?, base32::decode(signature)?)));
-        let (content, signature) = decoded.ok_or(PassRefusal::Unknown)?;
+        let (content, signature) = decoded.ok_or(ScopedTokenError::Unknown)?;
         if !provider::verify_signature(&self.authority, &[CONTEXT, &content].concat(), &signature) {
-            return Err(PassRefusal::Unknown);
+            return Err(ScopedTokenError::Unknown);
         }
-        let pass = Pass::decode(&content).ok_or(PassRefusal::Unknown)?;
+        let pass = ScopedToken::decode(&content).ok_or(ScopedTokenError::Unknown)?;
         match pass {
-            pass if pass.agent != self.agent => Err(PassRefusal::OtherAgent),
-            pass if pass.ends_ms <= now_ms => Err(PassRefusal::Ended),
+            pass if pass.agent != self.agent => Err(ScopedTokenError::OtherAgent),
+            pass if pass.ends_ms <= now_ms => Err(ScopedTokenError::Ended),
             pass => Ok(pass),
         }
     }
@@ -144,17 +144,17 @@ impl Inspector {
 mod tests {
     use super::*;
 
-    fn agent(authority: &Authority) -> (String, Inspector) {
+    fn agent(authority: &Authority) -> (String, ScopedTokenVerifier) {
         let machine = Machine::new_agent(authority.pin());
-        let inspector = Inspector::new(&authority.equip(&machine)).unwrap();
+        let inspector = ScopedTokenVerifier::new(&authority.issue_credential(&machine)).unwrap();
         let Machine::Agent { credential } = machine else {
             unreachable!("it is an agent")
         };
         (credential, inspector)
     }
 
-    fn pass(agent: &str) -> Pass {
-        Pass {
+    fn pass(agent: &str) -> ScopedToken {
+        ScopedToken {
             caller: "anna".to_owned(),
             agent: agent.to_owned(),
             right: 2,
@@ -170,17 +170,17 @@ mod tests {
         let ((id, inspector), (_, other)) = (agent(&ours), agent(&ours));
         let issued = pass(&id);
         let text = issued.sign(&ours).unwrap();
-        assert!(is_pass(&text));
+        assert!(is_scoped_token(&text));
         assert_eq!(inspector.check(&text, 999), Ok(issued.clone()));
-        assert_eq!(inspector.check(&text, 1000), Err(PassRefusal::Ended));
-        assert_eq!(other.check(&text, 999), Err(PassRefusal::OtherAgent));
+        assert_eq!(inspector.check(&text, 1000), Err(ScopedTokenError::Ended));
+        assert_eq!(other.check(&text, 999), Err(ScopedTokenError::OtherAgent));
         assert_eq!(
             inspector.check(&issued.sign(&theirs).unwrap(), 999),
-            Err(PassRefusal::Unknown)
+            Err(ScopedTokenError::Unknown)
         );
-        assert!(Inspector::new(&ours.equip(&Machine::Master { member: 1 })).is_none());
+        assert!(ScopedTokenVerifier::new(&ours.issue_credential(&Machine::Master { member: 1 })).is_none());
         let executor = "x".repeat(CONTENT_BYTES_MAX);
-        assert_eq!(Pass { executor, ..issued }.sign(&ours), None);
+        assert_eq!(ScopedToken { executor, ..issued }.sign(&ours), None);
     }
 
     #[test]
@@ -192,8 +192,12 @@ mod tests {
             let mut changed = text.clone().into_bytes();
             changed[place] = if changed[place] == b'a' { b'b' } else { b'a' };
             let changed = String::from_utf8(changed).unwrap();
-            assert_eq!(inspector.check(&changed, 0), Err(PassRefusal::Unknown), "{place}");
-            assert_eq!(inspector.check(&text[..place], 0), Err(PassRefusal::Unknown), "{place}");
+            assert_eq!(inspector.check(&changed, 0), Err(ScopedTokenError::Unknown), "{place}");
+            assert_eq!(
+                inspector.check(&text[..place], 0),
+                Err(ScopedTokenError::Unknown),
+                "{place}"
+            );
         }
     }
 }

@@ -19,7 +19,7 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 
 use super::Config;
-use crate::asker::{Asker, AtOpenPath};
+use crate::caller::{AtOpenPath, Caller};
 use crate::calls::CallError;
 use crate::credential::Credential;
 use crate::operator::AccessClient;
@@ -156,7 +156,7 @@ impl Guard {
         Ok(me)
     }
 
-    fn permit(&self, method: &Method, path: &str, me: &Me) -> Result<Asker, (StatusCode, String)> {
+    fn permit(&self, method: &Method, path: &str, me: &Me) -> Result<Caller, (StatusCode, String)> {
         let name = me.name.as_deref().filter(|name| *name != ADMINISTRATOR);
         let subject_role = self.0.publisher.role_at(path);
         let (framework, cluster) = (self.0.framework.borrow(), self.0.cluster.borrow());
@@ -170,7 +170,7 @@ impl Guard {
             return Ok(lister(name.map(str::to_owned)));
         }
         let why = match me.grants.forward(name, method.as_str(), recipient) {
-            Ok(ask) => return Ok(Asker::of(&ask)),
+            Ok(ask) => return Ok(Caller::of(&ask)),
             Err(NotForwarded::Forbidden(why)) => why,
             // The masters deny that the scheduler exists, which its own port cannot do.
             Err(NotForwarded::Hidden) => {
@@ -191,7 +191,7 @@ fn token(request: &Request) -> Option<String> {
 }
 
 /// The caller of metrics and of open paths, who may list every role and do nothing else.
-fn lister(name: Option<String>) -> Asker {
+fn lister(name: Option<String>) -> Caller {
     let list_all = Grant {
         right: Right::List.into(),
         roles: vec![ALL.to_owned()],
@@ -200,7 +200,7 @@ fn lister(name: Option<String>) -> Asker {
         rights: vec![list_all],
         ..Grants::default()
     };
-    Asker {
+    Caller {
         name,
         grants,
         reads: false,
@@ -210,7 +210,7 @@ fn lister(name: Option<String>) -> Asker {
 async fn check(State(guard): State<Guard>, mut request: Request, next: Next) -> Response {
     let is_closed = guard.0.cluster.borrow().is_closed;
     if guard.is_open(&request) {
-        // Handlers of schedulers that are not shared expect no extension `Asker` at an open path.
+        // Handlers of schedulers that are not shared expect no extension `Caller` at an open path.
         if is_closed && is_shared(&guard.0.framework.borrow()) {
             request.extensions_mut().insert(lister(None));
         } else if is_closed {
@@ -229,8 +229,8 @@ async fn check(State(guard): State<Guard>, mut request: Request, next: Next) -> 
         None => unauthenticated(WITHOUT_CREDENTIAL),
     };
     match me.and_then(|me| guard.permit(request.method(), request.uri().path(), &me)) {
-        Ok(asker) => {
-            request.extensions_mut().insert(asker);
+        Ok(caller) => {
+            request.extensions_mut().insert(caller);
             next.run(request).await
         }
         Err((status, why)) => (status, Json(json!({ "error": why }))).into_response(),

@@ -21,7 +21,7 @@ const SCRAPE_HEADER: &str = "x-prometheus-scrape-timeout-seconds";
 
 /// Answers at the control port of a scheduler. Dropping it ends that.
 #[derive(Debug)]
-pub struct Door {
+pub struct ControlListener {
     backend: watch::Sender<Backend>,
     server: JoinHandle<()>,
 }
@@ -37,7 +37,7 @@ enum Backend {
     This(Router),
 }
 
-impl Door {
+impl ControlListener {
     /// Begins to answer. Whoever asks waits until it is known which scheduler is active.
     pub fn open(listener: impl Listener<Addr = SocketAddr>) -> Self {
         let (backend, entered) = watch::channel(Backend::Closed);
@@ -78,7 +78,7 @@ impl Door {
     }
 }
 
-impl Drop for Door {
+impl Drop for ControlListener {
     fn drop(&mut self) {
         self.abort();
     }

@@ -48,14 +48,14 @@ impl Issued {
 /// # Ok(()) }
 /// ```
 #[derive(Debug, Clone)]
-pub struct Passes {
+pub struct AgentTokens {
     masters: Masters,
     access: AccessClient,
     request: PassRequest,
     cached: Arc<Mutex<TokenCache>>,
 }
 
-impl Passes {
+impl AgentTokens {
     /// For all that the caller may do at an agent. That takes rights for every role.
     pub fn new(masters: &Masters, agent: AgentId) -> Self {
         Self {

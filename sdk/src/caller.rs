@@ -12,7 +12,7 @@ use proffer_proto::permissions::refusal;
 use proffer_proto::v1::scheduler::event::Ask;
 use serde_json::json;
 
-/// What a caller sees in place of contents that it may not [read](Asker::reads_in).
+/// What a caller sees in place of contents that it may not [read](Caller::reads_in).
 pub const HIDDEN: &str = "hidden";
 
 /// The caller of a request to a scheduler. Handlers take it as an argument, or find it among the request's extensions.
@@ -20,22 +20,22 @@ pub const HIDDEN: &str = "hidden";
 /// For most schedulers the masters and the control port have checked the request against the framework's roles. A
 /// [shared](crate::Framework::shared) scheduler gets requests from callers of any role, and checks each workload itself.
 ///
-/// As an argument it is [`unrestricted`](Asker::unrestricted) for a caller without a credential in an open cluster. At an open
+/// As an argument it is [`unrestricted`](Caller::unrestricted) for a caller without a credential in an open cluster. At an open
 /// path of a closed cluster it may list every role, and do nothing else.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub struct Asker {
+pub struct Caller {
     pub(crate) name: Option<String>,
     pub(crate) grants: Grants,
     pub(crate) reads: bool,
 }
 
 // `Grants` holds no floating-point number.
-impl Eq for Asker {}
+impl Eq for Caller {}
 
-/// The caller at an open path. Handlers that look for an extension [`Asker`] do not find it.
+/// The caller at an open path. Handlers that look for an extension [`Caller`] do not find it.
 #[derive(Clone, Debug)]
 #[cfg_attr(not(feature = "program"), allow(dead_code))]
-pub(crate) struct AtOpenPath(pub(crate) Asker);
+pub(crate) struct AtOpenPath(pub(crate) Caller);
 
 /// The role and the Unix user of a service or a job, with the defaults filled in.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -52,7 +52,7 @@ pub struct RunAs {
 #[error("{0}")]
 pub struct Forbidden(String);
 
-impl Asker {
+impl Caller {
     /// A caller with a name and these permissions.
     pub fn new(name: impl Into<String>, grants: Grants) -> Self {
         Self {
@@ -154,13 +154,13 @@ impl Asker {
     }
 }
 
-impl<S: Sync> FromRequestParts<S> for Asker {
+impl<S: Sync> FromRequestParts<S> for Caller {
     type Rejection = Infallible;
 
     async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self, Infallible> {
-        let at_open_path = parts.extensions.get().map(|AtOpenPath(asker)| asker);
-        let asker = parts.extensions.get().or(at_open_path);
-        Ok(asker.cloned().unwrap_or_else(Self::unrestricted))
+        let at_open_path = parts.extensions.get().map(|AtOpenPath(caller)| caller);
+        let caller = parts.extensions.get().or(at_open_path);
+        Ok(caller.cloned().unwrap_or_else(Self::unrestricted))
     }
 }
 

@@ -56,9 +56,9 @@ impl Port {
             self.guard.0.checked.lock().unwrap().insert("pfr_x".to_owned(), entry);
             request = request.header(header::AUTHORIZATION, "Bearer pfr_x");
         }
-        let handler = async |asker: Asker| {
-            let (name, runs) = (asker.name().unwrap_or("-"), asker.runs_in("db"));
-            format!("{name} reads={} db={runs}", asker.reads())
+        let handler = async |caller: Caller| {
+            let (name, runs) = (caller.name().unwrap_or("-"), caller.runs_in("db"));
+            format!("{name} reads={} db={runs}", caller.reads())
         };
         let router = self.guard.before(Router::new().fallback(handler));
         let response = router.oneshot(request.body(Body::empty()).unwrap()).await.unwrap();

@@ -15,18 +15,18 @@ use crate::state::{State, StateError};
 
 /// The turn of a process that is the active one now. It ends with its scheduler.
 #[derive(Debug)]
-pub struct Turn {
+pub struct LeadershipTerm {
     pub(super) config: Config,
     pub(super) control: SocketAddr,
     pub(super) state: State,
     pub(super) fence: Fence,
-    pub(super) is_anew: bool,
+    pub(super) is_new_framework: bool,
     pub(super) router: Router,
     pub(super) open: Vec<&'static str>,
     pub(super) beside: JoinSet<()>,
 }
 
-impl Turn {
+impl LeadershipTerm {
     /// The masters of the cluster.
     pub fn masters(&self) -> &Masters {
         &self.config.masters
@@ -46,8 +46,14 @@ impl Turn {
     }
 
     /// Whether the framework of the process before was removed: its tasks have ended, and a new framework begins.
+    pub fn is_new_framework(&self) -> bool {
+        self.is_new_framework
+    }
+
+    /// The former name of [`is_new_framework`](Self::is_new_framework).
+    #[deprecated(note = "renamed to `is_new_framework`")]
     pub fn is_anew(&self) -> bool {
-        self.is_anew
+        self.is_new_framework
     }
 
     /// What the framework says of itself.
@@ -63,7 +69,7 @@ impl Turn {
     /// Answers at the control port during this turn, and requests that come through the masters. Without it, `GET /health` is answered with 200.
     ///
     /// In a closed cluster callers of the control port need a credential. The port and the masters authorize a request by the same
-    /// rule, and handlers get the same [`Asker`](crate::Asker).
+    /// rule, and handlers get the same [`Caller`](crate::Caller).
     pub fn answer(&mut self, router: Router) {
         self.router = router;
     }
@@ -84,7 +90,7 @@ impl Turn {
 ///
 /// # Errors
 /// All others.
-pub async fn insist<T, E, F>(attempt: impl Fn() -> F) -> Result<T, E>
+pub async fn retry_while_unavailable<T, E, F>(attempt: impl Fn() -> F) -> Result<T, E>
 where
     E: Error + 'static,
     F: Future<Output = Result<T, E>>,

@@ -15,7 +15,7 @@ const COUNT_MAX: usize = 4096;
 
 /// All of them.
 #[derive(Debug, Clone, Default)]
-pub struct Newcomers(Arc<Mutex<Registry>>);
+pub struct PendingConnections(Arc<Mutex<Registry>>);
 
 #[derive(Debug, Default)]
 struct Registry {
@@ -31,16 +31,16 @@ type Queue = BTreeMap<u64, oneshot::Sender<()>>;
 
 /// A place among them, until this is dropped.
 #[derive(Debug)]
-pub struct Place {
-    all: Newcomers,
+pub struct PendingSlot {
+    all: PendingConnections,
     address: IpAddr,
     number: u64,
     lost: oneshot::Receiver<()>,
 }
 
-impl Newcomers {
+impl PendingConnections {
     /// Takes one in, and perhaps another out.
-    pub fn enter(&self, address: IpAddr) -> Place {
+    pub fn enter(&self, address: IpAddr) -> PendingSlot {
         let (keep, lost) = oneshot::channel();
         let mut registry = self.lock();
         if registry.count >= COUNT_MAX {
@@ -50,7 +50,7 @@ impl Newcomers {
         registry.next += 1;
         registry.change(address, |queue| drop(queue.insert(number, keep)));
         drop(registry);
-        Place {
+        PendingSlot {
             all: self.clone(),
             address,
             number,
@@ -87,7 +87,7 @@ impl Registry {
     }
 }
 
-impl Place {
+impl PendingSlot {
     /// Waits until the place is another's.
     pub async fn lost(&mut self) {
         // The sender is dropped with the place.
@@ -95,7 +95,7 @@ impl Place {
     }
 }
 
-impl Drop for Place {
+impl Drop for PendingSlot {
     fn drop(&mut self) {
         let leave = |queue: &mut Queue| drop(queue.remove(&self.number));
         self.all.lock().change(self.address, leave);
@@ -110,26 +110,26 @@ mod tests {
 
     #[test]
     fn whoever_has_most_loses_the_oldest() {
-        let newcomers = Newcomers::default();
+        let pending_connections = PendingConnections::default();
         let (quiet, busy) = (IpAddr::from([10, 0, 0, 1]), IpAddr::from([10, 0, 0, 2]));
-        let mut first = newcomers.enter(quiet);
-        let mut others: Vec<Place> = (1..COUNT_MAX).map(|_| newcomers.enter(busy)).collect();
-        let mut last = newcomers.enter(quiet);
-        let is_lost = |place: &mut Place| place.lost().now_or_never().is_some();
+        let mut first = pending_connections.enter(quiet);
+        let mut others: Vec<PendingSlot> = (1..COUNT_MAX).map(|_| pending_connections.enter(busy)).collect();
+        let mut last = pending_connections.enter(quiet);
+        let is_lost = |place: &mut PendingSlot| place.lost().now_or_never().is_some();
         assert!(is_lost(&mut others[0]) && !is_lost(&mut others[1]));
         assert!(!is_lost(&mut first) && !is_lost(&mut last));
         drop(others);
         drop((first, last));
-        let registry = newcomers.lock();
+        let registry = pending_connections.lock();
         assert!(registry.count == 0 && registry.waiting.is_empty() && registry.ranks.is_empty());
     }
 
     #[test]
     fn where_each_has_one_the_oldest_loses() {
-        let newcomers = Newcomers::default();
+        let pending_connections = PendingConnections::default();
         let address = |number: usize| IpAddr::from((number as u32).to_be_bytes());
-        let mut all: Vec<Place> = (0..COUNT_MAX + 3)
-            .map(|number| newcomers.enter(address(number)))
+        let mut all: Vec<PendingSlot> = (0..COUNT_MAX + 3)
+            .map(|number| pending_connections.enter(address(number)))
             .collect();
         let lost: Vec<usize> = (0..all.len())
             .filter(|number| all[*number].lost().now_or_never().is_some())
