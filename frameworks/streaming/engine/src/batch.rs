@@ -1,4 +1,4 @@
-//! What flows: Arrow record batches, whose schema is known when the job is planned.
+//! Arrow record batches, the unit of data in a job, and the column types of SQL. Schemas are known at planning time.
 
 use std::fmt::Write as _;
 
@@ -10,15 +10,15 @@ pub use arrow_schema::{DataType, Field, Schema, SchemaRef, TimeUnit};
 /// A point in event time, or a watermark: milliseconds since the Unix epoch.
 pub type EventTime = i64;
 
-/// The watermark before anything is known.
+/// The initial watermark.
 pub const BEGINNING: EventTime = i64::MIN;
-/// The watermark behind the last row.
+/// The watermark after the last row.
 pub const END: EventTime = i64::MAX;
 
-/// How many rows a batch usually has at most.
+/// The usual maximum number of rows in a batch.
 pub const ROWS_MAX: usize = 4_096;
 
-/// How much of a row, or of a record that is none, is shown, in bytes.
+/// Limit on the text of a row or of a rejected record in diagnostics.
 pub(crate) const ROW_TEXT_BYTES_MAX: usize = 4_096;
 
 /// The type of event times in batches.
@@ -27,7 +27,7 @@ pub const EVENT_TIME: DataType = DataType::Timestamp(TimeUnit::Millisecond, None
 /// The type TIME: microseconds since midnight, up to and including 24:00:00.
 pub const TIME: DataType = DataType::Time64(TimeUnit::Microsecond);
 
-/// What a type is called in SQL.
+/// Returns the SQL name of a type.
 pub fn type_name(data_type: &DataType) -> String {
     match data_type {
         DataType::Boolean => "BOOLEAN".into(),
@@ -53,7 +53,7 @@ pub fn type_name(data_type: &DataType) -> String {
     }
 }
 
-/// A row as a JSON object, cut off where it is long.
+/// Formats a row as a JSON object, truncated if it is long.
 pub(crate) fn row_text(batch: &RecordBatch, columns: std::ops::Range<usize>, row: usize) -> String {
     let mut text = "{".to_owned();
     for column in columns {
@@ -83,7 +83,7 @@ fn quoted(text: &str) -> String {
     serde_json::to_string(text).unwrap_or_default()
 }
 
-/// The schema of what could not be made a row.
+/// The schema of dead letters: records that could not be decoded or were rejected.
 pub fn rejected_schema() -> SchemaRef {
     SchemaRef::new(Schema::new(vec![
         Field::new("source", DataType::Utf8, false),

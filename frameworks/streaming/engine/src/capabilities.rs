@@ -20,18 +20,18 @@ pub(crate) trait Connectors: fmt::Debug + Sync {
     fn check_sink(&self, schema: &SchemaRef, options: &BTreeMap<String, String>) -> Result<(), OptionError>;
 }
 
-/// What a sink does with rows that may be taken back.
+/// The kinds of change that a sink accepts.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Accepts {
-    /// It takes none: what was written stays.
+    /// Append-only: a written row is final.
     Rows,
-    /// It has one row for each key, which these columns make: a later one replaces it, or it is deleted.
+    /// Upserts by these key columns: a later row replaces or deletes an earlier one.
     Keys(Vec<usize>),
-    /// It writes every change, with what happened.
+    /// A full changelog: every change is written with its operation.
     Changes,
 }
 
-/// Whether a source with these options, which were checked, has an end.
+/// Returns true if a source with these validated options is bounded.
 pub fn has_end(options: &BTreeMap<String, String>) -> bool {
     let is = |key: &str, value: &str| options.get(key).is_some_and(|text| text == value);
     match options.get("connector").map(String::as_str) {
@@ -42,7 +42,7 @@ pub fn has_end(options: &BTreeMap<String, String>) -> bool {
     }
 }
 
-/// What a sink with these options, which were checked, does with rows that may be taken back.
+/// Returns the kinds of change that a sink with these validated options accepts.
 pub fn accepts(schema: &SchemaRef, options: &BTreeMap<String, String>) -> Accepts {
     let place = |name: &str| schema.index_of(name.trim()).ok();
     match (options.get("connector").map(String::as_str), options.get("key")) {
@@ -53,7 +53,7 @@ pub fn accepts(schema: &SchemaRef, options: &BTreeMap<String, String>) -> Accept
     }
 }
 
-/// Whether a sink was told to write every change, also where its input has an end.
+/// Returns true if a sink is configured to write every change, even for bounded input.
 pub fn asks_for_changes(options: &BTreeMap<String, String>) -> bool {
     options.contains_key(OPERATION_OPTION)
 }

@@ -1,7 +1,7 @@
-//! Rows that may be taken back: a last column says what happened to each.
+//! Changelog rows: a last column holds the operation of each row, such as insert or retract.
 //!
-//! Within an epoch their order means nothing: a row may be taken back before it was there. An update is two rows, the old one that
-//! goes and the new one that comes. Steps that only add rows have no such column, and pay nothing for it.
+//! Rows are unordered within an epoch: a retraction may come before its insert. An update is two rows, the retraction
+//! of the old one and the insert of the new one. Append-only nodes have no such column, and so no overhead.
 
 use std::sync::Arc;
 
@@ -12,30 +12,31 @@ use arrow_schema::ArrowError;
 
 use crate::batch::{DataType, Field, Schema, SchemaRef};
 
-/// The name of the column, which no declaration can have.
+/// The name of the operation column. No declared column can have it.
 pub const OPERATION: &str = "\0operation";
 
-/// The name of a BOOLEAN column, which no declaration can have: it is TRUE for a record that deletes the row of its key.
+/// The name of a BOOLEAN column that is TRUE for a record that deletes the row of its key. No declared column can have
+/// it.
 pub const DELETES: &str = "\0deletes";
 
-/// The prefix of the columns that hold the primary key of a row before an update. No declaration can have such a name.
+/// The name prefix of the columns with a row's primary key before an update. No declared column can have it.
 pub(crate) const BEFORE: &str = "\0before.";
 
-/// A row that comes.
+/// An inserted row.
 pub const INSERT: i8 = 1;
-/// A row that goes.
+/// A retracted row.
 pub const DELETE: i8 = -1;
-/// A row that comes in place of another one. Only sinks are told so.
+/// The new row of an update. Only sinks see this operation.
 pub const UPDATE_AFTER: i8 = 2;
-/// A row in whose place another one comes. Only sinks are told so.
+/// The old row of an update. Only sinks see this operation.
 pub const UPDATE_BEFORE: i8 = -2;
 
-/// Whether rows of a schema may be taken back.
+/// Returns true if a schema has the operation column.
 pub fn are_in(schema: &Schema) -> bool {
     schema.fields().last().is_some_and(|field| field.name() == OPERATION)
 }
 
-/// The schema of the same rows when they may be taken back.
+/// Returns the schema with the operation column.
 pub fn with(schema: &SchemaRef) -> SchemaRef {
     if are_in(schema) {
         return Arc::clone(schema);
@@ -45,7 +46,7 @@ pub fn with(schema: &SchemaRef) -> SchemaRef {
     Arc::new(Schema::new(fields))
 }
 
-/// The schema of the same rows without what happened to them.
+/// Returns the schema without the operation column.
 pub fn without(schema: &SchemaRef) -> SchemaRef {
     match are_in(schema) {
         true => Arc::new(Schema::new(schema.fields()[..schema.fields().len() - 1].to_vec())),
@@ -53,7 +54,7 @@ pub fn without(schema: &SchemaRef) -> SchemaRef {
     }
 }
 
-/// Takes what happened to the rows out of a batch, if it says so.
+/// Splits the operation column off a batch, if it has one.
 pub fn split(mut batch: RecordBatch) -> (RecordBatch, Option<Int8Array>) {
     if !are_in(batch.schema_ref()) {
         return (batch, None);
@@ -63,7 +64,7 @@ pub fn split(mut batch: RecordBatch) -> (RecordBatch, Option<Int8Array>) {
     (batch, operations)
 }
 
-/// Rows of a schema that has the column, of their other columns and what happened to each.
+/// Builds a changelog batch from its data columns and operations.
 pub(crate) fn batch(
     schema: &SchemaRef,
     mut columns: Vec<ArrayRef>,

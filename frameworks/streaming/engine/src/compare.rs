@@ -1,7 +1,7 @@
-//! Compares columns row by row, with the results of `arrow_ord::cmp`.
+//! Comparison kernels for columns, with the same results as `arrow_ord::cmp`.
 //!
-//! That crate also sorts every type of Arrow, and optimising it takes a tenth of a release build. So it is built without optimisation, and
-//! the types of SQL are compared here. Other types are still left to it.
+//! That crate also sorts every Arrow type, and optimizing it takes a tenth of a release build. So it is built without
+//! optimization, and the SQL types are compared here. Other types still use it.
 
 use arrow_array::cast::AsArray;
 use arrow_array::{Array, BooleanArray, Datum};
@@ -11,7 +11,7 @@ use arrow_schema::{ArrowError, DataType};
 
 type Compared = Result<BooleanArray, ArrowError>;
 
-/// NULL where either value is.
+/// The result is NULL where either value is.
 pub(crate) fn equal(left: &dyn Datum, right: &dyn Datum) -> Compared {
     match Pair::of(left, right).and_then(|pair| pair.known(Test::Equal)) {
         Some(found) => Ok(found),
@@ -19,7 +19,7 @@ pub(crate) fn equal(left: &dyn Datum, right: &dyn Datum) -> Compared {
     }
 }
 
-/// NULL where either value is.
+/// The result is NULL where either value is.
 pub(crate) fn less(left: &dyn Datum, right: &dyn Datum) -> Compared {
     match Pair::of(left, right).and_then(|pair| pair.known(Test::Less)) {
         Some(found) => Ok(found),
@@ -27,7 +27,7 @@ pub(crate) fn less(left: &dyn Datum, right: &dyn Datum) -> Compared {
     }
 }
 
-/// Never NULL: two NULLs are the same, and differ from every value.
+/// The result is never NULL: two NULLs are equal, and differ from every value.
 pub(crate) fn distinct(left: &dyn Datum, right: &dyn Datum) -> Compared {
     let found = Pair::of(left, right).and_then(|pair| {
         let differ = !&pair.test(Test::Equal).or_else(|| pair.nested_equal())?;
@@ -52,7 +52,7 @@ enum Test {
 #[derive(Clone, Copy)]
 struct Side<'a> {
     array: &'a dyn Array,
-    /// Whether its one value stands for all rows.
+    /// True for a scalar.
     is_one: bool,
 }
 
@@ -69,7 +69,7 @@ impl Side<'_> {
     }
 }
 
-/// Two sides of one type, with values for the same rows.
+/// Two operands of the same type and length.
 struct Pair<'a> {
     left: Side<'a>,
     right: Side<'a>,
@@ -92,7 +92,7 @@ impl<'a> Pair<'a> {
         ))
     }
 
-    /// Anything where a value is NULL. None for a type that is not compared here.
+    /// The result is arbitrary for NULL rows. Returns `None` for a type that is not compared here.
     fn test(&self, test: Test) -> Option<BooleanBuffer> {
         let (left, right) = (self.left.array, self.right.array);
         Some(match (left.data_type(), test) {
@@ -100,7 +100,7 @@ impl<'a> Pair<'a> {
             (DataType::Int64 | DataType::Timestamp(..) | DataType::Time64(_) | DataType::Duration(_), _) => {
                 self.numbers::<i64>(test)
             }
-            // Arrow takes floats for equal if their bits are.
+            // Arrow compares floats for equality by their bits.
             (DataType::Float64, Test::Equal) => self.numbers::<i64>(test),
             (DataType::Decimal128(..), _) => self.numbers::<i128>(test),
             (DataType::Boolean, _) => {
@@ -192,7 +192,7 @@ mod tests {
         DataType::Int16,
     ];
 
-    /// The values behind the first as a column, or the first as a constant.
+    /// Returns the values after the first as a column, or the first as a scalar.
     fn side(values: &[Option<i32>], data_type: &DataType, is_one: bool) -> Box<dyn Datum> {
         let wide = arrow_cast::cast(&Int32Array::from(values.to_vec()), &DataType::Int64).unwrap();
         let array = arrow_cast::cast(&wide, data_type).unwrap();

@@ -1,7 +1,8 @@
-//! Which worker a row belongs to: the hash of its key names one of 4,096 key groups, and each worker owns a range of them.
+//! Key hashing and partitioning: the hash of a row's key selects one of 4,096 key groups, and each worker owns a range
+//! of them.
 //!
-//! State is kept and written down by key group, so that another number of workers can take it over: hashes are the same on
-//! every machine and in every version.
+//! State is stored by key group, so that a job can be rescaled. Hashes must therefore be the same on every machine and
+//! in every version.
 
 use std::ops::Range;
 
@@ -13,7 +14,7 @@ use arrow_array::{Array, ArrayRef, ArrowPrimitiveType, PrimitiveArray};
 
 use crate::batch::{DataType, RecordBatch, TIME, TimeUnit};
 
-/// How many key groups there are.
+/// The number of key groups.
 pub const KEY_GROUPS: usize = 4_096;
 
 /// A key group: less than [`KEY_GROUPS`].
@@ -21,7 +22,7 @@ pub type KeyGroup = u16;
 
 pub(crate) const NULL: u64 = 0x6e75_6c6c_6e75_6c6c;
 
-/// The key group of a hash: its highest bits, so that the lowest serve tables.
+/// Returns the key group of a hash: its highest bits, which leaves the lowest for hash tables.
 pub fn group(hash: u64) -> KeyGroup {
     (hash >> 52) as KeyGroup
 }
@@ -37,7 +38,7 @@ pub fn owned(index: usize, peers: usize) -> Range<usize> {
     first(index)..first(index + 1)
 }
 
-/// Spreads a number over all bits (the finalizer of splitmix64).
+/// Mixes the bits of a number (the finalizer of splitmix64).
 #[inline]
 pub fn mix(number: u64) -> u64 {
     let number = (number ^ (number >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
@@ -66,13 +67,13 @@ pub fn hash_bytes(bytes: &[u8]) -> u64 {
     mix((hash ^ u64::from_le_bytes(last)).wrapping_mul(0x9e37_79b9_7f4a_7c15))
 }
 
-/// The hashes of the rows' keys, which are made of some columns. Without columns all rows have the same.
+/// Hashes the key columns of each row. Without columns, all rows have the same hash.
 pub fn hashes(batch: &RecordBatch, columns: &[usize], hashes: &mut Vec<u64>) {
     let columns = columns.iter().map(|&column| batch.column(column));
     hash_columns(columns, batch.num_rows(), hashes);
 }
 
-/// The hashes of keys that are made of these columns.
+/// Like [`hashes`], for separate columns.
 pub(crate) fn hashes_of(columns: &[ArrayRef], rows: usize, hashes: &mut Vec<u64>) {
     hash_columns(columns.iter(), rows, hashes);
 }
@@ -85,7 +86,7 @@ fn hash_columns<'a>(columns: impl Iterator<Item = &'a ArrayRef>, rows: usize, ha
     }
 }
 
-/// Whether a column of this type can be in a key.
+/// Returns true if a column of this type can be part of a key.
 pub(crate) fn can_be_key(data_type: &DataType) -> bool {
     matches!(
         data_type,
@@ -119,7 +120,7 @@ fn hash_column(array: &dyn Array, further: bool, hashes: &mut [u64]) {
         &TIME => numbers::<Time64MicrosecondType>(array.as_primitive(), further, hashes, |value| value as u64),
         DataType::Date32 => numbers::<Date32Type>(array.as_primitive(), further, hashes, |value| value as i64 as u64),
         DataType::Int32 => numbers::<Int32Type>(array.as_primitive(), further, hashes, |value| value as i64 as u64),
-        // Zero is one number, whatever its sign; so is what is none.
+        // Both zeros hash alike, and so do all NaNs.
         DataType::Float64 => numbers::<Float64Type>(array.as_primitive(), further, hashes, |value| {
             if value == 0.0 {
                 0
@@ -159,7 +160,7 @@ fn hash_column(array: &dyn Array, further: bool, hashes: &mut [u64]) {
                 fold(hash, value.map_or(NULL, hash_bytes), further);
             }
         }
-        other => panic!("{other} is not a type of the planner's"),
+        other => panic!("{other} is not a supported key type"),
     }
 }
 

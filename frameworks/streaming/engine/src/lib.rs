@@ -1,19 +1,19 @@
-//! The engine of streaming jobs: what their rows are, and what happens to them, on one worker and between workers.
-//! Nothing here knows a cluster: `proffer-streaming` places the workers and restarts them.
+//! The streaming engine: SQL and typed dataflows over Arrow batches, with snapshots. It knows nothing about clusters:
+//! `proffer-streaming` places and restarts the workers.
 //!
-//! | module | what it holds |
+//! | module | contents |
 //! |---|---|
-//! | [`batch`], [`key`], [`changes`] | the rows, as Arrow record batches; which worker a row belongs to; which of them may be taken back |
-//! | [`sql`] | the language of jobs that are scripts |
-//! | [`typed`] | streams of typed records, for jobs that are Rust programs |
-//! | [`plan`] | what a job computes, as a graph of nodes |
+//! | [`batch`], [`key`], [`changes`] | Arrow record batches, key partitioning, changelog rows |
+//! | [`sql`] | the entry points of the SQL planner |
+//! | [`typed`] | the Rust API: streams of typed records |
+//! | [`plan`] | logical plans |
 //! | [`expr`] | expressions over batches |
-//! | [`connect`], [`format`] | where rows come from and go, and how their bytes are read and written |
-//! | [`operator`] | the computation: pure, driven by batches and watermarks, with state that can be written |
-//! | [`state`] | how state is written and found again, and which of it counts |
+//! | [`connect`], [`format`] | sources and sinks, and their record formats |
+//! | [`operator`] | the operator trait: deterministic, driven by batches and watermarks, with snapshot state |
+//! | [`state`] | snapshot storage, commit and restore |
 //! | [`job_id`] | ids that are unique across schedulers and clusters |
 
-// What is derived names this crate, also within it.
+// Derived code refers to this crate by name, even inside it.
 extern crate self as proffer_stream_engine;
 
 pub mod batch;

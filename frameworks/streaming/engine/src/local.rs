@@ -1,12 +1,12 @@
-//! Runs a whole job in this process: its workers are threads, its snapshots are in a store, and the newest that counts is named
-//! by a file beside them. For tests, benchmarks, and jobs that need no cluster.
+//! Local execution of a job in this process, for tests, benchmarks and jobs without a cluster. Workers are threads, and
+//! a file beside the snapshots names the latest committed one.
 
 use std::fs;
 use std::io::{self, Write as _};
 use std::panic::{self, AssertUnwindSafe};
 use std::path::PathBuf;
 use std::sync::mpsc::{self, RecvTimeoutError};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread::{self, Thread};
 use std::time::Duration;
 
@@ -22,31 +22,31 @@ use crate::sql::{self, PlannerVersion};
 use crate::state::manifest::{Gathering, Manifest, Report};
 use crate::state::store::{Store, StoreError};
 
-/// Why a job could not be run.
+/// The error of a local run.
 #[derive(Debug, thiserror::Error)]
 pub enum LocalError {
-    /// Its snapshots could not be read or written.
+    /// A snapshot could not be read or written.
     #[error(transparent)]
     Store(#[from] StoreError),
-    /// The file that names the newest snapshot could not be read or written.
-    #[error("cannot use {path}")]
+    /// The file that names the latest snapshot or attempt could not be read or written.
+    #[error("failed to read or write {path}")]
     Current {
         /// The file.
         path: PathBuf,
-        /// Why.
+        /// The cause.
         source: io::Error,
     },
-    /// A worker could not go on.
+    /// A worker failed.
     #[error("{0}")]
     Fault(String),
 }
 
-/// How a job ended that did not fail.
+/// The outcome of a run that did not fail.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Outcome {
-    /// All of its input was read, and all of its output is there.
+    /// All input was read, and all output is committed.
     Finished,
-    /// It was stopped, and can go on from its newest snapshot.
+    /// The job was stopped, and can resume from its latest snapshot.
     Stopped,
 }
 
@@ -55,22 +55,22 @@ pub enum Outcome {
 pub struct Local {
     /// The job's id.
     pub job: String,
-    /// How many workers it has.
+    /// The number of workers.
     pub workers: usize,
-    /// How they run; the attempt is numbered by what is found in the store.
+    /// The worker settings. The attempt number is taken from the store.
     pub settings: Settings,
-    /// Where its snapshots are: the path of a directory. Without one there are none, and sinks show what they have at the end.
+    /// The snapshot directory. Without one, no snapshots are stored, and sinks publish their output at the end.
     pub store: Option<PathBuf>,
-    /// Whether rows that one thread sends to another are written to bytes as if it were another process.
+    /// True if batches between threads are serialized, as they are between processes.
     pub through_bytes: bool,
 }
 
-/// Stops a job from outside, and says what it has done.
+/// Controls a running job and reports its metrics.
 #[derive(Debug, Clone, Default)]
-pub struct Handle(Arc<Mutex<Seen>>);
+pub struct Handle(Arc<Mutex<JobStatus>>);
 
 #[derive(Debug, Default)]
-struct Seen {
+struct JobStatus {
     stop: bool,
     is_killed: bool,
     workers: Vec<(mpsc::Sender<Order>, Option<Thread>)>,
@@ -83,38 +83,40 @@ struct Seen {
 }
 
 impl Handle {
-    /// Stops the job at once, as if its workers had been killed. Their transactions stay open.
+    // A `parking_lot` mutex would make this public type lose `UnwindSafe`.
+    fn lock(&self) -> MutexGuard<'_, JobStatus> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Stops the job immediately, as if its workers had been killed. Their transactions stay open.
     pub fn kill(&self) {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).is_killed = true;
+        self.lock().is_killed = true;
         self.stop();
     }
 
-    /// Stops the job at once. Transactions that its newest snapshot names are committed, and the others are aborted.
+    /// Stops the job immediately. The transactions of its latest snapshot are committed, and the others are aborted.
     pub fn stop(&self) {
-        let mut seen = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut seen = self.lock();
         seen.stop = true;
         seen.order(Order::Stop);
     }
 
-    /// Stops the job behind everything that it has read so far.
+    /// Takes a savepoint of everything read so far, and stops the job.
     pub fn stop_with_savepoint(&self) {
-        let seen = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        // Nobody is past this epoch, and nobody hears of a later commit before this.
+        let seen = self.lock();
+        // No worker is past this epoch, and none learns of a later commit before it gets this command.
         let last = seen.committed.saturating_add(seen.epochs_in_flight_max + 1);
         seen.order(Order::StopBehind(last));
     }
 
-    /// Lets the job finish with what its sources have now.
+    /// Drains the job: it finishes with the data that its sources have now.
     pub fn drain(&self) {
-        self.0
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .order(Order::Drain);
+        self.lock().order(Order::Drain);
     }
 
-    /// What each vertex has done, added up over the workers.
+    /// The metrics of each vertex, summed over the workers.
     pub fn measures(&self) -> Vec<(String, Measures)> {
-        let seen = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let seen = self.lock();
         let mut sums: Vec<(String, Measures)> = Vec::new();
         for (name, measures) in seen.measures.iter().flatten() {
             match sums.iter_mut().find(|(known, _)| known == name) {
@@ -125,9 +127,9 @@ impl Handle {
         sums
     }
 
-    /// Which rows did not go on at each vertex, by reason, added up over the workers.
+    /// The dropped rows of each vertex by reason, summed over the workers.
     pub fn losses(&self) -> Vec<Loss> {
-        let seen = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let seen = self.lock();
         let mut sums = Losses::default();
         for loss in seen.losses.iter().flatten() {
             sums.add(&loss.vertex, &loss.reason, loss.rows, || loss.first.clone());
@@ -135,23 +137,23 @@ impl Handle {
         sums.take_changed().unwrap_or_default()
     }
 
-    /// The newest epoch whose snapshot counts; zero before the first.
+    /// The latest committed epoch, or zero before the first commit.
     pub fn committed(&self) -> u64 {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).committed
+        self.lock().committed
     }
 
-    /// What went wrong at which vertex, in order; none where it mended itself.
+    /// The problems of the vertices, in order. `None` means that a vertex has recovered.
     pub fn troubles(&self) -> Vec<(String, Option<String>)> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).troubles.clone()
+        self.lock().troubles.clone()
     }
 
-    /// The first thing that went wrong and will not mend itself, with its vertex.
+    /// The first permanent problem, with its vertex.
     pub fn lasting_trouble(&self) -> Option<(String, String)> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).lasting.clone()
+        self.lock().lasting.clone()
     }
 }
 
-impl Seen {
+impl JobStatus {
     fn order(&self, order: Order) {
         for (orders, thread) in &self.workers {
             let _ = orders.send(order);
@@ -160,8 +162,8 @@ impl Seen {
     }
 }
 
-enum Told {
-    /// The planner version of the graph; before any other message of that worker.
+enum Message {
+    /// The planner version of the graph. It is the first message of each worker.
     Planned(PlannerVersion),
     Event(usize, Event),
     Report(Result<Report, StoreError>),
@@ -169,11 +171,11 @@ enum Told {
 }
 
 fn panicked() -> End {
-    End::Fault("a worker panicked; it said why on standard error".to_owned())
+    End::Fault("a worker panicked; see standard error for details".to_owned())
 }
 
 impl Local {
-    /// A job with the usual settings.
+    /// Creates a job with the default settings.
     pub fn new(job: impl Into<String>, workers: usize) -> Local {
         let job = job.into();
         Local {
@@ -185,8 +187,8 @@ impl Local {
         }
     }
 
-    /// Runs the job until it has finished or is stopped. `graph` makes the same graph for every worker; its scripts get the
-    /// [planner version of the snapshot](sql::for_state).
+    /// Runs the job until it finishes or is stopped. `graph` must build the same graph for every worker. Its scripts
+    /// get the [planner version of the snapshot](sql::for_state).
     ///
     /// # Errors
     /// A worker failed, or a snapshot could not be written.
@@ -195,11 +197,7 @@ impl Local {
         graph: impl Fn() -> Graph + Send + Sync + 'static,
         handle: &Handle,
     ) -> Result<Outcome, LocalError> {
-        let store = self
-            .store
-            .as_ref()
-            .map(|path| Store::open(&path.to_string_lossy()))
-            .transpose()?;
+        let store = self.open_store()?;
         store.iter().try_for_each(|store| store.protect(&self.job))?;
         let (begun, version) = match (&store, self.current()?) {
             (Some(store), Some(path)) => Some(store.read_snapshot(&path)?),
@@ -215,20 +213,23 @@ impl Local {
         settings.attempt = self.next_attempt()?;
         let restores = self.restores(store.as_ref(), begun.as_ref())?;
         let restored = begun.as_ref().map_or(0, |manifest| manifest.epoch);
-        let (tell, told) = mpsc::channel();
-        let running = self.start(watched, &settings, restores, handle, &tell);
+        let (sender, receiver) = mpsc::channel();
+        let running = self.start(watched, &settings, restores, handle, &sender);
         let gathering = Gathering::new(&*self.job, settings.attempt, self.workers, restored);
-        let outcome = self.follow(handle, gathering, &told, &tell, &settings);
+        let outcome = self.coordinate(handle, gathering, &receiver, &sender, &settings);
         handle.stop();
         running
             .join()
-            .map_err(|_| LocalError::Fault("a thread panicked".to_owned()))?;
-        let is_killed = handle.0.lock().unwrap_or_else(PoisonError::into_inner).is_killed;
+            .map_err(|_| LocalError::Fault("a worker thread panicked".to_owned()))?;
+        let is_killed = handle.lock().is_killed;
         if !is_killed && !matches!(outcome, Ok(Outcome::Finished)) {
             for (name, sink) in sinks.graphs(&*graph) {
                 if let Err(error) = self.clean_up(sink, store.as_ref(), settings.attempt) {
-                    let trouble = format!("transactions stay open until they time out: {}", with_causes(&*error));
-                    let mut seen = handle.0.lock().unwrap_or_else(PoisonError::into_inner);
+                    let trouble = format!(
+                        "failed to close transactions, which stay open until they time out: {}",
+                        with_causes(&*error)
+                    );
+                    let mut seen = handle.lock();
                     seen.troubles.push((name, Some(trouble)));
                 }
             }
@@ -236,7 +237,7 @@ impl Local {
         outcome
     }
 
-    /// Ends the transactions that the workers of `attempt` have left.
+    /// Commits or aborts the transactions that the workers of `attempt` have left open.
     fn clean_up(&self, sinks: Graph, store: Option<&Store>, attempt: u64) -> Result<(), Box<dyn std::error::Error>> {
         let newest = store
             .zip(self.current()?)
@@ -248,6 +249,11 @@ impl Local {
             attempt + 1,
             store.zip(manifest.as_ref()),
         )?)
+    }
+
+    fn open_store(&self) -> Result<Option<Store>, StoreError> {
+        let open = |path: &PathBuf| Store::open(&path.to_string_lossy());
+        self.store.as_ref().map(open).transpose()
     }
 
     fn restores(&self, store: Option<&Store>, manifest: Option<&Manifest>) -> Result<Vec<Restore>, LocalError> {
@@ -264,10 +270,10 @@ impl Local {
         settings: &Settings,
         restores: Vec<Restore>,
         handle: &Handle,
-        tell: &mpsc::Sender<Told>,
+        sender: &mpsc::Sender<Message>,
     ) -> thread::JoinHandle<()> {
         let mut ends = Vec::new();
-        let mut seen = handle.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut seen = handle.lock();
         seen.workers.clear();
         seen.epochs_in_flight_max = settings.epochs_in_flight_max;
         seen.committed = restores.first().map_or(0, Restore::epoch);
@@ -290,50 +296,46 @@ impl Local {
             communication,
             worker: timely::WorkerConfig::default(),
         };
-        let (settings, handle, tell) = (settings.clone(), handle.clone(), tell.clone());
+        let (settings, handle, sender) = (settings.clone(), handle.clone(), sender.clone());
         let ends = Mutex::new(ends);
-        let tell = Mutex::new(tell);
+        let sender = Mutex::new(sender);
         thread::spawn(move || {
             let workers = timely::execute(config, move |worker| {
                 let index = worker.index();
                 let taken = ends.lock().unwrap_or_else(PoisonError::into_inner)[index].take();
                 let Some((orders, restore)) = taken else { return };
-                let tell = tell.lock().unwrap_or_else(PoisonError::into_inner).clone();
-                handle.0.lock().unwrap_or_else(PoisonError::into_inner).workers[index].1 = Some(thread::current());
-                let events = tell.clone();
-                let tell_event = move |event| drop(events.send(Told::Event(index, event)));
+                let sender = sender.lock().unwrap_or_else(PoisonError::into_inner).clone();
+                handle.lock().workers[index].1 = Some(thread::current());
+                let events = sender.clone();
+                let send_event = move |event| drop(events.send(Message::Event(index, event)));
                 let run = || match graph() {
                     Ok((graph, version)) => {
-                        let _ = tell.send(Told::Planned(version));
-                        dataflow::run(worker, graph, &settings, restore, &orders, tell_event)
+                        let _ = sender.send(Message::Planned(version));
+                        dataflow::run(worker, graph, &settings, restore, &orders, send_event)
                     }
                     Err(mismatch) => End::Fault(mismatch.to_string()),
                 };
                 let ended = panic::catch_unwind(AssertUnwindSafe(run));
                 let end = ended.as_ref().map_or_else(|_| panicked(), Clone::clone);
-                let _ = tell.send(Told::Ended(end));
+                let _ = sender.send(Message::Ended(end));
                 ended.map_or_else(|payload| panic::resume_unwind(payload), drop);
             });
             drop(workers.map(timely::communication::WorkerGuards::join));
         })
     }
 
-    /// Does what the scheduler of a job does: says which snapshots count.
-    fn follow(
+    /// Collects the workers' reports and commits snapshots, as the scheduler does in a cluster.
+    fn coordinate(
         &self,
         handle: &Handle,
         mut gathering: Gathering,
-        told: &mpsc::Receiver<Told>,
-        tell: &mpsc::Sender<Told>,
+        receiver: &mpsc::Receiver<Message>,
+        sender: &mpsc::Sender<Message>,
         settings: &Settings,
     ) -> Result<Outcome, LocalError> {
-        let store = self
-            .store
-            .as_ref()
-            .map(|path| Store::open(&path.to_string_lossy()))
-            .transpose()?;
+        let store = self.open_store()?;
         let (write, writing) = mpsc::channel::<(usize, WrittenEpoch)>();
-        let writer = self.writer(writing, tell.clone(), settings)?;
+        let writer = self.writer(writing, sender.clone(), settings)?;
         let mut running = self.workers;
         let mut outcome = Outcome::Finished;
         let mut version = PlannerVersion::CURRENT;
@@ -341,16 +343,16 @@ impl Local {
             if running == 0 {
                 break Ok(outcome);
             }
-            match told.recv_timeout(Duration::from_secs(3_600)) {
-                Ok(Told::Planned(planned)) => version = planned,
-                Ok(Told::Event(worker, Event::Snapshot(written))) => drop(write.send((worker, written))),
-                Ok(Told::Event(worker, Event::Measures { measures, .. })) => {
-                    handle.0.lock().unwrap_or_else(PoisonError::into_inner).measures[worker] = measures;
+            match receiver.recv_timeout(Duration::from_secs(3_600)) {
+                Ok(Message::Planned(planned)) => version = planned,
+                Ok(Message::Event(worker, Event::Snapshot(written))) => drop(write.send((worker, written))),
+                Ok(Message::Event(worker, Event::Measures { measures, .. })) => {
+                    handle.lock().measures[worker] = measures;
                 }
-                Ok(Told::Event(worker, Event::Losses(losses))) => {
-                    handle.0.lock().unwrap_or_else(PoisonError::into_inner).losses[worker] = losses;
+                Ok(Message::Event(worker, Event::Losses(losses))) => {
+                    handle.lock().losses[worker] = losses;
                 }
-                Ok(Told::Event(
+                Ok(Message::Event(
                     _,
                     Event::Trouble {
                         vertex,
@@ -358,19 +360,19 @@ impl Local {
                         lasting,
                     },
                 )) => {
-                    let mut seen = handle.0.lock().unwrap_or_else(PoisonError::into_inner);
+                    let mut seen = handle.lock();
                     if let (true, None, Some(trouble)) = (lasting, &seen.lasting, &trouble) {
                         seen.lasting = Some((vertex.clone(), trouble.clone()));
                     }
                     seen.troubles.push((vertex, trouble));
                 }
-                Ok(Told::Report(report)) => {
+                Ok(Message::Report(report)) => {
                     if let Some(manifest) = gathering.report(report?) {
                         self.commit(handle, &manifest, version, store.as_ref())?;
                     }
                 }
-                Ok(Told::Ended(End::Fault(fault))) => break Err(LocalError::Fault(fault)),
-                Ok(Told::Ended(end)) => {
+                Ok(Message::Ended(End::Fault(fault))) => break Err(LocalError::Fault(fault)),
+                Ok(Message::Ended(end)) => {
                     running -= 1;
                     if end == End::Stopped {
                         outcome = Outcome::Stopped;
@@ -384,18 +386,14 @@ impl Local {
         ended
     }
 
-    /// A thread that writes snapshots, so that no worker waits for a disk.
+    /// Starts a thread that writes snapshots, so that no worker waits for the disk.
     fn writer(
         &self,
         writing: mpsc::Receiver<(usize, WrittenEpoch)>,
-        tell: mpsc::Sender<Told>,
+        sender: mpsc::Sender<Message>,
         settings: &Settings,
     ) -> Result<thread::JoinHandle<()>, LocalError> {
-        let store = self
-            .store
-            .as_ref()
-            .map(|path| Store::open(&path.to_string_lossy()))
-            .transpose()?;
+        let store = self.open_store()?;
         let (job, attempt) = (self.job.clone(), settings.attempt);
         Ok(thread::spawn(move || {
             for (worker, written) in writing {
@@ -407,7 +405,7 @@ impl Local {
                         parts: Vec::new(),
                     }),
                 };
-                let _ = tell.send(Told::Report(report));
+                let _ = sender.send(Message::Report(report));
             }
         }))
     }
@@ -424,13 +422,13 @@ impl Local {
             self.set_current(&path)?;
             store.sweep(manifest, &[])?;
         }
-        let mut seen = handle.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut seen = handle.lock();
         seen.committed = manifest.epoch;
         seen.order(Order::Committed(manifest.epoch));
         Ok(())
     }
 
-    /// The name of the newest snapshot that counts.
+    /// The name of the latest committed snapshot.
     fn current(&self) -> Result<Option<String>, LocalError> {
         self.note("current")
     }
@@ -439,7 +437,7 @@ impl Local {
         self.set_note("current", manifest)
     }
 
-    /// A number that no earlier attempt had.
+    /// Allocates a new attempt number.
     fn next_attempt(&self) -> Result<u64, LocalError> {
         let last: u64 = self.note("attempt")?.and_then(|last| last.parse().ok()).unwrap_or(0);
         self.set_note("attempt", &(last + 1).to_string())?;

@@ -1,15 +1,15 @@
-//! The options of a connector, as `WITH` gives them: every one is known, and checked when the job is planned.
+//! Connector options from a `WITH` clause. All are validated at planning time, and unknown ones are rejected.
 
 use std::collections::BTreeMap;
 use std::str::FromStr;
 
-/// What is wrong with the options of a connector or a format.
+/// An invalid option of a connector or a format.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{key}: expected {expected}")]
 pub struct OptionError {
     /// The option's name.
     pub key: String,
-    /// What would be accepted.
+    /// A description of the valid values.
     pub expected: String,
 }
 
@@ -23,7 +23,7 @@ impl OptionError {
     }
 }
 
-/// The options that are left to be read. Whoever builds a connector takes what it knows, and then calls [`Options::finish`].
+/// The options that are not consumed yet. A connector takes those that it knows, and then calls [`Options::finish`].
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Options {
     left: BTreeMap<String, String>,
@@ -39,7 +39,7 @@ impl Options {
         }
     }
 
-    /// Takes an option that may be left out.
+    /// Takes an optional string.
     pub fn text(&mut self, key: &'static str) -> Option<String> {
         self.taken.push(key);
         self.left.remove(key)
@@ -50,17 +50,17 @@ impl Options {
         self.is(key, value) && self.text(key).is_some()
     }
 
-    /// Whether an option that nobody has taken yet has this value.
+    /// Returns true if an option is not consumed yet and has this value.
     pub fn is(&self, key: &str, value: &str) -> bool {
         self.left.get(key).is_some_and(|text| text == value)
     }
 
-    /// Takes an option that must be there.
+    /// Takes a required string.
     pub fn required(&mut self, key: &'static str, expected: &str) -> Result<String, OptionError> {
         self.text(key).ok_or_else(|| OptionError::new(key, expected))
     }
 
-    /// Takes an option that is read from its text.
+    /// Takes and parses an optional value.
     pub fn parsed<T: FromStr>(&mut self, key: &'static str, expected: &str) -> Result<Option<T>, OptionError> {
         let parse = |text: String| text.parse().map_err(|_| OptionError::new(key, expected));
         self.text(key).map(parse).transpose()
@@ -71,7 +71,7 @@ impl Options {
         Ok(self.parsed(key, "true or false")?.unwrap_or(default))
     }
 
-    /// Takes an option that is one of a few words, and gives what stands beside the word.
+    /// Takes an option that is one of some keywords, and returns the keyword's value.
     pub fn choice<T: Clone>(&mut self, key: &'static str, choices: &[(&str, T)]) -> Result<Option<T>, OptionError> {
         let Some(text) = self.text(key) else {
             return Ok(None);
@@ -83,7 +83,7 @@ impl Options {
             .ok_or_else(|| OptionError::new(key, format!("one of {}", words())))
     }
 
-    /// Takes all options whose names begin with `prefix`, by what follows it.
+    /// Takes all options whose names start with `prefix`, keyed by the rest of their names.
     pub fn prefixed(&mut self, prefix: &'static str) -> BTreeMap<String, String> {
         self.taken.push(prefix);
         let keys: Vec<String> = self
@@ -96,7 +96,7 @@ impl Options {
         keys.into_iter().filter_map(take).collect()
     }
 
-    /// Checks that nothing is left that nobody knows.
+    /// Fails if an unknown option is left.
     pub fn finish(self) -> Result<(), OptionError> {
         match self.left.into_keys().next() {
             None => Ok(()),

@@ -1,18 +1,20 @@
-//! `#[derive(Record)]`: turns a struct into the columns of Arrow batches and back.
+//! `#[derive(Record)]`: converts a struct to the columns of Arrow batches and back.
 //!
-//! A struct's columns are those of its fields, in order. What is generated has one reader and one writer for each field, as
-//! pairs within pairs, so that structs of any length work, and the compiler drops what a closure does not look at.
+//! A struct's columns are those of its fields, in order. The generated code has one reader and one writer per field, in
+//! nested pairs, so that structs of any length work and the compiler can drop the fields that a closure does not read.
 
 use proc_macro::TokenStream;
 use proc_macro2::TokenStream as Tokens;
 use quote::{ToTokens, format_ident, quote};
 use syn::{Attribute, Data, DeriveInput, Error, Fields, GenericParam, LitStr, Path, Result, Type, parse_quote};
 
-/// Makes a struct a record of a stream. Every field is a record too: a number, a text, an `Option`, another derived struct.
+/// Makes a struct a record of a stream. Every field must be a record too: a number, a string, an `Option`, or another
+/// derived struct.
 ///
-/// - `#[record(event_time)]` at a field, a `Timestamp`, says when the record happened: windows and watermarks are about it.
-/// - `#[record(name = "...")]` at a field names its column, where that is not called as the field is.
-/// - `#[record(crate = path)]` at the struct says where the engine is, for programs that know it by another name.
+/// - `#[record(event_time)]` on a `Timestamp` field marks the event time, which windows and watermarks use.
+/// - `#[record(name = "...")]` on a field sets its column name.
+/// - `#[record(crate = path)]` on the struct sets the path of the engine crate, for programs that import it under
+///   another name.
 #[proc_macro_derive(Record, attributes(record))]
 pub fn derive_record(input: TokenStream) -> TokenStream {
     let input = syn::parse_macro_input!(input as DeriveInput);
@@ -37,14 +39,14 @@ fn engine(attributes: &[Attribute]) -> Result<Path> {
                 engine = meta.value()?.parse()?;
                 return Ok(());
             }
-            Err(meta.error("expected crate = path; event_time and name belong to a field"))
+            Err(meta.error("expected `crate = path`; `event_time` and `name` are field attributes"))
         })?;
     }
     Ok(engine)
 }
 
 fn column(field: syn::Field) -> Result<Column> {
-    let ident = field.ident.expect("the fields have names");
+    let ident = field.ident.expect("the struct has named fields");
     let mut column = Column {
         name: ident.to_string().trim_start_matches("r#").to_owned(),
         ident,
@@ -69,18 +71,21 @@ fn column(field: syn::Field) -> Result<Column> {
 
 fn columns(data: Data, of: &syn::Ident) -> Result<Vec<Column>> {
     let Data::Struct(data) = data else {
-        return Err(Error::new_spanned(of, "a record is a struct: an enum has no columns"));
+        return Err(Error::new_spanned(of, "`Record` can only be derived for structs"));
     };
     let Fields::Named(fields) = data.fields else {
         return Err(Error::new_spanned(
             of,
-            "the fields of a record have names: its columns are called by them",
+            "`Record` requires named fields, which become the column names",
         ));
     };
     let columns = fields.named.into_iter().map(column).collect::<Result<Vec<_>>>()?;
     let mut timed = columns.iter().filter(|column| column.event_time).skip(1);
     match timed.next() {
-        Some(second) => Err(Error::new_spanned(&second.ident, "a record has one event time")),
+        Some(second) => Err(Error::new_spanned(
+            &second.ident,
+            "a record can have only one event time field",
+        )),
         None => Ok(columns),
     }
 }

@@ -1,5 +1,5 @@
-//! The calendar that is used everywhere, for all time, and the patterns by which moments are written. A moment is a number of
-//! milliseconds since the Unix epoch.
+//! Calendar units, timestamp fields and date patterns, in the proleptic Gregorian calendar. Timestamps are milliseconds
+//! since the Unix epoch.
 
 mod pattern;
 
@@ -29,9 +29,9 @@ pub(crate) fn clamped_date(months: i64, day: i64) -> Date {
     }
 }
 
-/// A span of time by which moments are counted.
+/// A unit of time.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[allow(missing_docs, reason = "they are what their names say")]
+#[allow(missing_docs, reason = "the names are self-explanatory")]
 pub enum Unit {
     Millisecond,
     Second,
@@ -45,7 +45,7 @@ pub enum Unit {
 }
 
 impl Unit {
-    /// All, with their names.
+    /// All units, with their SQL names.
     pub(crate) const ALL: [(&'static str, Unit); 9] = [
         ("MILLISECOND", Unit::Millisecond),
         ("SECOND", Unit::Second),
@@ -58,7 +58,7 @@ impl Unit {
         ("YEAR", Unit::Year),
     ];
 
-    /// How long it is in milliseconds, or, as an error, in months.
+    /// Returns the length in milliseconds or, as `Err`, in months.
     pub(crate) fn length(self) -> Result<i64, i64> {
         Ok(match self {
             Unit::Millisecond => 1,
@@ -74,10 +74,10 @@ impl Unit {
     }
 }
 
-/// A part of a moment, as EXTRACT gives it.
+/// A field of a timestamp, as EXTRACT returns it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Part {
-    /// Of the calendar or the clock: the number of the unit within the next larger one; weeks are those of ISO 8601.
+    /// The number of the unit within the next larger one. Weeks follow ISO 8601.
     Of(Unit),
     /// The day of the week: Sunday is 0.
     DayOfWeek,
@@ -92,7 +92,7 @@ pub enum Part {
 }
 
 impl Part {
-    /// All, with their names.
+    /// All fields, with their SQL names.
     pub(crate) const ALL: [(&'static str, Part); 14] = [
         ("YEAR", Part::Of(Unit::Year)),
         ("QUARTER", Part::Of(Unit::Quarter)),

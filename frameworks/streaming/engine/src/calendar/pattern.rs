@@ -1,4 +1,5 @@
-//! Patterns of time, like `dd/MMM/yyyy:HH:mm:ss Z`, by which moments are written and read. Names are English, and moments UTC.
+//! Date patterns such as `dd/MMM/yyyy:HH:mm:ss Z`, for formatting and parsing timestamps. Names are English, and
+//! timestamps are UTC.
 
 use std::fmt::Write;
 
@@ -27,33 +28,33 @@ const DAYS: [&str; 7] = [
     "Saturday",
     "Sunday",
 ];
-/// A name is known by so many letters.
+/// The length of an abbreviated name.
 const SHORT: usize = 3;
 
-/// A part of a pattern.
+/// An element of a pattern.
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum Field {
     Text(char),
-    /// Digits, at least so many.
+    /// A number with this minimum width.
     Number(Unit, usize),
-    /// The hour of half a day, from 1 to 12.
-    HalfHour(usize),
+    /// The hour on a 12-hour clock.
+    Hour12(usize),
     /// AM or PM.
-    Half,
+    AmPm,
     Month {
         short: bool,
     },
     Weekday {
         short: bool,
     },
-    /// `+0000`, or, where `letter`, `Z`.
+    /// `+0000` or, with `letter`, `Z`.
     Zone {
         letter: bool,
     },
 }
 
 impl Field {
-    /// What a letter means that stands there so often.
+    /// Returns the field for a letter that is repeated `count` times.
     fn new(letter: char, count: usize) -> Option<Field> {
         let short = count <= SHORT;
         Some(match letter {
@@ -62,9 +63,9 @@ impl Field {
             'M' => Field::Month { short },
             'd' => Field::Number(Unit::Day, count),
             'E' => Field::Weekday { short },
-            'a' => Field::Half,
+            'a' => Field::AmPm,
             'H' => Field::Number(Unit::Hour, count),
-            'h' => Field::HalfHour(count),
+            'h' => Field::Hour12(count),
             'm' => Field::Number(Unit::Minute, count),
             's' => Field::Number(Unit::Second, count),
             'S' => Field::Number(Unit::Millisecond, count),
@@ -75,11 +76,11 @@ impl Field {
     }
 
     fn is_number(&self) -> bool {
-        matches!(self, Field::Number(..) | Field::HalfHour(_))
+        matches!(self, Field::Number(..) | Field::Hour12(_))
     }
 }
 
-/// A pattern, taken apart. Patterns are equal if they were written the same.
+/// A parsed date pattern. Patterns are equal if their texts are.
 #[derive(Debug, Clone, PartialEq)]
 pub struct TimePattern {
     text: String,
@@ -87,16 +88,16 @@ pub struct TimePattern {
 }
 
 impl TimePattern {
-    /// Takes a pattern apart.
+    /// Parses a pattern.
     ///
     /// # Errors
-    /// A letter means nothing: which, and what there is.
+    /// The pattern has an unknown letter.
     pub fn new(pattern: &str) -> Result<TimePattern, String> {
         let mut fields = Vec::new();
         let mut characters = pattern.chars().peekable();
         while let Some(character) = characters.next() {
             if character == '\'' {
-                // Text in quotes; two quotes are one.
+                // Quoted text. Two quotes are a literal quote.
                 if characters.next_if_eq(&'\'').is_some() {
                     fields.push(Field::Text('\''));
                     continue;
@@ -109,7 +110,7 @@ impl TimePattern {
                 while characters.next_if_eq(&character).is_some() {
                     count += 1;
                 }
-                fields.push(Field::new(character, count).ok_or_else(|| meaningless(character))?);
+                fields.push(Field::new(character, count).ok_or_else(|| unknown_letter(character))?);
             }
         }
         Ok(TimePattern {
@@ -118,21 +119,24 @@ impl TimePattern {
         })
     }
 
-    /// As it was written.
+    /// The text of the pattern.
     pub fn as_str(&self) -> &str {
         &self.text
     }
 
-    /// Whether a moment can be read by the pattern.
+    /// Checks that the pattern can be used for parsing.
     pub(crate) fn check_reading(&self) -> Result<(), String> {
         let has = |wanted: fn(&Field) -> bool| self.fields.iter().any(wanted);
-        match has(|field| matches!(field, Field::HalfHour(_))) && !has(|field| *field == Field::Half) {
-            true => Err("`h` is an hour from 1 to 12, and needs `a` for AM or PM; `HH` is one from 0 to 23".to_owned()),
+        match has(|field| matches!(field, Field::Hour12(_))) && !has(|field| *field == Field::AmPm) {
+            true => Err(
+                "`h` is the hour from 1 to 12 and requires `a` for AM or PM; use `HH` for the hour from 0 to 23"
+                    .to_owned(),
+            ),
             false => Ok(()),
         }
     }
 
-    /// Appends a moment to a text.
+    /// Appends a formatted timestamp.
     pub(crate) fn write(&self, moment: i64, text: &mut String) {
         let of = |unit: Unit| part_of(Part::Of(unit), moment);
         for field in &self.fields {
@@ -145,11 +149,11 @@ impl TimePattern {
                 }
                 Field::Number(Unit::Year, 2) => write!(text, "{:02}", of(Unit::Year).rem_euclid(100)),
                 Field::Number(unit, width) => write!(text, "{:0width$}", of(unit), width = width.min(9)),
-                Field::HalfHour(width) => {
+                Field::Hour12(width) => {
                     let hour = (of(Unit::Hour) + 11) % 12 + 1;
                     write!(text, "{hour:0width$}", width = width.min(9))
                 }
-                Field::Half => text.write_str(if of(Unit::Hour) < 12 { "AM" } else { "PM" }),
+                Field::AmPm => text.write_str(if of(Unit::Hour) < 12 { "AM" } else { "PM" }),
                 Field::Month { short } => text.write_str(name(&MONTHS, of(Unit::Month), short)),
                 Field::Weekday { short } => text.write_str(name(&DAYS, part_of(Part::IsoDayOfWeek, moment), short)),
                 Field::Zone { letter } => text.write_str(if letter { "Z" } else { "+0000" }),
@@ -157,7 +161,7 @@ impl TimePattern {
         }
     }
 
-    /// Reads a moment. What the pattern does not name is that of the Unix epoch. A weekday must be one, and says nothing.
+    /// Parses a timestamp. Missing fields default to those of the Unix epoch. A weekday must be valid, but is ignored.
     pub(crate) fn read(&self, text: &str) -> Option<i64> {
         let (mut date, mut of_day, mut zone_ms) = (Date::from_days(0), 0, 0);
         let (mut half_hour, mut afternoon) = (None, false);
@@ -176,7 +180,7 @@ impl TimePattern {
                     named(&DAYS, &mut rest)?;
                     continue;
                 }
-                Field::Half => {
+                Field::AmPm => {
                     let (half, behind) = rest.split_at_checked(2)?;
                     afternoon = half.eq_ignore_ascii_case("PM");
                     rest = (afternoon || half.eq_ignore_ascii_case("AM")).then_some(behind)?;
@@ -186,11 +190,11 @@ impl TimePattern {
                     zone_ms = zone(&mut rest)?;
                     continue;
                 }
-                Field::Number(_, width) | Field::HalfHour(width) => width,
+                Field::Number(_, width) | Field::Hour12(width) => width,
             };
-            // Where the next field follows at once, only the width says where this one ends.
+            // If another number follows directly, only the width delimits this one.
             let tight = self.fields.get(place + 1).is_some_and(Field::is_number);
-            // Some logs write a space in place of the first zero.
+            // Some logs pad with a space instead of a zero.
             if let (false, Some(behind)) = (tight, rest.strip_prefix(' ')) {
                 rest = behind;
             }
@@ -201,7 +205,7 @@ impl TimePattern {
             let value: i64 = number.parse().ok()?;
             let within = |range: std::ops::RangeInclusive<i64>| range.contains(&value).then_some(value);
             match *field {
-                Field::HalfHour(_) => half_hour = Some(within(1..=12)? % 12),
+                Field::Hour12(_) => half_hour = Some(within(1..=12)? % 12),
                 Field::Number(Unit::Year, 2) if digits == 2 => date.year = 2000 + value,
                 Field::Number(Unit::Year, _) => date.year = value,
                 Field::Number(Unit::Month, _) => date.month = within(1..=12)?,
@@ -220,24 +224,25 @@ impl TimePattern {
     }
 }
 
-fn meaningless(letter: char) -> String {
+fn unknown_letter(letter: char) -> String {
     let meant = match letter {
-        'Y' => "the year is `yyyy`",
-        'D' => "the day is `dd`",
-        _ => "text stands in quotes",
+        'Y' => "use `yyyy` for the year",
+        'D' => "use `dd` for the day",
+        _ => "put literal text in quotes",
     };
     format!(
-        "`{letter}` means nothing in a pattern, and {meant}; there is: yyyy, MM, MMM, MMMM, dd, EEE, EEEE, HH, hh, a, mm, ss, SSS, Z, X"
+        "unknown pattern letter `{letter}`; {meant}; supported: yyyy, MM, MMM, MMMM, dd, EEE, EEEE, HH, hh, a, \
+         mm, ss, SSS, Z, X"
     )
 }
 
-/// A name by its number from 1.
+/// Returns the name with this number, from 1.
 fn name(names: &[&'static str], number: i64, short: bool) -> &'static str {
     let name = usize::try_from(number - 1).ok().and_then(|place| names.get(place));
     name.map_or("", |name| if short { &name[..SHORT] } else { name })
 }
 
-/// Reads a name, or its beginning, in capitals or not, and returns its number from 1.
+/// Parses a name or its abbreviation, ignoring case. Returns its number from 1.
 fn named(names: &[&str], rest: &mut &str) -> Option<i64> {
     let same = |name: &str| {
         let both = name.bytes().zip(rest.bytes());
@@ -250,7 +255,7 @@ fn named(names: &[&str], rest: &mut &str) -> Option<i64> {
     Some(number)
 }
 
-/// Reads `+0100`, `+01:00`, `+01`, `Z`, `UTC` or `GMT`, and returns how far that is ahead of UTC.
+/// Parses `+0100`, `+01:00`, `+01`, `Z`, `UTC` or `GMT`. Returns the UTC offset in milliseconds.
 fn zone(rest: &mut &str) -> Option<i64> {
     for name in ["Z", "UTC", "GMT"] {
         if let Some(behind) = rest.strip_prefix(name) {
@@ -269,7 +274,7 @@ fn zone(rest: &mut &str) -> Option<i64> {
     (hours <= 18 && minutes < 60).then_some(sign * (hours * 60 + minutes) * 60_000)
 }
 
-/// Reads two digits, and returns what follows them.
+/// Parses two digits. Also returns the rest of the text.
 fn two(text: &str) -> Option<(i64, &str)> {
     let (digits, behind) = text.split_at_checked(2)?;
     let digits = digits.bytes().all(|byte| byte.is_ascii_digit()).then_some(digits)?;

@@ -1,19 +1,19 @@
-//! Which types go together, and what comes of it.
+//! Type coercion, and the result types of DECIMAL arithmetic.
 
 use super::function::Function;
 use super::{Expr, Value};
 use crate::batch::{DataType, EVENT_TIME};
 
-/// How many digits a DECIMAL has at most.
+/// The maximum precision of a DECIMAL.
 pub(super) const DIGITS_MAX: u8 = 38;
-/// How many digits behind the point stay where a result has no room for all.
-const PLACES_KEPT: i16 = 6;
+/// The scale that is preserved when a result exceeds the maximum precision.
+const SCALE_PRESERVED: i16 = 6;
 
-/// Digits in front of the point and behind it.
+/// The number of digits before and after the decimal point.
 type Digits = (i16, i16);
 
-/// The type in which values of two types can be compared or be in one column: the larger one of two numbers. None if there is
-/// none.
+/// Returns the type that two types coerce to for a comparison or a union, such as the wider of two numeric types.
+/// Returns `None` if there is no such type.
 pub fn common_type(left: &DataType, right: &DataType) -> Option<DataType> {
     if left == right || *right == DataType::Null {
         return Some(left.clone());
@@ -21,7 +21,7 @@ pub fn common_type(left: &DataType, right: &DataType) -> Option<DataType> {
     if *left == DataType::Null {
         return Some(right.clone());
     }
-    // A day is the moment at which it begins, where both are wanted.
+    // A DATE coerces to the TIMESTAMP of its midnight.
     let days = |one: &DataType, other: &DataType| *one == DataType::Date32 && *other == EVENT_TIME;
     if days(left, right) || days(right, left) {
         return Some(EVENT_TIME);
@@ -47,7 +47,6 @@ pub fn common_type(left: &DataType, right: &DataType) -> Option<DataType> {
     }
 }
 
-/// Whether it is a type of numbers.
 pub(super) fn is_number(data_type: &DataType) -> bool {
     matches!(
         data_type,
@@ -55,7 +54,6 @@ pub(super) fn is_number(data_type: &DataType) -> bool {
     )
 }
 
-/// Whether it is a type of whole numbers.
 pub(super) fn is_integer(data_type: &DataType) -> bool {
     matches!(data_type, DataType::Int32 | DataType::Int64)
 }
@@ -69,7 +67,7 @@ fn digits(data_type: &DataType) -> Option<Digits> {
     }
 }
 
-/// The digits that an argument may have: of a value, those that it has.
+/// Returns the digits of an operand. An integer literal counts only the digits that it has.
 fn digits_of(expr: &Expr) -> Option<Digits> {
     let whole = match expr.as_literal() {
         Some(Value::Int(value)) => i64::from(*value),
@@ -83,7 +81,7 @@ fn digits_of(expr: &Expr) -> Option<Digits> {
 fn decimal((before, behind): Digits) -> DataType {
     let most = i16::from(DIGITS_MAX);
     let behind = if before + behind > most {
-        (most - before).max(behind.min(PLACES_KEPT))
+        (most - before).max(behind.min(SCALE_PRESERVED))
     } else {
         behind
     };
@@ -91,13 +89,14 @@ fn decimal((before, behind): Digits) -> DataType {
     DataType::Decimal128(precision as u8, behind as i8)
 }
 
-/// The type of a calculation with DECIMALs and whole numbers, exact where there is room for all digits.
+/// Returns the result type of arithmetic on DECIMALs and integers. It is exact unless that exceeds the maximum
+/// precision.
 pub(super) fn decimal_result(function: &Function, left: &Expr, right: &Expr) -> Option<DataType> {
     let (left, right) = (digits_of(left)?, digits_of(right)?);
     let behind = left.1.max(right.1);
     Some(decimal(match function {
         Function::Multiply => (left.0 + right.0, left.1 + right.1),
-        Function::Divide => (left.0 + right.1, (left.1 + right.0 + right.1 + 1).max(PLACES_KEPT)),
+        Function::Divide => (left.0 + right.1, (left.1 + right.0 + right.1 + 1).max(SCALE_PRESERVED)),
         Function::Modulo => (left.0.min(right.0).max(1), behind),
         _ => (left.0.max(right.0) + 1, behind),
     }))

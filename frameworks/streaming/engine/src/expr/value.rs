@@ -1,4 +1,4 @@
-//! Values that an expression names, and what the types are called.
+//! Scalar values of SQL, as used in literals.
 
 use std::fmt;
 use std::sync::Arc;
@@ -16,7 +16,7 @@ use crate::encoding::text::{hex, time_text};
 /// A single value.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Value {
-    /// NULL, of a type that is known from elsewhere.
+    /// NULL. Its type is stored separately.
     Null,
     /// TRUE or FALSE.
     Boolean(bool),
@@ -30,20 +30,20 @@ pub enum Value {
     Text(String),
     /// A TIMESTAMP, in milliseconds since the Unix epoch.
     Timestamp(i64),
-    /// A DECIMAL: a whole number of digits, of which the last `scale` stand behind the point.
+    /// A DECIMAL.
     Decimal {
-        /// All digits.
+        /// The unscaled value.
         digits: i128,
-        /// How many digits there may be.
+        /// The maximum number of digits.
         precision: u8,
-        /// How many of them stand behind the point.
+        /// The number of digits after the decimal point.
         scale: i8,
     },
     /// An INTERVAL, in milliseconds.
     Interval(i64),
     /// A DATE, in days since the Unix epoch.
     Date(i32),
-    /// An ARRAY or a ROW, as the only value of a column.
+    /// An ARRAY or a ROW, as an Arrow array of one row.
     Nested(ArrayRef),
     /// A TIME, in microseconds since midnight.
     Time(i64),
@@ -51,11 +51,11 @@ pub enum Value {
     Bytes(Vec<u8>),
 }
 
-/// The type of the difference of two moments. No column has it.
+/// The type of the difference of two timestamps. No column can have it.
 pub const INTERVAL: DataType = DataType::Duration(TimeUnit::Millisecond);
 
 impl Value {
-    /// The memory that it takes beside its own size.
+    /// The heap memory of the value.
     pub(super) fn heap_bytes(&self) -> usize {
         match self {
             Value::Text(text) => text.len(),
@@ -65,7 +65,7 @@ impl Value {
         }
     }
 
-    /// An array of one row: this value, as a column of the type would hold it. NULL where it is of another type.
+    /// Converts to an array of one row. The row is NULL if the value has another type.
     pub fn to_array(&self, data_type: &DataType) -> ArrayRef {
         let array: ArrayRef = match self {
             Value::Null => return new_null_array(data_type, 1),
@@ -99,7 +99,7 @@ impl Value {
         }
     }
 
-    /// The value in a row of an array; NULL where the array is of none of the types that expressions have.
+    /// Returns the value in a row of an array, or NULL if the array has no SQL type.
     pub fn from_array(array: &dyn Array, row: usize) -> Value {
         if row >= array.len() || array.is_null(row) {
             return Value::Null;
@@ -209,7 +209,7 @@ impl fmt::Display for Value {
     }
 }
 
-/// Milliseconds, written as seconds.
+/// Milliseconds, formatted as seconds.
 struct Seconds(i64);
 
 impl fmt::Display for Seconds {

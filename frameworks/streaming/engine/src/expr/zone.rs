@@ -1,4 +1,4 @@
-//! Time zones: the rules of the database that is part of this program, so that all workers and every restart know the same.
+//! Time zones. The rules come from a bundled database, so that all workers and restarts agree.
 
 use std::fmt;
 
@@ -6,7 +6,7 @@ use jiff::Timestamp;
 use jiff::civil::DateTime;
 use jiff::tz::TimeZone;
 
-/// A time zone. Those of one name are equal.
+/// A time zone. Zones are equal if their names are.
 #[derive(Clone)]
 pub struct Zone {
     name: String,
@@ -26,39 +26,39 @@ impl PartialEq for Zone {
 }
 
 impl Zone {
-    /// A zone by its name, such as `Europe/Vienna`, or by how far it is from UTC, such as `+02:00`.
+    /// Parses a zone name such as `Europe/Vienna`, or a UTC offset such as `+02:00`.
     ///
     /// # Errors
-    /// There is none of that name.
+    /// The zone is unknown.
     pub fn new(name: &str) -> Result<Zone, String> {
         let bundled = jiff::tz::TimeZoneDatabase::bundled();
         let zone = offset(name).or_else(|| bundled.get(name.trim()).ok());
-        let zone =
-            zone.ok_or_else(|| format!("there is no time zone '{name}'; 'Europe/Vienna' and '+02:00' are some"))?;
+        let zone = zone.ok_or_else(|| {
+            format!("unknown time zone '{name}'; expected a name such as 'Europe/Vienna' or an offset such as '+02:00'")
+        })?;
         Ok(Zone {
             name: name.to_owned(),
             zone,
         })
     }
 
-    /// Whether its clocks show what moments are.
     pub(crate) fn is_utc(&self) -> bool {
         ["UTC", "Etc/UTC", "GMT"].contains(&self.name.as_str())
     }
 
-    /// As it was written.
+    /// The name, as it was written.
     pub fn name(&self) -> &str {
         &self.name
     }
 
-    /// What the clocks of the zone show at a moment, as the moment at which those of UTC do.
+    /// Converts a UTC timestamp to local time.
     pub(crate) fn clock(&self, moment: i64) -> Option<i64> {
         let at = Timestamp::from_millisecond(moment).ok()?;
         moment.checked_add(i64::from(self.zone.to_offset(at).seconds()) * 1_000)
     }
 
-    /// The moment at which the clocks of the zone show something. Where they do so twice it is the first time; where they never
-    /// do, they are set forward by what was left out.
+    /// Converts a local time to UTC. An ambiguous time takes its first occurrence. A time in a gap moves forward by the
+    /// length of the gap.
     pub(crate) fn moment(&self, clock: i64) -> Option<i64> {
         let shown: DateTime = TimeZone::UTC.to_datetime(Timestamp::from_millisecond(clock).ok()?);
         let moment = self.zone.to_ambiguous_timestamp(shown).compatible().ok()?;
@@ -100,7 +100,7 @@ mod tests {
     fn clocks_are_changed_twice_a_year() {
         let vienna = Zone::new("Europe/Vienna").unwrap();
         let read = |text: &str| text.parse::<Timestamp>().unwrap().as_millisecond();
-        // On 29 March 2026 the hour from 02:00 is left out, and on 25 October it comes twice.
+        // On 29 March 2026 the hour from 02:00 is skipped, and on 25 October it occurs twice.
         for (moment, clock) in [
             ("2026-03-29T00:59:59Z", "2026-03-29T01:59:59Z"),
             ("2026-03-29T01:00:00Z", "2026-03-29T03:00:00Z"),

@@ -1,4 +1,4 @@
-//! What is computed over the records of a key and window, by the engine's own accumulators.
+//! Built-in aggregates of the typed API, which use the engine's accumulators.
 
 use std::fmt;
 use std::marker::PhantomData;
@@ -8,7 +8,7 @@ use super::record::schema;
 use super::value::{Number, Value};
 use crate::plan::{Aggregate, Function};
 
-/// Makes aggregates over records of a stream: see [`Windowed::aggregate`](super::Windowed::aggregate).
+/// The builder for aggregates over a stream's records: see [`Windowed::aggregate`](super::Windowed::aggregate).
 pub struct Of<T>(PhantomData<fn() -> T>);
 
 impl<T> fmt::Debug for Of<T> {
@@ -17,7 +17,7 @@ impl<T> fmt::Debug for Of<T> {
     }
 }
 
-/// One aggregate: a function over what a closure returns.
+/// An aggregate function over the values that a closure returns.
 #[derive(Clone, Copy)]
 pub struct Computed<F, V, R> {
     function: Function,
@@ -50,12 +50,12 @@ impl<T: Record> Of<T> {
         }
     }
 
-    /// How many records there are.
+    /// The number of records.
     pub fn count(&self) -> Count {
         Count
     }
 
-    /// How many different values there are.
+    /// The number of distinct values.
     pub fn count_distinct<V: Value, F: FnMut(&T) -> V + 'static>(&self, value: F) -> Computed<F, V, i64> {
         Computed {
             distinct: true,
@@ -63,17 +63,17 @@ impl<T: Record> Of<T> {
         }
     }
 
-    /// The sum. That of whole numbers is none where it has more than 64 bits.
+    /// The sum. An integer sum is `None` if it overflows 64 bits.
     pub fn sum<V: Number, F: FnMut(&T) -> V + 'static>(&self, value: F) -> Computed<F, V, V::Sum> {
         self.computed(Function::Sum, value)
     }
 
-    /// The least value.
+    /// The minimum.
     pub fn min<V: Value, F: FnMut(&T) -> V + 'static>(&self, value: F) -> Computed<F, V, V> {
         self.computed(Function::Min, value)
     }
 
-    /// The greatest value.
+    /// The maximum.
     pub fn max<V: Value, F: FnMut(&T) -> V + 'static>(&self, value: F) -> Computed<F, V, V> {
         self.computed(Function::Max, value)
     }
@@ -83,7 +83,7 @@ impl<T: Record> Of<T> {
         self.computed(Function::Avg, value)
     }
 
-    /// The value below which a fraction, from 0 to 1, of the values lies, within a few percent. None where no value is a number.
+    /// The approximate percentile at a fraction from 0 to 1, within a few percent. `None` if no value is a number.
     pub fn percentile<V: Number, F: FnMut(&T) -> V + 'static>(
         &self,
         fraction: f64,
@@ -103,20 +103,20 @@ impl<T: Record> Of<T> {
     }
 }
 
-/// How many records there are.
+/// The aggregate that counts records.
 #[derive(Debug, Clone, Copy)]
 pub struct Count;
 
 /// One aggregate, or a tuple of several.
 pub trait Aggregates<T>: 'static {
-    /// What is computed over.
+    /// The input values of the aggregates.
     type Arguments: Record;
-    /// What comes of it.
+    /// Their results.
     type Results: Record;
 
-    /// What a record adds.
+    /// Extracts the input values from a record.
     fn arguments(&mut self, record: &T) -> Self::Arguments;
-    /// Says what is computed over columns that begin with `first`.
+    /// Appends the plan's aggregates, whose input columns start at `first`.
     fn plan(&self, first: usize, aggregates: &mut Vec<Aggregate>);
 }
 

@@ -1,4 +1,4 @@
-//! Where the records of a stream go.
+//! Sinks of the typed API.
 
 use std::collections::BTreeMap;
 use std::error::Error;
@@ -15,7 +15,7 @@ use crate::connect::{self, ConnectError, OptionError, Sink, SinkContext};
 use crate::dataflow::OpenSink;
 use crate::state::codec::{Reader, put_bytes};
 
-/// Where the records of a stream go.
+/// A sink for the records of a stream.
 pub struct Destination<T> {
     to: To,
     of: PhantomData<fn() -> T>,
@@ -42,12 +42,12 @@ impl<T: Record> Destination<T> {
         Destination { to, of: PhantomData }
     }
 
-    /// A connector of the engine: what SQL calls `WITH (connector = '...')`.
+    /// A built-in connector, as in SQL's `WITH (connector = '...')`.
     pub fn connector(name: &str) -> Destination<T> {
         Destination::new(To::Connector([("connector".to_owned(), name.to_owned())].into()))
     }
 
-    /// An option of the connector, as in SQL.
+    /// Sets a connector option, as in SQL.
     pub fn with(mut self, key: &str, value: impl ToString) -> Destination<T> {
         match &mut self.to {
             To::Connector(options) => with(options, key, &value),
@@ -56,8 +56,8 @@ impl<T: Record> Destination<T> {
         self
     }
 
-    /// Calls `write` with each record as it comes. After a failure of the job some come again: *at least once*. Where it fails,
-    /// it is called again with the same record a little later, and the job waits.
+    /// Calls `write` for each record, *at least once*: records may repeat after a job failure. If `write` fails, it is
+    /// retried with the same record after a short delay, and the job waits.
     pub fn each(write: impl FnMut(&T) -> Outcome + Send + 'static) -> Destination<T> {
         let sink = Each {
             write,
@@ -67,11 +67,12 @@ impl<T: Record> Destination<T> {
         Destination::custom(move |_| Ok(Box::new(sink)))
     }
 
-    /// Calls `write` with the records of an epoch, once the snapshot that has them counts, and with an id of theirs. After a
-    /// failure it may be called again with the same id and records: who remembers ids has each record *exactly once*. An error
-    /// makes it be called again later.
+    /// Calls `write` with an id and the records of an epoch, once the snapshot that contains them is committed. After a
+    /// failure it may be called again with the same id and records, so deduplicating by id gives *exactly once*. An
+    /// error is retried later.
     ///
-    /// Until then the records are in the job's snapshots: this is for results that are few, and whose type stays.
+    /// Until then the records are stored in the job's snapshots, so this suits small results whose type does not
+    /// change.
     pub fn committed(write: impl FnMut(&str, Vec<T>) -> Outcome + Send + 'static) -> Destination<T> {
         Destination::custom(move |context| {
             Ok(Box::new(Committed {
@@ -83,7 +84,7 @@ impl<T: Record> Destination<T> {
         })
     }
 
-    /// Collects all records, exactly once: for tests and examples.
+    /// Collects all records exactly once, for tests and examples.
     pub fn collect(into: &Collected<T>) -> Destination<T>
     where
         T: Send,
@@ -95,7 +96,7 @@ impl<T: Record> Destination<T> {
         })
     }
 
-    /// A sink of your own.
+    /// A custom sink.
     pub fn custom(open: impl FnOnce(&SinkContext) -> Result<Box<dyn Sink>, ConnectError> + 'static) -> Destination<T> {
         Destination::new(To::Open(Box::new(open), None))
     }
@@ -117,7 +118,7 @@ impl<T: Record> Destination<T> {
     }
 }
 
-/// Records that a job has written, from all workers and attempts.
+/// The records that a job has written, from all workers and attempts.
 #[derive(Debug)]
 pub struct Collected<T>(Arc<Mutex<BTreeMap<String, Vec<T>>>>);
 
@@ -134,7 +135,7 @@ impl<T> Default for Collected<T> {
 }
 
 impl<T> Collected<T> {
-    /// Nothing yet.
+    /// Creates an empty collection.
     pub fn new() -> Collected<T> {
         Collected::default()
     }
@@ -143,7 +144,7 @@ impl<T> Collected<T> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The records so far, in order: workers write at the same time, so that there is none but this.
+    /// Returns the records so far, sorted, because concurrent workers define no other order.
     pub fn sorted(&self) -> Vec<T>
     where
         T: Clone + Ord,
@@ -156,7 +157,7 @@ impl<T> Collected<T> {
 
 struct Each<F, O> {
     write: F,
-    /// So many rows of a batch were written before one failed: the batch comes again.
+    /// The rows of the current batch that were written before a failure. The batch is retried.
     done: usize,
     of: PhantomData<O>,
 }
@@ -179,7 +180,7 @@ impl<T: Record, F: FnMut(&T) -> Outcome + Send> Sink for Each<F, fn() -> T> {
         if outcome.is_ok() {
             self.done = 0;
         }
-        outcome.map_err(|error| ConnectError::again("cannot write a record", error))
+        outcome.map_err(|error| ConnectError::again("failed to write a record", error))
     }
 
     fn prepare(&mut self, _: u64) -> Result<Option<Vec<u8>>, ConnectError> {
@@ -191,7 +192,7 @@ impl<T: Record, F: FnMut(&T) -> Outcome + Send> Sink for Each<F, fn() -> T> {
     }
 }
 
-/// Its handles hold the records themselves, behind their kind and their id.
+/// The sink of [`Destination::committed`]. Its handles hold the type hash, the id and the records.
 struct Committed<F, O> {
     write: F,
     writer: String,
@@ -225,7 +226,7 @@ impl<T: Record, F: FnMut(&str, Vec<T>) -> Outcome + Send> Sink for Committed<F, 
     }
 
     fn commit(&mut self, handle: &[u8]) -> Result<(), ConnectError> {
-        let cut = || ConnectError::gone("cannot read staged records: the columns of a record have changed");
+        let cut = || ConnectError::gone("failed to read staged records: the columns of the record type have changed");
         let mut reader = Reader(handle);
         reader.u32().filter(|written| *written == kind::<T>()).ok_or_else(cut)?;
         let id = reader
@@ -236,6 +237,6 @@ impl<T: Record, F: FnMut(&str, Vec<T>) -> Outcome + Send> Sink for Committed<F, 
         while !reader.is_empty() {
             records.push(T::get(&mut reader).ok_or_else(cut)?);
         }
-        (self.write)(id, records).map_err(|error| ConnectError::again("cannot write records", error))
+        (self.write)(id, records).map_err(|error| ConnectError::again("failed to write records", error))
     }
 }

@@ -1,4 +1,4 @@
-//! Operators that show each row to a closure.
+//! Stateless operators that call a closure for each row.
 
 use std::any::type_name;
 use std::fmt;
@@ -13,7 +13,7 @@ use super::reject::Letters;
 use crate::batch::{RecordBatch, SchemaRef, row_text};
 use crate::operator::{Fault, Operator, Output};
 
-/// Calls `each` with every row and its number. A row is read into the memory of the one before.
+/// Calls `each` with every row and its index, reusing the memory of the previous row.
 #[inline]
 pub(super) fn for_each<T: Record>(columns: &[ArrayRef], rows: usize, mut each: impl FnMut(usize, &T)) {
     if rows == 0 {
@@ -28,7 +28,7 @@ pub(super) fn for_each<T: Record>(columns: &[ArrayRef], rows: usize, mut each: i
     }
 }
 
-/// Lets through the rows for which a closure says so.
+/// Keeps the rows for which a closure returns true.
 pub(super) struct Filter<T, F> {
     pub(super) keep: F,
     pub(super) of: PhantomData<fn() -> T>,
@@ -50,7 +50,7 @@ impl<T: Record, F: FnMut(&T) -> bool> Operator for Filter<T, F> {
     }
 }
 
-/// Makes rows of each row, or rejects it.
+/// Maps each row to any number of rows, or rejects it.
 pub(super) struct Each<T: Record, U: Record, F> {
     pub(super) make: F,
     pub(super) rows: Rows<U>,
@@ -88,7 +88,7 @@ where
     }
 }
 
-/// Puts columns that a closure makes before those of the row, or in their place.
+/// Prepends columns that a closure computes to each row, or replaces the row by them.
 pub(super) struct Prepare<T, U: Record, F> {
     make: F,
     rows: Rows<U>,
@@ -97,7 +97,7 @@ pub(super) struct Prepare<T, U: Record, F> {
 }
 
 impl<T: Record, U: Record, F: FnMut(&T) -> U> Prepare<T, U, F> {
-    /// Makes rows of `schema`, which begins with the columns of a `U`.
+    /// `schema` is the output schema, which starts with the columns of a `U`.
     pub(super) fn new(make: F, schema: SchemaRef) -> Prepare<T, U, F> {
         Prepare {
             make,
@@ -122,14 +122,14 @@ impl<T: Record, U: Record, F: FnMut(&T) -> U> Operator for Prepare<T, U, F> {
     }
 }
 
-/// Gives out some of the columns.
+/// Selects some columns.
 #[derive(Debug)]
-pub(super) struct Part {
+pub(super) struct SelectColumns {
     pub(super) columns: Vec<usize>,
     pub(super) schema: SchemaRef,
 }
 
-impl Operator for Part {
+impl Operator for SelectColumns {
     fn batch(&mut self, _: usize, batch: RecordBatch, output: &mut Output) -> Result<(), Fault> {
         let columns = self
             .columns
@@ -141,11 +141,11 @@ impl Operator for Part {
     }
 }
 
-/// Refuses batches whose columns are not those of a record, which a source of somebody's own may give.
+/// Rejects batches whose schema does not match the record type, which a custom source may produce.
 #[derive(Debug)]
-pub(super) struct Conform(pub(super) SchemaRef);
+pub(super) struct CheckSchema(pub(super) SchemaRef);
 
-impl Operator for Conform {
+impl Operator for CheckSchema {
     fn batch(&mut self, _: usize, batch: RecordBatch, output: &mut Output) -> Result<(), Fault> {
         if std::sync::Arc::ptr_eq(batch.schema_ref(), &self.0) {
             output.give(batch);
@@ -157,7 +157,11 @@ impl Operator for Conform {
             batch.columns().to_vec(),
             &arrow_array::RecordBatchOptions::new().with_row_count(Some(rows)),
         );
-        output.give(remade.map_err(|error| Fault(format!("its rows are not those that were expected: {error}")))?);
+        output.give(remade.map_err(|error| {
+            Fault(format!(
+                "the source returned a batch that does not match its record type: {error}"
+            ))
+        })?);
         Ok(())
     }
 }

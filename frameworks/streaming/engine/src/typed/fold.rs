@@ -1,4 +1,4 @@
-//! Windows whose results a program computes itself: the open windows of a key are its state, and a timer ends each of them.
+//! Windows with a user-defined fold. The open windows of a key are its state, and a timer closes each of them.
 
 use std::marker::PhantomData;
 use std::time::Duration;
@@ -9,15 +9,15 @@ use super::{Key, Record, Side, State, Timed, Timestamp};
 use crate::operators::aggregate::slices::Slices;
 use crate::state::codec::{Reader, put_bytes};
 
-/// A window of a key that is not over.
-struct Open<A> {
+/// An open window of a key.
+struct OpenWindow<A> {
     start: i64,
     end: i64,
     folded: A,
 }
 
-/// The windows of a key that are not over, in the order in which they begin.
-pub(super) struct Windows<A>(Vec<Open<A>>);
+/// The open windows of a key, ordered by their start.
+pub(super) struct Windows<A>(Vec<OpenWindow<A>>);
 
 impl<A> Default for Windows<A> {
     fn default() -> Windows<A> {
@@ -40,8 +40,8 @@ impl<A: State> State for Windows<A> {
     fn get(bytes: &[u8]) -> Result<Windows<A>, String> {
         let (mut reader, mut windows) = (Reader(bytes), Vec::new());
         while !reader.is_empty() {
-            let cut = "a window is cut off";
-            windows.push(Open {
+            let cut = "the stored window is truncated";
+            windows.push(OpenWindow {
                 start: reader.i64().ok_or(cut)?,
                 end: reader.i64().ok_or(cut)?,
                 folded: A::get(reader.bytes().ok_or(cut)?)?,
@@ -51,7 +51,7 @@ impl<A: State> State for Windows<A> {
     }
 }
 
-/// How records are folded.
+/// The closures of a fold.
 pub(super) struct Fold<T, A, V, Add, Merge, Give> {
     window: Window,
     late: Option<Side<T>>,
@@ -80,22 +80,22 @@ where
         }
     }
 
-    /// Takes a record into a window of a fixed size, which is made if it is not there.
-    fn take(&mut self, windows: &mut Vec<Open<A>>, (start, end): (i64, i64), record: &T) -> bool {
+    /// Adds a record to a fixed-size window. Returns true if the window is new.
+    fn take(&mut self, windows: &mut Vec<OpenWindow<A>>, (start, end): (i64, i64), record: &T) -> bool {
         let place = windows.partition_point(|open| open.start < start);
         let new = windows.get(place).is_none_or(|open| open.start != start);
         if new {
             let folded = A::default();
-            windows.insert(place, Open { start, end, folded });
+            windows.insert(place, OpenWindow { start, end, folded });
         }
         (self.add)(&mut windows[place].folded, record);
         new
     }
 
-    /// Takes a record into a session. Returns the ends of those that it prolonged or made one, and its own end.
-    fn join(&mut self, windows: &mut Vec<Open<A>>, time: i64, gap_ms: i64, record: &T) -> (Vec<i64>, i64) {
+    /// Adds a record to a session. Returns the old ends of the sessions that it extended or merged, and the new end.
+    fn join(&mut self, windows: &mut Vec<OpenWindow<A>>, time: i64, gap_ms: i64, record: &T) -> (Vec<i64>, i64) {
         let (mut start, mut end) = (time, time.saturating_add(gap_ms));
-        // A session lasts until one gap after its last record, and takes what begins by then.
+        // A session lasts until one gap after its last record, and absorbs sessions that start by then.
         let first = windows.partition_point(|open| open.end < start);
         let behind = windows[first..].iter().take_while(|open| open.start <= end).count() + first;
         let mut joined = windows.drain(first..behind);
@@ -110,17 +110,17 @@ where
             ends.push(open.end);
         }
         (self.add)(&mut folded, record);
-        windows.insert(first, Open { start, end, folded });
+        windows.insert(first, OpenWindow { start, end, folded });
         (ends, end)
     }
 }
 
-/// When a window of a fixed size that ends then is over.
+/// The timer that closes a fixed-size window with this end.
 fn over(end: i64) -> Timer {
     Timer::Event(Timestamp::from_millis(end - 1))
 }
 
-/// When a session that ends then is over: a record of that moment would prolong it.
+/// The timer that closes a session with this end. A record at exactly that time would still extend it.
 fn session_over(end: i64) -> Timer {
     Timer::Event(Timestamp::from_millis(end))
 }
@@ -164,7 +164,7 @@ where
             }
             Kind::Session { gap_ms } => {
                 let alone = time.saturating_add(gap_ms) <= watermark;
-                let near = |open: &Open<A>| open.start <= time.saturating_add(gap_ms) && time <= open.end;
+                let near = |open: &OpenWindow<A>| open.start <= time.saturating_add(gap_ms) && time <= open.end;
                 if !alone || windows.0.iter().any(near) {
                     taken = true;
                     let (ends, end) = self.0.join(&mut windows.0, time, gap_ms, record);
@@ -181,7 +181,7 @@ where
         }
     }
 
-    /// A session is given when its last millisecond is over.
+    /// A session is emitted after its last millisecond.
     fn delay(&self) -> Duration {
         match self.0.window.0 {
             Kind::Hop { .. } => Duration::ZERO,

@@ -1,5 +1,5 @@
-//! How serde's values are written down in snapshots: with types and names of fields, so that later versions of a type can read
-//! them, and without what JSON cannot say (numbers that are none, keys that are no texts).
+//! The serde format of user state in snapshots. It is self-describing, so later versions of a type can read it. Unlike
+//! JSON, it supports NaN and keys that are not strings.
 //!
 //! ```text
 //! value: tag u8 · by tag
@@ -28,7 +28,7 @@ const SEQUENCE: u8 = 11;
 const MAP: u8 = 12;
 const VARIANT: u8 = 13;
 
-/// Why a value cannot be written or read.
+/// A serialization or deserialization error.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct FormatError(String);
 
@@ -57,14 +57,14 @@ pub(super) fn write<T: Serialize>(value: &T, bytes: &mut Vec<u8>) -> Result<(), 
     value.serialize(&mut Writer(bytes))
 }
 
-/// Reads a value that takes all of the bytes.
+/// Reads a value that must use all of the bytes.
 pub(super) fn read<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, FormatError> {
     let mut reader = Reader(bytes);
     let value = T::deserialize(&mut reader)?;
     if reader.0.is_empty() {
         Ok(value)
     } else {
-        Err(FormatError("there is more than one value".to_owned()))
+        Err(FormatError("unexpected bytes after the value".to_owned()))
     }
 }
 
@@ -313,7 +313,7 @@ fields!(SerializeStruct SerializeStructVariant);
 struct Reader<'a>(&'a [u8]);
 
 fn cut() -> FormatError {
-    FormatError("the value is cut off".to_owned())
+    FormatError("the value is truncated".to_owned())
 }
 
 impl<'a> Reader<'a> {
@@ -348,11 +348,13 @@ impl<'a> Reader<'a> {
         std::str::from_utf8(self.counted()?).map_err(|error| FormatError(error.to_string()))
     }
 
-    /// What a collection's visitor did not take is a mistake of its type.
+    /// Fails if the visitor of a collection left elements unread.
     fn end<T>(&mut self, value: T) -> Result<T, FormatError> {
         match self.take(1)?[0] {
             END => Ok(value),
-            _ => Err(FormatError("a sequence has more values than its type".to_owned())),
+            _ => Err(FormatError(
+                "a sequence has more elements than its type expects".to_owned(),
+            )),
         }
     }
 }
@@ -388,11 +390,11 @@ impl<'de> de::Deserializer<'de> for &mut Reader<'de> {
                 self.end(value)
             }
             VARIANT => visitor.visit_enum(Variant(self)),
-            tag => Err(FormatError(format!("there is no kind of value {tag}"))),
+            tag => Err(FormatError(format!("unknown value tag {tag}"))),
         }
     }
 
-    /// What was no `Option` may have become one.
+    /// A later version of a type may have wrapped a field in an `Option`.
     fn deserialize_option<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, FormatError> {
         match self.peek()? {
             NONE | SOME => self.deserialize_any(visitor),

@@ -1,11 +1,11 @@
-//! A streaming job as a program.
+//! The definition of a job in the typed API.
 
 use std::fmt;
 use std::rc::Rc;
 use std::sync::Arc;
 
-use super::each::Conform;
-use super::nodes::{Node, Place, Shared, Step};
+use super::each::CheckSchema;
+use super::nodes::{Node, Shared, Step, StepOutput};
 use super::query;
 use super::record::schema;
 use super::{DeadLetter, Origin, Record, Stream};
@@ -13,32 +13,33 @@ use crate::connect::OptionError;
 use crate::dataflow::Graph;
 use crate::local::{Handle, Local, LocalError, Outcome};
 
-/// Why a program is no job. Nothing has run yet.
+/// An invalid job definition, found before anything runs.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum JobError {
-    /// The options of a source or a sink are wrong.
+    /// A source or sink has invalid options.
     #[error("{name}: {source}")]
     Options {
-        /// The source or sink.
+        /// The name of the source or sink.
         name: String,
-        /// What is wrong.
+        /// The invalid option.
         source: OptionError,
     },
     /// Two steps have the same name.
-    #[error("two steps are called {0}: a name is had once")]
+    #[error("the step name `{0}` is used more than once")]
     Name(String),
-    /// A query cannot be planned, or its rows are not the records that are wanted.
+    /// A query cannot be planned, or its columns do not match the record type.
     #[error("{name}: {what}")]
     Query {
-        /// What the query is called.
+        /// The name of the query.
         name: String,
-        /// What is wrong, and where.
+        /// The problem and its position.
         what: String,
     },
-    /// A step waits for event time that nothing says.
+    /// A step needs event time, but its source has none.
     #[error(
-        "{step} needs event time, which the records of {source_name} do not say: put #[record(event_time)] at a field, or make \
-         records that have it by map or try_map right behind the source, before its stream is cloned"
+        "{step} requires event time, but the records of {source_name} have none; put #[record(event_time)] on \
+         a field, or convert to such records with map or try_map directly after the source, before its stream \
+         is cloned"
     )]
     Time {
         /// The step.
@@ -46,21 +47,21 @@ pub enum JobError {
         /// The source.
         source_name: String,
     },
-    /// A window cannot be.
+    /// A window definition is invalid.
     #[error("{0}")]
     Window(&'static str),
-    /// A further output is read that its step does not have, or whose records are of another type.
-    #[error("{0}: the step has no such output of this type: Windowed::late and Context::give_to make them")]
+    /// A side output is read that its step does not have, or that has another record type.
+    #[error("{0}: the step has no such side output of this type; create one with Windowed::late or Context::give_to")]
     Side(String),
 }
 
-/// Why a job did not run to its end.
+/// The error of running a job.
 #[derive(Debug, thiserror::Error)]
 pub enum RunError {
-    /// It is none.
+    /// The job definition is invalid.
     #[error(transparent)]
     Job(#[from] JobError),
-    /// It failed.
+    /// The job failed while running.
     #[error(transparent)]
     Local(#[from] LocalError),
 }
@@ -106,8 +107,8 @@ impl fmt::Debug for Job {
 }
 
 impl Job {
-    /// A job whose steps `build` puts together. It is called on each worker, and again after each restart, and must do the same
-    /// every time: what differs from run to run belongs into sources.
+    /// Creates a job whose steps `build` defines. `build` is called on each worker and after each restart, and must be
+    /// deterministic: anything that varies belongs in a source.
     pub fn new(name: impl Into<String>, build: impl Fn(&Flow) + Send + Sync + 'static) -> Job {
         Job {
             name: name.into(),
@@ -115,15 +116,15 @@ impl Job {
         }
     }
 
-    /// What it is called.
+    /// The job's name.
     pub fn name(&self) -> &str {
         &self.name
     }
 
-    /// The operators of the job, the same on every worker: what a worker runs. Nothing outside is looked at.
+    /// Builds the dataflow graph, which is the same on every worker. Does no I/O.
     ///
     /// # Errors
-    /// The program is no job.
+    /// The job definition is invalid.
     pub fn graph(&self) -> Result<Graph, JobError> {
         let flow = Flow {
             nodes: Shared::default(),
@@ -133,27 +134,30 @@ impl Job {
         nodes.graph()
     }
 
-    /// Runs the job in this process, on so many threads, until its input has ended; without snapshots.
+    /// Runs the job in this process on `workers` threads, without snapshots, until its input ends.
     ///
     /// # Errors
-    /// The program is no job, or it failed.
+    /// The job definition is invalid, or the job failed.
     pub fn run(&self, workers: usize) -> Result<Outcome, RunError> {
         self.run_in(Local::new(&*self.name, workers), &Handle::default())
     }
 
-    /// Runs the job in this process as `local` says, until its input has ended or it is stopped.
+    /// Runs the job in this process with the settings of `local`, until its input ends or it is stopped.
     ///
     /// # Errors
-    /// The program is no job, or it failed.
+    /// The job definition is invalid, or the job failed.
     pub fn run_in(&self, local: Local, handle: &Handle) -> Result<Outcome, RunError> {
         self.graph()?;
         let job = self.clone();
-        let graph = move || job.graph().expect("it was a job a moment ago");
+        let graph = move || {
+            job.graph()
+                .expect("the job was validated above and its builder is deterministic")
+        };
         Ok(local.run(graph, handle)?)
     }
 }
 
-/// Where a job begins: makes its first streams.
+/// The builder that creates the source streams of a job.
 pub struct Flow {
     nodes: Shared,
 }
@@ -165,7 +169,7 @@ impl fmt::Debug for Flow {
 }
 
 impl Flow {
-    /// Reads records. `name` names the source: how far it was read is found by it after a restart.
+    /// Adds a source. `name` identifies its read position across restarts.
     pub fn source<T: Record>(&self, name: &str, origin: Origin<T>) -> Stream<T> {
         let opened = origin.open(name);
         let mut nodes = self.nodes.borrow_mut();
@@ -173,7 +177,7 @@ impl Flow {
             Ok((open, order)) => Step::Source {
                 open,
                 order,
-                check: Box::new(|_| Box::new(Conform(schema::<T>()))),
+                check: Box::new(|_| Box::new(CheckSchema(schema::<T>()))),
             },
             Err(error) => {
                 nodes.wrong(error);
@@ -192,8 +196,9 @@ impl Flow {
         Stream::at(&self.nodes, place)
     }
 
-    /// The rows of a query. The script declares its sources and ends with a SELECT, whose columns are found by the names of the
-    /// record's. Rows where one is NULL that is no `Option` go to the dead letters. Its steps are called after `name`.
+    /// Adds a SQL query. The script declares its sources and ends with a SELECT, whose columns are matched to the
+    /// record's fields by name. A row with NULL in a field that is not an `Option` goes to the dead letters. The
+    /// query's steps are prefixed with `name`.
     pub fn query<T: Record>(&self, name: &str, script: &str) -> Stream<T> {
         let mut nodes = self.nodes.borrow_mut();
         let (port, step, fit) = match query::plan::<T>(name, script) {
@@ -203,7 +208,7 @@ impl Flow {
                 (0, Step::Union, None)
             }
         };
-        let Place { node, .. } = nodes.add(Node {
+        let StepOutput { node, .. } = nodes.add(Node {
             kind: "query",
             name: Some(name.to_owned()),
             inputs: Vec::new(),
@@ -212,15 +217,15 @@ impl Flow {
             step,
         });
         drop(nodes);
-        let rows: Stream<T> = Stream::at(&self.nodes, Place { node, port });
+        let rows: Stream<T> = Stream::at(&self.nodes, StepOutput { node, port });
         match fit {
             Some(fit) => rows.stateless("rows", true, |step| fit.operator(step)),
             None => rows,
         }
     }
 
-    /// What could not be read, at any source, and what steps have rejected. Steps behind this stream reject nothing that would
-    /// come here again.
+    /// The records that any source could not decode, or that any step rejected. Rejections by steps downstream of this
+    /// stream are not fed back into it.
     pub fn dead_letters(&self) -> Stream<DeadLetter> {
         let place = self.nodes.borrow_mut().letters();
         Stream::at(&Rc::clone(&self.nodes), place)

@@ -1,11 +1,11 @@
-//! Pairs of records of two streams that have equal keys.
+//! Interval joins and lookup joins of the typed API.
 
 use std::rc::Rc;
 use std::time::Duration;
 
-use super::each::{Part, Prepare};
+use super::each::{Prepare, SelectColumns};
 use super::keyed::{Keyed, key_columns, stateful};
-use super::nodes::{Make, Place, Shared};
+use super::nodes::{OperatorFactory, Shared, StepOutput};
 use super::record::schema;
 use super::side::Sides;
 use super::times::Wants;
@@ -18,12 +18,12 @@ use crate::operators::join::stream::{Near, StreamJoin};
 use crate::operators::join::table::TableJoin;
 use crate::plan::JoinKind;
 
-/// A record with its key and its time before it.
-type Ready<K, T> = (K, Timestamp, T);
+/// A record, prefixed with its key and its event time.
+type KeyedAndTimed<K, T> = (K, Timestamp, T);
 
 impl<K: Key, T: Timed, F: FnMut(&T) -> K + 'static> Keyed<K, T, F> {
-    /// Pairs each record with those of another stream that have the same key and happened at most `before` earlier or `after`
-    /// later. Each pair comes out as soon as both are there.
+    /// An interval join: pairs each record with the other stream's records that have the same key and are at most
+    /// `before` earlier or `after` later. A pair is emitted as soon as both records have arrived.
     ///
     /// ```
     /// # use std::time::Duration;
@@ -43,18 +43,18 @@ impl<K: Key, T: Timed, F: FnMut(&T) -> K + 'static> Keyed<K, T, F> {
         before: Duration,
         after: Duration,
     ) -> Stream<(T, R)> {
-        let output = schema::<(Ready<K, T>, Ready<K, R>)>();
+        let output = schema::<(KeyedAndTimed<K, T>, KeyedAndTimed<K, R>)>();
         self.paired(other, (before, after), JoinKind::Inner, output)
     }
 
-    /// The same as [`Keyed::join`], with a pair also for each record that has no partner: when none can come any more.
+    /// Like [`Keyed::join`], but also emits each unmatched record, once no match can arrive any more.
     pub fn left_join<R: Timed, G: FnMut(&R) -> K + 'static>(
         self,
         other: Keyed<K, R, G>,
         before: Duration,
         after: Duration,
     ) -> Stream<(T, Option<R>)> {
-        let output = schema::<(Ready<K, T>, Option<Ready<K, R>>)>();
+        let output = schema::<(KeyedAndTimed<K, T>, Option<KeyedAndTimed<K, R>>)>();
         self.paired(other, (before, after), JoinKind::Left, output)
     }
 
@@ -72,10 +72,10 @@ impl<K: Key, T: Timed, F: FnMut(&T) -> K + 'static> Keyed<K, T, F> {
             lower_ms: -millis(before),
             upper_ms: millis(after),
         };
-        // Whichever of the two times a pair is given, it may be so much older than what made it.
+        // A pair may be this much older than the record that triggered it, whichever of its two times is used.
         let delay_ms = near.upper_ms.max(-near.lower_ms);
         let shape = Shape {
-            inputs: [schema::<Ready<K, T>>(), schema::<Ready<K, R>>()],
+            inputs: [schema::<KeyedAndTimed<K, T>>(), schema::<KeyedAndTimed<K, R>>()],
             schema: output,
             keys: [keys.clone(), keys],
             outer,
@@ -93,18 +93,18 @@ impl<K: Key, T: Timed, F: FnMut(&T) -> K + 'static> Keyed<K, T, F> {
         )
     }
 
-    /// The columns of the key, the time, and those of the record.
-    fn ready(self) -> Stream<Ready<K, T>> {
+    /// Prefixes each record with its key and its event time.
+    fn ready(self) -> Stream<KeyedAndTimed<K, T>> {
         let Keyed { stream, mut key, .. } = self;
         stream.stateless("key", false, move |_| {
             let prepare = move |row: &T| (key(row), row.time());
-            Box::new(Prepare::new(prepare, schema::<Ready<K, T>>()))
+            Box::new(Prepare::new(prepare, schema::<KeyedAndTimed<K, T>>()))
         })
     }
 }
 
 impl<K: Key, T: Record, F: FnMut(&T) -> K + 'static> Keyed<K, T, F> {
-    /// Gives each record the latest one that another stream, a table, has for its key when it comes; none where there is none.
+    /// A lookup join: pairs each record with the latest record of `table` for its key on arrival, or with `None`.
     pub fn look_up<R: Record, G: FnMut(&R) -> K + 'static>(self, table: Keyed<K, R, G>) -> Stream<(T, Option<R>)> {
         let (left, right) = (self.with_key(), table.with_key());
         let keys: Vec<usize> = (0..K::WIDTH).collect();
@@ -128,21 +128,21 @@ impl<K: Key, T: Record, F: FnMut(&T) -> K + 'static> Keyed<K, T, F> {
     }
 }
 
-/// Adds a join, and takes the records out of what it gives: of each side, so many columns behind those of the key.
+/// Adds a join, and a projection to the records. Each side is given as the number of columns to skip and to keep.
 fn pairs<K: Record, P: Record>(
     nodes: &Shared,
-    inputs: [Place; 2],
+    inputs: [StepOutput; 2],
     [left, right]: [(usize, usize); 2],
     (joined, wants): (SchemaRef, Wants),
     join: impl FnOnce() -> Box<dyn Operator> + 'static,
 ) -> Stream<P> {
     let second = left.0 + left.1 + right.0;
-    let part = Part {
+    let part = SelectColumns {
         columns: (left.0..left.0 + left.1).chain(second..second + right.1).collect(),
         schema: schema::<P>(),
     };
     let inputs = inputs.map(|place| (place, key_columns::<K>())).into();
-    let make: Make = Box::new(|_| join());
+    let make: OperatorFactory = Box::new(|_| join());
     let pairs: Stream<P> = stateful(nodes, "join", inputs, joined, Rc::new(Sides::Nothing), wants, make);
     pairs.stateless("pairs", false, move |_| Box::new(part))
 }

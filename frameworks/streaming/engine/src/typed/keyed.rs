@@ -1,4 +1,4 @@
-//! Records that are grouped by a key.
+//! Keyed streams and their stateful operations.
 
 use std::fmt;
 use std::marker::PhantomData;
@@ -6,7 +6,7 @@ use std::rc::Rc;
 
 use super::aggregate::{Aggregates, Count, Of};
 use super::each::Prepare;
-use super::nodes::{Make, Node, Place, Shared, Step};
+use super::nodes::{Node, OperatorFactory, Shared, Step, StepOutput};
 use super::process::{Context, Process};
 use super::processor::Processor;
 use super::record::schema;
@@ -20,17 +20,18 @@ use crate::dataflow::Route;
 use crate::operators::aggregate::WindowAggregate;
 use crate::plan;
 
-/// A record that can be a key. A `f64` is none: two that are computed differently are seldom equal.
+/// A record that can be a key. `f64` cannot, because values that are computed differently are rarely equal.
 #[diagnostic::on_unimplemented(
     message = "`{Self}` cannot be a key",
-    note = "a key is a record that is Eq and Clone: i32, i64, bool, String, Timestamp, tuples of them, structs that derive all three"
+    note = "a key must be a record that is Eq and Clone: i32, i64, bool, String, Timestamp, tuples of these, or \
+     structs that derive Record, Eq and Clone"
 )]
 pub trait Key: Record + Eq + Clone {}
 
 impl<K: Record + Eq + Clone> Key for K {}
 
-/// A stream whose records are grouped by a key: made by [`Stream::key_by`].
-#[must_use = "a stream that nobody reads has no effect"]
+/// A stream that is partitioned by a key, created by [`Stream::key_by`].
+#[must_use = "a stream has no effect unless it is consumed"]
 pub struct Keyed<K, T, F> {
     pub(super) stream: Stream<T>,
     pub(super) key: F,
@@ -43,20 +44,20 @@ impl<K, T, F> fmt::Debug for Keyed<K, T, F> {
     }
 }
 
-/// The columns of a key that stand before all others.
+/// Routes rows by their leading key columns.
 pub(super) fn key_columns<K: Record>() -> Route {
     Route::ByKey((0..K::WIDTH).collect())
 }
 
-/// Adds a step that has state.
+/// Adds a stateful step.
 pub(super) fn stateful<U>(
     nodes: &Shared,
     kind: &'static str,
-    inputs: Vec<(Place, Route)>,
+    inputs: Vec<(StepOutput, Route)>,
     schema: SchemaRef,
     sides: Rc<Sides>,
     wants: Wants,
-    make: Make,
+    make: OperatorFactory,
 ) -> Stream<U> {
     let place = nodes.borrow_mut().add(Node {
         kind,
@@ -78,7 +79,7 @@ impl<K: Record, T: Record, F: FnMut(&T) -> K + 'static> Keyed<K, T, F> {
         }
     }
 
-    /// Groups the records of each key by time, too.
+    /// Groups the records of each key into windows.
     pub fn window(self, window: Window) -> Windowed<K, T, F>
     where
         T: Timed,
@@ -86,13 +87,13 @@ impl<K: Record, T: Record, F: FnMut(&T) -> K + 'static> Keyed<K, T, F> {
         Windowed::new(self, window)
     }
 
-    /// How many records there are of each key, when the input has ended: see [`Keyed::aggregate`].
+    /// Counts the records of each key, and emits the counts at the end of the input: see [`Keyed::aggregate`].
     pub fn count(self) -> Stream<(K, i64)> {
         self.computed("count", Count)
     }
 
-    /// Computes one thing or several over all records of each key, by the engine's own means, and gives it out when the input
-    /// has ended. Where it never does, there are [windows](Keyed::window).
+    /// Computes built-in aggregates over all records of each key, and emits them at the end of the input. For unbounded
+    /// input, use [windows](Keyed::window).
     ///
     /// ```
     /// use proffer_stream_engine::typed::{Collected, Destination, Job, Origin};
@@ -126,7 +127,7 @@ impl<K: Record, T: Record, F: FnMut(&T) -> K + 'static> Keyed<K, T, F> {
             ))
         });
         let result = output.clone();
-        let make: Make = Box::new(move |_| {
+        let make: OperatorFactory = Box::new(move |_| {
             let keys: Vec<usize> = (0..K::WIDTH).collect();
             let operator = WindowAggregate::new(&input, result, plan::Window::Global, &keys, &planned, 0);
             Box::new(operator)
@@ -143,7 +144,7 @@ impl<K: Record, T: Record, F: FnMut(&T) -> K + 'static> Keyed<K, T, F> {
         )
     }
 
-    /// The columns of the key, and those of the record.
+    /// Prefixes each record with its key.
     pub(super) fn with_key(self) -> Stream<(K, T)> {
         let Keyed { stream, mut key, .. } = self;
         stream.stateless("key", false, move |_| {
@@ -152,7 +153,7 @@ impl<K: Record, T: Record, F: FnMut(&T) -> K + 'static> Keyed<K, T, F> {
         })
     }
 
-    /// Runs a program for each key: with state, timers, and several outputs.
+    /// Runs a [`Process`] for each key, with state, timers and side outputs.
     pub fn process<P: Process<K, T>>(self, process: P) -> Stream<P::Output>
     where
         K: Key,
@@ -167,12 +168,12 @@ impl<K: Record, T: Record, F: FnMut(&T) -> K + 'static> Keyed<K, T, F> {
         let keyed = self.with_key();
         let sides = Rc::new(Sides::named());
         let told = Rc::clone(&sides);
-        let make: Make = Box::new(move |step| Box::new(Processor::<K, T, P>::new(process, step, told)));
+        let make: OperatorFactory = Box::new(move |step| Box::new(Processor::<K, T, P>::new(process, step, told)));
         let inputs = vec![(keyed.place, key_columns::<K>())];
         stateful(&keyed.nodes, kind, inputs, schema::<P::Output>(), sides, wants, make)
     }
 
-    /// Makes any number of records of each, knowing what was remembered of its key, which the closure may change.
+    /// Maps each record to any number of records, with mutable state per key.
     pub fn scan<S: State, U: Record, I: IntoIterator<Item = U> + 'static>(
         self,
         make: impl FnMut(&mut S, &T) -> I + 'static,
@@ -187,7 +188,7 @@ impl<K: Record, T: Record, F: FnMut(&T) -> K + 'static> Keyed<K, T, F> {
         self.processed("scan", Wants::Nothing, scan)
     }
 
-    /// Combines the records of each key, and gives out the result after each of them.
+    /// Combines the records of each key, and emits the running result after each record.
     pub fn reduce(self, combine: impl FnMut(&T, &T) -> T + 'static) -> Stream<T>
     where
         K: Key,

@@ -1,8 +1,8 @@
 //! Jobs in Rust: streams of typed records.
 //!
-//! A [`Job`] connects streams, from sources to sinks. The records of a [`Stream`] are structs with `#[derive(Record)]`.
-//! They are stored in Arrow batches, as the rows of SQL are. Closures see them one by one, and the engine computes by
-//! itself what it can.
+//! A [`Job`] connects streams from sources to sinks. The records of a [`Stream`] are structs with `#[derive(Record)]`.
+//! They are stored in Arrow batches, like SQL rows. Closures see them one by one, while built-in aggregates and joins
+//! run on whole batches.
 //!
 //! ```text
 //! Job::new ─▶ Flow::source ─▶ Stream ── map, filter, flat_map, try_map, union ──────────────▶ Stream ─▶ Stream::sink
@@ -14,8 +14,8 @@
 //!                            Windowed ── count, aggregate, reduce, fold ────────────────────────┘
 //! ```
 //!
-//! The program that builds a job runs once on each worker, and must do the same on each. Then its steps have the same
-//! names, by which state is found after a restart.
+//! The closure that builds a job runs once on each worker and must be deterministic. Its steps then have the same names
+//! everywhere, and these names identify state after a restart.
 
 mod aggregate;
 mod destination;
@@ -57,7 +57,7 @@ pub use self::timestamp::Timestamp;
 pub use self::value::{Number, Value};
 pub use self::window::{InWindow, Window, Windowed};
 
-/// What `#[derive(Record)]` writes code with.
+/// Support for the code that `#[derive(Record)]` generates.
 #[doc(hidden)]
 pub mod derived {
     pub use arrow_array::ArrayRef;
@@ -68,7 +68,7 @@ pub mod derived {
     pub use crate::state::codec::Reader as Bytes;
 }
 
-/// The tutorial's code.
+/// Runs the examples of the tutorial as doctests.
 #[cfg(doctest)]
 #[doc = include_str!("../../../../../docs/streaming-rust.md")]
 struct Tutorial;

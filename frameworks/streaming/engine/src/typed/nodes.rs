@@ -1,8 +1,8 @@
-//! The steps of a typed program as its builder leaves them, and how they become a graph: steps without state go along with the
-//! vertex whose rows they take, so that a batch passes them without being handed on.
+//! The steps of a typed job, and their translation to a dataflow graph. Stateless steps are chained into the vertex
+//! that feeds them.
 //!
-//! State is found again by the names of vertices. A step that has no name of its own is called after the named or stateful step
-//! before it and what it does (`bids/count`), so that steps without state come and go and the names stay.
+//! State is identified by vertex names. An unnamed step is named after the preceding named or stateful step and its own
+//! kind (`bids/count`), so adding or removing stateless steps does not change the names.
 
 use std::cell::RefCell;
 use std::collections::{HashMap, HashSet};
@@ -19,29 +19,29 @@ use crate::dataflow::{Body, Edge, EventTimes, Graph, OpenSink, OpenSource, Route
 use crate::operator::Operator;
 use crate::operators::stateless::Union;
 
-/// The output at which sources and operators tell what they reject, but for windows.
-pub(super) const LETTERS: usize = 1;
+/// The output port for dead letters, on sources and on all operators except windows.
+pub(super) const DEAD_LETTER_PORT: usize = 1;
 
-/// Makes an operator that knows what its step is called.
-pub(super) type Make = Box<dyn FnOnce(&str) -> Box<dyn Operator>>;
+/// Creates an operator, given the name of its step.
+pub(super) type OperatorFactory = Box<dyn FnOnce(&str) -> Box<dyn Operator>>;
 
-/// Rows of a step.
+/// An output of a step.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-pub(super) struct Place {
+pub(super) struct StepOutput {
     pub(super) node: usize,
     pub(super) port: usize,
 }
 
 /// One step.
 pub(super) struct Node {
-    /// What it does, in a word.
+    /// The kind of step, which is part of generated names.
     pub(super) kind: &'static str,
-    /// What the user calls it.
+    /// The name that the user gave it.
     pub(super) name: Option<String>,
-    pub(super) inputs: Vec<(Place, Route)>,
-    /// What comes out; nothing of a sink.
+    pub(super) inputs: Vec<(StepOutput, Route)>,
+    /// The output schema. Empty for a sink.
     pub(super) schema: SchemaRef,
-    /// Which of its columns is the event time.
+    /// The output column with the event time.
     pub(super) event_time: Option<usize>,
     pub(super) step: Step,
 }
@@ -49,36 +49,36 @@ pub(super) struct Node {
 pub(super) enum Step {
     Source {
         open: OpenSource,
-        order: Order,
-        check: Make,
+        order: TimeSettings,
+        check: OperatorFactory,
     },
-    /// Looks at each batch by itself. It has one input, on its worker.
+    /// Processes each batch independently. It has one input, on the same worker.
     Stateless {
-        make: Make,
-        /// Whether it tells what it rejects.
+        make: OperatorFactory,
+        /// True if it can emit dead letters.
         rejects: bool,
     },
     /// Has state, or several inputs.
     Operator {
-        make: Make,
+        make: OperatorFactory,
         sides: Rc<Sides>,
         wants: Wants,
     },
     Union,
     Query(Planned),
     Sink(OpenSink),
-    /// What all sources and operators reject that come before it.
+    /// The union of the dead letters of all earlier sources and operators.
     Letters,
 }
 
-/// How far the records of a source may be out of order.
+/// The out-of-orderness and the idle timeout of a source.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Order {
+pub(super) struct TimeSettings {
     pub(super) disorder_ms: i64,
     pub(super) idle: Option<Duration>,
 }
 
-impl Order {
+impl TimeSettings {
     fn by(self, column: usize) -> EventTimes {
         EventTimes {
             column,
@@ -93,17 +93,17 @@ impl Order {
 pub(super) struct Nodes {
     nodes: Vec<Node>,
     letters: Option<usize>,
-    /// The first thing that is wrong.
+    /// The first error in the job definition.
     pub(super) error: Option<JobError>,
 }
 
-/// What several streams build at.
+/// The steps, shared by all streams of a job.
 pub(super) type Shared = Rc<RefCell<Nodes>>;
 
 impl Nodes {
-    pub(super) fn add(&mut self, node: Node) -> Place {
+    pub(super) fn add(&mut self, node: Node) -> StepOutput {
         self.nodes.push(node);
-        Place {
+        StepOutput {
             node: self.nodes.len() - 1,
             port: 0,
         }
@@ -113,7 +113,7 @@ impl Nodes {
         self.nodes[node].name = Some(name.to_owned());
     }
 
-    /// Says that a step gives out more columns than its stream knows of.
+    /// Replaces a step's schema by one with more columns than its stream's record type.
     pub(super) fn widen(&mut self, node: usize, schema: SchemaRef) {
         self.nodes[node].schema = schema;
     }
@@ -122,8 +122,8 @@ impl Nodes {
         self.error.get_or_insert(error);
     }
 
-    /// The rows that are rejected anywhere.
-    pub(super) fn letters(&mut self) -> Place {
+    /// Returns the stream of all dead letters.
+    pub(super) fn letters(&mut self) -> StepOutput {
         let node = match self.letters {
             Some(node) => node,
             None => {
@@ -138,10 +138,10 @@ impl Nodes {
                 *self.letters.insert(place.node)
             }
         };
-        Place { node, port: 0 }
+        StepOutput { node, port: 0 }
     }
 
-    /// The further outputs of a step, or of the one before it where it has no state.
+    /// Returns the side outputs of a step or, if it is stateless, of the stateful step before it.
     pub(super) fn sides(&self, mut node: usize) -> Option<(usize, Rc<Sides>)> {
         loop {
             match &self.nodes[node].step {
@@ -152,7 +152,7 @@ impl Nodes {
         }
     }
 
-    /// What each step is called.
+    /// Assigns a unique name to each step.
     fn names(&self) -> Result<Vec<String>, JobError> {
         let mut taken: HashSet<&str> = HashSet::new();
         for name in self.nodes.iter().filter_map(|node| node.name.as_deref()) {
@@ -184,7 +184,7 @@ impl Nodes {
         Ok(names)
     }
 
-    /// The steps in an order in which everything that may reject rows comes before those who read what was rejected.
+    /// Orders the steps so that all producers of dead letters come before their consumers.
     fn order(&self) -> Vec<usize> {
         let mut behind = vec![false; self.nodes.len()];
         for (place, node) in self.nodes.iter().enumerate() {
@@ -194,13 +194,13 @@ impl Nodes {
         first.into_iter().chain(later).collect()
     }
 
-    /// The operators of the program.
+    /// Builds the dataflow graph.
     pub(super) fn graph(self) -> Result<Graph, JobError> {
         if let Some(error) = &self.error {
             return Err(error.clone());
         }
         let (names, order) = (self.names()?, self.order());
-        let mut users: HashMap<Place, usize> = HashMap::new();
+        let mut users: HashMap<StepOutput, usize> = HashMap::new();
         let inputs = self.nodes.iter().flat_map(|node| &node.inputs);
         inputs.for_each(|(input, _)| *users.entry(*input).or_default() += 1);
         let mut lowering = Lowering {
@@ -214,7 +214,7 @@ impl Nodes {
         };
         let mut nodes: Vec<Option<Node>> = self.nodes.into_iter().map(Some).collect();
         for place in order {
-            let node = nodes[place].take().expect("each step comes once");
+            let node = nodes[place].take().expect("each step is visited once");
             lowering.node(place, node, &names[place]);
         }
         let mut taken = HashSet::new();
@@ -244,16 +244,16 @@ impl Nodes {
 }
 
 struct Lowering {
-    /// Each with whether its output [`LETTERS`] has what it rejects.
+    /// Each vertex, and whether its port [`DEAD_LETTER_PORT`] carries dead letters.
     vertices: Vec<(Vertex, bool)>,
     vertex_of: Vec<usize>,
-    users: HashMap<Place, usize>,
-    /// Those of the sources that are vertices.
-    orders: HashMap<usize, Order>,
+    users: HashMap<StepOutput, usize>,
+    /// The event time settings of each source vertex.
+    orders: HashMap<usize, TimeSettings>,
     wants: Vec<(usize, Wants)>,
-    /// Tables of queries.
+    /// The tables of queries, which do not hold back the watermark.
     timeless: HashSet<String>,
-    /// The steps of queries that look up in tables.
+    /// The lookup joins of queries.
     look_ups: Vec<String>,
 }
 
@@ -265,12 +265,12 @@ impl Lowering {
             route: route.clone(),
         });
         let mut inputs: Vec<Edge> = edges.collect();
-        let (mut outputs, mut tells) = (vec![Arc::clone(&node.schema)], false);
+        let (mut outputs, mut has_dead_letters) = (vec![Arc::clone(&node.schema)], false);
         let body = match node.step {
             Step::Source { open, order, check } => {
                 self.orders.insert(self.vertices.len(), order);
                 outputs.push(rejected_schema());
-                tells = true;
+                has_dead_letters = true;
                 Body::Source {
                     open,
                     head: vec![check(name)],
@@ -283,13 +283,13 @@ impl Lowering {
                 let Some(operator) = self.fuse(place, input, made, make(name), rejects) else {
                     return;
                 };
-                tells = rejects;
+                has_dead_letters = rejects;
                 outputs.extend(rejects.then(rejected_schema));
                 one(operator)
             }
             Step::Operator { make, sides, wants } => {
                 self.wants.push((self.vertices.len(), wants));
-                tells = sides.tells();
+                has_dead_letters = sides.has_dead_letters();
                 outputs.extend(sides.schemas());
                 one(make(name))
             }
@@ -300,11 +300,15 @@ impl Lowering {
                 Body::Sink { open }
             }
             Step::Letters => {
-                let telling = self.vertices.iter().enumerate().filter(|(_, (_, tells))| *tells);
+                let telling = self
+                    .vertices
+                    .iter()
+                    .enumerate()
+                    .filter(|(_, (_, has_dead_letters))| *has_dead_letters);
                 inputs = telling
                     .map(|(from, _)| Edge {
                         from,
-                        port: LETTERS,
+                        port: DEAD_LETTER_PORT,
                         route: Route::Here,
                     })
                     .collect();
@@ -318,10 +322,10 @@ impl Lowering {
             body,
         };
         self.vertex_of[place] = self.vertices.len();
-        self.vertices.push((vertex, tells));
+        self.vertices.push((vertex, has_dead_letters));
     }
 
-    /// Takes over the vertices of a query.
+    /// Adds the vertices of a query.
     fn query(&mut self, place: usize, planned: Planned) {
         let before = self.vertices.len();
         self.timeless.extend(planned.timeless);
@@ -334,27 +338,27 @@ impl Lowering {
         self.vertex_of[place] = before + planned.rows.from;
     }
 
-    /// Gives an operator to the vertex whose rows it takes, if nobody else takes them. Returns it where that cannot be.
+    /// Chains an operator into its input's vertex if it is the only consumer. Otherwise returns the operator.
     fn fuse(
         &mut self,
         place: usize,
-        input: Place,
+        input: StepOutput,
         (schema, event_time): (&SchemaRef, Option<usize>),
         operator: Box<dyn Operator>,
         rejects: bool,
     ) -> Option<Box<dyn Operator>> {
         let number = self.vertex_of[input.node];
-        let (vertex, tells) = &mut self.vertices[number];
-        let may_tell = !rejects || *tells || vertex.outputs.len() == LETTERS;
+        let (vertex, has_dead_letters) = &mut self.vertices[number];
+        let may_tell = !rejects || *has_dead_letters || vertex.outputs.len() == DEAD_LETTER_PORT;
         if input.port > 0 || self.users[&input] > 1 || !may_tell {
             return Some(operator);
         }
-        if rejects && !*tells {
+        if rejects && !*has_dead_letters {
             vertex.outputs.push(rejected_schema());
-            *tells = true;
+            *has_dead_letters = true;
         }
         match &mut vertex.body {
-            // Records have a time from here on: until now there was nothing to go by.
+            // This step is the first to provide an event time, so watermarks are generated after it.
             Body::Source {
                 head,
                 event_times: event_times @ None,
@@ -367,7 +371,7 @@ impl Lowering {
             }
             Body::Source { tail, .. } => tail.push(operator),
             Body::Operator { operators } => operators.push(operator),
-            Body::Sink { .. } => unreachable!("nobody takes the rows of a sink"),
+            Body::Sink { .. } => unreachable!("a sink has no output"),
         }
         vertex.outputs[0] = Arc::clone(schema);
         self.vertex_of[place] = number;

@@ -1,11 +1,11 @@
-//! Where the records of a stream come from.
+//! Sources of the typed API.
 
 use std::collections::BTreeMap;
 use std::fmt;
 use std::marker::PhantomData;
 use std::time::Duration;
 
-use super::nodes::Order;
+use super::nodes::TimeSettings;
 use super::record::{Rows, batches, schema};
 use super::timestamp::millis;
 use super::{JobError, Record, State};
@@ -13,10 +13,10 @@ use crate::batch::RecordBatch;
 use crate::connect::{self, ConnectError, Discovered, Intake, OptionError, Progress, Source, SourceContext, Split};
 use crate::dataflow::OpenSource;
 
-/// Where the records of a stream come from, and how far they may be out of order.
+/// A source of records, with its bound on out-of-orderness.
 ///
-/// Event time is that of the first records behind the source that have a `#[record(event_time)]`: its own, or those that steps
-/// without state make of them.
+/// The event time is that of the first record type with a `#[record(event_time)]` field: the source's own, or one that
+/// stateless steps derive from it.
 pub struct Origin<T> {
     from: From,
     disorder: Duration,
@@ -38,13 +38,13 @@ impl<T> fmt::Debug for Origin<T> {
     }
 }
 
-/// The options of a connector, of which one more is given.
+/// Sets a connector option.
 pub(super) fn with(options: &mut BTreeMap<String, String>, key: &str, value: &dyn ToString) {
     options.insert(key.to_owned(), value.to_string());
 }
 
 pub(super) fn no_option(key: &str) -> OptionError {
-    OptionError::new(key, "no options: only connectors have them")
+    OptionError::new(key, "no options, because only built-in connectors have them")
 }
 
 impl<T: Record> Origin<T> {
@@ -57,12 +57,12 @@ impl<T: Record> Origin<T> {
         }
     }
 
-    /// A connector of the engine: what SQL calls `WITH (connector = '...')`. Its records have the columns of a `T`.
+    /// A built-in connector, as in SQL's `WITH (connector = '...')`. Its records have the columns of a `T`.
     pub fn connector(name: &str) -> Origin<T> {
         Origin::new(From::Connector([("connector".to_owned(), name.to_owned())].into()))
     }
 
-    /// An option of the connector, as in SQL.
+    /// Sets a connector option, as in SQL.
     pub fn with(mut self, key: &str, value: impl ToString) -> Origin<T> {
         match &mut self.from {
             From::Connector(options) => with(options, key, &value),
@@ -71,13 +71,14 @@ impl<T: Record> Origin<T> {
         self
     }
 
-    /// How much earlier a record may be than the latest before it, of the same file or partition, without being late: 1 s
-    /// unless it is said. Results wait for so long.
+    /// Sets how much older a record may be than the latest one of its file or partition without being late. Results are
+    /// delayed by this much. The default is 1 s.
     pub fn disorder(self, disorder: Duration) -> Origin<T> {
         Origin { disorder, ..self }
     }
 
-    /// After how long without records a file or partition no longer holds up event time. Without this it always does.
+    /// Sets the idle timeout, after which a silent file or partition no longer holds back the watermark. By default
+    /// there is none.
     pub fn idle_after(self, idle: Duration) -> Origin<T> {
         Origin {
             idle: Some(idle),
@@ -85,7 +86,7 @@ impl<T: Record> Origin<T> {
         }
     }
 
-    /// Records that are there already: for tests and examples.
+    /// A source of in-memory records, for tests and examples.
     pub fn rows(records: impl IntoIterator<Item = T>) -> Origin<T> {
         let batches = batches(records);
         Origin::splits(["rows"], move |_: &str, position: Option<u64>| {
@@ -95,11 +96,12 @@ impl<T: Record> Origin<T> {
         })
     }
 
-    /// Files, partitions or whatever has `names`, each of which one worker reads at a time. `open` goes through the records of
-    /// one, each with the position behind it, and begins behind the position that it is given: nothing is lost or read twice
-    /// for good, whatever happens.
+    /// A source of named splits, such as files or partitions, each read by one worker at a time. `open` returns an
+    /// iterator over a split's records, each with the position after it, and resumes after the given position. This
+    /// makes the source exactly-once.
     ///
-    /// A job that is drained reads no further. The iterator must not wait: what has nothing to give for a while is a [`Source`], for [`Origin::custom`].
+    /// A drained job stops reading. The iterator must not block: to wait for data, implement [`Source`] and use
+    /// [`Origin::custom`].
     ///
     /// ```
     /// # use proffer_stream_engine::typed::{Origin, Record};
@@ -129,12 +131,12 @@ impl<T: Record> Origin<T> {
         Origin::custom(move |_| Ok(Box::new(splits)))
     }
 
-    /// A source of your own, whose batches have the columns of a `T`: [`batches`](super::batches) makes them.
+    /// A custom source whose batches have the columns of a `T`. [`batches`](super::batches) builds such batches.
     pub fn custom(open: impl FnOnce(&SourceContext) -> Result<Box<dyn Source>, ConnectError> + 'static) -> Origin<T> {
         Origin::new(From::Open(Box::new(open), None))
     }
 
-    pub(super) fn open(self, name: &str) -> Result<(OpenSource, Order), JobError> {
+    pub(super) fn open(self, name: &str) -> Result<(OpenSource, TimeSettings), JobError> {
         let wrong = |source| JobError::Options {
             name: name.to_owned(),
             source,
@@ -148,7 +150,7 @@ impl<T: Record> Origin<T> {
                 Box::new(move |context| connect::open_source(&schema, &options, context))
             }
         };
-        let order = Order {
+        let order = TimeSettings {
             disorder_ms: millis(self.disorder),
             idle: self.idle,
         };
@@ -156,17 +158,17 @@ impl<T: Record> Origin<T> {
     }
 }
 
-/// Goes through the records of a split: any iterator of records, each with the position behind it.
+/// The records of a split. Implemented for any iterator of records with the position after each.
 pub trait Records<T, P> {
-    /// Whether all records are there already, so that a job that is drained reads them to their end.
+    /// True if all records already exist, so that a drained job reads them to the end.
     const WHOLE: bool = false;
 
-    /// Whether it never ends, as far as is known.
+    /// Returns true if the split is known to be infinite.
     fn is_endless(&self) -> bool {
         false
     }
 
-    /// Reads some records, about `rows_max` at most, and returns the position behind them; none at the end.
+    /// Reads up to about `rows_max` records. Returns the position after them, or `None` at the end.
     fn read(&mut self, rows_max: usize, intake: &mut Intake) -> Option<P>;
 }
 
@@ -189,7 +191,7 @@ impl<T: Record, P, I: Iterator<Item = (T, P)>> Records<T, P> for I {
     }
 }
 
-/// Batches that are there, each with its number from 1.
+/// In-memory batches, each with its number from 1.
 struct Batches<I>(I);
 
 impl<T, I: Iterator<Item = (RecordBatch, u64)>> Records<T, u64> for Batches<I> {
@@ -229,11 +231,14 @@ where
     }
 
     fn open(&mut self, split: &str, position: Option<&[u8]>) -> Result<Box<dyn Split>, ConnectError> {
-        let read =
-            |position| P::get(position).map_err(|error| ConnectError::lost(format!("position in {split}"), error));
+        let read = |position| {
+            P::get(position).map_err(|error| {
+                ConnectError::lost(format!("failed to decode the stored position in split {split}"), error)
+            })
+        };
         let records = (self.open)(split, position.map(read).transpose()?);
         Ok(Box::new(Reading {
-            records: records.map_err(|error| ConnectError::again(format!("cannot open {split}"), error))?,
+            records: records.map_err(|error| ConnectError::again(format!("failed to open split {split}"), error))?,
             position: position.map(<[u8]>::to_vec).unwrap_or_default(),
             drained: false,
             of: PhantomData::<fn() -> (T, P)>,
@@ -265,7 +270,7 @@ impl<T, P: State, I: Records<T, P> + Send> Split for Reading<I, fn() -> (T, P)> 
         self.position.clear();
         position
             .put(&mut self.position)
-            .map_err(|error| ConnectError::lost("cannot write a position down", error))?;
+            .map_err(|error| ConnectError::lost("failed to encode the position of a split", error))?;
         Ok(Progress::More)
     }
 

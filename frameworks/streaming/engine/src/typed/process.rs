@@ -1,4 +1,4 @@
-//! What a program does with the records of one key after the other: it remembers something of each key, and can be woken.
+//! Keyed process functions: user code with state and timers per key.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -10,11 +10,10 @@ use super::{Record, Side, State, Timestamp};
 use crate::batch::{END, EventTime};
 use crate::operator::Output;
 
-/// What a program does with records that are grouped by a key, where no other step serves.
+/// A keyed process function, for logic that no built-in step covers.
 ///
-/// All records of a key come to one worker, in the order in which their source had them, and meet the state that the program
-/// has for the key. State and timers are part of the job's snapshots: a restart, also with another number of workers, goes on as
-/// if nothing had happened.
+/// All records of a key go to one worker, in source order, together with the key's state. State and timers are part of
+/// the job's snapshots, so they survive restarts and rescaling.
 ///
 /// ```
 /// use std::time::Duration;
@@ -28,7 +27,7 @@ use crate::operator::Output;
 ///     at: Timestamp,
 /// }
 ///
-/// /// Tells who has not been there for an hour.
+/// /// Reports users who have been absent for an hour.
 /// struct Absent;
 ///
 /// #[derive(Default, Serialize, Deserialize)]
@@ -67,35 +66,35 @@ use crate::operator::Output;
 /// # Ok::<(), Box<dyn std::error::Error>>(())
 /// ```
 pub trait Process<K, T>: 'static {
-    /// What is remembered of each key, from its first record on; at first, the default.
+    /// The state of each key. It starts as the default at the key's first record.
     type State: State;
-    /// What is given out.
+    /// The output record.
     type Output: Record;
 
-    /// Takes a record.
+    /// Processes a record.
     fn record(&mut self, record: &T, state: &mut Self::State, context: &mut Context<'_, K, Self::Output>);
 
-    /// How much older than the watermark the records may be that it gives out: so long, windows behind it wait for them.
+    /// How far output records may lag behind the watermark. Downstream windows wait this long for them.
     fn delay(&self) -> Duration {
         Duration::ZERO
     }
 
-    /// Takes note that the time has come for which a timer was set.
+    /// Handles a timer that has fired.
     fn timer(&mut self, timer: Timer, state: &mut Self::State, context: &mut Context<'_, K, Self::Output>) {
         let _ = (timer, state, context);
     }
 }
 
-/// When a program wants to be woken for a key. A key has any number of timers, but never two that are equal.
+/// A timer of a key. A key can have any number of timers, but equal ones are merged.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Timer {
-    /// When all records up to this moment were seen, as the watermark says. At the end of the input this is so for every moment.
+    /// Fires when the watermark reaches this event time. All such timers fire at the end of the input.
     Event(Timestamp),
-    /// When the clock of the worker says so. Those that are set at the end of the input are not waited for.
+    /// Fires at this processing time. Timers that are still pending at the end of the input are not waited for.
     Clock(Timestamp),
 }
 
-/// What a program does for one key beside changing its state.
+/// The context of a call of a [`Process`]: outputs, timers and clocks.
 #[derive(Debug)]
 pub struct Context<'call, K, O: Record> {
     pub(super) key: &'call K,
@@ -105,12 +104,12 @@ pub struct Context<'call, K, O: Record> {
     pub(super) output: &'call mut Output,
 }
 
-/// What came of a call.
+/// The buffered effects of a call.
 pub(super) struct Effects<O: Record> {
     pub(super) rows: Rows<O>,
     pub(super) sides: Rc<Sides>,
     pub(super) letters: Letters,
-    /// Timers to set, or to cancel.
+    /// Timers to set (true) or cancel (false).
     pub(super) timers: Vec<(Timer, bool)>,
     pub(super) rejected: Option<String>,
     pub(super) forget: bool,
@@ -125,12 +124,12 @@ impl<O: Record> std::fmt::Debug for Effects<O> {
 }
 
 impl<K, O: Record> Context<'_, K, O> {
-    /// The key whose turn it is.
+    /// The current key.
     pub fn key(&self) -> &K {
         self.key
     }
 
-    /// Gives a record out.
+    /// Emits a record.
     pub fn give(&mut self, record: &O) {
         self.effects.rows.push(record);
         if self.effects.rows.is_full() {
@@ -142,12 +141,14 @@ impl<K, O: Record> Context<'_, K, O> {
         }
     }
 
-    /// Gives a record out at a further output, which [`Stream::side`](super::Stream::side) reads. Where nobody does, it is dropped.
+    /// Emits a record to a side output, which [`Stream::side`](super::Stream::side) reads. It is dropped if there is no
+    /// reader.
     pub fn give_to<S: Record>(&mut self, side: Side<S>, record: &S) {
         self.effects.sides.give(side, record, self.output);
     }
 
-    /// Sends the record, or at a timer the key, to the job's [dead letters](super::Flow::dead_letters). The last reason counts.
+    /// Sends the record, or in a timer the key, to the job's [dead letters](super::Flow::dead_letters). The last reason
+    /// wins.
     pub fn reject(&mut self, reason: impl Into<String>) {
         self.effects.rejected = Some(reason.into());
     }
@@ -157,27 +158,28 @@ impl<K, O: Record> Context<'_, K, O> {
         self.effects.timers.push((timer, true));
     }
 
-    /// Takes a timer of this key back, if it was set.
+    /// Cancels a timer of this key, if it is set.
     pub fn cancel(&mut self, timer: Timer) {
         self.effects.timers.push((timer, false));
     }
 
-    /// Forgets the state of this key after this call. Timers stay set.
+    /// Deletes the state of this key after this call. Its timers stay set.
     pub fn forget(&mut self) {
         self.effects.forget = true;
     }
 
-    /// How far event time has come: all records up to this moment were seen, but for late ones. None before anything is known.
+    /// The current watermark: all records up to this time have been seen, except late ones. `None` before the first
+    /// watermark.
     pub fn watermark(&self) -> Option<Timestamp> {
         (self.watermark > EventTime::MIN).then(|| Timestamp::from_millis(self.watermark))
     }
 
-    /// Whether the input has ended. Timers that set others again and again must stop to then.
+    /// Returns true once the input has ended. Timers that keep setting new timers must stop then.
     pub fn is_end(&self) -> bool {
         self.watermark == END
     }
 
-    /// The time of the worker's clock.
+    /// The current processing time.
     pub fn now(&self) -> Timestamp {
         Timestamp::from_millis(self.now_ms)
     }

@@ -103,7 +103,7 @@ impl Sides {
     }
 
     /// Whether output 1 has what is rejected.
-    pub(super) fn tells(&self) -> bool {
+    pub(super) fn has_dead_letters(&self) -> bool {
         matches!(self, Sides::Named(_))
     }
 

@@ -7,7 +7,7 @@ use std::rc::Rc;
 use super::destination::Destination;
 use super::each::{Each, Filter, Part};
 use super::keyed::Keyed;
-use super::nodes::{Node, Place, Shared, Step};
+use super::nodes::{Node, Shared, Step, StepOutput};
 use super::record::{Rows, schema};
 use super::{JobError, Record, Side};
 use crate::dataflow::Route;
@@ -20,7 +20,7 @@ use crate::operator::{Operator, Output};
 #[must_use = "a stream that nobody reads has no effect"]
 pub struct Stream<T> {
     pub(super) nodes: Shared,
-    pub(super) place: Place,
+    pub(super) place: StepOutput,
     of: PhantomData<fn() -> T>,
 }
 
@@ -37,7 +37,7 @@ impl<T> fmt::Debug for Stream<T> {
 }
 
 impl<T> Stream<T> {
-    pub(super) fn at(nodes: &Shared, place: Place) -> Stream<T> {
+    pub(super) fn at(nodes: &Shared, place: StepOutput) -> Stream<T> {
         Stream {
             nodes: Rc::clone(nodes),
             place,
@@ -142,7 +142,7 @@ impl<T: Record> Stream<T> {
             return Stream::at(&lost.nodes, lost.place);
         };
         let port = place.port;
-        let raw = Stream::<S>::at(&self.nodes, Place { node, port });
+        let raw = Stream::<S>::at(&self.nodes, StepOutput { node, port });
         if place.skip == 0 {
             return raw;
         }

@@ -8,7 +8,7 @@ use super::aggregate::{Aggregates, Count, Of};
 use super::each::Prepare;
 use super::fold::{Fold, Reduced};
 use super::keyed::{Keyed, key_columns, stateful};
-use super::nodes::Make;
+use super::nodes::OperatorFactory;
 use super::process::Process;
 use super::record::schema;
 use super::side::Sides;
@@ -178,7 +178,7 @@ impl<K: Record, T: Timed, F: FnMut(&T) -> K + 'static> Windowed<K, T, F> {
         keyed.nodes.borrow_mut().widen(keyed.place.node, input.clone());
         let sides = Rc::new(Sides::late(late, input.clone()));
         let result = output.clone();
-        let make: Make = Box::new(move |_| operator::<K>(window, &input, result, planned, lateness_ms));
+        let make: OperatorFactory = Box::new(move |_| operator::<K>(window, &input, result, planned, lateness_ms));
         let inputs = vec![(keyed.place, key_columns::<K>())];
         stateful(&keyed.nodes, kind, inputs, output, sides, Wants::Time, make)
     }

@@ -4,10 +4,10 @@ use super::CallError;
 use crate::batch::{DataType, EVENT_TIME};
 use crate::expr::Expr;
 use crate::expr::function::{Change, Ends, Function, Math, Part, Unit};
-use crate::expr::types::{is_number, is_integer};
+use crate::expr::types::{is_integer, is_number};
 use crate::expr::value::{INTERVAL, type_name};
 
-use ArgumentType::{Float, Text, Time, Integer};
+use ArgumentType::{Float, Integer, Text, Time};
 
 /// The expected type of an argument.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -40,7 +40,7 @@ impl ArgumentType {
         }
     }
 
-pub(super) fn take(self, expr: Expr, argument: usize, name: &str) -> Result<Expr, CallError> {
+    pub(super) fn take(self, expr: Expr, argument: usize, name: &str) -> Result<Expr, CallError> {
         if self.accepts(&expr.data_type) {
             return Ok(expr.cast_to(&self.data_type()));
         }
@@ -51,7 +51,6 @@ pub(super) fn take(self, expr: Expr, argument: usize, name: &str) -> Result<Expr
         );
         Err(CallError::at(argument, message))
     }
-}
 
     fn accepts(self, data_type: &DataType) -> bool {
         match self {
@@ -76,7 +75,12 @@ pub(super) struct Signature {
     returns: DataType,
 }
 
-const fn fixed(name: &'static str, parameters: &'static [ArgumentType], function: Function, returns: DataType) -> Signature {
+const fn fixed(
+    name: &'static str,
+    parameters: &'static [ArgumentType],
+    function: Function,
+    returns: DataType,
+) -> Signature {
     with_optional(name, parameters, parameters.len(), function, returns)
 }
 
@@ -156,7 +160,13 @@ pub(super) static SIGNATURES: &[Signature] = &[
         Function::Substring,
         DataType::Utf8,
     ),
-    with_optional("SUBSTR", &[Text, Integer, Integer], 2, Function::Substring, DataType::Utf8),
+    with_optional(
+        "SUBSTR",
+        &[Text, Integer, Integer],
+        2,
+        Function::Substring,
+        DataType::Utf8,
+    ),
     fixed("LEFT", &[Text, Integer], Function::Left(true), DataType::Utf8),
     fixed("RIGHT", &[Text, Integer], Function::Left(false), DataType::Utf8),
     many("CONCAT", 1, Function::Concat),
@@ -211,7 +221,11 @@ pub(super) static SIGNATURES: &[Signature] = &[
 
 impl Signature {
     pub(super) fn call(&self, arguments: Vec<Expr>) -> Result<Expr, CallError> {
-        let most = if self.variadic { usize::MAX } else { self.parameters.len() };
+        let most = if self.variadic {
+            usize::MAX
+        } else {
+            self.parameters.len()
+        };
         if !(self.arguments_min..=most).contains(&arguments.len()) {
             let parameters: Vec<&str> = self.parameters.iter().map(|parameters| parameters.name()).collect();
             let variadic = if self.variadic { ", ..." } else { "" };
@@ -226,12 +240,15 @@ impl Signature {
         let last = self.parameters.last().copied().unwrap_or(ArgumentType::Any);
         let parameters = self.parameters.iter().copied().chain(std::iter::repeat(last));
         let mut typed = Vec::with_capacity(arguments.len());
-        for (place, (argument, parameters)) in arguments.into_iter().zip(parameters).enumerate() {
-            typed.push(parameters.take(argument, place, self.name)?);
+        for (place, (argument, parameter)) in arguments.into_iter().zip(parameters).enumerate() {
+            typed.push(parameter.take(argument, place, self.name)?);
         }
         let nullable = self.function != Function::Now;
-        Ok(Expr::typed(self.function.clone(), typed, self.returns.clone(), nullable))
+        Ok(Expr::typed(
+            self.function.clone(),
+            typed,
+            self.returns.clone(),
+            nullable,
+        ))
     }
 }
-
-impl ArgumentType {
