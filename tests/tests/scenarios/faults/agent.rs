@@ -1,4 +1,4 @@
-//! An agent ends at any place of its work.
+//! Crashes an agent at each of its failpoints.
 
 use anyhow::Context;
 use proffer_agent::faults::*;
@@ -6,9 +6,9 @@ use proffer_faults::Failpoint;
 use proffer_tests::{Cluster, DEADLINE, faults, require_isolation};
 
 use super::Tasks;
-use crate::failover::Playing;
+use crate::failover::SchedulerHandle;
 
-/// Where it comes while tasks begin and end.
+/// Failpoints in the life cycle of tasks.
 pub(super) const RUNNING: &[Failpoint] = &[
     JOURNAL_BEFORE_WRITE,
     JOURNAL_WRITTEN,
@@ -19,9 +19,9 @@ pub(super) const RUNNING: &[Failpoint] = &[
     ACKNOWLEDGED,
     RELEASE_BEFORE_RECORDS,
 ];
-/// Where it comes when it is started.
+/// Failpoints at start-up.
 pub(super) const STARTING: &[Failpoint] = &[JOURNAL_BEFORE_RENAME, JOURNAL_RENAMED];
-/// Where it comes when it removes old sandboxes.
+/// Failpoints in sandbox garbage collection.
 pub(super) const CLEANING: &[Failpoint] = &[SANDBOX_BEFORE_REMOVAL, SANDBOX_REMOVED];
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -32,12 +32,12 @@ async fn an_agent_that_ends_at_any_place_loses_no_task_and_starts_none_twice() -
         .faults()
         .agent_arg("--gc-delay=1");
     let mut cluster = cluster.start().await?;
-    let mut framework = Playing::start(cluster.masters(), "faults").await?;
+    let mut framework = SchedulerHandle::start(cluster.masters(), "faults").await?;
     let mut tasks = Tasks::below(cluster.local().directory().to_owned());
 
     // At the first hit, and at a later one.
     for (place, hit) in RUNNING.iter().flat_map(|place| [(*place, 1), (*place, 2)]) {
-        let begun = |tasks: &mut Tasks, framework: &Playing| framework.want(tasks.short()).map(drop);
+        let begun = |tasks: &mut Tasks, framework: &SchedulerHandle| framework.want(tasks.short()).map(drop);
         begun(&mut tasks, &framework)?;
         framework.launch(tasks.gated()).await?;
         let agent = cluster.agent(0);
