@@ -9,7 +9,9 @@ use std::process::{Child, Command, Output, Stdio};
 use proffer_sdk::state::{Outcome, State};
 use proffer_sdk::testing::FakeMaster;
 use proffer_stream_engine::key::mix;
-use proffer_streaming::assignment::{ASSIGNMENT_VARIABLE, Assignment, Current, Ended, Program, Tuning, snapshot_key};
+use proffer_streaming::assignment::{
+    ASSIGNMENT_VARIABLE, Assignment, CommitEntry, Ended, Program, Tuning, snapshot_key,
+};
 
 use crate::running::{lines, until};
 
@@ -118,9 +120,9 @@ async fn a_program_is_the_workers_of_its_job() {
     let master = FakeMaster::start().await;
     let state = State::of(master.masters(), "streaming");
     // What a scheduler does before it launches an attempt.
-    let begin = Current {
+    let begin = CommitEntry {
         attempt: 1,
-        ..Current::default()
+        ..CommitEntry::default()
     };
     let entry = state
         .compare_and_set(snapshot_key("words"), 0, serde_json::to_vec(&begin).unwrap())
@@ -167,6 +169,6 @@ async fn a_program_is_the_workers_of_its_job() {
     }
     assert_eq!(lines(&counts), expected);
     let entry = state.get(snapshot_key("words")).await.unwrap().unwrap();
-    let current: Current = serde_json::from_slice(&entry.value).unwrap();
+    let current: CommitEntry = serde_json::from_slice(&entry.value).unwrap();
     assert_eq!(current.ended, Some(Ended::Finished));
 }

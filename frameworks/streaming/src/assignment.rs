@@ -1,12 +1,12 @@
-//! What the scheduler tells a worker, and what the first worker of a job tells whoever asks.
+//! The protocol between the scheduler and workers: the assignment of a worker, and the commit entry of a job.
 //!
-//! The scheduler places an attempt and gives each worker its [`Assignment`] in the environment of its task. From then on the
-//! workers need nobody but the masters: worker 0 gathers the snapshots of all, and names the newest one that counts in the
-//! masters' state, under [`snapshot_key`], by one compare-and-set. So a job goes on while its scheduler is away, and a worker
-//! of an old attempt can commit nothing: the scheduler writes the number of the new attempt there before it launches it, and
-//! changes nothing else in the entry but, where it wants, the savepoints.
+//! The scheduler places an attempt and passes each worker its [`Assignment`] in the task's environment. From then on
+//! the workers depend only on the masters: worker 0 collects all parts of a snapshot and commits it with one
+//! compare-and-set on [`snapshot_key`]. So a job keeps running without its scheduler. Before it launches an attempt,
+//! the scheduler writes the attempt's number into that entry, which fences out older workers. Apart from the savepoint
+//! list, it changes nothing else there.
 //!
-//! How a running job is looked at and stopped, and what the ends of its workers mean, is in [`crate::report`].
+//! [`crate::report`] has the workers' HTTP API and exit codes.
 
 use std::time::Duration;
 
@@ -15,46 +15,48 @@ use serde::{Deserialize, Serialize};
 /// The environment variable that holds a worker's [`Assignment`] as JSON.
 pub const ASSIGNMENT_VARIABLE: &str = "PROFFER_STREAM_ASSIGNMENT";
 
-/// The environment variable that holds the secret of an attempt. Its workers know each other by it, and encrypt what they say from host to host.
+/// The environment variable with the secret of an attempt. Workers use it to authenticate each other and to encrypt
+/// traffic between hosts.
 pub const SECRET_VARIABLE: &str = "PROFFER_STREAM_SECRET";
 
-/// The environment variable that holds the version of the job's entry at which a user last chose the job's state, by a savepoint or
-/// by a new run; 0 if nobody did. Workers ignore the commit records of attempts that began earlier. An older scheduler does not set
-/// it, and then workers neither read nor write commit records.
+/// The environment variable with the version of the job's entry at which a user last reset the job's state, to a
+/// savepoint or by a new run; 0 if never. Workers ignore the commit records of attempts that began earlier. An older
+/// scheduler does not set it, and then workers neither read nor write commit records.
 pub const RESET_VARIABLE: &str = "PROFFER_STREAM_RESET_VERSION";
 
-/// How long the cleanup of a job is tried. By then Kafka has aborted transactions with the default timeout.
+/// How long the cleanup of a job is retried. By then Kafka has aborted transactions with the default timeout.
 pub(crate) const CLEANUP_TIMEOUT: Duration = Duration::from_secs(15 * 60);
 
-/// What a worker is to do.
+/// The configuration of one worker.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Assignment {
-    /// The job's [id](proffer_stream_engine::job_id): 1 to 128 of `a-z A-Z 0-9 . _ -`, and no dot at its beginning.
+    /// The job's [id](proffer_stream_engine::job_id): 1 to 128 of `a-z A-Z 0-9 . _ -`, without a leading dot.
     pub job: String,
-    /// The attempt: greater than that of any worker before.
+    /// The attempt number, which is higher than all earlier ones.
     pub attempt: u64,
-    /// Which of the peers this worker is, from 0.
+    /// This worker's index in `peers`.
     pub index: usize,
-    /// The data-plane addresses of all workers in order, `host:port`, this one included. None in a cleanup task, which
-    /// only ends the open transactions of a job: workers of older releases refuse that, and do not run the job.
+    /// The `host:port` data addresses of all workers, including this one. Empty for a cleanup task, which only aborts
+    /// or commits the job's open transactions. Workers of older releases reject an empty list, and so do not run the
+    /// job.
     pub peers: Vec<String>,
-    /// What whoever gives orders to the workers of this attempt shows them: 1 to 32 bytes of printable ASCII.
+    /// The bearer token for control requests to this attempt: 1 to 32 bytes of printable ASCII.
     pub token: String,
-    /// What the job computes.
+    /// The job's program.
     pub program: Program,
-    /// How long an epoch is, in milliseconds.
+    /// The snapshot interval.
     pub epoch_ms: u64,
-    /// Where snapshots are: an absolute path.
+    /// The snapshot store: an absolute path.
     pub store: String,
     /// The masters, `host:port[,host:port...]`.
     pub masters: String,
-    /// The namespace of the masters' state that the job is kept in.
+    /// The job's namespace in the masters' state.
     pub namespace: String,
-    /// The snapshot from which the attempt begins.
-    pub begin: Current,
-    /// The version of the state's entry that holds `begin`.
+    /// The commit entry that the attempt starts from.
+    pub begin: CommitEntry,
+    /// The version of that entry.
     pub version: u64,
-    /// What seldom needs to be set.
+    /// Advanced settings.
     #[serde(default)]
     pub tuning: Tuning,
 }
@@ -65,31 +67,31 @@ impl Assignment {
     }
 }
 
-/// What a job computes.
+/// The program of a job.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Program {
-    /// A script of SQL statements whose queries without windows answer at the end of their input.
+    /// A SQL script whose queries without windows emit results at the end of their input.
     Sql(String),
-    /// A script of SQL statements whose queries without windows answer while their input goes on.
+    /// A SQL script whose queries without windows emit updates continuously.
     UpdatingSql(String),
-    /// What the worker's own program defines in Rust.
+    /// The Rust job that the worker's executable defines.
     Own,
 }
 
-/// What seldom needs to be set. Fields that are not given have their defaults.
+/// Advanced settings. Missing fields have their defaults.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Tuning {
-    /// How long to wait for the peers at the start, in milliseconds.
+    /// The timeout for connecting to the peers at start-up.
     pub connect_ms: u64,
-    /// After how long without a word a peer counts as gone, in milliseconds.
+    /// The heartbeat timeout of a peer.
     pub silence_ms: u64,
-    /// For how long nothing may move, though an epoch waits for its end, before the job is started anew; in milliseconds.
+    /// The job restarts if an epoch is pending and nothing progresses for this long.
     pub stall_ms: u64,
-    /// How many epochs may have begun that do not count yet.
+    /// The maximum number of uncommitted epochs.
     pub epochs_in_flight_max: u64,
-    /// How many bytes a worker may have under way to others.
+    /// The maximum number of bytes that a worker may have in flight to others.
     pub credit_bytes: u64,
 }
 
@@ -105,69 +107,69 @@ impl Default for Tuning {
     }
 }
 
-/// What counts of a job: the entry [`snapshot_key`].
+/// The commit entry of a job, stored under [`snapshot_key`].
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Current {
-    /// The newest attempt; nobody else may commit.
+pub struct CommitEntry {
+    /// The latest attempt. No other may commit.
     pub attempt: u64,
-    /// The newest epoch whose snapshot counts; 0 before the first, and `u64::MAX` when all input was read to its end.
+    /// The latest committed epoch; 0 before the first, and `u64::MAX` after the end of all input.
     pub epoch: u64,
-    /// Where that snapshot's manifest is in the job's store.
+    /// The path of that snapshot's manifest in the job's store.
     pub manifest: Option<String>,
-    /// Snapshots that are kept because somebody asked for them. What is taken out of the list is removed from the store.
+    /// The savepoints. One that is removed from this list is deleted from the store.
     #[serde(default)]
     pub savepoints: Vec<Savepoint>,
-    /// How the job ended; none while it runs or is to be started again. All of its output can be seen when this is written, and
-    /// it does not matter any more how the workers end. Only the epoch does not say so.
+    /// Set when the job has finished or stopped. All output is visible by then, and the workers' exit codes no longer
+    /// matter. The epoch alone does not guarantee that.
     #[serde(default)]
     pub ended: Option<Ended>,
-    /// What each step had done when the job ended.
+    /// The final counters of each vertex.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub totals: Vec<Total>,
+    pub totals: Vec<VertexTotals>,
 }
 
-/// What a step of a job had done when the job ended. Counts are those of the last attempt.
+/// The final counters of a vertex, for the last attempt.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Total {
-    /// Its name.
+pub struct VertexTotals {
+    /// The name of the vertex.
     pub name: String,
-    /// Rows that came in; at a source, rows that were read.
+    /// Input rows; for a source, rows read.
     pub rows_in: u64,
-    /// Rows that were given out.
+    /// Output rows.
     pub rows_out: u64,
-    /// Bytes that were read from outside.
+    /// Bytes read from external systems.
     pub bytes_in: u64,
-    /// Records that could not be made rows.
+    /// Records that failed to decode.
     pub rejected: u64,
-    /// Rows that came too late for what they belong to.
+    /// Late rows.
     pub late: u64,
 }
 
-/// A snapshot that is kept.
+/// A snapshot that is retained on request.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Savepoint {
-    /// The epoch behind which it is.
+    /// The last epoch that it includes.
     pub epoch: u64,
-    /// Where its manifest is in the job's store.
+    /// The path of its manifest in the job's store.
     pub manifest: String,
-    /// When it was made, in milliseconds since the Unix epoch.
+    /// Its creation, as Unix time in milliseconds.
     pub at_ms: u64,
 }
 
-/// How a job ended that did not fail.
+/// The way in which a job completed successfully.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Ended {
-    /// All of its input was read to its end, or drained.
+    /// It reached the end of its input, or was drained.
     Finished,
-    /// It was stopped with a savepoint, the newest of the list, from which it can go on.
+    /// It stopped with a savepoint, the last in the list, and can resume from it.
     Savepoint,
 }
 
-/// What the keys begin with that [`snapshot_key`] gives.
-pub(crate) const SNAPSHOT: &str = "snapshot/";
+/// The prefix of [`snapshot_key`].
+pub(crate) const SNAPSHOT_PREFIX: &str = "snapshot/";
 
 /// The key of the entry that names a job's committed snapshot. `job` is the job's id.
 pub fn snapshot_key(job: &str) -> String {
-    format!("{SNAPSHOT}{job}")
+    format!("{SNAPSHOT_PREFIX}{job}")
 }

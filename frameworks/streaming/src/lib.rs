@@ -1,16 +1,16 @@
-//! The bundled framework for streaming jobs, which run beside the services whose data they process.
+//! The bundled framework for streaming jobs.
 //!
-//! | module | what it holds |
+//! | module | contents |
 //! |---|---|
-//! | [`scheduler`] | the framework: launches the workers of each [`scheduler::JobSpec`], and restarts them from the latest snapshot when something fails |
-//! | [`worker`] | what runs in each task: one process, with one thread for the dataflow of `proffer-stream-engine` |
-//! | [`assignment`], [`report`] | what the scheduler tells a worker, and what a worker reports |
-//! | [`main`] | makes a program of a job in Rust |
+//! | [`scheduler`] | launches the workers of each [`scheduler::JobSpec`], and restarts them from the latest snapshot after a failure |
+//! | [`worker`] | the process in each task, with one thread for the dataflow of `proffer-stream-engine` |
+//! | [`assignment`], [`report`] | the protocol between scheduler and workers |
+//! | [`main`] | the entry point of a job written in Rust |
 //!
-//! # Which snapshot counts
-//! At the end of each epoch the workers of a job write a snapshot. One entry in the masters' state says which snapshot
-//! counts. Worker 0 of the latest attempt writes it. Before the scheduler launches an attempt, it writes the attempt's
-//! number there. So nothing that an earlier worker does can count, and a job goes on while its scheduler is away.
+//! # Snapshot commits
+//! At the end of each epoch the workers of a job write a snapshot. Worker 0 of the latest attempt commits it by
+//! updating one entry in the masters' state. Before the scheduler launches an attempt, it writes the attempt's number
+//! into that entry. So older workers cannot commit, and a job keeps running without its scheduler.
 
 pub mod assignment;
 #[cfg(test)]

@@ -1,11 +1,11 @@
-//! Jobs as Prometheus reads them: how they are, and what each step of them does.
+//! Prometheus metrics from the status reports of workers.
 
 use std::fmt::Write as _;
 
 use crate::report::{Phase, Status, Vertex};
 
-/// What workers tell of their jobs.
-pub(crate) fn of_reports(reports: &[&Status]) -> String {
+/// Renders the metrics of jobs and their vertices.
+pub(crate) fn render_reports(reports: &[&Status]) -> String {
     let mut text = String::new();
     for (name, kind, help, value) in REPORT {
         head(&mut text, name, kind, help);
@@ -32,14 +32,14 @@ pub(crate) fn of_reports(reports: &[&Status]) -> String {
     text
 }
 
-/// Its name, its type, what it says, and its value.
-type OfReport = (&'static str, &'static str, &'static str, fn(&Status) -> f64);
+/// Name, type, help text and value.
+type JobMetric = (&'static str, &'static str, &'static str, fn(&Status) -> f64);
 
-const REPORT: [OfReport; 10] = [
-    ("attempt", "gauge", "Number of the present attempt", |report| {
+const REPORT: [JobMetric; 10] = [
+    ("attempt", "gauge", "Number of the current attempt", |report| {
         report.attempt as f64
     }),
-    ("running", "gauge", "Whether the attempt runs", |report| {
+    ("running", "gauge", "Whether the attempt is running", |report| {
         f64::from(u8::from(report.phase == Phase::Running))
     }),
     ("workers", "gauge", "Number of workers of the job", |report| {
@@ -48,13 +48,13 @@ const REPORT: [OfReport; 10] = [
     (
         "workers_alive",
         "gauge",
-        "Number of workers that are connected and answer",
+        "Number of connected, responsive workers",
         |report| report.alive as f64,
     ),
     (
         "committed_age_seconds",
         "gauge",
-        "Age of the newest snapshot that counts",
+        "Age of the latest committed snapshot",
         |report| report.committed_age_ms as f64 / 1e3,
     ),
     (
@@ -69,10 +69,10 @@ const REPORT: [OfReport; 10] = [
     (
         "snapshot_new_bytes",
         "gauge",
-        "Size of the part of it that earlier snapshots did not have",
+        "Incremental size of the newest snapshot",
         |report| report.snapshot.unwrap_or_default().new_bytes as f64,
     ),
-    ("troubles", "gauge", "Number of present problems", |report| {
+    ("troubles", "gauge", "Number of current problems", |report| {
         report.troubles.len() as f64
     }),
     (
@@ -83,52 +83,49 @@ const REPORT: [OfReport; 10] = [
     ),
 ];
 
-type Metric = (&'static str, &'static str, &'static str, fn(&Vertex) -> Option<f64>);
+type VertexMetric = (&'static str, &'static str, &'static str, fn(&Vertex) -> Option<f64>);
 
-const VERTEX: [Metric; 10] = [
-    ("rows_in_total", "counter", "Number of rows that came in", |vertex| {
+const VERTEX: [VertexMetric; 10] = [
+    ("rows_in_total", "counter", "Number of input rows", |vertex| {
         Some(vertex.rows_in as f64)
     }),
-    ("rows_out_total", "counter", "Number of rows that went out", |vertex| {
+    ("rows_out_total", "counter", "Number of output rows", |vertex| {
         Some(vertex.rows_out as f64)
     }),
     (
         "bytes_in_total",
         "counter",
-        "Number of bytes that were read from outside",
+        "Number of bytes read from external systems",
         |vertex| Some(vertex.bytes_in as f64),
     ),
     (
         "rejected_total",
         "counter",
-        "Number of records that could not be read as rows",
+        "Number of records that failed to decode",
         |vertex| Some(vertex.rejected as f64),
     ),
-    ("late_total", "counter", "Number of rows that came too late", |vertex| {
+    ("late_total", "counter", "Number of late rows", |vertex| {
         Some(vertex.late as f64)
     }),
     (
         "busy_ratio",
         "gauge",
-        "Share of the workers' time that the step uses",
+        "Fraction of the workers' time that the vertex uses",
         |vertex| Some(vertex.busy),
     ),
     (
         "held_back_ratio",
         "gauge",
-        "Share of the time in which the step may not read",
+        "Fraction of time that the vertex is under backpressure",
         |vertex| Some(vertex.held_back),
     ),
-    (
-        "state_bytes",
-        "gauge",
-        "Memory that the state of the step uses",
-        |vertex| Some(vertex.state_bytes as f64),
-    ),
+    ("state_bytes", "gauge", "Memory usage of the vertex's state", |vertex| {
+        Some(vertex.state_bytes as f64)
+    }),
     (
         "watermark_seconds",
         "gauge",
-        "Watermark of the step, in seconds since 1970",
+        "Watermark of the vertex, as Unix time",
         |vertex| Some(vertex.watermark_ms? as f64 / 1e3),
     ),
     (

@@ -1,5 +1,5 @@
-//! Programs of one's own that are streaming jobs. One program does it all: it runs its job in its own process to try it out, says
-//! how the cluster is to run it, and is each of the job's workers there.
+//! The entry point of a Rust job. One executable runs the job locally, prints its specification, and serves as its
+//! workers.
 
 use std::collections::BTreeMap;
 use std::io::{self, Write as _};
@@ -17,20 +17,21 @@ use crate::assignment::ASSIGNMENT_VARIABLE;
 use crate::report::Exit;
 use crate::worker;
 
-/// The argument with which a program runs its job by itself.
+/// The flag that runs the job locally.
 const LOCAL: &str = "--local";
 
-/// How often somebody who tries a job out is told what is wrong with it.
-const TELL_EVERY: Duration = Duration::from_millis(200);
+/// The interval at which a local run prints problems.
+const REPORT_INTERVAL: Duration = Duration::from_millis(200);
 
-/// Runs a program that is a streaming job: what its `main` ends with.
+/// Runs a program that is a streaming job. Return the result from `main`.
 ///
-/// - Where the streaming framework has started it, it is a worker of the job.
-/// - With the argument `--local` it runs the job in its own process, on one thread, or on four with `--local=4`. An interrupt
-///   (Ctrl-C) ends the input: what was read by then is computed, and written. A second one ends the job at once.
-/// - Else it runs nothing, and prints the specification with which `proffer stream run` runs it on a cluster.
+/// - If the streaming framework started the process, it runs as a worker.
+/// - With `--local` it runs the job in this process on one thread, or with `--local=4` on four. Ctrl-C drains the job:
+///   the input read so far is processed and written. A second Ctrl-C stops it at once.
+/// - Otherwise it prints a specification for `proffer stream run`.
 ///
-/// All other arguments are the program's own. Its workers are given the same, and must make the same job of them.
+/// All other arguments belong to the program. Its workers get the same arguments, and must build the same job from
+/// them.
 ///
 /// ```
 /// use std::process::ExitCode;
@@ -73,7 +74,7 @@ pub fn main(job: Job) -> ExitCode {
     }
 }
 
-/// On how many threads an argument wants the job to run here, if it is about that.
+/// Parses the thread count, if the argument is `--local`.
 fn threads(argument: &str) -> Option<Result<usize, String>> {
     let number = match argument.strip_prefix(LOCAL)? {
         "" => return Some(Ok(1)),
@@ -86,7 +87,7 @@ fn threads(argument: &str) -> Option<Result<usize, String>> {
     Some(threads.ok_or_else(|| format!("{LOCAL}={number}: expected 1 to 256 threads")))
 }
 
-/// Runs the job in this process, and tells meanwhile what is wrong.
+/// Runs the job in this process, and prints problems as they occur.
 fn run(job: &Job, threads: usize) -> Result<(), (Exit, String)> {
     job.graph().map_err(|error| (Exit::Program, error.to_string()))?;
     let handle = Handle::default();
@@ -96,26 +97,26 @@ fn run(job: &Job, threads: usize) -> Result<(), (Exit, String)> {
         let (job, handle) = (job.clone(), handle.clone());
         thread::spawn(move || tell.send(job.run_in(Local::new(job.name(), threads), &handle)));
     }
-    let (mut told, mut known) = (0, BTreeMap::new());
+    let (mut printed_count, mut known) = (0, BTreeMap::new());
     let outcome = loop {
-        let outcome = ended.recv_timeout(TELL_EVERY);
+        let outcome = ended.recv_timeout(REPORT_INTERVAL);
         let troubles = handle.troubles();
-        for (step, trouble) in &troubles[told..] {
-            // What goes on is said again and again.
+        for (step, trouble) in &troubles[printed_count..] {
+            // A persistent problem is reported repeatedly, so print only changes.
             if known.insert(step.clone(), trouble.clone()).as_ref() != Some(trouble) {
-                eprintln!("{step}: {}", trouble.as_deref().unwrap_or("is well again"));
+                eprintln!("{step}: {}", trouble.as_deref().unwrap_or("recovered"));
             }
         }
-        told = troubles.len();
+        printed_count = troubles.len();
         match outcome {
             Err(RecvTimeoutError::Timeout) => {}
-            Err(RecvTimeoutError::Disconnected) => return Err((Exit::Defect, "the job has panicked".to_owned())),
+            Err(RecvTimeoutError::Disconnected) => return Err((Exit::Defect, "the job panicked".to_owned())),
             Ok(outcome) => break outcome,
         }
     };
     match outcome {
         Ok(Outcome::Finished) => Ok(()),
-        Ok(Outcome::Stopped) => Err((Exit::Fault, "stopped before its input had ended".to_owned())),
+        Ok(Outcome::Stopped) => Err((Exit::Fault, "stopped before the end of its input".to_owned())),
         Err(error) => Err((Exit::Fault, with_causes(&error))),
     }
 }
@@ -129,19 +130,24 @@ fn end_when_interrupted(handle: Handle) {
             handle.stop();
         }
     };
-    // Where no signal can be listened to, an interrupt ends the process, as it does any other.
+    // Without a signal handler, Ctrl-C terminates the process as usual.
     if let Ok(runtime) = tokio::runtime::Builder::new_current_thread().enable_all().build() {
         thread::spawn(move || runtime.block_on(listen));
     }
 }
 
-/// Prints how the program is run on a cluster.
+/// Prints the job's specification.
 fn print(job: &Job, arguments: &[String]) -> Result<(), (Exit, String)> {
     job.graph().map_err(|error| (Exit::Program, error.to_string()))?;
-    let program = std::env::current_exe().map_err(|error| (Exit::Defect, format!("where is this program? {error}")))?;
+    let program = std::env::current_exe().map_err(|error| {
+        (
+            Exit::Defect,
+            format!("failed to find the path of this executable: {error}"),
+        )
+    })?;
     let text = specification(job.name(), &program, arguments);
     let printed = io::stdout().write_all(text.as_bytes());
-    printed.map_err(|error| (Exit::Fault, format!("cannot print: {error}")))
+    printed.map_err(|error| (Exit::Fault, format!("failed to write to standard output: {error}")))
 }
 
 fn specification(job: &str, program: &Path, arguments: &[String]) -> String {
@@ -153,9 +159,9 @@ fn specification(job: &str, program: &Path, arguments: &[String]) -> String {
     // JSON is YAML, too.
     let command = serde_json::json!(command);
     format!(
-        "# This program is a streaming job. In its own process it runs with the further argument {LOCAL};\n\
-         # on a cluster, where this text is in a file {name}.yaml, with `proffer stream run {name}.yaml`.\n\
-         name: {name:?}\nprogram: {command}\n"
+        "# This program is a streaming job. To run it locally, add the argument {LOCAL}.\n# To run it on a \
+         cluster, save this text as {name}.yaml and use `proffer stream run {name}.yaml`.\nname: \
+         {name:?}\nprogram: {command}\n"
     )
 }
 

@@ -13,8 +13,8 @@ pub(crate) fn report(report: &mut Status) {
         let name = &report.job;
         trouble.text = match trouble.place.starts_with(STALL_PREFIX) {
             true => format!(
-                "stalled by a file or partition without rows; the source option idle_ms stops the wait. `proffer stream show \
-                 {name}` names it, for callers with `read`"
+                "stalled by an idle file or partition; set the source option idle_ms to skip it. With the \
+                 `read` permission, `proffer stream show {name}` names it"
             ),
             false => hint(name),
         };
@@ -25,7 +25,7 @@ pub(crate) fn hint(name: &str) -> String {
     format!("`proffer stream show {name}` has the error, for callers with `read`")
 }
 
-/// A path holds the job's uid, which keeps workers with the same Unix user out of each other's snapshots.
+/// A path contains the job's uid, which keeps workers with the same Unix user out of each other's snapshots.
 pub(crate) fn savepoints(savepoints: &mut [Savepoint]) {
     for savepoint in savepoints {
         HIDDEN.clone_into(&mut savepoint.manifest);

@@ -1,204 +1,203 @@
-//! What a worker tells of its job: over HTTP at its data port while it runs, in the masters' state when it cannot go on, and by
-//! the code that it ends with.
+//! Reports from workers: the HTTP API on the data port, the fatal error in the masters' state, and exit codes.
 //!
 //! ```text
-//! GET  /v1/status      a Status; worker 0 knows of the whole job, the others of themselves
+//! GET  /v1/status      a Status; worker 0 reports for the whole job, the others for themselves
 //! GET  /metrics        the same for Prometheus
-//! POST /v1/savepoint   ends the epoch and answers with a Savepoint when it counts                      worker 0 only
-//! POST /v1/stop        a StopRequest; answered at once with 202. The end is told by Current::ended     worker 0 only
+//! POST /v1/savepoint   ends the epoch and returns a Savepoint once committed                           worker 0 only
+//! POST /v1/stop        a StopRequest; returns 202 at once; CommitEntry::ended shows the result         worker 0 only
 //! ```
 //!
-//! A POST needs the attempt's token, as `Authorization: Bearer TOKEN`. Without it a status has no error texts and no paths.
-//! What is refused is answered with `{"error": ...}`. A wish
-//! to stop is known to its attempt only: who made it repeats it to the next one where the job is started anew meanwhile.
+//! A POST needs the attempt's token, as `Authorization: Bearer TOKEN`. Without the token, a status has no error texts
+//! or paths. Errors are returned as `{"error": ...}`. A stop request applies only to one attempt, so the caller must
+//! repeat it if the job restarts meanwhile.
 
 use serde::{Deserialize, Serialize};
 
 use crate::assignment::Savepoint;
 
-/// How a job does.
+/// The status of a running job.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Status {
     /// The job's name.
     pub job: String,
     /// The attempt.
     pub attempt: u64,
-    /// The worker that tells this. Worker 0 tells of all.
+    /// The reporting worker. Worker 0 reports for all.
     pub index: usize,
-    /// Where the attempt is in its life.
+    /// The life cycle phase of the attempt.
     pub phase: Phase,
-    /// How many workers there are.
+    /// The number of workers.
     pub workers: usize,
-    /// How many of them are connected and heard of.
+    /// The number of connected, responsive workers.
     pub alive: usize,
-    /// The present epoch.
+    /// The current epoch.
     pub epoch: u64,
-    /// The newest epoch whose snapshot counts; 0 before the first, `u64::MAX` when all input was read to its end.
+    /// The latest committed epoch; 0 before the first, and `u64::MAX` after the end of all input.
     pub committed: u64,
-    /// How long ago that came to count, in milliseconds; before the first of this attempt, since when it runs.
+    /// The time since that commit, or since the attempt started if it has not committed yet.
     pub committed_age_ms: u64,
-    /// The newest snapshot that counts, if this attempt made it.
+    /// The latest committed snapshot, if this attempt took it.
     pub snapshot: Option<Snapshot>,
-    /// Snapshots that are kept.
+    /// The savepoints.
     pub savepoints: Vec<Savepoint>,
-    /// What each vertex does, in the order of the graph.
+    /// The metrics of each vertex, in graph order.
     pub vertices: Vec<Vertex>,
-    /// What is wrong at present, and may mend itself.
+    /// Current problems, which may be transient.
     pub troubles: Vec<Trouble>,
-    /// How much memory the processes take, in bytes.
+    /// The memory usage of the worker processes.
     pub memory_bytes: u64,
 }
 
-/// Where an attempt is in its life.
+/// The life cycle phase of an attempt.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Phase {
-    /// It waits for peers, or reads the snapshot from which it begins.
+    /// It is waiting for peers or restoring its snapshot.
     Starting,
-    /// It computes.
+    /// It is processing data.
     Running,
-    /// It was asked to end, and does what is left.
+    /// It was asked to stop, and is completing its work.
     Draining,
-    /// It has ended as it should.
+    /// It has completed successfully.
     Finished,
 }
 
-/// A snapshot, as it was made.
+/// The statistics of a snapshot.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Snapshot {
-    /// The epoch behind which it is.
+    /// The last epoch that it includes.
     pub epoch: u64,
-    /// From the end of the epoch until it counted, in milliseconds.
+    /// The time from the end of the epoch to the commit.
     pub took_ms: u64,
-    /// How many bytes make it up.
+    /// Its total size.
     pub bytes: u64,
-    /// How many of them were new.
+    /// The bytes that earlier snapshots did not contain.
     pub new_bytes: u64,
 }
 
-/// What an operator, a source or a sink does, added up over the workers. Counts are those of this attempt.
+/// The metrics of an operator, source or sink, summed over the workers of this attempt.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct Vertex {
     /// Its name.
     pub name: String,
-    /// The vertices whose rows it reads.
+    /// The names of its input vertices.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub inputs: Vec<String>,
-    /// Rows that came in; at a source, rows that were read.
+    /// Input rows; for a source, rows read.
     pub rows_in: u64,
-    /// Rows that were given out.
+    /// Output rows.
     pub rows_out: u64,
-    /// Bytes that were read from outside.
+    /// Bytes read from external systems.
     pub bytes_in: u64,
-    /// Records that could not be made rows.
+    /// Records that failed to decode.
     pub rejected: u64,
-    /// Rows that came too late for what they belong to.
+    /// Late rows.
     pub late: u64,
-    /// Rows that come in, a second.
+    /// Input rows per second.
     pub rows_in_per_s: f64,
-    /// Rows that are given out, a second.
+    /// Output rows per second.
     pub rows_out_per_s: f64,
-    /// Bytes that are read from outside, a second.
+    /// Bytes read per second.
     pub bytes_in_per_s: f64,
-    /// Which share of the workers' time it takes, 0 to 1.
+    /// Its fraction of the workers' time, 0 to 1.
     pub busy: f64,
-    /// Which share of the time it may not read because others have not caught up, 0 to 1.
+    /// The fraction of time under backpressure, 0 to 1.
     pub held_back: f64,
-    /// How much memory its state takes, in bytes, about.
+    /// The approximate memory usage of its state.
     pub state_bytes: u64,
-    /// Its watermark in milliseconds since the Unix epoch, that of the worker that is behind; none before it knows one and at
+    /// Its lowest watermark among the workers, as Unix time in milliseconds; `None` before the first watermark and at
     /// the end.
     pub watermark_ms: Option<i64>,
-    /// How far the watermark is behind the clock, in milliseconds.
+    /// How far the watermark lags behind the clock.
     pub lag_ms: Option<i64>,
 }
 
-/// Something that is wrong and may mend itself.
+/// A problem that may be transient.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Trouble {
-    /// The worker that has it.
+    /// The affected worker.
     pub worker: usize,
     /// The vertex, or `snapshots` or `masters`.
     pub place: String,
-    /// What is wrong.
+    /// The error message.
     pub text: String,
-    /// Since when, in milliseconds since the Unix epoch.
+    /// Its start, as Unix time in milliseconds.
     pub since_ms: u64,
 }
 
-/// What `POST /v1/stop` is given.
+/// The body of `POST /v1/stop`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct StopRequest {
-    /// How to end.
+    /// How to stop.
     pub mode: Stop,
 }
 
-/// How a job is to end.
+/// A way to stop a job.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Stop {
-    /// The present epoch is the last; its snapshot is a savepoint.
+    /// Make the current epoch the last, and keep its snapshot as a savepoint.
     Savepoint,
-    /// Sources are read to where they end now. Then windows close, and all output is shown.
+    /// Read the sources to their current end, close all windows and commit all output.
     Drain,
-    /// At once. What was not committed is lost, and nothing is written anywhere.
+    /// Stop immediately. Uncommitted work is lost, and nothing is written.
     Now,
 }
 
-/// Why an attempt could not go on, as the worker that noticed it wrote it under [`last_words_key`].
+/// The fatal error of an attempt, which the failing worker writes under [`worker_error_key`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct LastWords {
+pub struct WorkerError {
     /// The attempt.
     pub attempt: u64,
     /// The worker.
     pub worker: usize,
-    /// The code that it ended with.
+    /// Its exit code.
     pub code: u8,
-    /// What went wrong, and where.
+    /// The error message.
     pub text: String,
-    /// When, in milliseconds since the Unix epoch.
+    /// The Unix time in milliseconds.
     pub at_ms: u64,
 }
 
-/// The key under which the last [`LastWords`] of a job are. A lost peer writes none, nor does who only noticed that.
-pub fn last_words_key(job: &str) -> String {
+/// The key of a job's latest [`WorkerError`]. A lost worker writes none, nor do the peers that notice the loss.
+pub fn worker_error_key(job: &str) -> String {
     format!("last-words/{job}")
 }
 
-/// How a worker ends, other than by a signal.
+/// The exit code of a worker.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[repr(u8)]
 pub enum Exit {
-    /// The job has ended as it should, or was told to stop now.
+    /// The job completed, or was told to stop immediately.
     Ended = 0,
-    /// The assignment is wrong; the message says what would be accepted.
+    /// The assignment is invalid.
     Usage = 2,
-    /// The job's program cannot be carried out: a mistake in its SQL, or an error of the program's own.
+    /// The job's SQL or program is invalid.
     Program = 65,
-    /// Not all peers were there in time, or the own port was taken.
+    /// Not all peers connected in time, or the worker's port was in use.
     PeersMissing = 69,
-    /// A defect in the worker.
+    /// A bug in the worker.
     Defect = 70,
-    /// An operator, a source or a sink could not go on.
+    /// An operator, source or sink failed.
     Fault = 71,
-    /// Nothing moved for too long.
+    /// The job made no progress for too long.
     Stalled = 72,
-    /// The snapshot from which the attempt was to begin could not be read.
+    /// The snapshot could not be restored.
     Restore = 74,
-    /// A peer ended, is silent, or cannot be reached.
+    /// A peer exited, timed out or is unreachable.
     PeerLost = 75,
-    /// There is a newer attempt, the job was removed, or the peers are those of another one.
+    /// There is a newer attempt, the job was removed, or the peers belong to another attempt.
     Fenced = 76,
 }
 
 impl Exit {
-    /// The code that the process ends with.
+    /// The numeric exit code.
     pub fn code(self) -> u8 {
         self as u8
     }
 
-    /// What a code of a worker means. None for codes that a worker does not use.
+    /// Interprets an exit code. Returns `None` for codes that workers do not use.
     pub fn from_code(code: i32) -> Option<Exit> {
         use Exit::{Defect, Ended, Fault, Fenced, PeerLost, PeersMissing, Program, Restore, Stalled, Usage};
         let all = [
@@ -216,7 +215,7 @@ impl Exit {
         all.into_iter().find(|exit| i32::from(exit.code()) == code)
     }
 
-    /// Whether another attempt would end in the same way.
+    /// Returns true if a retry would fail in the same way.
     pub fn is_hopeless(self) -> bool {
         matches!(self, Exit::Usage | Exit::Program)
     }

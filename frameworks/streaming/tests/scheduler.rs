@@ -14,9 +14,9 @@ use proffer_sdk::proto::v1::scheduler::call;
 use proffer_sdk::proto::v1::{Offer, TaskInfo, TaskState};
 use proffer_sdk::testing::{self, FakeMaster};
 use proffer_streaming::assignment::{
-    ASSIGNMENT_VARIABLE, Assignment, Current, Ended, Program, Savepoint, Total, snapshot_key,
+    ASSIGNMENT_VARIABLE, Assignment, CommitEntry, Ended, Program, Savepoint, VertexTotals, snapshot_key,
 };
-use proffer_streaming::report::{LastWords, Phase, Status, Stop, StopRequest, last_words_key};
+use proffer_streaming::report::{Phase, Status, Stop, StopRequest, WorkerError, worker_error_key};
 use proffer_streaming::scheduler::{
     self, Change, ChangeError, Config, Handle, JobPhase, JobSpec, JobStatus, Outcome, Remote,
 };
@@ -242,10 +242,10 @@ impl Cluster {
     }
 
     /// Writes what worker 0 would.
-    async fn write(&self, change: impl FnOnce(&mut Current)) {
+    async fn write(&self, change: impl FnOnce(&mut CommitEntry)) {
         let (state, key) = (self.state(), snapshot_key(&self.id().await));
         let entry = state.get(&key).await.unwrap().unwrap();
-        let mut current: Current = serde_json::from_slice(&entry.value).unwrap();
+        let mut current: CommitEntry = serde_json::from_slice(&entry.value).unwrap();
         change(&mut current);
         let value = serde_json::to_vec(&current).unwrap();
         assert!(
@@ -291,7 +291,10 @@ async fn a_job_is_launched_whole_and_its_workers_know_each_other() {
     assert_eq!(tasks[0].command.as_ref().unwrap().arguments, ["./clicks", "--fast"]);
     let entry = cluster.state().get(snapshot_key(&told[0].job)).await.unwrap().unwrap();
     assert_eq!(entry.version, told[0].version);
-    assert_eq!(serde_json::from_slice::<Current>(&entry.value).unwrap(), told[0].begin);
+    assert_eq!(
+        serde_json::from_slice::<CommitEntry>(&entry.value).unwrap(),
+        told[0].begin
+    );
     let job = cluster.until_running(&tasks, 1).await;
     assert_eq!((job.workers(), job.restarts, job.waits_for), (2, 0, None));
     cluster.master.call(call::Type::Suppress).await;
@@ -517,10 +520,10 @@ async fn a_job_ends_when_its_input_does_when_it_is_stopped_and_when_it_cannot_be
 
     cluster.change(Change::Drain).await.unwrap();
     cluster.wait("it to drain", |job| job.phase == JobPhase::Draining).await;
-    let total = Total {
+    let total = VertexTotals {
         name: "source".to_owned(),
         rows_in: 60_003,
-        ..Total::default()
+        ..VertexTotals::default()
     };
     cluster
         .write(|current| {
@@ -562,7 +565,7 @@ async fn a_job_ends_when_its_input_does_when_it_is_stopped_and_when_it_cannot_be
     // The news of a lost peer comes first.
     cluster.update(&third[0], TaskState::TaskFailed, "exited with code 75");
     let fourth = cluster.launched().await;
-    let words = LastWords {
+    let words = WorkerError {
         attempt: 3,
         worker: 1,
         code: 65,
@@ -570,7 +573,7 @@ async fn a_job_ends_when_its_input_does_when_it_is_stopped_and_when_it_cannot_be
         at_ms: 1,
     };
     let value = serde_json::to_vec(&words).unwrap();
-    cluster.state().put(last_words_key(&told.job), value).await.unwrap();
+    cluster.state().put(worker_error_key(&told.job), value).await.unwrap();
     let job = cluster.wait("the end", |job| job.outcome.is_some()).await;
     let reason = "worker 1: line 1, column 8: no column `x`".to_owned();
     assert_eq!(job.outcome, Some(Outcome::Failed(reason)));

@@ -1,4 +1,4 @@
-//! One worker of a streaming job as a program of its own; `proffer stream-worker` is the same.
+//! The standalone worker program, equivalent to `proffer stream-worker`.
 
 use std::process::ExitCode;
 

@@ -1,4 +1,4 @@
-//! What runs where, as others see it.
+//! The job catalogue: the status of every job, as the HTTP API returns it.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -11,55 +11,55 @@ use super::shortfall::Shortfall;
 use crate::assignment::Savepoint;
 use crate::report::Status;
 
-/// All jobs by their names.
+/// A snapshot of all jobs.
 #[derive(Debug, Clone, Default)]
 pub struct Catalogue {
-    /// Whether the scheduler is subscribed.
+    /// True while the scheduler is subscribed to a master.
     pub connected: bool,
-    /// The jobs.
+    /// The jobs by name.
     pub jobs: BTreeMap<String, Arc<JobStatus>>,
 }
 
-/// A job as its scheduler sees it.
+/// The status of a job.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct JobStatus {
-    /// What is wanted: the specification, its version, and former ones.
+    /// The specification and its history.
     #[serde(flatten)]
     pub versions: Versions,
-    /// Where it is in its life.
+    /// The life cycle phase.
     pub phase: JobPhase,
-    /// How many workers it should have now.
+    /// The desired number of workers.
     pub workers_wanted: usize,
-    /// Whether it is to end though its input may go on.
+    /// True if a drain or stop was requested.
     pub ends: bool,
-    /// What it waits for, where it does.
+    /// The resources or backoff that it is waiting for.
     pub waits_for: Option<String>,
-    /// What stands in the way of that.
+    /// Why its workers cannot be placed.
     #[serde(default)]
     pub shortfall: Option<String>,
-    /// What hinders the scheduler from looking after it.
+    /// A problem that keeps the scheduler from monitoring it.
     #[serde(default)]
     pub trouble: Option<String>,
-    /// The newest attempt, without its token.
+    /// The latest attempt, without its token.
     pub attempt: Option<Attempt>,
-    /// How often it was started again because something failed.
+    /// The number of restarts after failures.
     pub restarts: u64,
     /// Why the last attempt failed, if one did.
     pub last_failure: Option<String>,
     /// The part of it that callers without `read` may see.
     #[serde(default)]
     pub failure_summary: Option<String>,
-    /// For how long it did not run when it was last interrupted.
+    /// The downtime of its last interruption.
     pub last_gap_ms: Option<u64>,
-    /// How it ended, if it did.
+    /// Its outcome, once it has ended.
     pub outcome: Option<Outcome>,
     /// When it ended.
     pub ended_ms: Option<Millis>,
-    /// The newest epoch whose snapshot counts; 0 before the first.
+    /// The latest committed epoch; 0 before the first.
     pub committed: u64,
-    /// Snapshots that are kept.
+    /// The savepoints.
     pub savepoints: Vec<Savepoint>,
-    /// How its workers do, as worker 0 tells it.
+    /// The latest status report from worker 0.
     pub report: Option<Status>,
 }
 
@@ -72,10 +72,12 @@ impl JobStatus {
         });
         let spec = record.spec();
         let waits_for = match job.need(now) {
-            Need::Nothing if job.phase() == JobPhase::Waiting => Some("its next try".to_owned()),
+            Need::Nothing if job.phase() == JobPhase::Waiting => Some("its restart backoff".to_owned()),
             Need::Nothing | Need::These(_) => None,
-            Need::Places { least, .. } => Some((least, "workers")).map(|wanted| room(wanted, spec.cpus, spec.mem)),
-            Need::More { missing, .. } => Some(room((missing, "more workers"), spec.cpus, spec.mem)),
+            Need::Places { least, .. } => {
+                Some((least, "workers")).map(|wanted| describe_capacity(wanted, spec.cpus, spec.mem))
+            }
+            Need::More { missing, .. } => Some(describe_capacity((missing, "more workers"), spec.cpus, spec.mem)),
         };
         Self {
             versions: record.versions.clone(),
@@ -107,13 +109,13 @@ impl JobStatus {
         &self.versions.spec.name
     }
 
-    /// How many workers it has.
+    /// The current number of workers.
     pub fn workers(&self) -> usize {
         let attempt = self.attempt.as_ref().filter(|attempt| !attempt.over);
         attempt.map_or(0, |attempt| attempt.workers.len())
     }
 }
 
-fn room((count, what): (usize, &str), cpus: f64, mem: f64) -> String {
-    format!("room for {count} {what} of {cpus} cpus and {mem} MiB each")
+fn describe_capacity((count, what): (usize, &str), cpus: f64, mem: f64) -> String {
+    format!("capacity for {count} {what} with {cpus} cpus and {mem} MiB each")
 }

@@ -1,10 +1,10 @@
-//! Changes of jobs by users: kept first, and done then.
+//! Job changes from users. Each is stored before it takes effect.
 
 use proffer_sdk::Context;
 use proffer_sdk::proto::Rejection;
 use serde::{Deserialize, Serialize};
 
-use super::framework::{Message, Streaming};
+use super::event_loop::{Message, Streaming};
 use super::record::{Outcome, Record, Wish};
 use super::spec::{JobSpec, WORKERS_MAX};
 use super::{StoreError, script};
@@ -12,50 +12,50 @@ use super::{StoreError, script};
 /// A change of a job.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Change {
-    /// A job that runs from nothing, where none of its name runs.
+    /// Start a job without state. Fails if a job with this name is running.
     Run(Box<JobSpec>),
-    /// Another specification. The state of those parts stays that are there as before.
+    /// Apply a new specification. Unchanged operators keep their state.
     Update(Box<JobSpec>),
-    /// Another number of workers.
+    /// Change the number of workers.
     Rescale(usize),
-    /// New workers, from the newest snapshot or from the savepoint of this epoch.
+    /// Restart from the latest snapshot, or from the savepoint of this epoch.
     Restart(Option<u64>),
-    /// It reads its input to where that ends now, and ends.
+    /// Read the input to its current end, then finish.
     Drain,
-    /// It ends with a savepoint.
+    /// Take a savepoint and stop.
     Stop,
-    /// It ends at once.
+    /// Stop immediately.
     Cancel,
-    /// It ends at once, and nothing is kept of it but what is in its store.
+    /// Stop immediately and remove the job. Its snapshot store is left alone.
     Forget,
 }
 
-/// What became of a change.
+/// The result of an accepted change.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Accepted {
     /// The version of the job; it grows with every change.
     pub version: u64,
 }
 
-/// Why a change was not made.
+/// A refused or failed change.
 #[derive(Debug, thiserror::Error)]
 pub enum ChangeError {
     /// There is no such job.
     #[error("no job `{0}`")]
     Unknown(String),
-    /// It is not possible as things are.
+    /// The job's current state does not allow the change.
     #[error("{0}")]
     Conflict(String),
-    /// It asks for something invalid.
+    /// The change is invalid.
     #[error(transparent)]
     Rejected(#[from] Rejection),
-    /// It could not be kept.
-    #[error("cannot save the change")]
+    /// The change could not be stored.
+    #[error("failed to store the change")]
     Store(#[from] StoreError),
 }
 
 impl Streaming {
-    /// Makes a change that was authorized and validated.
+    /// Applies an authorized and validated change.
     pub(super) async fn change(
         &mut self,
         context: &mut Context<Message>,
@@ -73,7 +73,7 @@ impl Streaming {
                     let mut record = Record::new(*spec, version, now);
                     record.begin_anew(planner_version);
                     self.store.create(&record).await?;
-                    tracing::info!(job = name, version, "job wanted");
+                    tracing::info!(job = name, version, "job created");
                     self.jobs.insert(name.to_owned(), super::job::Job::new(record, now));
                     self.step(context, name, |_, _, _| {}).await;
                     Ok(accepted)
@@ -88,14 +88,15 @@ impl Streaming {
                     .await;
                 if change == Change::Forget && !self.forget(context, name).await {
                     return Err(ChangeError::Conflict(format!(
-                        "`{name}` has ended, and is not forgotten yet"
+                        "`{name}` has stopped, but could not be removed; try again"
                     )));
                 }
                 return Ok(accepted);
             }
             Change::Run(_) if !has_ended => {
-                let text =
-                    format!("`{name}` runs already; to change it and keep its state, use `update` in place of `run`");
+                let text = format!(
+                    "`{name}` is already running; to change it and keep its state, use `update` instead of `run`"
+                );
                 return Err(ChangeError::Conflict(text));
             }
             Change::Run(spec) => {
@@ -109,7 +110,8 @@ impl Streaming {
                 record.former_planners = former.former_planners;
             }
             Change::Update(spec) => {
-                // The job may have failed because its snapshot has another version than its record. Its workers check that.
+                // The job may have failed because its snapshot has another planner version than its record. The workers
+                // check that.
                 let has_failed = matches!(record.outcome, Some(Outcome::Failed(_)));
                 script::check_for(&spec, Some(record.versions.planner_version).filter(|_| !has_failed))?;
                 record.workers = record.workers.clamp(spec.least(), spec.most());
@@ -141,7 +143,7 @@ impl Streaming {
                 self.resume(name, &mut record)?;
             }
             Change::Drain | Change::Stop if has_ended => {
-                return Err(ChangeError::Conflict(format!("`{name}` has ended already")));
+                return Err(ChangeError::Conflict(format!("`{name}` has already ended")));
             }
             Change::Drain => record.wish = Wish::Drain,
             Change::Stop => record.wish = Wish::Stop,
@@ -156,7 +158,7 @@ impl Streaming {
         Ok(accepted)
     }
 
-    /// Lets a job go on that has ended before its input did.
+    /// Resumes a job that ended before the end of its input.
     fn resume(&self, name: &str, record: &mut Record) -> Result<(), ChangeError> {
         if record.outcome == Some(Outcome::Finished) && record.begin.is_none() {
             let text = format!(
@@ -177,7 +179,7 @@ impl Streaming {
         found.ok_or_else(|| {
             let epochs: Vec<String> = known.iter().map(|savepoint| savepoint.epoch.to_string()).collect();
             let accepted = match epochs.is_empty() {
-                true => "none, as there are no savepoints".to_owned(),
+                true => "no value, because the job has no savepoints".to_owned(),
                 false => format!("the epoch of a savepoint: {}", epochs.join(", ")),
             };
             Rejection::new("savepoint", format!("is {epoch}"), accepted).into()

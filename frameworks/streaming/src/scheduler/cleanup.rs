@@ -1,8 +1,8 @@
 //! Cleanup tasks for jobs whose workers were killed and have no successor: cancelled and failed jobs, and stops that timed out.
 //!
-//! An open Kafka transaction holds back all `read_committed` consumers of its partitions. Only a task of the job has the
-//! credentials to end it. The cleanup takes the next attempt number, so the old workers cannot commit another snapshot. It is
-//! idempotent and needs nothing more from the masters, so the job may be restarted or removed meanwhile.
+//! An open Kafka transaction blocks all `read_committed` consumers of its partitions. Only a task of the job has the
+//! credentials to end it. The cleanup takes the next attempt number, so the old workers cannot commit another snapshot.
+//! It is idempotent and needs nothing more from the masters, so the job may be restarted or removed meanwhile.
 //!
 //! Cleanups are not stored. A new scheduler repeats them for jobs that ended within [`CLEANUP_TIMEOUT`].
 
@@ -13,13 +13,13 @@ use proffer_sdk::offers::Matcher;
 use proffer_sdk::proto::v1::{TaskId, TaskStatus};
 use proffer_sdk::{Context, Gang};
 
+use super::event_loop::{Message, Streaming};
 use super::failures::Fault;
-use super::framework::{Message, Streaming};
 use super::job::News;
 use super::record::{Millis, Outcome, Record};
 use super::spec::JobSpec;
 use super::{task_updates, worker};
-use crate::assignment::{Assignment, CLEANUP_TIMEOUT, Current};
+use crate::assignment::{Assignment, CLEANUP_TIMEOUT, CommitEntry};
 
 const TIMEOUT_MS: Millis = CLEANUP_TIMEOUT.as_millis() as Millis;
 /// How long a cleanup waits for the job's workers to terminate. Until then they may open transactions.
@@ -38,7 +38,7 @@ pub(super) struct Cleanup {
     task: Option<TaskId>,
 }
 
-/// Whether a job that has ended may have left transactions open.
+/// Returns true if an ended job may have left transactions open.
 fn is_needed(record: &Record, now: Millis) -> bool {
     let is_recent = record
         .ended_ms
@@ -58,10 +58,10 @@ impl Streaming {
             return;
         }
         let last = record.attempt.as_ref().map_or(0, |attempt| attempt.number);
-        let next = |current: &Current| {
-            // A program is opaque. One that has never committed a snapshot is taken not to work.
+        let next = |current: &CommitEntry| {
+            // A Rust program is opaque. One that has never committed a snapshot is assumed to be broken.
             let has_worked = record.spec().sql.is_some() || current.manifest.is_some();
-            (current.ended.is_none() && has_worked).then(|| Current {
+            (current.ended.is_none() && has_worked).then(|| CommitEntry {
                 attempt: current.attempt.max(last).saturating_add(1),
                 ..current.clone()
             })
@@ -70,7 +70,7 @@ impl Streaming {
             Ok(Ok(begun)) => begun,
             Ok(Err(_)) => return,
             Err(error) => {
-                self.note(context, Err(error), "cannot schedule the cleanup of a job");
+                self.note(context, Err(error), "failed to schedule the cleanup of a job");
                 return;
             }
         };
@@ -86,8 +86,8 @@ impl Streaming {
         });
     }
 
-    /// Launches the cleanups that fit on the held offers, and adds the roles of the others to `waiting`. Returns whether offers
-    /// were used.
+    /// Launches the cleanups that fit on the held offers, and adds the roles of the others to `waiting`. Returns true
+    /// if offers were used.
     pub(super) fn place_cleanups(&mut self, context: &mut Context<Message>, waiting: &mut BTreeSet<String>) -> bool {
         let (now, mut used) = (self.now(), false);
         for mut cleanup in std::mem::take(&mut self.cleanups) {
@@ -123,7 +123,7 @@ impl Streaming {
         let id = format!("{}.cleanup.{}-{unique}", spec.name, assignment.attempt);
         let mut task = worker::task(spec, &self.config, assignment, &id, &place);
         task.name = format!("{}.cleanup", spec.name);
-        tracing::info!(job = spec.name, task_id = id, "launches cleanup");
+        tracing::info!(job = spec.name, task_id = id, "launching cleanup task");
         let offers = self.use_up(&[place]);
         context.launch_gang(offers, Gang::new(&*id).role(role).info(task));
         Some(id.as_str().into())

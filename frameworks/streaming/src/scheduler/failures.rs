@@ -1,59 +1,59 @@
-//! Whose fault it is that an attempt failed, and how long the next one waits.
+//! Classification of failed attempts, and the restart backoff.
 
 use proffer_sdk::restart_backoff::delay_ms;
 
 use super::record::Millis;
 use super::spec::RestartPolicy;
-use crate::report::{Exit, LastWords};
+use crate::report::{Exit, WorkerError};
 
-/// An attempt that has computed for so long was no failure from the start.
+/// An attempt that ran this long resets the failure count.
 const HEALTHY_MS: Millis = 10_000;
 
-/// The longest error of a worker that is stored with its job.
+/// The length limit of a stored worker error.
 const TEXT_CHARS_MAX: usize = 8_192;
 
-/// Whose fault a failure is.
+/// The cause of a failure.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Fault {
-    /// The job's own, and every further attempt would end in the same way.
+    /// The job itself, permanently: every retry would fail in the same way.
     Hopeless,
-    /// The job's own.
+    /// The job itself.
     Own,
-    /// That of other workers, or of whoever ended one.
+    /// Another worker failed, or a worker was killed.
     Others,
-    /// That of an agent, which is lost or taken away.
+    /// An agent was lost or drained.
     Agent,
 }
 
-/// Why an attempt failed.
+/// The failure of an attempt.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Failure {
-    /// Whose fault it is.
+    /// The cause.
     pub fault: Fault,
-    /// What is told of it.
+    /// The error message.
     pub text: String,
 }
 
 impl Failure {
-    /// A failure.
+    /// Creates a failure.
     pub fn new(fault: Fault, text: impl Into<String>) -> Self {
         let text = text.into();
         Self { fault, text }
     }
 
-    /// What a worker said of it.
-    pub fn said(words: &LastWords) -> Self {
+    /// Converts a worker's fatal error.
+    pub fn said(words: &WorkerError) -> Self {
         let fault = fault_of(i32::from(words.code));
         let text: String = words.text.chars().take(TEXT_CHARS_MAX).collect();
         Self::new(fault, text).of_worker(words.worker)
     }
 
-    /// A worker ended with this code.
+    /// Converts a worker's exit code.
     pub fn exited(code: i32, text: impl Into<String>) -> Self {
         Self::new(fault_of(code), text)
     }
 
-    /// The same with the name of the worker that it is of.
+    /// Prefixes the message with the worker's index.
     pub fn of_worker(self, index: usize) -> Self {
         let text = format!("worker {index}: {}", self.text);
         Self { text, ..self }
@@ -68,53 +68,52 @@ fn fault_of(code: i32) -> Fault {
     }
 }
 
-/// The failures of a job in a row.
+/// The consecutive failures of a job.
 #[derive(Debug, Default)]
 pub struct Failures {
-    /// Those that were its own fault.
+    /// Failures caused by the job itself.
     own: u32,
-    /// Attempts that never came to compute.
+    /// Attempts that never started processing.
     vain: u32,
-    /// The last attempt that failed.
-    last: Option<Last>,
+    last: Option<LastFailure>,
 }
 
-/// An attempt that failed.
+/// The last failed attempt.
 #[derive(Debug, Clone, Copy)]
-struct Last {
+struct LastFailure {
     attempt: u64,
-    /// Whose fault that seems to be.
+    /// The cause, as far as it is known.
     fault: Fault,
-    /// Whether a worker has said why.
+    /// True once a worker has reported its error.
     explained: bool,
 }
 
 impl Failures {
-    /// How many failures in a row were its own fault.
+    /// The number of consecutive failures caused by the job itself.
     pub fn own(&self) -> u32 {
         self.own
     }
 
-    /// How many attempts in a row never came to compute.
+    /// The number of consecutive attempts that never started processing.
     pub fn vain(&self) -> u32 {
         self.vain
     }
 
-    /// An attempt failed that had computed for so long.
+    /// Records a failed attempt that processed data for `ran_ms`.
     pub fn count(&mut self, attempt: u64, failure: &Failure, ran_ms: Option<Millis>) {
         if ran_ms.is_some_and(|ran| ran >= HEALTHY_MS) {
             self.own = 0;
         }
         self.vain = if ran_ms.is_some() { 0 } else { self.vain + 1 };
         self.own += u32::from(is_own(failure.fault));
-        self.last = Some(Last {
+        self.last = Some(LastFailure {
             attempt,
             fault: failure.fault,
             explained: false,
         });
     }
 
-    /// A worker says why an attempt failed whose end was noticed before. Returns whether that is news.
+    /// Applies a worker's error that arrives after the failure was recorded. Returns true if it is new.
     pub fn explain(&mut self, attempt: u64, failure: &Failure) -> bool {
         let Some(last) = self.last.as_mut() else { return false };
         if last.attempt != attempt || last.explained {
@@ -128,7 +127,8 @@ impl Failures {
         true
     }
 
-    /// How long the next attempt waits. The first does not, and none whose predecessor did well until others ended it.
+    /// The restart delay. It is zero after the first failure, and after a running attempt that failed through no fault
+    /// of its own.
     pub fn wait_ms(&self, restart: &RestartPolicy) -> Millis {
         let failures = self.own.max(self.vain).saturating_sub(1);
         delay_ms(failures, restart.backoff_ms, 2.0, restart.backoff_max_ms)

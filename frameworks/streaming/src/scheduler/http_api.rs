@@ -1,23 +1,24 @@
-//! The control port: jobs over HTTP, as JSON.
+//! The HTTP API of the streaming scheduler, served on the control port.
 //!
 //! ```text
 //! GET    /v1/jobs                      all jobs
 //! GET    /v1/jobs/{name}               one of them
-//! PUT    /v1/jobs/{name}               a specification, JSON or YAML: makes or changes the job; ?new=true: only where none runs
-//! DELETE /v1/jobs/{name}               ends it at once, and forgets it
+//! PUT    /v1/jobs/{name}               a specification, JSON or YAML: creates or updates the job; ?new=true starts it without state
+//! DELETE /v1/jobs/{name}               cancels and removes it
 //! POST   /v1/jobs/{name}/rescale       {"workers": 3}
-//! POST   /v1/jobs/{name}/restart       new workers; {"savepoint": EPOCH}: from that one
-//! POST   /v1/jobs/{name}/savepoint     makes a savepoint, and answers with it when it counts
-//! POST   /v1/jobs/{name}/drain         reads the input to where it ends now, and ends
-//! POST   /v1/jobs/{name}/stop          ends with a savepoint
-//! POST   /v1/jobs/{name}/cancel        ends at once
+//! POST   /v1/jobs/{name}/restart       restarts it; {"savepoint": EPOCH} selects a savepoint
+//! POST   /v1/jobs/{name}/savepoint     takes a savepoint, and returns it once committed
+//! POST   /v1/jobs/{name}/drain         reads the input to its current end, then finishes
+//! POST   /v1/jobs/{name}/stop          takes a savepoint and stops
+//! POST   /v1/jobs/{name}/cancel        stops immediately
 //! GET    /metrics                      all jobs, for Prometheus
 //! GET    /health                       whether the scheduler is subscribed
 //! ```
 //!
-//! A rejection is a status 400 with `{"error": ..., "field": ...}`; what is not possible as things are is a 409.
+//! An invalid request gets 400 with `{"error": ..., "field": ...}`. A request that the job's state does not allow gets
+//! 409.
 //!
-//! Each request is authorized by the role of its job. A job that the caller may not list is answered like one that does not exist.
+//! Each request is authorized by the role of its job. A job that the caller may not list appears not to exist.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -44,10 +45,10 @@ use serde_json::json;
 use crate::scheduler::{Change, ChangeError, JobSpec, JobStatus, Refusal, Remote};
 use crate::scheduler::{metrics, redact};
 
-/// The longest specification that is read, in bytes.
+/// The size limit of a specification.
 const BODY_BYTES_MAX: usize = 1024 * 1024;
 
-/// The time for which a change waits for the scheduler's subscription.
+/// How long a change waits for the scheduler to subscribe.
 const SUBSCRIPTION_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The state of the handlers.
@@ -127,14 +128,14 @@ impl Jobs {
         let listed = self.listed();
         let known: Vec<&str> = listed.iter().take(20).map(|job| job.name()).collect();
         let error = match known.is_empty() {
-            true => format!("no job `{name}`; there are none"),
-            false => format!("no job `{name}`; there are: {}", known.join(", ")),
+            true => format!("no job `{name}`; there are no jobs"),
+            false => format!("no job `{name}`; existing jobs: {}", known.join(", ")),
         };
         (StatusCode::NOT_FOUND, Json(json!({ "error": error, "field": "name" }))).into_response()
     }
 }
 
-/// What answers at the control port of an active scheduler.
+/// The routes of the active scheduler.
 pub(crate) fn router(remote: Remote, default_role: String) -> Router {
     let default_role = default_role.into();
     Router::new()
@@ -149,12 +150,12 @@ pub(crate) fn router(remote: Remote, default_role: String) -> Router {
         .route("/metrics", get(show_metrics))
         .route("/health", get(health))
         .layer(DefaultBodyLimit::max(BODY_BYTES_MAX))
-        .layer(from_fn(refuse_foreign_pages))
+        .layer(from_fn(reject_cross_site))
         .with_state(Api { remote, default_role })
 }
 
-/// Keeps pages of other sites from changing jobs with the browser of somebody who may.
-async fn refuse_foreign_pages(request: Request, next: Next) -> Response {
+/// Rejects cross-site requests from browsers (CSRF protection).
+async fn reject_cross_site(request: Request, next: Next) -> Response {
     match check_page(&request, &Hosts::default()) {
         Ok(()) => next.run(request).await,
         Err(refusal) => (refusal.status, Json(json!({ "error": refusal.text }))).into_response(),
@@ -174,15 +175,15 @@ async fn job(jobs: Jobs, Path(name): Path<String>) -> Response {
     }
 }
 
-/// How a specification is meant.
+/// The query parameters of a PUT.
 #[derive(Deserialize)]
-struct Meant {
-    /// It is of a job that is to run from nothing.
+struct PutParams {
+    /// Start without state.
     #[serde(default)]
     new: bool,
 }
 
-async fn put(jobs: Jobs, Path(name): Path<String>, Query(meant): Query<Meant>, body: Bytes) -> Response {
+async fn put(jobs: Jobs, Path(name): Path<String>, Query(meant): Query<PutParams>, body: Bytes) -> Response {
     let spec = match read(&name, &body) {
         Ok(spec) => Box::new(spec),
         Err(rejection) => return rejected(&rejection),
@@ -196,27 +197,27 @@ async fn put(jobs: Jobs, Path(name): Path<String>, Query(meant): Query<Meant>, b
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-struct Workers {
+struct RescaleBody {
     workers: usize,
 }
 
 async fn rescale(jobs: Jobs, Path(name): Path<String>, body: Bytes) -> Response {
-    match small::<Workers>(&body, "{\"workers\": N}") {
-        Ok(Workers { workers }) => jobs.change(&name, Change::Rescale(workers)).await,
+    match parse_body::<RescaleBody>(&body, "{\"workers\": N}") {
+        Ok(RescaleBody { workers }) => jobs.change(&name, Change::Rescale(workers)).await,
         Err(rejection) => rejected(&rejection),
     }
 }
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-struct From {
+struct RestartBody {
     savepoint: Option<u64>,
 }
 
 async fn restart(jobs: Jobs, Path(name): Path<String>, body: Bytes) -> Response {
     let body: &[u8] = if body.is_empty() { b"{}" } else { &body };
-    match small::<From>(body, "nothing, or {\"savepoint\": EPOCH}") {
-        Ok(From { savepoint }) => jobs.change(&name, Change::Restart(savepoint)).await,
+    match parse_body::<RestartBody>(body, "an empty body, or {\"savepoint\": EPOCH}") {
+        Ok(RestartBody { savepoint }) => jobs.change(&name, Change::Restart(savepoint)).await,
         Err(rejection) => rejected(&rejection),
     }
 }
@@ -248,7 +249,11 @@ async fn savepoint(jobs: Jobs, Path(name): Path<String>) -> Response {
     }
     let contact = match contact {
         Ok(Some(contact)) => contact,
-        Ok(None) => return conflict(&format!("`{name}` does not run, so it has nothing new to write down")),
+        Ok(None) => {
+            return conflict(&format!(
+                "cannot take a savepoint of `{name}` because it is not running"
+            ));
+        }
         Err(ended) => return unavailable(&ended),
     };
     match contact.savepoint().await {
@@ -261,7 +266,7 @@ async fn show_metrics(jobs: Jobs) -> Response {
     if let Err(forbidden) = jobs.asker.require(Right::List, ALL) {
         return forbidden.into_response();
     }
-    let text = metrics::of_jobs(jobs.listed().iter().map(|job| &**job));
+    let text = metrics::render_jobs(jobs.listed().iter().map(|job| &**job));
     ([(header::CONTENT_TYPE, "text/plain; version=0.0.4")], text).into_response()
 }
 
@@ -286,9 +291,8 @@ fn read(name: &str, body: &[u8]) -> Result<JobSpec, Rejection> {
     }
 }
 
-fn small<T: DeserializeOwned>(body: &[u8], accepted: &str) -> Result<T, Rejection> {
-    serde_json::from_slice(body)
-        .map_err(|error| Rejection::new("", format!("cannot be understood ({error})"), accepted))
+fn parse_body<T: DeserializeOwned>(body: &[u8], accepted: &str) -> Result<T, Rejection> {
+    serde_json::from_slice(body).map_err(|error| Rejection::new("", format!("is not valid ({error})"), accepted))
 }
 
 fn rejected(rejection: &Rejection) -> Response {

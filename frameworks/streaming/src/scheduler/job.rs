@@ -24,7 +24,7 @@ use proffer_sdk::offers::Placement;
 use super::failures::{Failure, Failures, Fault};
 use super::record::{Attempt, Millis, Outcome, Record, Wish};
 use super::scaling::Scaler;
-use crate::assignment::Current;
+use crate::assignment::CommitEntry;
 use crate::report::{Status, Stop};
 
 /// What has to be done for a job.
@@ -67,7 +67,7 @@ pub enum Need {
 #[derive(Debug, Clone, PartialEq)]
 pub enum Outlook {
     /// This is to count of its snapshots from then on.
-    GoesOn(Current),
+    GoesOn(CommitEntry),
     /// It had read all of its input.
     HasEnded,
 }
@@ -114,7 +114,7 @@ pub struct Job {
     /// What its workers said last.
     status: Option<Box<Status>>,
     /// What counts of its snapshots.
-    current: Current,
+    current: CommitEntry,
     /// The savepoint behind which it was stopped only to go on with other workers: nobody else wants it.
     passing: Option<u64>,
 }
@@ -203,7 +203,7 @@ impl Job {
             slowest_launch: 0,
             slowest_start: 0,
             status: None,
-            current: Current::default(),
+            current: CommitEntry::default(),
             passing: None,
         }
     }
@@ -244,7 +244,7 @@ impl Job {
     }
 
     /// What counts of its snapshots.
-    pub fn current(&self) -> &Current {
+    pub fn current(&self) -> &CommitEntry {
         &self.current
     }
 

@@ -12,13 +12,13 @@ use proffer_sdk::proto::v1::{Filters, FrameworkId, Offer, OfferId};
 use proffer_sdk::{Context, Gang, Masters};
 use proffer_stream_engine::job_id;
 
-use super::framework::{Message, Streaming};
+use super::event_loop::{Message, Streaming};
 use super::job::{Need, Outlook};
 use super::record::{Attempt, Millis, Record, Worker};
 use super::shortfall::{Search, Shortfall};
 use super::{StoreError, script, worker};
-use crate::assignment::{Assignment, Current, RESET_VARIABLE, SECRET_VARIABLE, snapshot_key};
-use crate::report::last_words_key;
+use crate::assignment::{Assignment, CommitEntry, RESET_VARIABLE, SECRET_VARIABLE, snapshot_key};
+use crate::report::worker_error_key;
 
 /// How long offers are held while a job waits for more. Masters penalize a framework that holds an offer for a second while
 /// another wants it.
@@ -273,7 +273,7 @@ impl Streaming {
         &self,
         record: &Record,
         attempt: Option<&Attempt>,
-        begin: Current,
+        begin: CommitEntry,
         version: u64,
     ) -> Assignment {
         let spec = record.spec();
@@ -358,7 +358,7 @@ async fn credential(
     let (Ok(Some(_)), Some(framework_id)) = (masters.credential(), framework_id) else {
         return Ok(None);
     };
-    let keys = vec![snapshot_key(id), last_words_key(id)];
+    let keys = vec![snapshot_key(id), worker_error_key(id)];
     let token = AccessClient::new(masters)
         .task_token(&framework_id, namespace, keys)
         .await;

@@ -3,11 +3,11 @@
 use std::fmt::Write as _;
 
 use super::{JobPhase, JobStatus, Outcome};
-use crate::metrics::{escaped, head, of_reports};
+use crate::metrics::{escaped, head, render_reports};
 use crate::report::Status;
 
 /// What a scheduler tells of its jobs, whether they run or not; then what their workers tell.
-pub(crate) fn of_jobs<'a>(jobs: impl Iterator<Item = &'a JobStatus>) -> String {
+pub(crate) fn render_jobs<'a>(jobs: impl Iterator<Item = &'a JobStatus>) -> String {
     let jobs: Vec<&JobStatus> = jobs.collect();
     let mut text = String::new();
     for (name, kind, help, value) in JOB {
@@ -19,7 +19,7 @@ pub(crate) fn of_jobs<'a>(jobs: impl Iterator<Item = &'a JobStatus>) -> String {
         }
     }
     let reports: Vec<&Status> = jobs.iter().filter_map(|job| job.report.as_ref()).collect();
-    text.push_str(&of_reports(&reports));
+    text.push_str(&render_reports(&reports));
     text
 }
 
@@ -69,7 +69,7 @@ mod tests {
 
     #[test]
     fn the_page_about_metrics_has_those_that_a_scheduler_serves() {
-        let page = of_jobs(std::iter::empty());
+        let page = render_jobs(std::iter::empty());
         let rows = proffer_http::metrics::table(&page);
         let expected =
             format!("<!-- table: stream -->\n| metric | type | meaning |\n|---|---|---|\n{rows}<!-- end -->");

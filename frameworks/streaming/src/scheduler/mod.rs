@@ -15,17 +15,16 @@
 //! | `subjects` | what the masters are told, for the web pages |
 //! | `seat`, `program` | shell: what happens at a turn; arguments |
 
-mod attend;
 pub mod catalogue;
 mod change;
 mod cleanup;
+mod event_loop;
 pub mod failures;
-mod follow;
-mod framework;
 mod http_api;
 pub mod job;
 mod launching;
 mod metrics;
+mod monitors;
 mod permissions;
 mod program;
 pub mod record;
@@ -40,6 +39,7 @@ pub mod silence;
 pub mod spec;
 mod store;
 mod subjects;
+mod supervision;
 mod task_updates;
 mod worker;
 

@@ -9,7 +9,7 @@ use proffer_sdk::proto::roles;
 use proffer_sdk::{CallError, Caller, Context, Forbidden};
 
 use super::change::{Change, ChangeError};
-use super::framework::{Message, Streaming};
+use super::event_loop::{Message, Streaming};
 use super::spec::JobSpec;
 
 /// The reason why a caller's change was not made.

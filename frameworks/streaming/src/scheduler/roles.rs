@@ -4,7 +4,7 @@ use std::collections::{BTreeSet, VecDeque};
 
 use proffer_sdk::{Context, Framework};
 
-use super::framework::{Message, Streaming};
+use super::event_loop::{Message, Streaming};
 use super::record::Millis;
 
 /// The time for which one of several waiting roles gets offers.

@@ -10,7 +10,7 @@ use tokio::sync::{oneshot, watch};
 
 use super::catalogue::Catalogue;
 use super::change::{Accepted, Change, ChangeError};
-use super::framework::{Message, Streaming, TICK};
+use super::event_loop::{Message, Streaming, TICK};
 use super::http_api;
 use super::permissions::Refusal;
 use super::store::Store;

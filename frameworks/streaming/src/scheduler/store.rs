@@ -28,8 +28,8 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use super::record::Record;
-use crate::assignment::{Current, SNAPSHOT, snapshot_key};
-use crate::report::last_words_key;
+use crate::assignment::{CommitEntry, SNAPSHOT_PREFIX, snapshot_key};
+use crate::report::worker_error_key;
 
 const FRAMEWORK_ID: &str = "framework-id";
 const JOB: &str = "job/";
@@ -153,7 +153,7 @@ impl Store {
 
     /// Keeps the id of the framework. Returns whether the masters had gone back to an earlier state, and know again now what they had
     /// lost by that.
-    pub(super) async fn keep_framework_id(&mut self, id: &str) -> Result<bool, StoreError> {
+    pub(super) async fn save_framework_id(&mut self, id: &str) -> Result<bool, StoreError> {
         self.fence.check().await?;
         let restored = repair(&self.state, &self.cache).await?;
         let put = self.state.put(FRAMEWORK_ID, id.to_owned()).await;
@@ -185,7 +185,7 @@ impl Store {
     }
 
     /// What counts of a job's snapshots was seen there.
-    pub(super) fn seen(&self, name: &str, current: &Current, version: u64) {
+    pub(super) fn seen(&self, name: &str, current: &CommitEntry, version: u64) {
         self.cache
             .record_write(&snapshot_key(self.id(name)), encode(current), version);
     }
@@ -224,7 +224,7 @@ impl Store {
         self.written.remove(&key);
         self.cache.record_delete(&key, expected);
         let id = self.ids.remove(name).unwrap_or_else(|| name.to_owned());
-        for key in [snapshot_key(&id), last_words_key(&id), snapshot_key(name)] {
+        for key in [snapshot_key(&id), worker_error_key(&id), snapshot_key(name)] {
             self.state.delete(&key).await.map_err(failed("delete", &key))?;
             self.cache.record_delete(&key, expected);
         }
@@ -246,9 +246,9 @@ impl Store {
     pub(super) async fn begin(
         &self,
         name: &str,
-        known: Option<(Current, u64)>,
-        next: impl Fn(&Current) -> Option<Current>,
-    ) -> Result<Result<(Current, u64), Current>, StoreError> {
+        known: Option<(CommitEntry, u64)>,
+        next: impl Fn(&CommitEntry) -> Option<CommitEntry>,
+    ) -> Result<Result<(CommitEntry, u64), CommitEntry>, StoreError> {
         let key = snapshot_key(self.id(name));
         let (mut current, mut version) = known.unwrap_or_default();
         loop {
@@ -278,10 +278,10 @@ impl Store {
 /// Rewrites the entries that a restore of the masters has lost. Returns true if there was a restore.
 async fn repair(state: &State, cache: &WriteCache) -> Result<bool, StoreError> {
     let progress = |value: &[u8]| {
-        let current: Option<Current> = serde_json::from_slice(value).ok();
+        let current: Option<CommitEntry> = serde_json::from_slice(value).ok();
         current.map(|current| (current.attempt, current.epoch, current.ended.is_some()))
     };
-    let is_stale = |key: &str, stored: &[u8], cached: &[u8]| match key.starts_with(SNAPSHOT) {
+    let is_stale = |key: &str, stored: &[u8], cached: &[u8]| match key.starts_with(SNAPSHOT_PREFIX) {
         // Workers may have committed newer snapshots since the restore.
         true => progress(stored) < progress(cached),
         false => stored != cached,
@@ -292,7 +292,7 @@ async fn repair(state: &State, cache: &WriteCache) -> Result<bool, StoreError> {
 
 /// The id in an entry, if the entry is a guard.
 pub(super) fn guarded_id(entry: &Entry) -> Option<String> {
-    let (name, text): (_, String) = (entry.key.strip_prefix(SNAPSHOT)?, parse(entry).ok()?);
+    let (name, text): (_, String) = (entry.key.strip_prefix(SNAPSHOT_PREFIX)?, parse(entry).ok()?);
     let id = text.strip_prefix(GUARD)?;
     (job_id::name(id) == name).then(|| id.to_owned())
 }
@@ -351,7 +351,7 @@ mod tests {
         // An older scheduler reads the record, finds no snapshot entry that it can use, and writes the record without the id.
         let entry = async |key| store.state.get(key).await.unwrap().unwrap();
         let record: Record = parse(&entry("job/clicks").await).unwrap();
-        assert!(parse::<Current>(&entry("snapshot/clicks").await).is_err());
+        assert!(parse::<CommitEntry>(&entry("snapshot/clicks").await).is_err());
         store.state.put("job/clicks", encode(&record)).await.unwrap();
         assert_eq!(open(&master, &WriteCache::default()).await.0.id("clicks"), id);
     }
@@ -367,10 +367,10 @@ mod tests {
         for name in ["old", "new", "newer"] {
             store.keep(&record(name)).await.unwrap();
         }
-        let next = |epoch| Current {
+        let next = |epoch| CommitEntry {
             attempt: 3,
             epoch,
-            ..Current::default()
+            ..CommitEntry::default()
         };
         store.begin("new", None, |_| Some(next(5))).await.unwrap().unwrap();
         store.seen("new", &next(70), 1_000);

@@ -17,7 +17,7 @@ use super::rates::now_ms;
 use super::recovery::{Ahead, Recorder};
 use super::shell::Input;
 use super::snapshots::Chore;
-use crate::assignment::{Assignment, Current, Ended, Savepoint, Total, snapshot_key};
+use crate::assignment::{Assignment, CommitEntry, Ended, Savepoint, VertexTotals, snapshot_key};
 
 const AGAIN_AFTER: Duration = Duration::from_millis(100);
 
@@ -31,7 +31,7 @@ pub(super) enum Wish {
         savepoint: bool,
     },
     /// The job has ended, and its steps had done this.
-    End(Ended, Vec<Total>),
+    End(Ended, Vec<VertexTotals>),
     /// The masters have lost this. The attempt ends when they have it again.
     CatchUp(Ahead),
 }
@@ -42,7 +42,7 @@ pub(super) struct Committer {
     state: State,
     key: String,
     attempt: u64,
-    current: Current,
+    current: CommitEntry,
     version: u64,
     recorder: Option<Recorder>,
     chores: blocking::Sender<Chore>,
@@ -94,7 +94,7 @@ impl Committer {
                     savepoint,
                 } => self.count(manifest, planner, savepoint).await,
                 Wish::End(ended, totals) => {
-                    let end = |current: &mut Current| {
+                    let end = |current: &mut CommitEntry| {
                         current.ended = Some(ended);
                         current.totals.clone_from(&totals);
                     };
@@ -156,7 +156,7 @@ impl Committer {
     }
 
     /// Changes the entry, and then the [commit record](super::recovery) in the store.
-    async fn commit(&mut self, change: impl Fn(&mut Current)) -> Result<(), Fenced> {
+    async fn commit(&mut self, change: impl Fn(&mut CommitEntry)) -> Result<(), Fenced> {
         self.write(change).await?;
         let Some(recorder) = self.recorder else { return Ok(()) };
         let (tell, written) = oneshot::channel();
@@ -167,7 +167,7 @@ impl Committer {
     }
 
     /// Changes the entry. `change` may be called again on what somebody else has made of it.
-    async fn write(&mut self, change: impl Fn(&mut Current)) -> Result<(), Fenced> {
+    async fn write(&mut self, change: impl Fn(&mut CommitEntry)) -> Result<(), Fenced> {
         let mut troubled = false;
         loop {
             let mut next = self.current.clone();
@@ -213,7 +213,7 @@ impl Committer {
     /// there is a newer attempt.
     fn learn(&mut self, present: Option<Entry>) -> Result<(), Fenced> {
         let entry = present.ok_or_else(|| Fenced("the job was removed".to_owned()))?;
-        let current: Current = serde_json::from_slice(&entry.value)
+        let current: CommitEntry = serde_json::from_slice(&entry.value)
             .map_err(|error| Fenced(format!("the job's entry in the masters' state is none: {error}")))?;
         if current.attempt != self.attempt {
             return Err(Fenced(format!("attempt {} has the job", current.attempt)));

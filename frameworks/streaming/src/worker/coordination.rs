@@ -154,7 +154,7 @@ impl Crew {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::assignment::{Current, Program, Tuning};
+    use crate::assignment::{CommitEntry, Program, Tuning};
 
     fn crew(workers: usize, begin: u64) -> Crew {
         Crew::new(&Assignment {
@@ -168,9 +168,9 @@ mod tests {
             store: "/s".to_owned(),
             masters: "m:1".to_owned(),
             namespace: "n".to_owned(),
-            begin: Current {
+            begin: CommitEntry {
                 epoch: begin,
-                ..Current::default()
+                ..CommitEntry::default()
             },
             version: 1,
             tuning: Tuning::default(),

@@ -103,7 +103,7 @@ impl Pages {
                 Ok(json_page(StatusCode::OK, &status))
             }
             (&Method::GET, "/metrics") => {
-                let text = metrics::of_reports(&[&self.ask(Question::Status).await?]);
+                let text = metrics::render_reports(&[&self.ask(Question::Status).await?]);
                 Ok(page(StatusCode::OK, "text/plain; version=0.0.4", text.into()))
             }
             (&Method::POST, "/v1/savepoint") => {

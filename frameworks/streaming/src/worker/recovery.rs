@@ -23,7 +23,7 @@ use serde::{Deserialize, Serialize};
 use super::shell::Over;
 use super::snapshots::{SLOW_AFTER, open};
 use super::watchdog::{Operation, Watchdog};
-use crate::assignment::{Assignment, Current, Ended, RESET_VARIABLE};
+use crate::assignment::{Assignment, CommitEntry, Ended, RESET_VARIABLE};
 use crate::report::Exit;
 
 const RETRY_AFTER: Duration = Duration::from_millis(200);
@@ -36,7 +36,7 @@ const PROGRESS_EVERY: Duration = Duration::from_secs(2);
 pub(super) struct CommitRecord {
     /// The version of the entry at which the attempt began. Unlike its number, that is not repeated after a restore.
     began: u64,
-    current: Current,
+    current: CommitEntry,
 }
 
 /// Makes the commit records of an attempt.
@@ -52,7 +52,7 @@ pub(super) struct Recorder {
 pub(super) struct Ahead {
     /// An attempt number above all that were used.
     attempt: u64,
-    committed: Option<Current>,
+    committed: Option<CommitEntry>,
 }
 
 /// How an attempt goes on.
@@ -73,13 +73,13 @@ impl Recorder {
         })
     }
 
-    pub(super) fn record(self, current: &Current) -> Vec<u8> {
+    pub(super) fn record(self, current: &CommitEntry) -> Vec<u8> {
         let (began, current) = (self.began, current.clone());
         serde_json::to_vec(&CommitRecord { began, current }).expect("it has only text and numbers")
     }
 
     /// Compares the start of this attempt with the highest attempt and the newest record in the store.
-    fn ahead(self, begin: &Current, highest: u64, record: Option<CommitRecord>) -> Option<Ahead> {
+    fn ahead(self, begin: &CommitEntry, highest: u64, record: Option<CommitRecord>) -> Option<Ahead> {
         let other = record.filter(|record| record.began != self.began);
         let is_reused = highest > begin.attempt
             || other
@@ -95,7 +95,7 @@ impl Recorder {
 }
 
 /// Whether a record names a later commit than an entry. The attempt of the record may have begun at an older savepoint.
-fn supersedes(record: &Current, entry: &Current) -> bool {
+fn supersedes(record: &CommitEntry, entry: &CommitEntry) -> bool {
     let written_by = entry.manifest.as_deref().and_then(attempt_of).unwrap_or(0);
     record.manifest != entry.manifest && (record.attempt, record.epoch) > (written_by, entry.epoch)
 }
@@ -111,7 +111,7 @@ pub(super) fn manifest_for_cleanup(assignment: &Assignment, store: &Store) -> Re
 
 impl Ahead {
     /// Corrects the masters' entry.
-    pub(super) fn apply(&self, entry: &mut Current) {
+    pub(super) fn apply(&self, entry: &mut CommitEntry) {
         if let Some(committed) = self.committed.as_ref().filter(|committed| supersedes(committed, entry)) {
             entry.clone_from(committed);
             // Whether a stopped job runs is for the scheduler to decide.
@@ -230,17 +230,17 @@ mod tests {
     use super::*;
 
     /// The entry of `attempt`, with the snapshot that `written_by` made of `epoch`.
-    fn entry(attempt: u64, written_by: u64, epoch: u64) -> Current {
-        Current {
+    fn entry(attempt: u64, written_by: u64, epoch: u64) -> CommitEntry {
+        CommitEntry {
             attempt,
             epoch,
             manifest: (epoch > 0).then(|| format!("job/attempt-{written_by}/{epoch}.json")),
-            ..Current::default()
+            ..CommitEntry::default()
         }
     }
 
     /// The corrected entry for an attempt that begins at version 900, after a user chose the state at version 100.
-    fn corrected(mut begin: Current, highest: u64, began: u64, current: Current) -> Option<Current> {
+    fn corrected(mut begin: CommitEntry, highest: u64, began: u64, current: CommitEntry) -> Option<CommitEntry> {
         let recorder = Recorder { began: 900, reset: 100 };
         recorder
             .ahead(&begin, highest, Some(CommitRecord { began, current }))?

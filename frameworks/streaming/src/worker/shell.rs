@@ -31,8 +31,8 @@ use super::lead::{Counted, Lead};
 use super::pages::{Question, Refusal};
 use super::rates::{self, Gauge, now_ms};
 use super::recovery::Ahead;
-use crate::assignment::{Assignment, Ended, Total};
-use crate::report::{Exit, LastWords, Phase, Status, Stop, Trouble, Vertex, last_words_key};
+use crate::assignment::{Assignment, Ended, VertexTotals};
+use crate::report::{Exit, Phase, Status, Stop, Trouble, Vertex, WorkerError, worker_error_key};
 
 const BEAT_EVERY: Duration = Duration::from_millis(250);
 /// How long the masters have to take the last words of a worker, and the peers to go home.
@@ -243,7 +243,7 @@ impl Shell {
 
     /// Writes down why the attempt could not go on, if the masters answer soon.
     pub(super) async fn last_words(&self, exit: Exit, text: String) {
-        let words = LastWords {
+        let words = WorkerError {
             attempt: self.assignment.attempt,
             worker: self.assignment.index,
             code: exit.code(),
@@ -251,7 +251,7 @@ impl Shell {
             at_ms: now_ms(),
         };
         let words = serde_json::to_vec(&words).expect("words can be written as JSON");
-        let written = self.state.put(last_words_key(&self.assignment.job), words);
+        let written = self.state.put(worker_error_key(&self.assignment.job), words);
         if !matches!(timeout(LAST_WORDS_WITHIN, written).await, Ok(Ok(_))) {
             tracing::warn!("the masters did not take the last words of this worker");
         }
@@ -398,10 +398,10 @@ impl Shell {
     }
 
     /// What the steps of the job have done by now.
-    fn totals(&self) -> Vec<Total> {
+    fn totals(&self) -> Vec<VertexTotals> {
         let tallies = self.lead.iter().flat_map(|lead| &lead.tallies);
         let vertices = rates::sum(tallies.map(|tally| &*tally.vertices), 0);
-        let total = |vertex: Vertex| Total {
+        let total = |vertex: Vertex| VertexTotals {
             name: vertex.name,
             rows_in: vertex.rows_in,
             rows_out: vertex.rows_out,

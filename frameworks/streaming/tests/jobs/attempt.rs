@@ -13,9 +13,10 @@ use std::time::{Duration, Instant};
 use proffer_sdk::state::{Outcome, State};
 use proffer_sdk::testing::FakeMaster;
 use proffer_streaming::assignment::{
-    ASSIGNMENT_VARIABLE, Assignment, Current, Program, RESET_VARIABLE, SECRET_VARIABLE, Savepoint, Tuning, snapshot_key,
+    ASSIGNMENT_VARIABLE, Assignment, CommitEntry, Program, RESET_VARIABLE, SECRET_VARIABLE, Savepoint, Tuning,
+    snapshot_key,
 };
-use proffer_streaming::report::{Exit, LastWords, Status, last_words_key};
+use proffer_streaming::report::{Exit, Status, WorkerError, worker_error_key};
 use rustix::fs::{CWD, RenameFlags, renameat_with};
 use rustix::process::{Pid, Signal, kill_process};
 use serde::de::DeserializeOwned;
@@ -102,14 +103,15 @@ impl Job {
     }
 
     /// Writes the number of the attempt down: from now on no other one can commit.
-    pub(crate) fn take_over(&self) -> (Current, u64) {
+    pub(crate) fn take_over(&self) -> (CommitEntry, u64) {
         let key = snapshot_key("bids");
         self.runtime.block_on(async {
             loop {
                 let entry = self.state.get(&*key).await.unwrap();
                 let version = entry.as_ref().map_or(0, |entry| entry.version);
-                let mut current: Current =
-                    entry.map_or_else(Current::default, |entry| serde_json::from_slice(&entry.value).unwrap());
+                let mut current: CommitEntry = entry.map_or_else(CommitEntry::default, |entry| {
+                    serde_json::from_slice(&entry.value).unwrap()
+                });
                 current.attempt = self.attempt;
                 let value = serde_json::to_vec(&current).unwrap();
                 let written = self.state.compare_and_set(&*key, version, value).await.unwrap();
@@ -121,7 +123,7 @@ impl Job {
     }
 
     /// Returns the masters' entry to an earlier value, as the restore of a backup does.
-    pub(crate) fn restore_backup(&mut self, backup: &Current) {
+    pub(crate) fn restore_backup(&mut self, backup: &CommitEntry) {
         let put = self
             .state
             .put(snapshot_key("bids"), serde_json::to_vec(backup).unwrap());
@@ -129,7 +131,7 @@ impl Job {
         self.attempt = backup.attempt;
     }
 
-    fn spawn(&self, index: usize, begin: &Current, version: u64) -> Child {
+    fn spawn(&self, index: usize, begin: &CommitEntry, version: u64) -> Child {
         let own = || (self.store_directory().display().to_string(), Vec::new());
         let (mut store, environment) = self.store.clone().unwrap_or_else(own);
         if self.stores_apart {
@@ -229,13 +231,13 @@ impl Job {
         self.wait("output", |job| job.rows().len() > before);
     }
 
-    pub(crate) fn current(&self) -> Current {
+    pub(crate) fn current(&self) -> CommitEntry {
         let entry = self.runtime.block_on(self.state.get(snapshot_key("bids"))).unwrap();
         serde_json::from_slice(&entry.expect("the job's entry").value).unwrap()
     }
 
-    pub(crate) fn last_words(&self) -> Option<LastWords> {
-        let entry = self.runtime.block_on(self.state.get(last_words_key("bids"))).unwrap();
+    pub(crate) fn last_words(&self) -> Option<WorkerError> {
+        let entry = self.runtime.block_on(self.state.get(worker_error_key("bids"))).unwrap();
         entry.map(|entry| serde_json::from_slice(&entry.value).unwrap())
     }
 

@@ -3,15 +3,15 @@
 use proffer_sdk::offers::Placement;
 
 use super::{Active, Effect, Job, Knock, News, Outlook, Stage, Task};
-use crate::assignment::{Current, Ended};
-use crate::report::{LastWords, Phase, Status, Vertex};
+use crate::assignment::{CommitEntry, Ended};
+use crate::report::{Phase, Status, Vertex, WorkerError};
 use crate::scheduler::failures::{Failure, Fault};
 use crate::scheduler::record::{Attempt, Begin, Millis, Outcome, Record, Wish};
 
 /// What happens.
 impl Job {
     /// What becomes of it when its next attempt is to begin, where this counts of its snapshots.
-    pub fn outlook(&self, current: &Current) -> Outlook {
+    pub fn outlook(&self, current: &CommitEntry) -> Outlook {
         let last = self.record.attempt.as_ref().map_or(0, |attempt| attempt.number);
         let (epoch, manifest) = match &self.record.begin {
             None if current.ended == Some(Ended::Finished) => return Outlook::HasEnded,
@@ -21,7 +21,7 @@ impl Job {
         };
         let kept = current.savepoints.iter();
         let kept = kept.filter(|savepoint| Some(savepoint.epoch) != self.passing);
-        Outlook::GoesOn(Current {
+        Outlook::GoesOn(CommitEntry {
             attempt: current.attempt.max(last).saturating_add(1),
             epoch,
             manifest,
@@ -32,7 +32,7 @@ impl Job {
     }
 
     /// It had read all of its input, as was found when it was to go on.
-    pub fn had_ended(&mut self, now: Millis, current: Current, effects: &mut Vec<Effect>) {
+    pub fn had_ended(&mut self, now: Millis, current: CommitEntry, effects: &mut Vec<Effect>) {
         self.current = current;
         self.end(now, Outcome::Finished, effects);
     }
@@ -47,7 +47,7 @@ impl Job {
     }
 
     /// A new attempt is kept, and being launched at these places.
-    pub fn launched(&mut self, now: Millis, record: Record, current: Current, places: Vec<Placement>) {
+    pub fn launched(&mut self, now: Millis, record: Record, current: CommitEntry, places: Vec<Placement>) {
         self.record = record;
         self.current = current;
         self.passing = None;
@@ -71,7 +71,7 @@ impl Job {
     }
 
     /// What counts of its snapshots has changed.
-    pub fn counts(&mut self, now: Millis, current: Current, effects: &mut Vec<Effect>) {
+    pub fn counts(&mut self, now: Millis, current: CommitEntry, effects: &mut Vec<Effect>) {
         let attempt = self.record.attempt.as_ref().map_or(0, |attempt| attempt.number);
         let is_mine = current.attempt == attempt;
         let newest = current.savepoints.last().map(|savepoint| savepoint.epoch);
@@ -271,7 +271,7 @@ impl Job {
     }
 
     /// A worker has said why it cannot go on.
-    pub fn last_words(&mut self, now: Millis, words: &LastWords, effects: &mut Vec<Effect>) {
+    pub fn last_words(&mut self, now: Millis, words: &WorkerError, effects: &mut Vec<Effect>) {
         let (failure, summary) = (Failure::said(words), format!("worker {}", words.worker));
         if self.attempt().is_some_and(|attempt| attempt.number == words.attempt) {
             self.fail(now, failure.clone(), &[], effects);

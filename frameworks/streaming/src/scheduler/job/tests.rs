@@ -67,7 +67,7 @@ impl Script {
         let task = |index: &str, attempt: u64| format!("t{index}.{attempt}");
         let attempt = self.attempt();
         let job = &mut self.job;
-        let mut current = Current {
+        let mut current = CommitEntry {
             attempt,
             ..job.current().clone()
         };
@@ -185,9 +185,9 @@ impl Script {
         let agents: Vec<&str> = places.iter().map(|place| place.agent_id.value.as_str()).collect();
         let _ = write!(self.told, " launch({})", agents.join(" "));
         let record = self.job.with(attempt);
-        let current = Current {
+        let current = CommitEntry {
             attempt: number,
-            ..Current::default()
+            ..CommitEntry::default()
         };
         self.job.launched(now, record, current, places);
     }
@@ -437,7 +437,7 @@ fn an_attempt_begins_where_it_is_told() {
         manifest: "m4".to_owned(),
         at_ms: 0,
     };
-    let current = Current {
+    let current = CommitEntry {
         attempt: 9,
         epoch: 7,
         manifest: Some("m7".to_owned()),

@@ -1,4 +1,4 @@
-//! The shell around the jobs: events of the cluster and requests of users go in, and what has to be done about them is done.
+//! The event loop: feeds cluster events and user requests to the job state machines, and carries out their effects.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -11,57 +11,61 @@ use proffer_sdk::{Caller, Context, Framework, KnownTask, Offers, Roles, Schedule
 use proffer_stream_engine::job_id;
 use tokio::sync::{oneshot, watch};
 
-use super::attend::Attended;
 use super::catalogue::{Catalogue, JobStatus};
 use super::change::{Accepted, Change};
 use super::cleanup::Cleanup;
-use super::follow::{self, Follower};
 use super::job::{Effect, Job, Knock, News};
+use super::monitors::{self, Monitor};
 use super::permissions::Refusal;
 use super::record::Millis;
 use super::roles::Turns;
 use super::shortfall::Shortfall;
 use super::silence::SilentAgents;
 use super::store::{Recovered, Store, StoreError};
+use super::supervision::AttemptMonitors;
 use super::worker::{Contact, grace};
 use super::{Config, reports, task_updates, worker};
-use crate::assignment::Current;
-use crate::report::{LastWords, Status};
+use crate::assignment::CommitEntry;
+use crate::report::{Status, WorkerError};
 use crate::scheduler::redact;
 
-/// How often the jobs are looked at though nothing happened.
+/// The interval of timer checks.
 pub(super) const TICK: Duration = Duration::from_millis(100);
 /// The number of ended jobs that are kept for each role.
 const ENDED_MAX: usize = 100;
 
-/// What the scheduler is told from elsewhere in the process.
+/// A message to the scheduler.
 #[derive(Debug)]
 pub enum Message {
-    /// Something else is wanted of a job.
+    /// A request to change a job.
     Change {
         name: String,
         change: Change,
         asker: Caller,
         answer: oneshot::Sender<Result<Accepted, Refusal>>,
     },
-    /// Where worker 0 of a job is.
+    /// Asks for the address of a job's worker 0.
     Contact(String, oneshot::Sender<Option<Contact>>),
-    /// What counts of a job's snapshots has changed.
-    Counts { id: String, current: Current, version: u64 },
-    /// A worker has said why it cannot go on.
-    LastWords { id: String, words: LastWords },
-    /// Worker 0 of a job has said how it does.
-    Heard { name: String, status: Box<Status> },
-    /// Somebody has knocked at a worker of an attempt.
-    Knocked {
+    /// A job's commit entry has changed.
+    Committed {
+        id: String,
+        current: CommitEntry,
+        version: u64,
+    },
+    /// A worker has reported a fatal error.
+    WorkerError { id: String, words: WorkerError },
+    /// A status report from worker 0.
+    StatusReport { name: String, status: Box<Status> },
+    /// The result of a host probe.
+    Probed {
         name: String,
         attempt: u64,
         worker: usize,
-        knock: Knock,
+        probe: Knock,
     },
-    /// The snapshots of an attempt are not where this scheduler would find them.
-    Unseen { name: String, attempt: u64, place: String },
-    /// Jobs may have found their places.
+    /// An attempt's snapshots are not visible on the scheduler's host.
+    SnapshotNotVisible { name: String, attempt: u64, place: String },
+    /// Runs a placement pass.
     Place,
 }
 
@@ -74,33 +78,32 @@ pub struct Streaming {
     /// The time of the last tick.
     ticked_at: Millis,
     pub(super) jobs: BTreeMap<String, Job>,
-    /// What was last seen to count of the jobs' snapshots, with its version.
-    pub(super) counts: HashMap<String, (Current, u64)>,
-    /// Who looks after the workers of each job.
-    pub(super) attended: HashMap<String, Attended>,
+    /// The last seen commit entry of each job, with its version.
+    pub(super) counts: HashMap<String, (CommitEntry, u64)>,
+    pub(super) monitors: HashMap<String, AttemptMonitors>,
     pub(super) cleanups: Vec<Cleanup>,
-    watches: Vec<Follower>,
+    watches: Vec<Monitor>,
     catalogue: watch::Sender<Arc<Catalogue>>,
-    /// Offers that may be used.
+    /// Offers held for placement.
     pub(super) held: Vec<Offer>,
     pub(super) held_since: Instant,
-    /// Offers on which jobs go on that are being stopped for it.
+    /// Offers set aside for jobs that are stopping in order to move to them.
     pub(super) reserved: HashMap<String, Vec<OfferId>>,
     /// The role that is not suppressed.
     pub(super) offered_role: Option<String>,
     pub(super) turns: Turns,
     pub(super) is_placing: bool,
-    /// Agents to which nothing is to go for a while.
+    /// Agents that are temporarily excluded.
     pub(super) silent: SilentAgents,
-    /// Why jobs find no places.
+    /// Why jobs cannot be placed.
     pub(super) shortfalls: HashMap<String, Shortfall>,
-    /// Agents that are going to be taken away, with the inverse offers that were not answered yet.
-    leaving: BTreeMap<String, Vec<OfferId>>,
+    /// Draining agents, with their unanswered inverse offers.
+    draining: BTreeMap<String, Vec<OfferId>>,
     pub(super) roles: Roles,
 }
 
 impl Streaming {
-    /// Takes over what an earlier scheduler left. Also returns the tasks of which the driver has to know.
+    /// Restores the state of a previous scheduler. Also returns the tasks that the driver must reconcile.
     pub(super) fn new(
         config: Config,
         framework: Framework,
@@ -113,7 +116,7 @@ impl Streaming {
         let mut jobs = BTreeMap::new();
         for mut record in recovered.jobs {
             if recovered.framework_id.is_none() {
-                // With the framework its tasks were removed.
+                // The tasks were removed with the framework.
                 record.attempt.iter_mut().for_each(|attempt| attempt.over = true);
                 let job = Job::recovered(record, Vec::new(), clock.now());
                 jobs.insert(job.record().name().to_owned(), job);
@@ -138,7 +141,7 @@ impl Streaming {
             clock,
             jobs,
             counts: HashMap::new(),
-            attended: HashMap::new(),
+            monitors: HashMap::new(),
             cleanups: Vec::new(),
             watches: Vec::new(),
             catalogue,
@@ -150,7 +153,7 @@ impl Streaming {
             is_placing: false,
             silent: SilentAgents::default(),
             shortfalls: HashMap::new(),
-            leaving: BTreeMap::new(),
+            draining: BTreeMap::new(),
         };
         let names: Vec<String> = streaming.jobs.keys().cloned().collect();
         names.iter().for_each(|name| streaming.publish(name));
@@ -161,7 +164,7 @@ impl Streaming {
         self.clock.now()
     }
 
-    /// Lets something happen to a job, and does what it asks for.
+    /// Applies an event to a job, and carries out the effects.
     pub(super) async fn step(
         &mut self,
         context: &mut Context<Message>,
@@ -183,17 +186,17 @@ impl Streaming {
             }
         }
         if let Some(trouble) = job.trouble().filter(|_| !was_troubled) {
-            tracing::warn!(job = name, trouble, "job cannot be looked after");
+            tracing::warn!(job = name, trouble, "failed to monitor a job");
         }
-        self.carry_out(context, name, effects).await;
+        self.apply_effects(context, name, effects).await;
         if phase != before {
             self.schedule_cleanup(context, name).await;
         }
-        self.attend(context, name);
+        self.update_monitors(context, name);
         self.publish(name);
     }
 
-    async fn carry_out(&mut self, context: &mut Context<Message>, name: &str, effects: Vec<Effect>) {
+    async fn apply_effects(&mut self, context: &mut Context<Message>, name: &str, effects: Vec<Effect>) {
         let mut keep = false;
         for effect in effects {
             match effect {
@@ -209,7 +212,7 @@ impl Streaming {
                         tracing::warn!(
                             job = name,
                             agent_id,
-                            "agent is silent, so jobs go elsewhere for a while"
+                            "agent is unresponsive; placing jobs elsewhere for a while"
                         );
                         self.silent.notice(now, &agent_id);
                     }
@@ -219,20 +222,24 @@ impl Streaming {
                     let job = name.to_owned();
                     tokio::spawn(async move {
                         if let Err(error) = contact.stop(mode).await {
-                            tracing::debug!(job, error = &error as &dyn std::error::Error, "not asked to stop");
+                            tracing::debug!(
+                                job,
+                                error = &error as &dyn std::error::Error,
+                                "failed to send a stop request to a job"
+                            );
                         }
                     });
                 }
             }
         }
         if keep && let Some(job) = self.jobs.get(name) {
-            // What is lost of this is found out again.
+            // A lost write is harmless, because the state is rediscovered.
             let kept = self.store.keep(job.record()).await;
-            self.note(context, kept, "cannot save the state of a job");
+            self.note(context, kept, "failed to store the state of a job");
         }
     }
 
-    /// Whether something was kept. Where another scheduler has taken over, this one ends.
+    /// Logs a failed write and returns false. If another scheduler is active, this one stops.
     pub(super) fn note(&mut self, context: &mut Context<Message>, kept: Result<(), StoreError>, what: &str) -> bool {
         let Err(error) = kept else { return true };
         if matches!(error, StoreError::Overtaken) {
@@ -243,7 +250,7 @@ impl Streaming {
         false
     }
 
-    /// Looks for places when what was asked for until now has been sent.
+    /// Queues a placement pass, which runs after the pending calls have been sent.
     pub(super) fn place_soon(&mut self, context: &mut Context<Message>) {
         if !std::mem::replace(&mut self.is_placing, true) {
             let _ = context.sender().send(Message::Place);
@@ -277,14 +284,14 @@ impl Streaming {
         });
     }
 
-    /// Keeps the id of the framework, and has written again what the masters may have lost since the last subscription.
-    async fn keep_framework_id(&mut self, context: &mut Context<Message>, framework_id: &FrameworkId) -> bool {
-        let kept = self.store.keep_framework_id(&framework_id.value).await;
+    /// Stores the framework id, and repairs any state that the masters have lost since the last subscription.
+    async fn save_framework_id(&mut self, context: &mut Context<Message>, framework_id: &FrameworkId) -> bool {
+        let kept = self.store.save_framework_id(&framework_id.value).await;
         if let Ok(true) = kept {
-            // From now on the masters give lower versions than before.
+            // After a restore, the cached versions cannot be compared with new ones.
             self.counts.values_mut().for_each(|(_, version)| *version = 0);
         }
-        self.note(context, kept.map(drop), "cannot save the framework id")
+        self.note(context, kept.map(drop), "failed to store the framework id")
     }
 
     /// The name of the job that has this id. Workers of a removed job can still write under their id.
@@ -308,11 +315,11 @@ impl Streaming {
 
     pub(super) async fn forget(&mut self, context: &mut Context<Message>, name: &str) -> bool {
         let forgotten = self.store.forget(name).await;
-        let forgotten = self.note(context, forgotten, "job not forgotten");
+        let forgotten = self.note(context, forgotten, "failed to remove a job from the store");
         if forgotten {
             self.jobs.remove(name);
             self.counts.remove(name);
-            self.attended.remove(name);
+            self.monitors.remove(name);
             self.shortfalls.remove(name);
             self.publish(name);
         }
@@ -329,13 +336,13 @@ impl Streaming {
         }
     }
 
-    /// Gives back the agents that are asked for, and on which nobody works any more.
-    fn give_back(&mut self, context: &mut Context<Message>) {
-        for (agent_id, asked) in &mut self.leaving {
+    /// Accepts the inverse offers of agents that have no workers left.
+    fn release_drained_agents(&mut self, context: &mut Context<Message>) {
+        for (agent_id, asked) in &mut self.draining {
             if asked.is_empty() || self.jobs.values().any(|job| job.is_on(agent_id)) {
                 continue;
             }
-            tracing::info!(agent_id, "agent is left");
+            tracing::info!(agent_id, "releasing agent for maintenance");
             context.submit(Call {
                 r#type: Some(call::Type::AcceptInverseOffers.into()),
                 accept_inverse_offers: Some(call::AcceptInverseOffers {
@@ -347,7 +354,7 @@ impl Streaming {
         }
     }
 
-    /// The framework was torn down.
+    /// Deletes all state after a teardown.
     pub(super) async fn forget_all(mut self) -> Result<(), StoreError> {
         let names: Vec<String> = self.jobs.keys().cloned().collect();
         for name in names {
@@ -361,16 +368,16 @@ impl Scheduler for Streaming {
     type Message = Message;
 
     async fn registered(&mut self, context: &mut Context<Message>, framework_id: &FrameworkId) {
-        if !self.keep_framework_id(context, framework_id).await {
+        if !self.save_framework_id(context, framework_id).await {
             return context.stop();
         }
         self.connected(true);
-        self.watches = follow::written(self.store.state(), &context.sender());
+        self.watches = monitors::written(self.store.state(), &context.sender());
         self.update_roles(context).await;
         let names: Vec<String> = self.jobs.keys().cloned().collect();
         for name in names {
             let Some(job) = self.jobs.get(&name) else { continue };
-            // An earlier scheduler may have ended before it could tell them.
+            // The previous scheduler may have stopped before it killed these workers.
             if job.attempt().is_none()
                 && let Some(attempt) = &job.record().attempt
             {
@@ -378,7 +385,7 @@ impl Scheduler for Streaming {
                     context.kill_with(&worker.task_id.as_str().into(), Some(grace(Duration::ZERO)));
                 }
             }
-            self.attend(context, &name);
+            self.update_monitors(context, &name);
             self.schedule_cleanup(context, &name).await;
         }
         self.place_soon(context);
@@ -386,13 +393,13 @@ impl Scheduler for Streaming {
 
     async fn reregistered(&mut self, context: &mut Context<Message>) {
         if let Some(framework_id) = context.framework_id().cloned() {
-            // What was not kept now is looked at again with the next subscription.
-            self.keep_framework_id(context, &framework_id).await;
+            // A failure here is retried at the next subscription.
+            self.save_framework_id(context, &framework_id).await;
         }
         self.connected(true);
         self.held.clear();
         self.reserved.clear();
-        self.leaving.values_mut().for_each(Vec::clear);
+        self.draining.values_mut().for_each(Vec::clear);
         self.place_soon(context);
     }
 
@@ -404,11 +411,11 @@ impl Scheduler for Streaming {
     }
 
     async fn offers(&mut self, context: &mut Context<Message>, offers: Offers) {
-        if !self.leaving.is_empty() {
+        if !self.draining.is_empty() {
             let staying = offers.iter().filter(|offer| offer.unavailability.is_none());
             let staying: Vec<String> = staying.map(|offer| offer.agent_id.value.clone()).collect();
             for agent_id in staying {
-                if self.leaving.remove(&agent_id).is_some() {
+                if self.draining.remove(&agent_id).is_some() {
                     self.leaves(context, &agent_id, false).await;
                 }
             }
@@ -432,11 +439,11 @@ impl Scheduler for Streaming {
             let Some(agent_id) = offer.agent_id.map(|id| id.value) else {
                 continue;
             };
-            tracing::info!(agent_id, "agent is asked back");
-            self.leaving.entry(agent_id.clone()).or_default().push(offer.id);
+            tracing::info!(agent_id, "agent has scheduled maintenance; moving its workers");
+            self.draining.entry(agent_id.clone()).or_default().push(offer.id);
             self.leaves(context, &agent_id, true).await;
         }
-        self.give_back(context);
+        self.release_drained_agents(context);
     }
 
     async fn update(&mut self, context: &mut Context<Message>, status: TaskStatus) {
@@ -447,7 +454,7 @@ impl Scheduler for Streaming {
             message = status.message(),
             "worker"
         );
-        if let Some(agent_id) = status.agent_id.as_ref().filter(|_| is_of_agent(&status)) {
+        if let Some(agent_id) = status.agent_id.as_ref().filter(|_| is_from_agent(&status)) {
             self.silent.hear(&agent_id.value);
         }
         if self.update_cleanup(context, &status) {
@@ -465,12 +472,12 @@ impl Scheduler for Streaming {
             && status.reason() == Reason::AgentDraining
             && let Some(agent_id) = &status.agent_id
         {
-            self.leaving.entry(agent_id.value.clone()).or_default();
+            self.draining.entry(agent_id.value.clone()).or_default();
             self.leaves(context, &agent_id.value, true).await;
         }
         if let Some(news) = task_updates::of(&status) {
             if news == News::NoRoom {
-                self.notice_undead(context, &name);
+                self.exclude_stuck_agents(context, &name);
             }
             self.step(context, &name, |job, now, effects| {
                 job.task(now, task_id, news, effects)
@@ -494,7 +501,7 @@ impl Scheduler for Streaming {
                 let _ = answer.send(changed);
             }
             Message::Contact(name, answer) => drop(answer.send(self.contact(&name))),
-            Message::Counts { id, current, version } => {
+            Message::Committed { id, current, version } => {
                 let Some(name) = self.name_of(&id) else { return };
                 let known = self.counts.get(&name).map_or(0, |(_, version)| *version);
                 if version <= known {
@@ -505,27 +512,27 @@ impl Scheduler for Streaming {
                 self.step(context, &name, |job, now, effects| job.counts(now, current, effects))
                     .await;
             }
-            Message::LastWords { id, words } => {
+            Message::WorkerError { id, words } => {
                 let Some(name) = self.name_of(&id) else { return };
                 self.step(context, &name, |job, now, effects| job.last_words(now, &words, effects))
                     .await;
             }
-            Message::Heard { name, status } => {
+            Message::StatusReport { name, status } => {
                 self.step(context, &name, |job, now, effects| job.heard(now, status, effects))
                     .await;
             }
-            Message::Knocked {
+            Message::Probed {
                 name,
                 attempt,
                 worker,
-                knock,
+                probe,
             } => {
-                // What follows from it is found at the next tick.
+                // The next tick acts on the result.
                 if let Some(job) = self.jobs.get_mut(&name) {
-                    job.knocked(attempt, worker, knock);
+                    job.knocked(attempt, worker, probe);
                 }
             }
-            Message::Unseen { name, attempt, place } => {
+            Message::SnapshotNotVisible { name, attempt, place } => {
                 self.step(context, &name, |job, _, _| job.snapshot_unseen(attempt, &place))
                     .await;
             }
@@ -553,7 +560,7 @@ impl Scheduler for Streaming {
                 .await;
         }
         self.place_soon(context);
-        self.give_back(context);
+        self.release_drained_agents(context);
         self.forget_old(context).await;
     }
 
@@ -570,17 +577,17 @@ impl Scheduler for Streaming {
     }
 
     async fn error(&mut self, _: &mut Context<Message>, message: &str) {
-        tracing::warn!(message, "the master ended the framework's subscription");
+        tracing::warn!(message, "the master closed the framework's subscription");
     }
 }
 
-/// Whether an agent has told this now, and not a master what it knows.
-fn is_of_agent(status: &TaskStatus) -> bool {
+/// Returns true if the update is fresh from an agent, rather than from the master's records.
+fn is_from_agent(status: &TaskStatus) -> bool {
     let is_masters = status.source.is_some() && status.source() == Source::Master;
     !is_masters && status.reason() != Reason::Reconciliation
 }
 
-/// Milliseconds since the epoch that never go back within a process.
+/// Unix time in milliseconds that never goes backwards within a process.
 #[derive(Debug)]
 struct Clock {
     begun: Instant,
