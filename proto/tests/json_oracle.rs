@@ -278,7 +278,7 @@ fn unknown_enum_names_are_dropped_where_they_may_be() {
     assert_eq!(capabilities.capabilities, [1000]);
     let error = read::<v1::Resource>(r#"{"name": "cpus", "type": "DANCE"}"#).unwrap_err();
     assert!(
-        error.contains("`type` is wrong: unknown enum value \"DANCE\""),
+        error.contains("`type` is invalid: unknown enum value \"DANCE\""),
         "{error}"
     );
 }
@@ -293,14 +293,14 @@ fn null_is_unset_and_unknown_fields_are_ignored() {
 #[test]
 fn what_is_wrong_is_named_by_its_path() {
     for (text, expected) in [
-        ("", "the message is wrong: EOF"),
+        ("", "the message is invalid: EOF"),
         ("[]x", "the message "),
         (r#"{"type": "REVIVE"} {}"#, "the message has trailing data"),
         (r#"{"kill": {}}"#, "`kill.task_id` is missing"),
-        (r#"{"kill": {"task_id": 5}}"#, "`kill.task_id` is wrong: invalid type"),
+        (r#"{"kill": {"task_id": 5}}"#, "`kill.task_id` is invalid: invalid type"),
         (
             r#"{"accept": {"operations": [{"type": {}}]}}"#,
-            "`accept.operations[0].type` is wrong: invalid type",
+            "`accept.operations[0].type` is invalid: invalid type",
         ),
         (
             r#"{"accept": {"filters": {"refuse_seconds": "soon"}}}"#,

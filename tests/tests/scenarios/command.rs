@@ -150,7 +150,7 @@ async fn stats_fails_if_an_agent_does_not_answer() -> anyhow::Result<()> {
     let output = crate::proffer(&masters, &["stats", "--interval=0"]).await?;
     let message = String::from_utf8_lossy(&output.stderr);
     ensure!(
-        output.status.code() == Some(3) && message.contains("does not answer"),
+        output.status.code() == Some(3) && message.contains("does not respond"),
         "{output:?}"
     );
     cluster.restart_agent(0).await?;

@@ -38,7 +38,7 @@ async fn a_web_service_and_the_reader_of_its_log_live_and_end_together() -> anyh
     let shown = said(&master, &["show", "web"]).await?;
     ensure!(shown.contains("web.0 has sidecars: tail running, once "), "{shown}");
     let missing = said(&master, &["logs", "web.0", "--member", "none"]).await;
-    ensure!(missing.is_err_and(|error| error.to_string().contains("a sidecar `none`")));
+    ensure!(missing.is_err_and(|error| error.to_string().contains("the sidecar `none`")));
 
     let tail = format!("{}.tail", first[&0]);
     let pids = pids(&mut cluster).await?;
