@@ -9,7 +9,7 @@ use super::builder::Planner;
 use super::error::PlanError;
 use super::literal::{Length, length_of};
 use super::relation::{Bounds, Relation, Shape, Windows};
-use super::window::{Given, STEPS_MAX, time_column};
+use super::window::{STEPS_MAX, WindowArguments, time_column};
 use crate::batch::{EVENT_TIME, Field, Schema};
 use crate::expr::{CallError, Expr, Unit, Value, Zone};
 use crate::plan::Kind;
@@ -30,7 +30,7 @@ impl Planner {
         span: Span,
         scope: &str,
     ) -> Result<bool, PlanError> {
-        let mut given = Given::new(name, arguments, span)?;
+        let mut given = WindowArguments::new(name, arguments, span)?;
         if name == "CUMULATE" {
             let time = self.time_of(&mut given, relation, CUMULATE)?;
             let (step_ms, size_ms) = match (given.next("step"), given.next("size")) {
@@ -91,7 +91,7 @@ impl Planner {
     }
 
     /// Binds the first argument, the event time.
-    fn time_of(&self, given: &mut Given<'_>, relation: &Relation, usage: &str) -> Result<Expr, PlanError> {
+    fn time_of(&self, given: &mut WindowArguments<'_>, relation: &Relation, usage: &str) -> Result<Expr, PlanError> {
         let ast = given.next("time").ok_or_else(|| PlanError::new(given.span, usage))?;
         let node = &self.nodes[relation.node];
         let ends = node.event_time.is_some() && self.window_ends.contains(&relation.node);
@@ -120,7 +120,7 @@ fn bounds(start: usize, end: usize) -> Windows {
 }
 
 /// Returns the unit of a calendar window: one that has a time zone or a length in months.
-fn calendar_unit(given: &Given<'_>) -> Result<Option<Unit>, PlanError> {
+fn calendar_unit(given: &WindowArguments<'_>) -> Result<Option<Unit>, PlanError> {
     let has_zone = given.has("zone");
     let size = given.second("size");
     let Some(Ast::Interval(interval)) = size else {

@@ -31,7 +31,7 @@ impl Planner {
     /// Plans the FROM and WHERE of a SELECT.
     pub(super) fn from(&mut self, select: &Select, near: &Ctes, scope: &str) -> Result<Relation, PlanError> {
         let (partners, selection) = match &select.selection {
-            Some(condition) => subquery_predicate::taken_apart(condition),
+            Some(condition) => subquery_predicate::split_subquery_predicates(condition),
             None => (Vec::new(), None),
         };
         let mut parts = self.parts_of(&select.from, selection.as_ref(), near, scope)?;
@@ -53,7 +53,7 @@ impl Planner {
             _ => self.joined(parts, selection.as_ref(), scope)?,
         };
         for partner in &partners {
-            relation = self.within(relation, partner, near, scope)?;
+            relation = self.filter_by_predicate(relation, partner, near, scope)?;
         }
         for condition in &asking {
             relation = self.filter_by_queries(relation, condition, near, scope)?;

@@ -10,7 +10,7 @@ use super::error::PlanError;
 use super::relation::{Relation, Windows, uses};
 use super::scalar_subquery::sides;
 use super::select::{Ctes, has_limit};
-use super::subquery_predicate::{Within, not, three_valued, truth};
+use super::subquery_predicate::{SubqueryPredicate, not, three_valued, truth};
 use super::table_factor::{self, Factor};
 use crate::expr::{Comparison, Expr, Function, common_type, compat};
 use crate::plan::Kind;
@@ -78,7 +78,7 @@ impl Planner {
     /// Tries to plan a top-level conjunct of WHERE as a lookup.
     pub(super) fn filter_lookup(
         &self,
-        within: &Within<'_>,
+        within: &SubqueryPredicate<'_>,
         operands: &[Expr],
         outer: &Relation,
         near: &Ctes,

@@ -1,8 +1,8 @@
 //! EXISTS, and IN, ANY and ALL with a subquery.
 //!
-//! All are `EXISTS` or `x op ANY`, perhaps negated. Between the ANDs of WHERE they become semi joins and anti joins. Elsewhere they
-//! become mark joins, which add their truth value to each row. `x op ANY` is TRUE if a row matches, else NULL if a comparison is NULL,
-//! else FALSE.
+//! All reduce to `EXISTS` or `x op ANY`, possibly negated. As top-level conjuncts of WHERE they become semi joins and
+//! anti joins. Elsewhere they become mark joins, which add their truth value to each row. `x op ANY` is TRUE if a row
+//! matches, else NULL if a comparison is NULL, else FALSE.
 
 use sqlparser::ast::{BinaryOperator, Expr as Ast, InTarget, Query, Spanned, UnaryOperator};
 use sqlparser::tokenizer::Span;
@@ -20,7 +20,7 @@ use crate::expr::{Comparison, Expr, Function, Value, compat};
 use crate::plan::JoinKind;
 
 /// A predicate with a subquery.
-pub(super) struct Within<'a> {
+pub(super) struct SubqueryPredicate<'a> {
     ast: &'a Ast,
     pub(super) usage: Usage,
     /// The values on the left side of ANY.
@@ -29,8 +29,8 @@ pub(super) struct Within<'a> {
     pub(super) negated: bool,
 }
 
-/// Takes the predicates with subqueries out of the conjuncts of a condition. Returns them, and the rest.
-pub(super) fn taken_apart(condition: &Ast) -> (Vec<Within<'_>>, Option<Ast>) {
+/// Splits a condition into its conjuncts with subquery predicates, and the rest.
+pub(super) fn split_subquery_predicates(condition: &Ast) -> (Vec<SubqueryPredicate<'_>>, Option<Ast>) {
     let mut parts = Vec::new();
     conjuncts(condition, &mut parts);
     let (mut within, mut rest) = (Vec::new(), Vec::new());
@@ -46,8 +46,8 @@ pub(super) fn taken_apart(condition: &Ast) -> (Vec<Within<'_>>, Option<Ast>) {
     }
 }
 
-/// The predicate that an expression is, if it has a subquery.
-pub(super) fn predicate(ast: &Ast) -> Option<Within<'_>> {
+/// Matches a subquery predicate.
+pub(super) fn predicate(ast: &Ast) -> Option<SubqueryPredicate<'_>> {
     let (usage, left, query, negated) = match ast {
         Ast::Nested(inner) => return predicate(inner),
         Ast::UnaryOp {
@@ -56,7 +56,7 @@ pub(super) fn predicate(ast: &Ast) -> Option<Within<'_>> {
         } => {
             let inner = predicate(expr)?;
             let negated = !inner.negated;
-            return Some(Within { ast, negated, ..inner });
+            return Some(SubqueryPredicate { ast, negated, ..inner });
         }
         Ast::Exists { subquery, negated } => (Usage::Exists, None, &**subquery, *negated),
         Ast::In {
@@ -90,7 +90,7 @@ pub(super) fn predicate(ast: &Ast) -> Option<Within<'_>> {
         Some(Ast::Tuple(values)) => values,
         Some(value) => std::slice::from_ref(value),
     };
-    Some(Within {
+    Some(SubqueryPredicate {
         ast,
         usage,
         operands,
@@ -114,10 +114,10 @@ fn comparisons(operator: &BinaryOperator) -> Option<(Comparison, Comparison)> {
 
 impl Planner {
     /// Filters a relation by a predicate with a subquery.
-    pub(super) fn within(
+    pub(super) fn filter_by_predicate(
         &mut self,
         relation: Relation,
-        within: &Within<'_>,
+        within: &SubqueryPredicate<'_>,
         near: &Ctes,
         scope: &str,
     ) -> Result<Relation, PlanError> {
@@ -133,7 +133,7 @@ impl Planner {
     fn filter_by_join(
         &mut self,
         relation: Relation,
-        within: &Within<'_>,
+        within: &SubqueryPredicate<'_>,
         near: &Ctes,
         scope: &str,
     ) -> Result<Relation, PlanError> {
@@ -168,7 +168,8 @@ impl Planner {
                 let rows = self.distinct_rows(&plan, &relation, &arguments, scope)?;
                 let mut unmatched = vec![not(self.join_match(&mut relation, &rows, &arguments, scope)?)?];
                 if compat::is_version_1() && rows.values().len() == 1 && rows.keys == 0 {
-                    // Version 1 does not count the rows of the subquery, so NULL is not even outside an empty one.
+                    // Planner version 1 does not count the subquery's rows, so `NULL NOT IN` an empty subquery is not
+                    // TRUE.
                     unmatched.push(not(arguments[0].clone().is_null())?);
                 }
                 relation.node = self.filter(relation.node, unmatched, scope)?;
@@ -182,7 +183,8 @@ impl Planner {
         Ok(relation)
     }
 
-    /// Keeps the rows that match a row of `right`, which has one match at most. `on` numbers `arguments` and then its columns.
+    /// Keeps the rows that match a row of `right`, which has at most one match. `on` numbers `arguments` first, then
+    /// its columns.
     fn semi_join(
         &mut self,
         mut relation: Relation,
@@ -191,7 +193,7 @@ impl Planner {
         on: Vec<Expr>,
         scope: &str,
     ) -> Result<Relation, PlanError> {
-        // An inner join may exchange its sides, so the columns go through it.
+        // An inner join may swap its sides, so the columns must be mapped through it.
         let mut left = with_columns(&relation, arguments);
         left.columns.splice(0..0, relation.columns.iter().cloned());
         let on = on
@@ -353,7 +355,7 @@ impl Planner {
         Ok(unknown)
     }
 
-    /// `x < ANY` and its like, which only need the least or the greatest value.
+    /// Plans `x < ANY` and similar, which only need the minimum or maximum.
     fn join_extremes(
         &mut self,
         relation: &mut Relation,
@@ -394,12 +396,11 @@ fn checked(usage: Usage, plan: &Decorrelated, arguments: &[Expr]) -> Result<Vec<
     let operands = &mut arguments[plan.outer.len()..];
     if operands.len() != plan.types.len() {
         let (left, right) = (operands.len(), plan.types.len());
-        let message =
-            format!("the left side and the subquery need the same number of columns; they have {left} and {right}");
+        let message = format!("the left side of this predicate has {left} columns, but its subquery returns {right}");
         return Err(PlanError::new(Span::empty(), message));
     }
     if operands.len() > 1 && comparison != Comparison::Equal {
-        let message = "a row value is compared with a subquery by IN, NOT IN, = ANY or <> ALL";
+        let message = "a row value can only be compared with a subquery by IN, NOT IN, = ANY or <> ALL";
         return Err(PlanError::new(Span::empty(), message));
     }
     for (operand, data_type) in operands.iter_mut().zip(&plan.types) {
@@ -423,7 +424,7 @@ fn match_condition(rows: &Keyed, arguments: &[Expr]) -> Result<Vec<Expr>, PlanEr
     Ok(on)
 }
 
-/// Whether comparing an operand with some rows, of which some are NULL, gives a NULL.
+/// Returns whether comparing an operand with `rows` rows, of which `nulls` are NULL, yields a NULL.
 fn is_unknown(operand: &Expr, nulls: &Expr, rows: &Expr) -> Result<Expr, PlanError> {
     let by_operand = Expr::and(operand.clone().is_null(), is_positive(rows)?)?;
     Ok(Expr::or(is_positive(nulls)?, by_operand)?)
@@ -449,7 +450,7 @@ pub(super) fn not(condition: Expr) -> Result<Expr, PlanError> {
     }
 }
 
-/// The parts that must all be TRUE.
+/// Splits a condition at its ANDs.
 pub(super) fn conjuncts<'a>(condition: &'a Ast, parts: &mut Vec<&'a Ast>) {
     match condition {
         Ast::Nested(inner) => conjuncts(inner, parts),
@@ -471,7 +472,7 @@ pub(super) fn all_of(conditions: impl IntoIterator<Item = Ast>) -> Option<Ast> {
     })
 }
 
-/// Columns that are numbered from `first`, whatever they are computed of.
+/// Numbers columns consecutively from `first`, dropping their expressions.
 pub(super) fn numbered(columns: &[Column], first: usize) -> Vec<Column> {
     let each = columns.iter().zip(first..).map(|(column, place)| Column {
         expr: Expr::column_of(

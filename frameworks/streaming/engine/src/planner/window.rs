@@ -1,4 +1,4 @@
-//! TUMBLE, HOP and SESSION: in FROM with a table first, in GROUP BY without.
+//! The window functions TUMBLE, HOP and SESSION: in FROM with a table as the first argument, and in GROUP BY without.
 
 use sqlparser::ast::{Expr as Ast, FunctionArg, FunctionArgExpr, Ident, Spanned};
 use sqlparser::tokenizer::Span;
@@ -14,15 +14,14 @@ use crate::batch::EVENT_TIME;
 use crate::expr::{Expr, Function, compat};
 use crate::plan::{Kind, Node, Window};
 
-/// In how many windows a row may lie, and of how many parts one may be made.
+/// Limit on the windows that contain one row, and on the slices of one window.
 pub(super) const STEPS_MAX: i64 = 10_000;
 
-/// Whether a function makes windows.
 pub(super) fn is_window(name: &str) -> bool {
     ["TUMBLE", "HOP", "SESSION"].contains(&name)
 }
 
-/// The start or end of the window that a function like TUMBLE_START names.
+/// Returns the window bound for a function such as TUMBLE_START.
 pub(super) fn bound(name: &str) -> Option<Expr> {
     let (window, bound) = name.split_once('_')?;
     match bound {
@@ -34,17 +33,21 @@ pub(super) fn bound(name: &str) -> Option<Expr> {
     }
 }
 
-/// What was written between the parentheses.
-pub(super) struct Given<'a> {
+/// The arguments of a window function that are not consumed yet.
+pub(super) struct WindowArguments<'a> {
     pub(super) name: &'a str,
     unnamed: std::collections::VecDeque<&'a Ast>,
     named: Vec<(&'a Ident, &'a Ast)>,
     pub(super) span: Span,
 }
 
-impl<'a> Given<'a> {
-    pub(super) fn new(name: &'a str, arguments: &'a [FunctionArg], span: Span) -> Result<Given<'a>, PlanError> {
-        let mut given = Given {
+impl<'a> WindowArguments<'a> {
+    pub(super) fn new(
+        name: &'a str,
+        arguments: &'a [FunctionArg],
+        span: Span,
+    ) -> Result<WindowArguments<'a>, PlanError> {
+        let mut given = WindowArguments {
             name,
             unnamed: std::collections::VecDeque::new(),
             named: Vec::new(),
@@ -64,19 +67,18 @@ impl<'a> Given<'a> {
         Ok(given)
     }
 
-    /// An argument by its name, or else the next one without a name.
+    /// Takes a named argument, or else the next positional one.
     pub(super) fn next(&mut self, name: &str) -> Option<&'a Ast> {
         self.by_name(name).or_else(|| self.unnamed.pop_front())
     }
 
-    /// Whether there is an argument of that name.
     pub(super) fn has(&self, name: &str) -> bool {
         self.named
             .iter()
             .any(|(known, _)| known.value.eq_ignore_ascii_case(name))
     }
 
-    /// An argument by its name, or else the second one without a name.
+    /// Peeks at a named argument, or else the second positional one.
     pub(super) fn second(&self, name: &str) -> Option<&'a Ast> {
         let named = self
             .named
@@ -89,7 +91,7 @@ impl<'a> Given<'a> {
     pub(super) fn finish(&self, usage: &str) -> Result<(), PlanError> {
         let left = self.named.first().map(|(name, _)| name.span);
         match left.or_else(|| self.unnamed.front().map(|ast| ast.span())) {
-            Some(at) => Err(PlanError::new(at, format!("this is too much: {usage}")).or_at(self.span)),
+            Some(at) => Err(PlanError::new(at, format!("unexpected argument; {usage}")).or_at(self.span)),
             None => Ok(()),
         }
     }
@@ -106,15 +108,16 @@ impl<'a> Given<'a> {
         match ast {
             Ast::Interval(interval) => match length_of(interval)? {
                 Length::Ms(ms) if ms >= 0 => Ok(ms),
-                Length::Ms(_) => Err(PlanError::new(ast.span(), "this must not be negative")),
+                Length::Ms(_) => Err(PlanError::new(ast.span(), "a window interval must not be negative")),
                 Length::Months(_) => Err(PlanError::new(
                     ast.span(),
-                    "months have no fixed length: such windows are made by TUMBLE(table, ts, INTERVAL '1' MONTH) in FROM",
+                    "an interval of months is only supported as the size of a calendar window in FROM, as in \
+                     TUMBLE(table, ts, INTERVAL '1' MONTH)",
                 )),
             },
             _ => Err(PlanError::new(
                 ast.span(),
-                format!("an interval stands here: {}", usage(self.name)),
+                format!("this argument must be an INTERVAL; {}", usage(self.name)),
             )),
         }
     }
@@ -126,7 +129,7 @@ impl<'a> Given<'a> {
         match self.span_ms(ast)? {
             0 => Err(PlanError::new(
                 ast.span(),
-                format!("the {name} of a window must be more than 0"),
+                format!("the {name} of a window must be positive"),
             )),
             ms => Ok(ms),
         }
@@ -136,16 +139,17 @@ impl<'a> Given<'a> {
 fn usage(name: &str) -> String {
     let lengths = match name {
         "TUMBLE" => "INTERVAL '10' SECOND",
-        "HOP" => "INTERVAL '2' SECOND, INTERVAL '10' SECOND), with the step first and then the size",
-        _ => "INTERVAL '30' SECOND), with the gap that ends a session",
+        "HOP" => "INTERVAL '2' SECOND, INTERVAL '10' SECOND), with the slide before the size,",
+        _ => "INTERVAL '30' SECOND), with the session gap,",
     };
     let close = if name == "TUMBLE" { ")" } else { "" };
-    format!("{name} is written {name}(table, ts, {lengths}{close} in FROM, and without the table in GROUP BY")
+    format!("expected {name}(table, ts, {lengths}{close} in FROM, or the same without the table in GROUP BY")
 }
 
 impl Planner {
-    /// Puts rows into windows that may be taken back when these are over: each says by its columns in which it is, and so the groups
-    /// of a window change with its rows. Says whether that was done; all others are counted when their window is over.
+    /// Assigns windows to rows that may change after their window has closed. The bounds become plain columns, so a
+    /// window's groups are updated with its rows. Returns false for append-only input, which is aggregated when the
+    /// window closes.
     pub(super) fn changing_windows(
         &mut self,
         name: &str,
@@ -155,9 +159,9 @@ impl Planner {
         scope: &str,
     ) -> Result<bool, PlanError> {
         let is_table = self.changing_table(relation.node, false).is_some() && !compat::is_stored_v1_job();
-        let time = Given::new(name, arguments, span)?.next("time");
+        let time = WindowArguments::new(name, arguments, span)?.next("time");
         let time = time.and_then(|time| Binder::new(&relation.columns).bind(named_time(time).ok()?).ok());
-        // A join may have the event time of one side, and windows of another time.
+        // A join may have the event time of one side while the window uses another time.
         let is_event_time = |column: usize| {
             let is_time = |time: &Expr| time.as_column() == Some(column) || is_last_millisecond(time, column);
             compat::is_version_1() || time.as_ref().is_some_and(is_time)
@@ -198,20 +202,19 @@ impl Planner {
         let node = &self.nodes[relation.node];
         let pending = read(name, arguments, &relation.columns, node, false, span)?;
         if !matches!(pending.window, Window::Tumble { .. } | Window::Hop { .. }) {
-            let message =
-                format!("{name} has no windows of rows that change, as these do: TUMBLE, HOP and CUMULATE have");
+            let message = format!("{name} is not supported over updating rows; use TUMBLE, HOP or CUMULATE");
             return Err(PlanError::new(span, message));
         }
         if pending.lateness_ms > 0 || pending.late.is_some() {
             let message =
-                "these rows change, and so do their windows: no row is late, and lateness and late say nothing";
+                "the options lateness and late do not apply to windows over updating rows, where no row is late";
             return Err(PlanError::new(span, message));
         }
         relation.windows = Windows::Pending(Box::new(pending));
         self.assign_windows(relation, scope)
     }
 
-    /// Whether rows of a node may be taken back, or come at any time.
+    /// Returns true if the rows of a node may be retracted, or arrive at any time.
     fn may_change(&self, node: usize) -> bool {
         let node = &self.nodes[node];
         match &node.kind {
@@ -224,7 +227,7 @@ impl Planner {
         }
     }
 
-    /// Reads the arguments behind the table, of windows into which the rows of a relation are to be put.
+    /// Binds the window arguments that follow the table.
     pub(super) fn window(
         &mut self,
         name: &str,
@@ -249,13 +252,13 @@ impl Planner {
             .filter(|_| !compat::is_stored_v1_job())
         {
             let message = format!(
-                "a window counts rows, and those of the TABLE {table} may be replaced when it was given out: declared as a SOURCE, \
-                 {table} has all rows that come; a TABLE that is read to its end can have windows by event time"
+                "cannot use this window over the TABLE `{table}`, whose rows may be replaced after the window \
+                 is emitted; declare it as a SOURCE, or make it bounded and use event time"
             );
             return Err(PlanError::new(span, message));
         }
         if let (Some(end), Some(time)) = (ends, pending.window.time_mut()) {
-            // What came of a window belongs to its last moment: its end is in the next one.
+            // The result of a window belongs to its last millisecond, because the window's end lies in the next window.
             let end = Expr::column(&self.schema(relation.node), end);
             let (node, places) = self.as_columns(relation.node, &[last_millisecond(end)], scope)?;
             (relation.node, *time) = (node, places[0]);
@@ -264,8 +267,8 @@ impl Planner {
     }
 }
 
-/// Reads the arguments behind the table: of rows that have these columns, and come out of the node. Where `ends`, their event
-/// time is the end of a window.
+/// Parses the window arguments that follow the table. With `ends`, the node's event time is the end of an earlier
+/// window.
 fn read(
     name: &str,
     arguments: &[FunctionArg],
@@ -274,7 +277,7 @@ fn read(
     ends: bool,
     span: Span,
 ) -> Result<Pending, PlanError> {
-    let mut given = Given::new(name, arguments, span)?;
+    let mut given = WindowArguments::new(name, arguments, span)?;
     let time_ast = given.next("time").ok_or_else(|| PlanError::new(span, usage(name)))?;
     let time = time_column(time_ast, columns, node, ends)?;
     let window = match (name, time) {
@@ -284,7 +287,7 @@ fn read(
         (_, None) => {
             return Err(PlanError::new(
                 time_ast.span(),
-                "by the wall clock there are TUMBLE windows alone",
+                "only TUMBLE windows support processing time",
             ));
         }
         ("TUMBLE", Some(time)) => {
@@ -307,7 +310,7 @@ fn read(
     if let (Some(ast), Window::Session { .. } | Window::Processing { .. }) = (lateness, window) {
         return Err(PlanError::new(
             ast.span(),
-            "TUMBLE and HOP have a lateness; these windows have none",
+            "lateness is only supported for TUMBLE and HOP windows in event time",
         ));
     }
     let late = match given.by_name("late") {
@@ -317,19 +320,19 @@ fn read(
             let text = value.value.clone().into_string();
             text.map(|text| Ident::with_span(value.span, text))
         }
-        Some(other) => return Err(PlanError::new(other.span(), "the name of a sink stands here")),
+        Some(other) => return Err(PlanError::new(other.span(), "expected the name of a sink")),
     };
     if let Some((name, _)) = given.named.first() {
         let known = listed(["size", "slide", "gap", "offset", "lateness", "late"]);
         return Err(PlanError::new(
             name.span,
-            format!("a window has no {name}; it has: {known}"),
+            format!("unknown window argument `{name}`; supported: {known}"),
         ));
     }
     if let Some(extra) = given.unnamed.front() {
         return Err(PlanError::new(
             extra.span(),
-            format!("this is too much: {}", usage(name)),
+            format!("unexpected argument; {}", usage(name)),
         ));
     }
     Ok(Pending {
@@ -339,12 +342,12 @@ fn read(
     })
 }
 
-fn hop(given: &mut Given<'_>, time: usize) -> Result<Window, PlanError> {
+fn hop(given: &mut WindowArguments<'_>, time: usize) -> Result<Window, PlanError> {
     let (slide_ms, size_ms) = (given.length("slide")?, given.length("size")?);
     if slide_ms > size_ms {
         return Err(PlanError::new(
             given.span,
-            "the step is longer than the window; the step comes first, then the size",
+            "the slide of a HOP window must not exceed its size; the slide comes first, then the size",
         ));
     }
     let (mut part, mut rest) = (size_ms, slide_ms);
@@ -352,7 +355,10 @@ fn hop(given: &mut Given<'_>, time: usize) -> Result<Window, PlanError> {
         (part, rest) = (rest, part % rest);
     }
     if size_ms / part > STEPS_MAX {
-        let message = format!("the size of a window is at most {STEPS_MAX} times what it has in common with its step");
+        let message = format!(
+            "the size of a HOP window must be at most {STEPS_MAX} times the greatest common divisor of its size \
+         and slide"
+        );
         return Err(PlanError::new(given.span, message));
     }
     Ok(Window::Hop {
@@ -362,28 +368,31 @@ fn hop(given: &mut Given<'_>, time: usize) -> Result<Window, PlanError> {
     })
 }
 
-/// What DESCRIPTOR names, where it stands.
+/// Unwraps `DESCRIPTOR(column)`.
 fn named_time(ast: &Ast) -> Result<&Ast, PlanError> {
     match ast {
         Ast::Function(call) if call.name.to_string().eq_ignore_ascii_case("DESCRIPTOR") => {
             match super::binder::arguments(call)?[..] {
                 [column] => Ok(column),
-                _ => Err(PlanError::new(call.name.span(), "DESCRIPTOR names one column")),
+                _ => Err(PlanError::new(
+                    call.name.span(),
+                    "DESCRIPTOR expects exactly one column",
+                )),
             }
         }
         other => Ok(other),
     }
 }
 
-/// The column of the node that holds the event time; none for the wall clock.
+/// Returns the node's event time column, or `None` for processing time.
 pub(super) fn time_column(ast: &Ast, columns: &[Column], node: &Node, ends: bool) -> Result<Option<usize>, PlanError> {
     let time = Binder::new(columns).bind(named_time(ast)?)?;
     if matches!(time.as_call(), Some((Function::Now, _))) {
         return Ok(None);
     }
     let Some(event_time) = node.event_time else {
-        let message = "these rows have no event time; a source has one by WATERMARK FOR ts AS ts - INTERVAL '4' SECOND, and \
-                       windows by the wall clock are of PROCTIME()";
+        let message = "the input of this window has no event time; declare one on the source with WATERMARK FOR ts AS ts - \
+         INTERVAL '4' SECOND, or use PROCTIME() for processing time";
         return Err(PlanError::new(ast.span(), message));
     };
     let is_time = |expr: &Expr| expr.as_column() == Some(event_time) || (ends && is_last_millisecond(expr, event_time));
@@ -397,6 +406,6 @@ pub(super) fn time_column(ast: &Ast, columns: &[Column], node: &Node, ends: bool
     );
     Err(PlanError::new(
         ast.span(),
-        format!("windows are of the event time, which is {known} here"),
+        format!("a window must use the event time column, which is `{known}` here"),
     ))
 }

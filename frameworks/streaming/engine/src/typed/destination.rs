@@ -6,9 +6,9 @@ use std::fmt;
 use std::marker::PhantomData;
 use std::sync::{Arc, Mutex, PoisonError};
 
-use super::each::for_each;
 use super::origin::{no_option, with};
 use super::record::{kind, schema};
+use super::stateless::for_each;
 use super::{JobError, Record};
 use crate::batch::RecordBatch;
 use crate::connect::{self, ConnectError, OptionError, Sink, SinkContext};

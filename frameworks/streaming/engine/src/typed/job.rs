@@ -4,10 +4,10 @@ use std::fmt;
 use std::rc::Rc;
 use std::sync::Arc;
 
-use super::each::CheckSchema;
 use super::nodes::{Node, Shared, Step, StepOutput};
 use super::query;
 use super::record::schema;
+use super::stateless::CheckSchema;
 use super::{DeadLetter, Origin, Record, Stream};
 use crate::connect::OptionError;
 use crate::dataflow::Graph;

@@ -3,12 +3,12 @@
 use std::rc::Rc;
 use std::time::Duration;
 
-use super::each::{Prepare, SelectColumns};
+use super::event_time_check::TimeRequirement;
 use super::keyed::{Keyed, key_columns, stateful};
 use super::nodes::{OperatorFactory, Shared, StepOutput};
 use super::record::schema;
-use super::side::Sides;
-use super::times::Wants;
+use super::side_output::Sides;
+use super::stateless::{Prepare, SelectColumns};
 use super::timestamp::millis;
 use super::{Key, Record, Stream, Timed, Timestamp};
 use crate::batch::SchemaRef;
@@ -88,7 +88,7 @@ impl<K: Key, T: Timed, F: FnMut(&T) -> K + 'static> Keyed<K, T, F> {
             &left.nodes,
             [left.place, right.place],
             [(skip, T::WIDTH), (skip, R::WIDTH)],
-            (joined, Wants::Time),
+            (joined, TimeRequirement::Time),
             join,
         )
     }
@@ -122,7 +122,7 @@ impl<K: Key, T: Record, F: FnMut(&T) -> K + 'static> Keyed<K, T, F> {
             &left.nodes,
             [left.place, right.place],
             columns,
-            (joined, Wants::Table),
+            (joined, TimeRequirement::Table),
             join,
         )
     }
@@ -133,7 +133,7 @@ fn pairs<K: Record, P: Record>(
     nodes: &Shared,
     inputs: [StepOutput; 2],
     [left, right]: [(usize, usize); 2],
-    (joined, wants): (SchemaRef, Wants),
+    (joined, wants): (SchemaRef, TimeRequirement),
     join: impl FnOnce() -> Box<dyn Operator> + 'static,
 ) -> Stream<P> {
     let second = left.0 + left.1 + right.0;

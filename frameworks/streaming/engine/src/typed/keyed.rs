@@ -5,14 +5,14 @@ use std::marker::PhantomData;
 use std::rc::Rc;
 
 use super::aggregate::{Aggregates, Count, Of};
-use super::each::Prepare;
+use super::event_time_check::TimeRequirement;
 use super::nodes::{Node, OperatorFactory, Shared, Step, StepOutput};
 use super::process::{Context, Process};
 use super::processor::Processor;
 use super::record::schema;
-use super::side::Sides;
-use super::state::Kept;
-use super::times::Wants;
+use super::side_output::Sides;
+use super::state::OptionalRecord;
+use super::stateless::Prepare;
 use super::window::{Window, Windowed};
 use super::{Record, State, Stream, Timed};
 use crate::batch::SchemaRef;
@@ -56,7 +56,7 @@ pub(super) fn stateful<U>(
     inputs: Vec<(StepOutput, Route)>,
     schema: SchemaRef,
     sides: Rc<Sides>,
-    wants: Wants,
+    wants: TimeRequirement,
     make: OperatorFactory,
 ) -> Stream<U> {
     let place = nodes.borrow_mut().add(Node {
@@ -139,7 +139,7 @@ impl<K: Record, T: Record, F: FnMut(&T) -> K + 'static> Keyed<K, T, F> {
             inputs,
             output,
             Rc::new(Sides::Nothing),
-            Wants::Nothing,
+            TimeRequirement::Nothing,
             make,
         )
     }
@@ -158,10 +158,15 @@ impl<K: Record, T: Record, F: FnMut(&T) -> K + 'static> Keyed<K, T, F> {
     where
         K: Key,
     {
-        self.processed("process", Wants::Nothing, process)
+        self.processed("process", TimeRequirement::Nothing, process)
     }
 
-    pub(super) fn processed<P: Process<K, T>>(self, kind: &'static str, wants: Wants, process: P) -> Stream<P::Output>
+    pub(super) fn processed<P: Process<K, T>>(
+        self,
+        kind: &'static str,
+        wants: TimeRequirement,
+        process: P,
+    ) -> Stream<P::Output>
     where
         K: Key,
     {
@@ -185,7 +190,7 @@ impl<K: Record, T: Record, F: FnMut(&T) -> K + 'static> Keyed<K, T, F> {
             make,
             of: PhantomData::<fn() -> (S, U, I)>,
         };
-        self.processed("scan", Wants::Nothing, scan)
+        self.processed("scan", TimeRequirement::Nothing, scan)
     }
 
     /// Combines the records of each key, and emits the running result after each record.
@@ -194,7 +199,7 @@ impl<K: Record, T: Record, F: FnMut(&T) -> K + 'static> Keyed<K, T, F> {
         K: Key,
         T: Clone,
     {
-        self.processed("reduce", Wants::Nothing, Reduce { combine })
+        self.processed("reduce", TimeRequirement::Nothing, Reduce { combine })
     }
 }
 
@@ -226,10 +231,10 @@ struct Reduce<F> {
 }
 
 impl<K, T: Record + Clone, F: FnMut(&T, &T) -> T + 'static> Process<K, T> for Reduce<F> {
-    type State = Kept<T>;
+    type State = OptionalRecord<T>;
     type Output = T;
 
-    fn record(&mut self, record: &T, kept: &mut Kept<T>, context: &mut Context<'_, K, T>) {
+    fn record(&mut self, record: &T, kept: &mut OptionalRecord<T>, context: &mut Context<'_, K, T>) {
         let combined = match &kept.0 {
             Some(before) => (self.combine)(before, record),
             None => record.clone(),

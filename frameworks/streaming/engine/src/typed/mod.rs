@@ -18,10 +18,10 @@
 //! everywhere, and these names identify state after a restart.
 
 mod aggregate;
+mod dead_letters;
 mod destination;
-mod each;
+mod event_time_check;
 mod fold;
-mod format;
 mod job;
 mod join;
 mod keyed;
@@ -31,11 +31,11 @@ mod process;
 mod processor;
 mod query;
 mod record;
-mod reject;
-mod side;
+mod side_output;
 mod state;
+mod state_format;
+mod stateless;
 mod stream;
-mod times;
 mod timestamp;
 mod value;
 mod window;
@@ -43,14 +43,14 @@ mod window;
 pub use proffer_stream_derive::Record;
 
 pub use self::aggregate::{Aggregates, Computed, Count, Of};
+pub use self::dead_letters::DeadLetter;
 pub use self::destination::{Collected, Destination};
 pub use self::job::{Flow, Job, JobError, RunError};
 pub use self::keyed::{Key, Keyed};
 pub use self::origin::{Origin, Records};
 pub use self::process::{Context, Process, Timer};
 pub use self::record::{Record, Timed, batches, records, schema};
-pub use self::reject::DeadLetter;
-pub use self::side::Side;
+pub use self::side_output::Side;
 pub use self::state::State;
 pub use self::stream::Stream;
 pub use self::timestamp::Timestamp;

@@ -11,9 +11,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::JobError;
-use super::query::Planned;
-use super::side::Sides;
-use super::times::{self, Wants};
+use super::event_time_check::{self, TimeRequirement};
+use super::query::PlannedQuery;
+use super::side_output::Sides;
 use crate::batch::SchemaRef;
 use crate::dataflow::{Body, Edge, EventTimes, Graph, OpenSink, OpenSource, Route, Vertex, rejected_schema};
 use crate::operator::Operator;
@@ -62,13 +62,13 @@ pub(super) enum Step {
     Operator {
         make: OperatorFactory,
         sides: Rc<Sides>,
-        wants: Wants,
+        wants: TimeRequirement,
     },
     Union,
-    Query(Planned),
+    Query(PlannedQuery),
     Sink(OpenSink),
     /// The union of the dead letters of all earlier sources and operators.
-    Letters,
+    DeadLetters,
 }
 
 /// The out-of-orderness and the idle timeout of a source.
@@ -133,7 +133,7 @@ impl Nodes {
                     inputs: Vec::new(),
                     schema: rejected_schema(),
                     event_time: None,
-                    step: Step::Letters,
+                    step: Step::DeadLetters,
                 });
                 *self.letters.insert(place.node)
             }
@@ -225,9 +225,12 @@ impl Nodes {
         {
             return Err(JobError::Name(twice.name.clone()));
         }
-        let tables = times::settle(&lowering.vertices, &lowering.wants, &lowering.timeless)?;
+        let tables = event_time_check::check_event_times(&lowering.vertices, &lowering.wants, &lowering.timeless)?;
         let mut graph = Graph::new();
-        let look_ups = lowering.wants.iter().filter(|(_, wants)| *wants == Wants::Table);
+        let look_ups = lowering
+            .wants
+            .iter()
+            .filter(|(_, wants)| *wants == TimeRequirement::Table);
         look_ups
             .map(|(vertex, _)| &lowering.vertices[*vertex].0.name)
             .chain(&lowering.look_ups)
@@ -250,7 +253,7 @@ struct Lowering {
     users: HashMap<StepOutput, usize>,
     /// The event time settings of each source vertex.
     orders: HashMap<usize, TimeSettings>,
-    wants: Vec<(usize, Wants)>,
+    wants: Vec<(usize, TimeRequirement)>,
     /// The tables of queries, which do not hold back the watermark.
     timeless: HashSet<String>,
     /// The lookup joins of queries.
@@ -299,7 +302,7 @@ impl Lowering {
                 outputs.clear();
                 Body::Sink { open }
             }
-            Step::Letters => {
+            Step::DeadLetters => {
                 let telling = self
                     .vertices
                     .iter()
@@ -326,7 +329,7 @@ impl Lowering {
     }
 
     /// Adds the vertices of a query.
-    fn query(&mut self, place: usize, planned: Planned) {
+    fn query(&mut self, place: usize, planned: PlannedQuery) {
         let before = self.vertices.len();
         self.timeless.extend(planned.timeless);
         self.look_ups.extend(planned.look_ups);

@@ -3,9 +3,9 @@
 use std::rc::Rc;
 use std::time::Duration;
 
+use super::dead_letters::DeadLetters;
 use super::record::Rows;
-use super::reject::Letters;
-use super::side::Sides;
+use super::side_output::Sides;
 use super::{Record, Side, State, Timestamp};
 use crate::batch::{END, EventTime};
 use crate::operator::Output;
@@ -108,7 +108,7 @@ pub struct Context<'call, K, O: Record> {
 pub(super) struct Effects<O: Record> {
     pub(super) rows: Rows<O>,
     pub(super) sides: Rc<Sides>,
-    pub(super) letters: Letters,
+    pub(super) letters: DeadLetters,
     /// Timers to set (true) or cancel (false).
     pub(super) timers: Vec<(Timer, bool)>,
     pub(super) rejected: Option<String>,
@@ -141,7 +141,7 @@ impl<K, O: Record> Context<'_, K, O> {
         }
     }
 
-    /// Emits a record to a side output, which [`Stream::side`](super::Stream::side) reads. It is dropped if there is no
+    /// Emits a record to a side output, which [`Stream::side_output`](super::Stream::side_output) reads. It is dropped if there is no
     /// reader.
     pub fn give_to<S: Record>(&mut self, side: Side<S>, record: &S) {
         self.effects.sides.give(side, record, self.output);

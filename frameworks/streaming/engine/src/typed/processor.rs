@@ -1,4 +1,5 @@
-//! The operator of a [`Process`]: keeps the state and the timers of each key, and writes down those of the keys that changed.
+//! The operator that runs a [`Process`]: it holds the state and timers of each key, and snapshots the keys that
+//! changed.
 //!
 //! ```text
 //! block: kind of the key u32 · entries of one key group
@@ -12,11 +13,11 @@ use std::rc::Rc;
 
 use hashbrown::HashTable;
 
-use super::each::for_each;
+use super::dead_letters::DeadLetters;
 use super::process::{Context, Effects, Process, Timer};
 use super::record::{Rows, kind};
-use super::reject::Letters;
-use super::side::Sides;
+use super::side_output::Sides;
+use super::stateless::for_each;
 use super::timestamp::millis;
 use super::{Key, Record, State, Timestamp};
 use crate::batch::{BEGINNING, END, EventTime, RecordBatch, row_text};
@@ -26,10 +27,10 @@ use crate::operators::aggregate::restored_watermarks::RestoredWatermarks;
 use crate::state::codec::{Reader, put_bytes};
 use crate::state::{Part, Writer};
 
-/// So many timers may be set by others behind the end of the input.
-const AFTER_THE_END_MAX: u64 = 1_000_000;
+/// Limit on the timers that other timers may set after the end of the input.
+const TIMERS_AFTER_END_MAX: u64 = 1_000_000;
 
-const CHANGED: &str = "the type of the key has changed";
+const KEY_TYPE_CHANGED: &str = "the type of the key has changed";
 
 struct Entry<K, S> {
     hash: u64,
@@ -39,14 +40,14 @@ struct Entry<K, S> {
     changed: bool,
 }
 
-/// What is known of each key.
+/// The state and timers of all keys.
 struct Entries<K, S> {
     table: HashTable<u32>,
     entries: Vec<Option<Entry<K, S>>>,
     free: Vec<u32>,
     changed: Vec<u32>,
     gone: Vec<(u64, K)>,
-    /// When which key is to be woken.
+    /// The pending timers, each with the slot of its key.
     event_timers: BTreeSet<(Timestamp, u32)>,
     clock_timers: BTreeSet<(Timestamp, u32)>,
 }
@@ -167,12 +168,12 @@ impl<K: Key, S: State> Entries<K, S> {
         Ok(())
     }
 
-    /// Reads an entry, which replaces what was known of its key.
+    /// Restores an entry, replacing any earlier one for its key.
     fn read(&mut self, reader: &mut Reader<'_>) -> Result<(), String> {
-        let cut = || "it is cut off".to_owned();
+        let cut = || "an entry is truncated".to_owned();
         let hash = reader.u64().ok_or_else(cut)?;
         let is = reader.u8().ok_or_else(cut)? == 1;
-        let key = K::get(reader).ok_or(CHANGED)?;
+        let key = K::get(reader).ok_or(KEY_TYPE_CHANGED)?;
         if let Some(slot) = self.find(hash, &key) {
             for timer in std::mem::take(&mut self.get(slot).timers) {
                 let (timers, time) = self.timers(timer);
@@ -194,7 +195,6 @@ impl<K: Key, S: State> Entries<K, S> {
     }
 }
 
-/// The operator.
 pub(super) struct Processor<K, T, P: Process<K, T>> {
     process: P,
     entries: Entries<K, P::State>,
@@ -216,7 +216,7 @@ impl<K: Key, T: Record, P: Process<K, T>> Processor<K, T, P> {
             effects: Effects {
                 rows: Rows::new(),
                 sides,
-                letters: Letters::new(step),
+                letters: DeadLetters::new(step),
                 timers: Vec::new(),
                 rejected: None,
                 forget: false,
@@ -231,7 +231,7 @@ impl<K: Key, T: Record, P: Process<K, T>> Processor<K, T, P> {
         }
     }
 
-    /// Calls the program for a key, and does what it says. `rejected` is what it can reject.
+    /// Calls the user function for a key and applies its effects. `rejected` formats the input for a dead letter.
     fn call(
         &mut self,
         slot: u32,
@@ -295,7 +295,7 @@ impl<K: Key, T: Record, P: Process<K, T>> Processor<K, T, P> {
 }
 
 impl<K: Key, T: Record, P: Process<K, T>> Operator for Processor<K, T, P> {
-    /// The columns of the key, and then those of the record.
+    /// The batch has the key columns, then the record's.
     fn batch(&mut self, _: usize, batch: RecordBatch, output: &mut Output) -> Result<(), Fault> {
         let mut hashes = std::mem::take(&mut self.hashes);
         key::hashes(&batch, &(0..K::WIDTH).collect::<Vec<_>>(), &mut hashes);
@@ -325,9 +325,9 @@ impl<K: Key, T: Record, P: Process<K, T>> Operator for Processor<K, T, P> {
         {
             self.fire(slot, Timer::Event(time), output);
             fired += 1;
-            if watermark == END && fired > set + AFTER_THE_END_MAX {
-                let fault =
-                    "its timers set others again and again behind the end of the input: ask Context::is_end before";
+            if watermark == END && fired > set + TIMERS_AFTER_END_MAX {
+                let fault = "timers keep setting new timers after the end of the input; check Context::is_end before \
+                     setting one";
                 return Err(Fault(fault.to_owned()));
             }
         }
@@ -338,7 +338,7 @@ impl<K: Key, T: Record, P: Process<K, T>> Operator for Processor<K, T, P> {
     fn clock(&mut self, now_ms: i64, output: &mut Output) -> Result<Option<i64>, Fault> {
         self.now_ms = self.now_ms.max(now_ms);
         let now = Timestamp::from_millis(self.now_ms);
-        // Those that are set now wait for the next time.
+        // Timers that are set during this call fire at the next one.
         let later = self
             .entries
             .clock_timers
@@ -346,7 +346,7 @@ impl<K: Key, T: Record, P: Process<K, T>> Operator for Processor<K, T, P> {
         let due = std::mem::replace(&mut self.entries.clock_timers, later);
         for &(time, slot) in &due {
             debug_assert!(time <= now);
-            // One that fired before may have cancelled it.
+            // An earlier timer may have cancelled this one.
             let there = self.entries.entries[slot as usize].as_ref();
             if there.is_some_and(|entry| entry.timers.contains(&Timer::Clock(time))) {
                 self.entries.clock_timers.insert((time, slot));
@@ -393,7 +393,7 @@ impl<K: Key, T: Record, P: Process<K, T>> Operator for Processor<K, T, P> {
             let all = entries.filter_map(|(slot, entry)| Some((key::group(entry.as_ref()?.hash), slot as u32)));
             slots = all.collect();
         }
-        // A key that has gone and come again: first the one, then the other.
+        // Write deletions first, because a deleted key may have been created again.
         for (hash, key) in gone {
             writer.block(key::group(hash), |bytes| {
                 bytes.extend_from_slice(&self.key_kind.to_le_bytes());
@@ -418,22 +418,22 @@ impl<K: Key, T: Record, P: Process<K, T>> Operator for Processor<K, T, P> {
             self.base_bytes = written;
         }
         wrong.map_or(Ok(()), |error| {
-            Err(Fault(format!("its state cannot be written down: {error}")))
+            Err(Fault(format!("failed to serialize state: {error}")))
         })
     }
 
     fn restore(&mut self, part: &Part<'_>) -> Result<(), Fault> {
-        let broken = |what: String| Fault(format!("the state in its snapshot cannot be used: {what}"));
+        let broken = |what: String| Fault(format!("failed to restore state from the snapshot: {what}"));
         let floors = self.floors.get_or_insert_with(RestoredWatermarks::new);
         for block in &part.common {
             floors
                 .get(block)
-                .ok_or_else(|| broken("its watermark is cut off".to_owned()))?;
+                .ok_or_else(|| broken("the watermark is truncated".to_owned()))?;
         }
         for (_, block) in &part.blocks {
             let mut reader = Reader(block);
             if reader.u32() != Some(self.key_kind) {
-                return Err(broken(CHANGED.to_owned()));
+                return Err(broken(KEY_TYPE_CHANGED.to_owned()));
             }
             while !reader.is_empty() {
                 self.entries.read(&mut reader).map_err(broken)?;

@@ -1,11 +1,11 @@
-//! Streams that SQL begins and a program goes on with.
+//! SQL queries as sources of typed streams.
 
 use arrow_array::{Array, BooleanArray, RecordBatch};
 use arrow_buffer::BooleanBuffer;
 use arrow_select::filter::filter_record_batch;
 
+use super::dead_letters::DeadLetters;
 use super::record::{assembled, schema};
-use super::reject::Letters;
 use super::{JobError, Record};
 use crate::batch::{Schema, SchemaRef, row_text};
 use crate::dataflow::{Edge, Graph, Vertex};
@@ -14,26 +14,26 @@ use crate::operator::{Fault, Operator, Output};
 use crate::plan::{Kind, Node, SinkSpec};
 use crate::sql;
 
-/// The steps of a query, and which of them gives its rows.
-pub(super) struct Planned {
+/// The vertices of a query, and the edge that carries its result.
+pub(super) struct PlannedQuery {
     pub(super) vertices: Vec<Vertex>,
     pub(super) rows: Edge,
-    /// Sources that hold up nothing.
+    /// The sources that do not hold back the watermark.
     pub(super) timeless: Vec<String>,
-    /// Steps that look up in tables.
+    /// The lookup joins.
     pub(super) look_ups: Vec<String>,
 }
 
-/// Plans a query whose rows are `T`s. Each of its steps is called after `name`.
-pub(super) fn plan<T: Record>(name: &str, script: &str) -> Result<(Planned, Fit), JobError> {
+/// Plans a query whose rows are `T`s. Its steps are prefixed with `name`.
+pub(super) fn plan<T: Record>(name: &str, script: &str) -> Result<(PlannedQuery, ColumnMapping), JobError> {
     let wrong = |what: String| JobError::Query {
         name: name.to_owned(),
         what,
     };
     let (mut plan, node) = sql::query(script).map_err(|error| wrong(error.to_string()))?;
     let gives = plan.nodes[node].schema.clone();
-    let fit = Fit::new(&gives, schema::<T>()).map_err(wrong)?;
-    // A sink shows where the rows come out; it is not built.
+    let fit = ColumnMapping::new(&gives, schema::<T>()).map_err(wrong)?;
+    // A placeholder sink marks the query's output. It is removed below.
     let end = "the program";
     plan.nodes.push(Node {
         name: end.to_owned(),
@@ -52,7 +52,7 @@ pub(super) fn plan<T: Record>(name: &str, script: &str) -> Result<(Planned, Fit)
         look_ups,
         triggers: _,
     } = plan.graph().map_err(|error| wrong(error.to_string()))?;
-    let mut last = vertices.pop().expect("there is a sink");
+    let mut last = vertices.pop().expect("the placeholder sink is the last vertex");
     let rows = last.inputs.remove(0);
     let within = |step: &str| format!("{name}/{step}");
     vertices
@@ -61,7 +61,7 @@ pub(super) fn plan<T: Record>(name: &str, script: &str) -> Result<(Planned, Fit)
     let timeless = timeless.iter().map(|source| within(source)).collect();
     let look_ups = look_ups.iter().map(|step| within(step)).collect();
     Ok((
-        Planned {
+        PlannedQuery {
             vertices,
             rows,
             timeless,
@@ -71,17 +71,17 @@ pub(super) fn plan<T: Record>(name: &str, script: &str) -> Result<(Planned, Fit)
     ))
 }
 
-/// Takes the columns of a record out of others, by their names. Rows where one is NULL that must not be are rejected.
+/// Maps a query's columns to a record's by name. Rows with NULL in a required field are rejected.
 #[derive(Debug, Clone)]
-pub(super) struct Fit {
+pub(super) struct ColumnMapping {
     columns: Vec<usize>,
-    /// Those of them that must not be NULL, and may be.
+    /// The nullable columns whose fields are required.
     needed: Vec<usize>,
     schema: SchemaRef,
 }
 
-impl Fit {
-    fn new(gives: &Schema, schema: SchemaRef) -> Result<Fit, String> {
+impl ColumnMapping {
+    fn new(gives: &Schema, schema: SchemaRef) -> Result<ColumnMapping, String> {
         let (mut columns, mut needed) = (Vec::new(), Vec::new());
         for field in schema.fields() {
             let (name, expected) = (field.name(), type_name(field.data_type()));
@@ -89,19 +89,21 @@ impl Fit {
                 let given: Vec<_> = gives.fields().iter().map(|field| field.name().as_str()).collect();
                 let given = given.join(", ");
                 return Err(format!(
-                    "the query has no column {name}, a {expected}: its columns are {given}"
+                    "the query has no column `{name}` of type {expected}; its columns are: {given}"
                 ));
             };
             if given.data_type() != field.data_type() {
                 let given = type_name(given.data_type());
-                return Err(format!("{name} is {given}, and the record wants {expected}: CAST it"));
+                return Err(format!(
+                    "column `{name}` has type {given}, but the record expects {expected}; use CAST"
+                ));
             }
             if given.is_nullable() && !field.is_nullable() {
                 needed.push(column);
             }
             columns.push(column);
         }
-        Ok(Fit {
+        Ok(ColumnMapping {
             columns,
             needed,
             schema,
@@ -109,25 +111,25 @@ impl Fit {
     }
 
     pub(super) fn operator(self, step: &str) -> Box<dyn Operator> {
-        Box::new(Fitting {
+        Box::new(MapColumns {
             fit: self,
-            letters: Letters::new(step),
+            letters: DeadLetters::new(step),
         })
     }
 }
 
-struct Fitting {
-    fit: Fit,
-    letters: Letters,
+struct MapColumns {
+    fit: ColumnMapping,
+    letters: DeadLetters,
 }
 
-impl std::fmt::Debug for Fitting {
+impl std::fmt::Debug for MapColumns {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         self.fit.fmt(f)
     }
 }
 
-impl Fitting {
+impl MapColumns {
     fn reject(&mut self, batch: &RecordBatch) -> Result<RecordBatch, Fault> {
         let mut good = BooleanBuffer::new_set(batch.num_rows());
         for &column in &self.fit.needed {
@@ -146,7 +148,7 @@ impl Fitting {
     }
 }
 
-impl Operator for Fitting {
+impl Operator for MapColumns {
     fn batch(&mut self, _: usize, mut batch: RecordBatch, output: &mut Output) -> Result<(), Fault> {
         if self
             .fit

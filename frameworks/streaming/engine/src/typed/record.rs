@@ -1,7 +1,7 @@
-//! Rows as Rust values: what turns a struct into columns and back.
+//! The `Record` trait: conversion between Rust values and Arrow columns.
 //!
-//! A record may be made of others: a struct of its fields, a tuple of its parts. Their columns stand side by side, so that any
-//! record is a row of plain columns, which SQL and connectors understand.
+//! Records compose: a struct of its fields, a tuple of its elements. Their columns are flattened, so every record is a
+//! row of plain columns that SQL and connectors understand.
 
 use arrow_array::{ArrayRef, RecordBatch, RecordBatchOptions};
 use std::sync::Arc;
@@ -10,60 +10,60 @@ use super::Timestamp;
 use crate::batch::{Field, ROWS_MAX, Schema, SchemaRef};
 use crate::state::codec::Reader as Bytes;
 
-/// A value that a row holds in its columns. `#[derive(Record)]` makes one of a struct; numbers, texts, `bool`, [`Timestamp`],
-/// `Option`s and tuples of records are records.
+/// A value that is stored in the columns of a row. Numbers, strings, `bool`, [`Timestamp`], and `Option`s and tuples of
+/// records are records. `#[derive(Record)]` implements the trait for a struct.
 ///
-/// Where an `Option` has several columns, a value whose columns are all NULL is read as `None`.
+/// An `Option` of several columns is read as `None` if all of them are NULL.
 #[diagnostic::on_unimplemented(
-    message = "`{Self}` is not a record of a stream",
+    message = "`{Self}` is not a stream record",
     note = "put #[derive(Record)] on a struct; its fields may be i32, i64, f64, bool, String, Timestamp, Option and records"
 )]
 pub trait Record: Sized + 'static {
-    /// Its columns, to be read.
+    /// The reader of its columns.
     type Reader<'columns>;
-    /// Its columns, to be written.
+    /// The builder of its columns.
     type Writer: Default;
-    /// How many columns it has.
+    /// The number of columns.
     const WIDTH: usize;
 
-    /// Appends its columns: called `name` if there is one, or beginning with it if there are several.
+    /// Appends its columns. `name` is the name of a single column, or the prefix of several.
     fn fields(name: &str, nullable: bool, fields: &mut Vec<Field>);
-    /// Reads columns, as many as it has and of its types.
+    /// Creates a reader. `columns` must match its width and types.
     fn reader(columns: &[ArrayRef]) -> Self::Reader<'_>;
-    /// The value in a row.
+    /// Reads the value in a row.
     fn read(reader: &Self::Reader<'_>, row: usize) -> Self;
-    /// Becomes the value in a row, in the memory that it has.
+    /// Reads the value in a row into `self`, reusing its memory.
     #[inline]
     fn read_into(&mut self, reader: &Self::Reader<'_>, row: usize) {
         *self = Self::read(reader, row);
     }
-    /// Whether all columns are NULL in a row.
+    /// Returns true if all columns are NULL in a row.
     fn is_none(reader: &Self::Reader<'_>, row: usize) -> bool;
     /// Appends a row.
     fn write(&self, writer: &mut Self::Writer);
     /// Appends a row whose columns are all NULL.
     fn write_none(writer: &mut Self::Writer);
-    /// How many bytes of text were written.
+    /// The number of string bytes written so far.
     fn text_bytes(writer: &Self::Writer) -> usize;
-    /// Appends the columns that were written, and begins anew.
+    /// Appends the finished columns, and resets the writer.
     fn finish(writer: &mut Self::Writer, columns: &mut Vec<ArrayRef>);
-    /// Writes itself down for a snapshot.
+    /// Serializes the value for a snapshot.
     fn put(&self, bytes: &mut Vec<u8>);
-    /// Reads what was written down.
+    /// Deserializes a value from a snapshot.
     fn get(bytes: &mut Bytes<'_>) -> Option<Self>;
-    /// Which of its columns says when it happened.
+    /// The index of the event time column, if there is one.
     fn event_time() -> Option<usize> {
         None
     }
 }
 
-/// A record that says when it happened.
+/// A record with an event time.
 #[diagnostic::on_unimplemented(
-    message = "`{Self}` does not say when it happened, which a window must know",
-    note = "put #[record(event_time)] at a field of the type Timestamp"
+    message = "`{Self}` has no event time, which a window requires",
+    note = "put #[record(event_time)] on a field of type Timestamp"
 )]
 pub trait Timed: Record {
-    /// When it happened.
+    /// The event time.
     fn time(&self) -> Timestamp;
 }
 
@@ -74,7 +74,7 @@ pub fn schema<T: Record>() -> SchemaRef {
     Arc::new(Schema::new(fields))
 }
 
-/// Tells types of records apart whose bytes are written down: by the types of their columns, whatever those are called.
+/// A fingerprint of a record type in stored state. It covers the column types, but not their names.
 pub(super) fn kind<T: Record>() -> u32 {
     let schema = schema::<T>();
     let kinds = schema
@@ -84,7 +84,7 @@ pub(super) fn kind<T: Record>() -> u32 {
     crc32c::crc32c(format!("{:?}", kinds.collect::<Vec<_>>()).as_bytes())
 }
 
-/// What the columns of a part are called.
+/// Returns the column name of a nested field.
 pub fn join(name: &str, part: &str) -> String {
     if name.is_empty() {
         part.to_owned()
@@ -93,10 +93,10 @@ pub fn join(name: &str, part: &str) -> String {
     }
 }
 
-/// So much text in one batch is enough: 32 bits count it.
+/// Limit on the string data of one batch, whose offsets have 32 bits.
 const TEXT_BYTES_MAX: usize = 64 << 20;
 
-/// Rows that become a batch.
+/// A batch builder for records.
 pub(super) struct Rows<T: Record> {
     schema: SchemaRef,
     writer: T::Writer,
@@ -122,13 +122,13 @@ impl<T: Record> Rows<T> {
         self.count += 1;
     }
 
-    /// Whether there are as many rows as a batch should have.
+    /// Returns true if the batch has reached its target size.
     #[inline]
     pub(super) fn is_full(&self) -> bool {
         self.count >= ROWS_MAX || T::text_bytes(&self.writer) >= TEXT_BYTES_MAX
     }
 
-    /// The columns of the rows so far.
+    /// Takes the columns of the rows so far.
     pub(super) fn columns(&mut self) -> Vec<ArrayRef> {
         let mut columns = Vec::with_capacity(T::WIDTH);
         T::finish(&mut self.writer, &mut columns);
@@ -136,7 +136,7 @@ impl<T: Record> Rows<T> {
         columns
     }
 
-    /// The rows so far; none if there are none.
+    /// Takes the rows so far as a batch, if there are any.
     pub(super) fn take(&mut self) -> Option<RecordBatch> {
         let count = self.count;
         (count > 0).then(|| {
@@ -146,14 +146,14 @@ impl<T: Record> Rows<T> {
     }
 }
 
-/// A batch of columns that were made for its schema.
+/// Builds a batch from columns that match its schema.
 pub(super) fn assembled(schema: &SchemaRef, columns: Vec<ArrayRef>, rows: usize) -> RecordBatch {
     let options = RecordBatchOptions::new().with_row_count(Some(rows));
     RecordBatch::try_new_with_options(Arc::clone(schema), columns, &options)
         .expect("records have the columns of their schema")
 }
 
-/// Makes batches of records: for sources and tests.
+/// Converts records to batches, for sources and tests.
 pub fn batches<T: Record>(records: impl IntoIterator<Item = T>) -> Vec<RecordBatch> {
     let (mut rows, mut batches) = (Rows::new(), Vec::new());
     for record in records {
@@ -166,10 +166,10 @@ pub fn batches<T: Record>(records: impl IntoIterator<Item = T>) -> Vec<RecordBat
     batches
 }
 
-/// The records of a batch: for sinks and tests.
+/// Iterates over the records of a batch, for sinks and tests.
 ///
 /// # Panics
-/// Panics where the batch has not the columns of [`schema`].
+/// Panics if the batch does not have the columns of [`schema`].
 pub fn records<T: Record>(batch: &RecordBatch) -> impl Iterator<Item = T> {
     let reader = T::reader(&batch.columns()[..T::WIDTH]);
     (0..batch.num_rows()).map(move |row| T::read(&reader, row))

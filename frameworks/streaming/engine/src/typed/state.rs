@@ -1,67 +1,67 @@
-//! What a program remembers, and how it is written down.
+//! The `State` trait: per-key user state and its serialization.
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::Record;
-use super::format;
+use super::state_format;
 use crate::state::codec::Reader as Bytes;
 
-/// What a program remembers of a key. Everything that serde knows is one.
+/// The state of a key. Implemented for every type with `Default`, `Serialize` and `Deserialize`.
 ///
-/// It is written down with the names of its fields: later versions of a program read it as long as new fields have a
-/// `#[serde(default)]`. Implement this for types that need less room, or have no serde.
+/// State is stored with its field names, so later versions of a program can read it as long as new fields have
+/// `#[serde(default)]`. Implement this trait yourself for a more compact format, or for types without serde support.
 #[diagnostic::on_unimplemented(
-    message = "`{Self}` cannot be written down with the state of a job",
+    message = "`{Self}` cannot be stored as the state of a job",
     note = "put #[derive(Default, Serialize, Deserialize)] on it"
 )]
 pub trait State: Default + 'static {
-    /// Writes it down.
+    /// Serializes the state.
     ///
     /// # Errors
-    /// Why it cannot be.
+    /// The state cannot be serialized.
     fn put(&self, bytes: &mut Vec<u8>) -> Result<(), String>;
 
-    /// Reads what was written down, by this or an earlier version of the program.
+    /// Deserializes state that this or an earlier version of the program wrote.
     ///
     /// # Errors
-    /// What is not as it must be.
+    /// The bytes do not match the type.
     fn get(bytes: &[u8]) -> Result<Self, String>;
 }
 
 impl<T: Default + Serialize + DeserializeOwned + 'static> State for T {
     fn put(&self, bytes: &mut Vec<u8>) -> Result<(), String> {
-        format::write(self, bytes).map_err(|error| error.to_string())
+        state_format::write(self, bytes).map_err(|error| error.to_string())
     }
 
     fn get(bytes: &[u8]) -> Result<T, String> {
-        format::read(bytes).map_err(|error| error.to_string())
+        state_format::read(bytes).map_err(|error| error.to_string())
     }
 }
 
-/// A record that is remembered, once there is one.
-pub(super) struct Kept<T>(pub(super) Option<T>);
+/// State that holds at most one record.
+pub(super) struct OptionalRecord<T>(pub(super) Option<T>);
 
-impl<T> Default for Kept<T> {
-    fn default() -> Kept<T> {
-        Kept(None)
+impl<T> Default for OptionalRecord<T> {
+    fn default() -> OptionalRecord<T> {
+        OptionalRecord(None)
     }
 }
 
-impl<T: Record> State for Kept<T> {
+impl<T: Record> State for OptionalRecord<T> {
     fn put(&self, bytes: &mut Vec<u8>) -> Result<(), String> {
         self.0.iter().for_each(|record| record.put(bytes));
         Ok(())
     }
 
-    fn get(bytes: &[u8]) -> Result<Kept<T>, String> {
+    fn get(bytes: &[u8]) -> Result<OptionalRecord<T>, String> {
         if bytes.is_empty() {
-            return Ok(Kept(None));
+            return Ok(OptionalRecord(None));
         }
         let mut bytes = Bytes(bytes);
         let record = T::get(&mut bytes).filter(|_| bytes.is_empty());
         record
-            .map(|record| Kept(Some(record)))
-            .ok_or_else(|| "the columns of a record have changed".to_owned())
+            .map(|record| OptionalRecord(Some(record)))
+            .ok_or_else(|| "the columns of the record type have changed".to_owned())
     }
 }

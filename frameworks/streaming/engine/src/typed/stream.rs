@@ -1,23 +1,23 @@
-//! A stream of records, and what can be done to each of them.
+//! Typed streams and their stateless operations.
 
 use std::fmt;
 use std::marker::PhantomData;
 use std::rc::Rc;
 
 use super::destination::Destination;
-use super::each::{Each, Filter, Part};
 use super::keyed::Keyed;
 use super::nodes::{Node, Shared, Step, StepOutput};
 use super::record::{Rows, schema};
+use super::stateless::{Each, Filter, SelectColumns};
 use super::{JobError, Record, Side};
 use crate::dataflow::Route;
 use crate::operator::{Operator, Output};
 
 /// A stream of records, on all workers of a job.
 ///
-/// Closures see records by reference; numbers that they do not look at cost nothing, texts are copied. Steps take the stream;
-/// [`Clone`] it to go on in several ways.
-#[must_use = "a stream that nobody reads has no effect"]
+/// Closures get records by reference. Numeric fields that they do not read cost nothing, but strings are copied.
+/// Operations consume the stream; [`Clone`] it to branch.
+#[must_use = "a stream has no effect unless it is consumed"]
 pub struct Stream<T> {
     pub(super) nodes: Shared,
     pub(super) place: StepOutput,
@@ -47,7 +47,7 @@ impl<T> Stream<T> {
 }
 
 impl<T: Record> Stream<T> {
-    /// Adds a step that looks at each batch by itself.
+    /// Adds a stateless step.
     pub(super) fn stateless<U: Record>(
         &self,
         kind: &'static str,
@@ -68,7 +68,7 @@ impl<T: Record> Stream<T> {
         Stream::at(&self.nodes, place)
     }
 
-    /// Makes a record of each.
+    /// Maps each record to a new one.
     pub fn map<U: Record>(self, mut make: impl FnMut(&T) -> U + 'static) -> Stream<U> {
         self.stateless("map", false, |step| {
             let each = move |row: &T, rows: &mut Rows<U>, _: &mut Output| {
@@ -84,7 +84,7 @@ impl<T: Record> Stream<T> {
         self.stateless("filter", false, |_| Box::new(Filter { keep, of: PhantomData }))
     }
 
-    /// Makes any number of records of each: `make` returns an `Option`, a `Vec`, or anything else that is gone through.
+    /// Maps each record to any number of records: `make` returns an `Option`, a `Vec` or any other iterable.
     pub fn flat_map<U: Record, I: IntoIterator<Item = U>>(self, mut make: impl FnMut(&T) -> I + 'static) -> Stream<U> {
         self.stateless("flat_map", false, |step| {
             let each = move |row: &T, rows: &mut Rows<U>, output: &mut Output| {
@@ -95,8 +95,8 @@ impl<T: Record> Stream<T> {
         })
     }
 
-    /// Makes a record of each, where that is possible. The others go to the job's [dead letters](super::Flow::dead_letters),
-    /// with the error as the reason.
+    /// Maps each record with a fallible closure. Failed records go to the job's [dead
+    /// letters](super::Flow::dead_letters), with the error as the reason.
     pub fn try_map<U: Record, E: fmt::Display>(self, mut make: impl FnMut(&T) -> Result<U, E> + 'static) -> Stream<U> {
         self.stateless("try_map", true, |step| {
             let each = move |row: &T, rows: &mut Rows<U>, _: &mut Output| {
@@ -120,19 +120,19 @@ impl<T: Record> Stream<T> {
         Stream::at(&self.nodes, place)
     }
 
-    /// Groups records by what `key` returns: all that have the same come to the same worker, in order.
+    /// Partitions the stream by `key`: records with the same key go to the same worker, in order.
     pub fn key_by<K: Record, F: FnMut(&T) -> K + 'static>(self, key: F) -> Keyed<K, T, F> {
         Keyed::new(self, key)
     }
 
-    /// Calls the step that makes this stream by a name of its own. State is found by it when the job is started again, so that
-    /// a program can be changed around a step that has a name. No two steps have the same.
+    /// Names the step that produces this stream. The name identifies its state across restarts, so the program around a
+    /// named step can change. Names must be unique.
     pub fn named(self, name: &str) -> Stream<T> {
         self.nodes.borrow_mut().name(self.place.node, name);
         self
     }
 
-    /// A further output of the step that makes this stream, or of the last one before it that has any.
+    /// Reads a side output of the step that produces this stream, or of the last stateful step before it.
     pub fn side<S: Record>(&self, side: Side<S>) -> Stream<S> {
         let found = self.nodes.borrow().sides(self.place.node);
         let found = found.and_then(|(node, sides)| Some((node, sides.read(side)?)));
@@ -146,14 +146,14 @@ impl<T: Record> Stream<T> {
         if place.skip == 0 {
             return raw;
         }
-        let part = Part {
+        let part = SelectColumns {
             columns: (place.skip..place.skip + S::WIDTH).collect(),
             schema: schema::<S>(),
         };
         raw.stateless("late", false, move |_| Box::new(part))
     }
 
-    /// Writes all records. `name` names the sink: what it has staged is found by it after a restart.
+    /// Writes the stream to a sink. `name` identifies the sink's staged data across restarts.
     pub fn sink(self, name: &str, destination: Destination<T>) {
         let mut nodes = self.nodes.borrow_mut();
         match destination.open(name) {
@@ -172,7 +172,7 @@ impl<T: Record> Stream<T> {
     }
 }
 
-/// Gives out a batch whenever there is a full one.
+/// Appends records, and emits each batch that becomes full.
 fn push_all<U: Record>(made: impl IntoIterator<Item = U>, rows: &mut Rows<U>, output: &mut Output) {
     for row in made {
         rows.push(&row);

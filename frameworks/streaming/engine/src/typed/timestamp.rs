@@ -1,4 +1,4 @@
-//! Moments of event time.
+//! The `Timestamp` type.
 
 use std::fmt;
 use std::ops::{Add, Sub};
@@ -8,34 +8,34 @@ use serde::{Deserialize, Serialize};
 
 use crate::batch::EventTime;
 
-/// A moment, in milliseconds since the Unix epoch.
+/// A point in time, in milliseconds since the Unix epoch.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct Timestamp(EventTime);
 
 impl Timestamp {
-    /// So many milliseconds after the Unix epoch; before it where the number is negative.
+    /// Creates a timestamp from milliseconds since the Unix epoch, which may be negative.
     pub const fn from_millis(millis: i64) -> Timestamp {
         Timestamp(millis)
     }
 
-    /// So many seconds after the Unix epoch; before it where the number is negative.
+    /// Creates a timestamp from seconds since the Unix epoch, which may be negative.
     pub const fn from_secs(secs: i64) -> Timestamp {
         Timestamp(secs.saturating_mul(1_000))
     }
 
-    /// How many milliseconds after the Unix epoch this is.
+    /// The milliseconds since the Unix epoch.
     pub const fn millis(self) -> i64 {
         self.0
     }
 
-    /// How long `earlier` was before this; zero if it was not.
+    /// The time elapsed since `earlier`, or zero if that is later.
     pub fn since(self, earlier: Timestamp) -> Duration {
         Duration::from_millis(u64::try_from(self.0.saturating_sub(earlier.0)).unwrap_or(0))
     }
 }
 
-/// Milliseconds, as many as fit.
+/// Converts to milliseconds, saturating.
 pub(super) fn millis(duration: Duration) -> i64 {
     i64::try_from(duration.as_millis()).unwrap_or(i64::MAX)
 }

@@ -1,4 +1,4 @@
-//! The records that are made of nothing else: numbers, texts, moments; and what makes one record of several.
+//! `Record` implementations for numbers, strings, timestamps, options and tuples.
 
 use std::sync::Arc;
 
@@ -13,18 +13,18 @@ use super::{Record, Timestamp};
 use crate::batch::{DataType, EVENT_TIME, Field};
 use crate::state::codec::{Reader as Bytes, put_bytes};
 
-/// A record of one column, or an `Option` of such a one: what can be the least or greatest, and compared.
+/// A record of one column, or an `Option` of one, which can be compared.
 pub trait Value: Record {}
 
-/// A number, or an `Option` of one: what can be summed up.
+/// A number, or an `Option` of one, which can be summed.
 pub trait Number: Value {
-    /// What a sum is: none where it does not fit.
+    /// The type of a sum. An integer sum is `None` on overflow.
     type Sum: Record;
-    /// What a mean is.
+    /// The type of a mean.
     type Mean: Record;
 }
 
-/// What a column has of its own when it is written: rows that are NULL are few.
+/// A column builder that is optimized for few NULLs.
 #[derive(Debug, Default)]
 pub struct Written<V> {
     values: Vec<V>,
@@ -57,7 +57,7 @@ impl<V: Default> Written<V> {
     }
 }
 
-/// A column of numbers that is read.
+/// A reader of a numeric column.
 #[derive(Debug, Clone, Copy)]
 pub struct Numbers<'columns, N> {
     values: &'columns [N],
@@ -89,7 +89,8 @@ macro_rules! number {
 
             #[inline]
             fn read(reader: &Self::Reader<'_>, row: usize) -> Self {
-                // No row is behind the end. An index that could panic would be looked at though nobody wants the value.
+                // The row is always in range. An index that could panic would keep the compiler from dropping unused
+                // reads.
                 $from(reader.values.get(row).copied().unwrap_or_default())
             }
 

@@ -1,19 +1,19 @@
-//! Records that are grouped by key and time.
+//! Windows of the typed API.
 
 use std::fmt;
 use std::rc::Rc;
 use std::time::Duration;
 
 use super::aggregate::{Aggregates, Count, Of};
-use super::each::Prepare;
+use super::event_time_check::TimeRequirement;
 use super::fold::{Fold, Reduced};
 use super::keyed::{Keyed, key_columns, stateful};
 use super::nodes::OperatorFactory;
 use super::process::Process;
 use super::record::schema;
-use super::side::Sides;
-use super::state::Kept;
-use super::times::Wants;
+use super::side_output::Sides;
+use super::state::OptionalRecord;
+use super::stateless::Prepare;
 use super::timestamp::millis;
 use super::{JobError, Key, Record, Side, State, Stream, Timed, Timestamp};
 use crate::batch::SchemaRef;
@@ -21,7 +21,7 @@ use crate::operators::aggregate::WindowAggregate;
 use crate::operators::session::SessionAggregate;
 use crate::plan;
 
-/// How records are grouped by time. Windows hold their start and not their end, and begin at multiples since the Unix epoch.
+/// A window definition. Windows include their start, exclude their end, and are aligned to the Unix epoch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Window(pub(super) Kind);
 
@@ -32,12 +32,12 @@ pub(super) enum Kind {
 }
 
 impl Window {
-    /// One window after the other.
+    /// Non-overlapping windows of a fixed size.
     pub fn tumbling(size: Duration) -> Window {
         Window::hopping(size, size)
     }
 
-    /// Windows of a size, of which one begins every `slide`: a record lies in several.
+    /// Sliding windows of a fixed size, one starting every `slide`.
     pub fn hopping(size: Duration, slide: Duration) -> Window {
         Window(Kind::Hop {
             size_ms: millis(size),
@@ -45,7 +45,7 @@ impl Window {
         })
     }
 
-    /// Records of a key that are at most `gap` apart. A window ends one gap after its last record.
+    /// Session windows: records of a key that are at most `gap` apart. A session ends one gap after its last record.
     pub fn session(gap: Duration) -> Window {
         Window(Kind::Session { gap_ms: millis(gap) })
     }
@@ -58,39 +58,39 @@ impl Window {
         if fine {
             Ok(())
         } else {
-            Err("a window is at least a millisecond long")
+            Err("a window's size, slide and gap must be at least one millisecond")
         }
     }
 }
 
-const NO_LATENESS: &str = "sessions, and windows that closures compute, take no late records: leave lateness out";
+const NO_LATENESS: &str = "lateness is not supported for session windows, fold or reduce";
 
-/// What came of the records of a key in a window.
+/// The result for one key and window.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Record)]
 pub struct InWindow<K, V> {
     /// The key.
     pub key: K,
-    /// When the window begins.
+    /// The start of the window.
     #[record(name = "window_start")]
     pub start: Timestamp,
-    /// When it has ended: this moment is not in it.
+    /// The exclusive end of the window.
     #[record(name = "window_end")]
     pub end: Timestamp,
-    /// What came of it.
+    /// The result.
     pub value: V,
 }
 
-/// It happened at the last moment of its window, so that it lies in the same larger windows as its records.
+/// Its event time is the last millisecond of its window, so that it falls into the same larger windows as its records.
 impl<K: Record, V: Record> Timed for InWindow<K, V> {
     fn time(&self) -> Timestamp {
         Timestamp::from_millis(self.end.millis() - 1)
     }
 }
 
-/// A stream whose records are grouped by key and time: made by [`Keyed::window`].
+/// A stream that is grouped by key and window, created by [`Keyed::window`].
 ///
-/// Results come out when the watermark says that a window is over, one for each key that has records in it.
-#[must_use = "a stream that nobody reads has no effect"]
+/// When the watermark closes a window, one result is emitted for each key with records in it.
+#[must_use = "a stream has no effect unless it is consumed"]
 pub struct Windowed<K, T, F> {
     keyed: Keyed<K, T, F>,
     window: Window,
@@ -117,13 +117,13 @@ impl<K: Record, T: Timed, F: FnMut(&T) -> K + 'static> Windowed<K, T, F> {
         }
     }
 
-    /// For how long after its end a window still takes late records; each of them gives its result out again. Windows of
-    /// sessions, [`Windowed::fold`] and [`Windowed::reduce`] have none.
+    /// Sets the allowed lateness: how long after its end a window accepts late records, each of which emits the result
+    /// again. Not supported for sessions, [`Windowed::fold`] and [`Windowed::reduce`].
     pub fn lateness(self, lateness: Duration) -> Windowed<K, T, F> {
         Windowed { lateness, ..self }
     }
 
-    /// Gives records out that came too late for their window, at a further output of the results; else they are dropped.
+    /// Sends records that are too late for their window to a side output, instead of dropping them.
     pub fn late(self, side: Side<T>) -> Windowed<K, T, F> {
         Windowed {
             late: Some(side),
@@ -131,12 +131,12 @@ impl<K: Record, T: Timed, F: FnMut(&T) -> K + 'static> Windowed<K, T, F> {
         }
     }
 
-    /// How many records there are.
+    /// Counts the records.
     pub fn count(self) -> Stream<InWindow<K, i64>> {
         self.computed("count", Count)
     }
 
-    /// Computes one thing or several, by the engine's own means, which cost least.
+    /// Computes one or more built-in aggregates, which is the fastest way to aggregate.
     ///
     /// ```
     /// # use std::time::Duration;
@@ -180,7 +180,7 @@ impl<K: Record, T: Timed, F: FnMut(&T) -> K + 'static> Windowed<K, T, F> {
         let result = output.clone();
         let make: OperatorFactory = Box::new(move |_| operator::<K>(window, &input, result, planned, lateness_ms));
         let inputs = vec![(keyed.place, key_columns::<K>())];
-        stateful(&keyed.nodes, kind, inputs, output, sides, Wants::Time, make)
+        stateful(&keyed.nodes, kind, inputs, output, sides, TimeRequirement::Time, make)
     }
 
     /// Combines the records, two at a time.
@@ -190,19 +190,19 @@ impl<K: Record, T: Timed, F: FnMut(&T) -> K + 'static> Windowed<K, T, F> {
         T: Clone,
     {
         let (mut add, mut merge) = (combine.clone(), combine);
-        let put = move |kept: &mut Kept<T>, record: &T| {
+        let put = move |kept: &mut OptionalRecord<T>, record: &T| {
             kept.0 = Some(match &kept.0 {
                 Some(before) => add(before, record),
                 None => record.clone(),
             });
         };
-        let merge = move |kept: &mut Kept<T>, other: &Kept<T>| {
+        let merge = move |kept: &mut OptionalRecord<T>, other: &OptionalRecord<T>| {
             kept.0 = match (&kept.0, &other.0) {
                 (Some(one), Some(other)) => Some(merge(one, other)),
                 (one, other) => one.as_ref().or(other.as_ref()).cloned(),
             };
         };
-        let give = |kept: &Kept<T>| kept.0.clone();
+        let give = |kept: &OptionalRecord<T>| kept.0.clone();
         let fold = Fold::new(self.window, self.late, put, merge, give);
         self.folded("reduce", Reduced(fold))
     }
@@ -218,13 +218,13 @@ impl<K: Record, T: Timed, F: FnMut(&T) -> K + 'static> Windowed<K, T, F> {
                 .borrow_mut()
                 .wrong(JobError::Window(NO_LATENESS));
         }
-        self.keyed.processed(kind, Wants::Time, fold)
+        self.keyed.processed(kind, TimeRequirement::Time, fold)
     }
 
-    /// Computes something of your own: `add` takes a record into an accumulator, which begins as the default; `merge` adds what
-    /// another accumulator has, where sessions become one; `give` makes the result.
+    /// Computes a custom aggregate. `add` adds a record to an accumulator, which starts as the default. `merge`
+    /// combines accumulators when sessions merge. `give` computes the result.
     ///
-    /// Where [`Windowed::aggregate`] serves, it costs a fraction.
+    /// [`Windowed::aggregate`] is several times cheaper where it suffices.
     pub fn fold<A: State, V: Record>(
         self,
         add: impl FnMut(&mut A, &T) + 'static,
@@ -239,7 +239,7 @@ impl<K: Record, T: Timed, F: FnMut(&T) -> K + 'static> Windowed<K, T, F> {
     }
 }
 
-/// The engine's operator for rows whose first columns are the key, the time and the arguments.
+/// Creates the engine's window operator for rows that start with the key, the time and the arguments.
 fn operator<K: Record>(
     window: Window,
     input: &SchemaRef,

@@ -8,8 +8,8 @@ use arrow_array::{ArrayRef, BooleanArray};
 use arrow_select::filter::filter_record_batch;
 
 use super::Record;
+use super::dead_letters::DeadLetters;
 use super::record::{Rows, assembled};
-use super::reject::Letters;
 use crate::batch::{RecordBatch, SchemaRef, row_text};
 use crate::operator::{Fault, Operator, Output};
 
@@ -54,7 +54,7 @@ impl<T: Record, F: FnMut(&T) -> bool> Operator for Filter<T, F> {
 pub(super) struct Each<T: Record, U: Record, F> {
     pub(super) make: F,
     pub(super) rows: Rows<U>,
-    pub(super) letters: Letters,
+    pub(super) letters: DeadLetters,
     pub(super) of: PhantomData<fn() -> T>,
 }
 
@@ -66,7 +66,7 @@ where
         Each {
             make,
             rows: Rows::new(),
-            letters: Letters::new(step),
+            letters: DeadLetters::new(step),
             of: PhantomData,
         }
     }

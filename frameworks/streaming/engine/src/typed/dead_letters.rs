@@ -1,44 +1,43 @@
-//! Rows that a program could not use: they go to the job's dead letters, with the reason, as records do that a source could
-//! not read.
+//! Dead letters of the typed API: rows that a step rejected, and records that a source could not decode.
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use super::nodes::LETTERS;
+use super::nodes::DEAD_LETTER_PORT;
 use super::record::Rows;
 use super::{Record, Timestamp};
 use crate::operator::Output;
 
-/// A record that could not be read, or a row that a program rejected.
+/// A record that could not be decoded, or a row that a step rejected.
 #[derive(Debug, Clone, PartialEq, Eq, Record)]
 pub struct DeadLetter {
     /// The source or the step.
     pub source: String,
-    /// Why, in words that are the same for the same kind of fault.
+    /// The reason. It is the same text for all errors of one kind.
     pub reason: String,
-    /// Where it was: the split and the place in it. Empty for rows that a program rejected.
+    /// The split and the position in it. Empty for rows that a step rejected.
     pub place: String,
-    /// The record, or its beginning where it is long; the columns of a row as JSON.
+    /// The record, truncated if it is long, or the columns of a row as JSON.
     pub record: String,
-    /// When it was rejected, by the clock.
+    /// The processing time of the rejection.
     pub at: Timestamp,
 }
 
-/// Tells what one step rejects.
-pub(super) struct Letters {
+/// Buffers the dead letters of one step.
+pub(super) struct DeadLetters {
     step: String,
     rows: Rows<DeadLetter>,
 }
 
-impl Letters {
-    pub(super) fn new(step: &str) -> Letters {
-        Letters {
+impl DeadLetters {
+    pub(super) fn new(step: &str) -> DeadLetters {
+        DeadLetters {
             step: step.to_owned(),
             rows: Rows::new(),
         }
     }
 
     pub(super) fn reject(&mut self, reason: String, record: String) {
-        // A step has no clock of its own; this moment is for whoever reads the letter, and decides nothing.
+        // Operators normally read no clock. This timestamp is only informational.
         let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
         self.rows.push(&DeadLetter {
             source: self.step.clone(),
@@ -53,6 +52,6 @@ impl Letters {
         self.rows
             .take()
             .into_iter()
-            .for_each(|batch| output.give_at(LETTERS, batch));
+            .for_each(|batch| output.give_at(DEAD_LETTER_PORT, batch));
     }
 }

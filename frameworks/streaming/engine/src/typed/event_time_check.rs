@@ -1,48 +1,48 @@
-//! Whether event time is known where it is needed.
+//! Validation that every step that needs event time gets it.
 //!
-//! A source without event times has no watermark: what waits for one behind it would wait for the end of the input. Only a table
-//! that is looked up in holds up nothing.
+//! A source without event time has no watermark, so a step that waits for one would wait until the end of the input.
+//! The table of a lookup join is exempt: it does not hold back the watermark.
 
 use std::collections::{BTreeSet, HashSet};
 
 use super::JobError;
 use crate::dataflow::{Body, Vertex};
 
-/// What a step with state must know of event time.
+/// The event time requirement of a stateful step.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Wants {
-    /// Nothing: timers of event time fire at the end where it is not known.
+pub(super) enum TimeRequirement {
+    /// None. Without event time, its timers fire at the end of the input.
     Nothing,
-    /// How far it is, in all inputs.
+    /// All inputs need a watermark.
     Time,
-    /// Nothing of its second input, a table.
+    /// None. Its second input is a table.
     Table,
 }
 
-/// Checks that event time is known where a vertex wants it, and finds the sources that hold up nothing.
-pub(super) fn settle(
+/// Checks the event time requirements, and returns the sources that do not hold back the watermark.
+pub(super) fn check_event_times(
     vertices: &[(Vertex, bool)],
-    wants: &[(usize, Wants)],
+    wants: &[(usize, TimeRequirement)],
     timeless: &HashSet<String>,
 ) -> Result<Vec<String>, JobError> {
     let tables: HashSet<usize> = wants
         .iter()
-        .filter_map(|(vertex, wants)| (*wants == Wants::Table).then_some(*vertex))
+        .filter_map(|(vertex, wants)| (*wants == TimeRequirement::Table).then_some(*vertex))
         .collect();
     let (mut looked_up, mut waited_for) = (BTreeSet::new(), BTreeSet::new());
     for (vertex, wants) in wants {
         let inputs = vertices[*vertex].0.inputs.iter().enumerate();
         for (port, input) in inputs {
             let mut sources = BTreeSet::new();
-            unknown(vertices, &tables, input.from, &mut sources);
+            sources_without_time(vertices, &tables, input.from, &mut sources);
             sources.retain(|source| !timeless.contains(&vertices[*source].0.name));
-            if let (Wants::Time, Some(source)) = (wants, sources.first()) {
+            if let (TimeRequirement::Time, Some(source)) = (wants, sources.first()) {
                 return Err(JobError::Time {
                     step: vertices[*vertex].0.name.clone(),
                     source_name: vertices[*source].0.name.clone(),
                 });
             }
-            let table = *wants == Wants::Table && port == 1;
+            let table = *wants == TimeRequirement::Table && port == 1;
             if table { &mut looked_up } else { &mut waited_for }.extend(sources);
         }
     }
@@ -52,8 +52,13 @@ pub(super) fn settle(
     Ok(names.collect())
 }
 
-/// Collects the sources before a vertex that say no event time, but for those that it only looks up in.
-fn unknown(vertices: &[(Vertex, bool)], tables: &HashSet<usize>, vertex: usize, sources: &mut BTreeSet<usize>) {
+/// Collects the upstream sources without event time, except tables of lookup joins.
+fn sources_without_time(
+    vertices: &[(Vertex, bool)],
+    tables: &HashSet<usize>,
+    vertex: usize,
+    sources: &mut BTreeSet<usize>,
+) {
     let (before, _) = &vertices[vertex];
     if matches!(before.body, Body::Source { event_times: None, .. }) {
         sources.insert(vertex);
@@ -65,5 +70,5 @@ fn unknown(vertices: &[(Vertex, bool)], tables: &HashSet<usize>, vertex: usize, 
     };
     inputs
         .iter()
-        .for_each(|input| unknown(vertices, tables, input.from, sources));
+        .for_each(|input| sources_without_time(vertices, tables, input.from, sources));
 }

@@ -1,4 +1,4 @@
-//! Further outputs of a step: each is named by a [`Side`], which says what its rows are.
+//! Side outputs: additional outputs of a step, each identified and typed by a [`Side`].
 
 use std::any::{Any, TypeId};
 use std::cell::RefCell;
@@ -12,8 +12,8 @@ use crate::dataflow::rejected_schema;
 use crate::operator::Output;
 use crate::operators::aggregate::LATE;
 
-/// A further output of a step, beside its main one: given rows by [`Context::give_to`](super::Context::give_to) or
-/// [`Windowed::late`](super::Windowed::late), and read by [`Stream::side`](super::Stream::side).
+/// A side output of a step. [`Context::give_to`](super::Context::give_to) and [`Windowed::late`](super::Windowed::late)
+/// write to it, and [`Stream::side_output`](super::Stream::side_output) reads it.
 ///
 /// ```
 /// use proffer_stream_engine::typed::Side;
@@ -25,7 +25,7 @@ pub struct Side<T> {
 }
 
 impl<T> Side<T> {
-    /// An output that is told from others of its step by this name.
+    /// Creates a side output. The name distinguishes it from others of the same step.
     pub const fn named(name: &'static str) -> Side<T> {
         Side { name, of: PhantomData }
     }
@@ -49,7 +49,7 @@ impl<T> fmt::Debug for Side<T> {
     }
 }
 
-/// Rows of some type that become a batch.
+/// A type-erased batch builder.
 trait AnyRows {
     fn schema(&self) -> SchemaRef;
     fn take(&mut self) -> Option<RecordBatch>;
@@ -75,13 +75,13 @@ pub(super) struct Named {
     rows: Box<dyn AnyRows>,
 }
 
-/// The further outputs of one step.
+/// The side outputs of one step.
 pub(super) enum Sides {
     /// None.
     Nothing,
-    /// Those of [`Context`](super::Context): what is rejected, then every one that somebody reads.
+    /// Those of a [`Context`](super::Context): the dead letters, then each side output that has a reader.
     Named(RefCell<Vec<Named>>),
-    /// The late rows of a window: columns that were made for it, and then, where that is wanted, those of the row.
+    /// The late rows of a window: the window's own input columns, followed by the record's if they are read.
     Late {
         schema: SchemaRef,
         side: Option<(&'static str, TypeId)>,
@@ -89,11 +89,11 @@ pub(super) enum Sides {
     },
 }
 
-/// Where the rows of a side are.
+/// The port and columns of a side output.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct SidePlace {
+pub(super) struct SidePort {
     pub(super) port: usize,
-    /// So many columns before its own.
+    /// The number of columns before the record's.
     pub(super) skip: usize,
 }
 
@@ -102,7 +102,7 @@ impl Sides {
         Sides::Named(RefCell::default())
     }
 
-    /// Whether output 1 has what is rejected.
+    /// Returns true if port 1 carries dead letters.
     pub(super) fn has_dead_letters(&self) -> bool {
         matches!(self, Sides::Named(_))
     }
@@ -119,12 +119,12 @@ impl Sides {
         }
     }
 
-    /// Finds a side, which is there from now on.
-    pub(super) fn read<T: Record>(&self, side: Side<T>) -> Option<SidePlace> {
+    /// Registers a reader of a side output, and returns where its rows are.
+    pub(super) fn read<T: Record>(&self, side: Side<T>) -> Option<SidePort> {
         match self {
             Sides::Nothing => None,
             Sides::Late { side: late, made, .. } => {
-                let place = SidePlace {
+                let place = SidePort {
                     port: LATE,
                     skip: *made,
                 };
@@ -142,7 +142,7 @@ impl Sides {
                         named.len() - 1
                     }
                 };
-                named[place].rows.as_any().is::<Rows<T>>().then_some(SidePlace {
+                named[place].rows.as_any().is::<Rows<T>>().then_some(SidePort {
                     port: 2 + place,
                     skip: 0,
                 })
@@ -150,7 +150,7 @@ impl Sides {
         }
     }
 
-    /// Gives a row out, if anybody reads the side.
+    /// Emits a row, if the side output has a reader.
     pub(super) fn give<T: Record>(&self, side: Side<T>, row: &T, output: &mut Output) {
         let Sides::Named(named) = self else { return };
         for (place, named) in named.borrow_mut().iter_mut().enumerate() {
@@ -168,7 +168,7 @@ impl Sides {
         }
     }
 
-    /// Gives out what is left.
+    /// Emits the buffered rows.
     pub(super) fn flush(&self, output: &mut Output) {
         let Sides::Named(named) = self else { return };
         for (place, named) in named.borrow_mut().iter_mut().enumerate() {
@@ -182,7 +182,7 @@ impl Sides {
 }
 
 impl Sides {
-    /// The late rows of a window, which has `made` columns of its own before those of a `T`, if `side` is read.
+    /// The late rows of a window. `input` ends with the columns of a `T` if `side` is read.
     pub(super) fn late<T: Record>(side: Option<Side<T>>, input: SchemaRef) -> Sides {
         Sides::Late {
             made: input.fields().len() - if side.is_some() { T::WIDTH } else { 0 },
