@@ -29,6 +29,10 @@ pub mod access {
 mod allocation;
 mod calls;
 mod cluster;
+#[cfg(test)]
+#[allow(clippy::disallowed_methods, clippy::disallowed_types)]
+#[path = "../../../tests/imports.rs"]
+mod imports;
 pub mod invariants;
 mod master;
 pub mod metrics;

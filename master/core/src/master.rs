@@ -10,7 +10,7 @@ use proffer_proto::registry::change::Body;
 use proffer_proto::v1::FrameworkId;
 
 use crate::allocation::{self, Allocation, evacuation, gangs, offer_hoarding, offers, quota, revocable};
-use crate::calls::view::{Known, View};
+use crate::calls::view::{View, ViewContext};
 use crate::calls::{
     LeaderState, agent_messages, authorization, credential_revocation, framework_state, operator, operator_events,
     pending_calls, publish, request_forwarding, scheduler,
@@ -139,7 +139,7 @@ impl Master {
     /// Returns a read-only view of the cluster, or `None` on followers. This is cheap at any size.
     pub fn view(&self) -> Option<View> {
         let leader = self.leader.as_deref()?;
-        let known = Known {
+        let known = ViewContext {
             config: &self.config,
             registry: &self.registry,
             history: &self.history,

@@ -1,7 +1,7 @@
 //! One member of the raft group, as a state machine without I/O.
 //!
 //! [`Member`] owns the `RawNode` of raft-rs. Its inputs are ticks, messages, proposals and completed writes.
-//! [`Member::ready`] returns [`Outcome`]s, in the order in which they must be carried out. Time is counted in ticks and
+//! [`Member::drive`] returns [`Outcome`]s, in the order in which they must be carried out. Time is counted in ticks and
 //! randomness comes from a seed, so a run can be replayed.
 //!
 //! Disk writes are asynchronous. The member emits a [`Write`] and continues. Anything that depends on the write waits
@@ -21,30 +21,29 @@ mod last_contact;
 mod logger;
 mod member;
 mod membership;
-mod membership_change;
 mod memory_storage;
 mod message_validation;
 mod output;
 mod pending_writes;
 mod proposals;
 mod reads;
-mod ready;
-mod recovery;
 mod snapshot;
-mod status;
 mod wire;
 
 #[cfg(feature = "planted-bugs")]
 pub use config::PlantedBug;
 pub use config::Settings;
-pub use member::{Error, Member, Start};
+pub use member::{Error, Member, Progress, Role, Start, Status};
 pub use membership::{GroupChange, GroupRefusal};
 pub use output::{Outcome, Write};
 pub use snapshot::{Mark, Position, bootstrap, position};
-pub use status::{Progress, Role, Status};
 pub use wire::{Refusal, decode, encode};
 
 pub use raft::eraftpb;
 
+#[cfg(test)]
+#[allow(clippy::disallowed_methods, clippy::disallowed_types)]
+#[path = "../../../tests/imports.rs"]
+mod imports;
 #[cfg(test)]
 mod tests;

@@ -1,62 +1,63 @@
-//! Changes of the group: learners first, joint where a voter is replaced, never the leader's own removal.
+//! Membership changes and their rejections. A member joins as a learner, a voter is replaced by joint consensus, and
+//! the leader never removes itself.
 
-/// A change of who is in the group.
+/// A membership change.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum GroupChange {
-    /// A newcomer gets the log and does not vote. Its id must be new: a member that was removed finds that in the log, and
-    /// does nothing any more.
+    /// Adds a learner, which receives the log but does not vote. Its id must be new: a member with a removed id would
+    /// find its removal in the log and stop.
     AddLearner(u64),
-    /// A learner that has caught up votes. Where it replaces a voter, that one leaves in the same step.
+    /// Promotes a learner that has caught up. It can replace a voter in the same change.
     Promote {
         /// The learner.
         id: u64,
-        /// The voter that leaves.
+        /// The voter to remove.
         replaces: Option<u64>,
     },
-    /// A member leaves.
+    /// Removes a member.
     Remove(u64),
 }
 
-/// Why the group is not changed.
+/// The reason why a membership change is rejected.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum GroupRefusal {
     /// Only the leader changes the group.
-    #[error("this member does not lead")]
+    #[error("this member is not the leader")]
     NotLeader,
-    /// One change at a time.
-    #[error("another change of the group is under way; try again when it is done")]
+    /// Only one change may be in progress.
+    #[error("another change of the group is in progress; try again when it is done")]
     Busy,
     /// The leader would remove itself.
-    #[error("member {0} leads: transfer the leadership first")]
+    #[error("member {0} is the leader: transfer the leadership first")]
     IsLeader(u64),
     /// There is no such member.
     #[error("member {0} is not in the group")]
     Unknown(u64),
-    /// It is a member already.
+    /// The id is already a member.
     #[error("member {0} is in the group already")]
     Present(u64),
-    /// It is not a learner.
-    #[error("member {0} votes already")]
+    /// The member is not a learner.
+    #[error("member {0} is already a voter")]
     Votes(u64),
-    /// The learner lacks too much of the log to vote.
+    /// The learner lags too far behind to vote.
     #[error("member {id} still lacks {behind} entries; try again when it has caught up")]
     Behind {
         /// The learner.
         id: u64,
-        /// How many entries it lacks.
+        /// The number of entries that it lacks.
         behind: u64,
     },
-    /// The group would stop, because too few of its new voters answer.
+    /// The group would lose its quorum.
     #[error(
         "only {reachable} of the {voters} voters after this change answer, which is no majority; start or remove the others first"
     )]
     NoMajority {
-        /// How many of them answer.
+        /// The number of reachable voters after the change.
         reachable: usize,
-        /// How many voters there would be.
+        /// The number of voters after the change.
         voters: usize,
     },
-    /// Nobody would be left to vote.
-    #[error("member {0} is the last that votes")]
+    /// No voter would remain.
+    #[error("member {0} is the last voter")]
     Last(u64),
 }

@@ -1,5 +1,5 @@
-//! What raft reads back: the newest snapshot, the entries after it and a tail of those before, in memory. The disk is read at
-//! start only.
+//! The in-memory `Storage` for raft-rs: the latest snapshot, the entries after it, and a tail of earlier ones. The disk
+//! is read only at startup.
 
 use std::cell::RefCell;
 use std::collections::VecDeque;
@@ -9,24 +9,24 @@ use raft::{Error, GetEntriesContext, RaftState, Storage, StorageError};
 
 use crate::snapshot::{Position, position};
 
-/// The entries after `before`, which is the place of the snapshot or an earlier one.
+/// Holds the entries after `before`, which is at or before the snapshot's position.
 #[derive(Debug, Default)]
-pub(crate) struct Memory {
+pub(crate) struct MemoryStorage {
     snapshot: Snapshot,
     before: Position,
     entries: VecDeque<Entry>,
-    /// As at start; raft asks for it once.
+    /// The hard state at startup. Raft reads it once.
     hard_state: HardState,
     conf_state: ConfState,
-    /// Members who need a snapshot and are not in the configuration of the one that is here.
+    /// Members that need a snapshot but are missing from the current one's configuration.
     snapshot_waiters: RefCell<Vec<u64>>,
     /// A planted bug.
     #[cfg(feature = "planted-bugs")]
     pub(crate) hands_out_any: bool,
 }
 
-impl Memory {
-    /// `entries` continue `before`, which is not after the snapshot.
+impl MemoryStorage {
+    /// `entries` follow `before`, which must not be after the snapshot.
     pub(crate) fn new(snapshot: Snapshot, before: Position, entries: Vec<Entry>, hard_state: HardState) -> Self {
         Self {
             conf_state: snapshot.get_metadata().get_conf_state().clone(),
@@ -54,17 +54,17 @@ impl Memory {
         self.conf_state = state;
     }
 
-    /// Whether two configurations are in force.
+    /// Returns true in a joint configuration.
     pub(crate) fn is_joint(&self) -> bool {
         !self.conf_state.voters_outgoing.is_empty()
     }
 
-    /// Whether the configuration in force has a member.
+    /// Returns true if the current configuration contains the member.
     pub(crate) fn knows(&self, id: u64) -> bool {
         has(&self.conf_state, id)
     }
 
-    /// Appends; what overlaps is replaced.
+    /// Appends entries, replacing any that overlap.
     pub(crate) fn append(&mut self, entries: &[Entry]) {
         let Some(first) = entries.first() else { return };
         let keep = first.index.saturating_sub(self.before.index + 1);
@@ -72,7 +72,7 @@ impl Memory {
         self.entries.extend(entries.iter().cloned());
     }
 
-    /// A snapshot of this log's own state was taken: entries up to it are dropped, but for a tail.
+    /// Stores a local snapshot, and drops the entries that it covers except for a tail.
     pub(crate) fn compact(&mut self, snapshot: Snapshot, tail_entries_max: usize, tail_bytes_max: u64) {
         self.snapshot = snapshot;
         let covered = self.snapshot_index().saturating_sub(self.before.index) as usize;
@@ -92,7 +92,7 @@ impl Memory {
         self.entries.shrink_to((2 * self.entries.len()).max(1024));
     }
 
-    /// A snapshot came from the leader: it replaces everything.
+    /// Replaces everything with a snapshot from the leader.
     pub(crate) fn install(&mut self, snapshot: Snapshot) {
         self.entries.clear();
         self.conf_state = snapshot.get_metadata().get_conf_state().clone();
@@ -100,8 +100,8 @@ impl Memory {
         self.snapshot = snapshot;
     }
 
-    /// Who needs a newer snapshot than the one that is here, since this was last asked.
-    pub(crate) fn take_wanting(&self) -> Vec<u64> {
+    /// Removes and returns the members that need a newer snapshot.
+    pub(crate) fn take_snapshot_waiters(&self) -> Vec<u64> {
         self.snapshot_waiters.take()
     }
 
@@ -127,12 +127,12 @@ fn has(state: &ConfState, id: u64) -> bool {
         .any(|ids| ids.contains(&id))
 }
 
-/// About as much as an entry takes in a message.
+/// Estimates an entry's size in a message.
 pub(crate) fn size(entry: &Entry) -> u64 {
     (entry.data.len() + entry.context.len() + 16) as u64
 }
 
-impl Storage for Memory {
+impl Storage for MemoryStorage {
     fn initial_state(&self) -> raft::Result<RaftState> {
         Ok(RaftState::new(self.hard_state.clone(), self.conf_state.clone()))
     }
@@ -185,8 +185,8 @@ impl Storage for Memory {
         Ok(self.last())
     }
 
-    /// Raft ignores a snapshot whose configuration lacks its receiver without a word, and the receiver would wait for ever;
-    /// so there is none for it until one was taken after it joined.
+    /// Raft silently ignores a snapshot whose configuration lacks the receiver, which would then wait forever. So a
+    /// member gets only a snapshot that was taken after it joined.
     fn snapshot(&self, request_index: u64, to: u64) -> raft::Result<Snapshot> {
         let index = self.snapshot_index();
         if index == 0 || index < request_index || !self.may_have(to) {
@@ -206,22 +206,22 @@ mod tests {
     use crate::bootstrap;
     use crate::tests::cluster::entry;
 
-    /// Entries 2 to `last`, each with ten bytes, after the first snapshot.
-    fn filled(last: u64) -> Memory {
+    /// Builds entries 2 to `last`, of ten bytes each, after the first snapshot.
+    fn filled(last: u64) -> MemoryStorage {
         let snapshot = bootstrap(&[1], Vec::new());
         let before = position(&snapshot);
         let entries = (2..=last).map(|index| entry(index, index / 3 + 1, "0123456789"));
-        Memory::new(snapshot, before, entries.collect(), HardState::default())
+        MemoryStorage::new(snapshot, before, entries.collect(), HardState::default())
     }
 
-    fn snapshot_at(memory: &Memory, index: u64) -> Snapshot {
+    fn snapshot_at(memory: &MemoryStorage, index: u64) -> Snapshot {
         let mut snapshot = bootstrap(&[1], Vec::new());
         snapshot.mut_metadata().index = index;
         snapshot.mut_metadata().term = memory.term(index).unwrap();
         snapshot
     }
 
-    fn read(memory: &Memory, low: u64, high: u64) -> raft::Result<Vec<u64>> {
+    fn read(memory: &MemoryStorage, low: u64, high: u64) -> raft::Result<Vec<u64>> {
         let entries = memory.entries(low, high, None, GetEntriesContext::empty(false))?;
         Ok(entries.iter().map(|entry| entry.index).collect())
     }

@@ -1,42 +1,43 @@
-//! Which messages a member takes: raft-rs trusts its peers and panics at many that no sound one would send.
+//! Validation of raft messages. raft-rs trusts its peers, and panics on many messages that no correct member would
+//! send.
 
-use raft::eraftpb::{Entry, EntryType, Message, MessageType, Snapshot};
+use protobuf::Message as _;
+use raft::eraftpb::{ConfChangeV2, Entry, EntryType, Message, MessageType, Snapshot};
 use raft::{Raft, StateRole};
 
-use crate::membership_change;
-use crate::memory_storage::Memory;
+use crate::memory_storage::MemoryStorage;
 use crate::wire::Refusal;
 
-/// Terms and indices are below this, so that adding to them never overflows.
+/// The bound for terms and indices, so that arithmetic cannot overflow.
 const NUMBER_MAX: u64 = 1 << 62;
 
-/// What is done with a message.
+/// The result of validating a message.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Verdict {
-    /// Raft takes it.
+    /// Pass the message to raft.
     Taken,
-    /// It is sound, and means nothing here.
+    /// The message is valid but irrelevant here.
     Ignored,
-    /// Its sender knows that this member held an entry that its log lacks.
+    /// The sender knows that this member had an entry that its log now lacks.
     Lost {
-        /// The entry.
+        /// The entry's index.
         known: u64,
     },
 }
 
-/// Judges a message for raft as it is now.
-pub(crate) fn judge(raft: &Raft<Memory>, message: &Message) -> Result<Verdict, Refusal> {
+/// Validates a message against raft's current state.
+pub(crate) fn validate(raft: &Raft<MemoryStorage>, message: &Message) -> Result<Verdict, Refusal> {
     if message.to != raft.id {
         return Err(Refusal::NotMine(message.to));
     }
     if message.from == 0 || message.from == raft.id {
-        return Err(wrong("it is from nobody or from this member"));
+        return Err(wrong("its sender is 0 or this member"));
     }
     check_kind(message.get_msg_type())?;
     check_numbers(message)?;
     check_content(raft, message)?;
     if message.term < raft.term {
-        // Raft answers with its own term, or not at all.
+        // Raft responds with its own term, or ignores the message.
         return Ok(Verdict::Taken);
     }
     check_sender(raft, message)?;
@@ -56,7 +57,7 @@ fn check_kind(kind: MessageType) -> Result<(), Refusal> {
         | Kind::MsgHeartbeat
         | Kind::MsgHeartbeatResponse
         | Kind::MsgTimeoutNow => Ok(()),
-        // What a member says to itself, and what followers would forward: here they do not.
+        // Local messages, and those that followers would forward, which they never do here.
         Kind::MsgHup
         | Kind::MsgBeat
         | Kind::MsgPropose
@@ -98,13 +99,13 @@ fn check_numbers(message: &Message) -> Result<(), Refusal> {
     Ok(())
 }
 
-fn check_content(raft: &Raft<Memory>, message: &Message) -> Result<(), Refusal> {
+fn check_content(raft: &Raft<MemoryStorage>, message: &Message) -> Result<(), Refusal> {
     let kind = message.get_msg_type();
     if kind != MessageType::MsgAppend && !message.entries.is_empty() {
-        return Err(wrong("it has entries"));
+        return Err(wrong("it has unexpected entries"));
     }
     if kind != MessageType::MsgSnapshot && message.has_snapshot() {
-        return Err(wrong("it has a snapshot"));
+        return Err(wrong("it has an unexpected snapshot"));
     }
     match kind {
         MessageType::MsgAppend => check_entries(raft, message),
@@ -113,21 +114,21 @@ fn check_content(raft: &Raft<Memory>, message: &Message) -> Result<(), Refusal> 
     }
 }
 
-fn check_entries(raft: &Raft<Memory>, message: &Message) -> Result<(), Refusal> {
+fn check_entries(raft: &Raft<MemoryStorage>, message: &Message) -> Result<(), Refusal> {
     if (message.index == 0) != (message.log_term == 0) || message.log_term > message.term {
-        return Err(wrong("its index and its log term do not fit"));
+        return Err(wrong("its index and log term are inconsistent"));
     }
     let (mut index, mut term) = (message.index, message.log_term);
     for entry in message.entries.iter() {
         if entry.index != index + 1 || entry.term < term.max(1) || entry.term > message.term {
-            return Err(wrong("its entries do not follow each other"));
+            return Err(wrong("its entries are not consecutive"));
         }
         (index, term) = (entry.index, entry.term);
         check_entry(entry)?;
     }
-    // Who replayed the log from its first entry would end without a configuration.
+    // A member that replayed the log from its first entry would have no configuration.
     if raft.store().conf_state().voters.is_empty() && message.index == 0 && !message.entries.is_empty() {
-        return Err(wrong("it has entries for a newcomer that needs a snapshot"));
+        return Err(wrong("it has entries for a new member that needs a snapshot"));
     }
     Ok(())
 }
@@ -138,20 +139,20 @@ fn check_entry(entry: &Entry) -> Result<(), Refusal> {
     }
     match entry.get_entry_type() {
         EntryType::EntryNormal => Ok(()),
-        EntryType::EntryConfChangeV2 if membership_change::is_decodable(entry) => Ok(()),
-        _ => Err(wrong("an entry changes the group in an unknown way")),
+        EntryType::EntryConfChangeV2 if ConfChangeV2::parse_from_bytes(&entry.data).is_ok() => Ok(()),
+        _ => Err(wrong("an entry has an unsupported membership change")),
     }
 }
 
-fn check_snapshot(raft: &Raft<Memory>, term: u64, snapshot: &Snapshot) -> Result<(), Refusal> {
+fn check_snapshot(raft: &Raft<MemoryStorage>, term: u64, snapshot: &Snapshot) -> Result<(), Refusal> {
     let metadata = snapshot.get_metadata();
     let place = (1..NUMBER_MAX).contains(&metadata.index) && (1..=term).contains(&metadata.term);
     if !place {
-        return Err(wrong("its snapshot is at no place in the log"));
+        return Err(wrong("its snapshot has an invalid index or term"));
     }
     let log = &raft.raft_log;
     if metadata.index == log.committed && log.term(metadata.index).is_ok_and(|term| term != metadata.term) {
-        return Err(wrong("its snapshot contradicts what is committed"));
+        return Err(wrong("its snapshot contradicts the committed log"));
     }
     let state = metadata.get_conf_state();
     let mut ids = [&state.voters[..], &state.learners[..]].concat();
@@ -164,20 +165,20 @@ fn check_snapshot(raft: &Raft<Memory>, term: u64, snapshot: &Snapshot) -> Result
     let sets = ids.len() == count && outgoing.len() == state.voters_outgoing.len();
     let learners = state.learners.iter().all(|id| !outgoing.contains(id));
     let named = !ids.contains(&0) && !outgoing.contains(&0) && !state.voters.is_empty();
-    // Nobody here is demoted, and joint configurations are left explicitly.
+    // Voters are never demoted, and joint configurations are left explicitly.
     let ours = state.learners_next.is_empty() && !state.auto_leave;
     if !(sets && learners && named && ours) {
         return Err(wrong("its snapshot has an impossible configuration"));
     }
-    // Raft would ignore it, and this member would wait for ever.
+    // Raft would ignore the snapshot, and this member would wait forever.
     if !ids.contains(&raft.id) && !outgoing.contains(&raft.id) {
         return Err(wrong("its snapshot lacks this member"));
     }
     Ok(())
 }
 
-/// A term has one leader.
-fn check_sender(raft: &Raft<Memory>, message: &Message) -> Result<(), Refusal> {
+/// Checks that a term has only one leader.
+fn check_sender(raft: &Raft<MemoryStorage>, message: &Message) -> Result<(), Refusal> {
     let of_leader = matches!(
         message.get_msg_type(),
         MessageType::MsgAppend | MessageType::MsgHeartbeat | MessageType::MsgSnapshot | MessageType::MsgTimeoutNow
@@ -189,21 +190,21 @@ fn check_sender(raft: &Raft<Memory>, message: &Message) -> Result<(), Refusal> {
     Ok(())
 }
 
-fn in_term(raft: &Raft<Memory>, message: &Message) -> Result<Verdict, Refusal> {
+fn in_term(raft: &Raft<MemoryStorage>, message: &Message) -> Result<Verdict, Refusal> {
     let last = raft.raft_log.last_index();
     match message.get_msg_type() {
-        // It was acknowledged in this term, or before: logs do not shrink.
+        // This member acknowledged that entry earlier, and logs do not shrink.
         MessageType::MsgHeartbeat if message.commit > last => Ok(Verdict::Lost { known: message.commit }),
-        // A newcomer has no configuration by which it could lead, so it should not decide who does.
+        // A new member has no configuration yet, so it should not vote.
         MessageType::MsgRequestVote | MessageType::MsgRequestPreVote if raft.store().conf_state().voters.is_empty() => {
             Ok(Verdict::Ignored)
         }
         MessageType::MsgAppendResponse
             if raft.state == StateRole::Leader && message.term == raft.term && message.index > last =>
         {
-            Err(wrong("it acknowledges entries that there are not"))
+            Err(wrong("it acknowledges entries that do not exist"))
         }
-        // Handed over by a leader that this member never heard of.
+        // A transfer from a leader that this member has never seen.
         MessageType::MsgTimeoutNow if message.term > raft.term => Ok(Verdict::Ignored),
         _ => Ok(Verdict::Taken),
     }

@@ -1,105 +1,106 @@
-//! What a member tells, and what it asks for.
+//! The outputs of a member: events and I/O requests.
 
 use bytes::Bytes;
 use raft::eraftpb::{Entry, HardState, Message, Snapshot};
 
 use crate::snapshot::Position;
 
-/// What happened in the group, or is to be done, in order.
+/// An event in the group, or an action for the caller. Outcomes must be handled in order.
 #[derive(Debug, Clone)]
 pub enum Outcome {
-    /// To be sent to the member `to` of the message. May be lost, repeated or overtaken. A `MsgSnapshot` must be answered by
-    /// [`crate::Member::snapshot_sent`].
+    /// Send the message to its `to` member. It may be lost, duplicated or reordered. A `MsgSnapshot` must be followed
+    /// by [`crate::Member::snapshot_sent`].
     Send(Box<Message>),
-    /// To be made durable, after every earlier write; then [`crate::Member::written`].
+    /// Make this durable after all earlier writes, then call [`crate::Member::written`].
     Write(Write),
-    /// A snapshot of this member's own state, to be made durable after every earlier write; then the entries up to its place
-    /// may be removed from the disk. Nothing waits for it.
+    /// Make this local snapshot durable after all earlier writes. The entries that it covers may then be deleted.
+    /// Nothing waits for it.
     Compact(Snapshot),
-    /// A newcomer waits for a snapshot of this leader whose configuration has it: [`crate::Member::compact`] is to be called now,
-    /// else it waits until it is called. Asked again after a while.
+    /// A new member needs a snapshot whose configuration contains it, and waits until [`crate::Member::compact`] is
+    /// called. The request is repeated after a while.
     SnapshotWanted,
-    /// An entry is committed. `proposal` is set where this member proposed it in its present term.
+    /// An entry is committed. `proposal` is set if this member proposed it in its current term.
     Committed {
-        /// Its place in the log.
+        /// The log index.
         index: u64,
-        /// The number that it was proposed under.
+        /// The proposal number.
         proposal: Option<u64>,
-        /// What was proposed.
+        /// The proposed data.
         data: Bytes,
     },
-    /// A proposal will not be told as committed: it may or may not be in the log.
+    /// A proposal's outcome is unknown: it may or may not be in the log.
     Dropped {
-        /// The number that it was proposed under.
+        /// The proposal number.
         proposal: u64,
     },
-    /// This member leads, and everything committed before its term has been told.
+    /// This member is the leader, and has delivered everything committed before its term.
     Led {
         /// The term.
         term: u64,
     },
-    /// This member leads no more.
+    /// This member is no longer the leader.
     LostLeadership,
-    /// Who leads, as far as this member knows, has changed.
+    /// The known leader has changed.
     Leader {
-        /// Its id.
+        /// The leader's id, if there is one.
         id: Option<u64>,
     },
-    /// A snapshot of the leader replaces everything that was told so far. It is durable.
+    /// A durable snapshot from the leader replaces everything delivered so far.
     Restored {
-        /// Its place in the log.
+        /// The snapshot's log index.
         index: u64,
         /// The state of the application.
         data: Bytes,
     },
-    /// Everything that was committed when the read was asked for has been told.
+    /// Everything committed before the read was requested has been delivered.
     Readable {
         /// The read's number.
         read: u64,
     },
-    /// The read cannot be done here: this member does not lead.
+    /// The read failed, because this member is not the leader.
     Unreadable {
         /// The read's number.
         read: u64,
     },
-    /// The group is another: its new configuration is committed and applied here.
+    /// A new configuration is committed and applied here.
     GroupChanged {
-        /// The place of the entry that changed it.
+        /// The log index of the change.
         index: u64,
-        /// Whether a joint configuration is in force, which the leader ends by itself.
+        /// True for a joint configuration, which the leader ends automatically.
         joint: bool,
     },
-    /// A change of the group, asked for here, is complete.
+    /// A membership change that was requested here is complete.
     ChangeDone {
-        /// The number that it was asked for under.
+        /// The change's number.
         change: u64,
     },
-    /// A change of the group, asked for here, will not be told as complete: it may or may not take place.
+    /// The outcome of a membership change is unknown: it may or may not take effect.
     ChangeDropped {
-        /// The number that it was asked for under.
+        /// The change's number.
         change: u64,
     },
-    /// This member is not of the group any more. It does nothing from now on; its last write came before.
+    /// This member was removed from the group. It has emitted its last write, and does nothing more.
     Removed,
 }
 
-/// What must be made durable: in this order, whole or (where the machine stops) not at all.
+/// A write to make durable. Its parts are written in this order, and atomically with respect to a crash.
 #[derive(Debug, Clone, Default)]
 pub struct Write {
-    /// Grows by one from write to write.
+    /// The sequence number, which increases by one per write.
     pub number: u64,
-    /// The log begins anew after this snapshot.
+    /// A snapshot that replaces the log.
     pub snapshot: Option<Snapshot>,
-    /// Appended; an entry whose index is already there replaces it and everything after it.
+    /// Entries to append. One with an existing index replaces that entry and all later ones.
     pub entries: Vec<Entry>,
     /// Replaces the hard state.
     pub hard_state: Option<HardState>,
-    /// Whether anything waits for it. Where not (only the commit index moved) it may be joined with the next write.
+    /// True if something waits for this write. Otherwise only the commit index moved, and it may be merged with the
+    /// next write.
     pub must_sync: bool,
 }
 
 impl Write {
-    /// The place of its snapshot.
+    /// Returns the position of its snapshot.
     pub fn snapshot_position(&self) -> Option<Position> {
         self.snapshot.as_ref().map(crate::snapshot::position)
     }

@@ -1,8 +1,7 @@
-//! What the disk was asked for and has not done yet, and what waits for it.
+//! Tracks pending disk writes, and the messages and snapshots that wait for them.
 //!
-//! A write in which only the commit index moved is worth nothing on its own: it is kept and joined to the next one, or handed
-//! out alone at the second tick after it came up, so that an idle group loses it for two ticks at most. Nothing ever waits
-//! for such a write.
+//! A change of only the commit index does not justify a write. It is merged into the next write, or written alone at
+//! the second tick, so an idle group lags by at most two ticks. Nothing waits for such a write.
 
 use std::collections::VecDeque;
 
@@ -12,50 +11,50 @@ use raft::eraftpb::{HardState, Message};
 
 use crate::output::Write;
 
-/// The writes under way, in order.
+/// The pending writes, in order.
 #[derive(Debug, Default)]
-pub(crate) struct Disk {
+pub(crate) struct PendingWrites {
     /// The number of the newest write.
     handed: u64,
     /// Writes that must be synced and are not durable yet.
-    waiting: VecDeque<Waiting>,
-    /// Messages, each lot with the write that it waits for.
+    waiting: VecDeque<PendingWrite>,
+    /// Batches of messages, each with the write that it waits for.
     held: VecDeque<(u64, Vec<Message>)>,
-    /// Snapshots of the leader that are told when they are durable.
+    /// Snapshots from the leader, which are reported once they are durable.
     restoring: VecDeque<(u64, Restored)>,
-    /// The newest write with another term or vote.
+    /// The newest write that changes the term or the vote.
     election: u64,
     hard_state: HardState,
-    /// For how many ticks a commit index that no write has was kept.
+    /// The ticks for which a new commit index has been unwritten.
     kept: Option<u32>,
 }
 
 #[derive(Debug)]
-struct Waiting {
+struct PendingWrite {
     number: u64,
     /// The number of raft's `Ready`.
     ready: u64,
-    /// Whether it changes the log.
+    /// True if the write changes the log.
     log: bool,
 }
 
-/// A snapshot of the leader.
+/// A snapshot from the leader.
 #[derive(Debug)]
 pub(crate) struct Restored {
     pub(crate) index: u64,
     pub(crate) data: Bytes,
 }
 
-/// What a durable write sets free.
+/// The things that a durable write releases.
 #[derive(Debug, Default)]
 pub(crate) struct Durable {
-    /// The newest `Ready` that is durable, where there is a new one.
+    /// The newest `Ready` that became durable, if any.
     pub(crate) ready: Option<u64>,
     pub(crate) messages: Vec<Message>,
     pub(crate) restored: Vec<Restored>,
 }
 
-impl Disk {
+impl PendingWrites {
     pub(crate) fn new(hard_state: HardState) -> Self {
         Self {
             hard_state,
@@ -63,7 +62,7 @@ impl Disk {
         }
     }
 
-    /// The write that a `Ready` asks for, with its entries.
+    /// Builds the write that a `Ready` requires, taking its entries.
     pub(crate) fn write(&mut self, ready: &mut Ready) -> Option<Write> {
         if let Some(state) = ready.hs() {
             if (state.term, state.vote) != (self.hard_state.term, self.hard_state.vote) {
@@ -77,7 +76,7 @@ impl Disk {
         }
         let snapshot = (!ready.snapshot().is_empty()).then(|| ready.snapshot().clone());
         self.handed += 1;
-        self.waiting.push_back(Waiting {
+        self.waiting.push_back(PendingWrite {
             number: self.handed,
             ready: ready.number(),
             log: snapshot.is_some() || !ready.entries().is_empty(),
@@ -96,7 +95,7 @@ impl Disk {
         })
     }
 
-    /// A tick has passed: gives the write of a commit index that waited long enough.
+    /// Advances one tick. Returns the write of a commit index that has waited long enough.
     pub(crate) fn tick(&mut self) -> Option<Write> {
         let kept = self.kept.as_mut()?;
         *kept += 1;
@@ -112,7 +111,7 @@ impl Disk {
         })
     }
 
-    /// Everything up to a write is durable.
+    /// Marks all writes up to `number` as durable.
     pub(crate) fn written(&mut self, number: u64) -> Durable {
         let mut durable = Durable::default();
         let writes = self.waiting.partition_point(|write| write.number <= number);
@@ -125,9 +124,9 @@ impl Disk {
         durable
     }
 
-    /// The messages that may leave now; the others leave when the disk has caught up. A leader's messages promise nothing
-    /// that its own disk must hold but its term: whoever votes alone leads before its own vote is durable, and after a crash it
-    /// could lead a second time in the same term.
+    /// Returns the messages that may be sent now, and holds the others until the disk catches up. A leader's messages
+    /// depend only on its term being durable. A sole voter wins before its vote is durable, and after a crash could
+    /// otherwise lead twice in one term.
     pub(crate) fn hold(&mut self, messages: Vec<Message>, leads: bool) -> Vec<Message> {
         let newest = self.waiting.back().map(|write| write.number);
         let oldest = self.waiting.front().map(|write| write.number);
@@ -143,7 +142,7 @@ impl Disk {
         Vec::new()
     }
 
-    /// Forgets everything that waits, and gives a last write.
+    /// Drops everything pending, and returns a final write.
     pub(crate) fn last_write(&mut self, hard_state: HardState) -> Write {
         *self = Self {
             handed: self.handed + 1,
@@ -157,17 +156,17 @@ impl Disk {
         }
     }
 
-    /// Whether something is to be made durable.
+    /// Returns true if a write is pending.
     pub(crate) fn is_busy(&self) -> bool {
         !self.waiting.is_empty()
     }
 
-    /// Whether entries or a snapshot are to be made durable.
+    /// Returns true if entries or a snapshot are pending.
     pub(crate) fn log_waits(&self) -> bool {
         self.waiting.iter().any(|write| write.log)
     }
 
-    /// Whether a snapshot of the leader is to be made durable.
+    /// Returns true if a snapshot from the leader is pending.
     pub(crate) fn is_restoring(&self) -> bool {
         !self.restoring.is_empty()
     }

@@ -1,9 +1,9 @@
-//! Proposals of this member that are in its log and not committed. Raft tells no index for a proposal, and an entry at the
-//! right index may be another leader's: they are matched by index and term, and dropped when the term ends.
+//! Tracks this member's uncommitted proposals. An entry at the expected index may be another leader's, so proposals are
+//! matched by index and term, and dropped when the term ends.
 
 use std::collections::VecDeque;
 
-/// Proposals of one term, by index.
+/// The pending proposals of one term, in index order.
 #[derive(Debug, Default)]
 pub(crate) struct Proposals {
     term: u64,
@@ -11,13 +11,13 @@ pub(crate) struct Proposals {
 }
 
 impl Proposals {
-    /// A proposal is at an index, after every earlier one.
+    /// Adds a proposal, whose index must follow all earlier ones.
     pub(crate) fn add(&mut self, term: u64, index: u64, proposal: u64) {
         self.term = term;
         self.waiting.push_back((index, proposal));
     }
 
-    /// The proposal that the entry is.
+    /// Removes and returns the proposal that matches a committed entry.
     pub(crate) fn take(&mut self, term: u64, index: u64) -> Option<u64> {
         let (at, proposal) = *self.waiting.front()?;
         if (at, self.term) != (index, term) {
@@ -27,7 +27,7 @@ impl Proposals {
         Some(proposal)
     }
 
-    /// Everything that waits, which waits no more.
+    /// Removes all pending proposals.
     pub(crate) fn drain(&mut self) -> impl Iterator<Item = u64> {
         self.waiting.drain(..).map(|(_, proposal)| proposal)
     }

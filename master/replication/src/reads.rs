@@ -1,22 +1,22 @@
-//! Linearizable reads by ReadIndex in its safe mode.
+//! Linearizable reads, using ReadIndex in safe mode.
 //!
-//! The leader asks the group once whether it still leads, for all reads that were asked for before: a round. The reads of a
-//! round are done when everything has been told that was committed when the round began. While a round is under way further
-//! reads gather for the next one. Raft drops requests without a word where it has no leader or the leader has committed
-//! nothing in its term, and messages get lost: a round that is not answered is repeated under another context.
+//! In one *round*, the leader confirms its leadership for all reads requested so far. They complete once everything
+//! that was committed at the start of the round is delivered. Reads that arrive during a round wait for the next. Raft
+//! silently drops a request if there is no leader, or if the leader has committed nothing in its term, and messages can
+//! be lost. So an unanswered round is retried with a new context.
 
 use std::collections::VecDeque;
 
 use crate::output::Outcome;
 
-/// Reads on their way.
+/// The pending reads.
 #[derive(Debug, Default)]
 pub(crate) struct Reads {
     gathering: Vec<u64>,
     round: Option<Round>,
-    /// Confirmed reads, with the index that must have been told.
+    /// Confirmed reads, with the index that must be delivered first.
     confirmed: VecDeque<(u64, Vec<u64>)>,
-    /// How many contexts were made.
+    /// The number of contexts created so far.
     contexts: u64,
 }
 
@@ -29,22 +29,22 @@ struct Round {
 }
 
 impl Reads {
-    /// A read is asked for.
+    /// Queues a read for the next round.
     pub(crate) fn ask(&mut self, read: u64) {
         self.gathering.push(read);
     }
 
-    /// A tick has passed; after `patience` of them a round is to be repeated.
-    pub(crate) fn tick(&mut self, patience: usize) {
+    /// Advances one tick. A round is retried after `timeout_ticks`.
+    pub(crate) fn tick(&mut self, timeout_ticks: usize) {
         if let Some(round) = &mut self.round {
             round.ticks += 1;
-            if round.ticks >= patience {
+            if round.ticks >= timeout_ticks {
                 round.repeat = true;
             }
         }
     }
 
-    /// Whether raft is to be asked.
+    /// Returns true if a round must be started or retried.
     pub(crate) fn wants_round(&self) -> bool {
         match &self.round {
             Some(round) => round.repeat,
@@ -52,7 +52,7 @@ impl Reads {
         }
     }
 
-    /// Begins or repeats a round: gives its context, which was never used before by any member.
+    /// Starts or retries a round. Returns its context, which is unique across all members.
     pub(crate) fn begin(&mut self, id: u64, term: u64) -> Vec<u8> {
         self.contexts += 1;
         let context = [id, term, self.contexts].map(u64::to_be_bytes).concat();
@@ -69,15 +69,15 @@ impl Reads {
         context
     }
 
-    /// The group has answered a round: its reads are done when `index` has been told.
+    /// Confirms a round. Its reads complete once `index` is delivered.
     pub(crate) fn confirm(&mut self, context: &[u8], index: u64) {
-        // The answer to a context that was given up says nothing new.
+        // Ignore the response to an abandoned context.
         if let Some(round) = self.round.take_if(|round| round.context == context) {
             self.confirmed.push_back((index, round.reads));
         }
     }
 
-    /// Tells the reads that are done, now that everything up to `applied` has been told.
+    /// Completes the reads whose index is at most `applied`.
     pub(crate) fn release(&mut self, applied: u64, outcomes: &mut Vec<Outcome>) {
         while self.confirmed.front().is_some_and(|(index, _)| *index <= applied) {
             let reads = self.confirmed.pop_front().map(|(_, reads)| reads);
@@ -86,7 +86,7 @@ impl Reads {
         }
     }
 
-    /// Gives up every read.
+    /// Fails all reads.
     pub(crate) fn fail(&mut self, outcomes: &mut Vec<Outcome>) {
         let confirmed = self.confirmed.drain(..).flat_map(|(_, reads)| reads);
         let round = self.round.take().map(|round| round.reads);

@@ -1,8 +1,8 @@
-//! Places in the log, and the snapshot that a group begins with.
+//! Log positions, snapshot marks and the bootstrap snapshot.
 
 use raft::eraftpb::{ConfState, Snapshot};
 
-/// A place in the log: the entry's index and the term in which it was proposed.
+/// A position in the log: an entry's index and term.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Position {
     /// The entry's index.
@@ -11,17 +11,17 @@ pub struct Position {
     pub term: u64,
 }
 
-/// What a snapshot of the application's state is said to stand for: the entries up to a place, and the group as it was there.
+/// The log position and configuration that a snapshot in progress will cover.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Mark {
     pub(crate) position: Position,
     pub(crate) group: ConfState,
-    /// How many bytes of entries had been told since the snapshot before.
+    /// The size of the entries delivered since the previous snapshot.
     pub(crate) delivered_bytes: u64,
 }
 
 impl Mark {
-    /// The snapshot of the state at this place.
+    /// Builds the snapshot from the application state at this mark.
     pub(crate) fn snapshot(self, data: Vec<u8>) -> Snapshot {
         let mut snapshot = Snapshot::default();
         let metadata = snapshot.mut_metadata();
@@ -33,8 +33,8 @@ impl Mark {
     }
 }
 
-/// The snapshot from which every initial member of a group starts, at index 1 and term 1: a newcomer that began with an
-/// empty log would replay it and end with no configuration at all.
+/// Builds the snapshot that all initial members start from, at index 1 and term 1. Without it, a new member would
+/// replay the log from the start and end up with no configuration.
 pub fn bootstrap(voters: &[u64], data: Vec<u8>) -> Snapshot {
     let state = ConfState {
         voters: voters.to_vec(),
@@ -48,7 +48,7 @@ pub fn bootstrap(voters: &[u64], data: Vec<u8>) -> Snapshot {
     snapshot
 }
 
-/// The place of a snapshot in the log.
+/// Returns a snapshot's log position.
 pub fn position(snapshot: &Snapshot) -> Position {
     Position {
         index: snapshot.get_metadata().index,

@@ -1,9 +1,9 @@
-//! Messages as bytes, and which of them a member takes at all.
+//! The wire encoding of raft messages.
 
 use protobuf::Message as _;
 use raft::eraftpb::Message;
 
-/// Why a message is not taken. The sender has a bug, is of another group, or is no master.
+/// The reason why a message is rejected. The sender has a bug, belongs to another group, or is not a master.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Refusal {
     /// It cannot be decoded.
@@ -12,40 +12,41 @@ pub enum Refusal {
     /// It is for another member.
     #[error("the message is for member {0}")]
     NotMine(u64),
-    /// A kind of message that is never sent among members.
-    #[error("a message of kind {0} is not sent among masters")]
+    /// The message type is never sent between members.
+    #[error("message type {0} is never sent between masters")]
     Kind(String),
-    /// Something in it cannot be.
-    #[error("the message is wrong: {0}")]
+    /// The message is inconsistent.
+    #[error("the message is invalid: {0}")]
     Wrong(&'static str),
     /// This member was removed.
     #[error("this member was removed from the group")]
     Removed,
 }
 
-/// The message as bytes.
+/// Encodes a message.
 pub fn encode(message: &Message) -> Vec<u8> {
-    // A message of eraftpb has no required fields, and no writer that could fail.
+    // Encoding cannot fail: eraftpb has no required fields, and the writer is a vector.
     message.write_to_bytes().unwrap_or_default()
 }
 
-/// The message of the bytes; whether a member takes it is decided by [`crate::Member::receive`].
+/// Decodes a message. [`crate::Member::receive`] validates it.
 ///
 /// # Errors
 /// [`Refusal::Undecodable`].
 pub fn decode(bytes: &[u8]) -> Result<Message, Refusal> {
-    check_fields(bytes, MESSAGE).ok_or_else(|| Refusal::Undecodable("it has groups or is cut short".to_owned()))?;
+    check_fields(bytes, MESSAGE)
+        .ok_or_else(|| Refusal::Undecodable("it has protobuf groups or is truncated".to_owned()))?;
     Message::parse_from_bytes(bytes).map_err(|error| Refusal::Undecodable(error.to_string()))
 }
 
-/// The fields of a message that are messages themselves.
+/// The field numbers of a message's nested messages.
 struct Nested(&'static [(u64, Nested)]);
 
 /// `Message`: its entries, and its snapshot with metadata and configuration.
 const MESSAGE: &Nested = &Nested(&[(7, Nested(&[])), (9, Nested(&[(2, Nested(&[(1, Nested(&[]))]))]))]);
 
-/// Refuses groups, which rust-protobuf 2 skips by recursion: a message of nested groups would exhaust the stack
-/// (RUSTSEC-2024-0437). No message of raft has any.
+/// Rejects protobuf groups, which raft never uses. rust-protobuf 2 skips them recursively, so nested groups would
+/// overflow the stack (RUSTSEC-2024-0437).
 fn check_fields(mut bytes: &[u8], nested: &Nested) -> Option<()> {
     while !bytes.is_empty() {
         let tag = varint(&mut bytes)?;
@@ -69,7 +70,7 @@ fn check_fields(mut bytes: &[u8], nested: &Nested) -> Option<()> {
     Some(())
 }
 
-/// Base-128, the lowest seven bits first.
+/// Reads a base-128 varint.
 fn varint(bytes: &mut &[u8]) -> Option<u64> {
     let mut value = 0;
     for place in 0..10 {

@@ -176,7 +176,7 @@ fn check_path(handle: &Handle, caller: &Caller, path: &str) -> Result<(), Refusa
         Some(RequiredPermission::Stream) => RequiredPermission::Run,
         Some(need) => need,
         None if is_health_check(path) || below.starts_with("/api/") => RequiredPermission::Nothing,
-        None if matches!(below, "/metrics" | "/metrics/snapshot") => RequiredPermission::Figures,
+        None if matches!(below, "/metrics" | "/metrics/snapshot") => RequiredPermission::Metrics,
         None if matches!(below, "/version" | "/redirect" | "/openapi.json") => RequiredPermission::Known,
         None if login::is_open(path) => RequiredPermission::Nothing,
         None => RequiredPermission::Some(Right::List),

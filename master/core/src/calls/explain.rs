@@ -17,7 +17,7 @@ use crate::allocation::allocator::Reason;
 use crate::allocation::offers::Offer;
 use crate::allocation::{gangs, optimistic, revocable};
 use crate::calls::LeaderState;
-use crate::calls::view::Filter;
+use crate::calls::view::VisibilityFilter;
 use crate::cluster::frameworks;
 use crate::state::agent::{Agent, Phase};
 use crate::state::slots::{AgentSlot, FrameworkRoleSlot, FrameworkSlot};
@@ -31,7 +31,7 @@ const EVALUATIONS_MAX: usize = 500_000;
 pub(crate) fn explain(
     leader: &LeaderState,
     step: &Step<'_>,
-    filter: Filter<'_>,
+    filter: VisibilityFilter<'_>,
     call: &Explain,
 ) -> Result<response::Explain, Rejection> {
     let mut framework_roles = named(leader, step, filter, call).map_err(|rejection| rejection.within("explain"))?;
@@ -59,7 +59,7 @@ fn leave_out<T>(framework_roles: &mut Vec<T>, agents: usize) -> Option<u32> {
 fn named(
     leader: &LeaderState,
     step: &Step<'_>,
-    filter: Filter<'_>,
+    filter: VisibilityFilter<'_>,
     call: &Explain,
 ) -> Result<Vec<FrameworkRoleSlot>, Rejection> {
     let of_framework = |slot: FrameworkSlot| {

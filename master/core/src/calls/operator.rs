@@ -4,7 +4,7 @@ use proffer_proto::Rejection;
 use proffer_proto::v1::master::call::Type;
 use proffer_proto::v1::master::{Call, Response, response};
 
-use crate::calls::view::{self, Filter, Known, View, Visibility};
+use crate::calls::view::{self, View, ViewContext, Visibility, VisibilityFilter};
 use crate::calls::{LeaderState, authorization, explain, kill, operations, request_forwarding, roles};
 use crate::cluster::drain::{self, DrainRequest};
 use crate::cluster::proposals::Removal;
@@ -128,7 +128,7 @@ fn dispatch(
     let visibility = Visibility::of(&step.registry.access, caller);
     if kind == Type::Explain {
         let payload = call.explain.ok_or_else(|| Rejection::missing("explain"))?;
-        let filter = Filter {
+        let filter = VisibilityFilter {
             visibility: &visibility,
             allocation: leader,
             registry: &step.registry.image(),
@@ -147,7 +147,7 @@ fn dispatch(
         roles::order(leader, step, order, request);
         return Ok(());
     }
-    let known = Known {
+    let known = ViewContext {
         config: step.config,
         registry: step.registry,
         history: step.history,

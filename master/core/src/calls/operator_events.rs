@@ -8,7 +8,7 @@ use proffer_proto::v1::master::event::{
     AgentAdded, AgentRemoved, FrameworkAdded, FrameworkRemoved, FrameworkUpdated, TaskAdded, Type,
 };
 
-use crate::calls::view::{Detail, Filter, Visibility};
+use crate::calls::view::{Detail, Visibility, VisibilityFilter};
 use crate::calls::{LeaderState, authorization, view};
 use crate::state::caller::Caller;
 use crate::state::change_tracking::TrackedChange;
@@ -78,7 +78,7 @@ pub(crate) fn publish(leader: &mut LeaderState, step: &mut Step<'_>) {
         };
         let Some(event) = event(leader, noted) else { continue };
         for (stream, visibility) in &streams {
-            let filter = Filter {
+            let filter = VisibilityFilter {
                 visibility,
                 allocation: leader,
                 registry: &registry,
@@ -92,7 +92,7 @@ pub(crate) fn publish(leader: &mut LeaderState, step: &mut Step<'_>) {
 }
 
 /// Applies a subscriber's visibility to an event. `role` is the role of the event's task.
-fn filtered(filter: Filter<'_>, mut event: Event, role: &str) -> Option<Event> {
+fn filtered(filter: VisibilityFilter<'_>, mut event: Event, role: &str) -> Option<Event> {
     let Event {
         r#type: _,
         subscribed: _,

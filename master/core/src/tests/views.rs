@@ -4,7 +4,7 @@ use proffer_proto::v1::master::response::GetState;
 use prost::Message;
 
 use super::World;
-use crate::view::{Entry, List, View, Visibility};
+use crate::view::{List, View, Visibility};
 use crate::{Caller, Config, Master};
 
 /// Every so many looks a view is kept.
@@ -15,7 +15,6 @@ const KEPT_EVERY: usize = 32;
 pub(super) struct Album {
     kept: Vec<(View, GetState)>,
     looks: usize,
-    last: Option<View>,
 }
 
 impl Album {
@@ -24,9 +23,6 @@ impl Album {
         let Some(view) = master.view() else { return };
         let state = view.state();
         compare(&view, &state);
-        let earlier = self.kept.last().map(|(view, _)| view).into_iter().chain(&self.last);
-        earlier.for_each(|earlier| compare_with_earlier(&view, earlier));
-        self.last = master.view();
         self.looks += 1;
         if self.looks.is_multiple_of(KEPT_EVERY) {
             self.kept.push((view, state));
@@ -71,19 +67,6 @@ fn compare(view: &View, state: &GetState) {
     assert_eq!(written(List::UnreachableAgents), encoded(&agents.unreachable_agents));
 }
 
-/// What is said to be unchanged is.
-fn compare_with_earlier(view: &View, earlier: &View) {
-    for list in [List::Tasks, List::CompletedTasks, List::Executors, List::Agents] {
-        let same: Vec<_> = unchanged(view, earlier, list).collect();
-        assert_eq!(view.write_all(&same), earlier.write_all(&same), "{list:?}");
-    }
-}
-
-fn unchanged<'a>(view: &'a View, earlier: &'a View, list: List) -> impl Iterator<Item = Entry> + 'a {
-    let entries = view.entries(list).into_iter();
-    entries.filter(|entry| view.is_as_in(earlier, *entry))
-}
-
 fn encoded<M: Message>(messages: &[M]) -> Vec<Vec<u8>> {
     messages.iter().map(Message::encode_to_vec).collect()
 }
@@ -114,27 +97,6 @@ fn a_view_shows_agents_frameworks_tasks_and_offers_of_one_moment() {
     assert_eq!(task.state().as_str_name(), "TASK_RUNNING");
     assert!(!task.framework().is_connected() && task.framework().left().is_some());
     assert_eq!((before.offers().count(), after.offers().count()), (1, 0));
-}
-
-#[test]
-fn a_view_knows_what_is_as_in_an_earlier_one() {
-    let mut world = World::new(Config::default());
-    for line in [
-        "0ms a1 registers cpus:4;mem:1024",
-        "0ms a2 registers cpus:2;mem:512",
-        "0ms f1 subscribes timeout=10",
-        "0ms f1 accepts o1 on=a1 launch=t1:cpus,1;mem,32",
-    ] {
-        world.line(line);
-    }
-    let before = world.master.view().expect("it leads");
-    let counts = |world: &World| {
-        let view = world.master.view().expect("it leads");
-        [List::Tasks, List::Agents].map(|list| unchanged(&view, &before, list).count())
-    };
-    assert_eq!(counts(&world), [1, 2]);
-    world.line("1ms a1 updates f1/t1 RUNNING #1");
-    assert_eq!(counts(&world), [0, 1]);
 }
 
 fn visibility(world: &World, name: &str) -> Visibility {

@@ -68,7 +68,7 @@ async fn a_task_gets_the_secret_that_it_names() -> anyhow::Result<()> {
     let offer = other.next_offer().await?;
     let refused = other.launch(offer, task()).await?;
     let refused = other.wait_for(&refused, TaskState::TaskError).await?;
-    ensure!(refused.message().contains("no secret of the role db"), "{refused:?}");
+    ensure!(refused.message().contains("not a secret of role db"), "{refused:?}");
     // It would hold its offer, and delay the next framework.
     drop(other);
     let mut web = TestFramework::subscribe(cluster.masters(), info("web/shop")).await?;
@@ -166,7 +166,7 @@ async fn a_service_gets_the_secret_that_its_specification_names() -> anyhow::Res
     front.put(&spec("thief", "{{secret.db/password}}")?).await?;
     until("the reason why it does not start", async || {
         let (shown, _) = succeed(&masters, &["service", "show", "thief"]).await?;
-        Ok(shown.contains("no secret of the role web"))
+        Ok(shown.contains("not a secret of role web"))
     })
     .await?;
 

@@ -1,4 +1,4 @@
-//! Questions about an encoded task that are answered without decoding it. A large cluster has 100,000 tasks in one answer.
+//! Reads fields of an encoded task without decoding it. One response can hold 100,000 tasks.
 
 use proffer_proto::v1::Resource;
 use prost::Message as _;
@@ -10,23 +10,24 @@ use super::filter::allocated_to;
 const RESOURCES: u32 = 7;
 const STATUSES: u32 = 8;
 
-/// The role that the task's resources are allocated to.
+/// Returns the role that the task's resources are allocated to.
 pub(super) fn role(task: &[u8]) -> Option<String> {
     let mut resources = fields(task).filter(|(number, _)| *number == RESOURCES);
     resources.find_map(|(_, resource)| Some(allocated_to(&Resource::decode(resource).ok()?)?.to_owned()))
 }
 
-/// Returns whether redaction could change the task. Every field counts that is not listed here, so a new one is redacted.
+/// Returns true if redaction could change the task. Any field that is not listed here counts, so a new field is
+/// redacted by default.
 pub(super) fn has_contents(task: &[u8]) -> bool {
     fields(task).any(|(number, value)| match number {
-        // All but `data` and `message`.
+        // Every field except `data` and `message` is safe.
         STATUSES => fields(value).any(|(number, _)| !matches!(number, 1 | 2 | 5..=16 | 1000)),
-        // All but `container` and `health_check`.
+        // Every field except `container` and `health_check` is safe.
         number => !matches!(number, 1..=12 | 14 | 16 | 17),
     })
 }
 
-/// The number of each field, and its value if that is length-delimited.
+/// Iterates over the field numbers, with the value of each length-delimited field.
 fn fields(mut rest: &[u8]) -> impl Iterator<Item = (u32, &[u8])> {
     std::iter::from_fn(move || {
         if rest.is_empty() {

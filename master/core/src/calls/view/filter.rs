@@ -1,4 +1,5 @@
-//! Applies a [`Visibility`] to messages. Hidden objects are missing. Resources of hidden roles count, without a name.
+//! Applies a [`Visibility`] to messages. Hidden objects are omitted. Resources of hidden roles are included without the
+//! role's name.
 
 use proffer_proto::access::Right;
 use proffer_proto::permissions::is_shared;
@@ -12,21 +13,21 @@ use crate::allocation::{Allocation, offer_preferences};
 use crate::calls::authorization::served_roles;
 use crate::state::registry::{Access, RegistrySnapshot};
 
-/// The names in explanations for what the caller may not see.
+/// Placeholders in explanations for hidden names.
 const ANOTHER_ROLE: &str = "another role";
 const ANOTHER_FRAMEWORK: &str = "another framework";
 
-/// A visibility, with the state that tells who owns a framework and which roles it serves.
+/// A visibility, plus the state needed to find a framework's owner and served roles.
 #[derive(Clone, Copy)]
-pub(crate) struct Filter<'a> {
+pub(crate) struct VisibilityFilter<'a> {
     pub(crate) visibility: &'a Visibility,
     pub(crate) allocation: &'a Allocation,
     pub(crate) registry: &'a RegistrySnapshot,
     pub(crate) access: &'a Access,
 }
 
-impl<'a> Filter<'a> {
-    /// The description of a framework, which may be removed.
+impl<'a> VisibilityFilter<'a> {
+    /// Returns the `FrameworkInfo` of an active or removed framework.
     fn info(&self, id: &FrameworkId) -> Option<&'a FrameworkInfo> {
         let active = self.allocation.framework_ids.get(id);
         active.map(|slot| &self.allocation.frameworks[*slot].info).or_else(|| {
@@ -40,7 +41,7 @@ impl<'a> Filter<'a> {
         info.is_some_and(|info| self.visibility.owns(info.principal(), role))
     }
 
-    /// The roles that a shared scheduler serves; none for another framework.
+    /// Returns the roles that a shared scheduler serves. Empty for other frameworks.
     fn served(&self, info: &FrameworkInfo) -> Vec<&'a str> {
         match is_shared(info) {
             true => served_roles(self.access, info),
@@ -52,13 +53,13 @@ impl<'a> Filter<'a> {
     pub(crate) fn shows(&self, info: &FrameworkInfo) -> bool {
         let visibility = self.visibility;
         let slot = info.id.as_ref().and_then(|id| self.allocation.framework_ids.get(id));
-        let mut claimed = slot
+        let mut used_roles = slot
             .into_iter()
             .flat_map(|slot| self.allocation.frameworks[*slot].framework_roles.keys());
         let shows = |role: &String| visibility.lists(role) || visibility.owns(info.principal(), role);
         visibility.lists_all()
             || visibility.owns_framework(info)
-            || claimed.any(shows)
+            || used_roles.any(shows)
             || offer_preferences::roles_of(info).iter().any(shows)
             || visibility.grants().overlaps(&self.served(info))
     }
@@ -67,12 +68,12 @@ impl<'a> Filter<'a> {
         self.visibility.lists_all() || self.info(id).is_some_and(|info| self.shows(info))
     }
 
-    /// Returns whether a framework's offers, tasks and executors in a role are visible.
+    /// Returns true if a framework's offers, tasks and executors in a role are visible.
     pub(crate) fn shows_role(&self, id: &FrameworkId, role: &str) -> bool {
         self.visibility.lists(role) || self.owns(id, role)
     }
 
-    /// The detail of a framework's tasks and executors in a role.
+    /// Returns how much of a framework's tasks and executors in a role is visible.
     pub(crate) fn detail(&self, id: &FrameworkId, role: &str) -> Detail {
         match self.visibility.detail(role) {
             Detail::Full => Detail::Full,
@@ -81,7 +82,7 @@ impl<'a> Filter<'a> {
         }
     }
 
-    /// Returns whether the caller has a right over a framework's services and jobs in a role.
+    /// Returns true if the caller has a permission for a framework's services and jobs in a role.
     fn may_on_workload(&self, right: Right, id: &FrameworkId, role: &str) -> bool {
         let grants = self.visibility.grants();
         grants.may(right, role) || grants.may_on_workload(right, role) && self.shows_id(id)
@@ -134,7 +135,7 @@ impl<'a> Filter<'a> {
         info.offer_filters.retain(|role, _| shows(role));
     }
 
-    /// Redacts a subject; false if it is hidden.
+    /// Redacts a published workload. Returns false if it is hidden.
     pub(super) fn subject(&self, published: &mut get_subjects::Published) -> bool {
         let (id, subject) = (&published.framework_id, &mut published.subject);
         let may = |right| self.may_on_workload(right, id, subject.role.as_deref().unwrap_or(roles::ANY));
@@ -149,7 +150,7 @@ impl<'a> Filter<'a> {
         may_list
     }
 
-    /// The detail of an event of the history.
+    /// Returns how much of a history event is visible.
     pub(super) fn event(&self, event: &wire::Event) -> Detail {
         let Some(id) = &event.framework_id else {
             let is_of_machines = ["agent-", "machine-", "maintenance-"]
@@ -166,7 +167,7 @@ impl<'a> Filter<'a> {
             // Only events about the framework itself lack its name.
             (None, _) if event.framework_name.is_none() => self.shows_id(id),
             (None, Some(info)) if right == Right::List && !is_shared(info) => self.shows(info),
-            // It may be about any role of the framework.
+            // The event may concern any role of the framework.
             (None, Some(info)) => {
                 let own = offer_preferences::roles_of(info);
                 let mut roles = own.iter().map(String::as_str).chain(self.served(info)).peekable();
@@ -199,7 +200,8 @@ impl<'a> Filter<'a> {
         self.visibility.lists(role) || operation.framework_id.as_ref().is_some_and(|id| self.owns(id, role))
     }
 
-    /// In a role for which it has only `run`, a caller sees its own frameworks.
+    /// Filters a role, and returns false if it is hidden. With only `run` for the role, a caller sees just its own
+    /// frameworks.
     pub(super) fn role(&self, role: &mut v1::Role) -> bool {
         if !self.visibility.lists(&role.name) {
             role.frameworks.retain(|framework| self.owns(framework, &role.name));
@@ -228,7 +230,7 @@ impl<'a> Filter<'a> {
         }
     }
 
-    /// Removes other roles and frameworks from the explanation of a visible claim.
+    /// Removes hidden roles and frameworks from an explanation.
     pub(crate) fn explanation(&self, framework_role: &mut explain::Claim) {
         for reason in &mut framework_role.reasons {
             self.anonymize(&mut reason.largest);
@@ -246,7 +248,7 @@ impl<'a> Filter<'a> {
         }
     }
 
-    /// Removes the names of hidden roles from resources, and merges their amounts so that no role's use can be told apart.
+    /// Removes the names of hidden roles from resources, and merges their amounts so that no single role's usage shows.
     #[allow(deprecated)]
     pub(super) fn anonymize(&self, resources: &mut Vec<Resource>) {
         if self.visibility.lists_all() {

@@ -1,4 +1,4 @@
-//! The lists of a view as whole messages.
+//! Builds complete list responses from a view.
 
 use proffer_proto::v1::master::response::{
     GetAgents, GetExecutors, GetFrameworks, GetSubjects, GetTasks, get_subjects,
@@ -47,7 +47,7 @@ pub(super) fn tasks(view: &View) -> GetTasks {
     }
 }
 
-/// What schedulers have published, each with its role.
+/// Lists the published workloads, each with its role.
 pub(super) fn subjects(view: &View) -> GetSubjects {
     let mut subjects = Vec::new();
     for (_, framework) in view.allocation.frameworks.iter() {

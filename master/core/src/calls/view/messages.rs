@@ -1,4 +1,4 @@
-//! Agents, frameworks, executors and tasks as the operator API tells of them.
+//! Builds the operator API messages for agents, frameworks and executors.
 
 use proffer_proto::resources::Resources;
 use proffer_proto::v1::master::response::{get_agents, get_executors, get_frameworks};
@@ -7,7 +7,7 @@ use proffer_proto::v1::{Resource, TimeInfo, value};
 use proffer_proto::{link, registry as wire, secrets};
 
 use super::View;
-use super::role_usage::{self, Sums};
+use super::role_usage::{self, RoleUsage};
 use crate::allocation::{Allocation, offers};
 use crate::cluster::drain;
 use crate::state::agent::Agent;
@@ -24,15 +24,19 @@ fn time(at: Timestamp) -> TimeInfo {
 
 impl View {
     pub(super) fn agent_message(&self, slot: AgentSlot) -> get_agents::Agent {
-        let mut message = agent_holding(&self.allocation, slot, self.tally().of_agent(slot).held.clone());
+        let mut message = agent_holding(&self.allocation, slot, self.task_totals().of_agent(slot).held.clone());
         self.filter().agent(&mut message);
         message
     }
 
     pub(super) fn framework_message(&self, slot: FrameworkSlot) -> get_frameworks::Framework {
         let framework_roles = self.allocation.frameworks[slot].framework_roles.values();
-        let held = framework_roles
-            .map(|framework_role| (*framework_role, &self.tally().of_framework_role(*framework_role).held));
+        let held = framework_roles.map(|framework_role| {
+            (
+                *framework_role,
+                &self.task_totals().of_framework_role(*framework_role).held,
+            )
+        });
         let mut message = framework_holding(&self.allocation, slot, role_usage::allocated(&self.allocation, held));
         self.filter().framework(&mut message);
         message
@@ -49,7 +53,7 @@ impl View {
     }
 }
 
-/// An agent, without a view.
+/// Builds an agent's message directly from the live state.
 pub(crate) fn agent_of(allocation: &Allocation, slot: AgentSlot) -> get_agents::Agent {
     let tasks = allocation.agents[slot]
         .tasks
@@ -58,7 +62,7 @@ pub(crate) fn agent_of(allocation: &Allocation, slot: AgentSlot) -> get_agents::
     agent_holding(allocation, slot, role_usage::held_by(allocation, tasks))
 }
 
-/// A framework, without a view.
+/// Builds a framework's message directly from the live state.
 pub(crate) fn framework_of(allocation: &Allocation, slot: FrameworkSlot) -> get_frameworks::Framework {
     let tasks = allocation.frameworks[slot]
         .tasks
@@ -69,7 +73,7 @@ pub(crate) fn framework_of(allocation: &Allocation, slot: FrameworkSlot) -> get_
 
 fn agent_holding(allocation: &Allocation, slot: AgentSlot, held: Resources) -> get_agents::Agent {
     let agent = &allocation.agents[slot];
-    let sums = Sums::of_agent(allocation, slot, agent, held);
+    let sums = RoleUsage::of_agent(allocation, slot, agent, held);
     let drain = drain::info(&agent.standing);
     get_agents::Agent {
         agent_info: (*agent.info).clone(),
@@ -87,12 +91,12 @@ fn agent_holding(allocation: &Allocation, slot: AgentSlot, held: Resources) -> g
         offered_resources: sums.offered.to_wire(),
         capabilities: agent.capabilities.clone(),
         unreachable_time: agent.unreachable_since().map(time),
-        resources_in_use: agent.usage.iter().flat_map(agent_usage).collect(),
+        resources_in_use: agent.usage.iter().flat_map(measured_usage).collect(),
     }
 }
 
-/// What each role uses. An older agent tells only the sum.
-fn agent_usage(usage: &link::Usage) -> Vec<Resource> {
+/// Returns the measured usage per role. An older agent reports only the total.
+fn measured_usage(usage: &link::Usage) -> Vec<Resource> {
     let role = |own: &link::RoleUsage| amounts(&own.role, own.cpus, own.mem_bytes, own.disk_bytes);
     match usage.roles.is_empty() {
         true => amounts("", usage.cpus, usage.mem_bytes, usage.disk_bytes).into(),
@@ -100,7 +104,7 @@ fn agent_usage(usage: &link::Usage) -> Vec<Resource> {
     }
 }
 
-/// Amounts in the units of resources: processors, and MiB.
+/// Converts usage to resource units: CPUs and MiB.
 fn amounts(role: &str, cpus: f64, mem_bytes: u64, disk_bytes: u64) -> [Resource; 3] {
     let mebibytes = |bytes: u64| (bytes as f64 / 1_048_576.0 * 1000.0).round() / 1000.0;
     let scalar = |(name, value): (&str, f64)| Resource {
@@ -122,8 +126,8 @@ fn amounts(role: &str, cpus: f64, mem_bytes: u64, disk_bytes: u64) -> [Resource;
 
 fn framework_holding(allocation: &Allocation, slot: FrameworkSlot, held: Resources) -> get_frameworks::Framework {
     let framework = &allocation.frameworks[slot];
-    let sums = Sums::of_framework(allocation, slot, framework, held);
-    let bidder = &allocation.framework_allocations[slot];
+    let sums = RoleUsage::of_framework(allocation, slot, framework, held);
+    let framework_allocation = &allocation.framework_allocations[slot];
     let connected = framework.stream().is_some();
     get_frameworks::Framework {
         framework_info: framework.info.clone(),
@@ -132,20 +136,20 @@ fn framework_holding(allocation: &Allocation, slot: FrameworkSlot, held: Resourc
         recovered: framework.phase == framework::Phase::Away { recovered: true },
         registered_time: Some(time(framework.registered)),
         reregistered_time: framework.reregistered.map(time),
-        offers: bidder
+        offers: framework_allocation
             .offers
             .iter()
             .map(|number| offers::wire(allocation, *number, &allocation.offers[number]))
             .collect(),
         allocated_resources: sums.allocated.to_wire(),
         offered_resources: sums.offered.to_wire(),
-        offer_constraints: bidder.options.stated.clone(),
+        offer_constraints: framework_allocation.options.stated.clone(),
         takes_requests: framework.takes_requests.then_some(true),
         ..get_frameworks::Framework::default()
     }
 }
 
-/// An executor, without its secrets.
+/// Builds an executor's message, without secrets.
 pub(super) fn executor_of(agent: &Agent, executor: &Executor) -> get_executors::Executor {
     let mut executor_info = executor.info.clone();
     secrets::hide_in_executor(&mut executor_info);
@@ -168,7 +172,7 @@ mod tests {
             roles: Vec::new(),
         };
         let told = |usage: &link::Usage| -> Vec<(Option<String>, f64)> {
-            let cpus = agent_usage(usage)
+            let cpus = measured_usage(usage)
                 .into_iter()
                 .filter(|resource| resource.name == "cpus");
             let told = cpus.map(|resource| {

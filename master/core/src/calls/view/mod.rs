@@ -1,9 +1,10 @@
-//! Views: the cluster as it was at one moment, for those who only read.
+//! Read-only, point-in-time views of the cluster.
 //!
-//! A view is made between two steps. It costs next to nothing, because it shares everything with the core. Before the
-//! core changes an entry, it copies it if a view exists. So a view may be read slowly, on any thread.
+//! A view is taken between two steps. It is cheap, because it shares its data with the core, which copies an entry
+//! before changing it while a view exists. So a view can be read slowly, on any thread.
 //!
-//! A view has a [`Visibility`]. Its lists, messages and rows hold only what that allows, so every caller reads through the same code.
+//! Every view has a [`Visibility`] that filters its lists, messages and rows, so all callers read through the same
+//! code.
 
 mod encoded_task;
 mod entries;
@@ -24,10 +25,10 @@ use proffer_proto::v1::master::{Response, response};
 use proffer_proto::{Rejection, redact, v1};
 
 pub use entries::{Entry, List};
-pub(crate) use filter::Filter;
+pub(crate) use filter::VisibilityFilter;
 pub(crate) use messages::{agent_of, framework_of};
 pub use rows::{Agent, AgentState, Framework, FrameworkRole, Offer, Task};
-use task_totals::Tally;
+use task_totals::TaskTotals;
 pub(crate) use visibility::Detail;
 pub use visibility::Visibility;
 
@@ -41,15 +42,15 @@ use crate::state::registry::{Access, Registry, RegistrySnapshot};
 use crate::state::slots::TaskSlot;
 use crate::state::time::Timestamp;
 
-/// What a leader knows beside the cluster.
-pub(crate) struct Known<'a> {
+/// The parts of a master besides the leader state that a view needs.
+pub(crate) struct ViewContext<'a> {
     pub(crate) config: &'a Config,
     pub(crate) registry: &'a Registry,
     pub(crate) history: &'a EventHistory,
     pub(crate) now: Timestamp,
 }
 
-/// The cluster as it was at one moment.
+/// A read-only snapshot of the cluster.
 #[derive(Debug, Clone)]
 pub struct View {
     visibility: Visibility,
@@ -61,13 +62,13 @@ pub struct View {
     heartbeat_interval: Duration,
     history: EventHistory,
     at: Timestamp,
-    /// The tasks that are unreachable, once somebody has asked.
+    /// The unreachable tasks, computed on first use.
     unreachable: Arc<OnceLock<BTreeSet<TaskSlot>>>,
-    tally: Arc<OnceLock<Tally>>,
+    task_totals: Arc<OnceLock<TaskTotals>>,
 }
 
 impl View {
-    pub(crate) fn new(leader: &LeaderState, step: &Known<'_>) -> Self {
+    pub(crate) fn new(leader: &LeaderState, step: &ViewContext<'_>) -> Self {
         let config = step.config;
         View {
             visibility: Visibility::everything(),
@@ -80,11 +81,11 @@ impl View {
             history: step.history.clone(),
             at: step.now,
             unreachable: Arc::default(),
-            tally: Arc::default(),
+            task_totals: Arc::default(),
         }
     }
 
-    /// The same moment as a caller with this visibility sees it. The two views share their data.
+    /// Returns the same snapshot with another visibility. Both share their data.
     #[must_use]
     pub fn with_visibility(&self, visibility: Visibility) -> Self {
         Self {
@@ -93,13 +94,13 @@ impl View {
         }
     }
 
-    /// What this view shows.
+    /// Returns the visibility filter.
     pub fn visibility(&self) -> &Visibility {
         &self.visibility
     }
 
-    fn filter(&self) -> Filter<'_> {
-        Filter {
+    fn filter(&self) -> VisibilityFilter<'_> {
+        VisibilityFilter {
             visibility: &self.visibility,
             allocation: &self.allocation,
             registry: &self.registry,
@@ -107,43 +108,43 @@ impl View {
         }
     }
 
-    fn tally(&self) -> &Tally {
-        self.tally.get_or_init(|| Tally::of(&self.allocation))
+    fn task_totals(&self) -> &TaskTotals {
+        self.task_totals.get_or_init(|| TaskTotals::of(&self.allocation))
     }
 
-    /// When it was made.
+    /// Returns the time of the snapshot.
     pub fn at(&self) -> Timestamp {
         self.at
     }
 
-    /// When the master was elected that made it.
+    /// Returns the time at which this master was elected.
     pub fn elected(&self) -> Timestamp {
         self.allocation.elected
     }
 
-    /// What the master says of itself.
+    /// Returns this master's `MasterInfo`.
     pub fn master_info(&self) -> Option<&v1::MasterInfo> {
         self.master_info.as_ref()
     }
 
-    /// How often streams of events have one at least.
+    /// Returns the heartbeat interval of event streams.
     pub fn heartbeat_interval(&self) -> Duration {
         self.heartbeat_interval
     }
 
-    /// Answers a call that only reads.
+    /// Responds to a read-only call.
     ///
     /// # Errors
-    /// The call is another.
+    /// The call type is not a supported read.
     pub fn read(&self, kind: Type) -> Result<Response, Rejection> {
-        let response = self.plain(kind)?;
+        let response = self.respond(kind)?;
         Ok(Response {
             incomplete: self.incomplete(kind),
             ..response
         })
     }
 
-    /// The events that a call asks for, as far as they are there.
+    /// Returns the recorded events that match the call.
     pub fn events(&self, call: &GetEvents) -> response::GetEvents {
         let filter = self.filter();
         self.history.answer(call, |number, event| {
@@ -156,12 +157,13 @@ impl View {
         })
     }
 
-    /// What is missing in the answer to a call because some agents have not come back since the election.
+    /// Returns the number of agents that have not reregistered since the election, if that makes the response to this
+    /// call incomplete.
     pub fn incomplete(&self, kind: Type) -> Option<response::Incomplete> {
-        incomplete(&self.allocation).filter(|_| tells_of_agents(kind))
+        incomplete(&self.allocation).filter(|_| depends_on_agents(kind))
     }
 
-    /// The whole cluster.
+    /// Returns the response to GET_STATE.
     pub fn state(&self) -> response::GetState {
         response::GetState {
             get_tasks: Some(lists::tasks(self)),
@@ -171,8 +173,8 @@ impl View {
         }
     }
 
-    /// The calls that change nothing.
-    fn plain(&self, kind: Type) -> Result<Response, Rejection> {
+    /// Builds the response to a read-only call.
+    fn respond(&self, kind: Type) -> Result<Response, Rejection> {
         let (allocation, filter) = (&*self.allocation, self.filter());
         let of = |kind: response::Type| Response {
             r#type: Some(kind as i32),
@@ -282,7 +284,7 @@ impl View {
                 return Err(Rejection::new("type", "is UNKNOWN", "a type of the operator API"));
             }
             other => {
-                let problem = format!("is {}, which is not there yet", other.as_str_name());
+                let problem = format!("is {}, which is not supported", other.as_str_name());
                 let accepted = "GET_HEALTH, GET_VERSION, GET_MASTER, GET_STATE, GET_AGENTS, GET_FRAMEWORKS, GET_EXECUTORS, \
                                 GET_TASKS, GET_ROLES, GET_OPERATIONS, GET_QUOTA, GET_WEIGHTS, UPDATE_QUOTA, SET_QUOTA, REMOVE_QUOTA, \
                                 UPDATE_WEIGHTS, TEARDOWN, MARK_AGENT_GONE, DRAIN_AGENT, DEACTIVATE_AGENT, \
@@ -297,9 +299,9 @@ impl View {
     }
 }
 
-/// Whether [`View::read`] answers a call.
+/// Returns true if [`View::read`] handles this call type.
 pub fn is_read(kind: Type) -> bool {
-    tells_of_agents(kind)
+    depends_on_agents(kind)
         || matches!(
             kind,
             Type::GetHealth
@@ -312,8 +314,8 @@ pub fn is_read(kind: Type) -> bool {
         )
 }
 
-/// Whether the answer needs what agents say when they come back after an election.
-fn tells_of_agents(kind: Type) -> bool {
+/// Returns true if the response depends on what agents report when they reregister.
+fn depends_on_agents(kind: Type) -> bool {
     matches!(
         kind,
         Type::GetState
@@ -328,7 +330,7 @@ fn tells_of_agents(kind: Type) -> bool {
     )
 }
 
-/// What is missing while some agents have not come back since the election.
+/// Counts the agents that have not reregistered since the election, if any.
 pub(crate) fn incomplete(allocation: &Allocation) -> Option<response::Incomplete> {
     let (mut missing, mut all) = (0, 0);
     for (_, agent) in allocation.agents.iter() {

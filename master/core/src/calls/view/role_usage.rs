@@ -1,4 +1,4 @@
-//! What agents and frameworks have in use, by role.
+//! The offered and allocated resources of agents and frameworks, by role.
 
 use std::collections::BTreeMap;
 
@@ -11,18 +11,18 @@ use crate::state::framework::Framework;
 use crate::state::slots::{AgentSlot, FrameworkRoleSlot, FrameworkSlot};
 use crate::state::task::Task;
 
-/// What is offered and what is allocated, each with its role.
+/// Offered and allocated resources, each with its allocation role.
 #[derive(Default)]
-pub(super) struct Sums {
+pub(super) struct RoleUsage {
     pub(super) offered: Resources,
     pub(super) allocated: Resources,
 }
 
-impl Sums {
-    /// `held` is what its tasks hold.
+impl RoleUsage {
+    /// `held` is the allocation of the agent's tasks.
     pub(super) fn of_agent(allocation: &Allocation, slot: AgentSlot, agent: &Agent, held: Resources) -> Self {
         let own = &allocation.agent_usage[slot];
-        let mut sums = Sums::of(
+        let mut sums = RoleUsage::of(
             allocation,
             own.offers.iter().map(|offer| &allocation.offers[offer]),
             held,
@@ -43,7 +43,7 @@ impl Sums {
         sums
     }
 
-    /// `held` is what its tasks hold.
+    /// `held` is the allocation of the framework's tasks.
     pub(super) fn of_framework(
         allocation: &Allocation,
         slot: FrameworkSlot,
@@ -54,7 +54,7 @@ impl Sums {
             .offers
             .iter()
             .map(|offer| &allocation.offers[offer]);
-        let mut sums = Sums::of(allocation, offers, held);
+        let mut sums = RoleUsage::of(allocation, offers, held);
         for executor in executors::of(allocation, &framework.id) {
             sums.allocated += executor.resources.clone().allocate(&executor.role);
         }
@@ -62,20 +62,20 @@ impl Sums {
     }
 
     fn of<'a>(allocation: &Allocation, offers: impl Iterator<Item = &'a offers::Offer>, held: Resources) -> Self {
-        Sums {
+        RoleUsage {
             offered: allocated(allocation, offers.map(|offer| (offer.framework_role, &offer.resources))),
             allocated: held,
         }
     }
 }
 
-/// What tasks hold, with its roles.
+/// Sums the resources that tasks hold, with their allocation roles.
 pub(super) fn held_by<'a>(allocation: &Allocation, tasks: impl Iterator<Item = &'a Task>) -> Resources {
     let tasks = tasks.filter(|task| task.held);
     allocated(allocation, tasks.map(|task| (task.framework_role, &task.resources)))
 }
 
-/// The sum of resources, each with its role, which is added once: there are many tasks and few roles.
+/// Sums resources by role. The allocation role is set once per sum, because there are many tasks and few roles.
 pub(super) fn allocated<'a>(
     allocation: &Allocation,
     all: impl Iterator<Item = (FrameworkRoleSlot, &'a Resources)>,

@@ -1,4 +1,4 @@
-//! Agents, frameworks, tasks and offers of a view, one by one, without a message for each.
+//! Typed accessors for the agents, frameworks, tasks and offers of a view, which avoid building protobuf messages.
 
 use proffer_proto::resources::Resources;
 use proffer_proto::v1::master::response::{get_agents, get_frameworks};
@@ -13,12 +13,12 @@ use crate::state::time::Timestamp;
 use crate::state::{agent, framework, task};
 
 impl View {
-    /// The agents, also those that are away.
+    /// All agents, including disconnected ones.
     pub fn agents(&self) -> impl Iterator<Item = Agent<'_>> {
         self.allocation.agents.iter().map(|(slot, _)| self.agent_at(slot))
     }
 
-    /// The frameworks that are not removed.
+    /// The visible registered frameworks.
     pub fn frameworks(&self) -> impl Iterator<Item = Framework<'_>> {
         let all = self
             .allocation
@@ -28,33 +28,33 @@ impl View {
         all.filter(|framework| self.filter().shows(framework.info()))
     }
 
-    /// A framework that is not removed.
+    /// Looks up a visible registered framework.
     pub fn framework(&self, id: &v1::FrameworkId) -> Option<Framework<'_>> {
         let slot = self.allocation.framework_ids.get(id)?;
         Some(self.framework_at(*slot)).filter(|framework| self.filter().shows(framework.info()))
     }
 
-    /// The frameworks that are removed and remembered, oldest first.
+    /// The retained removed frameworks, oldest first.
     pub fn removed_frameworks(&self) -> impl Iterator<Item = get_frameworks::Framework> {
         let removed = self.registry.completed();
         let visible = removed.filter(|removed| self.filter().shows(&removed.info));
         visible.map(|removed| self.removed_message(removed))
     }
 
-    /// The tasks that are not forgotten: those that have ended only until that is acknowledged.
+    /// The visible tasks, including terminal ones that are not yet acknowledged.
     pub fn tasks(&self) -> impl Iterator<Item = Task<'_>> {
         self.allocation.tasks.iter().filter_map(|(slot, _)| self.task_at(slot))
     }
 
-    /// The offers that are not answered, oldest first.
+    /// The outstanding offers, oldest first.
     pub fn offers(&self) -> impl Iterator<Item = Offer<'_>> {
         let offers = self.allocation.offers.iter();
         offers.filter_map(|(number, _)| self.offer_at(*number))
     }
 
-    /// The roles that a framework has or of which an operator set something, as GET_ROLES tells of them.
+    /// The roles that have a framework, a quota or a weight, as in GET_ROLES.
     pub fn roles(&self) -> Vec<v1::Role> {
-        let held = |framework_role| &self.tally().of_framework_role(framework_role).held;
+        let held = |framework_role| &self.task_totals().of_framework_role(framework_role).held;
         let mut roles = crate::calls::roles::list(&self.allocation, self.registry.roles(), held);
         roles.retain_mut(|role| self.filter().role(role));
         roles
@@ -112,39 +112,39 @@ pub struct Agent<'a> {
     agent: &'a agent::Agent,
 }
 
-/// Where an agent stands.
+/// The connection state of an agent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum AgentState {
-    /// It has not come back since the election.
+    /// Not reregistered since the election.
     Recovered,
-    /// It is connected.
+    /// Connected.
     Connected,
-    /// Its connection broke a moment ago.
+    /// Disconnected, and not yet timed out.
     Disconnected,
-    /// It was given up for now.
+    /// Marked unreachable.
     Unreachable {
-        /// Since when.
+        /// The time of the mark.
         since: Timestamp,
     },
 }
 
 impl<'a> Agent<'a> {
-    /// Its id.
+    /// The agent's id.
     pub fn id(self) -> &'a v1::AgentId {
         &self.agent.id
     }
 
-    /// What it says of itself: host name, port, attributes and the like.
+    /// The `AgentInfo`: host name, port, attributes and so on.
     pub fn info(self) -> &'a v1::AgentInfo {
         &self.agent.info
     }
 
-    /// The id of its certificate, if it has one.
+    /// The id of the agent's certificate, if it has one.
     pub fn credential(self) -> Option<&'a str> {
         self.view.registry.credential(&self.agent.id)
     }
 
-    /// Where it stands.
+    /// The connection state.
     pub fn state(self) -> AgentState {
         match self.agent.phase {
             agent::Phase::Recovered => AgentState::Recovered,
@@ -154,71 +154,71 @@ impl<'a> Agent<'a> {
         }
     }
 
-    /// Whether its operators let nothing of it be offered.
+    /// Returns true if an operator has deactivated the agent.
     pub fn is_deactivated(self) -> bool {
         !self.agent.is_offered()
     }
 
-    /// How far it is drained, and since when it is being drained.
+    /// The drain state and its start time.
     pub fn drain(self) -> Option<(v1::DrainInfo, Timestamp)> {
         drain::info(&self.agent.standing)
     }
 
-    /// Where its connection comes from, `ip:port`; empty before it has one.
+    /// The remote address as `ip:port`. Empty until the agent connects.
     pub fn address(self) -> &'a str {
         &self.agent.address
     }
 
-    /// Its version.
+    /// The agent's version.
     pub fn version(self) -> &'a str {
         &self.agent.version
     }
 
-    /// When it was admitted, as far as this master knows.
+    /// The admission time, as far as this master knows it.
     pub fn registered(self) -> Timestamp {
         self.agent.registered
     }
 
-    /// When it last came back.
+    /// The time of the last reregistration.
     pub fn reregistered(self) -> Option<Timestamp> {
         self.agent.reregistered
     }
 
-    /// All that it has.
+    /// The total resources.
     pub fn total(self) -> &'a Resources {
         &self.agent.total
     }
 
-    /// What is offered or in use.
+    /// The offered and allocated resources.
     pub fn used(self) -> &'a Resources {
         &self.view.allocation.agent_usage[self.slot].used
     }
 
-    /// What is in offers that are not answered.
+    /// The resources in outstanding offers.
     pub fn offered(self) -> Resources {
         self.offers().map(Offer::resources).sum()
     }
 
-    /// Its offers that are not answered.
+    /// The outstanding offers.
     pub fn offers(self) -> impl Iterator<Item = Offer<'a>> {
         let numbers = self.view.allocation.agent_usage[self.slot].offers.iter();
         numbers.filter_map(move |number| self.view.offer_at(*number))
     }
 
-    /// Its tasks.
+    /// The visible tasks.
     pub fn tasks(self) -> impl Iterator<Item = Task<'a>> {
         self.agent.tasks.iter().filter_map(move |slot| self.view.task_at(*slot))
     }
 
-    /// How many of them have not ended.
+    /// The number of visible non-terminal tasks.
     pub fn active_tasks(self) -> u64 {
         match self.view.visibility.lists_all() {
-            true => self.view.tally().of_agent(self.slot).active,
+            true => self.view.task_totals().of_agent(self.slot).active,
             false => self.tasks().filter(|task| !task.state().is_terminal()).count() as u64,
         }
     }
 
-    /// As GET_AGENTS tells of it.
+    /// The message for GET_AGENTS.
     pub fn message(self) -> get_agents::Agent {
         self.view.agent_message(self.slot)
     }
@@ -233,54 +233,54 @@ pub struct Framework<'a> {
 }
 
 impl<'a> Framework<'a> {
-    /// Its id.
+    /// The framework's id.
     pub fn id(self) -> &'a v1::FrameworkId {
         &self.framework.id
     }
 
-    /// Its description, with hidden roles too. [`Framework::message`] is for callers.
+    /// The unfiltered `FrameworkInfo`, including hidden roles. Show callers [`Framework::message`] instead.
     pub fn info(self) -> &'a v1::FrameworkInfo {
         &self.framework.info
     }
 
-    /// Whether it has a scheduler.
+    /// Returns true if a scheduler is subscribed.
     pub fn is_connected(self) -> bool {
         self.framework.stream().is_some()
     }
 
-    /// Whether its scheduler has not come back since the election.
+    /// Returns true if the framework has not resubscribed since the election.
     pub fn is_recovered(self) -> bool {
         self.framework.phase == framework::Phase::Away { recovered: true }
     }
 
-    /// Whether it is being removed.
+    /// Returns true if the framework is being removed.
     pub fn is_ending(self) -> bool {
         self.framework.removing
     }
 
-    /// Whether it is offered less than its share: it held offers that others waited for, or reads its events too slowly.
+    /// Returns true if the framework is penalized for hoarding offers, or paused for reading events too slowly.
     pub fn is_held_back(self) -> bool {
         let trust = &self.view.allocation.framework_allocations[self.slot].trust;
         self.framework.is_behind || trust.last_until().is_some()
     }
 
-    /// When it first subscribed.
+    /// The time of the first subscription.
     pub fn registered(self) -> Timestamp {
         self.framework.registered
     }
 
-    /// When its scheduler last came back.
+    /// The time of the last resubscription.
     pub fn reregistered(self) -> Option<Timestamp> {
         self.framework.reregistered
     }
 
-    /// When its scheduler left, where it is away and this master saw it leave.
+    /// The time of disconnection, if the framework is disconnected and this master saw it happen.
     pub fn left(self) -> Option<Timestamp> {
         let left = self.framework.left;
         (!self.is_connected() && left != Timestamp::default()).then_some(left)
     }
 
-    /// Its roles, also those that it left and still has something of.
+    /// The framework's visible roles, including those that it has left.
     pub fn framework_roles(self) -> impl Iterator<Item = FrameworkRole<'a>> {
         let framework_roles = self.framework.framework_roles.values();
         framework_roles
@@ -292,13 +292,13 @@ impl<'a> Framework<'a> {
             })
     }
 
-    /// Its offers that are not answered.
+    /// The outstanding offers.
     pub fn offers(self) -> impl Iterator<Item = Offer<'a>> {
         let numbers = self.view.allocation.framework_allocations[self.slot].offers.iter();
         numbers.filter_map(move |number| self.view.offer_at(*number))
     }
 
-    /// Its tasks that are not forgotten.
+    /// The tasks that have not completed.
     pub fn tasks(self) -> impl Iterator<Item = Task<'a>> {
         self.framework
             .tasks
@@ -306,18 +306,18 @@ impl<'a> Framework<'a> {
             .filter_map(move |slot| self.view.task_at(slot))
     }
 
-    /// Its tasks that have ended and are remembered, oldest first.
+    /// The retained completed tasks, oldest first.
     pub fn ended_tasks(self) -> impl Iterator<Item = v1::Task> + use<'a> {
         let entries = self.entries(List::CompletedTasks).into_iter();
         entries.filter_map(move |entry| self.view.task(entry))
     }
 
-    /// Of one of the lists of tasks, what is this framework's.
+    /// This framework's entries of a task list.
     pub fn entries(self, list: List) -> Vec<Entry> {
         self.view.tasks_of(self.slot, list)
     }
 
-    /// As GET_FRAMEWORKS tells of it.
+    /// The message for GET_FRAMEWORKS.
     pub fn message(self) -> get_frameworks::Framework {
         self.view.framework_message(self.slot)
     }
@@ -337,24 +337,24 @@ impl<'a> FrameworkRole<'a> {
         &self.framework_role.role
     }
 
-    /// Whether the framework has the role now.
+    /// Returns true if the framework currently has the role.
     pub fn is_subscribed(self) -> bool {
         self.framework_role.subscribed
     }
 
-    /// Whether the framework wants no offers for it.
+    /// Returns true if offers for the role are suppressed.
     pub fn is_suppressed(self) -> bool {
         self.framework_role.suppressed
     }
 
-    /// How many of its tasks have not ended.
+    /// The number of non-terminal tasks.
     pub fn active_tasks(self) -> u64 {
-        self.view.tally().of_framework_role(self.slot).active
+        self.view.task_totals().of_framework_role(self.slot).active
     }
 
-    /// How many of them run.
+    /// The number of running tasks.
     pub fn running_tasks(self) -> u64 {
-        self.view.tally().of_framework_role(self.slot).running
+        self.view.task_totals().of_framework_role(self.slot).running
     }
 }
 
@@ -367,48 +367,48 @@ pub struct Task<'a> {
 }
 
 impl<'a> Task<'a> {
-    /// Its id, which is its framework's alone.
+    /// The task's id, which is unique within its framework.
     pub fn id(self) -> v1::TaskId {
         self.task.record.id()
     }
 
-    /// Its state.
+    /// The task's state.
     pub fn state(self) -> TaskState {
         self.task.state()
     }
 
-    /// Its agent.
+    /// The task's agent.
     pub fn agent(self) -> Agent<'a> {
         self.view.agent_at(self.task.agent)
     }
 
-    /// Its framework.
+    /// The task's framework.
     pub fn framework(self) -> Framework<'a> {
         self.view.framework_at(self.task.framework)
     }
 
-    /// The role whose resources it has.
+    /// The role that the task's resources are allocated to.
     pub fn role(self) -> &'a str {
         &self.view.allocation.framework_roles[self.task.framework_role].role
     }
 
-    /// What it was launched with.
+    /// The resources that the task was launched with.
     pub fn resources(self) -> &'a Resources {
         &self.task.resources
     }
 
-    /// Whether that is in use.
+    /// Returns true while the resources count as in use.
     pub fn is_held(self) -> bool {
         self.task.held
     }
 
-    /// As GET_TASKS tells of it.
+    /// The message for GET_TASKS.
     pub fn message(self) -> v1::Task {
         self.view.task(Entry::of_task(self.slot)).unwrap_or_default()
     }
 }
 
-/// An offer that is not answered.
+/// An outstanding offer.
 #[derive(Debug, Clone, Copy)]
 pub struct Offer<'a> {
     view: &'a View,
@@ -417,37 +417,37 @@ pub struct Offer<'a> {
 }
 
 impl<'a> Offer<'a> {
-    /// Its id.
+    /// The offer's id.
     pub fn id(self) -> v1::OfferId {
         offers::id(&self.view.allocation, self.number)
     }
 
-    /// To whom it is made.
+    /// The recipient.
     pub fn framework(self) -> Framework<'a> {
         self.view.framework_at(self.offer.framework)
     }
 
-    /// For which of its roles.
+    /// The role that the offer is for.
     pub fn role(self) -> &'a str {
         &self.view.allocation.framework_roles[self.offer.framework_role].role
     }
 
-    /// Whose resources are offered.
+    /// The agent whose resources are offered.
     pub fn agent(self) -> Agent<'a> {
         self.view.agent_at(self.offer.agent)
     }
 
-    /// What is offered.
+    /// The offered resources.
     pub fn resources(self) -> &'a Resources {
         &self.offer.resources
     }
 
-    /// When it was made.
+    /// The time at which the offer was made.
     pub fn made(self) -> Timestamp {
         self.offer.made
     }
 
-    /// When it is taken back at the latest.
+    /// The time at which the offer is rescinded unconditionally.
     pub fn deadline(self) -> Option<Timestamp> {
         self.offer.deadline
     }

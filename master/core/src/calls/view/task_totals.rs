@@ -1,7 +1,7 @@
-//! What tasks hold, by agents and by claims.
+//! Task counts and resources per agent and per framework role.
 //!
-//! The tasks of a large cluster lie far apart in memory, and reaching one costs more than anything that is done with it. So a view
-//! goes through them once for all its sums.
+//! The tasks of a large cluster are scattered in memory, so cache misses dominate the cost. A view therefore computes
+//! all totals in one pass.
 
 use std::collections::BTreeMap;
 
@@ -13,69 +13,69 @@ use crate::allocation::Allocation;
 use crate::state::slots::{AgentSlot, FrameworkRoleSlot, Slot as _};
 use crate::state::task::Task;
 
-/// The sums of a view.
+/// The task totals of a view.
 #[derive(Debug, Default)]
-pub(super) struct Tally {
-    /// By their slots. What they hold is allocated to its roles.
-    agents: Vec<Share>,
-    /// What they hold has no role.
-    framework_roles: BTreeMap<FrameworkRoleSlot, Share>,
+pub(super) struct TaskTotals {
+    /// Indexed by agent slot. The resources have allocation roles.
+    agents: Vec<TaskTotal>,
+    /// The resources have no allocation role.
+    framework_roles: BTreeMap<FrameworkRoleSlot, TaskTotal>,
 }
 
-/// Some of the tasks.
+/// The totals of one group of tasks.
 #[derive(Debug, Default)]
-pub(super) struct Share {
+pub(super) struct TaskTotal {
     pub(super) held: Resources,
-    /// How many have not ended.
+    /// The number of non-terminal tasks.
     pub(super) active: u64,
     pub(super) running: u64,
 }
 
-static NONE: Share = Share {
+static NONE: TaskTotal = TaskTotal {
     held: Resources::new(),
     active: 0,
     running: 0,
 };
 
-impl Share {
+impl TaskTotal {
     fn count(&mut self, task: &Task) {
         self.active += u64::from(!task.state().is_terminal());
         self.running += u64::from(task.state() == TaskState::TaskRunning);
     }
 }
 
-impl Tally {
+impl TaskTotals {
     pub(super) fn of(allocation: &Allocation) -> Self {
-        let mut tally = Tally::default();
+        let mut task_totals = TaskTotals::default();
         let (mut tasks, mut counted): (Vec<&Task>, usize) = (Vec::new(), 0);
         for (slot, agent) in allocation.agents.iter() {
             tasks.clear();
             tasks.extend(agent.tasks.iter().map(|task| &allocation.tasks[*task]));
             counted += tasks.len();
-            let mut own = Share {
+            let mut own = TaskTotal {
                 held: role_usage::held_by(allocation, tasks.iter().copied()),
-                ..Share::default()
+                ..TaskTotal::default()
             };
             for task in &tasks {
                 own.count(task);
-                let framework_role = tally.framework_roles.entry(task.framework_role).or_default();
+                let framework_role = task_totals.framework_roles.entry(task.framework_role).or_default();
                 framework_role.count(task);
                 if task.held {
                     framework_role.held += &task.resources;
                 }
             }
-            tally.agents.resize_with(slot.index(), Share::default);
-            tally.agents.push(own);
+            task_totals.agents.resize_with(slot.index(), TaskTotal::default);
+            task_totals.agents.push(own);
         }
         debug_assert_eq!(counted, allocation.tasks.iter().count(), "each task is on one agent");
-        tally
+        task_totals
     }
 
-    pub(super) fn of_agent(&self, slot: AgentSlot) -> &Share {
+    pub(super) fn of_agent(&self, slot: AgentSlot) -> &TaskTotal {
         self.agents.get(slot.index()).unwrap_or(&NONE)
     }
 
-    pub(super) fn of_framework_role(&self, slot: FrameworkRoleSlot) -> &Share {
+    pub(super) fn of_framework_role(&self, slot: FrameworkRoleSlot) -> &TaskTotal {
         self.framework_roles.get(&slot).unwrap_or(&NONE)
     }
 }

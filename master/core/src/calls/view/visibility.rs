@@ -1,4 +1,4 @@
-//! The part of the cluster that a caller may see.
+//! The visibility filter: the part of the cluster that a caller may see.
 
 use std::hash::{Hash, Hasher};
 
@@ -11,7 +11,8 @@ use crate::calls::authorization::Permissions;
 use crate::state::caller::Caller;
 use crate::state::registry::Access;
 
-/// The permissions that decide what an answer shows. Callers with equal visibility get equal answers, and so can share them.
+/// The permissions that determine what a response shows. Callers with equal visibility get equal responses, and so can
+/// share them.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Visibility {
     /// Only `list`, `read` and `run`, with sorted roles.
@@ -32,7 +33,7 @@ impl Hash for Visibility {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Detail {
     Hidden,
-    /// What `list` shows.
+    /// Visible with the `list` permission: without contents.
     Redacted,
     Full,
 }
@@ -43,10 +44,10 @@ impl Visibility {
         Self::new(|_| vec![ALL], None)
     }
 
-    /// The visibility of a caller with its present permissions.
+    /// Returns the visibility of a caller under its current permissions.
     pub fn of(access: &Access, caller: &Caller) -> Self {
         match Permissions::of(access, caller) {
-            powers if powers.may_all(Right::Read) => Self::everything(),
+            permissions if permissions.may_all(Right::Read) => Self::everything(),
             Permissions::Of(principal) => {
                 let owner = principal.grants.has(Right::Run).then(|| principal.name.clone());
                 Self::new(|right| principal.grants.roles(right).collect(), owner)
@@ -67,17 +68,17 @@ impl Visibility {
         Self { grants, owner }
     }
 
-    /// Returns whether nothing is hidden or redacted.
+    /// Returns true if nothing is hidden or redacted.
     pub fn is_everything(&self) -> bool {
         self.grants.may_all(Right::Read)
     }
 
-    /// Returns whether every role is visible, though contents may be redacted.
+    /// Returns true if every role is visible, though contents may be redacted.
     pub fn lists_all(&self) -> bool {
         self.grants.may_all(Right::List)
     }
 
-    /// Returns whether the caller may see the name of a role, which `run` allows too.
+    /// Returns true if the caller may see a role's name, which `run` allows too.
     pub fn knows(&self, role: &str) -> bool {
         self.grants.may_on_workload(Right::List, role)
     }
@@ -90,18 +91,19 @@ impl Visibility {
         self.grants.may(Right::List, role)
     }
 
-    /// Returns whether a framework's work in a role is the caller's own. A name alone does not own, because names are reused.
+    /// Returns true if the caller owns a framework's work in a role. A matching name is not enough, because names are
+    /// reused.
     pub(super) fn owns(&self, principal: &str, role: &str) -> bool {
         self.owner.as_deref() == Some(principal) && self.grants.may(Right::Run, role)
     }
 
-    /// Returns whether a framework is the caller's own in each of its roles.
+    /// Returns true if the caller owns a framework in all of its roles.
     pub(super) fn owns_framework(&self, info: &FrameworkInfo) -> bool {
         let may_run = |role: &String| self.grants.may(Right::Run, role);
         self.owner.as_deref() == Some(info.principal()) && offer_preferences::roles_of(info).iter().all(may_run)
     }
 
-    /// The detail of the tasks and executors of a role, in another principal's framework.
+    /// Returns how much is visible of a role's tasks and executors in another principal's framework.
     pub(super) fn detail(&self, role: &str) -> Detail {
         match (self.grants.may(Right::Read, role), self.lists(role)) {
             (true, _) => Detail::Full,
@@ -110,7 +112,7 @@ impl Visibility {
         }
     }
 
-    /// The parts of these role subtrees in which the caller may list or run.
+    /// Returns the parts of these role subtrees in which the caller may list or run.
     pub(super) fn within(&self, subtrees: &[&str]) -> Vec<String> {
         let own = || self.grants.roles(Right::List).chain(self.grants.roles(Right::Run));
         let whole = subtrees.iter().copied().filter(|subtree| self.knows(subtree));

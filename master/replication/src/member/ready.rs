@@ -1,8 +1,10 @@
-//! What comes out of a member.
+//! Processes raft's `Ready` batches into the member's outcomes.
 //!
-//! The order within a `Ready` of raft: a leader's messages leave at once, beside the write; entries and a snapshot go into
-//! memory, where raft reads them before they are durable, and to the disk; a follower's messages wait for the write; then
-//! what is committed is told, which raft gives only when this member's own disk has it.
+//! The order within a `Ready`:
+//! 1. A leader's messages are sent immediately, in parallel with the write.
+//! 2. Entries and a snapshot go to the disk, and into memory, where raft reads them before they are durable.
+//! 3. A follower's messages wait for the write.
+//! 4. Committed entries are delivered. Raft releases them only once the local disk has them.
 
 use protobuf::Message as _;
 use raft::eraftpb::{ConfChange, ConfChangeV2, Entry, EntryType, Message, MessageType};
@@ -12,10 +14,10 @@ use crate::member::{Error, Member};
 use crate::output::Outcome;
 
 impl Member {
-    /// Appends what happened and what is to be done. To be called after every call of another method that changes something.
+    /// Appends the pending outcomes. Call it after every other method that changes the member.
     ///
     /// # Errors
-    /// The member must stop.
+    /// A fatal error: the member must stop.
     pub fn drive(&mut self, outcomes: &mut Vec<Outcome>) -> Result<(), Error> {
         if let Some(known) = self.lost {
             let last = self.node.raft.raft_log.last_index();
@@ -25,10 +27,10 @@ impl Member {
             while !self.removed && self.node.has_ready() {
                 outcomes.append(&mut self.outbox);
                 let ready = self.node.ready();
-                self.carry_out(ready, outcomes);
+                self.process_ready(ready, outcomes);
             }
-            self.watch_reign(outcomes);
-            if self.removed || !self.go_on() {
+            self.observe_leadership(outcomes);
+            if self.removed || !self.start_own_work() {
                 break;
             }
         }
@@ -44,7 +46,7 @@ impl Member {
         Ok(())
     }
 
-    fn carry_out(&mut self, mut ready: Ready, outcomes: &mut Vec<Outcome>) {
+    fn process_ready(&mut self, mut ready: Ready, outcomes: &mut Vec<Outcome>) {
         let write = self.disk.write(&mut ready);
         let leads = self.node.raft.state == StateRole::Leader;
         let mut messages = ready.take_messages();
@@ -67,11 +69,11 @@ impl Member {
         }
         self.node.advance_append_async(ready);
         if !self.disk.is_busy() {
-            // Raft keeps a record of every `Ready` until it is said to be durable, also where there is nothing to write.
+            // Raft tracks every `Ready` until it is reported as durable, even if it has nothing to write.
             self.node.on_persist_ready(number);
         }
         if !committed.is_empty() {
-            self.tell(committed, outcomes);
+            self.deliver(committed, outcomes);
             if !self.removed {
                 self.node.advance_apply_to(self.applied);
             }
@@ -79,10 +81,11 @@ impl Member {
         self.settle();
     }
 
-    /// What this member begins by itself; whether there is more to carry out.
-    fn go_on(&mut self) -> bool {
+    /// Starts the member's own work: campaigning, leaving a joint configuration, and read rounds. Returns true if there
+    /// is a new `Ready`.
+    fn start_own_work(&mut self) -> bool {
         if std::mem::take(&mut self.begins) && self.is_alone() && self.may_campaign() {
-            // Nobody else could lead: waiting for an election timeout would serve nothing.
+            // No other member could lead, so do not wait for an election timeout.
             let _ = self.node.campaign();
             self.settle();
         }
@@ -96,11 +99,11 @@ impl Member {
         self.node.has_ready()
     }
 
-    fn tell(&mut self, entries: Vec<Entry>, outcomes: &mut Vec<Outcome>) {
+    fn deliver(&mut self, entries: Vec<Entry>, outcomes: &mut Vec<Outcome>) {
         for entry in entries {
             if entry.term > self.leader_term {
-                // What another leader committed is told after the loss of the leadership.
-                self.watch_reign(outcomes);
+                // Report the loss of leadership before entries from a later leader.
+                self.observe_leadership(outcomes);
             }
             self.applied = entry.index;
             self.delivered_bytes += entry.data.len() as u64;
@@ -136,8 +139,8 @@ impl Member {
         let mut state = match result {
             Ok(state) => state,
             Err(error) => {
-                // Every member refuses it alike; the entry counts as told.
-                tracing::warn!(%error, index = entry.index, "a change of the group is refused");
+                // Every member rejects it the same way, and the entry counts as applied.
+                tracing::warn!(%error, index = entry.index, "failed to apply a membership change");
                 self.change_lost_at(entry, outcomes);
                 return;
             }
@@ -158,7 +161,7 @@ impl Member {
         }
     }
 
-    /// This member is not of the group any more. Raft goes on leading then, and panics later.
+    /// Stops a member that was removed. Otherwise raft would keep leading, and panic later.
     fn leave_group(&mut self, outcomes: &mut Vec<Outcome>) {
         #[cfg(feature = "planted-bugs")]
         if self.settings.plants(crate::config::PlantedBug::RemovedLeaderStays) {
@@ -166,15 +169,15 @@ impl Member {
         }
         let term = self.node.raft.term;
         self.node.raft.become_follower(term, 0);
-        self.watch_reign(outcomes);
-        // Its last write, so that it knows when it starts again.
+        self.observe_leadership(outcomes);
+        // A final write, so that the removal is known after a restart.
         outcomes.push(Outcome::Write(self.disk.last_write(self.node.raft.hard_state())));
         self.removed = true;
         outcomes.push(Outcome::Removed);
     }
 
-    /// Tells the end of this member's leadership, and what ends with it.
-    pub(crate) fn watch_reign(&mut self, outcomes: &mut Vec<Outcome>) {
+    /// Detects a leadership change, and fails the proposals, reads and membership change of the old term.
+    pub(crate) fn observe_leadership(&mut self, outcomes: &mut Vec<Outcome>) {
         let raft = &self.node.raft;
         let leader_term = if raft.state == StateRole::Leader { raft.term } else { 0 };
         if leader_term == self.leader_term {
@@ -192,9 +195,9 @@ impl Member {
         self.snapshot_asked = 0;
     }
 
-    /// A newcomer needs a snapshot whose configuration has it: the application is asked for one, now and then until it comes.
+    /// Requests a snapshot from the application while a new member needs one, repeating until it arrives.
     fn ask_for_snapshot(&mut self, outcomes: &mut Vec<Outcome>) {
-        let snapshot_waiters = self.node.store().take_wanting();
+        let snapshot_waiters = self.node.store().take_snapshot_waiters();
         if !self.is_established_leader() || snapshot_waiters.is_empty() {
             return;
         }
@@ -216,8 +219,8 @@ impl Member {
     }
 }
 
-/// Raft joins entries to an unsent message; where it went back to earlier entries between the two, the message is as good as
-/// lost.
+/// Returns false for an inconsistent append. Raft adds entries to an unsent message, and may have rewound in between.
+/// Such a message is treated as lost.
 fn is_sound(message: &Message) -> bool {
     let first = message.entries.first();
     message.get_msg_type() != MessageType::MsgAppend || first.is_none_or(|entry| entry.index == message.index + 1)

@@ -1,74 +1,74 @@
-//! What a member knows of itself and of the others.
+//! Status reports of a member and its peers.
 
 use raft::eraftpb::ConfState;
 use raft::{ProgressState, StateRole};
 
 use crate::member::Member;
 
-/// What a member does in the group.
+/// A member's raft role.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Role {
-    /// Follows a leader, or waits for one.
+    /// A follower, with or without a known leader.
     Follower,
-    /// Asks for votes.
+    /// A candidate or pre-candidate.
     Candidate,
-    /// Leads.
+    /// The leader.
     Leader,
-    /// Gets the log and does not vote.
+    /// Receives the log but does not vote.
     Learner,
-    /// Was removed.
+    /// Removed from the group.
     Removed,
 }
 
 /// A member's view of the group.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Status {
-    /// This member.
+    /// This member's id.
     pub id: u64,
-    /// What it does.
+    /// Its role.
     pub role: Role,
     /// Its term.
     pub term: u64,
-    /// Who leads, as far as it knows.
+    /// The known leader.
     pub leader: Option<u64>,
-    /// The index up to which it knows that entries are committed.
+    /// The highest index known to be committed.
     pub committed: u64,
-    /// The index up to which entries were told.
+    /// The highest index delivered to the application.
     pub applied: u64,
-    /// The last entry of its log.
+    /// The index of the last log entry.
     pub last: u64,
-    /// Who votes, sorted.
+    /// The voters, sorted.
     pub voters: Vec<u64>,
-    /// Who voted before the joint change that is under way, sorted; empty where there is none.
+    /// The old voters of a joint configuration, sorted. Otherwise empty.
     pub voters_outgoing: Vec<u64>,
-    /// Who gets the log and does not vote, sorted.
+    /// The learners, sorted.
     pub learners: Vec<u64>,
-    /// What the leader knows of each member, itself included, sorted by id; empty elsewhere.
+    /// The leader's view of each member including itself, sorted by id. Empty on other members.
     pub progress: Vec<Progress>,
 }
 
 impl Status {
-    /// Everyone in the group, voting or not; during a joint change some twice.
+    /// Iterates over voters and learners. Some appear twice in a joint configuration.
     pub fn members(&self) -> impl Iterator<Item = u64> {
         let ids = [&self.voters, &self.voters_outgoing, &self.learners];
         ids.into_iter().flatten().copied()
     }
 }
 
-/// What the leader knows of one member.
+/// The replication progress of one member, as the leader sees it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Progress {
-    /// The member.
+    /// The member's id.
     pub id: u64,
-    /// It is known to hold the log up to here.
+    /// The highest index known to be replicated to it.
     pub matched: u64,
-    /// Its last message is less than four election timeouts old.
+    /// True if its last message is less than four election timeouts old.
     pub active: bool,
-    /// A snapshot is on its way to it.
+    /// True while a snapshot is being sent to it.
     pub snapshot: bool,
 }
 
-/// The view of a member.
+/// Builds a member's status.
 pub(crate) fn of(member: &Member) -> Status {
     let raft = &member.node.raft;
     let state = member.node.store().conf_state();

@@ -1,22 +1,21 @@
-//! How a change of the group goes on: proposed by the leader, applied when committed, and, where a voter is replaced, left by
-//! whoever leads then.
+//! Carries out membership changes. The leader proposes a change, and it is applied when committed. A joint
+//! configuration is ended by whichever member leads by then.
 
 use std::cmp::Reverse;
 
-use protobuf::Message as _;
 use raft::eraftpb::{ConfChangeSingle, ConfChangeTransition, ConfChangeType, ConfChangeV2, Entry};
 
 use crate::member::Member;
 use crate::membership::{GroupChange, GroupRefusal};
 use crate::output::Outcome;
 
-/// A change that was asked for here and is not complete.
+/// A membership change that was requested here and is not complete.
 #[derive(Debug)]
 pub(crate) struct Change {
     number: u64,
     index: u64,
     term: u64,
-    /// Whether its joint configuration is in force.
+    /// True while its joint configuration is in force.
     joint: bool,
 }
 
@@ -27,7 +26,7 @@ impl Member {
         }
         let change = self.planned(what)?;
         let raft = &self.node.raft;
-        // Raft would put an empty entry into the log instead, and say nothing.
+        // Raft would silently append an empty entry instead.
         let busy = raft.has_pending_conf() || raft.lead_transferee.is_some() || self.node.store().is_joint();
         if busy || self.change.is_some() {
             return Err(GroupRefusal::Busy);
@@ -45,7 +44,7 @@ impl Member {
         Ok(())
     }
 
-    /// The change as raft has it, if it is sound.
+    /// Validates the change and converts it for raft.
     fn planned(&self, what: GroupChange) -> Result<ConfChangeV2, GroupRefusal> {
         let state = self.node.store().conf_state();
         let votes = |id: u64| state.voters.contains(&id) || state.voters_outgoing.contains(&id);
@@ -76,7 +75,7 @@ impl Member {
         }
     }
 
-    /// Refuses a change after which most voters would be unreachable: no further change could undo it.
+    /// Rejects a change that leaves no reachable majority, since no later change could undo it.
     fn check_majority(&self, what: GroupChange) -> Result<(), GroupRefusal> {
         let (joins, leaves) = match what {
             GroupChange::AddLearner(_) => return Ok(()),
@@ -103,22 +102,22 @@ impl Member {
         Ok(())
     }
 
-    /// Ends a joint configuration, whoever began it. A leader that would not vote any more then hands over first: if it
-    /// stopped and the others had not heard that the end is committed, they would need its vote.
+    /// Ends a joint configuration, whichever leader started it. An outgoing leader transfers leadership first.
+    /// Otherwise, if it stopped before the others learned of the commit, they would still need its vote.
     pub(crate) fn leave_joint(&mut self) {
         let raft = &self.node.raft;
         if !self.node.store().is_joint() || raft.has_pending_conf() || raft.lead_transferee.is_some() {
             return;
         }
         if self.node.store().conf_state().voters.contains(&self.settings.id) {
-            // Refused only while the leadership is handed over; whoever leads then does it.
+            // This fails only during a leadership transfer, and the next leader retries.
             let _ = self.node.propose_conf_change(Vec::new(), ConfChangeV2::default());
         } else if let Some(to) = self.successor(None) {
             self.node.transfer_leader(to);
         }
     }
 
-    /// A configuration is in force.
+    /// Updates the pending change after a configuration was applied.
     pub(crate) fn change_applied(&mut self, entry: &Entry, outcomes: &mut Vec<Outcome>) {
         let joint = self.node.store().is_joint();
         let Some(change) = &mut self.change else { return };
@@ -134,7 +133,7 @@ impl Member {
         }
     }
 
-    /// An entry is told that changes nothing; it may stand where a change should.
+    /// Drops the pending change if an ordinary entry was committed at its index.
     pub(crate) fn change_lost_at(&mut self, entry: &Entry, outcomes: &mut Vec<Outcome>) {
         let here = |change: &Change| !change.joint && change.index == entry.index;
         if self.change.as_ref().is_some_and(here) {
@@ -142,13 +141,14 @@ impl Member {
         }
     }
 
-    /// The change that is under way will not be told.
+    /// Reports the pending change as dropped.
     pub(crate) fn drop_change(&mut self, outcomes: &mut Vec<Outcome>) {
         let change = self.change.take();
         outcomes.extend(change.map(|Change { number: change, .. }| Outcome::ChangeDropped { change }));
     }
 
-    /// Who leads when this member hands over: a voter that stays one; by default one that answers and has the longest log.
+    /// Chooses the target of a leadership transfer among the remaining voters. The default is a responsive one with the
+    /// longest log.
     pub(crate) fn successor(&self, wanted: Option<u64>) -> Option<u64> {
         let state = self.node.store().conf_state();
         let others = state.voters.iter().filter(|id| **id != self.settings.id);
@@ -182,16 +182,12 @@ fn simple(kind: ConfChangeType, id: u64) -> ConfChangeV2 {
     change
 }
 
-/// Left explicitly: raft's own way out of a joint configuration may never be taken where the leader changes.
+/// Builds a joint change with an explicit transition, because raft's automatic one may never happen if the leader
+/// changes.
 fn replacement(id: u64, old: u64) -> ConfChangeV2 {
     let mut change = ConfChangeV2::default();
     change.set_transition(ConfChangeTransition::Explicit);
     change.mut_changes().push(single(ConfChangeType::AddNode, id));
     change.mut_changes().push(single(ConfChangeType::RemoveNode, old));
     change
-}
-
-/// Whether raft can decode the change of an entry.
-pub(crate) fn is_decodable(entry: &Entry) -> bool {
-    ConfChangeV2::parse_from_bytes(&entry.data).is_ok()
 }

@@ -1,7 +1,12 @@
 //! The raft member and its inputs.
 //!
-//! Besides the raft node, a member tracks pending writes and the messages that wait for them ([`Disk`]), proposals,
+//! Besides the raft node, a member tracks pending writes and the messages that wait for them ([`PendingWrites`]), proposals,
 //! reads, and a membership change. Its outputs are in `ready.rs`.
+
+mod membership_change;
+mod ready;
+mod recovery;
+mod status;
 
 use raft::eraftpb::{Entry, HardState, Message, MessageType, Snapshot};
 use raft::{RawNode, SnapshotStatus, StateRole, Storage as _};
@@ -9,17 +14,18 @@ use raft::{RawNode, SnapshotStatus, StateRole, Storage as _};
 use crate::config::Settings;
 use crate::last_contact::LastContact;
 use crate::membership::{GroupChange, GroupRefusal};
-use crate::membership_change::Change;
-use crate::memory_storage::Memory;
+use crate::memory_storage::MemoryStorage;
 use crate::message_validation::{self, Verdict};
 use crate::output::Outcome;
-use crate::pending_writes::Disk;
+use crate::pending_writes::PendingWrites;
 use crate::proposals::Proposals;
 use crate::reads::Reads;
 use crate::snapshot::{Mark, Position};
-use crate::status::Status;
 use crate::wire::Refusal;
-use crate::{election_timeout, logger, recovery, status};
+use crate::{election_timeout, logger};
+use membership_change::Change;
+
+pub use status::{Progress, Role, Status};
 
 /// A member counts as unreachable after this many election timeouts without a message: two seconds by default.
 const CONTACT_TIMEOUTS: usize = 4;
@@ -67,25 +73,25 @@ pub struct Start {
 
 /// One member of the raft group.
 pub struct Member {
-    pub(crate) node: RawNode<Memory>,
+    pub(crate) node: RawNode<MemoryStorage>,
     pub(crate) settings: Settings,
-    pub(crate) disk: Disk,
+    pub(crate) disk: PendingWrites,
     pub(crate) proposals: Proposals,
     pub(crate) reads: Reads,
     pub(crate) contacts: LastContact,
     pub(crate) change: Option<Change>,
-    /// Outcomes that the next [`Member::ready`] returns first.
+    /// Outcomes that the next [`Member::drive`] returns first.
     pub(crate) outbox: Vec<Outcome>,
     pub(crate) applied: u64,
     /// The size of the entries delivered since the last snapshot.
     pub(crate) delivered_bytes: u64,
-    /// The term in which the last `ready` saw this member lead, or 0.
+    /// The term in which the last `drive` saw this member lead, or 0.
     pub(crate) leader_term: u64,
     /// True once `Led` was reported for that term.
     pub(crate) led: bool,
     pub(crate) reported_leader: u64,
     pub(crate) removed: bool,
-    /// True until the first `ready`, in which a sole member campaigns immediately.
+    /// True until the first `drive`, in which a sole member campaigns immediately.
     pub(crate) begins: bool,
     /// The ticks until a snapshot may be requested again. Zero if none was requested.
     pub(crate) snapshot_asked: usize,
@@ -108,7 +114,7 @@ impl std::fmt::Debug for Member {
 
 impl Member {
     /// Starts from the persisted state. All committed entries after the snapshot are delivered again, beginning with
-    /// the first [`Member::ready`]. A sole member campaigns immediately.
+    /// the first [`Member::drive`]. A sole member campaigns immediately.
     ///
     /// # Errors
     /// The persisted state is inconsistent.
@@ -125,7 +131,7 @@ impl Member {
             Error::Raft { action, source }
         })?;
         let mut member = Self {
-            disk: Disk::new(node.raft.hard_state()),
+            disk: PendingWrites::new(node.raft.hard_state()),
             node,
             settings,
             proposals: Proposals::default(),
@@ -179,11 +185,11 @@ impl Member {
         if self.removed {
             return Err(Refusal::Removed);
         }
-        match message_validation::judge(&self.node.raft, &message)? {
+        match message_validation::validate(&self.node.raft, &message)? {
             Verdict::Taken => {}
             Verdict::Ignored => return Ok(()),
             Verdict::Lost { known } => {
-                // The next `ready` returns the fatal error.
+                // The next `drive` returns the fatal error.
                 self.lost = Some(known);
                 return Ok(());
             }
@@ -415,7 +421,7 @@ impl Member {
         id == self.settings.id || self.contacts.silent_ticks(id).is_some()
     }
 
-    /// Returns true if this member leads and the last `ready` has seen that.
+    /// Returns true if this member leads and the last `drive` has seen that.
     pub(crate) fn is_established_leader(&self) -> bool {
         self.leads() && self.leader_term == self.node.raft.term
     }

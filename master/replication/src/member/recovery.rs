@@ -1,14 +1,14 @@
-//! What a member starts from, made to fit together.
+//! Validates the persisted state at startup, and builds the in-memory log from it.
 
 use raft::eraftpb::{Entry, HardState, Snapshot};
 
 use crate::config::Settings;
 use crate::member::{Error, Start};
-use crate::memory_storage::Memory;
+use crate::memory_storage::MemoryStorage;
 use crate::snapshot::{Position, position};
 
-/// The memory that raft starts with.
-pub(crate) fn memory(start: Start, settings: &Settings) -> Result<Memory, Error> {
+/// Builds the storage that raft starts with.
+pub(crate) fn memory(start: Start, settings: &Settings) -> Result<MemoryStorage, Error> {
     let Start {
         hard_state,
         snapshot,
@@ -28,7 +28,7 @@ pub(crate) fn memory(start: Start, settings: &Settings) -> Result<Memory, Error>
         return Err(Error::LogTooShort { last, known });
     }
     let hard_state = fit(hard_state, last.term, known.max(place.index))?;
-    let mut memory = Memory::new(snapshot.clone(), before, entries, hard_state);
+    let mut memory = MemoryStorage::new(snapshot.clone(), before, entries, hard_state);
     memory.compact(snapshot, settings.tail_entries_max, settings.tail_bytes_max);
     Ok(memory)
 }
@@ -37,26 +37,28 @@ fn check_snapshot(snapshot: &Snapshot, entries: &[Entry], id: u64) -> Result<(),
     let state = snapshot.get_metadata().get_conf_state();
     let ids = [&state.voters, &state.learners, &state.voters_outgoing];
     if snapshot.is_empty() {
-        // A member that replayed the log from its first entry would end without a configuration: it needs a snapshot first.
+        // A member that replayed the log from its first entry would have no configuration, so it needs a snapshot
+        // first.
         if !entries.is_empty() || ids.iter().any(|ids| !ids.is_empty()) {
-            return Err(unfit("there are entries or members, but no snapshot"));
+            return Err(inconsistent("there are entries or members, but no snapshot"));
         }
         return Ok(());
     }
     if snapshot.get_metadata().term == 0 || state.voters.is_empty() {
-        return Err(unfit("the snapshot has no term or no voters"));
+        return Err(inconsistent("the snapshot has no term or no voters"));
     }
     if !ids.iter().any(|ids| ids.contains(&id)) {
-        return Err(unfit("this member is not in the group of the snapshot"));
+        return Err(inconsistent("this member is not in the group of the snapshot"));
     }
     Ok(())
 }
 
-/// The entries with the place before them. Those that the snapshot covers are a tail for followers, if they reach it.
+/// Returns the entries and the position before them. Entries that the snapshot covers are kept as a tail for followers,
+/// if they reach up to it.
 fn continuing(snapshot: Position, mut entries: Vec<Entry>) -> Result<(Position, Vec<Entry>), Error> {
     let follow = |pair: &[Entry]| pair[1].index == pair[0].index + 1 && pair[1].term >= pair[0].term;
     if !entries.windows(2).all(follow) {
-        return Err(unfit("the entries do not follow each other"));
+        return Err(inconsistent("the entries are not consecutive"));
     }
     let (Some(first), Some(last)) = (entries.first(), entries.last()) else {
         return Ok((snapshot, entries));
@@ -65,17 +67,17 @@ fn continuing(snapshot: Position, mut entries: Vec<Entry>) -> Result<(Position, 
         return Ok((snapshot, Vec::new()));
     }
     if first.index > snapshot.index + 1 {
-        return Err(unfit("entries after the snapshot are missing"));
+        return Err(inconsistent("entries after the snapshot are missing"));
     }
     if first.index == snapshot.index + 1 {
         if first.term < snapshot.term {
-            return Err(unfit("the entries do not continue the snapshot"));
+            return Err(inconsistent("the entries do not continue the snapshot"));
         }
         return Ok((snapshot, entries));
     }
     let covered = &entries[(snapshot.index - first.index) as usize];
     if covered.term != snapshot.term {
-        return Err(unfit("the entries do not continue the snapshot"));
+        return Err(inconsistent("the entries do not continue the snapshot"));
     }
     let before = entries.remove(0);
     let before = Position {
@@ -87,17 +89,17 @@ fn continuing(snapshot: Position, mut entries: Vec<Entry>) -> Result<(Position, 
 
 fn fit(mut hard_state: HardState, last_term: u64, commit: u64) -> Result<HardState, Error> {
     if hard_state == HardState::default() {
-        // A founder has a snapshot and nothing else.
+        // A founding member has only a snapshot.
         hard_state.term = last_term;
     }
     if hard_state.term < last_term {
-        return Err(unfit("the hard state is older than the log"));
+        return Err(inconsistent("the hard state is older than the log"));
     }
     hard_state.commit = commit;
     Ok(hard_state)
 }
 
-fn unfit(problem: &'static str) -> Error {
+fn inconsistent(problem: &'static str) -> Error {
     Error::InconsistentState { problem }
 }
 
@@ -109,11 +111,11 @@ mod tests {
     use crate::bootstrap;
     use crate::tests::cluster::{entry, hard_state};
 
-    fn begin(start: Start) -> Result<Memory, Error> {
+    fn begin(start: Start) -> Result<MemoryStorage, Error> {
         memory(start, &Settings::new(1, 0))
     }
 
-    /// A snapshot at 10 in term 3, and entries from `first` to 15.
+    /// Builds a snapshot at index 10 in term 3, and entries from `first` to 15.
     fn compacted(first: u64) -> Start {
         let mut snapshot = bootstrap(&[1], Vec::new());
         (snapshot.mut_metadata().index, snapshot.mut_metadata().term) = (10, 3);
@@ -149,18 +151,18 @@ mod tests {
 
     #[test]
     fn what_does_not_fit_together_is_refused() {
-        let unfit = |change: fn(&mut Start)| {
+        let inconsistent = |change: fn(&mut Start)| {
             let mut start = compacted(5);
             change(&mut start);
             assert!(matches!(begin(start), Err(Error::InconsistentState { .. })));
         };
-        unfit(|start| start.entries = compacted(13).entries);
-        unfit(|start| start.entries.remove(7).clear_data());
-        unfit(|start| start.entries[8].term = 2);
-        unfit(|start| start.snapshot.mut_metadata().term = 2);
-        unfit(|start| start.hard_state.term = 3);
-        unfit(|start| start.snapshot = Snapshot::default());
-        unfit(|start| start.snapshot = bootstrap(&[2, 3], Vec::new()));
-        unfit(|start| start.snapshot.mut_metadata().mut_conf_state().voters.clear());
+        inconsistent(|start| start.entries = compacted(13).entries);
+        inconsistent(|start| start.entries.remove(7).clear_data());
+        inconsistent(|start| start.entries[8].term = 2);
+        inconsistent(|start| start.snapshot.mut_metadata().term = 2);
+        inconsistent(|start| start.hard_state.term = 3);
+        inconsistent(|start| start.snapshot = Snapshot::default());
+        inconsistent(|start| start.snapshot = bootstrap(&[2, 3], Vec::new()));
+        inconsistent(|start| start.snapshot.mut_metadata().mut_conf_state().voters.clear());
     }
 }
