@@ -1,6 +1,6 @@
 //! Offers that are held too long: what is rescinded, for whom, and what it costs the others.
 
-use super::city::{City, Habit};
+use super::workload_simulation::{City, Habit};
 use super::{World, check};
 use crate::Config;
 

@@ -6,16 +6,15 @@
 //! and reads answered, unless a script begins with `> manual`; wakes are shown after `> wakes`.
 
 mod accept;
-mod access;
 mod agents;
 mod allocate;
-mod asking;
-mod city;
+mod authorization;
 mod demand;
 mod drain;
 mod executors;
 mod explain;
 mod failover;
+mod framework_state;
 mod frameworks;
 mod gangs;
 mod gangs_random;
@@ -33,16 +32,17 @@ mod ownership;
 mod random;
 mod reconcile;
 mod registry;
+mod request_forwarding;
 mod revocable;
 mod roles;
 mod scale;
+mod script_resources;
 mod secrets;
-mod state;
+mod state_model;
 mod transcript;
-mod twin;
 mod updates;
 mod views;
-mod words;
+mod workload_simulation;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::fmt::Write as _;
@@ -157,7 +157,7 @@ fn uuid_text(uuid: Option<&Vec<u8>>) -> String {
     uuid.map(|uuid| format!(" #{}", uuid[0])).unwrap_or_default()
 }
 
-use words::resources;
+use script_resources::resources;
 
 fn resources_text(list: &[v1::Resource]) -> String {
     // The role of everybody goes without saying.
@@ -245,7 +245,7 @@ impl World {
             _ => {}
         }
         if let Some(who) = line.strip_prefix("as ") {
-            self.caller = access::caller(who);
+            self.caller = authorization::caller(who);
             return;
         }
         if let Some(setting) = line.strip_prefix("config ") {
@@ -469,7 +469,7 @@ impl World {
     /// - `operator quotas a=cpus,1/cpus,2;ports,3 a/b=/ [force=yes] [dry-run=yes]` (guarantees, then limits), `operator weights a=2`
     /// - `only=a:rack~r1` and `min=cpus,2` of a SUBSCRIBE or UPDATE_FRAMEWORK, `attributes=rack:r1` and `domain=eu/a` of an agent
     /// - `f1 requests [cpus,4] [count=2] [on=a1] [role=a]`, `operator explains f1 [role=a]`, `operator explains role=a`
-    /// - `operator has a1 reserve:cpus(web!),1`: any operation, see [`words`]
+    /// - `operator has a1 reserve:cpus(web!),1`: any operation, see [`script_resources`]
     /// - `operator listens [after=3] [since=1000]`: GET_EVENTS
     /// - `operator requests f1 GET /v1/services [timeout=5000]`
     /// - `operator gone a1`, `operator teardown f1`, `operator kills f1/t1`, `operator gets GET_AGENTS`

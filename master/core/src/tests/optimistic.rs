@@ -1,7 +1,7 @@
 //! Optimistic offers: who sees what, who has it, and what who lost hears.
 
 use super::check;
-use super::city::{City, Habit};
+use super::workload_simulation::{City, Habit};
 
 #[test]
 fn who_accepts_first_has_it_and_who_lost_is_told_so() {

@@ -7,7 +7,7 @@ use proffer_proto::state::answer::Body;
 use proffer_proto::v1::environment::{Variable, variable};
 use proffer_proto::v1::{self, scheduler};
 
-use super::access::world;
+use super::authorization::world;
 use super::{Words, World};
 use crate::{Answer, Caller, Input, TaskScope};
 

@@ -7,7 +7,7 @@ use proffer_proto::link;
 use proptest::prelude::*;
 
 use super::World;
-use super::twin::Twin;
+use super::state_model::Twin;
 use super::views::Album;
 use crate::{Answer, Config, ConnectionId, Effect, RequestId, StreamId};
 

@@ -3,13 +3,13 @@
 pub(crate) mod cluster;
 mod disk;
 mod elections;
-mod garbage;
 mod histories;
+mod invalid_messages;
 mod membership;
 mod persistence;
 mod pitfalls;
 #[cfg(feature = "planted-bugs")]
-mod planted;
+mod planted_bugs;
 mod reads;
 mod replication;
 mod snapshots;

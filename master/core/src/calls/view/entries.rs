@@ -10,7 +10,7 @@ use prost::Message as _;
 
 use super::{Agent, Detail, View, encoded_task, messages};
 use crate::state::agent::Phase;
-use crate::state::slots::{AgentSlot, FrameworkSlot, Slot as _, TaskSlot};
+use crate::state::slots::{AgentSlot, FrameworkSlot, TaskSlot};
 use crate::state::task_record::TaskRecord;
 
 /// An upper estimate of a typical entry's encoded size.

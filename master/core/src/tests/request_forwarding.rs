@@ -59,7 +59,7 @@ fn who_asks_is_told_when_there_will_be_no_answer() {
          > 1302ms operator requests f1 get /health
            answer rejected: `ask.method` is "get"; accepted: an HTTP method, such as GET
          > 1303ms operator requests f1 GET health
-           answer rejected: `ask.path` is no path; accepted: `/` and up to 8192 visible ASCII characters
+           answer rejected: `ask.path` is not a valid path; accepted: `/` and up to 8192 visible ASCII characters
          > 1304ms operator requests f1 GET /health timeout=0
            answer rejected: `ask.timeout.nanoseconds` is 0; accepted: 1 to 120000000000"#,
     );
