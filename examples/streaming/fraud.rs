@@ -61,7 +61,7 @@ impl Process<i64, Payment> for CardTestingDetector {
             context.cancel(Timer::Event(tried_at + SOON));
             if payment.cents >= LARGE && payment.at <= tried_at + SOON {
                 let (card, cents) = (payment.card, payment.cents);
-                context.give(&Alert { card, tried_at, cents });
+                context.emit(&Alert { card, tried_at, cents });
             }
         }
         if payment.cents < SMALL {

@@ -25,5 +25,5 @@ fn state_is_opened_only_by_plans_of_its_version() {
     job.begin(1);
     assert_eq!(job.exits(), [Some(Exit::Program)], "{}", job.logs());
     let words = job.last_words().unwrap().text;
-    assert!(words.contains("write `SET planner_version = 2;`"), "{words}");
+    assert!(words.contains("add `SET planner_version = 2;`"), "{words}");
 }

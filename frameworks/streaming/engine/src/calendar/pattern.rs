@@ -350,7 +350,10 @@ mod tests {
             ("dd. ä", 'ä'),
         ] {
             let message = TimePattern::new(pattern).unwrap_err();
-            assert!(message.starts_with(&format!("`{letter}` means nothing")), "{message}");
+            assert!(
+                message.starts_with(&format!("unknown pattern letter `{letter}`")),
+                "{message}"
+            );
         }
         assert!(TimePattern::new("hh:mm").unwrap().check_reading().is_err());
         assert!(TimePattern::new("hh:mm a").unwrap().check_reading().is_ok());

@@ -55,7 +55,7 @@ pub fn substitute(script: &str, values: &BTreeMap<String, String>) -> Result<Str
                 }
                 if text.len() > BYTES_MAX {
                     return refuse(format!(
-                        "script exceeds {BYTES_MAX} bytes after substituting its parameters"
+                        "script has more than {BYTES_MAX} bytes after substituting its parameters"
                     ));
                 }
                 used.insert(name);
@@ -129,11 +129,11 @@ mod tests {
     fn what_has_no_value_is_shown_at_its_place() {
         assert_eq!(
             with("SELECT n\nFROM ü${a}${in}", &[("a", "x"), ("out", "/x")]).unwrap_err(),
-            "line 2, column 11: the parameter in has no value; there is one for: a, out\n  FROM ü${a}${in}\n            ^"
+            "line 2, column 11: parameter `in` has no value; values were given for: a, out\n  FROM ü${a}${in}\n            ^"
         );
         let unused = with("SELECT ${a}", &[("a", "1"), ("b", "2")]).unwrap_err();
         assert!(
-            unused.starts_with("line 1, column 1: there is a value for b, but no ${b} in"),
+            unused.starts_with("line 1, column 1: a value is given for `b`, but the script has no parameter ${b}"),
             "{unused}"
         );
         let long = "x".repeat(BYTES_MAX / 2);

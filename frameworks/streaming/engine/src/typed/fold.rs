@@ -174,7 +174,7 @@ where
             }
         }
         if let (false, Some(late)) = (taken, self.0.late) {
-            context.give_to(late, record);
+            context.emit_to(late, record);
         }
         if windows.0.is_empty() {
             context.forget();
@@ -196,7 +196,7 @@ where
             let ends = timer == over(open.end) || (is_session && timer == session_over(open.end));
             let value = if ends { (self.0.give)(&open.folded) } else { None };
             if let Some(value) = value {
-                context.give(&InWindow {
+                context.emit(&InWindow {
                     key: context.key().clone(),
                     start: Timestamp::from_millis(open.start),
                     end: Timestamp::from_millis(open.end),

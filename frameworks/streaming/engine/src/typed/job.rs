@@ -51,7 +51,7 @@ pub enum JobError {
     #[error("{0}")]
     Window(&'static str),
     /// A side output is read that its step does not have, or that has another record type.
-    #[error("{0}: the step has no such side output of this type; create one with Windowed::late or Context::give_to")]
+    #[error("{0}: the step has no such side output of this type; create one with Windowed::late or Context::emit_to")]
     Side(String),
 }
 

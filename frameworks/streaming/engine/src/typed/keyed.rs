@@ -221,7 +221,7 @@ where
 
     fn record(&mut self, record: &T, state: &mut S, context: &mut Context<'_, K, U>) {
         for made in (self.make)(state, record) {
-            context.give(&made);
+            context.emit(&made);
         }
     }
 }
@@ -239,7 +239,7 @@ impl<K, T: Record + Clone, F: FnMut(&T, &T) -> T + 'static> Process<K, T> for Re
             Some(before) => (self.combine)(before, record),
             None => record.clone(),
         };
-        context.give(&combined);
+        context.emit(&combined);
         kept.0 = Some(combined);
     }
 }

@@ -46,7 +46,7 @@ use crate::operator::Output;
 ///     }
 ///
 ///     fn timer(&mut self, _: Timer, seen: &mut Seen, context: &mut Context<'_, String, Self::Output>) {
-///         context.give(&(context.key().clone(), seen.last));
+///         context.emit(&(context.key().clone(), seen.last));
 ///         context.forget();
 ///     }
 /// }
@@ -130,7 +130,7 @@ impl<K, O: Record> Context<'_, K, O> {
     }
 
     /// Emits a record.
-    pub fn give(&mut self, record: &O) {
+    pub fn emit(&mut self, record: &O) {
         self.effects.rows.push(record);
         if self.effects.rows.is_full() {
             self.effects
@@ -143,8 +143,20 @@ impl<K, O: Record> Context<'_, K, O> {
 
     /// Emits a record to a side output, which [`Stream::side_output`](super::Stream::side_output) reads. It is dropped if there is no
     /// reader.
-    pub fn give_to<S: Record>(&mut self, side: Side<S>, record: &S) {
+    pub fn emit_to<S: Record>(&mut self, side: Side<S>, record: &S) {
         self.effects.sides.give(side, record, self.output);
+    }
+
+    /// The former name of [`Context::emit`].
+    #[deprecated(note = "renamed to `emit`")]
+    pub fn give(&mut self, record: &O) {
+        self.emit(record);
+    }
+
+    /// The former name of [`Context::emit_to`].
+    #[deprecated(note = "renamed to `emit_to`")]
+    pub fn give_to<S: Record>(&mut self, side: Side<S>, record: &S) {
+        self.emit_to(side, record);
     }
 
     /// Sends the record, or in a timer the key, to the job's [dead letters](super::Flow::dead_letters). The last reason

@@ -12,7 +12,7 @@ use crate::dataflow::rejected_schema;
 use crate::operator::Output;
 use crate::operators::aggregate::LATE;
 
-/// A side output of a step. [`Context::give_to`](super::Context::give_to) and [`Windowed::late`](super::Windowed::late)
+/// A side output of a step. [`Context::emit_to`](super::Context::emit_to) and [`Windowed::late`](super::Windowed::late)
 /// write to it, and [`Stream::side_output`](super::Stream::side_output) reads it.
 ///
 /// ```

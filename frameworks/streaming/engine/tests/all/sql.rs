@@ -132,11 +132,10 @@ fn steps_that_wait_for_an_end_that_never_comes_are_told() {
     };
     let found = endless("connector = 'files', path = '/clicks'");
     assert_eq!(found.len(), 2, "{found:?}");
-    assert!(
-        found[0]
-            .starts_with("out.group gives its rows at the end of the input, and clicks has no end: GROUP BY a window")
-    );
-    assert!(found[1].starts_with("out.4.first gives"), "{found:?}");
+    assert!(found[0].starts_with(
+        "out.group emits its rows only at the end of the input, but source clicks is unbounded; also group"
+    ));
+    assert!(found[1].starts_with("out.4.first emits"), "{found:?}");
     assert_eq!(
         endless("connector = 'files', path = '/clicks', bounded = TRUE"),
         Vec::<String>::new()
@@ -157,10 +156,10 @@ fn windows_over_a_table_without_an_end_change_unless_the_job_was_there_before() 
     };
     let refused = sql::plan(&script("")).unwrap_err().to_string();
     assert!(
-        refused.contains("changes its rows as long as prices goes on"),
+        refused.contains("over the unbounded source prices produces updates"),
         "{refused}"
     );
-    assert!(refused.contains("Its windows are of rows that change"), "{refused}");
+    assert!(refused.contains("windows over a table produce updates"), "{refused}");
     let before = sql::plan_accepted(&script("")).unwrap();
     assert!(before.nodes.iter().all(|node| node.name != "prices.latest"));
     assert!(sql::plan(&script(", bounded = TRUE")).is_ok());
@@ -319,12 +318,12 @@ fn a_clause_that_would_be_ignored_is_refused_unless_the_job_is_stored() {
         ("MAX_BY(url, price ORDER BY bidder) FROM bid".to_owned(), "ORDER BY"),
         (
             "ARRAY_AGG(DISTINCT url ORDER BY price) FROM bid".to_owned(),
-            "by its value",
+            "only use the aggregated value",
         ),
-        ("COUNT(*) FROM bid GROUP BY 2".to_owned(), "names no selected"),
+        ("COUNT(*) FROM bid GROUP BY 2".to_owned(), "is not in the select list"),
         (
             "SUM(price) OVER (ORDER BY PROCTIME() DESC) FROM bid".to_owned(),
-            "without DESC",
+            "cannot be combined with DESC",
         ),
         (format!("LAG(price) FILTER (WHERE price > 1) {over} FROM bid"), "FILTER"),
         (format!("RANK(price) {over} FROM bid"), "arguments"),
@@ -336,15 +335,15 @@ fn a_clause_that_would_be_ignored_is_refused_unless_the_job_is_stored() {
         ),
         (
             format!("part FROM bid LEFT JOIN {unnest} ON part <> 'a'"),
-            "UNNEST is joined by",
+            "UNNEST only supports",
         ),
         (
             format!("part FROM bid FULL JOIN {unnest} ON TRUE"),
-            "UNNEST is joined by",
+            "UNNEST only supports",
         ),
         (
             format!("part FROM bid JOIN {unnest} USING (url)"),
-            "UNNEST is joined by",
+            "UNNEST only supports",
         ),
     ] {
         let script = format!("{TABLES}INSERT INTO output SELECT {query}");

@@ -29,7 +29,7 @@ fn lookups_windows_and_time_spans_need_no_retractions_and_no_unbounded_state() {
     ] {
         let plan = sql::explain(&format!("{TABLES} INSERT INTO appended {query}"));
         let plan = plan.unwrap_or_else(|error| panic!("{error}"));
-        assert!(!plan.contains("for ever") && !plan.contains("without limit"), "{plan}");
+        assert!(!plan.contains("unbounded state"), "{plan}");
     }
 }
 
@@ -66,18 +66,24 @@ fn version_1_keeps_its_steps_with_state() {
 #[test]
 fn a_refusal_names_the_cause() {
     for (condition, message) in [
-        ("EXISTS (SELECT 1 FROM b WHERE b.k < a.kk)", "a has no column kk"),
+        ("EXISTS (SELECT 1 FROM b WHERE b.k < a.kk)", "`a` has no column `kk`"),
         (
             "EXISTS (SELECT 1 FROM b WHERE b.k < a.k AND b.kk = 1)",
-            "b has no column kk",
+            "`b` has no column `kk`",
         ),
-        ("k IN (SELECT id, k FROM b)", "they have 1 and 2"),
-        ("k = (SELECT id, k FROM b)", "one column; this one has 2"),
-        ("(id, k) < ANY (SELECT id, k FROM b)", "a row value is compared"),
-        ("k = (SELECT SUM(a.id) FROM b)", "must use a column of the subquery"),
+        (
+            "k IN (SELECT id, k FROM b)",
+            "has 1 columns, but its subquery returns 2",
+        ),
+        ("k = (SELECT id, k FROM b)", "one column, but this one returns 2"),
+        (
+            "(id, k) < ANY (SELECT id, k FROM b)",
+            "a row value can only be compared",
+        ),
+        ("k = (SELECT SUM(a.id) FROM b)", "must use a column of that subquery"),
         (
             "EXISTS (WITH w AS (SELECT * FROM b WHERE b.k = a.k) SELECT 1 FROM w)",
-            "k is a column of the outer query",
+            "cannot reference outer column `k`",
         ),
     ] {
         let script = format!("{TABLES} INSERT INTO o SELECT id FROM a WHERE {condition}");

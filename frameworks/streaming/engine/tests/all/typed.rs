@@ -265,7 +265,7 @@ impl Process<i64, Bid> for Pauses {
         *seen.entry(bid.ts).or_default() += 1;
         context.set(Timer::Event(bid.ts + GAP));
         if bid.price < 1_000 {
-            context.give_to(CHEAP, &(bid.price, bid.ts));
+            context.emit_to(CHEAP, &(bid.price, bid.ts));
         }
     }
 
@@ -275,7 +275,7 @@ impl Process<i64, Bid> for Pauses {
         // Everything up to now was seen: is there none behind `last`?
         if seen.range(last..=now).nth(1).is_none() {
             let later = seen.split_off(&(last + Duration::from_millis(1)));
-            context.give(&(*context.key(), last, seen.values().sum()));
+            context.emit(&(*context.key(), last, seen.values().sum()));
             *seen = later;
         }
         if seen.is_empty() {
@@ -454,7 +454,7 @@ fn timers_of_the_clock_wake_a_key_that_nothing_comes_for() {
         }
 
         fn timer(&mut self, _: Timer, state: &mut i64, context: &mut Context<'_, i64, i64>) {
-            context.give(state);
+            context.emit(state);
         }
     }
     let heard = Collected::new();
@@ -694,7 +694,7 @@ fn lines_have_a_time_when_they_are_records() {
     });
     let error = shared.graph().unwrap_err().to_string();
     assert!(
-        error.starts_with("lines/count needs event time, which the records of lines do not say"),
+        error.starts_with("lines/count requires event time, but the records of lines have none"),
         "{error}"
     );
 }
@@ -732,21 +732,21 @@ fn a_program_that_is_no_job_is_refused_with_what_is_wrong() {
     );
     assert_eq!(
         refused(|flow| drop(flow.source("bids", Origin::rows([1_i64]).with("rate", 5)))),
-        "bids: rate: expected no options: only connectors have them"
+        "bids: rate: expected no options, because only built-in connectors have them"
     );
     assert_eq!(
         refused(|flow| {
             let numbers = flow.source("numbers", Origin::rows([1_i64]));
             numbers.sink("numbers", Destination::connector("blackhole"));
         }),
-        "two steps are called numbers: a name is had once"
+        "the step name `numbers` is used more than once"
     );
     assert_eq!(
         refused(|flow| {
             let bids = "CREATE SOURCE bid (auction INT) WITH (connector = 'generator'); SELECT auction FROM bid";
             drop(flow.query::<Top>("top", bids));
         }),
-        "top: auction is INT, and the record wants BIGINT: CAST it"
+        "top: column `auction` has type INT, but the record expects BIGINT; use CAST"
     );
     let window = Job::new("job", |flow| {
         let readings = flow.source("readings", Origin::rows([reading(1, 1, 1)]));

@@ -416,26 +416,23 @@ fn a_sink_that_keeps_its_rows_refuses_those_that_change_and_says_what_to_write()
     let message = refused("SELECT shop, COUNT(*) FROM sales GROUP BY shop", plain);
     assert_eq!(
         message,
-        "totals takes rows that stay as they are, and GROUP BY shop changes its rows as long as sales goes on. GROUP BY a window \
-         as well, such as TUMBLE(ts, INTERVAL '1' MINUTE); or write to a sink that takes changes: one with operation = 'op', which \
-         adds a column that says what happened, or kafka with key = 'shop'"
+        "totals requires append-only input, but GROUP BY shop over the unbounded source sales produces updates; also \
+         group by a window, such as TUMBLE(ts, INTERVAL '1' MINUTE); or write to a sink that accepts updates: one \
+         with operation = 'op', which adds a column with the kind of change, or kafka with key = 'shop'"
     );
     let message = refused(
         "SELECT a.shop, b.amount FROM sales a LEFT JOIN sales b ON a.city = b.city",
         plain,
     );
     assert!(
-        message.contains("a join changes its rows") && message.contains("Compare the event times"),
+        message.contains("a join over the unbounded source") && message.contains("bound the event times"),
         "{message}"
     );
     let message = refused("SELECT shop, amount FROM sales ORDER BY amount LIMIT 3", plain);
-    assert!(message.contains("the choice of the first rows"), "{message}");
+    assert!(message.contains("a top-N query"), "{message}");
     let times = "SELECT shop, n, NOW() FROM (SELECT shop, COUNT(*) AS n FROM sales GROUP BY shop) AS t";
     let message = refused(times, "connector = 'print'");
-    assert!(
-        message.contains("is something else when a row is taken back"),
-        "{message}"
-    );
+    assert!(message.contains("is non-deterministic"), "{message}");
 }
 
 #[cfg(feature = "kafka")]
@@ -446,7 +443,8 @@ fn a_sink_with_a_key_refuses_a_query_that_has_several_rows_for_one() {
     let message = refused(query, kafka);
     assert_eq!(
         message,
-        "totals has one row for each city, and the query may have several: they are told apart by shop: key = 'shop'"
+        "sink `totals` has the key city, but the query may return several rows per key; its rows are unique by shop, \
+         so use key = 'shop'"
     );
 }
 
@@ -471,11 +469,11 @@ fn a_plan_says_which_steps_give_changes_and_grow_without_limit() {
     };
     assert_eq!(
         group(&script("")),
-        "totals.group: group by shop: SUM(amount) AS amount (gives changes, grows without limit)"
+        "totals.group: group by shop: SUM(amount) AS amount (emits updates, unbounded state)"
     );
     assert_eq!(
         group(&script("SET state_ttl = '1 day';")),
-        "totals.group: group by shop: SUM(amount) AS amount (gives changes, forgets after 1 d)"
+        "totals.group: group by shop: SUM(amount) AS amount (emits updates, state TTL 1 d)"
     );
     let error = sql::plan(&script("SET state_ttl = 'long';")).unwrap_err();
     assert!(error.message.contains("'1 day'"), "{error}");
@@ -488,6 +486,6 @@ fn a_job_of_a_former_version_answers_at_the_end_of_its_input() {
         CREATE SINK totals WITH (connector = 'files', path = '/totals') AS SELECT shop, COUNT(*) AS n FROM sales GROUP BY shop";
     assert!(sql::plan(script).is_err());
     let plan = sql::plan_at_end(script).unwrap();
-    assert!(plan.explain().contains("(its rows come at the end of the input)"));
+    assert!(plan.explain().contains("(emitted at the end of the input)"));
     assert_eq!(plan.endless().len(), 1);
 }
