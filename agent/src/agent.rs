@@ -35,8 +35,8 @@ use crate::container::networks;
 use crate::core::{Core, Effect, Input, Settings, capacity};
 use crate::driver::{Clock, Driver, RandomIds};
 use crate::event::Event;
-use crate::launch::launcher::{Endpoint, Launcher, Launches};
-use crate::launch::persistent_volumes::Persistent;
+use crate::launch::launcher::{Endpoint, LaunchMetrics, Launcher};
+use crate::launch::persistent_volumes::PersistentVolumes;
 use crate::link;
 use crate::logging;
 use crate::monitor::{housekeeping, network};
@@ -146,7 +146,7 @@ pub async fn run(config: Config, mut stop: mpsc::Receiver<Stop>) -> Result<(), E
     let identity = Identity::open(layout.certificate(), config.join_token.as_deref(), access.clone())?;
     let (containerizer, notes) = Containerizer::open(containerizer::Config {
         runtime_dir: config.runtime_dir.clone(),
-        fallback_shim_dir: layout.launcher(),
+        fallback_shim_dir: layout.shim_dir(),
         cgroup_root: config.cgroup_root.clone(),
         isolation: config.isolation.clone(),
         pids_max_default: config.pids_max,
@@ -168,7 +168,7 @@ pub async fn run(config: Config, mut stop: mpsc::Receiver<Stop>) -> Result<(), E
         true => tracing::info!(isolator = "disk", text = disk.note(), "isolation"),
         false => tracing::warn!(isolator = "disk", text = disk.note(), "isolation is not enforced"),
     }
-    let persistent = Persistent::open(&layout, config.disk, saved.volumes.as_ref());
+    let persistent = PersistentVolumes::open(&layout, config.disk, saved.volumes.as_ref());
     let persistent = persistent.map_err(system(format!("make volumes below {}", layout.work_dir().display())))?;
     let listener = proffer_http::listen(config.listen);
     let listener = listener.map_err(|source| Error::Listen {
@@ -226,7 +226,7 @@ pub async fn run(config: Config, mut stop: mpsc::Receiver<Stop>) -> Result<(), E
         start_permits: Arc::new(Semaphore::new((parallel * 2).max(4))),
         fetcher: fetcher.map_err(system(format!("open {}", fetched.display())))?,
         images,
-        launches: Launches::default(),
+        launches: LaunchMetrics::default(),
         cancellations: Mutex::default(),
         pod_lock: Mutex::default(),
     });
@@ -278,7 +278,7 @@ pub async fn run(config: Config, mut stop: mpsc::Receiver<Stop>) -> Result<(), E
     if let Ok(Some(_open)) = &outcome {
         // The link ends when its last messages are out and the master has closed the stream.
         let _ = tokio::time::timeout(FAREWELL, &mut link).await;
-        stopping.persistent.let_go(&stopping.layout);
+        stopping.persistent.release_mounts(&stopping.layout);
         if let Err(error) = stopping.networks.leave() {
             tracing::warn!(%error, "the rules of the default network cannot be removed");
         }

@@ -21,12 +21,12 @@ use crate::core::{
 };
 use crate::event::{Event, Stream};
 use crate::faults;
-use crate::launch::launcher::queues::{Ended, Layouts, Releases, Resizes};
+use crate::launch::launcher::queues::{Cleanup, CleanupQueue, ResizeQueue, VolumeQueue};
 use crate::launch::launcher::{self, Launcher};
 use crate::monitor::checks;
 use crate::monitor::usage::{Meter, Sandbox};
 use crate::spec::{ContainerId, Exit};
-use crate::storage::checkpoint::{Checkpoint, Need, journal};
+use crate::storage::checkpoint::{Checkpoint, Durability, journal};
 use full_disk::FullDisk;
 
 const SIGTERM: i32 = 15;
@@ -59,9 +59,9 @@ pub(crate) struct Driver {
     next_ticket: u64,
     sandboxes: HashMap<ContainerId, Sandbox>,
     clock: Clock,
-    releases: Releases,
-    resizes: Resizes,
-    layouts: Layouts,
+    releases: CleanupQueue,
+    resizes: ResizeQueue,
+    layouts: VolumeQueue,
     executors: Executors,
     meter: Meter,
     full_disk: FullDisk,
@@ -92,9 +92,9 @@ impl Driver {
                 sandboxes.insert(executor.container.clone(), Sandbox::new(path, resources));
             }
         }
-        let releases = Releases::start(Arc::clone(&launcher));
-        let resizes = Resizes::start(Arc::clone(&launcher), events.clone());
-        let layouts = Layouts::start(Arc::clone(&launcher), events.clone());
+        let releases = CleanupQueue::start(Arc::clone(&launcher));
+        let resizes = ResizeQueue::start(Arc::clone(&launcher), events.clone());
+        let layouts = VolumeQueue::start(Arc::clone(&launcher), events.clone());
         Self {
             core,
             launcher,
@@ -263,16 +263,16 @@ impl Driver {
 
     /// Writes the checkpoints of a step and carries out the rest, or lets it wait.
     fn route(&mut self, effects: Vec<Effect>) {
-        let (mut records, mut rest, mut need) = (Vec::new(), Vec::new(), Need::Nothing);
+        let (mut records, mut rest, mut need) = (Vec::new(), Vec::new(), Durability::Nothing);
         let (mut gates, mut launches) = (Vec::new(), Vec::new());
         for effect in effects {
             match effect {
                 Effect::Checkpoint(record) => {
-                    need = Need::Durable;
+                    need = Durability::Durable;
                     records.push(record);
                 }
                 Effect::Write(record) => {
-                    need = need.max(Need::Written);
+                    need = need.max(Durability::Written);
                     records.push(record);
                 }
                 Effect::Note(record) => records.push(record),
@@ -287,7 +287,7 @@ impl Driver {
             }
         }
         let mut is_written = true;
-        if need > Need::Nothing {
+        if need > Durability::Nothing {
             self.next_ticket += 1;
             is_written = self.checkpoint.append(records, need, self.next_ticket, gates);
         } else if !records.is_empty() {
@@ -339,11 +339,11 @@ impl Driver {
             Effect::CancelLaunch(container) => self.abandon(container),
             Effect::Release(container) => {
                 let sandbox = self.sandboxes.remove(&container).map(|sandbox| sandbox.path);
-                self.releases.push(Ended::Container(container), sandbox);
+                self.releases.push(Cleanup::Container(container), sandbox);
             }
             Effect::ReleasePod(pod) => {
                 let sandbox = self.sandboxes.remove(&pod).map(|sandbox| sandbox.path);
-                self.releases.push(Ended::Pod(pod), sandbox);
+                self.releases.push(Cleanup::Pod(pod), sandbox);
             }
             Effect::Resize(order) => {
                 self.executors.resizes.0 += 1;

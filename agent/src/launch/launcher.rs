@@ -27,7 +27,7 @@ use crate::container::users;
 use crate::core::{FailureKind, Input, LaunchFailure, LaunchRequest, ResourceShare, Start};
 use crate::event::Event;
 use crate::faults;
-use crate::launch::persistent_volumes::Persistent;
+use crate::launch::persistent_volumes::PersistentVolumes;
 use crate::launch::task_spec;
 use crate::spec::{ContainerId, ContainerSpec, Resources, User};
 use crate::storage::checkpoint::layout::Layout;
@@ -36,7 +36,7 @@ use crate::storage::fetcher::Fetcher;
 use crate::storage::sandbox::{self, Parent, files};
 
 pub(crate) use container_spec::{Endpoint, SpecRequest, sandbox_path};
-pub(crate) use metrics::Launches;
+pub(crate) use metrics::LaunchMetrics;
 
 /// Launches containers, and owns the components that a launch needs.
 #[derive(Debug)]
@@ -47,14 +47,14 @@ pub(crate) struct Launcher {
     pub(crate) disk: Disk,
     /// Serializes the creation of pod directories.
     pub(crate) pod_lock: Mutex<()>,
-    pub(crate) persistent: Persistent,
+    pub(crate) persistent: PersistentVolumes,
     pub(crate) networks: Networks,
     pub(crate) endpoint: Endpoint,
     /// Limits concurrent starts: more than a few per CPU only slow each other down.
     pub(crate) start_permits: Arc<Semaphore>,
     pub(crate) fetcher: Fetcher,
     pub(crate) images: Images,
-    pub(crate) launches: Launches,
+    pub(crate) launches: LaunchMetrics,
     /// The cancellation signal of each launch in progress.
     pub(crate) cancellations: Mutex<HashMap<ContainerId, watch::Sender<bool>>>,
 }
@@ -149,7 +149,7 @@ impl Launcher {
         path: &str,
         read: impl FnOnce(&Layout) -> Result<T, files::Error>,
     ) -> Result<T, files::Error> {
-        files::show(&self.layout, &self.disk, path)?;
+        files::mount_for_reading(&self.layout, &self.disk, path)?;
         read(&self.layout)
     }
 
@@ -194,7 +194,7 @@ impl Launcher {
     fn start(&self, launch: &Launch, spec: &ContainerSpec, gate: oneshot::Receiver<()>) -> Result<u32, LaunchFailure> {
         self.images.checkpoint(&spec.id).map_err(failed)?;
         if spec.image.is_some() {
-            sandbox::share(spec).map_err(|error| failed(format!("cannot set the mode of the sandbox: {error}")))?;
+            sandbox::share(spec).map_err(|error| failed(format!("failed to set the mode of the sandbox: {error}")))?;
         }
         self.report_networks(launch);
         let launched = self
@@ -306,7 +306,7 @@ fn image_failure(spec: &ContainerSpec, error: &LaunchError) -> String {
     }
     let problem = match rustix::io::Errno::from_raw_os_error(error.errno) {
         rustix::io::Errno::NOENT => "not found in the image",
-        rustix::io::Errno::NOEXEC => "is for another processor, or is no program",
+        rustix::io::Errno::NOEXEC => "is built for another CPU architecture, or is not an executable",
         _ => &error.reason,
     };
     format!("{}: {problem}", spec.argv[0])

@@ -1,7 +1,7 @@
-//! Persistent volumes on the disk: made, given their limits, mounted, and removed.
+//! Persistent volumes on disk: creation, resizing, mounting and removal.
 //!
-//! Where a volume lies is named after the layout that it was made in, so that the data of one volume can never be taken for
-//! that of another, whatever has been forgotten. What nobody knows any more is told at start and left alone.
+//! A volume's path includes the layout version that created it, so a recreated volume can never get the data of an
+//! earlier one, even after state was lost. Unknown volumes are logged at startup and left alone.
 
 use std::collections::BTreeSet;
 use std::fs::File;
@@ -23,26 +23,26 @@ use crate::storage::disk::{Choice, Disk};
 
 /// The mode of a volume that is given to a task without an image.
 const MODE: u32 = 0o750;
-/// The mode with which the disk creates a volume, and which closes its parent.
+/// The mode of a new volume, and of a parent that keeps host users out.
 const ROOT_ONLY: u32 = 0o700;
 
 /// The volumes of one agent.
 #[derive(Debug)]
-pub(crate) struct Persistent {
+pub(crate) struct PersistentVolumes {
     disk: Disk,
-    /// One change at a time.
+    /// Serializes changes.
     changing: Mutex<()>,
 }
 
-impl Persistent {
-    /// Chooses what keeps volumes within their sizes, and tells of what is there but not known.
+impl PersistentVolumes {
+    /// Chooses the quota back end, and logs unknown volumes.
     ///
     /// # Errors
-    /// A back end that is named cannot be used, or a directory cannot be made.
+    /// The named back end is unusable, or a directory cannot be created.
     pub(crate) fn open(layout: &Layout, choice: Choice, known: Option<&Volumes>) -> io::Result<Self> {
         let disk = Disk::open_for_volumes(&layout.volumes(), layout.volume_images(), choice)?;
         let known = known.iter().flat_map(|known| known.volumes.iter().chain(&known.going));
-        let known: BTreeSet<PathBuf> = known.filter_map(|volume| place(layout, volume).ok()).collect();
+        let known: BTreeSet<PathBuf> = known.filter_map(|volume| volume_path(layout, volume).ok()).collect();
         for path in all(&layout.volumes())? {
             if !known.contains(&path) {
                 tracing::warn!(
@@ -51,45 +51,45 @@ impl Persistent {
                 );
             }
         }
-        Ok(Persistent {
+        Ok(PersistentVolumes {
             disk,
             changing: Mutex::default(),
         })
     }
 
-    /// What keeps volumes within their sizes.
+    /// Returns the quota back end.
     pub(crate) fn disk(&self) -> &Disk {
         &self.disk
     }
 
-    /// Makes a volume that is not there yet, and gives it its limit.
+    /// Creates a volume if it is missing, and sets its limit.
     fn ensure(&self, path: &Path, bytes: u64) -> io::Result<()> {
         let _changing = self.changing.lock();
         let made = path.parent().map_or(Ok(()), std::fs::create_dir_all);
         made.and_then(|()| self.disk.ensure(path, bytes))
     }
 
-    /// Reserves what could not be reserved before: an older agent did not, or the disk was full.
+    /// Preallocates the volumes that an older agent or a full disk left sparse.
     pub(crate) fn reserve_all(&self, layout: &Layout) {
         let _changing = self.changing.lock();
         for path in all(&layout.volumes()).unwrap_or_default() {
             if let Err(error) = self.disk.reserve(&path) {
-                tracing::debug!(path = %path.display(), %error, "the room of a volume cannot be reserved");
+                tracing::debug!(path = %path.display(), %error, "failed to preallocate a volume");
             }
         }
     }
 
-    /// Removes a volume with all that it holds.
+    /// Removes a volume and its data.
     fn remove(&self, layout: &Layout, volume: &Volume) -> Result<(), String> {
-        let path = place(layout, volume)?;
+        let path = volume_path(layout, volume)?;
         match self.disk.remove(&path) {
             Err(error) if error.kind() == io::ErrorKind::NotFound && !path.exists() => {}
             result => result.map_err(|error| {
-                let place = path.display();
-                format!("the volume is no more, but its data cannot be removed from {place}: {error}")
+                let volume_path = path.display();
+                format!("the volume was destroyed, but its data could not be removed from {volume_path}: {error}")
             })?,
         }
-        // Its parents go when nothing else is in them.
+        // Removes its empty parents.
         let _changing = self.changing.lock();
         for parent in path.ancestors().skip(1).take(2) {
             if std::fs::remove_dir(parent).is_err() {
@@ -99,20 +99,20 @@ impl Persistent {
         Ok(())
     }
 
-    /// The agent has left, and none of its containers is there any more: the data of volumes stays, their mounts need not.
-    pub(crate) fn let_go(&self, layout: &Layout) {
+    /// Unmounts all volumes and keeps their data, after the agent has left the cluster.
+    pub(crate) fn release_mounts(&self, layout: &Layout) {
         let _changing = self.changing.lock();
         for path in all(&layout.volumes()).unwrap_or_default() {
-            if let Err(error) = self.disk.let_go(&path) {
-                tracing::warn!(path = %path.display(), %error, "a volume stays mounted");
+            if let Err(error) = self.disk.release_mounts(&path) {
+                tracing::warn!(path = %path.display(), %error, "failed to unmount a volume");
             }
         }
     }
 
-    /// What a container mounts, with the owner and mode that its task needs.
+    /// Prepares a volume for a container, with the owner and mode that its task needs.
     ///
     /// # Errors
-    /// The volume cannot be made or given away, or its place makes no sense.
+    /// The volume cannot be created or chowned, or its mount path is invalid.
     pub(crate) fn mount(
         &self,
         layout: &Layout,
@@ -130,16 +130,16 @@ impl Persistent {
                 message: format!("container_path: another volume is mounted at `{}`", target.display()),
             });
         }
-        let path = place(layout, &mount.volume).map_err(failed)?;
+        let path = volume_path(layout, &mount.volume).map_err(failed)?;
         match self.ensure(&path, mount.volume.bytes) {
-            // It could not grow, which was said when it was to. What it holds is there.
+            // The failed resize was already reported, and the data is intact.
             Err(error) if error.kind() == io::ErrorKind::StorageFull && path.exists() => {
-                tracing::warn!(path = %path.display(), %error, "a volume is used that is smaller than it should be");
+                tracing::warn!(path = %path.display(), %error, "using a volume that is smaller than requested, because the disk is full");
             }
             made => made.map_err(|error| failed(cannot_make(&path, &error)))?,
         }
-        let given = give(&path, &target, spec);
-        given.map_err(|error| failed(format!("set the owner of {}: {error}", path.display())))?;
+        let given = set_owner(&path, &target, spec);
+        given.map_err(|error| failed(format!("failed to set the owner of {}: {error}", path.display())))?;
         Ok(containerizer::Volume {
             source: VolumeSource::Persistent { path },
             target,
@@ -147,10 +147,10 @@ impl Persistent {
         })
     }
 
-    /// Makes and resizes what a layout wants.
+    /// Creates and resizes the volumes of a layout.
     pub(crate) fn make_all(&self, layout: &Layout, wanted: &Volumes) -> Vec<VolumeFailure> {
         let made = wanted.volumes.iter().filter_map(|volume| {
-            let made = place(layout, volume).and_then(|path| {
+            let made = volume_path(layout, volume).and_then(|path| {
                 self.ensure(&path, volume.bytes)
                     .map_err(|error| cannot_make(&path, &error))
             });
@@ -159,14 +159,14 @@ impl Persistent {
                 role = volume.role,
                 volume_id = volume.id,
                 message,
-                "a volume cannot be made"
+                "failed to create or resize a volume"
             );
             Some(failure(volume, message))
         });
         made.collect()
     }
 
-    /// Removes what a layout does not want any more, and says which of it is gone.
+    /// Removes the destroyed volumes of a layout, and returns those that are gone.
     pub(crate) fn remove_all(
         &self,
         layout: &Layout,
@@ -182,7 +182,7 @@ impl Persistent {
                         role = volume.role,
                         volume_id = volume.id,
                         message,
-                        "a volume cannot be removed"
+                        "failed to remove a volume"
                     );
                     failures.push(failure(volume, message));
                 }
@@ -193,7 +193,7 @@ impl Persistent {
 }
 
 fn cannot_make(path: &Path, error: &io::Error) -> String {
-    format!("make {}: {error}", path.display())
+    format!("failed to create or resize {}: {error}", path.display())
 }
 
 fn failure(volume: &Volume, message: String) -> VolumeFailure {
@@ -205,7 +205,7 @@ fn failure(volume: &Volume, message: String) -> VolumeFailure {
     }
 }
 
-fn place(layout: &Layout, volume: &Volume) -> Result<PathBuf, String> {
+fn volume_path(layout: &Layout, volume: &Volume) -> Result<PathBuf, String> {
     let path = layout.volume(&volume.role, &volume.id, volume.lineage, volume.since);
     path.map_err(|error| with_causes(&error))
 }
@@ -213,8 +213,8 @@ fn place(layout: &Layout, volume: &Volume) -> Result<PathBuf, String> {
 /// Sets the owner and mode of a new volume, or of one that the task could not use otherwise. A task's own changes are kept, and
 /// nothing is written then: the disk may be full.
 ///
-/// The disk holds the ids that the program sees, so that a service can move into an image and out of it.
-fn give(path: &Path, target: &Path, spec: &ContainerSpec) -> io::Result<()> {
+/// The IDs on disk are those that the program sees, so a service can switch between running with and without an image.
+fn set_owner(path: &Path, target: &Path, spec: &ContainerSpec) -> io::Result<()> {
     let directory = File::open(path)?;
     let status = directory.metadata()?;
     let (owner, mode) = ((status.uid(), status.gid()), status.mode() & 0o7777);
@@ -242,8 +242,8 @@ fn give(path: &Path, target: &Path, spec: &ContainerSpec) -> io::Result<()> {
     Ok(())
 }
 
-/// The owner and mode of a new volume: those of the image's directory that it covers. A task that cannot change owners gets it as
-/// its own.
+/// Returns the owner and mode of a new volume: those of the image's directory that it covers. A task that cannot chown
+/// becomes the owner.
 fn initial_access(target: &Path, spec: &ContainerSpec) -> io::Result<((u32, u32), u32)> {
     let Some(image) = &spec.image else {
         return Ok((spec.inner_owner(), MODE));
@@ -271,7 +271,7 @@ fn close_parent(volume: &Path) -> io::Result<bool> {
     Ok(was_closed)
 }
 
-/// The directories of all volumes below the one that holds them.
+/// Lists the directories of all volumes.
 fn all(volumes: &Path) -> io::Result<Vec<PathBuf>> {
     let mut level = vec![volumes.to_owned()];
     for _ in 0..3 {

@@ -1,4 +1,4 @@
-//! Turns `linux_info` and `rlimit_info` of a task into what its container asks for. Pure.
+//! Conversion of a task's `linux_info` and `rlimit_info` to a [`Confinement`]. Pure.
 
 use proffer_proto::v1;
 use proffer_proto::v1::linux_info::IpcMode;
@@ -8,10 +8,10 @@ use rustix::process::Resource;
 use crate::core::{FailureKind, LaunchFailure};
 use crate::spec::{CAPABILITY_ENUM_BASE, Confinement, Policy, ResourceLimit};
 
-/// What the container of a task asks for.
+/// Returns the confinement that a task requests.
 ///
 /// # Errors
-/// What makes no sense, cannot be had, or is not allowed by the operator.
+/// The request is invalid, unsupported, or denied by the operator's policy.
 pub(crate) fn of(task: &v1::TaskInfo, policy: &Policy) -> Result<Confinement, LaunchFailure> {
     let Some(container) = &task.container else {
         return Ok(Confinement::default());
@@ -41,7 +41,7 @@ fn privileges(linux: &v1::LinuxInfo, policy: &Policy) -> Result<Confinement, Lau
             "container.linux_info.{field}: not supported yet; leave it unset"
         )));
     }
-    // The deprecated field means the effective ones.
+    // The deprecated field stands for the effective capabilities.
     #[allow(deprecated)]
     let effective = linux.effective_capabilities.as_ref().or(linux.capability_info.as_ref());
     let effective = effective.map(|info| bits("effective_capabilities", info));
@@ -58,7 +58,8 @@ fn privileges(linux: &v1::LinuxInfo, policy: &Policy) -> Result<Confinement, Lau
     let refused = bounding & !policy.capabilities;
     if refused != 0 {
         return Err(unauthorized(format!(
-            "container.linux_info: {} is not for tasks of this agent, which allows {} (--allow-capabilities)",
+            "container.linux_info: {} is not allowed for tasks of this agent, which allows {} \
+             (--allow-capabilities)",
             Policy::names(refused),
             Policy::names(policy.capabilities)
         )));
@@ -66,7 +67,7 @@ fn privileges(linux: &v1::LinuxInfo, policy: &Policy) -> Result<Confinement, Lau
     let seccomp = linux.seccomp.clone().unwrap_or_default();
     if seccomp.profile_name.is_some() {
         return Err(invalid(
-            "container.linux_info.seccomp.profile_name: there are no profiles; leave it unset".into(),
+            "container.linux_info.seccomp.profile_name: profiles are not supported; leave it unset".into(),
         ));
     }
     let unconfined = seccomp.unconfined();
@@ -89,7 +90,9 @@ fn bits(field: &str, info: &v1::CapabilityInfo) -> Result<u64, String> {
     info.capabilities.iter().try_fold(0, |bits, capability| {
         match u32::try_from(capability - CAPABILITY_ENUM_BASE) {
             Ok(number @ 0..64) => Ok(bits | 1 << number),
-            _ => Err(format!("container.linux_info.{field}: {capability} is no capability")),
+            _ => Err(format!(
+                "container.linux_info.{field}: {capability} is not a capability"
+            )),
         }
     })
 }
@@ -124,7 +127,7 @@ fn resource_limit(limit: &v1::r_limit_info::RLimit) -> Result<ResourceLimit, Str
             hard: u64::MAX,
         }),
         _ => Err(format!(
-            "container.rlimit_info: {}: both limits, `soft` not above `hard`, or neither for no limit",
+            "container.rlimit_info: {}: set both limits, with `soft` not above `hard`, or neither for no limit",
             kind.as_str_name()
         )),
     }
@@ -186,7 +189,10 @@ mod tests {
         assert_eq!((asked.effective, asked.bounding), (1 << 13, 1 << 13 | 1 << 12));
         let (kind, message) = ask(linux(info), &Policy::default()).unwrap_err();
         assert_eq!(kind, FailureKind::Unauthorized);
-        assert!(message.contains("NET_ADMIN, NET_RAW is not for tasks"), "{message}");
+        assert!(
+            message.contains("NET_ADMIN, NET_RAW is not allowed for tasks"),
+            "{message}"
+        );
         let info = v1::LinuxInfo {
             effective_capabilities: capabilities(&[Capability::NetRaw]),
             bounding_capabilities: capabilities(&[Capability::NetAdmin]),

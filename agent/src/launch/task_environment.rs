@@ -1,4 +1,4 @@
-//! The environment variables of a task: where it is, whose it is, and which ports it may use.
+//! The environment variables of a task: its IDs, sandbox, user and ports.
 
 use std::net::IpAddr;
 use std::ops::RangeInclusive;
@@ -10,48 +10,48 @@ use crate::container::images::ContainerImage;
 use crate::spec::{Confinement, ContainerId, DeviceUnit, ImageRoot, Resources, User, Volume};
 
 const PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
-/// How many allocated ports get an environment variable of their own.
+/// The maximum number of ports that get their own variable.
 const PORT_VARIABLES_MAX: usize = 64;
 
-/// What the host adds to the description of a task.
+/// The agent's inputs to a container spec, besides the task.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Host<'a> {
+pub(crate) struct HostContext<'a> {
     /// The agent's host name.
     pub hostname: &'a str,
     /// The host's address, which the task shares.
     pub address: IpAddr,
     /// The role that the task's resources are allocated to.
     pub role: &'a str,
-    /// The task's sandbox, which exists.
+    /// The task's sandbox.
     pub sandbox: &'a Path,
-    /// Whom the task runs as.
+    /// The user to run as.
     pub user: &'a User,
     /// The name of that user.
     pub user_name: &'a str,
-    /// Whether tasks may run as root.
+    /// True if tasks may run as root.
     pub root_allowed: bool,
-    /// What the task asks for of its privileges, as far as it is allowed.
+    /// The task's validated privileges.
     pub confinement: &'a Confinement,
-    /// The devices that the agent hands out.
+    /// The devices that the agent can assign.
     pub devices: &'a [DeviceUnit],
-    /// The executor, where it is not the task itself.
+    /// The executor's ID; `None` for a command task.
     pub executor_id: Option<&'a str>,
-    /// What an executor's container has to hold, where it is not the task's resources.
+    /// The resources of an executor's container, which replace the task's.
     pub size: Option<&'a Resources>,
-    /// What an executor learns beside; empty for a task.
-    pub more: &'a [(&'static str, String)],
+    /// The additional variables of an executor; empty for a task.
+    pub executor_variables: &'a [(&'static str, String)],
     /// What is mounted.
     pub volumes: &'a [Volume],
     /// The image that it runs from.
     pub image: Option<&'a ContainerImage>,
 }
 
-/// All variables; those that the task names itself count more than others.
+/// Returns all variables. The task's own override the others.
 pub(crate) fn of_task(
     id: &ContainerId,
     framework_id: &str,
     task: &v1::TaskInfo,
-    host: Host<'_>,
+    host: HostContext<'_>,
     ports: &[RangeInclusive<u16>],
 ) -> Vec<(String, String)> {
     let sandbox = match host.image {
@@ -74,14 +74,14 @@ pub(crate) fn of_task(
     ]
     .map(|(name, value)| (name.to_owned(), value.to_owned()))
     .to_vec();
-    if host.more.is_empty() {
+    if host.executor_variables.is_empty() {
         variables.push(("MESOS_TASK_ID".into(), task.task_id.value.clone()));
     }
     if id.pod().is_some() {
         variables.push(("MESOS_CONTAINER_IP".into(), host.address.to_string()));
     }
     variables.extend(
-        host.more
+        host.executor_variables
             .iter()
             .map(|(name, value)| ((*name).to_owned(), value.clone())),
     );
@@ -111,7 +111,7 @@ pub(crate) fn of_task(
     variables
 }
 
-/// Adds the variables of an image before the agent's, which count more, but for where programs are and where their user is at home.
+/// Adds the image's variables. The agent's override them, except for `PATH` and `HOME`.
 fn add_image(variables: &mut Vec<(String, String)>, image: &ContainerImage) {
     let own: Vec<_> = image.environment().collect();
     let names = |name: &str| own.iter().any(|(own, _)| own == name);
@@ -126,11 +126,11 @@ fn add_image(variables: &mut Vec<(String, String)>, image: &ContainerImage) {
     variables.splice(0..0, kept);
 }
 
-/// Adds the variables of a command, in the place of those of their names.
+/// Adds a command's variables, replacing those of the same name.
 pub(crate) fn override_variables(variables: &mut Vec<(String, String)>, command: &v1::CommandInfo) {
     for variable in command.environment.iter().flat_map(|own| &own.variables) {
         variables.retain(|(name, _)| *name != variable.name);
-        // What is wrong with it was refused before.
+        // Invalid variables were rejected earlier.
         let value = secrets::variable(variable).unwrap_or_default();
         variables.push((variable.name.clone(), value.to_owned()));
     }

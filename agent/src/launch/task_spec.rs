@@ -1,4 +1,5 @@
-//! Turns a task into what its container is made from. What the host says is an argument, but for its shells.
+//! Conversion of a `TaskInfo` to a [`ContainerSpec`], and of v1 resources to container limits. Its only I/O is the
+//! check for the host's shells.
 
 use std::collections::BTreeMap;
 
@@ -7,29 +8,29 @@ use proffer_proto::v1;
 use crate::container::shell;
 use crate::core::ResourceShare;
 use crate::launch::task_environment;
-use crate::launch::task_environment::Host;
+use crate::launch::task_environment::HostContext;
 use crate::spec::{
     ContainerId, ContainerInput, ContainerSpec, DeviceUnit, Limit, Resources, WindowSize, output_labels,
 };
 
-/// What a task may use that names no `mem`, or no `cpus`: as much as Mesos adds to every command.
-const UNNAMED_MEMORY_BYTES: u64 = 32 << 20;
-const UNNAMED_CPUS_THOUSANDTHS: u64 = 100;
-/// What an executor has at least while its tasks and itself ask for less.
+/// The defaults for a task without `mem` or `cpus`: the amounts that Mesos adds to every command.
+const DEFAULT_MEMORY_BYTES: u64 = 32 << 20;
+const DEFAULT_CPUS_THOUSANDTHS: u64 = 100;
+/// The minimum resources of an executor's container.
 const EXECUTOR_MEMORY_BYTES_MIN: u64 = 32 << 20;
-/// The same of a limited sandbox, which has its output.
+/// The minimum disk limit of an executor's sandbox, which holds its output.
 pub(crate) const EXECUTOR_DISK_BYTES_MIN: u64 = 8 << 20;
 const EXECUTOR_CPUS_THOUSANDTHS_MIN: u64 = 10;
 
-/// What the container is made from.
+/// Builds the spec, without the network, hostname and pod directory.
 ///
 /// # Errors
-/// A resource that makes no sense, named.
+/// A message that names the invalid resource.
 pub(crate) fn container(
     id: &ContainerId,
     framework_id: &str,
     task: &v1::TaskInfo,
-    host: Host<'_>,
+    host: HostContext<'_>,
 ) -> Result<ContainerSpec, String> {
     let resources = match host.size {
         Some(size) => size.clone(),
@@ -61,7 +62,7 @@ pub(crate) fn container(
     })
 }
 
-/// The size of the terminal of somebody who does not say how big theirs is.
+/// The default terminal size.
 const WINDOW: WindowSize = WindowSize { rows: 24, columns: 80 };
 
 fn input(container: &v1::ContainerInfo) -> ContainerInput {
@@ -72,7 +73,7 @@ fn input(container: &v1::ContainerInfo) -> ContainerInput {
     }
 }
 
-/// The size of a terminal from the wire.
+/// Converts a terminal size from the v1 API.
 pub(crate) fn window(size: &v1::tty_info::WindowSize) -> WindowSize {
     let small = |number: u32| u16::try_from(number).unwrap_or(u16::MAX);
     WindowSize {
@@ -84,15 +85,15 @@ pub(crate) fn window(size: &v1::tty_info::WindowSize) -> WindowSize {
 fn resources(task: &v1::TaskInfo, devices: &[DeviceUnit]) -> Result<Resources, String> {
     let mut resources = requested(&task.resources, devices)?;
     if resources.memory_bytes == 0 {
-        resources.memory_bytes = UNNAMED_MEMORY_BYTES;
+        resources.memory_bytes = DEFAULT_MEMORY_BYTES;
     }
     if resources.cpus_thousandths == 0 {
-        resources.cpus_thousandths = UNNAMED_CPUS_THOUSANDTHS;
+        resources.cpus_thousandths = DEFAULT_CPUS_THOUSANDTHS;
     }
     limited(resources, &task.limits)
 }
 
-/// The role of resources, or else the only role of their framework; empty if there are several.
+/// Returns the allocation role of the resources, or else the framework's only role. Empty if it has several.
 #[allow(deprecated, reason = "frameworks without MULTI_ROLE have their role there")]
 pub(crate) fn role<'a>(resources: &'a [v1::Resource], framework: &'a v1::FrameworkInfo) -> &'a str {
     let allocated = resources
@@ -106,10 +107,10 @@ pub(crate) fn role<'a>(resources: &'a [v1::Resource], framework: &'a v1::Framewo
     })
 }
 
-/// What an executor and its tasks may use together. One that cannot be limited makes the sum unlimited.
+/// Sums the resources of an executor and its tasks. One unlimited share makes the sum unlimited.
 ///
 /// # Errors
-/// A resource that makes no sense, named.
+/// A message that names the invalid resource.
 pub(crate) fn sum(parts: &[ResourceShare], pids_max: u64, devices: &[DeviceUnit]) -> Result<Resources, String> {
     let mut sum = Resources::default();
     let mut limits = (Some(0), Some(0));
@@ -159,14 +160,15 @@ fn requested(list: &[v1::Resource], devices: &[DeviceUnit]) -> Result<Resources,
             "mem" => resources.memory_bytes += bytes("mem", scalar)?,
             "ports" => {
                 for range in resource.ranges.iter().flat_map(|ranges| &ranges.range) {
-                    let port = |number: u64| u16::try_from(number).map_err(|_| format!("ports: {number} is no port"));
+                    let port =
+                        |number: u64| u16::try_from(number).map_err(|_| format!("ports: {number} is not a valid port"));
                     resources.ports.push(port(range.begin)?..=port(range.end)?);
                 }
             }
             name if devices.iter().any(|unit| unit.resource == name) => {
                 *resources.devices.entry(name.to_owned()).or_default() += whole(name, scalar)?;
             }
-            // Disk is looked at below, other names are for the framework's own bookkeeping.
+            // Disk is handled below. Other resources are not enforced.
             _ => {}
         }
     }
@@ -189,10 +191,10 @@ fn limited(mut resources: Resources, limits: &BTreeMap<String, v1::value::Scalar
     Ok(resources)
 }
 
-/// How much the sandbox of a task may hold; none where it does not say. Volumes of disks do not count.
+/// Returns a task's sandbox limit, if it requests `disk`. Persistent volumes are excluded.
 ///
 /// # Errors
-/// An amount that makes no sense.
+/// The amount is invalid.
 pub(crate) fn disk_bytes(resources: &[v1::Resource]) -> Result<Option<u64>, String> {
     let own = resources
         .iter()
@@ -205,10 +207,10 @@ pub(crate) fn disk_bytes(resources: &[v1::Resource]) -> Result<Option<u64>, Stri
     Ok(total.filter(|bytes| *bytes > 0))
 }
 
-/// How much the sandbox of an executor may hold; none where neither it nor a task of it says.
+/// Returns an executor's sandbox limit, if it or one of its tasks requests `disk`.
 ///
 /// # Errors
-/// An amount that makes no sense.
+/// The amount is invalid.
 pub(crate) fn disk_bytes_of(parts: &[ResourceShare]) -> Result<Option<u64>, String> {
     let mut total: Option<u64> = None;
     for part in parts {
@@ -219,7 +221,7 @@ pub(crate) fn disk_bytes_of(parts: &[ResourceShare]) -> Result<Option<u64>, Stri
     Ok(total.map(|bytes| bytes.max(EXECUTOR_DISK_BYTES_MIN)))
 }
 
-/// Devices are handed out whole.
+/// Devices cannot be divided.
 fn whole(name: &str, value: f64) -> Result<u64, String> {
     match in_range(name, value)? {
         value if value.fract() == 0.0 => Ok(value as u64),
@@ -239,7 +241,7 @@ fn in_range(field: &str, value: f64) -> Result<f64, String> {
     if (0.0..=1e12).contains(&value) {
         Ok(value)
     } else {
-        Err(format!("{field}: {value} must be from 0 to 1e12"))
+        Err(format!("{field}: {value} must be between 0 and 1e12"))
     }
 }
 
@@ -259,7 +261,7 @@ mod tests {
             gid: 2,
             groups: vec![],
         };
-        let host = Host {
+        let host = HostContext {
             hostname: "h",
             address: IpAddr::from([10, 0, 0, 7]),
             role: "web",
@@ -275,7 +277,7 @@ mod tests {
             }],
             executor_id: None,
             size: None,
-            more: &[],
+            executor_variables: &[],
             image: None,
         };
         container(&ContainerId("pod.c".into()), "f", task, host)

@@ -1,4 +1,4 @@
-//! Turns the volumes of a task into what its container mounts. Pure: the operator's rules are an argument.
+//! Validation of a task's volumes against the operator's policy, and their conversion to mounts. Pure.
 
 use std::path::{Component, Path, PathBuf};
 
@@ -9,20 +9,20 @@ use proffer_proto::v1::volume::source::{Type, sandbox_path};
 use crate::core::{FailureKind, LaunchFailure};
 use crate::spec::{Policy, SecretBytes, Volume, VolumeSource};
 
-/// The most volumes of a task.
+/// The maximum number of volumes per task.
 const COUNT_MAX: usize = 32;
-/// Where the container has files of its own that a volume must not cover.
+/// Directories that a volume must not cover.
 const COVERED: [&str; 3] = ["/proc", "/sys", "/dev"];
 
-/// What the container of a task, which may be one of a group, mounts.
+/// Returns the mounts that a task requests.
 ///
 /// # Errors
-/// What makes no sense, cannot be had, or is not allowed by the operator.
+/// The request is invalid, unsupported, or denied by the operator's policy.
 pub(crate) fn of(task: &v1::TaskInfo, policy: &Policy, in_pod: bool) -> Result<Vec<Volume>, LaunchFailure> {
     let wanted = task.container.as_ref().map_or(&[][..], |container| &container.volumes);
     if wanted.len() > COUNT_MAX {
         return Err(invalid(format!(
-            "container.volumes: there are {}; up to {COUNT_MAX} are accepted",
+            "container.volumes: {} volumes exceed the limit of {COUNT_MAX}",
             wanted.len()
         )));
     }
@@ -47,7 +47,7 @@ fn one(volume: &v1::Volume, policy: &Policy, in_pod: bool) -> Result<Volume, Lau
         return Err(invalid("image: is not supported yet; leave it unset".into()));
     }
     let source = source(volume, policy, in_pod)?;
-    // Nobody else has the file.
+    // Secrets are always read-only.
     let read_only = volume.mode() == v1::volume::Mode::Ro || matches!(source, VolumeSource::Secret(_));
     Ok(Volume {
         source,
@@ -56,7 +56,7 @@ fn one(volume: &v1::Volume, policy: &Policy, in_pod: bool) -> Result<Volume, Lau
     })
 }
 
-/// Where in the container a volume goes.
+/// Validates and normalizes a volume's `container_path`.
 pub(crate) fn target(path: &str) -> Result<PathBuf, LaunchFailure> {
     let refused = |problem: &str| Err(invalid(format!("container_path: `{}` {problem}", path.escape_debug())));
     let place = Path::new(path);
@@ -68,7 +68,7 @@ pub(crate) fn target(path: &str) -> Result<PathBuf, LaunchFailure> {
         return refused("must name a file or directory");
     }
     if COVERED.iter().any(|covered| place.starts_with(covered)) {
-        return refused("lies in /proc, /sys or /dev, which are the container's own");
+        return refused("is in /proc, /sys or /dev, which cannot be covered");
     }
     Ok(plain)
 }
@@ -76,15 +76,15 @@ pub(crate) fn target(path: &str) -> Result<PathBuf, LaunchFailure> {
 fn source(volume: &v1::Volume, policy: &Policy, in_pod: bool) -> Result<VolumeSource, LaunchFailure> {
     let Some(source) = &volume.source else {
         let path = volume.host_path.as_deref();
-        let path = path.ok_or_else(|| invalid("source: must be set, or `host_path`".into()))?;
-        // As Mesos has it.
+        let path = path.ok_or_else(|| invalid("source: must be set, unless `host_path` is".into()))?;
+        // As in Mesos, a relative `host_path` is in the sandbox.
         return match path.starts_with('/') {
             true => host("host_path", path, policy),
             false => sandbox("host_path", path),
         };
     };
     if volume.host_path.is_some() {
-        return Err(invalid("host_path: must be unset where `source` is set".into()));
+        return Err(invalid("host_path: must be unset when `source` is set".into()));
     }
     let missing = |field: &str| invalid(format!("source.{field}: must be set"));
     match source.r#type() {
@@ -92,7 +92,7 @@ fn source(volume: &v1::Volume, policy: &Policy, in_pod: bool) -> Result<VolumeSo
             let own = source.host_path.as_ref().ok_or_else(|| missing("host_path"))?;
             let mode = own.mount_propagation.as_ref().map(|propagation| propagation.mode());
             if mode == Some(v1::mount_propagation::Mode::Bidirectional) {
-                let text = "source.host_path.mount_propagation: what a task mounts stays in its container; HOST_TO_CONTAINER is accepted";
+                let text = "source.host_path.mount_propagation: BIDIRECTIONAL is not supported; use HOST_TO_CONTAINER";
                 return Err(invalid(text.into()));
             }
             host("source.host_path.path", &own.path, policy)
@@ -105,7 +105,7 @@ fn source(volume: &v1::Volume, policy: &Policy, in_pod: bool) -> Result<VolumeSo
                     Ok(VolumeSource::Pod { path })
                 }
                 _ if own.r#type() == sandbox_path::Type::Parent => {
-                    let text = "source.sandbox_path.type: PARENT is for tasks of a group; SELF is accepted";
+                    let text = "source.sandbox_path.type: PARENT is only for tasks of a group; use SELF";
                     Err(invalid(text.into()))
                 }
                 inner => Ok(inner),
@@ -155,7 +155,7 @@ fn host(field: &str, path: &str, policy: &Policy) -> Result<VolumeSource, Launch
         return Err(LaunchFailure {
             kind: FailureKind::Unauthorized,
             message: format!(
-                "{field}: tasks of this agent may not have `{}`, but what lies below: {shown} (--host-volumes)",
+                "{field}: tasks of this agent may not mount `{}`; allowed directories: {shown} (--host-volumes)",
                 path.escape_debug()
             ),
         });
@@ -167,7 +167,7 @@ fn host(field: &str, path: &str, policy: &Policy) -> Result<VolumeSource, Launch
     })
 }
 
-/// Without `..`.
+/// Returns true if the path has no `..`.
 fn is_plain(path: &Path) -> bool {
     !path.components().any(|part| part == Component::ParentDir)
 }

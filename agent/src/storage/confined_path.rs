@@ -1,7 +1,7 @@
-//! Reaches files below a directory and never beside it: the kernel resolves every path (`openat2`, `RESOLVE_BENEATH`), whoever
-//! else changes what lies there meanwhile.
+//! File access confined to a directory. The kernel resolves every path (`openat2`, `RESOLVE_BENEATH`), so concurrent
+//! changes cannot cause a path traversal.
 //!
-//! What is made belongs to the task's user. Links are followed as long as they stay below the directory.
+//! Created files belong to the task's user. Symlinks are followed only within the directory.
 
 use std::ffi::OsStr;
 use std::fs::File;
@@ -15,10 +15,10 @@ use rustix::io::Errno;
 
 use crate::spec::User;
 
-/// The deepest directory that is made.
+/// The maximum depth of created directories.
 const DEPTH_MAX: usize = 128;
 
-/// A directory that holds what is made.
+/// A directory in which to create files safely.
 #[derive(Debug)]
 pub(crate) struct Destination {
     root: OwnedFd,
@@ -37,7 +37,7 @@ impl Destination {
         })
     }
 
-    /// Makes a file that is not there yet, and the directories above it. It belongs to the agent until [`Self::give`].
+    /// Creates a new file and its parent directories. The agent owns it until [`Self::give`].
     pub(crate) fn create(&self, path: &Path) -> io::Result<File> {
         self.parents(path)?;
         let flags = OFlags::RDWR | OFlags::CREATE | OFlags::EXCL | OFlags::NOFOLLOW;
@@ -45,7 +45,7 @@ impl Destination {
         Ok(File::from(file))
     }
 
-    /// The same, in the place of a file or link that is there.
+    /// Like [`Self::create`], but replaces an existing file or symlink.
     pub(crate) fn replace(&self, path: &Path) -> io::Result<File> {
         match self.create(path) {
             Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {
@@ -56,7 +56,7 @@ impl Destination {
         }
     }
 
-    /// Gives a file to the user, with its permissions; neither setuid nor setgid nor sticky.
+    /// Sets a file's owner to the user, and its mode without the setuid, setgid and sticky bits.
     pub(crate) fn give(&self, file: &File, mode: u32) -> io::Result<()> {
         fchown(file, Some(self.uid.as_raw()), Some(self.gid.as_raw()))?;
         Ok(rustix::fs::fchmod(file, Mode::from_raw_mode(mode & 0o777))?)
@@ -68,7 +68,7 @@ impl Destination {
         Ok(rustix::fs::unlinkat(parent, name, AtFlags::empty())?)
     }
 
-    /// Makes a directory and those above it; one that is there stays as it is.
+    /// Creates a directory and its parents. Existing ones are unchanged.
     pub(crate) fn directory(&self, path: &Path) -> io::Result<()> {
         let mut made = PathBuf::new();
         for (depth, part) in path.components().enumerate() {
@@ -76,7 +76,7 @@ impl Destination {
                 return Err(leaves(path));
             };
             if depth >= DEPTH_MAX {
-                return Err(io::Error::other(format!("lies more than {DEPTH_MAX} directories deep")));
+                return Err(io::Error::other(format!("is more than {DEPTH_MAX} directories deep")));
             }
             let parent = self.enter(&made)?;
             made.push(name);
@@ -93,7 +93,7 @@ impl Destination {
         Ok(())
     }
 
-    /// Makes a symbolic link that leads to something below the directory.
+    /// Creates a symlink whose target is within the directory.
     pub(crate) fn symlink(&self, path: &Path, target: &Path) -> io::Result<()> {
         if !stays(path, target) {
             return Err(io::Error::other(format!(
@@ -119,14 +119,14 @@ impl Destination {
         )?)
     }
 
-    /// Makes another name for a file that lies below the directory.
+    /// Creates a hard link to a file within the directory.
     pub(crate) fn hard_link(&self, path: &Path, target: &Path) -> io::Result<()> {
         let file = self.resolve(target, OFlags::PATH | OFlags::NOFOLLOW, Mode::empty())?;
         let status = rustix::fs::fstat(&file)?;
         let plain = rustix::fs::FileType::from_raw_mode(status.st_mode).is_file();
         if !plain || status.st_uid != self.uid.as_raw() {
             return Err(io::Error::other(format!(
-                "its target `{}` is no file of the archive",
+                "its target `{}` is not a file of the archive",
                 target.display()
             )));
         }
@@ -167,7 +167,7 @@ impl Destination {
     }
 }
 
-/// Opens a path below a directory; `EXDEV` where it leads out of it, or to another file system.
+/// Opens a path under a directory. Fails with `EXDEV` if it escapes, or crosses into another file system.
 pub(crate) fn resolve(root: impl AsFd, path: &Path, flags: OFlags, mode: Mode) -> rustix::io::Result<OwnedFd> {
     let how = ResolveFlags::BENEATH | ResolveFlags::NO_MAGICLINKS | ResolveFlags::NO_XDEV;
     let path = if path.as_os_str().is_empty() {
@@ -175,13 +175,13 @@ pub(crate) fn resolve(root: impl AsFd, path: &Path, flags: OFlags, mode: Mode) -
     } else {
         path
     };
-    // With a path alone the kernel takes no flag that is about opening.
+    // With `O_PATH`, `openat2` rejects other flags.
     let open = if flags.contains(OFlags::PATH) {
         OFlags::CLOEXEC
     } else {
         OFlags::CLOEXEC | OFlags::NOCTTY
     };
-    // Something on the way was just renamed: the kernel wants to be asked again.
+    // `EAGAIN` means that a concurrent rename interfered, so retry.
     for _ in 0..64 {
         match rustix::fs::openat2(&root, path, flags | open, mode, how) {
             Err(Errno::AGAIN) => {}
@@ -191,7 +191,7 @@ pub(crate) fn resolve(root: impl AsFd, path: &Path, flags: OFlags, mode: Mode) -
     Err(Errno::AGAIN)
 }
 
-/// Whether a link at `path` with this target, as far as the texts say, stays below the root of `path`.
+/// Returns true if a symlink at `path` with this target lexically stays within the root.
 fn stays(path: &Path, target: &Path) -> bool {
     let mut depth = path.components().count().saturating_sub(1);
     for part in target.components() {

@@ -1,4 +1,4 @@
-//! Locks that say that a directory has its agent.
+//! File locks that keep a second agent out of a directory.
 
 use std::fs::File;
 use std::io;
@@ -8,18 +8,17 @@ use std::time::{Duration, Instant};
 use rustix::fs::{FlockOperation, flock};
 use rustix::io::Errno;
 
-/// How long a lock may outlive its agent: a process that was being started when the agent ended has the lock's descriptor until it
-/// executes its program.
-const PATIENCE: Duration = Duration::from_secs(2);
-const AGAIN_AFTER: Duration = Duration::from_millis(5);
+/// How long a lock may outlive its agent: a child that was being spawned holds the descriptor until its `execve`.
+const LOCK_TIMEOUT: Duration = Duration::from_secs(2);
+const RETRY_INTERVAL: Duration = Duration::from_millis(5);
 
-/// Locks a file for as long as it is open. False when another agent has it, and keeps it.
+/// Locks a file for as long as it is open. Returns false if another agent still holds the lock after the timeout.
 pub(crate) fn exclusive(file: &File) -> io::Result<bool> {
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + LOCK_TIMEOUT;
     loop {
         match flock(file, FlockOperation::NonBlockingLockExclusive) {
             Ok(()) => return Ok(true),
-            Err(Errno::WOULDBLOCK) if Instant::now() < deadline => thread::sleep(AGAIN_AFTER),
+            Err(Errno::WOULDBLOCK) if Instant::now() < deadline => thread::sleep(RETRY_INTERVAL),
             Err(Errno::WOULDBLOCK) => return Ok(false),
             Err(error) => return Err(error.into()),
         }

@@ -1,4 +1,4 @@
-//! The modes of the work directory and the runtime directory, and the parts of them that no task may be given.
+//! File permissions of the work and runtime directories, and the denial of their contents to tasks.
 
 use std::collections::HashSet;
 use std::io;
@@ -16,14 +16,14 @@ pub(crate) const UNLISTED: u32 = 0o711;
 /// Directories of the runtime directory.
 const RUNTIME: [&str; 4] = ["containers", "devices", "networks", "secrets"];
 
-/// Replaces the inherited umask, so that each file gets the mode that its creator names, 0644 or 0755 by default. That includes
-/// the files of images, and those of plugins and other child processes.
+/// Replaces the inherited umask, so that each file gets the mode that its creator requests, 0644 or 0755 by default.
+/// This also applies to image files and child processes.
 pub(crate) fn set_umask() {
     rustix::process::umask(Mode::from_raw_mode(0o022));
 }
 
-/// Sets the modes of all that exists at the start. The containers that run keep the path to their sandboxes: an earlier agent may
-/// have started them without a private view of it.
+/// Corrects the modes of existing files at startup. Running containers keep access to their sandbox paths, because an
+/// older agent may have started them without a private view.
 pub(crate) fn correct(layout: &Layout, runtime: &Path, running: &HashSet<ContainerId>, is_private: bool) {
     for directory in [layout.work_dir(), runtime] {
         report(directory, modes::deny_writing(directory));
@@ -32,7 +32,7 @@ pub(crate) fn correct(layout: &Layout, runtime: &Path, running: &HashSet<Contain
     for directory in directories.chain(RUNTIME.map(|name| runtime.join(name))) {
         report(&directory, modes::set(&directory, PRIVATE_DIRECTORY));
     }
-    // Whoever can open a lock file can take the lock.
+    // Any process that can open a lock file can take the lock.
     for file in [layout.lock(), layout.disk_of_others(), runtime.join("lock")] {
         report(&file, modes::set(&file, PRIVATE_FILE));
     }
@@ -84,18 +84,18 @@ fn report(path: &Path, result: io::Result<()>) {
     if let Err(error) = result
         && error.kind() != io::ErrorKind::NotFound
     {
-        tracing::warn!(path = %path.display(), %error, "cannot set the file mode; tasks may have access to it");
+        tracing::warn!(path = %path.display(), %error, "failed to set the file mode; tasks may have access to the file");
     }
 }
 
-/// Refuses a path without links that lies among the sandboxes, volumes, images, downloads or secrets of an agent. Only the
-/// directories below `allowed` count. File permissions are not enough here, because teams share Unix users.
+/// Denies a canonical path within an agent's sandboxes, volumes, images, downloads or secrets. Only directories below
+/// `allowed` are checked. File permissions are not enough, because teams share Unix users.
 ///
 /// A work directory is recognized by its contents. That covers the other agents of this host, and bind mounts of it.
 ///
 /// # Errors
 /// The path is in such a directory.
-pub(crate) fn refuse_agent_data(path: &Path, allowed: &Path) -> io::Result<()> {
+pub(crate) fn deny_agent_data(path: &Path, allowed: &Path) -> io::Result<()> {
     let mut below = path.ancestors().take_while(|directory| *directory != allowed);
     match below.find(|directory| is_agent_data(directory)) {
         Some(directory) => Err(io::Error::new(
@@ -161,7 +161,7 @@ mod tests {
         for name in ["w/sandboxes", "w/journal", "r/lock", "r/containers", "r/secrets"] {
             std::fs::create_dir_all(path(name)).unwrap();
         }
-        let is_refused = |name: &str| refuse_agent_data(&path(name), top.path()).is_err();
+        let is_refused = |name: &str| deny_agent_data(&path(name), top.path()).is_err();
         for name in [
             "w/sandboxes",
             "w/sandboxes/f/t",
@@ -175,6 +175,6 @@ mod tests {
         for name in ["w", "w/data/a", "images/a", "secrets/a"] {
             assert!(!is_refused(name), "{name}");
         }
-        assert!(refuse_agent_data(&path("w/sandboxes/f"), &path("w/sandboxes")).is_ok());
+        assert!(deny_agent_data(&path("w/sandboxes/f"), &path("w/sandboxes")).is_ok());
     }
 }

@@ -59,7 +59,7 @@ async fn said(log: &Path, text: &str, times: usize) -> anyhow::Result<()> {
     .await
 }
 
-const FULL: &str = "no task is started and no update sent until there is room";
+const FULL: &str = "no task is started and no update is sent until there is space";
 
 #[tokio::test]
 async fn an_agent_with_a_full_disk_waits_for_room_and_loses_nothing() -> anyhow::Result<()> {
@@ -110,7 +110,7 @@ async fn an_agent_with_a_full_disk_waits_for_room_and_loses_nothing() -> anyhow:
     let register = master.registered(2).await?;
     let known: Vec<&str> = register.tasks.iter().map(|task| task.task_id.value.as_str()).collect();
     ensure!(known.contains(&"one") && known.contains(&"two"), "{known:?}");
-    said(&agent.path("log"), "the journal is used as it is", 1).await?;
+    said(&agent.path("log"), "using the journal without compaction", 1).await?;
     said(&agent.path("log"), "the disk is nearly full", 1).await?;
     for id in ["e", "f", "g", "h"] {
         let mut large = shell(id, "sleep 1000");
@@ -125,7 +125,7 @@ async fn an_agent_with_a_full_disk_waits_for_room_and_loses_nothing() -> anyhow:
     master.kill("one", Duration::from_millis(200)).await?;
     master.update("one", TaskKilled).await?;
     master.update("h", TaskRunning).await?;
-    said(&agent.path("log"), "the disk has room again", 1).await?;
+    said(&agent.path("log"), "the disk has space again", 1).await?;
     agent.signal(rustix::process::Signal::USR1)?;
     ensure!(agent.ended().await?.success(), "the agent did not leave in order");
     // Nothing is left to be taken along by the end of the test.

@@ -333,7 +333,7 @@ async fn a_torn_journal_is_cut_and_a_corrupt_one_refused() -> anyhow::Result<()>
     }
     let log = std::fs::read_to_string(agent.path("log"))?;
     assert_eq!(
-        log.matches("is corrupt: what begins at byte 20 is damaged").count(),
+        log.matches("is corrupt: synced data at byte 20 is damaged").count(),
         2,
         "{log}"
     );

@@ -51,7 +51,10 @@ fn a_container_has_the_capabilities_that_it_asks_for_where_they_are_allowed() {
         spec.id.0 = "greedy".into();
         spec.confinement.bounding = 1 << 21;
         let refused = host.containerizer().launch(&spec).await.unwrap_err();
-        assert!(refused.reason.contains("SYS_ADMIN is not for tasks"), "{refused}");
+        assert!(
+            refused.reason.contains("SYS_ADMIN is not allowed for tasks"),
+            "{refused}"
+        );
         host.finish().await;
     });
 }

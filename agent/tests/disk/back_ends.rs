@@ -94,7 +94,7 @@ fn what_ended_is_shown_again_and_not_all_of_it_stays_mounted() {
     // Another agent process.
     let disk = host.open("image").unwrap();
     for sandbox in sandboxes.iter().chain(&sandboxes) {
-        disk.show(sandbox).unwrap();
+        disk.mount_for_reading(sandbox).unwrap();
         assert_eq!(fs::read_to_string(sandbox.join("file")).unwrap(), "kept");
         assert!(
             fs::write(sandbox.join("file"), "changed").is_err(),
@@ -166,7 +166,7 @@ fn a_host_without_any_of_it_is_told_so() {
     };
     for name in ["xfs", "ext4", "btrfs"] {
         let error = open(name).unwrap_err().to_string();
-        assert!(error.contains("another file system"), "{name}: {error}");
+        assert!(error.contains("a different kind of file system"), "{name}: {error}");
     }
     let disk = open("du").unwrap();
     assert!(!disk.is_enforced());

@@ -116,7 +116,7 @@ async fn where_no_kernel_keeps_it_a_task_beyond_its_disk_is_ended() -> anyhow::R
     master.registered(1).await?;
     let log = std::fs::read_to_string(agent.path("log"))?;
     ensure!(
-        log.contains("isolation is not enforced") && log.contains("looked through"),
+        log.contains("isolation is not enforced") && log.contains("scanned"),
         "it is said loudly: {log}"
     );
     let command = "dd if=/dev/zero of=big bs=65536 count=256; while :; do sleep 0.1; done";

@@ -116,7 +116,7 @@ fn a_volume_in_an_image_grows_only_while_nobody_has_it_and_loses_nothing() {
     // As a container has it: in a place that the agent does not see.
     let elsewhere = File::open(volume.join("kept")).unwrap();
     let error = disk.ensure(&volume, 12 * MIB).unwrap_err().to_string();
-    assert!(error.contains("a container still has the volume"), "{error}");
+    assert!(error.contains("a container is still using it"), "{error}");
     assert_eq!(fs::read_to_string(volume.join("kept")).unwrap(), "kept");
     assert_exact(write(&volume.join("file"), u64::MAX), 4 * MIB);
     drop(elsewhere);

@@ -221,7 +221,7 @@ impl Api {
                 files::read(layout, &call.path, call.offset, call.length)
             })
         });
-        let files::Part { size, kept_from, data } = read.await?.map_err(super::files::status)?;
+        let files::FileChunk { size, kept_from, data } = read.await?.map_err(super::files::status)?;
         Ok(response::ReadFile { size, data, kept_from })
     }
 }

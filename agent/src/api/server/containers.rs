@@ -16,7 +16,7 @@ use super::{Api, blocking, refusal};
 use crate::api::statistics;
 use crate::core::{Core, Executor, ExecutorName, Task, TaskName};
 use crate::spec::ContainerId;
-use crate::storage::checkpoint::layout::{BadId, Layout};
+use crate::storage::checkpoint::layout::{InvalidId, Layout};
 
 /// Which containers `/containers` lists.
 #[derive(Debug, Default, serde::Deserialize)]
@@ -143,7 +143,7 @@ impl Listed {
         }
     }
 
-    fn sandbox(&self, layout: &Layout) -> Result<PathBuf, BadId> {
+    fn sandbox(&self, layout: &Layout) -> Result<PathBuf, InvalidId> {
         match (self.container.pod(), &self.task) {
             (Some(pod), Some(task)) => layout.task_in_pod(&self.framework, &self.executor, pod.as_str(), task),
             _ => layout.sandbox(&self.framework, &self.executor, self.container.as_str()),

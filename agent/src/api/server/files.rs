@@ -23,7 +23,7 @@ use tonic::Status;
 use super::{Api, blocking, refusal};
 use crate::core::Core;
 use crate::spec::ContainerId;
-use crate::storage::checkpoint::layout::{BadId, Layout};
+use crate::storage::checkpoint::layout::{InvalidId, Layout};
 use crate::storage::sandbox::files;
 use crate::storage::sandbox::watch::Watch;
 
@@ -89,7 +89,7 @@ pub(super) async fn read(State(api): State<Api>, Query(question): Query<Question
 pub(super) async fn debug(State(api): State<Api>) -> Response {
     match api.inspect(sandboxes).await {
         Ok(found) => {
-            let place = |(path, sandbox): (String, Result<PathBuf, BadId>)| Some((path, sandbox.ok()?));
+            let place = |(path, sandbox): (String, Result<PathBuf, InvalidId>)| Some((path, sandbox.ok()?));
             let layout = &api.launcher.layout;
             let found = found
                 .into_iter()
@@ -119,7 +119,7 @@ impl Sandbox {
         format!("/frameworks/{framework}/executors/{executor}/runs/{container}")
     }
 
-    fn place(&self, layout: &Layout) -> Result<PathBuf, BadId> {
+    fn place(&self, layout: &Layout) -> Result<PathBuf, InvalidId> {
         layout.sandbox(&self.framework, &self.executor, self.container.as_str())
     }
 }

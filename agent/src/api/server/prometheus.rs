@@ -9,7 +9,7 @@ use tonic::Status;
 
 use super::metrics::Figures;
 use super::{Api, blocking, refusal};
-use crate::launch::launcher::Launches;
+use crate::launch::launcher::LaunchMetrics;
 use crate::storage::fetcher;
 use crate::storage::sandbox::gc::{self, Room};
 
@@ -62,7 +62,7 @@ impl Api {
 }
 
 impl Seen {
-    fn write(&self, page: &mut Page, launches: &Launches) {
+    fn write(&self, page: &mut Page, launches: &LaunchMetrics) {
         let figures = &self.figures;
         let version = env!("CARGO_PKG_VERSION");
         page.gauge(
@@ -212,7 +212,7 @@ mod tests {
     #[test]
     fn the_page_about_metrics_has_those_that_an_agent_serves() {
         let mut page = Page::default();
-        Seen::default().write(&mut page, &Launches::default());
+        Seen::default().write(&mut page, &LaunchMetrics::default());
         let rows = proffer_http::metrics::table(page.as_str());
         let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/metrics.md");
         let text = std::fs::read_to_string(&path).unwrap();

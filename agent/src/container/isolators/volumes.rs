@@ -107,7 +107,7 @@ fn resolve_on_host(allowed: &Path, path: &Path) -> io::Result<PathBuf> {
     let root = rustix::fs::open(allowed, flags, Mode::empty())?;
     let source = rustix::fs::openat2(&root, path, flags, Mode::empty(), scope | ResolveFlags::NO_MAGICLINKS)?;
     let real = std::fs::read_link(format!("/proc/self/fd/{}", source.as_raw_fd()))?;
-    file_modes::refuse_agent_data(&real, allowed)?;
+    file_modes::deny_agent_data(&real, allowed)?;
     Ok(real.strip_prefix(allowed).map_err(io::Error::other)?.to_owned())
 }
 

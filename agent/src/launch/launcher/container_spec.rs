@@ -12,19 +12,19 @@ use crate::container::images;
 use crate::core::{FailureKind, LaunchFailure, LaunchRequest, ResourceShare, Start};
 use crate::launch::{task_confinement, task_environment, task_spec, task_volumes};
 use crate::spec::{ContainerId, ContainerSpec, JoinedNetwork};
-use crate::storage::checkpoint::layout::{BadId, Layout, SHARED};
+use crate::storage::checkpoint::layout::{InvalidId, Layout, SHARED};
 
-/// Where executors reach the agent.
+/// The agent's addresses for executors.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Endpoint {
     /// `ip:port`.
     pub(crate) address: String,
-    /// The unix socket, where there is one.
+    /// The Unix socket, if there is one.
     pub(crate) socket: Option<PathBuf>,
 }
 
 impl Endpoint {
-    /// The address for a container that is not in the host's network.
+    /// Returns the address for a container outside the host network.
     fn within_network(&self, network: &Network, host: IpAddr) -> String {
         let port = self.address.rsplit_once(':').map_or("", |(_, port)| port);
         let mut names = network.joined.iter().map(|joined| joined.name.as_str());
@@ -35,7 +35,7 @@ impl Endpoint {
     }
 }
 
-/// How long an executor waits at most before it subscribes again.
+/// The maximum backoff between an executor's attempts to resubscribe.
 const SUBSCRIPTION_BACKOFF_MAX: Duration = Duration::from_secs(2);
 
 /// The input of [`Launcher::container_spec`].
@@ -141,7 +141,7 @@ impl Launcher {
             .iter()
             .flat_map(|network| &network.joined)
             .flat_map(|joined| &joined.addresses);
-        let host = task_environment::Host {
+        let host = task_environment::HostContext {
             hostname: &config.hostname,
             address: addresses.next().copied().unwrap_or(config.address),
             role,
@@ -153,7 +153,7 @@ impl Launcher {
             devices: &config.policy.devices,
             executor_id: task.executor.as_ref().map(|executor| executor.executor_id.as_str()),
             size: size.as_ref(),
-            more: &variables,
+            executor_variables: &variables,
             volumes: &volumes,
             image: image.as_deref(),
         };
@@ -172,7 +172,7 @@ impl Launcher {
         Ok(spec)
     }
 
-    /// What the Mesos executor API tells executors by their environment.
+    /// Returns the environment variables of the Mesos executor API.
     fn executor_variables(
         &self,
         container: &ContainerId,
@@ -190,7 +190,7 @@ impl Launcher {
         let mut variables = vec![
             ("MESOS_AGENT_ENDPOINT", address.clone()),
             ("MESOS_SLAVE_PID", format!("slave(1)@{address}")),
-            // Executors that know two protocols use the v1 API, the only one that there is.
+            // Makes executors that support two protocols use the v1 API, the only one here.
             ("MESOS_HTTP_COMMAND_EXECUTOR", "1".into()),
             ("MESOS_CHECKPOINT", "1".into()),
             ("MESOS_RECOVERY_TIMEOUT", duration(timeouts.recovery)),
@@ -205,13 +205,13 @@ impl Launcher {
     }
 }
 
-/// The sandbox of a container, which is within that of its pod where it has one.
+/// Returns a container's sandbox, which is nested in its pod's if it has one.
 pub(crate) fn sandbox_path(
     layout: &Layout,
     framework: &str,
     task: &v1::TaskInfo,
     container: &ContainerId,
-) -> Result<PathBuf, BadId> {
+) -> Result<PathBuf, InvalidId> {
     let id = task.task_id.as_str();
     match (container.pod(), &task.executor) {
         (Some(pod), Some(executor)) => layout.task_in_pod(framework, executor.executor_id.as_str(), pod.as_str(), id),
@@ -219,7 +219,7 @@ pub(crate) fn sandbox_path(
     }
 }
 
-/// As Mesos writes durations: `5secs`. The unit is the largest that gives a whole number.
+/// Formats a duration as Mesos does, such as `5secs`, in the largest unit that gives a whole number.
 fn duration(span: Duration) -> String {
     const UNITS: [(u128, &str); 8] = [
         (604_800_000_000_000, "weeks"),

@@ -52,7 +52,7 @@ impl Launcher {
             progress.say(&problem);
             failed(problem)
         })?;
-        progress.say("is there");
+        progress.say("ready");
         Ok(log)
     }
 
@@ -80,7 +80,7 @@ impl Launcher {
         if uris.is_empty() {
             return Ok(());
         }
-        let task = fetcher::Task {
+        let task = fetcher::FetchRequest {
             uris,
             sandbox: &spec.sandbox,
             user: &spec.user,

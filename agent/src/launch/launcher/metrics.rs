@@ -1,4 +1,4 @@
-//! Counts launches and their time.
+//! Metrics of launch latency and failures.
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -12,16 +12,15 @@ use crate::spec::ContainerId;
 /// In seconds. A launch takes a few milliseconds if nothing is fetched.
 const BOUNDS: &[f64] = &[0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 5.0, 30.0, 300.0];
 
-/// All launches since the agent was started.
 #[derive(Debug)]
-pub(crate) struct Launches {
-    /// How long it took until the program ran.
+pub(crate) struct LaunchMetrics {
+    /// The time from the request until the program ran.
     pub(crate) times: Histogram,
     failures: AtomicU64,
     begun: Mutex<HashMap<ContainerId, Instant>>,
 }
 
-impl Default for Launches {
+impl Default for LaunchMetrics {
     fn default() -> Self {
         Self {
             times: Histogram::new(BOUNDS),
@@ -31,19 +30,18 @@ impl Default for Launches {
     }
 }
 
-impl Launches {
-    /// How many failed.
+impl LaunchMetrics {
     pub(crate) fn failures(&self) -> u64 {
         self.failures.load(Ordering::Relaxed)
     }
 
-    /// A container is ordered.
+    /// Records the start of a launch.
     pub(crate) fn begin(&self, container: &ContainerId) {
         let mut begun = self.begun.lock();
         begun.insert(container.clone(), Instant::now());
     }
 
-    /// Its program runs, or it could not be launched.
+    /// Records the result of a launch.
     pub(crate) fn end(&self, container: &ContainerId, runs: bool) {
         let begun = self.begun.lock().remove(container);
         match (begun, runs) {

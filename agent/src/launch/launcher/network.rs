@@ -1,4 +1,4 @@
-//! The networks that a launch joins: the container's own, and those that the tasks of its pod share.
+//! The network step of a launch: connects the container, or its pod.
 
 use proffer_errors::with_causes;
 use proffer_network::{DEFAULT, Network, Request};
@@ -29,7 +29,7 @@ fn requests<'a>(order: &'a LaunchRequest, images: &Images) -> Result<Vec<(&'a Co
             let own = container.as_str().rsplit('.').next();
             request.hostname = own.unwrap_or_default().to_owned();
         }
-        // A pod has no process of its own.
+        // A pod has no process to keep its namespace alive.
         request.is_kept = **container != order.container;
     }
     Ok(wanted)
@@ -45,7 +45,7 @@ fn is_conditional(order: &LaunchRequest) -> bool {
     labels.any(|label| label.key == IF_EXPOSED_LABEL)
 }
 
-/// Whether programs connect the container or its pod.
+/// Returns true if the container or its pod needs CNI plugins.
 pub(super) fn uses_plugins(order: &LaunchRequest) -> bool {
     let executor = order
         .executor
@@ -71,13 +71,13 @@ impl Launcher {
         Ok(())
     }
 
-    /// The networks of a container, or those of its pod; none for the host's.
+    /// Returns the network of a container or its pod; `None` for the host network.
     pub(super) fn own_network(&self, container: &ContainerId) -> Option<Network> {
         let own = self.networks.of(container.as_str());
         own.or_else(|| self.networks.of(container.pod()?.as_str()))
     }
 
-    /// The core says in which networks tasks are.
+    /// Reports the networks to the core, which puts them in status updates.
     pub(super) fn report_networks(&self, launch: &Launch) {
         let container = &launch.order.container;
         for container in [Some(container.clone()), container.pod()].into_iter().flatten() {

@@ -1,5 +1,5 @@
-//! Work that the driver hands over and does not wait for: limits of executors, volumes, and containers that ended. Each kind has a
-//! thread of its own and is done in order.
+//! Background queues of the driver: executor resizes, container cleanup and volume changes. Each runs in order on its
+//! own thread.
 
 use std::path::PathBuf;
 use std::sync::{Arc, mpsc as threads};
@@ -15,28 +15,28 @@ use crate::storage::checkpoint::layout::SHARED;
 use crate::storage::checkpoint::record::{VolumeFailure, Volumes};
 use crate::storage::sandbox::gc;
 
-/// How long after a change that could only be made in part the rest is tried; twice as long each further time, up to the second.
-const RESIZE_PAUSES: (Duration, Duration) = (Duration::from_secs(5), Duration::from_secs(300));
+/// The first and the maximum delay of the exponential backoff after a partial resize.
+const RESIZE_BACKOFF: (Duration, Duration) = (Duration::from_secs(5), Duration::from_secs(300));
 
-/// Changes what executors' containers may use, one after the other on a thread of its own.
+/// Resizes the containers of executors.
 #[derive(Debug)]
-pub(crate) struct Resizes(threads::Sender<ResizeRequest>);
+pub(crate) struct ResizeQueue(threads::Sender<ResizeRequest>);
 
-impl Resizes {
-    /// Starts the thread, which ends with the sender, and tells the driver of each order that it was tried.
+impl ResizeQueue {
+    /// Starts the thread, which reports each attempt to the driver and stops when the queue is dropped.
     pub(crate) fn start(launcher: Arc<Launcher>, events: mpsc::Sender<Event>) -> Self {
         let (orders, incoming) = threads::channel::<ResizeRequest>();
         tokio::task::spawn_blocking(move || {
-            // The newest order of each container that uses more than it is to have.
+            // The latest request of each container that still exceeds its new limits.
             let mut unfinished: Vec<ResizeRequest> = Vec::new();
-            let mut pause = RESIZE_PAUSES.0;
+            let mut pause = RESIZE_BACKOFF.0;
             loop {
-                let patience = if unfinished.is_empty() { Duration::MAX } else { pause };
-                match incoming.recv_timeout(patience) {
+                let timeout = if unfinished.is_empty() { Duration::MAX } else { pause };
+                match incoming.recv_timeout(timeout) {
                     Ok(order) => {
                         unfinished.retain(|other| other.container != order.container);
                         unfinished.extend(launcher.try_resize(order));
-                        pause = RESIZE_PAUSES.0;
+                        pause = RESIZE_BACKOFF.0;
                         if events.blocking_send(Event::Resized).is_err() {
                             return;
                         }
@@ -44,7 +44,7 @@ impl Resizes {
                     Err(threads::RecvTimeoutError::Timeout) => {
                         let again = std::mem::take(&mut unfinished).into_iter();
                         unfinished.extend(again.filter_map(|order| launcher.try_resize(order)));
-                        pause = (pause * 2).min(RESIZE_PAUSES.1);
+                        pause = (pause * 2).min(RESIZE_BACKOFF.1);
                     }
                     Err(threads::RecvTimeoutError::Disconnected) => return,
                 }
@@ -53,30 +53,28 @@ impl Resizes {
         Self(orders)
     }
 
-    /// Adds one.
     pub(crate) fn push(&self, order: ResizeRequest) {
         let _ = self.0.send(order);
     }
 }
 
-/// What is let go of.
+/// A container or pod to clean up.
 #[derive(Debug)]
-pub(crate) enum Ended {
+pub(crate) enum Cleanup {
     Container(ContainerId),
-    /// After the containers in it.
+    /// Must be queued after its containers.
     Pod(ContainerId),
 }
 
-/// Lets go of containers that ended, one at a time on a thread of its own: nobody waits for it.
+/// Cleans up exited containers and pods.
 #[derive(Debug)]
-pub(crate) struct Releases {
-    ended: threads::Sender<(Ended, Option<PathBuf>)>,
-    /// Closed when the thread has ended.
+pub(crate) struct CleanupQueue {
+    ended: threads::Sender<(Cleanup, Option<PathBuf>)>,
+    /// Closed when the thread has exited.
     done: oneshot::Receiver<()>,
 }
 
-impl Releases {
-    /// Starts the thread.
+impl CleanupQueue {
     pub(crate) fn start(launcher: Arc<Launcher>) -> Self {
         let (ended, incoming) = threads::channel();
         let (end, done) = oneshot::channel();
@@ -89,44 +87,44 @@ impl Releases {
         Self { ended, done }
     }
 
-    /// Adds one, with the sandbox whose age counts from now.
-    pub(crate) fn push(&self, ended: Ended, sandbox: Option<PathBuf>) {
+    /// Queues a cleanup. The sandbox's age for garbage collection starts then.
+    pub(crate) fn push(&self, ended: Cleanup, sandbox: Option<PathBuf>) {
         let _ = self.ended.send((ended, sandbox));
     }
 
-    /// Returns when all are let go.
+    /// Waits until the queue is empty.
     pub(crate) async fn finish(self) {
         drop(self.ended);
         let _ = self.done.await;
     }
 }
 
-fn release(launcher: &Launcher, ended: &Ended, sandbox: Option<PathBuf>) {
-    let (Ended::Container(container) | Ended::Pod(container)) = ended;
+fn release(launcher: &Launcher, ended: &Cleanup, sandbox: Option<PathBuf>) {
+    let (Cleanup::Container(container) | Cleanup::Pod(container)) = ended;
     launcher.networks.disconnect_soon(container.as_str());
     let (container, result) = match ended {
-        Ended::Container(container) => (container, launcher.containerizer.forget_blocking(container)),
-        Ended::Pod(pod) => (pod, launcher.containerizer.forget_pod_blocking(pod)),
+        Cleanup::Container(container) => (container, launcher.containerizer.forget_blocking(container)),
+        Cleanup::Pod(pod) => (pod, launcher.containerizer.forget_pod_blocking(pod)),
     };
     launcher.images.release(container);
     if let Err(error) = result {
-        tracing::warn!(container_id = %container, %error, "the container's traces cannot be removed");
+        tracing::warn!(container_id = %container, %error, "failed to clean up the container");
     }
     if let Some(sandbox) = sandbox {
         match ended {
-            Ended::Container(_) => launcher.disk.ended(&sandbox),
-            Ended::Pod(_) => launcher.disk.ended(&sandbox.join(SHARED)),
+            Cleanup::Container(_) => launcher.disk.ended(&sandbox),
+            Cleanup::Pod(_) => launcher.disk.ended(&sandbox.join(SHARED)),
         }
         gc::ended(&sandbox);
     }
 }
 
-/// Carries layouts out, one after the other. What is removed takes its time and holds nobody else up: it has a thread of its own.
+/// Applies volume layouts. Removals are slow, so they run on a second thread.
 #[derive(Debug)]
-pub(crate) struct Layouts(threads::Sender<Volumes>);
+pub(crate) struct VolumeQueue(threads::Sender<Volumes>);
 
-impl Layouts {
-    /// Starts the threads, which end with the sender.
+impl VolumeQueue {
+    /// Starts the threads, which stop when the queue is dropped.
     pub(crate) fn start(launcher: Arc<Launcher>, events: mpsc::Sender<Event>) -> Self {
         let (orders, incoming) = threads::channel::<Volumes>();
         let (made, to_remove) = threads::channel::<(Volumes, Vec<VolumeFailure>)>();
@@ -151,7 +149,6 @@ impl Layouts {
         Self(orders)
     }
 
-    /// Adds one.
     pub(crate) fn push(&self, wanted: Volumes) {
         let _ = self.0.send(wanted);
     }

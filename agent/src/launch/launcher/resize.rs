@@ -10,7 +10,7 @@ use crate::launch::task_spec;
 use crate::spec::Resources;
 
 impl Launcher {
-    /// Changes what the container of a custom executor may use; all of it, whatever fails.
+    /// Applies the new ports, cgroup limits and disk limit. The disk limit is attempted even if the cgroup limits fail.
     fn resize(&self, order: &ResizeRequest) -> Result<UpdateOutcome, String> {
         let sum = self.total_resources(&order.parts)?;
         if let Some(network) = self.networks.of(order.container.as_str()) {
@@ -33,13 +33,13 @@ impl Launcher {
         }
     }
 
-    /// Carries an order out, and returns it where it is to be tried again.
+    /// Runs a request, and returns it if it must be retried.
     pub(super) fn try_resize(&self, order: ResizeRequest) -> Option<ResizeRequest> {
         match self.resize(&order) {
             Ok(UpdateOutcome::Complete) => None,
             Ok(UpdateOutcome::Partial) => Some(order),
             Err(error) => {
-                tracing::warn!(container_id = %order.container, error, "an executor's limits cannot be changed");
+                tracing::warn!(container_id = %order.container, error, "failed to change the executor's limits");
                 None
             }
         }
@@ -50,7 +50,7 @@ impl Launcher {
         let sandbox = self.layout.sandbox(&executor.framework, &executor.executor, container);
         let sandbox = sandbox.map_err(|error| error.to_string())?;
         let bytes = sum.disk_bytes.unwrap_or(task_spec::EXECUTOR_DISK_BYTES_MIN);
-        // With less than it holds it can write again when it has removed something.
+        // If the new limit is below the usage, writes fail until the executor deletes files.
         self.disk.resize(&sandbox, bytes).map_err(|error| error.to_string())
     }
 }

@@ -1,20 +1,19 @@
-//! The journal: one append-only file of checksummed records, made durable in groups.
+//! The journal: a write-ahead log in one append-only file of checksummed records, synced by group commit.
 //!
 //! ```text
 //! file    = magic (8 bytes), whole u64, crc32c u32, frame*, zeros to the end of the preallocated space
 //! frame   = length u32, crc32c u32, durable u64, record (length bytes)      little endian
 //! ```
-//! The checksum of a frame covers `durable` and the record. `durable` is the length of the journal that was known to be on
-//! disk when the frame was written, and `whole` the length at which the file was put in its place. This is what tells a torn
-//! tail from corruption: a write that was cut short by a crash can only damage what nothing calls durable. A damaged frame
-//! is therefore cut, with all that follows, unless it lies in front of `whole` or a sound frame behind it vouches for it:
-//! then something destroyed data that was safely on disk, and the journal is refused.
+//! A frame's checksum covers `durable` and the record. `durable` is the journal length known to be on disk when the
+//! frame was written, and `whole` is the length when the file was renamed into place. They distinguish a torn tail from
+//! corruption, because a crash can damage only data that was not durable yet. A damaged frame is truncated with all
+//! that follows, unless it lies before `whole` or a later valid frame marks it as durable. In that case synced data was
+//! destroyed, and the journal is rejected.
 //!
-//! A full disk is no failure of the journal: what could not be written can be written again when there is room, and then counts.
-//! A journal that cannot be compacted for want of room is used as it is.
+//! A full disk is not fatal: the failed append can be retried when there is space. A journal that cannot be compacted
+//! for lack of space is used as it is.
 //!
-//! The space is allocated ahead of the writes, so that making them durable touches no metadata of the file: measured on
-//! ext4, 0.2 ms a group instead of 3.5 ms.
+//! Space is preallocated, so that a sync need not write file metadata: on ext4, 0.2 ms per group instead of 3.5 ms.
 
 use std::fs::{File, OpenOptions};
 use std::io::{self, Read};
@@ -34,44 +33,46 @@ const MAGIC: &[u8; 8] = b"PROFFERk";
 /// The magic, `whole` and its checksum.
 const HEAD_BYTES: usize = 20;
 const HEADER_BYTES: usize = 16;
-/// No record is larger: it holds a part of one message of a master or an executor.
+/// A record holds part of one message from a master or an executor, so it cannot be larger.
 const RECORD_BYTES_MAX: usize = proffer_proto::limits::LINK_MESSAGE_BYTES_MAX;
-/// How much space is allocated at a time.
+/// The preallocation step.
 const CHUNK_BYTES: u64 = 1 << 20;
-/// Compaction is not worth while below this length.
+/// Shorter journals are not compacted.
 const COMPACT_BYTES_MIN: u64 = 4 << 20;
 
-/// A failure of the journal.
+/// A journal error.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     /// A file operation failed.
-    #[error("cannot {action} {}", path.display())]
+    #[error("failed to {action} {}", path.display())]
     Io {
-        /// What was attempted.
+        /// The operation.
         action: &'static str,
-        /// On which file.
+        /// The file.
         path: PathBuf,
-        /// Why it failed.
+        /// The cause.
         source: io::Error,
     },
     /// The file is not a journal.
-    #[error("{} is not a journal of this version: it does not begin with {:?}; restore it, or move it away to begin anew under another agent id: the tasks that run here are then killed", path.display(), String::from_utf8_lossy(MAGIC))]
+    #[error("{} is not a journal of this version: it does not start with {:?}; restore it, or move it away to start \
+     with a new agent ID, which kills the tasks that run here", path.display(), String::from_utf8_lossy(MAGIC))]
     Magic {
         /// The file.
         path: PathBuf,
     },
-    /// Data that was durable is damaged.
-    #[error("{} is corrupt: what begins at byte {offset} is damaged, and it was safely written; restore the file, or move it away to begin anew under another agent id: the tasks that run here are then killed", path.display())]
+    /// Durable data is damaged.
+    #[error("{} is corrupt: synced data at byte {offset} is damaged; restore the file, or move it away to start with a \
+     new agent ID, which kills the tasks that run here", path.display())]
     Corrupt {
         /// The file.
         path: PathBuf,
-        /// Where the damage begins, or the damaged record.
+        /// The offset of the damaged header or record.
         offset: u64,
     },
 }
 
 impl Error {
-    /// Whether there is only no room, for which one can wait.
+    /// Returns true if the disk is full, so the operation can be retried.
     pub fn is_full(&self) -> bool {
         use io::ErrorKind::{QuotaExceeded, StorageFull};
         matches!(self, Error::Io { source, .. } if matches!(source.kind(), StorageFull | QuotaExceeded))
@@ -84,11 +85,11 @@ pub struct Journal {
     file: Arc<File>,
     path: PathBuf,
     path_new: PathBuf,
-    /// The length of the sound frames.
+    /// The length of the valid frames.
     len: u64,
-    /// How much of it is known to be on disk.
+    /// The length that is known to be on disk.
     durable: u64,
-    /// How much space the file has.
+    /// The preallocated size of the file.
     allocated: u64,
     /// The length at which the journal is compacted.
     compact_at: u64,
@@ -96,7 +97,7 @@ pub struct Journal {
 }
 
 impl Journal {
-    /// Opens the journal, or begins one, and cuts a torn tail.
+    /// Opens or creates the journal, and truncates a torn tail.
     ///
     /// # Errors
     /// A file operation failed, or the journal is corrupt.
@@ -120,11 +121,11 @@ impl Journal {
             Err(error) if error.kind() == io::ErrorKind::NotFound => {}
             Err(error) => return Err(io_error("open", &path)(error)),
         }
-        // Starting from a compact copy cuts the tail, and bounds the time of the next start.
+        // Compacting drops the torn tail and bounds the duration of the next start.
         let (file, len, allocated) = match (write_saved(&saved, &path, &path_new), present) {
             (Err(error), Some(present)) if error.is_full() => {
-                tracing::error!(%error, "the disk is full: the journal is used as it is");
-                go_on(present).map_err(io_error("cut the tail of", &path))?
+                tracing::error!(%error, "the disk is full: using the journal without compaction");
+                reuse_journal(present).map_err(io_error("truncate the torn tail of", &path))?
             }
             (written, _) => written?,
         };
@@ -140,16 +141,16 @@ impl Journal {
         })
     }
 
-    /// What the journal amounts to.
+    /// Returns the state that the records add up to.
     pub fn saved(&self) -> &SavedState {
         &self.saved
     }
 
-    /// Appends records, which are taken out; they are not durable before `sync`.
+    /// Appends and drains `records`. They are not durable until a sync.
     ///
     /// # Errors
-    /// A file operation failed: none of the records counts, and all are left where they are. Where the disk is full they may be
-    /// appended later; otherwise the journal must not be used any more.
+    /// A file operation failed, and `records` is unchanged. If the disk is full, the append can be retried. Otherwise
+    /// the journal must not be used again.
     pub fn append(&mut self, records: &mut Vec<Record>) -> Result<(), Error> {
         let mut bytes = Vec::new();
         for record in records.iter() {
@@ -170,13 +171,13 @@ impl Journal {
         Ok(())
     }
 
-    /// Whether these can be appended without more space being allocated, which waits for the disk.
+    /// Returns true if the records fit in the preallocated space. Allocating more would block on the disk.
     pub fn has_room(&self, records: &[Record]) -> bool {
         let length = |record: &Record| (HEADER_BYTES + record.encoded_len()) as u64;
         self.len + records.iter().map(length).sum::<u64>() <= self.allocated
     }
 
-    /// What must be synced for all that was appended to be durable.
+    /// Returns a handle to sync the appended data, unless all is durable.
     pub fn unsynced(&self) -> Option<Unsynced> {
         (self.durable < self.len).then(|| Unsynced {
             file: Arc::clone(&self.file),
@@ -185,10 +186,10 @@ impl Journal {
         })
     }
 
-    /// Takes note of what is durable now, and compacts the journal when it has grown far beyond what it amounts to.
+    /// Records a completed sync, and compacts the journal if it has grown far beyond its state.
     ///
     /// # Errors
-    /// A file operation failed; the journal must not be used any more.
+    /// A file operation failed. The journal must not be used again.
     pub fn synced(&mut self, synced: &Unsynced) -> Result<(), Error> {
         self.durable = synced.len;
         faults::JOURNAL_SYNCED.pass();
@@ -210,7 +211,7 @@ impl Journal {
     }
 }
 
-/// What was appended to a journal and is not known to be on disk.
+/// A pending sync of the journal, which needs no lock on it.
 #[derive(Debug)]
 pub struct Unsynced {
     file: Arc<File>,
@@ -219,10 +220,10 @@ pub struct Unsynced {
 }
 
 impl Unsynced {
-    /// Waits for the disk. More may be appended meanwhile.
+    /// Syncs the file. Appends may run concurrently.
     ///
     /// # Errors
-    /// A file operation failed; the journal must not be used any more.
+    /// The sync failed. The journal must not be used again.
     pub fn sync(&self) -> Result<(), Error> {
         let reached = faults::JOURNAL_WRITTEN.reach();
         reached
@@ -235,30 +236,30 @@ fn compact_at(len: u64) -> u64 {
     (len * 4).max(COMPACT_BYTES_MIN)
 }
 
-/// Makes a journal that was read ready for appending: nothing may be left of a torn tail. Takes no more space.
-fn go_on((file, ends, allocated): (File, Ends, u64)) -> io::Result<(File, u64, u64)> {
+/// Prepares an existing journal for appending by zeroing its torn tail. Needs no additional space.
+fn reuse_journal((file, ends, allocated): (File, Offsets, u64)) -> io::Result<(File, u64, u64)> {
     file.write_all_at(&vec![0; ends.damaged - ends.sound], ends.sound as u64)?;
     file.sync_all()?;
     Ok((file, ends.sound as u64, allocated))
 }
 
-/// Writes a journal of the saved state beside the present one and puts it in its place; leaves nothing where it cannot.
+/// Atomically replaces the journal with a compacted one. Removes the temporary file on failure.
 fn write_saved(saved: &SavedState, path: &Path, path_new: &Path) -> Result<(File, u64, u64), Error> {
-    let written = write_beside(saved, path, path_new);
+    let written = write_and_rename(saved, path, path_new);
     if written.is_err() {
         let _ = std::fs::remove_file(path_new);
     }
     written
 }
 
-fn write_beside(saved: &SavedState, path: &Path, path_new: &Path) -> Result<(File, u64, u64), Error> {
+fn write_and_rename(saved: &SavedState, path: &Path, path_new: &Path) -> Result<(File, u64, u64), Error> {
     let bytes = compact(saved.records());
     let file = OpenOptions::new()
         .read(true)
         .write(true)
         .create(true)
         .truncate(true)
-        // It holds what tasks were given, secrets too, and the tokens of executors.
+        // The journal holds task secrets and executor tokens.
         .mode(0o600)
         .open(path_new)
         .map_err(io_error("create", path_new))?;
@@ -266,8 +267,8 @@ fn write_beside(saved: &SavedState, path: &Path, path_new: &Path) -> Result<(Fil
     file.write_all_at(&bytes, 0).map_err(io_error("write", path_new))?;
     file.sync_all().map_err(io_error("sync", path_new))?;
     let reached = faults::JOURNAL_BEFORE_RENAME.reach();
-    reached.map_err(io_error("put in place", path_new))?;
-    std::fs::rename(path_new, path).map_err(io_error("put in place", path_new))?;
+    reached.map_err(io_error("rename", path_new))?;
+    std::fs::rename(path_new, path).map_err(io_error("rename", path_new))?;
     faults::JOURNAL_RENAMED.pass();
     let parent = path.parent().unwrap_or(Path::new("."));
     let synced = File::open(parent).and_then(|directory| directory.sync_all());
@@ -275,7 +276,7 @@ fn write_beside(saved: &SavedState, path: &Path, path_new: &Path) -> Result<(Fil
     Ok((file, bytes.len() as u64, allocated))
 }
 
-/// A whole journal of these records.
+/// Encodes a complete journal.
 fn compact(records: impl IntoIterator<Item = Record>) -> Vec<u8> {
     let mut bytes = vec![0; HEAD_BYTES];
     for record in records {
@@ -288,7 +289,7 @@ fn compact(records: impl IntoIterator<Item = Record>) -> Vec<u8> {
     bytes
 }
 
-/// How long the journal was when it was put in its place.
+/// Reads `whole` from the file header.
 fn whole(bytes: &[u8]) -> Option<usize> {
     let (whole, crc) = bytes.get(8..HEAD_BYTES)?.split_at(8);
     let sound = crc32c::crc32c(whole).to_le_bytes() == crc;
@@ -297,12 +298,12 @@ fn whole(bytes: &[u8]) -> Option<usize> {
         .filter(|_| sound)
 }
 
-/// Gives the file space for `len` bytes and more; zeros where nothing was written.
+/// Preallocates zeroed space beyond `len`, and returns the new size.
 fn allocate(file: &File, len: u64) -> io::Result<u64> {
     let allocated = (len / CHUNK_BYTES + 1) * CHUNK_BYTES;
     match rustix::fs::fallocate(file, FallocateFlags::empty(), 0, allocated) {
         Ok(()) => {}
-        // A file system without preallocation is slower, not wrong.
+        // Without preallocation, syncs are slower but still correct.
         Err(rustix::io::Errno::OPNOTSUPP) => file.set_len(allocated)?,
         Err(error) => return Err(error.into()),
     }
@@ -314,14 +315,14 @@ fn frame(record: &Record, durable: u64, bytes: &mut Vec<u8>) {
     let start = bytes.len();
     bytes.extend_from_slice(&[0; HEADER_BYTES - 8]);
     bytes.extend_from_slice(&durable.to_le_bytes());
-    record.encode(bytes).expect("a Vec grows");
+    record.encode(bytes).expect("encoding into a Vec cannot fail");
     let length = (bytes.len() - start - HEADER_BYTES) as u32;
     let crc = crc32c::crc32c(&bytes[start + 8..]);
     bytes[start..start + 4].copy_from_slice(&length.to_le_bytes());
     bytes[start + 4..start + 8].copy_from_slice(&crc.to_le_bytes());
 }
 
-/// A sound frame: its `durable`, its record, and where it ends.
+/// Parses a valid frame into its `durable`, its record and its end offset.
 fn parse(bytes: &[u8], offset: usize) -> Option<(u64, Record, usize)> {
     let header = bytes.get(offset..offset + HEADER_BYTES)?;
     let length = u32::from_le_bytes(header[0..4].try_into().ok()?) as usize;
@@ -338,16 +339,16 @@ fn parse(bytes: &[u8], offset: usize) -> Option<(u64, Record, usize)> {
     Some((durable, Record::decode(&sealed[8..]).ok()?, end))
 }
 
-/// Where the parts of a journal end.
-struct Ends {
-    /// The sound frames.
+/// The end offsets of a journal's parts.
+struct Offsets {
+    /// The end of the valid frames.
     sound: usize,
-    /// The torn tail behind them; zeros follow.
+    /// The end of the torn tail. Zeros follow.
     damaged: usize,
 }
 
-/// Hands over the sound records in order; the torn tail, if there is one, is passed over.
-fn read(bytes: &[u8], path: &Path, mut each: impl FnMut(Record)) -> Result<Ends, Error> {
+/// Passes the valid records to `each` in order, and skips a torn tail.
+fn read(bytes: &[u8], path: &Path, mut each: impl FnMut(Record)) -> Result<Offsets, Error> {
     if !bytes.starts_with(MAGIC) {
         return Err(Error::Magic { path: path.to_owned() });
     }
@@ -371,9 +372,13 @@ fn read(bytes: &[u8], path: &Path, mut each: impl FnMut(Record)) -> Result<Ends,
         }
     }
     if offset < damage_end {
-        tracing::warn!(offset, bytes = damage_end - offset, "the journal's torn tail is cut");
+        tracing::warn!(
+            offset,
+            bytes = damage_end - offset,
+            "truncating the journal's torn tail"
+        );
     }
-    Ok(Ends {
+    Ok(Offsets {
         sound: offset,
         damaged: damage_end.max(offset),
     })
@@ -416,7 +421,7 @@ mod tests {
         assert!(boots(&bytes).unwrap().last() == Some(&boot(16 << 20)));
     }
 
-    /// Groups of records, each made durable before the next; returns the bytes and the end of every group.
+    /// Writes groups of records, syncing each. Returns the bytes and the end offset of every group.
     fn grouped(groups: &[usize]) -> (Vec<u8>, Vec<usize>) {
         let mut bytes = compact([]);
         let (mut ends, mut next) = (vec![bytes.len()], 0);

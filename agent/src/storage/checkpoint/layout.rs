@@ -1,24 +1,24 @@
-//! The agent's directories; the only file that builds paths in them.
+//! The layout of the work directory. All paths in it are built here.
 //!
 //! ```text
 //! <work dir>                                  root:root 0755
-//! ├── executors.sock                          where executors reach the agent; their tokens say who they are
-//! ├── certificate                             0600, who the agent is to masters and callers
-//! ├── access                                  0600, who may call the agent's port, as the masters last said
+//! ├── executors.sock                          the socket of the executor API
+//! ├── certificate                             0600, the agent's certificate and private key
+//! ├── access                                  0600, the access policy last received from the masters
 //! ├── lock                                    0600, locked by the running agent
-//! ├── journal                                 0600, what must survive the agent: see `journal`
+//! ├── journal                                 0600, the checkpointed state: see `journal`
 //! ├── journal.new                             a compaction under way; removed at start
-//! ├── disk-of-others                          0600, how much of the disk others took when the agent first started, in MiB
-//! ├── launcher                                0700, the launcher, where <runtime dir> allows no execution
-//! ├── images                                  0700, the file systems of sandboxes that are in files: see `disk::image`
+//! ├── disk-of-others                          0600, the disk space that other programs used at the first start, in MiB
+//! ├── launcher                                0700, the shim binary, if <runtime dir> is mounted noexec
+//! ├── images                                  0700, the disk images of sandboxes: see `disk::image`
 //! ├── networks                                0700, which networks each container is in: see `proffer_network`
-//! ├── fetched                                 0700, downloads that are kept for other tasks: see `fetcher::cache`
+//! ├── fetched                                 0700, the download cache: see `fetcher::cache`
 //! ├── layers                                  0700, the files of container images: see `proffer_images`
 //! ├── volumes                                 0700; tasks reach their volumes through mounts
 //! │   └── <role, its slashes as %2F>
 //! │       └── <id of a persistent volume>     0700 once an image has used it
-//! │           └── <admission>-<version>       the data of one that was made then: see `persistent_volumes`
-//! ├── volume-images                           0700, the file systems of volumes that are in files, at the same paths
+//! │           └── <admission>-<version>       the data of the volume created by that layout: see `persistent_volumes`
+//! ├── volume-images                           0700, the disk images of volumes, at the same paths
 //! └── sandboxes                               0711; 0755 with `--shared-sandboxes`
 //!     └── <framework id>                      the same
 //!         ├── <task id, or that of a custom executor>    0700; with `--shared-sandboxes` 0755 unless it has an image
@@ -27,44 +27,45 @@
 //!         │       └── stderr
 //!         └── <id of a default executor>      the same
 //!             └── <pod id>                    root:<group of a task's user> 0750
-//!                 ├── shared                  what its tasks share, the same; within the executor's `disk`
+//!                 ├── shared                  its shared volumes, same mode; limited by the executor's `disk`
 //!                 └── tasks                   root:root 0755
 //!                     └── <task id>           the sandbox of one of them, as above
 //! <runtime dir>                               the containerizer's; does not survive a reboot
 //! ```
 //!
-//! Ids come from outside: each becomes exactly one path component or is rejected.
+//! IDs are untrusted: each becomes exactly one path component or is rejected.
 
 use std::path::{Path, PathBuf};
 
-/// The directory of a pod's sandbox in which those of its tasks are.
+/// The directory in a pod's sandbox that holds its tasks' sandboxes.
 pub const TASKS: &str = "tasks";
-/// The directory of a pod's sandbox in which the volumes are that its tasks share.
+/// The directory in a pod's sandbox that holds its shared volumes.
 pub const SHARED: &str = "shared";
 /// Longest name of a directory entry on Linux, in bytes.
 pub(crate) const NAME_BYTES_MAX: usize = 255;
 
-/// An id that cannot name a directory.
+/// An ID that is not a valid directory name.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("{field} `{}` cannot name a directory: 1 to {NAME_BYTES_MAX} bytes without `/` and control characters are accepted, and neither `.` nor `..`", value.escape_debug())]
-pub struct BadId {
+#[error("{field} `{}` cannot name a directory: it must have 1 to {NAME_BYTES_MAX} bytes, contain no `/` or control \
+ characters, and not be `.` or `..`", value.escape_debug())]
+pub struct InvalidId {
     field: &'static str,
     value: String,
 }
 
-/// The tree below the work directory.
+/// The paths in the work directory.
 #[derive(Debug, Clone)]
 pub struct Layout {
     work: PathBuf,
 }
 
 impl Layout {
-    /// The tree below `work`.
+    /// Creates the layout of the work directory `work`.
     pub fn new(work: impl Into<PathBuf>) -> Self {
         Self { work: work.into() }
     }
 
-    /// The root of the tree.
+    /// The work directory.
     pub fn work_dir(&self) -> &Path {
         &self.work
     }
@@ -84,7 +85,7 @@ impl Layout {
         self.work.join("certificate")
     }
 
-    /// Who may call the agent's port.
+    /// The access policy last received from the masters.
     pub fn access(&self) -> PathBuf {
         self.work.join("access")
     }
@@ -94,37 +95,37 @@ impl Layout {
         self.work.join("journal")
     }
 
-    /// The journal that is to replace the present one.
+    /// The temporary file of a compaction.
     pub fn journal_new(&self) -> PathBuf {
         self.work.join("journal.new")
     }
 
-    /// How much of the disk others took when the agent first started.
+    /// The disk space that other programs used when the agent first started.
     pub fn disk_of_others(&self) -> PathBuf {
         self.work.join("disk-of-others")
     }
 
-    /// Where the launcher lies where the runtime directory allows no execution.
-    pub fn launcher(&self) -> PathBuf {
+    /// The fallback directory of the shim binary.
+    pub fn shim_dir(&self) -> PathBuf {
         self.work.join("launcher")
     }
 
-    /// The downloads that are kept.
+    /// The fetcher's cache.
     pub fn fetched(&self) -> PathBuf {
         self.work.join("fetched")
     }
 
-    /// Which networks each container is in.
+    /// The network records of containers.
     pub fn networks(&self) -> PathBuf {
         self.work.join("networks")
     }
 
-    /// Where file systems in files lie.
+    /// The disk images of sandboxes.
     pub fn images(&self) -> PathBuf {
         self.work.join("images")
     }
 
-    /// Where the files of container images lie.
+    /// The store of container images.
     pub fn layers(&self) -> PathBuf {
         self.work.join("layers")
     }
@@ -134,15 +135,15 @@ impl Layout {
         self.work.join("volumes")
     }
 
-    /// Where file systems of volumes in files lie.
+    /// The disk images of persistent volumes.
     pub fn volume_images(&self) -> PathBuf {
         self.work.join("volume-images")
     }
 
-    /// The directories that only the agent enters.
+    /// The directories that only the agent may enter.
     pub(crate) fn private_directories(&self) -> [PathBuf; 7] {
         [
-            self.launcher(),
+            self.shim_dir(),
             self.fetched(),
             self.networks(),
             self.images(),
@@ -152,11 +153,11 @@ impl Layout {
         ]
     }
 
-    /// The data of a volume that was made in the layout `version` of the admission `lineage`.
+    /// The data directory of a volume that was created by layout `version` during the agent's admission `lineage`.
     ///
     /// # Errors
-    /// An id that cannot name a directory.
-    pub fn volume(&self, role: &str, id: &str, lineage: i64, version: u64) -> Result<PathBuf, BadId> {
+    /// An ID is not a valid directory name.
+    pub fn volume(&self, role: &str, id: &str, lineage: i64, version: u64) -> Result<PathBuf, InvalidId> {
         let role = role.replace('%', "%25").replace('/', "%2F");
         let role = self.volumes().join(component("role", &role)?);
         let volume = role.join(component("disk.persistence.id", id)?);
@@ -171,18 +172,18 @@ impl Layout {
     /// The parent of all sandboxes of one task.
     ///
     /// # Errors
-    /// An id that cannot name a directory.
-    pub fn task(&self, framework: &str, task: &str) -> Result<PathBuf, BadId> {
+    /// An ID is not a valid directory name.
+    pub fn task(&self, framework: &str, task: &str) -> Result<PathBuf, InvalidId> {
         let framework = component("framework_id", framework)?;
         let task = component("task_id", task)?;
         Ok(self.sandboxes().join(framework).join(task))
     }
 
-    /// The sandbox of one task in a pod, whose own sandbox is that of an executor.
+    /// The sandbox of a task in a pod.
     ///
     /// # Errors
-    /// An id that cannot name a directory.
-    pub fn task_in_pod(&self, framework: &str, executor: &str, pod: &str, task: &str) -> Result<PathBuf, BadId> {
+    /// An ID is not a valid directory name.
+    pub fn task_in_pod(&self, framework: &str, executor: &str, pod: &str, task: &str) -> Result<PathBuf, InvalidId> {
         let tasks = self.sandbox(framework, executor, pod)?.join(TASKS);
         Ok(tasks.join(component("task_id", task)?))
     }
@@ -190,23 +191,23 @@ impl Layout {
     /// The sandbox of one container.
     ///
     /// # Errors
-    /// An id that cannot name a directory.
-    pub fn sandbox(&self, framework: &str, task: &str, container: &str) -> Result<PathBuf, BadId> {
+    /// An ID is not a valid directory name.
+    pub fn sandbox(&self, framework: &str, task: &str, container: &str) -> Result<PathBuf, InvalidId> {
         Ok(self.task(framework, task)?.join(component("container_id", container)?))
     }
 }
 
-/// Checks that an id can name a directory.
+/// Checks that an ID is a valid directory name.
 ///
 /// # Errors
-/// An id that cannot.
-pub fn component<'a>(field: &'static str, id: &'a str) -> Result<&'a str, BadId> {
+/// It is not.
+pub fn component<'a>(field: &'static str, id: &'a str) -> Result<&'a str, InvalidId> {
     let fits = (1..=NAME_BYTES_MAX).contains(&id.len());
     let plain = !id.chars().any(|c| c == '/' || c.is_control());
     if fits && plain && id != "." && id != ".." {
         Ok(id)
     } else {
-        Err(BadId {
+        Err(InvalidId {
             field,
             value: id.chars().take(300).collect(),
         })

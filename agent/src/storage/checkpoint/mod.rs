@@ -1,12 +1,13 @@
-//! What the agent keeps on disk. It is durable before the agent acts on it.
+//! Checkpointing: state is durable before the agent acts on it.
 //!
-//! [`Checkpoint`] owns the journal and a thread that writes to it. Batches that arrive while the disk is busy share one
-//! flush, so hundreds of launches a second need a few dozen. Some records only need to outlive the agent, because the
-//! end of the machine makes them void. Their caller writes them at once if the thread has nothing before them, and they
-//! are flushed with the next batch, or soon after. Waking the thread would cost more than this write into memory.
+//! [`Checkpoint`] owns the journal and its writer thread. Batches that arrive during a sync share the next one (group
+//! commit), so hundreds of launches per second need a few dozen syncs.
 //!
-//! While the disk is full, the thread waits for room, and so does everything that needs the journal. No task starts and
-//! no update is sent, but nothing is lost, and the agent continues by itself.
+//! Some records must survive an agent crash but not a reboot. If the thread has no backlog, the caller writes them
+//! directly, which is cheaper than waking the thread. They are synced with the next batch, or shortly after.
+//!
+//! While the disk is full, the thread retries, and everything that needs the journal waits. No task starts and no
+//! update is sent, but nothing is lost, and the agent resumes by itself.
 
 pub mod journal;
 pub mod layout;
@@ -31,22 +32,22 @@ use state::SavedState;
 
 use crate::storage::file_lock;
 
-/// How long what is written may wait for its flush.
+/// The maximum delay before written records are synced.
 const FLUSH_DELAY: Duration = Duration::from_millis(50);
-/// How often a full disk is tried again.
+/// The retry interval on a full disk.
 const FULL_RETRY: Duration = Duration::from_millis(500);
-/// How often that is said.
-const FULL_SAID_EVERY: u32 = 20;
+/// A full disk is logged once per this many retries.
+const FULL_LOG_INTERVAL: u32 = 20;
 
-/// Failures of opening the checkpoint.
+/// An error opening the checkpoint.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// A directory or file could not be made.
-    #[error("cannot prepare {path}")]
+    /// A directory or file could not be created.
+    #[error("failed to prepare {path}")]
     Prepare {
         /// The path.
         path: String,
-        /// Why.
+        /// The cause.
         source: io::Error,
     },
     /// Another process holds the work directory.
@@ -59,25 +60,25 @@ pub enum Error {
     #[error(transparent)]
     Journal(#[from] journal::Error),
     /// The thread could not be started.
-    #[error("cannot start the checkpoint thread")]
+    #[error("failed to start the checkpoint thread")]
     Thread(#[source] io::Error),
 }
 
-/// What must be true of a batch before its ticket is returned.
+/// The durability that a batch needs before its ticket is returned.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Need {
-    /// Nothing: it may be lost.
+pub enum Durability {
+    /// None: it may be lost.
     Nothing,
-    /// Whoever reads the journal on this machine finds it.
+    /// It survives a crash of the agent.
     Written,
-    /// It is on disk.
+    /// It is synced to disk.
     Durable,
 }
 
-/// Opened as soon as the batch that it came with is as safe as it must be.
+/// Fires as soon as its batch has the required durability.
 pub type Gate = oneshot::Sender<()>;
 
-/// Where tickets are returned, or the failure after which nothing more is written.
+/// The channel for completed tickets, or for the fatal error of the journal.
 pub type Tickets = UnboundedSender<Result<u64, journal::Error>>;
 
 /// The writing end of the journal.
@@ -86,15 +87,15 @@ pub struct Checkpoint {
     shared: Arc<Shared>,
     batches: mpsc::Sender<Batch>,
     durable: Tickets,
-    /// When what is written must be flushed.
+    /// When the written records must be synced.
     flush_at: Option<Instant>,
-    /// Set when the journal must not be used any more.
+    /// Set after a fatal error.
     has_failed: bool,
-    /// Held, and thereby locked, as long as the agent runs.
+    /// Holds the lock of the work directory.
     _lock: std::fs::File,
 }
 
-/// What the thread and its callers share.
+/// The state shared with the writer thread.
 #[derive(Debug)]
 struct Shared {
     journal: Mutex<Journal>,
@@ -105,14 +106,14 @@ struct Shared {
 #[derive(Debug)]
 struct Batch {
     records: Vec<Record>,
-    need: Need,
+    need: Durability,
     ticket: u64,
     gates: Vec<Gate>,
 }
 
 impl Checkpoint {
-    /// Locks the work directory, reads the journal, and starts the thread. `durable` gets the ticket of every batch that needs
-    /// something once that is so, in order, or the failure after which nothing more is written.
+    /// Locks the work directory, reads the journal, and starts the writer thread. `durable` receives the tickets of
+    /// completed batches in order, or a fatal error.
     ///
     /// # Errors
     /// The work directory is in use, cannot be written, or its journal is corrupt.
@@ -123,7 +124,7 @@ impl Checkpoint {
         };
         let sandboxes = layout.sandboxes();
         std::fs::create_dir_all(&sandboxes).map_err(prepare(&sandboxes))?;
-        spread(&sandboxes);
+        set_topdir_flag(&sandboxes);
         let lock = std::fs::File::create(layout.lock()).map_err(prepare(&layout.lock()))?;
         if !file_lock::exclusive(&lock).map_err(prepare(&layout.lock()))? {
             return Err(Error::InUse {
@@ -154,14 +155,14 @@ impl Checkpoint {
         Ok((checkpoint, saved))
     }
 
-    /// Hands records to the journal. True when what they need is so already; otherwise the ticket is returned once it is so,
-    /// unless they need nothing. The gates are opened just before, without the detour through whoever waits for tickets.
-    pub fn append(&mut self, records: Vec<Record>, need: Need, ticket: u64, gates: Vec<Gate>) -> bool {
+    /// Appends a batch. Returns true if it already has the required durability. Otherwise its ticket is returned later,
+    /// unless it needs none. The gates fire just before that, directly from the writer.
+    pub fn append(&mut self, records: Vec<Record>, need: Durability, ticket: u64, gates: Vec<Gate>) -> bool {
         match need {
-            // All that was written before is flushed with it.
-            Need::Durable => self.flush_at = None,
-            Need::Written => self.flush_at = self.flush_at.or_else(|| Some(Instant::now() + FLUSH_DELAY)),
-            Need::Nothing => {}
+            // Its sync covers all earlier writes.
+            Durability::Durable => self.flush_at = None,
+            Durability::Written => self.flush_at = self.flush_at.or_else(|| Some(Instant::now() + FLUSH_DELAY)),
+            Durability::Nothing => {}
         }
         let batch = Batch {
             records,
@@ -172,35 +173,35 @@ impl Checkpoint {
         match self.write_now(batch) {
             Ok(is_written) => is_written,
             Err(batch) => {
-                self.hand_over(batch);
+                self.enqueue(batch);
                 false
             }
         }
     }
 
-    /// When [`Checkpoint::flush`] is due.
+    /// Returns when [`Checkpoint::flush`] is due.
     pub fn flush_at(&self) -> Option<Instant> {
         self.flush_at
     }
 
-    /// Has all that is written made durable, for nobody who waits.
+    /// Syncs the written records in the background.
     pub fn flush(&mut self) {
         self.flush_at = None;
-        self.hand_over(Batch {
+        self.enqueue(Batch {
             records: Vec::new(),
-            need: Need::Durable,
+            need: Durability::Durable,
             ticket: 0,
             gates: Vec::new(),
         });
     }
 
-    /// Writes what need not be durable, and says whether it could; gives it back where it would have to wait: for batches
-    /// before it, for the journal, or for space.
+    /// Writes a batch that needs no sync on the caller's thread. Returns the batch if that would block on earlier
+    /// batches, the lock or free space.
     fn write_now(&mut self, mut batch: Batch) -> Result<bool, Batch> {
         if self.has_failed {
             return Ok(false);
         }
-        if batch.need == Need::Durable || self.shared.queued.load(Ordering::Acquire) > 0 {
+        if batch.need == Durability::Durable || self.shared.queued.load(Ordering::Acquire) > 0 {
             return Err(batch);
         }
         let Some(mut journal) = self.shared.journal.try_lock() else {
@@ -213,7 +214,7 @@ impl Checkpoint {
             Ok(()) => {}
             Err(error) if error.is_full() => return Err(batch),
             Err(error) => {
-                // Whoever waits for tickets stops then.
+                // The driver stops on this error.
                 let _ = self.durable.send(Err(error));
                 self.has_failed = true;
                 return Ok(false);
@@ -225,7 +226,7 @@ impl Checkpoint {
         Ok(true)
     }
 
-    fn hand_over(&self, batch: Batch) {
+    fn enqueue(&self, batch: Batch) {
         self.shared.queued.fetch_add(1, Ordering::Relaxed);
         // The thread ends early only after it reported a failure, which stops the agent.
         let _ = self.batches.send(batch);
@@ -233,24 +234,24 @@ impl Checkpoint {
 }
 
 impl Shared {
-    /// Appends records, however long it takes until there is room for them.
+    /// Appends records, and retries for as long as the disk is full.
     fn append(&self, mut records: Vec<Record>) -> Result<(), journal::Error> {
         let mut tries = 0;
         loop {
             let appended = self.journal.lock().append(&mut records);
             match appended {
                 Err(error) if error.is_full() => {
-                    if tries % FULL_SAID_EVERY == 0 {
+                    if tries % FULL_LOG_INTERVAL == 0 {
                         let error = full(&error);
                         tracing::error!(
                             error,
-                            "the disk is full: no task is started and no update sent until there is room"
+                            "the disk is full: no task is started and no update is sent until there is space"
                         );
                     }
                 }
                 appended => {
                     if tries > 0 && appended.is_ok() {
-                        tracing::warn!("the disk has room again: what waited goes on");
+                        tracing::warn!("the disk has space again: resuming");
                     }
                     return appended;
                 }
@@ -260,7 +261,7 @@ impl Shared {
         }
     }
 
-    /// Makes all that was appended durable. While the disk is at it others may append.
+    /// Syncs the journal without holding its lock.
     fn sync(&self) -> Result<(), journal::Error> {
         let unsynced = self.journal.lock().unsynced();
         if let Some(unsynced) = unsynced {
@@ -276,40 +277,44 @@ fn full(error: &journal::Error) -> String {
     cause.map_or_else(|| error.to_string(), |cause| format!("{error}: {cause}"))
 }
 
-/// Lets ext4 place each directory in it where the disk is least used, as it does below the root: sandboxes of different frameworks
-/// have nothing to do with each other. Beside others, new inodes are dear where many were removed lately.
-fn spread(directory: &Path) {
-    let spread = || -> io::Result<()> {
+/// Sets ext4's `TOPDIR` flag, which spreads the frameworks' directories over the disk. Allocating an inode is slow near
+/// many recently deleted ones.
+fn set_topdir_flag(directory: &Path) {
+    let set_topdir_flag = || -> io::Result<()> {
         let directory = std::fs::File::open(directory)?;
         let flags = rustix::fs::ioctl_getflags(&directory)?;
         Ok(rustix::fs::ioctl_setflags(&directory, flags | IFlags::TOPDIR)?)
     };
-    if let Err(error) = spread() {
-        tracing::debug!(directory = %directory.display(), %error, "the file system does not spread directories");
+    if let Err(error) = set_topdir_flag() {
+        tracing::debug!(directory = %directory.display(), %error, "failed to set the TOPDIR flag");
     }
 }
 
 fn write(shared: &Shared, batches: &mpsc::Receiver<Batch>, durable: &Tickets) {
     while let Ok(first) = batches.recv() {
         let group: Vec<Batch> = std::iter::once(first).chain(batches.try_iter()).collect();
-        let need = group.iter().map(|batch| batch.need).max().unwrap_or(Need::Durable);
+        let need = group
+            .iter()
+            .map(|batch| batch.need)
+            .max()
+            .unwrap_or(Durability::Durable);
         let (mut records, mut waiting, count) = (Vec::new(), Vec::new(), group.len());
         for batch in group {
             records.extend(batch.records);
-            if batch.need > Need::Nothing {
+            if batch.need > Durability::Nothing {
                 waiting.push((batch.ticket, batch.gates));
             }
         }
         let mut result = shared.append(records);
         shared.queued.fetch_sub(count, Ordering::Release);
-        if result.is_ok() && need == Need::Durable {
+        if result.is_ok() && need == Durability::Durable {
             result = shared.sync();
         }
         if let Err(error) = result {
             let _ = durable.send(Err(error));
             return;
         }
-        // Who waits for a gate waits for a processor longest.
+        // Gates go first, because their waiters take longest to get a CPU.
         let mut tickets = Vec::with_capacity(waiting.len());
         for (ticket, gates) in waiting {
             tickets.push(ticket);
@@ -345,15 +350,15 @@ mod tests {
         let (mut checkpoint, _) = Checkpoint::open(&layout, tickets).unwrap();
         let boot_of = |checkpoint: &Checkpoint| checkpoint.shared.journal.lock().saved().boot.clone();
 
-        assert!(checkpoint.append(boot("1"), Need::Written, 1, Vec::new()));
+        assert!(checkpoint.append(boot("1"), Durability::Written, 1, Vec::new()));
         assert_eq!(boot_of(&checkpoint).as_deref(), Some("1"));
         assert!(checkpoint.flush_at().is_some());
 
         let shared = Arc::clone(&checkpoint.shared);
         let busy = shared.journal.lock();
-        assert!(!checkpoint.append(boot("2"), Need::Durable, 2, Vec::new()));
+        assert!(!checkpoint.append(boot("2"), Durability::Durable, 2, Vec::new()));
         assert!(checkpoint.flush_at().is_none(), "flushed with the second");
-        assert!(!checkpoint.append(boot("3"), Need::Written, 3, Vec::new()));
+        assert!(!checkpoint.append(boot("3"), Durability::Written, 3, Vec::new()));
         drop(busy);
         for ticket in [2, 3] {
             assert_eq!(durable.blocking_recv().unwrap().unwrap(), ticket);
@@ -367,10 +372,10 @@ mod tests {
         let layout = Layout::new(directory.path());
         let (tickets, mut durable) = unbounded_channel();
         let (mut checkpoint, _) = Checkpoint::open(&layout, tickets).unwrap();
-        assert!(checkpoint.append(boot("1"), Need::Written, 1, Vec::new()));
+        assert!(checkpoint.append(boot("1"), Durability::Written, 1, Vec::new()));
         checkpoint.flush();
         assert!(checkpoint.flush_at().is_none());
-        assert!(!checkpoint.append(boot("2"), Need::Durable, 2, Vec::new()));
+        assert!(!checkpoint.append(boot("2"), Durability::Durable, 2, Vec::new()));
         assert_eq!(durable.blocking_recv().unwrap().unwrap(), 2);
         assert!(checkpoint.shared.journal.lock().unsynced().is_none());
     }

@@ -1,28 +1,28 @@
-//! What the journal remembers, one fact a record.
+//! The records of the journal.
 //!
-//! The messages are encoded by prost; their tags are the format on disk and never change their meaning.
+//! They are encoded as protobuf. The tags are the on-disk format and never change their meaning.
 
 use proffer_proto::v1;
 
-/// One fact.
+/// One journal record.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct Record {
-    /// The fact; unset in a record of a newer version.
+    /// Unset if a newer version wrote a kind that this one does not know.
     #[prost(oneof = "Fact", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 20, 60")]
     pub fact: Option<Fact>,
 }
 
-/// The kinds of facts.
+/// The kinds of records.
 #[derive(Clone, PartialEq, prost::Oneof)]
-#[allow(clippy::large_enum_variant, reason = "facts are made to be encoded and dropped")]
+#[allow(clippy::large_enum_variant, reason = "records are only encoded and dropped")]
 pub enum Fact {
-    /// The id given by the master; empty when it was taken away.
+    /// The agent ID from the master; empty after the agent was marked gone.
     #[prost(message, tag = "1")]
     Agent(Agent),
-    /// The boot of the machine in which the facts that follow were written.
+    /// The boot in which the following records were written.
     #[prost(message, tag = "2")]
     Boot(Boot),
-    /// A framework that has tasks here, or its new description.
+    /// A framework that has tasks here, or its updated info.
     #[prost(message, tag = "3")]
     Framework(v1::FrameworkInfo),
     /// A task was accepted; its container may be started from now on.
@@ -34,28 +34,28 @@ pub enum Fact {
     /// The head of the task's queue was acknowledged.
     #[prost(message, tag = "6")]
     Acknowledged(TaskName),
-    /// The task is being ended.
+    /// The task is being terminated.
     #[prost(message, tag = "7")]
     Ending(Ending),
-    /// Nobody waits for the task's updates any more.
+    /// The task's updates are dropped from now on.
     #[prost(message, tag = "8")]
     Muted(TaskName),
-    /// The task is forgotten.
+    /// The task was removed.
     #[prost(message, tag = "9")]
     Forgotten(TaskName),
-    /// What the checks of a running task say.
+    /// The check results of a running task.
     #[prost(message, tag = "20")]
     Checked(Checked),
     /// An executor was accepted; its container may be started from now on.
     #[prost(message, tag = "10")]
     Executor(ExecutorLaunch),
-    /// The executor is being ended.
+    /// The executor is being terminated.
     #[prost(message, tag = "11")]
     ExecutorEnding(ExecutorEnding),
-    /// The executor has ended.
+    /// The executor was removed.
     #[prost(message, tag = "12")]
     ExecutorForgotten(ExecutorName),
-    /// The persistent volumes that the agent has; replaces those before.
+    /// All persistent volumes. Replaces the previous record.
     #[prost(message, tag = "60")]
     Volumes(Volumes),
 }
@@ -66,7 +66,7 @@ pub struct Agent {
     /// Unset when the agent has none.
     #[prost(message, optional, tag = "1")]
     pub id: Option<v1::AgentId>,
-    /// The id of the cluster that it is of; unset before a master told it.
+    /// The cluster ID; unset until a master has sent it.
     #[prost(string, optional, tag = "2")]
     pub cluster: Option<String>,
 }
@@ -74,7 +74,7 @@ pub struct Agent {
 /// The persistent volumes of a layout.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct Volumes {
-    /// The admission that the layout belongs to.
+    /// The admission of the agent that the layout belongs to.
     #[prost(int64, required, tag = "1")]
     pub lineage: i64,
     /// The version of the layout.
@@ -83,10 +83,10 @@ pub struct Volumes {
     /// The volumes.
     #[prost(message, repeated, tag = "3")]
     pub volumes: Vec<Volume>,
-    /// Volumes whose data is to be removed and may still be there.
+    /// Destroyed volumes whose data may still exist.
     #[prost(message, repeated, tag = "4")]
     pub going: Vec<Volume>,
-    /// What could not be done: the latest failures.
+    /// The latest failures.
     #[prost(message, repeated, tag = "5")]
     pub failures: Vec<VolumeFailure>,
 }
@@ -100,21 +100,21 @@ pub struct Volume {
     /// Its id, unique within the role.
     #[prost(string, required, tag = "2")]
     pub id: String,
-    /// How much it may hold.
+    /// Its size limit.
     #[prost(uint64, required, tag = "3")]
     pub bytes: u64,
-    /// The admission and the version of the layout in which it was made.
+    /// The admission during which it was created.
     #[prost(int64, required, tag = "4")]
     pub lineage: i64,
-    /// See `lineage`.
+    /// The version of the layout that created it.
     #[prost(uint64, required, tag = "5")]
     pub since: u64,
-    /// The version of the layout that wanted what is to be done with it last.
+    /// The version of the layout that last changed it.
     #[prost(uint64, required, tag = "6")]
     pub wanted: u64,
 }
 
-/// What could not be done with a volume.
+/// A failed operation on a volume.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct VolumeFailure {
     /// The role of the volume.
@@ -123,10 +123,10 @@ pub struct VolumeFailure {
     /// The id of the volume.
     #[prost(string, required, tag = "2")]
     pub id: String,
-    /// The version of the layout that wanted it.
+    /// The version of the layout that requested the operation.
     #[prost(uint64, required, tag = "3")]
     pub version: u64,
-    /// Why.
+    /// The error.
     #[prost(string, required, tag = "4")]
     pub message: String,
 }
@@ -139,7 +139,7 @@ pub struct Boot {
     pub id: String,
 }
 
-/// Names a task.
+/// The key of a task.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, prost::Message)]
 pub struct TaskName {
     /// The framework's id.
@@ -165,21 +165,21 @@ pub struct Launch {
     /// When the task was accepted, nanoseconds since the Unix epoch.
     #[prost(uint64, required, tag = "4")]
     pub at: u64,
-    /// The last state whose update was acknowledged, if one was: set by compaction, which drops such updates.
+    /// The last acknowledged state, if any. Compaction sets it when it drops acknowledged updates.
     #[prost(enumeration = "v1::TaskState", optional, tag = "5")]
     pub acknowledged: Option<i32>,
-    /// The executor that runs it, where it is no command of its own. The container is then that of the executor, or one in its pod.
+    /// Its executor; unset for a command task. The container is then the executor's, or one in its pod.
     #[prost(string, optional, tag = "6")]
     pub executor: Option<String>,
-    /// The first task of its group.
+    /// The ID of the first task of its group.
     #[prost(string, optional, tag = "7")]
     pub group: Option<String>,
-    /// The latest updates of its executor that were acknowledged: it may not know that, and send them again.
+    /// The UUIDs of its executor's recently acknowledged updates, which the executor may resend.
     #[prost(bytes = "vec", repeated, tag = "8")]
     pub seen: Vec<Vec<u8>>,
 }
 
-/// Names an executor.
+/// The key of an executor.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, prost::Message)]
 pub struct ExecutorName {
     /// The framework's id.
@@ -202,21 +202,21 @@ pub struct ExecutorLaunch {
     /// The container's id.
     #[prost(string, required, tag = "3")]
     pub container: String,
-    /// The secret by which the executor shows that it is the one.
+    /// The executor's authentication token.
     #[prost(string, required, tag = "4")]
     pub token: String,
 }
 
-/// Why and until when an executor is being ended.
+/// The termination of an executor.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct ExecutorEnding {
     /// The executor.
     #[prost(message, required, tag = "1")]
     pub executor: ExecutorName,
-    /// When its processes are killed, nanoseconds since the Unix epoch.
+    /// The deadline for `SIGKILL`, in nanoseconds since the Unix epoch.
     #[prost(uint64, required, tag = "2")]
     pub force_at: u64,
-    /// Why.
+    /// The cause.
     #[prost(enumeration = "Cause", required, tag = "3")]
     pub cause: i32,
 }
@@ -232,48 +232,48 @@ pub struct Update {
     pub status: v1::TaskStatus,
 }
 
-/// Why and until when a task is being ended.
+/// The termination of a task.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct Ending {
     /// The task.
     #[prost(message, required, tag = "1")]
     pub task: TaskName,
-    /// When its processes are killed, nanoseconds since the Unix epoch.
+    /// The deadline for `SIGKILL`, in nanoseconds since the Unix epoch.
     #[prost(uint64, required, tag = "2")]
     pub force_at: u64,
-    /// Why.
+    /// The cause.
     #[prost(enumeration = "Cause", required, tag = "3")]
     pub cause: i32,
 }
 
-/// What the checks of a task say.
+/// The check results of a task.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct Checked {
     /// The task.
     #[prost(message, required, tag = "1")]
     pub task: TaskName,
-    /// When its program began to run, nanoseconds since the Unix epoch.
+    /// When its program started, in nanoseconds since the Unix epoch.
     #[prost(uint64, required, tag = "2")]
     pub started_at: u64,
-    /// What its health check says; unset before the first verdict.
+    /// The result of its health check; unset before the first.
     #[prost(bool, optional, tag = "3")]
     pub healthy: Option<bool>,
-    /// What its check says.
+    /// The result of its general check.
     #[prost(message, optional, tag = "4")]
     pub status: Option<v1::CheckStatusInfo>,
 }
 
-/// Why a task is being ended.
+/// The reason for terminating a task.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord, prost::Enumeration)]
 #[repr(i32)]
 pub enum Cause {
     /// The framework asked for it.
     Killed = 0,
-    /// Its maximum completion time is over.
+    /// Its `max_completion_time` has passed.
     CompletionTime = 1,
     /// Its framework was removed.
     FrameworkRemoved = 2,
-    /// The agent was marked gone, or stops for good.
+    /// The agent was marked gone, or is leaving the cluster.
     AgentLeaves = 3,
     /// The agent is being drained.
     Drained = 4,
@@ -287,7 +287,7 @@ pub enum Cause {
     NotSubscribed = 6,
     /// Its executor did not subscribe again.
     NotSubscribedAgain = 7,
-    /// It held more than its disk.
+    /// It exceeded its disk limit.
     Disk = 40,
 }
 

@@ -1,4 +1,4 @@
-//! What the records of a journal amount to: the state from which the agent recovers, and what compaction keeps.
+//! The state that the journal's records add up to. The agent recovers from it, and compaction writes it.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -9,7 +9,7 @@ use super::record::{
     Update, Volumes,
 };
 
-/// How many acknowledged updates of an executor's task are remembered.
+/// The number of acknowledged update UUIDs kept per executor task, for deduplication.
 pub const SEEN_MAX: usize = 64;
 
 /// The state of an agent on disk.
@@ -21,11 +21,11 @@ pub struct SavedState {
     pub boot: Option<String>,
     /// The frameworks, by id.
     pub frameworks: BTreeMap<String, v1::FrameworkInfo>,
-    /// The tasks that are not forgotten.
+    /// The tasks that were not removed.
     pub tasks: BTreeMap<TaskName, SavedTask>,
-    /// The executors that have not ended.
+    /// The executors that have not terminated.
     pub executors: BTreeMap<ExecutorName, SavedExecutor>,
-    /// The persistent volumes; none before the first.
+    /// The persistent volumes; `None` until the master first sends them.
     pub volumes: Option<Volumes>,
 }
 
@@ -34,7 +34,7 @@ pub struct SavedState {
 pub struct SavedExecutor {
     /// The executor and its container.
     pub launch: ExecutorLaunch,
-    /// Set when it is being ended: when by force, and why.
+    /// The kill deadline and the cause, if it is being terminated.
     pub ending: Option<(u64, Cause)>,
 }
 
@@ -45,11 +45,11 @@ pub struct SavedTask {
     pub launch: Launch,
     /// The updates that are not acknowledged, oldest first.
     pub updates: VecDeque<v1::TaskStatus>,
-    /// Set when the task is being ended: when by force, and why.
+    /// The kill deadline and the cause, if it is being terminated.
     pub ending: Option<(u64, Cause)>,
-    /// Whether nobody waits for its updates.
+    /// True if its updates are dropped.
     pub muted: bool,
-    /// What its checks said last; none before it ran, and of a task without checks.
+    /// Its latest check results; `None` before it runs, or without checks.
     pub checked: Option<Checked>,
 }
 
@@ -67,7 +67,7 @@ impl SavedTask {
 }
 
 impl SavedState {
-    /// Adds one record. A record about a task that is not known is passed over: it was forgotten meanwhile.
+    /// Applies one record. A record about a removed task is ignored.
     pub fn apply(&mut self, record: Record) {
         match record.fact {
             Some(Fact::Agent(agent)) => self.agent = agent,
@@ -148,7 +148,7 @@ impl SavedState {
         }
     }
 
-    /// The fewest records that amount to this state.
+    /// Returns the fewest records that reproduce this state.
     pub fn records(&self) -> Vec<Record> {
         let mut facts = vec![Fact::Agent(self.agent.clone())];
         facts.extend(self.boot.clone().map(|id| Fact::Boot(Boot { id })));
@@ -187,7 +187,7 @@ impl SavedState {
         facts.into_iter().map(Record::from).collect()
     }
 
-    /// Forgets a framework of which nothing is left.
+    /// Removes a framework that has no tasks or executors left.
     fn forget_framework(&mut self, framework: &str) {
         if !has_any(framework, &self.tasks, &self.executors) {
             self.frameworks.remove(framework);
@@ -195,13 +195,13 @@ impl SavedState {
     }
 }
 
-/// Whether one of the tasks, or of the executors, is the framework's.
+/// Returns true if the framework has a task or an executor.
 pub(crate) fn has_any<T, E>(
     framework: &str,
     tasks: &BTreeMap<TaskName, T>,
     executors: &BTreeMap<ExecutorName, E>,
 ) -> bool {
-    // What none of its tasks, and none of its executors, comes before.
+    // The smallest keys of this framework.
     let task = TaskName {
         framework: framework.to_owned(),
         task: String::new(),
@@ -216,7 +216,7 @@ pub(crate) fn has_any<T, E>(
         || executor.is_some_and(|(name, _)| name.framework == framework)
 }
 
-/// Adds the latest, and drops the oldest of more than [`SEEN_MAX`].
+/// Adds a UUID, and drops the oldest beyond [`SEEN_MAX`].
 pub(crate) fn remember(seen: &mut Vec<Vec<u8>>, uuid: Vec<u8>) {
     if seen.len() >= SEEN_MAX {
         seen.remove(0);

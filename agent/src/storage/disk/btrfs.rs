@@ -1,6 +1,7 @@
-//! btrfs: a subvolume for each sandbox, with the limit of its quota group. Writes beyond it fail with `EDQUOT`, root's too.
+//! The btrfs back end: a subvolume with a quota group limit for each sandbox. Writes beyond it fail with `EDQUOT`, even
+//! for root.
 //!
-//! Quotas are not turned on here: that costs all who use the file system, and is the operator's to decide.
+//! The agent does not enable quotas, because they slow down all users of the file system.
 
 use std::ffi::CString;
 use std::io;
@@ -15,7 +16,7 @@ use super::{BackEnd, Limit, Unusable, file_system, open_directory};
 
 /// `BTRFS_SUPER_MAGIC`
 const MAGIC: i64 = 0x9123_683e;
-/// What the subvolume is called that shows whether limits can be set.
+/// The name of the subvolume that tests whether limits can be set.
 const PROBE: &str = ".probe";
 
 #[derive(Debug)]
@@ -37,8 +38,8 @@ impl BackEnd for Btrfs {
             format!("btrfs enforces limits after `btrfs quota enable {place}`: {error}")
         })?;
         self.remove(&probe)
-            .map_err(|error| format!("remove {}: {error}", probe.display()))?;
-        Ok("a subvolume with the limit of its quota group for each sandbox, enforced by the kernel".into())
+            .map_err(|error| format!("failed to remove {}: {error}", probe.display()))?;
+        Ok("a subvolume with a quota group limit for each sandbox, enforced by the kernel".into())
     }
 
     fn make(&self, sandbox: &Path, limit: Limit) -> io::Result<()> {
@@ -74,13 +75,14 @@ impl BackEnd for Btrfs {
         let (parent, name) = parts(sandbox)?;
         let number = btrfs::number(open_directory(sandbox)?.as_fd())?;
         match btrfs::destroy(parent.as_fd(), &name) {
-            // Somebody made a subvolume in it.
+            // It contains a nested subvolume.
             Err(error) if error.kind() == io::ErrorKind::DirectoryNotEmpty => {
                 super::remove::remove(sandbox)?;
             }
             result => result?,
         }
-        // Newer kernels do so themselves, others only when the subvolume is cleaned up. What is left costs nothing but its line.
+        // Newer kernels remove the quota group themselves; older ones allow it only after cleanup. A leftover entry is
+        // harmless.
         let _ = btrfs::forget(parent.as_fd(), number);
         Ok(())
     }

@@ -1,4 +1,4 @@
-//! The last resort: sandboxes and volumes are looked through now and then, and a task beyond its limit is ended.
+//! The `du` fallback: scans sandboxes and volumes periodically, so that a task beyond its limit can be killed.
 
 use std::collections::HashSet;
 use std::io;
@@ -16,9 +16,9 @@ use crate::storage::confined_path;
 pub(super) const NAME: &str = "du";
 /// A block of `st_blocks`.
 const BLOCK_BYTES: u64 = 512;
-/// How often sandboxes are looked through, where that takes no longer than the part that it may take.
+/// The scan interval, unless scans are too slow for it.
 pub(crate) const INTERVAL: Duration = Duration::from_secs(5);
-/// Nobody needs to go deeper: who does holds more than any limit.
+/// A deeper tree counts as exceeding every limit.
 const DEPTH_MAX: u32 = 256;
 
 #[derive(Debug)]
@@ -31,7 +31,8 @@ impl BackEnd for Du {
 
     fn probe(&self, _: &Path) -> Result<String, Unusable> {
         Ok(format!(
-            "no limit is enforced by the kernel: sandboxes and volumes are looked through every {} seconds, and tasks beyond their limit ended",
+            "no limit is enforced by the kernel: sandboxes and volumes are scanned every {} seconds, and tasks \
+             beyond their limit are killed",
             INTERVAL.as_secs()
         ))
     }
@@ -57,13 +58,13 @@ impl BackEnd for Du {
     }
 }
 
-/// What a directory and all below it take, in bytes. Links are not followed, other file systems not entered, and a file with
-/// several names is counted once.
+/// Returns the disk usage of a directory tree in bytes. Symlinks are not followed, other file systems are skipped, and
+/// hard links count once.
 pub(crate) fn measure(directory: &Path) -> io::Result<u64> {
     measure_within(directory, Duration::MAX).map(|(total, _)| total)
 }
 
-/// The same, as far as it was counted within a time; whether that is all.
+/// Like [`measure`], with a timeout. Also returns whether the scan completed.
 pub(crate) fn measure_within(directory: &Path, time: Duration) -> io::Result<(u64, bool)> {
     let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::NOFOLLOW | OFlags::CLOEXEC;
     let root = rustix::fs::open(directory, flags, Mode::empty())?;
@@ -73,7 +74,7 @@ pub(crate) fn measure_within(directory: &Path, time: Duration) -> io::Result<(u6
     Ok((total, is_all))
 }
 
-/// Whether all was counted in time.
+/// Returns false on a timeout.
 fn add(
     directory: &OwnedFd,
     depth: u32,
@@ -107,7 +108,7 @@ fn add(
             }
             let path = std::ffi::OsStr::from_bytes(name.to_bytes());
             let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::NOFOLLOW;
-            // What cannot be entered is another file system, or gone.
+            // A directory that cannot be opened is a mount point, or was removed.
             if let Ok(inner) = confined_path::resolve(directory.as_fd(), Path::new(path), flags, Mode::empty())
                 && !add(&inner, depth + 1, until, total, seen)?
             {

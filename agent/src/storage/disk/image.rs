@@ -1,15 +1,17 @@
-//! On any file system: an ext4 of its own, in a file, for each sandbox. Writes beyond its size fail with `ENOSPC`, root's too.
+//! The image back end, which works on any file system: a loop-mounted ext4 image for each sandbox. Writes beyond its
+//! size fail with `ENOSPC`, even for root.
 //!
-//! The file is sparse: it takes what the task writes, and gives back what the task removes (`discard`). The file system is larger
-//! than the limit by what it needs for itself; the rest is kept back by the kernel (`reserved_clusters`), so that the limit is exact.
+//! The image is sparse and returns freed space to the host (`discard`). The file system is larger than the limit to
+//! hold its metadata, and the surplus is reserved (`reserved_clusters`), so the limit is exact.
 //!
-//! It is mounted while its container lives, and then read-only while somebody reads it: the last few stay mounted.
+//! It is mounted while its container runs, and afterwards read-only on demand. The most recently read ones stay
+//! mounted.
 //!
-//! A file gets its name, that of its sandbox, when the file system in it is whole; until then it is one of the [`stock`].
+//! An image is named after its sandbox only when it is complete. Until then it belongs to the [`pool`].
 
-pub(super) mod file_system;
-mod shape;
-mod stock;
+pub(super) mod loop_mount;
+mod pool;
+mod sizing;
 mod template;
 
 use std::collections::VecDeque;
@@ -22,73 +24,73 @@ use std::path::{Path, PathBuf};
 use parking_lot::Mutex;
 use proffer_images::checksum;
 
-use self::shape::Shape;
-use self::stock::Stock;
+use self::pool::ImagePool;
+use self::sizing::ImageSize;
 use super::{BackEnd, Limit, Unusable, is_mounted, is_writable, make_plain, open_directory, unmount, with_parents};
 use crate::storage::checkpoint::layout::{NAME_BYTES_MAX, SHARED, TASKS};
 
 const BLOCK_BYTES: u64 = 4096;
-/// What the names of images end with.
-const ENDING: &str = ".ext4";
-/// The same for what the tasks of a pod share.
-const SHARED_ENDING: &str = ".shared";
-/// The directory of the stock, beside that of the images.
-const STOCK: &str = "stock";
-/// How many sandboxes of ended containers stay mounted.
-const SHOWN_MAX: usize = 32;
+/// The file name suffix of images.
+const SUFFIX: &str = ".ext4";
+/// The suffix for the image of a pod's shared directory.
+const SHARED_SUFFIX: &str = ".shared";
+/// The pool's directory, a sibling of the image directory.
+const POOL_DIRECTORY: &str = "stock";
+/// The number of finished sandboxes that stay mounted for reading.
+const READ_MOUNTS_MAX: usize = 32;
 
 #[derive(Debug)]
-pub(super) struct Images {
+pub(super) struct SandboxImages {
     directory: PathBuf,
-    stock: Stock,
-    /// Mounted to be read, the one that was wanted last at the end.
-    shown: Mutex<VecDeque<PathBuf>>,
+    stock: ImagePool,
+    /// The read-only mounts, least recently used first.
+    read_mounts: Mutex<VecDeque<PathBuf>>,
 }
 
-impl Images {
+impl SandboxImages {
     pub(super) fn new(directory: PathBuf) -> Self {
-        Images {
-            stock: Stock::new(directory.with_file_name(STOCK)),
+        SandboxImages {
+            stock: ImagePool::new(directory.with_file_name(POOL_DIRECTORY)),
             directory,
-            shown: Mutex::default(),
+            read_mounts: Mutex::default(),
         }
     }
 
-    /// The name of a container is unique, and that of its sandbox; those of the tasks of a pod are so within it.
+    /// Returns the path of a sandbox's image. Container IDs are unique; task IDs in a pod are unique only within it.
     fn image(&self, sandbox: &Path) -> PathBuf {
         let own = sandbox.file_name().unwrap_or_default();
         let mut name = OsString::new();
         let above = sandbox.parent();
         if let Some(pod) = above.and_then(Path::file_name).filter(|_| own == SHARED) {
             name.push(pod);
-            name.push(SHARED_ENDING);
+            name.push(SHARED_SUFFIX);
             return self.directory.join(name);
         }
         let above = above.filter(|above| above.ends_with(TASKS));
         if let Some(pod) = above.and_then(Path::parent).and_then(Path::file_name) {
             name.push(pod);
             name.push(".");
-            // The id of a task may be as long as a name can be.
-            if name.len() + own.len() + ENDING.len() > NAME_BYTES_MAX {
+            // A task ID alone can reach the maximum length of a file name.
+            if name.len() + own.len() + SUFFIX.len() > NAME_BYTES_MAX {
                 name.push(".");
                 name.push(checksum::of(own.as_encoded_bytes()).to_string());
-                name.push(ENDING);
+                name.push(SUFFIX);
                 return self.directory.join(name);
             }
         }
         name.push(own);
-        name.push(ENDING);
+        name.push(SUFFIX);
         self.directory.join(name)
     }
 
-    /// Removes images whose sandboxes are not there, those of the stock too: an agent ended between the two.
+    /// Removes the images without a sandbox, which a crash can leave behind, and empties the pool.
     fn sweep(&self, sandboxes: &Path) -> io::Result<()> {
         let mut left: Vec<PathBuf> = entries(&self.directory)?;
         left.extend(entries(self.stock.directory())?);
         for framework in entries(sandboxes)? {
             for task in entries(&framework)? {
                 for run in entries(&task)? {
-                    // What a task itself calls so matters only by its names.
+                    // A task may have its own `tasks` directory. That is harmless, because only names are compared.
                     let in_pod = entries(&run.join(TASKS)).unwrap_or_default();
                     for sandbox in in_pod.into_iter().chain([run.join(SHARED), run]) {
                         let image = self.image(&sandbox);
@@ -105,7 +107,7 @@ impl Images {
         for path in &left {
             match remove(path) {
                 Err(error) if error.kind() != io::ErrorKind::NotFound => {
-                    tracing::warn!(image = %path.display(), %error, "an unused disk image cannot be removed");
+                    tracing::warn!(image = %path.display(), %error, "failed to remove an unused disk image");
                 }
                 _ => {}
             }
@@ -113,13 +115,13 @@ impl Images {
         Ok(())
     }
 
-    fn forget_shown(&self, sandbox: &Path) {
-        let mut shown = self.shown.lock();
-        shown.retain(|path| path != sandbox);
+    fn forget_read_mount(&self, sandbox: &Path) {
+        let mut read_mounts = self.read_mounts.lock();
+        read_mounts.retain(|path| path != sandbox);
     }
 }
 
-impl BackEnd for Images {
+impl BackEnd for SandboxImages {
     fn name(&self) -> &'static str {
         "image"
     }
@@ -130,24 +132,24 @@ impl BackEnd for Images {
                 .mode(0o700)
                 .recursive(true)
                 .create(directory)
-                .map_err(|error| format!("make {}: {error}", directory.display()))?;
+                .map_err(|error| format!("failed to create {}: {error}", directory.display()))?;
         }
-        let output = shape::program()
+        let output = sizing::program()
             .arg("-V")
             .output()
-            .map_err(|error| format!("file systems in files need mkfs.ext4 (package e2fsprogs): {error}"))?;
+            .map_err(|error| format!("disk images need mkfs.ext4 (package e2fsprogs): {error}"))?;
         if !output.status.success() {
             return Err(format!("mkfs.ext4 -V: {}", output.status));
         }
         let loops = OpenOptions::new().read(true).write(true).open("/dev/loop-control");
-        loops.map_err(|error| format!("file systems in files need loop devices: /dev/loop-control: {error}"))?;
+        loops.map_err(|error| format!("disk images need loop devices: /dev/loop-control: {error}"))?;
         self.sweep(sandboxes)
-            .map_err(|error| format!("tidy up {}: {error}", self.directory.display()))?;
-        Ok("an ext4 in a file for each sandbox with a limit, enforced by the kernel".into())
+            .map_err(|error| format!("failed to clean up {}: {error}", self.directory.display()))?;
+        Ok("an ext4 image for each sandbox with a limit, enforced by the kernel".into())
     }
 
     fn make(&self, sandbox: &Path, limit: Limit) -> io::Result<()> {
-        let shape = Shape(limit);
+        let shape = ImageSize(limit);
         let prepared = self.stock.take(shape)?;
         let image = self.image(sandbox);
         prepared.name(&image)?;
@@ -167,7 +169,7 @@ impl BackEnd for Images {
 
     fn resize(&self, sandbox: &Path, bytes: u64) -> io::Result<()> {
         if !is_mounted(sandbox)? {
-            // Its container has ended.
+            // Its container has exited.
             return Ok(());
         }
         let root = open_directory(sandbox)?;
@@ -175,7 +177,7 @@ impl BackEnd for Images {
         let (major, minor) = (rustix::fs::major(device), rustix::fs::minor(device));
         let device = std::fs::read_link(format!("/sys/dev/block/{major}:{minor}"))?;
         let device = device.file_name().unwrap_or_default();
-        shape::keep_back(&root, Path::new(device), bytes)
+        sizing::reserve_surplus(&root, Path::new(device), bytes)
     }
 
     fn has(&self, sandbox: &Path) -> bool {
@@ -196,25 +198,25 @@ impl BackEnd for Images {
         }
         let synced = open_directory(sandbox).and_then(|directory| Ok(rustix::fs::syncfs(directory)?));
         if let Err(error) = synced.and_then(|()| unmount(sandbox)) {
-            tracing::warn!(sandbox = %sandbox.display(), %error, "the sandbox's file system cannot be unmounted");
+            tracing::warn!(sandbox = %sandbox.display(), %error, "failed to unmount the sandbox's file system");
         }
     }
 
-    fn show(&self, sandbox: &Path) -> io::Result<()> {
-        // One at a time: it must not be mounted twice.
-        let mut shown = self.shown.lock();
-        if let Some(place) = shown.iter().position(|path| path == sandbox) {
-            shown.remove(place);
+    fn mount_for_reading(&self, sandbox: &Path) -> io::Result<()> {
+        // The lock prevents a double mount.
+        let mut read_mounts = self.read_mounts.lock();
+        if let Some(place) = read_mounts.iter().position(|path| path == sandbox) {
+            read_mounts.remove(place);
         }
         if !is_mounted(sandbox)? {
-            file_system::mount_to_read(&File::open(self.image(sandbox))?, sandbox)?;
+            loop_mount::mount_to_read(&File::open(self.image(sandbox))?, sandbox)?;
         } else if is_writable(sandbox)? {
-            // Its container lives.
+            // Its container is running.
             return Ok(());
         }
-        shown.push_back(sandbox.to_owned());
-        while shown.len() > SHOWN_MAX {
-            if let Some(oldest) = shown.pop_front() {
+        read_mounts.push_back(sandbox.to_owned());
+        while read_mounts.len() > READ_MOUNTS_MAX {
+            if let Some(oldest) = read_mounts.pop_front() {
                 unmount(&oldest)?;
             }
         }
@@ -222,30 +224,31 @@ impl BackEnd for Images {
     }
 
     fn remove(&self, sandbox: &Path) -> io::Result<()> {
-        self.forget_shown(sandbox);
+        self.forget_read_mount(sandbox);
         unmount(sandbox)?;
         std::fs::remove_dir(sandbox)?;
         let image = self.image(sandbox);
-        // Other containers may have the mount still, and with it the file: the room that it takes is given back now.
+        // Other containers may still hold a copy of the mount, and with it the file. Punching a hole frees the space
+        // now.
         let emptied = OpenOptions::new().write(true).open(&image).and_then(|file| {
             let (length, flags) = (file.metadata()?.len(), rustix::fs::FallocateFlags::PUNCH_HOLE);
             let flags = flags | rustix::fs::FallocateFlags::KEEP_SIZE;
             Ok(rustix::fs::fallocate(&file, flags, 0, length)?)
         });
         if let Err(error) = emptied {
-            tracing::debug!(image = %image.display(), %error, "the room of a removed sandbox is given back later");
+            tracing::debug!(image = %image.display(), %error, "failed to free the space of a removed sandbox early");
         }
         std::fs::remove_file(&image)
     }
 }
 
-/// An agent that ends in order leaves only those mounted whose containers live.
-impl Drop for Images {
+/// After an orderly stop, only the images of running containers stay mounted.
+impl Drop for SandboxImages {
     fn drop(&mut self) {
-        let shown = self.shown.get_mut();
-        for sandbox in shown.drain(..) {
+        let read_mounts = self.read_mounts.get_mut();
+        for sandbox in read_mounts.drain(..) {
             if let Err(error) = unmount(&sandbox) {
-                tracing::debug!(sandbox = %sandbox.display(), %error, "a sandbox that was shown stays mounted");
+                tracing::debug!(sandbox = %sandbox.display(), %error, "failed to unmount a finished sandbox");
             }
         }
     }

@@ -1,20 +1,18 @@
-//! Keeps the content of a sandbox within the `disk` of its task.
+//! Disk quotas: limit a sandbox or a persistent volume to its `disk` resource.
 //!
-//! Each back end has a file. At start they are tried in this order: `xfs`, `ext4`, `btrfs`, `image`, `du`. The first
-//! one that the file system allows makes the sandboxes of tasks that name a `disk`. Other tasks have no limit of their
-//! own. A look at a sandbox tells which back end made it, so sandboxes from before a change of settings are still
-//! known.
+//! Each back end has its own file. At startup they are tried in this order: `xfs`, `ext4`, `btrfs`, `image`, `du`. The
+//! first usable one creates the sandboxes of tasks that request `disk`; other tasks have no limit. Each back end
+//! recognizes its own sandboxes, so a change of settings does not affect existing ones.
 //!
-//! Life of a limited sandbox: `make` -> its container runs -> `ended` -> (`show`, when somebody wants to read it)* ->
-//! `remove`.
+//! The life cycle of a limited sandbox: `make` -> its container runs -> `ended` -> (`mount_for_reading`)* -> `remove`.
 
 mod btrfs;
 pub(crate) mod du;
 mod ext4;
 mod image;
-mod project;
+mod project_quota;
 pub(crate) mod remove;
-mod shared;
+mod shared_mount;
 mod volume_image;
 mod xfs;
 
@@ -29,82 +27,81 @@ use rustix::mount::UnmountFlags;
 /// Names of the back ends, in the order in which they are tried.
 pub const BACK_ENDS: [&str; 5] = ["xfs", "ext4", "btrfs", "image", "du"];
 
-/// Why a back end cannot be used, for the operator.
+/// The reason why a back end is unusable, for the operator.
 type Unusable = String;
 
-/// One way to keep a sandbox within a limit. Methods block.
+/// One mechanism for disk quotas. Methods block.
 trait BackEnd: Send + Sync + fmt::Debug {
-    /// As operators write it.
+    /// The name in `--disk-isolation`.
     fn name(&self) -> &'static str;
 
-    /// Whether, and how, it can be used below this directory, which exists.
+    /// Checks whether it works under this existing directory, and describes how it enforces limits.
     fn probe(&self, sandboxes: &Path) -> Result<String, Unusable>;
 
-    /// Makes the directory of a sandbox with a limit; without one above it that is `NotFound`, or that is made too. It belongs to
-    /// the agent.
+    /// Creates a sandbox with a limit, owned by the agent. May fail with `NotFound` if the parent is missing.
     fn make(&self, sandbox: &Path, limit: Limit) -> io::Result<()>;
 
-    /// Whether what it makes cannot be moved. Then it makes it whole or not at all.
+    /// Returns true if its directories cannot be renamed. `make` must then be atomic.
     fn make_in_place(&self) -> bool {
         false
     }
 
-    /// Changes the limit of what it made, to no more than it was made to grow to.
+    /// Changes a sandbox's limit, up to the `bytes_max` that it was created with.
     fn resize(&self, sandbox: &Path, bytes: u64) -> io::Result<()>;
 
-    /// Whether it made this sandbox.
+    /// Returns true if it created this sandbox.
     fn has(&self, sandbox: &Path) -> bool;
 
-    /// How much the sandbox holds, where that is known without looking at each file.
+    /// Returns the sandbox's usage, if that is known without a scan.
     fn used(&self, sandbox: &Path) -> io::Result<Option<u64>>;
 
-    /// Its container has ended: nothing changes any more.
+    /// Called when the sandbox's container has exited.
     fn ended(&self, sandbox: &Path) {
         let _ = sandbox;
     }
 
-    /// Sees to it that the disk has room for all that it may hold, as far as it is made for that.
+    /// Reserves host space for the whole limit, if the back end supports that.
     fn reserve(&self, directory: &Path) -> io::Result<()> {
         let _ = directory;
         Ok(())
     }
 
-    /// Nobody needs it for the time being.
-    fn let_go(&self, sandbox: &Path) -> io::Result<()> {
+    /// Releases a directory's mount and keeps its data.
+    fn release_mounts(&self, sandbox: &Path) -> io::Result<()> {
         let _ = sandbox;
         Ok(())
     }
 
-    /// Sees to it that its files can be read.
-    fn show(&self, sandbox: &Path) -> io::Result<()> {
+    /// Makes the sandbox's files readable.
+    fn mount_for_reading(&self, sandbox: &Path) -> io::Result<()> {
         let _ = sandbox;
         Ok(())
     }
 
-    /// Removes the sandbox and what there is for it.
+    /// Removes the sandbox and its quota or image.
     fn remove(&self, sandbox: &Path) -> io::Result<()>;
 }
 
-/// The limits of the sandboxes of one agent.
+/// Creates, resizes and removes directories with disk quotas.
 #[derive(Debug)]
 pub struct Disk {
     back_ends: Vec<Box<dyn BackEnd>>,
-    /// The one that makes sandboxes; none where nothing limits them.
+    /// The index of the back end for new sandboxes; `None` if limits are disabled.
     chosen: Option<usize>,
     note: String,
 }
 
-/// How much a sandbox may hold.
+/// The disk limit of a sandbox.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Limit {
-    /// For now.
+    /// The current limit.
     pub bytes: u64,
-    /// The most that it can be changed to; not less.
+    /// The highest limit that a resize may set. At least `bytes`.
     pub bytes_max: u64,
 }
 
 impl Limit {
-    /// One that stays.
+    /// Creates a limit that cannot grow.
     pub fn fixed(bytes: u64) -> Self {
         Limit {
             bytes,
@@ -113,15 +110,15 @@ impl Limit {
     }
 }
 
-/// What is wanted.
+/// The operator's choice of back end.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Choice {
-    /// The first that can be used.
+    /// The first usable one.
     #[default]
     Best,
-    /// This one, by its place in [`BACK_ENDS`], or an error.
+    /// The one with this index in [`BACK_ENDS`]. It is an error if it is unusable.
     Named(usize),
-    /// None.
+    /// No limits.
     None,
 }
 
@@ -136,7 +133,7 @@ impl fmt::Display for Choice {
 }
 
 impl Choice {
-    /// Reads `auto` or the name of a back end.
+    /// Parses `auto` or the name of a back end.
     pub fn parse(text: &str) -> Option<Self> {
         if text == "auto" {
             return Some(Choice::Best);
@@ -147,18 +144,18 @@ impl Choice {
 }
 
 impl Disk {
-    /// Chooses the back end for sandboxes below a directory, which is made. `images` is where file systems in files lie.
+    /// Creates the directory `sandboxes` and chooses a back end for it. `images` is the directory for disk images.
     ///
     /// # Errors
-    /// A back end that is named cannot be used, or a directory cannot be made.
+    /// The named back end is unusable, or a directory cannot be created.
     pub fn open(sandboxes: &Path, images: PathBuf, choice: Choice) -> io::Result<Self> {
-        Self::choose(sandboxes, Box::new(image::Images::new(images)), choice)
+        Self::choose(sandboxes, Box::new(image::SandboxImages::new(images)), choice)
     }
 
-    /// The same for persistent volumes, which must outlive power cuts and of which nothing is tidied up.
+    /// Like [`Self::open`], for persistent volumes. They survive a power loss and are never cleaned up automatically.
     ///
     /// # Errors
-    /// A back end that is named cannot be used, or a directory cannot be made.
+    /// The named back end is unusable, or a directory cannot be created.
     pub fn open_for_volumes(volumes: &Path, images: PathBuf, choice: Choice) -> io::Result<Self> {
         let images = volume_image::VolumeImages::new(images, volumes.to_owned());
         Self::choose(volumes, Box::new(images), choice)
@@ -176,7 +173,7 @@ impl Disk {
         let mut disk = Disk {
             back_ends,
             chosen: None,
-            note: "not asked for: nothing keeps a task within its `disk`".into(),
+            note: "disabled: nothing keeps a task within its `disk`".into(),
         };
         let mut refusals = Vec::new();
         let wanted = |place: &usize| match choice {
@@ -189,7 +186,7 @@ impl Disk {
             match back_end.probe(sandboxes) {
                 Ok(text) => {
                     disk.note = format!("{}: {text}", back_end.name());
-                    // What a better one lacks, as far as something can be done about it.
+                    // Adds advice on enabling a better back end, if there is any.
                     refusals.retain(|refusal: &String| !refusal.is_empty());
                     if !refusals.is_empty() {
                         disk.note = format!("{} ({})", disk.note, refusals.join("; "));
@@ -200,7 +197,7 @@ impl Disk {
                 Err(reason) if choice == Choice::Best => refusals.push(reason),
                 Err(reason) => {
                     let reason = if reason.is_empty() {
-                        format!("{} lies on another file system", sandboxes.display())
+                        format!("{} is on a different kind of file system", sandboxes.display())
                     } else {
                         reason
                     };
@@ -211,25 +208,25 @@ impl Disk {
         Ok(disk)
     }
 
-    /// What enforces limits.
+    /// Describes how limits are enforced.
     pub fn note(&self) -> &str {
         &self.note
     }
 
-    /// The name of the back end that makes sandboxes.
+    /// Returns the name of the back end for new sandboxes.
     pub fn name(&self) -> Option<&'static str> {
         self.chosen.map(|place| self.back_ends[place].name())
     }
 
-    /// Whether the kernel itself refuses what goes beyond a limit.
+    /// Returns true if the kernel rejects writes beyond a limit.
     pub fn is_enforced(&self) -> bool {
         self.name().is_some_and(|name| name != du::NAME)
     }
 
-    /// Makes the directory of a sandbox, and those above it that are missing; it belongs to the agent.
+    /// Creates a sandbox and its missing parents, owned by the agent.
     ///
     /// # Errors
-    /// It cannot be made; nothing of it is left.
+    /// The creation failed and was rolled back.
     pub fn make(&self, sandbox: &Path, limit: Option<Limit>) -> io::Result<()> {
         with_parents(sandbox, || match (self.chosen, limit) {
             (Some(place), Some(limit)) => self.back_ends[place].make(sandbox, limit),
@@ -237,29 +234,29 @@ impl Disk {
         })
     }
 
-    /// Changes the limit of a sandbox; one that was made without a limit gets none.
+    /// Changes a sandbox's limit. Does nothing if it was created without one.
     ///
     /// # Errors
-    /// It cannot be changed, and stays as it was.
+    /// The resize failed, and the limit is unchanged.
     pub fn resize(&self, sandbox: &Path, bytes: u64) -> io::Result<()> {
         self.of(sandbox)
             .map_or(Ok(()), |back_end| back_end.resize(sandbox, bytes))
     }
 
-    /// Makes a directory, whose parent exists, or gives the one that is there its limit. What nothing limits stays so.
+    /// Creates a directory with a limit, or resizes the existing one. The parent must exist.
     ///
     /// # Errors
-    /// It cannot be made, or its limit not be changed.
+    /// The creation or the resize failed.
     pub fn ensure(&self, directory: &Path, bytes: u64) -> io::Result<()> {
         match std::fs::symlink_metadata(directory) {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => self.make_whole(directory, bytes),
+            Err(error) if error.kind() == io::ErrorKind::NotFound => self.make_atomically(directory, bytes),
             Err(error) => Err(error),
             Ok(_) => self.resize(directory, bytes),
         }
     }
 
-    /// Makes a directory so that it never has its name without its limit, whenever the agent ends.
-    fn make_whole(&self, directory: &Path, bytes: u64) -> io::Result<()> {
+    /// Creates a directory atomically, so that a crash cannot leave it without its limit.
+    fn make_atomically(&self, directory: &Path, bytes: u64) -> io::Result<()> {
         if self.chosen.is_some_and(|place| self.back_ends[place].make_in_place()) {
             return self.make(directory, Some(Limit::fixed(bytes)));
         }
@@ -271,49 +268,51 @@ impl Disk {
         std::fs::rename(making, directory)
     }
 
-    /// How much a sandbox holds, where that is known without looking at each file.
+    /// Returns a sandbox's usage, if that is known without a scan.
     ///
     /// # Errors
-    /// It cannot be asked.
+    /// The query failed.
     pub fn used(&self, sandbox: &Path) -> io::Result<Option<u64>> {
         self.of(sandbox).map_or(Ok(None), |back_end| back_end.used(sandbox))
     }
 
-    /// The container of a sandbox has ended.
+    /// Notifies the back end that the sandbox's container has exited.
     pub fn ended(&self, sandbox: &Path) {
         if let Some(back_end) = self.of(sandbox) {
             back_end.ended(sandbox);
         }
     }
 
-    /// Sees to it that the disk has room for all that a persistent volume may hold, where it can be reserved.
+    /// Reserves host space for the whole size of a persistent volume, if the back end supports that.
     ///
     /// # Errors
-    /// There is no room.
+    /// The disk is full.
     pub fn reserve(&self, volume: &Path) -> io::Result<()> {
         self.of(volume).map_or(Ok(()), |back_end| back_end.reserve(volume))
     }
 
-    /// Nobody needs a directory before it is ensured again.
+    /// Unmounts a directory until the next [`Self::ensure`].
     ///
     /// # Errors
-    /// What keeps it at hand stays.
-    pub fn let_go(&self, directory: &Path) -> io::Result<()> {
-        self.of(directory).map_or(Ok(()), |back_end| back_end.let_go(directory))
+    /// The unmount failed.
+    pub fn release_mounts(&self, directory: &Path) -> io::Result<()> {
+        self.of(directory)
+            .map_or(Ok(()), |back_end| back_end.release_mounts(directory))
     }
 
-    /// Sees to it that the files of a sandbox can be read.
+    /// Makes a sandbox's files readable, by mounting its image if necessary.
     ///
     /// # Errors
-    /// They cannot.
-    pub fn show(&self, sandbox: &Path) -> io::Result<()> {
-        self.of(sandbox).map_or(Ok(()), |back_end| back_end.show(sandbox))
+    /// The mount failed.
+    pub fn mount_for_reading(&self, sandbox: &Path) -> io::Result<()> {
+        self.of(sandbox)
+            .map_or(Ok(()), |back_end| back_end.mount_for_reading(sandbox))
     }
 
-    /// Removes a sandbox with all that it holds.
+    /// Removes a sandbox and its contents.
     ///
     /// # Errors
-    /// Something of it cannot be removed.
+    /// Part of it could not be removed.
     pub fn remove(&self, sandbox: &Path) -> io::Result<()> {
         match self.of(sandbox) {
             Some(back_end) => back_end.remove(sandbox),
@@ -321,7 +320,7 @@ impl Disk {
         }
     }
 
-    /// Whether a back end keeps a directory within its limit; if not, it must be looked through.
+    /// Returns true if a back end enforces the directory's limit. Otherwise it must be scanned.
     pub(crate) fn is_limited(&self, directory: &Path) -> bool {
         self.of(directory).is_some()
     }
@@ -332,7 +331,7 @@ impl Disk {
     }
 }
 
-/// Makes a sandbox, and the directories above it only where that fails without them: most often they are there.
+/// Runs `make`, and retries after creating the parents if they are missing, which is rare.
 fn with_parents(sandbox: &Path, make: impl Fn() -> io::Result<()>) -> io::Result<()> {
     match make() {
         Err(error) if error.kind() == io::ErrorKind::NotFound => {
@@ -343,7 +342,7 @@ fn with_parents(sandbox: &Path, make: impl Fn() -> io::Result<()>) -> io::Result
     }
 }
 
-/// A directory without a limit that the kernel knows.
+/// Creates a directory without a quota.
 fn make_plain(sandbox: &Path) -> io::Result<()> {
     use std::os::unix::fs::DirBuilderExt;
     std::fs::DirBuilder::new().mode(0o700).create(sandbox)
@@ -354,13 +353,13 @@ fn open_directory(path: &Path) -> io::Result<std::os::fd::OwnedFd> {
     Ok(rustix::fs::open(path, flags, Mode::empty())?)
 }
 
-/// The file system that a directory lies on, `f_type` of statfs(2).
+/// Returns the `f_type` (statfs(2)) of a directory's file system.
 fn file_system(path: &Path) -> i64 {
-    #[allow(clippy::unnecessary_cast, reason = "its type is another one on other architectures")]
+    #[allow(clippy::unnecessary_cast, reason = "the type differs between architectures")]
     rustix::fs::statfs(path).map_or(0, |status| status.f_type as i64)
 }
 
-/// What is not mounted is left alone.
+/// Unmounts everything that is mounted on the directory.
 fn unmount(directory: &Path) -> io::Result<()> {
     while is_mounted(directory)? {
         rustix::mount::unmount(directory, UnmountFlags::DETACH | UnmountFlags::NOFOLLOW)?;

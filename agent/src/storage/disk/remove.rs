@@ -1,5 +1,5 @@
-//! Removes a directory that strangers filled: without following links, without leaving its file system, and in bounded memory
-//! however deep it is.
+//! Recursive removal of an untrusted directory: follows no symlinks, stays on one file system, and uses bounded memory
+//! at any depth.
 
 use std::ffi::{CStr, CString};
 use std::io;
@@ -14,7 +14,7 @@ use crate::storage::confined_path::resolve;
 /// Deeper directories are moved up before they are emptied.
 const DEPTH_MAX: usize = 32;
 
-/// Removes the directory and all below it. What is mounted below stays, and with it the directories above it.
+/// Removes a directory tree. Mount points in it, and their ancestors, remain.
 pub(crate) fn remove(directory: &Path) -> io::Result<()> {
     let (parent, name) = (directory.parent().unwrap_or(Path::new("/")), directory.file_name());
     let name = CString::new(name.unwrap_or_default().as_encoded_bytes())?;
@@ -26,7 +26,7 @@ pub(crate) fn remove(directory: &Path) -> io::Result<()> {
     let root = enter(&parent, &name)?;
     let mut moved = 0;
     empty(&root, &root, 0, &mut moved)?;
-    // What was moved up may have had more below it.
+    // Directories that were moved up need another pass.
     while moved > 0 {
         moved = 0;
         empty(&root, &root, 0, &mut moved)?;
@@ -111,7 +111,7 @@ mod tests {
 
     #[test]
     fn a_tree_of_any_depth_is_removed() {
-        // In memory: a disk takes its time for so many directories.
+        // On tmpfs, because a disk is slow for so many directories.
         let directory = tempfile::tempdir_in("/dev/shm").unwrap();
         let inner = directory.path().join("inner");
         std::fs::create_dir(&inner).unwrap();

@@ -1,15 +1,16 @@
-//! On any file system: an ext4 of its own, in a file, for each persistent volume. Writes beyond its size fail with `ENOSPC`, root's too.
+//! The image back end for persistent volumes: a loop-mounted ext4 image for each. Writes beyond its size fail with
+//! `ENOSPC`, even for root.
 //!
-//! The file system is larger than the limit by what it needs for itself; the rest is kept back by the kernel (`reserved_clusters`), so
-//! that the limit is exact. It has a journal, and stays mounted. It grows and shrinks with its file, while no container has it; what
-//! is not worth that, or not possible, is kept back. Nothing is tidied up here: an image is removed with its volume alone.
+//! The file system is larger than the limit to hold its metadata, and the surplus is reserved (`reserved_clusters`), so
+//! the limit is exact. It has a journal and stays mounted. The image grows and shrinks offline, while no container uses
+//! it; small or impossible reductions only raise the reservation. An image is removed only with its volume.
 //!
-//! The disk space of a volume is reserved (fallocate(2)): a write into a file system in a file succeeds into the page cache, and would be
-//! lost without a word when the disk below is full. What an older agent made without is reserved as soon as there is room.
+//! The image is preallocated (fallocate(2)), because writes to a loop device succeed in the page cache and would be
+//! lost silently on a full host disk. Sparse images of older agents are preallocated as soon as there is space.
 //!
-//! An image gets its name when the file system in it is whole. A container that has the volume may keep its loop device in a mount
-//! namespace that the agent does not see; so a device that has the file is used again, and the file never attached twice. Containers that
-//! only started meanwhile do not keep it: see [`shared`].
+//! An image gets its final name only when it is complete. A container may hold its loop device in a mount namespace
+//! that the agent cannot see, so an existing device is reused and the file is never attached twice. Unrelated
+//! containers do not hold it: see [`shared_mount`].
 
 use std::fs::{DirBuilder, File, OpenOptions};
 use std::io;
@@ -22,28 +23,28 @@ use std::time::{Duration, Instant};
 use rustix::fs::{AtFlags, CWD, FallocateFlags, Mode, OFlags, fallocate};
 use rustix::mount::{MoveMountFlags, move_mount};
 
-use super::image::file_system::{self, Keeping};
-use super::{BackEnd, Limit, Unusable, is_mounted, is_writable, make_plain, shared, unmount};
+use super::image::loop_mount::{self, MountDurability};
+use super::{BackEnd, Limit, Unusable, is_mounted, is_writable, make_plain, shared_mount, unmount};
 
 const BLOCK_BYTES: u64 = 4096;
-/// A file for so many bytes, as usual.
+/// The usual bytes-per-inode ratio.
 const BYTES_PER_FILE: u64 = 16 << 10;
 const FILES_MIN: u64 = 1024;
 const FILE_RECORD_BYTES: u64 = 256;
-/// The journal of a volume, the smallest that there is.
+/// The smallest journal that ext4 allows.
 const JOURNAL_BYTES: u64 = 4 << 20;
-/// A volume is made smaller on the disk, too, where that gives back so much; a part of it stays, as resize2fs(8) may leave out the last
-/// group of blocks.
+/// An image shrinks only if that frees at least this much. Some slack remains, because resize2fs(8) may drop the last
+/// block group.
 const SHRINK_BYTES_MIN: u64 = 64 << 20;
 const SHRINK_BYTES_LEFT: u64 = 16 << 20;
-/// How long a container that is only starting, or ending, may keep a volume from growing.
+/// How long to wait for a starting or exiting container to release a loop device.
 const BUSY_MAX: Duration = Duration::from_secs(2);
 const BUSY_PAUSE: Duration = Duration::from_millis(10);
 
 #[derive(Debug)]
 pub(super) struct VolumeImages {
     directory: PathBuf,
-    /// Where the volumes lie.
+    /// The parent of all volumes.
     volumes: PathBuf,
 }
 
@@ -52,7 +53,7 @@ impl VolumeImages {
         VolumeImages { directory, volumes }
     }
 
-    /// At the path of the volume below its own root.
+    /// Returns the image path, which mirrors the volume's path.
     fn image(&self, volume: &Path) -> PathBuf {
         let path = volume.strip_prefix(&self.volumes).unwrap_or(volume);
         let mut path = self.directory.join(path).into_os_string();
@@ -60,7 +61,7 @@ impl VolumeImages {
         path.into()
     }
 
-    /// Removes the image of a volume, and the directories that hold nothing else.
+    /// Removes a volume's image and its empty parent directories.
     fn remove_image(&self, image: &Path) -> io::Result<()> {
         for beside in [base(image), making(image)] {
             let _ = std::fs::remove_file(beside);
@@ -83,14 +84,14 @@ impl BackEnd for VolumeImages {
 
     fn probe(&self, _: &Path) -> Result<String, Unusable> {
         let made = DirBuilder::new().mode(0o700).recursive(true).create(&self.directory);
-        made.map_err(|error| format!("make {}: {error}", self.directory.display()))?;
+        made.map_err(|error| format!("failed to create {}: {error}", self.directory.display()))?;
         for name in ["mkfs.ext4", "e2fsck"] {
             run(program(name).arg("-V"), name, &[0])
-                .map_err(|error| format!("file systems in files need {name} (package e2fsprogs): {error}"))?;
+                .map_err(|error| format!("disk images need {name} (package e2fsprogs): {error}"))?;
         }
         let loops = OpenOptions::new().read(true).write(true).open("/dev/loop-control");
-        loops.map_err(|error| format!("file systems in files need loop devices: /dev/loop-control: {error}"))?;
-        Ok("an ext4 in a file for each volume, enforced by the kernel".into())
+        loops.map_err(|error| format!("disk images need loop devices: /dev/loop-control: {error}"))?;
+        Ok("an ext4 image for each volume, enforced by the kernel".into())
     }
 
     fn make_in_place(&self) -> bool {
@@ -99,7 +100,7 @@ impl BackEnd for VolumeImages {
 
     fn make(&self, volume: &Path, limit: Limit) -> io::Result<()> {
         let image = self.image(volume);
-        shared::ensure(&self.volumes)?;
+        shared_mount::ensure(&self.volumes)?;
         if !image.exists() {
             make_image(&image, limit.bytes)?;
         }
@@ -119,31 +120,33 @@ impl BackEnd for VolumeImages {
     fn resize(&self, volume: &Path, bytes: u64) -> io::Result<()> {
         let image = self.image(volume);
         if is_mounted(volume)? && !is_writable(volume)? {
-            tracing::warn!(volume = %volume.display(), "the volume's file system has had an error, and is checked");
+            tracing::warn!(volume = %volume.display(), "the volume's file system has had an error; checking it");
             unmount(volume)?;
         }
         if !is_mounted(volume)? {
-            // The machine was started again, or the agent in another mount namespace.
-            shared::ensure(&self.volumes)?;
+            // After a reboot, or an agent restart in another mount namespace.
+            shared_mount::ensure(&self.volumes)?;
             check(&image)?;
             attach(&image, volume, 0)?;
             let _ = std::fs::remove_dir(volume.join("lost+found"));
         }
         if let Err(error) = self.reserve(volume) {
             let volume = volume.display();
-            tracing::warn!(%volume, %error, "the disk has no room for all that the volume may hold: what is written there may be lost");
+            tracing::warn!(%volume, %error, "failed to preallocate the volume: writes to it may be lost if the disk fills up");
         }
-        let (room, wanted) = (room(volume, &image)?, rounded(bytes));
-        if room < wanted {
-            remade(volume, &image, || grow(&image, bytes))?;
-        } else if room - wanted >= SHRINK_BYTES_MIN && used(volume, &image)? + SHRINK_BYTES_LEFT <= wanted {
-            let less = room - wanted - SHRINK_BYTES_LEFT;
-            if let Err(error) = remade(volume, &image, || shrink(&image, less)) {
-                tracing::warn!(volume = %volume.display(), %error, "the volume takes as much of the disk as before");
+        let (capacity, wanted) = (capacity(volume, &image)?, rounded(bytes));
+        if capacity < wanted {
+            change_offline(volume, &image, || grow(&image, bytes))?;
+        } else if capacity - wanted >= SHRINK_BYTES_MIN && used(volume, &image)? + SHRINK_BYTES_LEFT <= wanted {
+            let less = capacity - wanted - SHRINK_BYTES_LEFT;
+            if let Err(error) = change_offline(volume, &image, || shrink(&image, less)) {
+                tracing::warn!(volume = %volume.display(), %error, "failed to shrink the volume's image");
             }
         }
-        let kept = self::room(volume, &image)?.checked_sub(wanted).ok_or_else(too_small)?;
-        keep_back(rustix::fs::minor(std::fs::metadata(volume)?.dev()), kept)
+        let kept = self::capacity(volume, &image)?
+            .checked_sub(wanted)
+            .ok_or_else(too_small)?;
+        reserve_surplus(rustix::fs::minor(std::fs::metadata(volume)?.dev()), kept)
     }
 
     fn has(&self, volume: &Path) -> bool {
@@ -157,18 +160,18 @@ impl BackEnd for VolumeImages {
             return Ok(());
         }
         if is_mounted(volume)? {
-            file_system::make_lasting(volume)?;
+            loop_mount::remount_durable(volume)?;
         }
         match reserve(&image, status.len()) {
-            // Which was said when the volume was made.
+            // Already logged when the volume was created.
             Err(error) if error.kind() == io::ErrorKind::Unsupported => Ok(()),
             reserved => reserved,
         }
     }
 
-    fn let_go(&self, volume: &Path) -> io::Result<()> {
+    fn release_mounts(&self, volume: &Path) -> io::Result<()> {
         unmount(volume)?;
-        shared::give_up(&self.volumes);
+        shared_mount::give_up(&self.volumes);
         Ok(())
     }
 
@@ -186,20 +189,21 @@ impl BackEnd for VolumeImages {
             _ => {}
         }
         let image = self.image(volume);
-        // Other containers may have the mount still, and with it the file: the room that it takes is given back now.
+        // Other containers may still hold a copy of the mount, and with it the file. Punching a hole frees the space
+        // now.
         let emptied = OpenOptions::new().write(true).open(&image).and_then(|file| {
             let flags = FallocateFlags::PUNCH_HOLE | FallocateFlags::KEEP_SIZE;
             Ok(fallocate(&file, flags, 0, file.metadata()?.len())?)
         });
         if let Err(error) = emptied {
-            tracing::debug!(image = %image.display(), %error, "the room of a removed volume is given back later");
+            tracing::debug!(image = %image.display(), %error, "failed to free the space of a removed volume early");
         }
-        shared::give_up(&self.volumes);
+        shared_mount::give_up(&self.volumes);
         self.remove_image(&image)
     }
 }
 
-/// Makes the image of a volume, whole or not at all.
+/// Creates a volume's image atomically.
 fn make_image(image: &Path, bytes: u64) -> io::Result<()> {
     if let Some(parent) = image.parent() {
         DirBuilder::new().mode(0o700).recursive(true).create(parent)?;
@@ -214,23 +218,22 @@ fn make_image(image: &Path, bytes: u64) -> io::Result<()> {
         .clone();
     let make = || {
         let file = options.open(&making)?;
-        make_long(&file, length(bytes))?;
+        extend_file(&file, length(bytes))?;
         make_file_system(&making, files(bytes))?;
-        std::fs::write(base(image), taken_when_empty(&file)?.to_string())?;
+        std::fs::write(base(image), measure_overhead(&file)?.to_string())?;
         file.sync_all()?;
         std::fs::rename(&making, image)
     };
     make().inspect_err(|_| {
-        // The room that it takes is given back.
         let _ = std::fs::remove_file(&making);
     })
 }
 
-/// Makes a file so long, with all of its room on the disk where that can be reserved. What was written stays.
-fn make_long(image: &File, length: u64) -> io::Result<()> {
+/// Extends a file to `length`, with preallocation if the file system supports it.
+fn extend_file(image: &File, length: u64) -> io::Result<()> {
     match reserve(image, length) {
         Err(error) if error.kind() == io::ErrorKind::Unsupported => {
-            tracing::warn!(%error, "no disk space can be reserved here: a volume may lose data when the disk is full");
+            tracing::warn!(%error, "the file system cannot preallocate: a volume may lose data when the disk is full");
             image.set_len(length.max(image.metadata()?.len()))
         }
         reserved => reserved,
@@ -241,9 +244,9 @@ fn reserve(image: &File, length: u64) -> io::Result<()> {
     Ok(fallocate(image, FallocateFlags::empty(), 0, length)?)
 }
 
-/// Empties a file system that was just made; how much is taken of it nevertheless.
-fn taken_when_empty(image: &File) -> io::Result<u64> {
-    let (mount, _) = file_system::detached(image, Keeping::Lasting)?;
+/// Empties a new file system and returns its overhead.
+fn measure_overhead(image: &File) -> io::Result<u64> {
+    let (mount, _) = loop_mount::detached(image, MountDurability::Durable)?;
     let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::CLOEXEC;
     let root = rustix::fs::openat(&mount, c".", flags, Mode::empty())?;
     let _ = rustix::fs::unlinkat(&root, c"lost+found", AtFlags::REMOVEDIR);
@@ -252,7 +255,8 @@ fn taken_when_empty(image: &File) -> io::Result<u64> {
     Ok((status.f_blocks - status.f_bfree) * status.f_frsize)
 }
 
-/// Mounts an image at the directory of its volume. It holds so much from the first moment; nothing, where that is not known yet.
+/// Mounts an image on its volume's directory, with the limit already in effect. A `bytes` of zero leaves the limit to
+/// the caller.
 fn attach(image: &Path, volume: &Path, bytes: u64) -> io::Result<()> {
     let (mount, number) = mounted(image)?;
     let root = rustix::fs::openat(
@@ -262,38 +266,38 @@ fn attach(image: &Path, volume: &Path, bytes: u64) -> io::Result<()> {
         Mode::empty(),
     )?;
     let status = rustix::fs::fstatvfs(&root)?;
-    let total = (status.f_blocks * status.f_frsize).saturating_sub(taken(image));
+    let total = (status.f_blocks * status.f_frsize).saturating_sub(overhead(image));
     drop(root);
     if bytes > 0 {
-        keep_back(number, total.checked_sub(rounded(bytes)).ok_or_else(too_small)?)?;
+        reserve_surplus(number, total.checked_sub(rounded(bytes)).ok_or_else(too_small)?)?;
     }
     let flags = MoveMountFlags::MOVE_MOUNT_F_EMPTY_PATH;
     Ok(move_mount(&mount, c"", CWD, volume, flags)?)
 }
 
-/// A mount of an image that is attached nowhere, and its device: the one that a container has it on, if there is one.
+/// Returns a detached mount of an image and its loop device number. Reuses a device that a container holds.
 fn mounted(image: &Path) -> io::Result<(OwnedFd, u32)> {
     let until = Instant::now() + BUSY_MAX;
     loop {
         let Some(number) = device_of(image)? else {
             let file = OpenOptions::new().read(true).write(true).open(image)?;
-            return file_system::detached(&file, Keeping::Lasting);
+            return loop_mount::detached(&file, MountDurability::Durable);
         };
-        match file_system::detached_device(number, Keeping::Lasting) {
+        match loop_mount::detached_device(number, MountDurability::Durable) {
             Ok(mount) => return Ok((mount, number)),
-            // The device is about to be free.
+            // The device is being released, so retry until the deadline.
             Err(error) if Instant::now() > until => return Err(error),
             Err(_) => std::thread::sleep(BUSY_PAUSE),
         }
     }
 }
 
-/// Changes an image while it is mounted nowhere, and mounts it again whatever comes of that.
-fn remade(volume: &Path, image: &Path, change: impl FnOnce() -> io::Result<()>) -> io::Result<()> {
+/// Unmounts an image, runs `change`, and remounts it even if that fails.
+fn change_offline(volume: &Path, image: &Path, change: impl FnOnce() -> io::Result<()>) -> io::Result<()> {
     unmount(volume)?;
     let changed = wait_until_free(image).and_then(|()| change());
     attach(image, volume, 0)?;
-    // The check of the file system makes one.
+    // e2fsck creates it.
     let _ = std::fs::remove_dir(volume.join("lost+found"));
     changed
 }
@@ -302,7 +306,7 @@ fn wait_until_free(image: &Path) -> io::Result<()> {
     let until = Instant::now() + BUSY_MAX;
     while device_of(image)?.is_some() {
         if Instant::now() > until {
-            let problem = "a container still has the volume, whose size cannot change meanwhile";
+            let problem = "failed to resize the volume: a container is still using it";
             return Err(io::Error::new(io::ErrorKind::ResourceBusy, problem));
         }
         std::thread::sleep(BUSY_PAUSE);
@@ -310,22 +314,22 @@ fn wait_until_free(image: &Path) -> io::Result<()> {
     Ok(())
 }
 
-/// Makes the file system in an image larger.
+/// Grows an unmounted image.
 fn grow(image: &Path, bytes: u64) -> io::Result<()> {
     let file = OpenOptions::new().write(true).open(image)?;
     let before = file.metadata()?.len();
-    if let Err(error) = make_long(&file, length(bytes).max(before)) {
-        // What was reserved is given back.
+    if let Err(error) = extend_file(&file, length(bytes).max(before)) {
+        // Releases a partial preallocation.
         file.set_len(before)?;
         return Err(error);
     }
-    // 1: it has mended something.
+    // Exit code 1 means that errors were repaired.
     run(program("e2fsck").args(["-f", "-p"]).arg(image), "e2fsck", &[0, 1])?;
     run(program("resize2fs").arg("-f").arg(image), "resize2fs", &[0])?;
     file.sync_all()
 }
 
-/// Makes the file system in an image smaller by so much, and gives the room back.
+/// Shrinks an unmounted image by `less` bytes.
 fn shrink(image: &Path, less: u64) -> io::Result<()> {
     let file = OpenOptions::new().write(true).open(image)?;
     let length = (file.metadata()?.len().saturating_sub(less)).next_multiple_of(BLOCK_BYTES);
@@ -336,7 +340,7 @@ fn shrink(image: &Path, less: u64) -> io::Result<()> {
     file.sync_all()
 }
 
-/// Mends the file system of an image that nobody has, where it has had an error. One without is not looked through.
+/// Repairs an unused image if it is marked as having errors.
 fn check(image: &Path) -> io::Result<()> {
     if device_of(image)?.is_some() {
         return Ok(());
@@ -347,7 +351,7 @@ fn check(image: &Path) -> io::Result<()> {
     Ok(())
 }
 
-/// The number of the loop device that has the file, of whatever mount namespace.
+/// Returns the number of the loop device that is attached to the file, in any mount namespace.
 fn device_of(image: &Path) -> io::Result<Option<u32>> {
     let image = image.canonicalize()?;
     for device in std::fs::read_dir("/sys/block")? {
@@ -364,32 +368,32 @@ fn device_of(image: &Path) -> io::Result<Option<u32>> {
     Ok(None)
 }
 
-/// How much an empty volume could hold, were nothing kept back.
-fn room(volume: &Path, image: &Path) -> io::Result<u64> {
+/// Returns the volume's capacity without the reservation.
+fn capacity(volume: &Path, image: &Path) -> io::Result<u64> {
     let status = rustix::fs::statvfs(volume)?;
-    Ok((status.f_blocks * status.f_frsize).saturating_sub(taken(image)))
+    Ok((status.f_blocks * status.f_frsize).saturating_sub(overhead(image)))
 }
 
-/// How much a volume holds.
+/// Returns the size of the volume's data.
 fn used(volume: &Path, image: &Path) -> io::Result<u64> {
     let status = rustix::fs::statvfs(volume)?;
-    Ok(((status.f_blocks - status.f_bfree) * status.f_frsize).saturating_sub(taken(image)))
+    Ok(((status.f_blocks - status.f_bfree) * status.f_frsize).saturating_sub(overhead(image)))
 }
 
-/// How much is taken of the file system of an empty volume.
-fn taken(image: &Path) -> u64 {
+/// Returns the overhead of the empty file system.
+fn overhead(image: &Path) -> u64 {
     let text = std::fs::read_to_string(base(image));
     text.ok().and_then(|text| text.parse().ok()).unwrap_or(BLOCK_BYTES)
 }
 
-/// Keeps so much of a mounted file system back.
-fn keep_back(number: u32, bytes: u64) -> io::Result<()> {
+/// Sets the reserved space of a mounted file system.
+fn reserve_surplus(number: u32, bytes: u64) -> io::Result<()> {
     let control = format!("/sys/fs/ext4/loop{number}/reserved_clusters");
     std::fs::write(control, (bytes / BLOCK_BYTES).to_string())
 }
 
 fn too_small() -> io::Error {
-    io::Error::other("the file system takes more for itself than was reckoned with")
+    io::Error::other("the file system's overhead is larger than expected")
 }
 
 fn rounded(bytes: u64) -> u64 {
@@ -400,24 +404,23 @@ fn files(bytes: u64) -> u64 {
     (bytes / BYTES_PER_FILE).max(FILES_MIN)
 }
 
-/// How long the file of a file system is that holds so much: with its tables of files, maps of blocks, copies of its
-/// description, and its journal.
+/// Returns the image size for a limit, including inode tables, block bitmaps, superblock copies and the journal.
 fn length(bytes: u64) -> u64 {
     let own = files(bytes) * FILE_RECORD_BYTES + bytes / 1024 + (4 << 20) + JOURNAL_BYTES;
     rounded(bytes + own)
 }
 
-/// Where it stands how much of an empty volume's file system is taken.
+/// Returns the file that stores the overhead of the empty file system.
 fn base(image: &Path) -> PathBuf {
     image.with_extension("ext4.base")
 }
 
-/// What an image is called until it is whole.
+/// Returns the temporary name of an incomplete image.
 fn making(image: &Path) -> PathBuf {
     image.with_extension("making")
 }
 
-/// A program of e2fsprogs, which is not always in the path of services.
+/// Returns a command from e2fsprogs, which is not always in a service's `PATH`.
 fn program(name: &str) -> Command {
     let mut command = Command::new(name);
     command

@@ -1,9 +1,9 @@
-//! XFS: a project for each sandbox. Writes beyond its limit fail with `ENOSPC`, root's too.
+//! The XFS back end: a project quota for each sandbox. Writes beyond it fail with `ENOSPC`, even for root.
 
 use std::io;
 use std::path::Path;
 
-use super::{BackEnd, Limit, Unusable, project};
+use super::{BackEnd, Limit, Unusable, project_quota};
 
 /// `XFS_SUPER_MAGIC`
 const MAGIC: i64 = 0x5846_5342;
@@ -17,28 +17,28 @@ impl BackEnd for Xfs {
     }
 
     fn probe(&self, sandboxes: &Path) -> Result<String, Unusable> {
-        let advice = "xfs enforces limits where it is mounted with `prjquota`";
-        project::probe(sandboxes, MAGIC, advice)?;
+        let advice = "xfs enforces limits if it is mounted with `prjquota`";
+        project_quota::probe(sandboxes, MAGIC, advice)?;
         Ok("project quotas, enforced by the kernel".into())
     }
 
     fn make(&self, sandbox: &Path, limit: Limit) -> io::Result<()> {
-        project::make(sandbox, limit.bytes)
+        project_quota::make(sandbox, limit.bytes)
     }
 
     fn resize(&self, sandbox: &Path, bytes: u64) -> io::Result<()> {
-        project::resize(sandbox, bytes, MAGIC)
+        project_quota::resize(sandbox, bytes, MAGIC)
     }
 
     fn has(&self, sandbox: &Path) -> bool {
-        project::of(sandbox, MAGIC).is_some()
+        project_quota::of(sandbox, MAGIC).is_some()
     }
 
     fn used(&self, sandbox: &Path) -> io::Result<Option<u64>> {
-        project::used(sandbox, MAGIC)
+        project_quota::used(sandbox, MAGIC)
     }
 
     fn remove(&self, sandbox: &Path) -> io::Result<()> {
-        project::remove(sandbox, MAGIC)
+        project_quota::remove(sandbox, MAGIC)
     }
 }

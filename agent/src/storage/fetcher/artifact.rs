@@ -1,4 +1,4 @@
-//! What one URI of a command asks for. Pure: it is refused before anything is fetched.
+//! Parsing and validation of a command's URIs. Pure, so an invalid one is rejected before any fetch.
 
 use std::fmt;
 use std::path::{Component, Path, PathBuf};
@@ -8,41 +8,38 @@ use proffer_images::transport;
 use proffer_proto::redact;
 use proffer_proto::v1::command_info::Uri;
 
-/// The longest URI and the longest name.
+/// The maximum length of a URI or a file name.
 const TEXT_BYTES_MAX: usize = 4096;
 
 /// Names in the sandbox that the agent uses.
 const RESERVED: [&str; 5] = ["stdout", "stderr", ".tmp", ".fetched", super::LOG_FILE];
 
-/// One artifact to be put into a sandbox.
+/// One file to fetch into a sandbox.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Artifact {
-    /// As it was written, with its credentials. `Display` leaves them out.
+    /// The original URI, including credentials. `Display` redacts them.
     pub(crate) uri: String,
-    /// Where it comes from.
     pub(crate) source: Source,
     /// Its path in the sandbox.
     pub(crate) name: PathBuf,
-    /// Whether it is a program.
     pub(crate) executable: bool,
-    /// How it is unpacked; none when it stays as it is.
+    /// The archive format to extract, if any.
     pub(crate) unpack: Option<Format>,
-    /// Whether it is kept for other tasks.
+    /// True to use the fetcher's cache.
     pub(crate) cache: bool,
-    /// What its content must be.
+    /// The expected checksum.
     pub(crate) checksum: Option<Checksum>,
 }
 
-/// Where an artifact comes from.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Source {
     /// A file of the agent's host.
     Local(PathBuf),
-    /// A server.
+    /// An HTTP or HTTPS URL.
     Remote(http::Uri),
 }
 
-/// The archives that can be unpacked.
+/// A supported archive format.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Format {
     Tar,
@@ -54,7 +51,7 @@ pub(crate) enum Format {
     Gz,
 }
 
-/// The endings of names that say that a file is an archive; longer ones first.
+/// The file name suffixes of archives, longer ones first.
 const ENDINGS: [(&str, Format); 9] = [
     (".tar.gz", Format::TarGz),
     (".tgz", Format::TarGz),
@@ -66,20 +63,20 @@ const ENDINGS: [(&str, Format); 9] = [
     (".zip", Format::Zip),
     (".gz", Format::Gz),
 ];
-/// Archives that Mesos unpacks and we do not.
+/// Archives that Mesos extracts but Proffer does not.
 const REFUSED: [&str; 3] = [".tar.bz2", ".tbz2", ".bz2"];
 
 impl Artifact {
-    /// Reads a URI.
+    /// Parses a URI.
     ///
     /// # Errors
-    /// What cannot be fetched, and what could be.
+    /// The problem, and what would be accepted.
     pub(crate) fn parse(uri: &Uri) -> Result<Self, String> {
         let shown: String = redact::uri(&uri.value).chars().take(200).collect();
         let failed = |problem: String| format!("command.uris: `{}`: {problem}", shown.escape_debug());
         if uri.value.len() > TEXT_BYTES_MAX || uri.value.contains(['\0', '\n', '\r']) {
             return Err(failed(format!(
-                "must be at most {TEXT_BYTES_MAX} bytes without line ends and NUL characters"
+                "must be at most {TEXT_BYTES_MAX} bytes without line breaks or NUL characters"
             )));
         }
         let source = source(&uri.value).map_err(failed)?;
@@ -90,12 +87,12 @@ impl Artifact {
         let base = base.filter(|name| !name.is_empty());
         let name = match (&uri.output_file, &base) {
             (Some(name), _) => relative(name).map_err(|problem| failed(format!("output_file: {problem}")))?,
-            (None, Some(name)) => relative(name).map_err(|problem| failed(format!("its last part {problem}")))?,
+            (None, Some(name)) => relative(name).map_err(|problem| failed(format!("its file name {problem}")))?,
             (None, None) => return Err(failed("names no file: set `output_file`".into())),
         };
         if RESERVED.iter().any(|reserved| Path::new(reserved) == name) {
             return Err(failed(format!(
-                "`{}` is a name that the agent needs itself: set another `output_file`",
+                "`{}` is reserved by the agent: set another `output_file`",
                 name.display()
             )));
         }
@@ -135,10 +132,10 @@ fn source(value: &str) -> Result<Source, String> {
     }
     let accepted = "http://…, https://…, file:///… and absolute paths are accepted";
     let Some((scheme, _)) = value.split_once("://") else {
-        return Err(format!("is no absolute path; {accepted}"));
+        return Err(format!("is not an absolute path; {accepted}"));
     };
     if !scheme.eq_ignore_ascii_case("http") && !scheme.eq_ignore_ascii_case("https") {
-        return Err(format!("cannot be fetched; {accepted}"));
+        return Err(format!("has an unsupported scheme; {accepted}"));
     }
     let without_fragment = value.split('#').next().unwrap_or(value);
     transport::address(without_fragment).map(Source::Remote)
@@ -147,14 +144,15 @@ fn source(value: &str) -> Result<Source, String> {
 fn format(name: &str) -> Result<Option<Format>, String> {
     if let Some(ending) = REFUSED.iter().find(|ending| name.ends_with(**ending)) {
         return Err(format!(
-            "{ending} cannot be extracted; tar, tar.gz, tar.xz, tar.zst, zip and gz can. Set `extract` to false to have it as it is"
+            "{ending} cannot be extracted; tar, tar.gz, tar.xz, tar.zst, zip and gz can. Set `extract` to \
+             false to keep the file as it is"
         ));
     }
     let found = ENDINGS.iter().find(|(ending, _)| name.ends_with(ending));
     Ok(found.map(|(_, format)| *format))
 }
 
-/// A path that stays below where it is resolved.
+/// Validates a relative path that cannot escape its directory.
 fn relative(name: &str) -> Result<PathBuf, String> {
     let path = Path::new(name);
     let plain = path.components().all(|part| matches!(part, Component::Normal(_)));
@@ -170,7 +168,7 @@ fn relative(name: &str) -> Result<PathBuf, String> {
     }
 }
 
-/// `%20` and the like; what is not well written stays as it is.
+/// Decodes percent escapes. Malformed ones are kept.
 fn unescaped(text: &str) -> String {
     let (bytes, mut result, mut at) = (text.as_bytes(), Vec::new(), 0);
     while let Some(byte) = bytes.get(at) {
@@ -222,7 +220,7 @@ mod tests {
             ("ftp://me:secret@h/x?secret", "`ftp://h/x`"),
             ("http://h/%2e%2e", "without `..`"),
             ("http://h/x.tar.bz2", "extract"),
-            ("http://h/a\nb", "line ends"),
+            ("http://h/a\nb", "line breaks"),
         ] {
             let error = parse(value, |_| {}).unwrap_err();
             assert!(

@@ -1,14 +1,13 @@
-//! Keeps downloads for other tasks.
+//! The fetcher's download cache.
 //!
 //! ```text
 //! <work dir>/fetched/             0700
 //!   <key>                         a download, under the SHA-256 of its URI and the checksum asked for
-//!   <key>.json                    what is known of it; written after it, so that one without the other is known as torn
+//!   <key>.json                    its metadata, written second; an entry without both files is incomplete
 //!   .part-<number>                a download under way; removed at start
 //! ```
-//! Those who want the same at the same time share one download. What is in use is not removed; when room is needed, what was not
-//! used for longest goes. The content is checked against its checksum whenever it is used, so a file that was damaged, or torn
-//! by a power loss, is found and thrown away.
+//! Concurrent requests for the same URI share one download. Eviction is least recently used, and skips entries in use.
+//! Content is verified against its checksum on every use, so a damaged or torn file is discarded.
 
 use std::collections::HashMap;
 use std::fs::{self, DirBuilder, File, OpenOptions};
@@ -24,11 +23,10 @@ use proffer_images::checksum;
 use super::download::{Downloaded, Version};
 
 const PART_PREFIX: &str = ".part-";
-const NOTE_SUFFIX: &str = ".json";
-/// How often those who wait look whether they still have to.
-const LOOK_INTERVAL: Duration = Duration::from_millis(100);
+const METADATA_SUFFIX: &str = ".json";
+/// How often waiters check for cancellation.
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-/// The downloads that are kept.
 #[derive(Debug)]
 pub(super) struct Cache {
     directory: PathBuf,
@@ -39,42 +37,42 @@ pub(super) struct Cache {
 
 #[derive(Debug, Default)]
 struct State {
-    kept: HashMap<String, Kept>,
-    under_way: HashMap<String, Arc<Flight>>,
+    entries: HashMap<String, CacheEntry>,
+    in_flight: HashMap<String, Arc<SharedDownload>>,
     parts: u64,
 }
 
 #[derive(Debug)]
-struct Kept {
+struct CacheEntry {
     content: Arc<Content>,
     used: SystemTime,
 }
 
-/// A download that others wait for; none when whoever began it gave up.
+/// The result of a download in progress, for its waiters. `None` if its initiator was cancelled.
 #[derive(Debug, Default)]
-struct Flight(OnceLock<Option<Result<Arc<Content>, String>>>);
+struct SharedDownload(OnceLock<Option<Result<Arc<Content>, String>>>);
 
-/// A download; in use for as long as anybody else has it.
+/// A downloaded file. It is in use while a caller holds a reference.
 #[derive(Debug)]
 pub(super) struct Content {
     path: PathBuf,
-    pub(super) note: Note,
-    /// Removed with its last user: there was no room for it.
+    pub(super) note: Metadata,
+    /// True if it did not fit in the cache and is removed after use.
     transient: bool,
 }
 
-/// What is known of a download.
+/// The metadata of a download. The field names are a stored format.
 #[derive(Debug, Clone, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
-pub(super) struct Note {
+pub(super) struct Metadata {
     uri: String,
     pub(super) checksum: String,
     pub(super) bytes: u64,
     version: Version,
 }
 
-/// How often the cache helped, and what it holds.
+/// The size of the cache.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(crate) struct Held {
+pub(crate) struct CacheUsage {
     pub(crate) entries: u64,
     pub(crate) bytes: u64,
     pub(crate) bytes_max: u64,
@@ -95,26 +93,29 @@ impl Drop for Content {
 }
 
 impl Cache {
-    /// Opens the directory, and keeps what is whole in it.
+    /// Opens the directory, and removes incomplete entries.
     pub(super) fn open(directory: &Path, bytes_max: u64) -> io::Result<Self> {
         DirBuilder::new().recursive(true).mode(0o700).create(directory)?;
         let mut state = State::default();
         for entry in fs::read_dir(directory)? {
             let path = entry?.path();
             let name = path.file_name().unwrap_or_default().to_string_lossy().into_owned();
-            match name.strip_suffix(NOTE_SUFFIX) {
-                Some(key) => match whole(&directory.join(key), &path) {
-                    Some(kept) => drop(state.kept.insert(key.to_owned(), kept)),
+            match name.strip_suffix(METADATA_SUFFIX) {
+                Some(key) => match load_entry(&directory.join(key), &path) {
+                    Some(entry) => drop(state.entries.insert(key.to_owned(), entry)),
                     None => drop(fs::remove_file(&path)),
                 },
-                None if name.starts_with(PART_PREFIX) || !note_of(&path).exists() => drop(fs::remove_file(&path)),
+                None if name.starts_with(PART_PREFIX) || !metadata_path(&path).exists() => drop(fs::remove_file(&path)),
                 None => {}
             }
         }
-        // Those whose note was not whole.
+        // Removes files whose metadata was invalid.
         for entry in fs::read_dir(directory)?.flatten() {
             let name = entry.file_name().to_string_lossy().into_owned();
-            if !state.kept.contains_key(name.strip_suffix(NOTE_SUFFIX).unwrap_or(&name)) {
+            if !state
+                .entries
+                .contains_key(name.strip_suffix(METADATA_SUFFIX).unwrap_or(&name))
+            {
                 let _ = fs::remove_file(entry.path());
             }
         }
@@ -124,12 +125,12 @@ impl Cache {
             state: Mutex::new(state),
             changed: Condvar::new(),
         };
-        cache.make_room(&mut cache.state.lock(), 0);
+        cache.evict(&mut cache.state.lock(), 0);
         Ok(cache)
     }
 
-    /// The content of a URI, for as long as it is `wanted`. `fill` downloads it into a file, told of the version that is here, if
-    /// there is one; it returns nothing when that is still the newest.
+    /// Returns the content of a URI, unless `wanted` turns false first. `fill` downloads into a file. It gets the
+    /// cached version, if any, and returns `None` if that is still current.
     pub(super) fn get(
         &self,
         uri: &str,
@@ -139,21 +140,21 @@ impl Cache {
     ) -> Result<Arc<Content>, String> {
         let key = key(uri, checksum);
         let mut state = self.state.lock();
-        while let Some(flight) = state.under_way.get(&key).cloned() {
+        while let Some(flight) = state.in_flight.get(&key).cloned() {
             if let Some(result) = self.wait(state, &flight, wanted) {
                 return result;
             }
             state = self.state.lock();
         }
-        // With a checksum it cannot have become another.
+        // A checksum pins the content, so there is no need to revalidate.
         if checksum.is_some()
-            && let Some(kept) = state.kept.get_mut(&key)
+            && let Some(entry) = state.entries.get_mut(&key)
         {
-            return Ok(kept.used());
+            return Ok(entry.used());
         }
-        let have = state.kept.get(&key).map(|kept| Arc::clone(&kept.content));
-        let flight = Arc::new(Flight::default());
-        state.under_way.insert(key.clone(), Arc::clone(&flight));
+        let have = state.entries.get(&key).map(|entry| Arc::clone(&entry.content));
+        let flight = Arc::new(SharedDownload::default());
+        state.in_flight.insert(key.clone(), Arc::clone(&flight));
         state.parts += 1;
         let part = self.directory.join(format!("{PART_PREFIX}{}", state.parts));
         drop(state);
@@ -164,34 +165,33 @@ impl Cache {
         }
         let mut state = self.state.lock();
         let _ = flight.0.set((result.is_ok() || wanted()).then(|| result.clone()));
-        state.under_way.remove(&key);
+        state.in_flight.remove(&key);
         self.changed.notify_all();
         result
     }
 
-    /// Throws away what is damaged, or old.
+    /// Removes a damaged or stale entry.
     pub(super) fn discard(&self, content: &Content) {
         let mut state = self.state.lock();
         let key = state
-            .kept
+            .entries
             .iter()
-            .find(|(_, kept)| kept.content.path == content.path)
+            .find(|(_, entry)| entry.content.path == content.path)
             .map(|(key, _)| key.clone());
         if let Some(key) = key.filter(|key| {
             state
-                .kept
+                .entries
                 .get(key)
-                .is_some_and(|kept| kept.content.note == content.note)
+                .is_some_and(|entry| entry.content.note == content.note)
         }) {
             self.remove(&mut state, &key);
         }
     }
 
-    /// What is kept.
-    pub(super) fn held(&self) -> Held {
+    pub(super) fn held(&self) -> CacheUsage {
         let state = self.state.lock();
-        Held {
-            entries: state.kept.len() as u64,
+        CacheUsage {
+            entries: state.entries.len() as u64,
             bytes: state.bytes(),
             bytes_max: self.bytes_max,
         }
@@ -200,7 +200,7 @@ impl Cache {
     fn wait(
         &self,
         mut state: MutexGuard<'_, State>,
-        flight: &Flight,
+        flight: &SharedDownload,
         wanted: &dyn Fn() -> bool,
     ) -> Option<Result<Arc<Content>, String>> {
         loop {
@@ -208,9 +208,9 @@ impl Cache {
                 return result.clone();
             }
             if !wanted() {
-                return Some(Err("is not wanted any more".into()));
+                return Some(Err("was cancelled".into()));
             }
-            self.changed.wait_for(&mut state, LOOK_INTERVAL);
+            self.changed.wait_for(&mut state, POLL_INTERVAL);
         }
     }
 
@@ -222,7 +222,8 @@ impl Cache {
         have: Option<&Arc<Content>>,
         fill: impl FnOnce(&mut File, Option<&Version>) -> Result<Option<Downloaded>, String>,
     ) -> Result<Arc<Content>, String> {
-        let failed = |error: io::Error| format!("cannot be kept in {}: {error}", self.directory.display());
+        let failed =
+            |error: io::Error| format!("failed to write to the cache in {}: {error}", self.directory.display());
         let mut file = OpenOptions::new()
             .write(true)
             .create_new(true)
@@ -233,15 +234,15 @@ impl Cache {
         let Some(downloaded) = downloaded else {
             let _ = fs::remove_file(part);
             let mut state = self.state.lock();
-            return match state.kept.get_mut(key) {
-                Some(kept) => Ok(kept.used()),
-                // Removed meanwhile, but we still hold it.
+            return match state.entries.get_mut(key) {
+                Some(entry) => Ok(entry.used()),
+                // Evicted in the meantime, but this call still holds it.
                 None => have
                     .cloned()
-                    .ok_or_else(|| "the server says that nothing changed, but nothing is here".into()),
+                    .ok_or_else(|| "the server responded with 304 Not Modified, but nothing is cached".into()),
             };
         };
-        let note = Note {
+        let note = Metadata {
             uri: uri.to_owned(),
             checksum: downloaded.checksum.to_string(),
             bytes: downloaded.bytes,
@@ -249,7 +250,7 @@ impl Cache {
         };
         let mut state = self.state.lock();
         self.remove(&mut state, key);
-        let transient = !self.make_room(&mut state, note.bytes);
+        let transient = !self.evict(&mut state, note.bytes);
         let content = |path: PathBuf| {
             Arc::new(Content {
                 path,
@@ -263,24 +264,24 @@ impl Cache {
         let path = self.directory.join(key);
         fs::rename(part, &path).map_err(failed)?;
         let text = serde_json::to_vec(&note).map_err(|error| failed(error.into()))?;
-        fs::write(note_of(&path), text).map_err(failed)?;
-        let mut kept = Kept {
+        fs::write(metadata_path(&path), text).map_err(failed)?;
+        let mut entry = CacheEntry {
             content: content(path),
             used: SystemTime::now(),
         };
-        let content = kept.used();
-        state.kept.insert(key.to_owned(), kept);
+        let content = entry.used();
+        state.entries.insert(key.to_owned(), entry);
         Ok(content)
     }
 
-    /// Whether there is room for so many bytes, after what was not used for longest is gone.
-    fn make_room(&self, state: &mut State, bytes: u64) -> bool {
+    /// Evicts unused entries until `bytes` fit. Returns false if they cannot.
+    fn evict(&self, state: &mut State, bytes: u64) -> bool {
         while state.bytes().saturating_add(bytes) > self.bytes_max {
             let unused = state
-                .kept
+                .entries
                 .iter()
-                .filter(|(_, kept)| Arc::strong_count(&kept.content) == 1);
-            let oldest = unused.min_by_key(|(_, kept)| kept.used).map(|(key, _)| key.clone());
+                .filter(|(_, entry)| Arc::strong_count(&entry.content) == 1);
+            let oldest = unused.min_by_key(|(_, entry)| entry.used).map(|(key, _)| key.clone());
             match oldest.filter(|_| bytes <= self.bytes_max) {
                 Some(key) => self.remove(state, &key),
                 None => return false,
@@ -290,12 +291,12 @@ impl Cache {
     }
 
     fn remove(&self, state: &mut State, key: &str) {
-        if let Some(kept) = state.kept.remove(key) {
-            let path = &kept.content.path;
-            // Whoever has it open reads on.
-            let removed = fs::remove_file(note_of(path)).and_then(|()| fs::remove_file(path));
+        if let Some(entry) = state.entries.remove(key) {
+            let path = &entry.content.path;
+            // Open descriptors stay readable.
+            let removed = fs::remove_file(metadata_path(path)).and_then(|()| fs::remove_file(path));
             if let Err(error) = removed {
-                tracing::warn!(path = %path.display(), %error, "a kept download cannot be removed");
+                tracing::warn!(path = %path.display(), %error, "failed to remove a cached download");
             }
         }
     }
@@ -303,17 +304,17 @@ impl Cache {
 
 impl State {
     fn bytes(&self) -> u64 {
-        self.kept.values().map(|kept| kept.content.note.bytes).sum()
+        self.entries.values().map(|entry| entry.content.note.bytes).sum()
     }
 }
 
-impl Kept {
-    /// The time of use is kept on disk, for the agent that comes after this one.
+impl CacheEntry {
+    /// Records the use on disk too, so that the eviction order survives a restart.
     fn used(&mut self) -> Arc<Content> {
         self.used = SystemTime::now();
-        let touched = File::open(note_of(&self.content.path)).and_then(|note| note.set_modified(self.used));
+        let touched = File::open(metadata_path(&self.content.path)).and_then(|note| note.set_modified(self.used));
         if let Err(error) = touched {
-            tracing::debug!(%error, "the use of a kept download cannot be noted");
+            tracing::debug!(%error, "failed to update the access time of a cached download");
         }
         Arc::clone(&self.content)
     }
@@ -325,14 +326,14 @@ fn key(uri: &str, checksum: Option<&str>) -> String {
     key.rsplit(':').next().unwrap_or(&key).to_owned()
 }
 
-fn note_of(path: &Path) -> PathBuf {
+fn metadata_path(path: &Path) -> PathBuf {
     let mut name = path.as_os_str().to_owned();
-    name.push(NOTE_SUFFIX);
+    name.push(METADATA_SUFFIX);
     PathBuf::from(name)
 }
 
-fn whole(path: &Path, note_path: &Path) -> Option<Kept> {
-    let note: Note = serde_json::from_slice(&fs::read(note_path).ok()?).ok()?;
+fn load_entry(path: &Path, note_path: &Path) -> Option<CacheEntry> {
+    let note: Metadata = serde_json::from_slice(&fs::read(note_path).ok()?).ok()?;
     let metadata = fs::symlink_metadata(path).ok()?;
     let used = fs::symlink_metadata(note_path)
         .and_then(|metadata| metadata.modified())
@@ -342,7 +343,7 @@ fn whole(path: &Path, note_path: &Path) -> Option<Kept> {
         note,
         transient: false,
     });
-    (metadata.is_file() && metadata.len() == content.note.bytes).then_some(Kept { content, used })
+    (metadata.is_file() && metadata.len() == content.note.bytes).then_some(CacheEntry { content, used })
 }
 
 #[cfg(test)]
@@ -391,7 +392,7 @@ mod tests {
             read(&cache.get("b", sum, &|| true, |_, _| panic!("is in use")).unwrap()),
             "bbbb"
         );
-        // No room: used once, and gone.
+        // It does not fit, so it is removed after use.
         let large = cache.get("d", sum, &|| true, give("dddddddddd")).unwrap();
         assert_eq!(read(&large), "dddddddddd");
         drop(large);
@@ -400,7 +401,7 @@ mod tests {
         drop(cache.get("e", sum, &|| true, give("eeeeeeeeee")).unwrap());
         assert_eq!(
             cache.held(),
-            Held {
+            CacheUsage {
                 entries: 1,
                 bytes: 10,
                 bytes_max: 10
@@ -420,7 +421,7 @@ mod tests {
         drop(cache);
         let path = |uri| directory.path().join(key(uri, Some("s")));
         fs::write(path("b"), "cut").unwrap();
-        fs::write(note_of(&path("c")), "{").unwrap();
+        fs::write(metadata_path(&path("c")), "{").unwrap();
         fs::write(directory.path().join(".part-7"), "half").unwrap();
         let cache = Cache::open(directory.path(), 100).unwrap();
         assert_eq!(cache.held().entries, 1);

@@ -1,8 +1,7 @@
-//! Opens artifacts of the host.
+//! Artifacts from the agent's host.
 //!
-//! The agent reads as root what the task's user may not be allowed to read: a file is opened only when the mode bits of the
-//! file and of every directory on its way let that user read it. The files of other tasks are refused whatever their modes, and
-//! so is `/proc`, which has their environments.
+//! The agent runs as root, so it checks that the mode bits of the file and of all its ancestors let the task's user
+//! read it. Files of other tasks are always denied, and so is `/proc`, which exposes their environments.
 
 use std::fs::{File, Metadata};
 use std::io;
@@ -18,7 +17,7 @@ use crate::storage::file_modes;
 pub(super) fn open(source: &Path, user: &User) -> io::Result<File> {
     let denied = |text: String| io::Error::new(io::ErrorKind::PermissionDenied, text);
     let source = source.canonicalize()?;
-    file_modes::refuse_agent_data(&source, Path::new("/"))?;
+    file_modes::deny_agent_data(&source, Path::new("/"))?;
     for directory in source.ancestors().skip(1) {
         if !permits(&directory.metadata()?, user, 1) {
             return Err(denied(format!(
@@ -27,7 +26,7 @@ pub(super) fn open(source: &Path, user: &User) -> io::Result<File> {
             )));
         }
     }
-    // Without blocking on a pipe, and not through a link that was put in the way meanwhile.
+    // Does not block on a FIFO, or follow a symlink swapped in after the check.
     let flags = OFlags::RDONLY | OFlags::NONBLOCK | OFlags::NOCTTY | OFlags::CLOEXEC;
     let how = ResolveFlags::NO_SYMLINKS | ResolveFlags::NO_MAGICLINKS;
     let file = File::from(rustix::fs::openat2(CWD, &source, flags, Mode::empty(), how)?);
@@ -41,7 +40,7 @@ pub(super) fn open(source: &Path, user: &User) -> io::Result<File> {
     Ok(file)
 }
 
-/// Whether the mode bits grant `bits` (4 read, 1 pass through) to the user.
+/// Returns true if the mode grants `bits` (4 read, 1 search) to the user.
 fn permits(metadata: &Metadata, user: &User, bits: u32) -> bool {
     let shift = if user.uid == 0 {
         return true;

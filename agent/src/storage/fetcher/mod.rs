@@ -1,8 +1,7 @@
-//! Brings the artifacts of a task into its sandbox before it starts.
+//! The fetcher, which copies or downloads a task's artifacts into its sandbox before it starts.
 //!
-//! An artifact is a file of the host or of a server. The agent writes it into the sandbox as its own, compares the
-//! checksum, and only then unpacks it or gives it to the task's user. Fetching has threads of its own, so a slow server
-//! delays only the tasks that ask it. Tasks without artifacts never come here.
+//! The agent writes each file as its own, verifies the checksum, and only then extracts it or hands it to the task's
+//! user. Each fetch has its own thread, so a slow server delays only the tasks that use it.
 
 mod artifact;
 mod cache;
@@ -35,31 +34,30 @@ use crate::spec::User;
 use crate::storage::confined_path::Destination;
 
 pub(crate) use self::artifact::Artifact;
-pub(crate) use self::cache::Held;
+pub(crate) use self::cache::CacheUsage;
 pub(crate) use self::progress::{FILE as LOG_FILE, Progress};
 
-/// How the fetcher works.
+/// The fetcher's configuration.
 #[derive(Debug, Clone)]
 pub(crate) struct Settings {
-    /// Where downloads are kept.
+    /// The cache directory.
     pub(crate) directory: PathBuf,
-    /// How much may be kept.
+    /// The size limit of the cache.
     pub(crate) cache_bytes: u64,
-    /// How much a task may fetch, unpacked.
+    /// The limit on a task's artifacts, after extraction.
     pub(crate) bytes_max: u64,
-    /// How long a server may be silent.
+    /// The timeout for a server that sends nothing.
     pub(crate) stall: Duration,
-    /// How long to wait before it is asked again; four times as long each further time.
+    /// The first retry delay. It quadruples with each retry.
     pub(crate) pause: Duration,
-    /// The certificates to trust in place of the host's.
+    /// The CA certificates to trust instead of the host's.
     pub(crate) ca_file: Option<PathBuf>,
-    /// The proxies to servers.
     pub(crate) proxies: Proxies,
-    /// How many tasks fetch at once.
+    /// The maximum number of tasks that fetch at once.
     pub(crate) parallel: usize,
 }
 
-/// Fetches; one for the whole agent.
+/// Fetches artifacts for all tasks of the agent.
 #[derive(Debug)]
 pub(crate) struct Fetcher {
     settings: Settings,
@@ -69,7 +67,7 @@ pub(crate) struct Fetcher {
     counts: Counts,
 }
 
-/// What was done since the agent started.
+/// Counters since the agent started.
 #[derive(Debug, Default)]
 struct Counts {
     running: AtomicU64,
@@ -78,41 +76,39 @@ struct Counts {
     bytes: AtomicU64,
 }
 
-/// Figures for the operator.
 #[derive(Debug, Clone, Copy, Default)]
-pub(crate) struct Figures {
-    /// Tasks that fetch now.
+pub(crate) struct FetcherMetrics {
+    /// Tasks that are fetching now.
     pub(crate) running: u64,
-    /// Tasks whose artifacts all came.
+    /// Tasks whose fetch succeeded.
     pub(crate) succeeded: u64,
-    /// Tasks of which one did not.
+    /// Tasks whose fetch failed.
     pub(crate) failed: u64,
     /// Bytes downloaded.
     pub(crate) bytes: u64,
-    /// What is kept.
-    pub(crate) held: Held,
+    /// The size of the cache.
+    pub(crate) held: CacheUsage,
 }
 
-/// Whose artifacts are fetched, and whether they are still wanted.
-pub(crate) struct Task<'a> {
-    /// What it asks for.
+/// A request to fetch one task's artifacts.
+pub(crate) struct FetchRequest<'a> {
     pub(crate) uris: &'a [Uri],
     /// Its sandbox, which exists.
     pub(crate) sandbox: &'a Path,
     /// Its user.
     pub(crate) user: &'a User,
-    /// Its `disk`, where it has any.
+    /// Its disk limit, if any.
     pub(crate) disk_bytes: Option<u64>,
-    /// Becomes true when nobody waits any more.
+    /// Becomes true when the launch is cancelled.
     pub(crate) cancelled: watch::Receiver<bool>,
-    /// The log, where there is one already.
+    /// The fetch log, if it is already open.
     pub(crate) log: Option<File>,
 }
 
-/// Makes the log in a sandbox.
+/// Creates the fetch log in a sandbox.
 ///
 /// # Errors
-/// It cannot be made, or is there already.
+/// It exists, or cannot be created.
 pub(crate) fn open_log(sandbox: &Path, user: &User) -> io::Result<File> {
     let destination = Destination::open(sandbox, user)?;
     let log = destination.create(Path::new(LOG_FILE))?;
@@ -120,8 +116,8 @@ pub(crate) fn open_log(sandbox: &Path, user: &User) -> io::Result<File> {
     Ok(log)
 }
 
-/// One task's fetching.
-struct Run<'a> {
+/// The state of one task's fetch.
+struct TaskFetch<'a> {
     fetcher: &'a Fetcher,
     runtime: &'a Handle,
     user: &'a User,
@@ -148,15 +144,14 @@ impl Fetcher {
         })
     }
 
-    /// Bounds how many fetch at once.
+    /// Returns the semaphore that limits concurrent fetches.
     pub(crate) fn permits(&self) -> Arc<Semaphore> {
         Arc::clone(&self.permits)
     }
 
-    /// Figures for the operator.
-    pub(crate) fn figures(&self) -> Figures {
+    pub(crate) fn figures(&self) -> FetcherMetrics {
         let counts = &self.counts;
-        Figures {
+        FetcherMetrics {
             running: counts.running.load(Relaxed),
             succeeded: counts.succeeded.load(Relaxed),
             failed: counts.failed.load(Relaxed),
@@ -168,8 +163,8 @@ impl Fetcher {
     /// Fetches all artifacts of a task. Blocks; must not be called on a thread of the runtime.
     ///
     /// # Errors
-    /// What is wrong, naming the artifact.
-    pub(crate) fn fetch(&self, task: &Task<'_>, runtime: &Handle) -> Result<(), String> {
+    /// A message that names the failed artifact.
+    pub(crate) fn fetch(&self, task: &FetchRequest<'_>, runtime: &Handle) -> Result<(), String> {
         let counts = &self.counts;
         counts.running.fetch_add(1, Relaxed);
         let result = self.fetch_all(task, runtime);
@@ -183,14 +178,14 @@ impl Fetcher {
         result
     }
 
-    fn fetch_all(&self, task: &Task<'_>, runtime: &Handle) -> Result<(), String> {
+    fn fetch_all(&self, task: &FetchRequest<'_>, runtime: &Handle) -> Result<(), String> {
         let destination = Destination::open(task.sandbox, task.user);
         let destination = destination.map_err(|error| format!("{}: {error}", task.sandbox.display()))?;
         let log = match &task.log {
             Some(log) => log.try_clone(),
             None => open_log(task.sandbox, task.user),
         };
-        let mut run = Run {
+        let mut run = TaskFetch {
             fetcher: self,
             runtime,
             user: task.user,
@@ -204,7 +199,7 @@ impl Fetcher {
         for uri in task.uris {
             let artifact = Artifact::parse(uri)?;
             run.progress.of(&artifact.to_string());
-            run.one(&artifact, &mut budget).map_err(|problem| {
+            run.fetch_artifact(&artifact, &mut budget).map_err(|problem| {
                 run.progress.say(&problem);
                 format!("command.uris: `{artifact}`: {problem}")
             })?;
@@ -213,8 +208,8 @@ impl Fetcher {
     }
 }
 
-impl Run<'_> {
-    fn one(&mut self, artifact: &Artifact, budget: &mut Budget<'_>) -> Result<(), String> {
+impl TaskFetch<'_> {
+    fn fetch_artifact(&mut self, artifact: &Artifact, budget: &mut Budget<'_>) -> Result<(), String> {
         self.progress.say("fetching");
         match &artifact.source {
             Source::Remote(url) if artifact.cache => self.kept(artifact, url, budget),
@@ -225,31 +220,31 @@ impl Run<'_> {
                     Source::Remote(url) => {
                         let downloaded = self.download(artifact, url, &mut file, budget.left(), None)?;
                         let downloaded =
-                            downloaded.ok_or("the server says that nothing changed, but nothing is here")?;
+                            downloaded.ok_or("the server responded with 304 Not Modified, but nothing is cached")?;
                         budget.take(downloaded.bytes).map_err(text)?;
                         downloaded.checksum
                     }
                 };
                 check(artifact, sum)?;
-                self.settle(artifact, &mut file, &staged, budget)
+                self.install(artifact, &mut file, &staged, budget)
             }
         }
     }
 
-    /// The file in the sandbox that the artifact is written to.
+    /// Creates the sandbox file that the artifact is written to.
     fn stage(&self, artifact: &Artifact) -> Result<(File, PathBuf), String> {
         let name = match artifact.unpack {
-            // What is unpacked may have any name.
+            // An archive may contain its own name, so use a reserved one.
             Some(_) => PathBuf::from(".fetched"),
             None => artifact.name.clone(),
         };
         let made = self.destination.create(&name);
-        let file = made.map_err(|error| format!("cannot make `{}` in the sandbox: {error}", name.display()))?;
+        let file = made.map_err(|error| format!("failed to create `{}` in the sandbox: {error}", name.display()))?;
         Ok((file, name))
     }
 
-    /// Unpacks what was staged, or gives it away.
-    fn settle(
+    /// Extracts the staged file, or hands it to the task's user.
+    fn install(
         &mut self,
         artifact: &Artifact,
         file: &mut File,
@@ -258,7 +253,7 @@ impl Run<'_> {
     ) -> Result<(), String> {
         if let Some(format) = artifact.unpack {
             let unpacked = unpack::unpack(file, format, &artifact.name, &self.destination, budget);
-            unpacked.map_err(|error| format!("cannot be unpacked: {error}"))?;
+            unpacked.map_err(|error| format!("failed to extract it: {error}"))?;
             self.destination.remove(staged).map_err(text)?;
             self.progress.say("unpacked");
             return Ok(());
@@ -266,8 +261,8 @@ impl Run<'_> {
         // Every user of the container may read it; the sandbox keeps other users out.
         let mode = if artifact.executable { 0o755 } else { 0o644 };
         let given = self.destination.give(file, mode);
-        given.map_err(|error| format!("cannot be given to the task's user: {error}"))?;
-        self.progress.say(&format!("is in `{}`", artifact.name.display()));
+        given.map_err(|error| format!("failed to set its owner: {error}"))?;
+        self.progress.say(&format!("saved as `{}`", artifact.name.display()));
         Ok(())
     }
 
@@ -278,10 +273,10 @@ impl Run<'_> {
             let more = total - std::mem::replace(&mut seen, total);
             budget.take(more)
         });
-        copied.map_err(|error| format!("cannot be copied: {error}"))
+        copied.map_err(|error| format!("failed to copy it: {error}"))
     }
 
-    /// From the cache, or through it.
+    /// Fetches through the cache.
     fn kept(&mut self, artifact: &Artifact, url: &http::Uri, budget: &mut Budget<'_>) -> Result<(), String> {
         let mut last = String::new();
         for _ in 0..2 {
@@ -289,7 +284,7 @@ impl Run<'_> {
             check(artifact, content.note.checksum.parse()?)?;
             match self.use_content(artifact, &content, budget)? {
                 Ok(()) => return Ok(()),
-                // Damaged on this host's disk: once more from the server.
+                // The cached file is damaged, so download it again.
                 Err(problem) => {
                     self.progress.say(&problem);
                     self.fetcher.cache.discard(&content);
@@ -310,7 +305,7 @@ impl Run<'_> {
                 let downloaded = self.download(artifact, url, file, bytes_max, have);
                 let downloaded = match (downloaded, have) {
                     (Err(problem), Some(_)) if wanted() => {
-                        self.progress.say(&format!("{problem}; what was kept is used"));
+                        self.progress.say(&format!("{problem}; using the cached copy"));
                         None
                     }
                     (downloaded, _) => downloaded?,
@@ -322,7 +317,7 @@ impl Run<'_> {
             })
     }
 
-    /// Copies or unpacks a kept download; the inner error says that it is damaged.
+    /// Copies or extracts a cached file. The inner error means that it is damaged.
     fn use_content(
         &mut self,
         artifact: &Artifact,
@@ -331,16 +326,16 @@ impl Run<'_> {
     ) -> Result<Result<(), String>, String> {
         let mut kept = match content.open() {
             Ok(kept) => kept,
-            Err(error) => return Ok(Err(format!("what was kept cannot be read: {error}"))),
+            Err(error) => return Ok(Err(format!("failed to read the cached copy: {error}"))),
         };
-        let damaged = || Ok(Err("what was kept is damaged".to_owned()));
+        let damaged = || Ok(Err("the cached copy is damaged".to_owned()));
         if let Some(format) = artifact.unpack {
             let sum = checksum::copy(&mut kept, &mut io::sink(), |_| budget.take(0)).map_err(text)?;
             if sum.to_string() != content.note.checksum {
                 return damaged();
             }
             let unpacked = unpack::unpack(&mut kept, format, &artifact.name, &self.destination, budget);
-            unpacked.map_err(|error| format!("cannot be unpacked: {error}"))?;
+            unpacked.map_err(|error| format!("failed to extract it: {error}"))?;
             self.progress.say("unpacked");
             return Ok(Ok(()));
         }
@@ -351,10 +346,10 @@ impl Run<'_> {
             return damaged();
         }
         budget.take(content.note.bytes).map_err(text)?;
-        self.settle(artifact, &mut file, &staged, budget).map(Ok)
+        self.install(artifact, &mut file, &staged, budget).map(Ok)
     }
 
-    /// Downloads until somebody says that it is not wanted any more.
+    /// Downloads a file, unless the launch is cancelled first.
     fn download(
         &mut self,
         artifact: &Artifact,
@@ -374,8 +369,8 @@ impl Run<'_> {
         let downloaded = self.runtime.block_on(async {
             tokio::select! {
                 downloaded = download::download(&fetcher.connection, order, progress) => downloaded,
-                // Its end also says that nobody waits.
-                _ = cancelled.wait_for(|cancelled| *cancelled) => Err("is not wanted any more".into()),
+                // A dropped sender also cancels.
+                _ = cancelled.wait_for(|cancelled| *cancelled) => Err("was cancelled".into()),
             }
         })?;
         if let Some(downloaded) = &downloaded {
@@ -388,7 +383,7 @@ impl Run<'_> {
 
 fn check(artifact: &Artifact, found: Checksum) -> Result<(), String> {
     match artifact.checksum {
-        Some(wanted) if wanted != found => Err(format!("has the checksum {found}, and {wanted} was asked for")),
+        Some(wanted) if wanted != found => Err(format!("has the checksum {found}, but {wanted} was expected")),
         _ => Ok(()),
     }
 }

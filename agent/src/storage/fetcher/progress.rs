@@ -1,4 +1,4 @@
-//! Says in the sandbox how far fetching has come.
+//! The fetch log in the sandbox.
 
 use std::fs::File;
 use std::io::Write;
@@ -6,12 +6,11 @@ use std::time::{Duration, Instant};
 
 use proffer_units::format_bytes;
 
-/// The file in the sandbox.
 pub(crate) const FILE: &str = "fetch.log";
-/// How often it is said how far a download is.
+/// The interval between progress lines.
 const INTERVAL: Duration = Duration::from_secs(2);
 
-/// Writes lines, each with the seconds since fetching began. What cannot be written is left out.
+/// Writes log lines with the seconds since the fetch started. Write errors are ignored.
 #[derive(Debug)]
 pub(crate) struct Progress {
     file: Option<File>,
@@ -31,13 +30,13 @@ impl Progress {
         }
     }
 
-    /// What the lines that follow are about.
+    /// Sets the subject of the following lines.
     pub(crate) fn of(&mut self, subject: &str) {
         self.subject = subject.to_owned();
         self.said = Instant::now();
     }
 
-    /// A line.
+    /// Writes a line.
     pub(crate) fn say(&mut self, text: &str) {
         let line = format!(
             "[{:8.3} s] {}: {text}\n",
@@ -51,7 +50,7 @@ impl Progress {
         }
     }
 
-    /// A line now and then.
+    /// Writes a progress line, at most once per [`INTERVAL`].
     pub(super) fn at(&mut self, bytes: u64, total: Option<u64>) {
         if self.said.elapsed() < INTERVAL {
             return;

@@ -161,7 +161,7 @@ impl Place {
             gid: own.gid(),
             groups: vec![],
         };
-        let task = Task {
+        let task = FetchRequest {
             uris: std::slice::from_ref(uri),
             sandbox: &self.path(sandbox),
             user: &user,
@@ -363,7 +363,7 @@ fn a_task_that_is_killed_does_not_wait_for_its_server() {
                 std::thread::yield_now();
             }
             cancel.send_replace(true);
-            assert!(fetching.join().unwrap().unwrap_err().contains("not wanted"));
+            assert!(fetching.join().unwrap().unwrap_err().contains("was cancelled"));
         });
         fs::remove_dir_all(place.path("s")).unwrap();
     }
@@ -415,7 +415,7 @@ fn what_is_kept_is_downloaded_once_and_checked_at_each_use() {
     // And where it cannot be asked, what is here is used.
     drop(server);
     place.fetch("u3", &unchecked).unwrap();
-    assert!(place.read("u3/fetch.log").contains("what was kept is used"));
+    assert!(place.read("u3/fetch.log").contains("using the cached copy"));
 }
 
 #[test]

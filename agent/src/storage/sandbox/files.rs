@@ -1,10 +1,11 @@
-//! Reads and lists the files of sandboxes for the operator API.
+//! Reading and listing of sandbox files for the operator API.
 //!
-//! A virtual path is `/frameworks/<framework>/executors/<task>/runs/<container or latest>/<path in the sandbox>`; the sandbox of a
-//! task in a pod is `tasks/<task>` in that of the pod, whose executor it has in the place of the task. What lies
-//! below a sandbox belongs to the task's user, who may put links, pipes and devices there: everything is resolved by the
-//! kernel, which follows no link out of the sandbox, and only regular files are read. `stdout` and `stderr` are read as one each,
-//! though they are divided into several files.
+//! A virtual path is `/frameworks/<framework>/executors/<task>/runs/<container or latest>/<path in the sandbox>`. For a
+//! pod, the executor ID replaces `<task>`, and each task's sandbox is `tasks/<task>` within it.
+//!
+//! The task's user controls a sandbox and may put symlinks, FIFOs and devices there. So the kernel resolves every path
+//! within the sandbox, and only regular files are read. The rotated files of `stdout` and `stderr` are each read as one
+//! stream.
 
 use std::fs::File;
 use std::io;
@@ -17,45 +18,43 @@ use rustix::io::Errno;
 
 use super::{is_pod, stream};
 use crate::spec::ContainerId;
-use crate::storage::checkpoint::layout::{BadId, Layout, SHARED, TASKS, component};
+use crate::storage::checkpoint::layout::{InvalidId, Layout, SHARED, TASKS, component};
 use crate::storage::confined_path;
 use crate::storage::disk::Disk;
 
-/// The most that one read returns.
+/// The size limit of one read.
 pub(crate) const READ_BYTES_MAX: u64 = 1 << 20;
-/// The most entries that one listing returns.
+/// The entry limit of one listing.
 const LIST_MAX: usize = 10_000;
 
-/// Why a file cannot be read.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum Error {
-    /// The path does not lie in a sandbox.
+    /// The path is not in a sandbox.
     #[error("path: `{}` is not /frameworks/<framework>/executors/<task>/runs/<container or latest>/<file>", .0.escape_debug())]
     Path(String),
-    /// One of the ids in the path cannot be one.
+    /// An ID in the path is invalid.
     #[error("path: {0}")]
-    Id(#[from] BadId),
+    Id(#[from] InvalidId),
     /// There is no such sandbox or file.
     #[error("path: `{}` does not exist on this agent", .0.escape_debug())]
     NotFound(String),
-    /// It is a link, a pipe, a device, or leads out of the sandbox.
+    /// It is a FIFO, a device, or a link that escapes the sandbox.
     #[error("path: `{}` cannot be read: {reason}; only regular files and directories inside the sandbox are served", path.escape_debug())]
     Refused {
         /// The virtual path.
         path: String,
-        /// Why.
         reason: String,
     },
 }
 
-/// A part of a file.
+/// The result of a read.
 #[derive(Debug)]
-pub(crate) struct Part {
-    /// The size of the file; of output, all that was ever written.
+pub(crate) struct FileChunk {
+    /// The file's size. For task output, the total ever written.
     pub(crate) size: u64,
-    /// Where what is kept of output begins, if that is after what was asked for.
+    /// The first retained offset of task output, if it is after the requested one.
     pub(crate) kept_from: Option<u64>,
-    /// The bytes; zeros for output that was removed.
+    /// The bytes. Output that was rotated away reads as zeros.
     pub(crate) data: Vec<u8>,
 }
 
@@ -63,7 +62,7 @@ pub(crate) struct Part {
 ///
 /// # Errors
 /// The path is not that of a regular file in a sandbox.
-pub(crate) fn read(layout: &Layout, path: &str, offset: u64, length: Option<u64>) -> Result<Part, Error> {
+pub(crate) fn read(layout: &Layout, path: &str, offset: u64, length: Option<u64>) -> Result<FileChunk, Error> {
     let (sandbox, inner) = resolve(layout, path)?;
     let length = length.unwrap_or(READ_BYTES_MAX).min(READ_BYTES_MAX);
     if stream::NAMES.contains(&inner) {
@@ -88,16 +87,21 @@ pub(crate) fn read(layout: &Layout, path: &str, offset: u64, length: Option<u64>
         }
     }
     data.truncate(filled);
-    Ok(Part {
+    Ok(FileChunk {
         size,
         kept_from: None,
         data,
     })
 }
 
-fn output(name: &str, offset: u64, length: u64, open: impl Fn(&Path) -> Result<File, Error>) -> Result<Part, Error> {
+fn output(
+    name: &str,
+    offset: u64,
+    length: u64,
+    open: impl Fn(&Path) -> Result<File, Error>,
+) -> Result<FileChunk, Error> {
     let stream::Read { size, kept_from, data } = stream::read(name, offset, length, open)?;
-    Ok(Part { size, kept_from, data })
+    Ok(FileChunk { size, kept_from, data })
 }
 
 /// Lists a directory of a sandbox.
@@ -143,14 +147,14 @@ pub(crate) fn list(layout: &Layout, path: &str) -> Result<Vec<v1::FileInfo>, Err
 /// Reads what a task wrote to `stdout` or `stderr`.
 ///
 /// # Errors
-/// There is no such file, or it is no regular one.
-pub(crate) fn written(sandbox: &Path, name: &str, offset: u64, length: u64) -> Result<Part, Error> {
+/// The file is missing or not regular.
+pub(crate) fn written(sandbox: &Path, name: &str, offset: u64, length: u64) -> Result<FileChunk, Error> {
     output(name, offset, length.min(READ_BYTES_MAX), |inner| {
         open_in(sandbox, inner, name)
     })
 }
 
-/// Opens a file that is read again and again; of a task's output, the part that is written to now.
+/// Opens a file for repeated reads. For task output, this is the current file.
 ///
 /// # Errors
 /// The path is not that of a regular file in a sandbox.
@@ -159,29 +163,29 @@ pub(crate) fn open(layout: &Layout, path: &str) -> Result<File, Error> {
     open_in(&sandbox, Path::new(inner), path)
 }
 
-/// The container, or the pod, whose sandbox a path lies in.
+/// Returns the container or pod whose sandbox contains the path.
 ///
 /// # Errors
-/// The path does not lie in a sandbox.
+/// The path is not in a sandbox.
 pub(crate) fn container(layout: &Layout, path: &str) -> Result<ContainerId, Error> {
     let (run, _) = run(layout, path)?;
     let name = run.file_name().unwrap_or_default();
     Ok(ContainerId(name.to_string_lossy().into_owned()))
 }
 
-/// Sees to it that the files of a sandbox can be read.
+/// Mounts the sandbox that contains the path, if necessary.
 ///
 /// # Errors
-/// The path does not lie in a sandbox, or they cannot.
-pub(crate) fn show(layout: &Layout, disk: &Disk, path: &str) -> Result<(), Error> {
+/// The path is not in a sandbox, or the mount failed.
+pub(crate) fn mount_for_reading(layout: &Layout, disk: &Disk, path: &str) -> Result<(), Error> {
     let (sandbox, _) = resolve(layout, path)?;
-    disk.show(&sandbox).map_err(|error| Error::Refused {
+    disk.mount_for_reading(&sandbox).map_err(|error| Error::Refused {
         path: path.to_owned(),
         reason: error.to_string(),
     })
 }
 
-/// Opens a regular file of a sandbox, whichever way leads to it without leaving the sandbox.
+/// Opens a regular file in a sandbox, following only symlinks that stay inside.
 fn open_in(sandbox: &Path, inner: &Path, path: &str) -> Result<File, Error> {
     let refused = |reason: String| Error::Refused {
         path: path.to_owned(),
@@ -195,10 +199,10 @@ fn open_in(sandbox: &Path, inner: &Path, path: &str) -> Result<File, Error> {
     if !metadata.is_file() {
         return Err(refused("it is not a regular file".into()));
     }
-    // Another name of a file that the task's user could give a name, but not read.
+    // A hard link to a file that the task's user could link but not read.
     let owner = std::fs::metadata(sandbox).map_or(0, |sandbox| sandbox.uid());
     if metadata.nlink() > 1 && metadata.uid() != owner && metadata.mode() & 0o004 == 0 {
-        return Err(refused("it is a link to a file that is not the task's".into()));
+        return Err(refused("it is a hard link to a file that the task does not own".into()));
     }
     Ok(file)
 }
@@ -220,7 +224,7 @@ fn open_any(sandbox: &Path, inner: &Path, flags: OFlags, path: &str) -> Result<F
     })
 }
 
-/// The sandbox of a virtual path, which may be that of a task in a pod, and the path in it.
+/// Splits a virtual path into a sandbox, which may be nested in a pod, and the path within it.
 fn resolve<'a>(layout: &Layout, path: &'a str) -> Result<(PathBuf, &'a str), Error> {
     let (run, inner) = run(layout, path)?;
     let (place, below) = inner.split_once('/').unwrap_or((inner, ""));
@@ -234,18 +238,18 @@ fn resolve<'a>(layout: &Layout, path: &'a str) -> Result<(PathBuf, &'a str), Err
     }
 }
 
-/// The framework and the executor, or the task, whose sandbox a path lies in; none of another path.
+/// Returns the framework ID and the executor or task ID of a virtual path.
 pub(crate) fn owner_of(path: &str) -> Option<(&str, &str)> {
     let (framework, task, ..) = parts(path)?;
     Some((framework, task))
 }
 
-/// The part of a path below the sandbox of its run.
+/// Returns the part of a virtual path after the run.
 pub(crate) fn inner_path(path: &str) -> Option<&str> {
     parts(path).map(|(.., inner)| inner)
 }
 
-/// The framework, the executor or the task, the run, and the path in its sandbox.
+/// Splits a virtual path into framework, executor or task, run, and the rest.
 fn parts(path: &str) -> Option<(&str, &str, &str, &str)> {
     let mut parts = path.strip_prefix('/')?.splitn(7, '/');
     let mut next = || parts.next();
@@ -256,7 +260,7 @@ fn parts(path: &str) -> Option<(&str, &str, &str, &str)> {
     Some((framework, task, run, parts.next().unwrap_or_default()))
 }
 
-/// The sandbox of a run, and the path in it.
+/// Returns the sandbox of the path's run, and the path within it.
 fn run<'a>(layout: &Layout, path: &'a str) -> Result<(PathBuf, &'a str), Error> {
     let bad = || Error::Path(path.chars().take(300).collect());
     let (framework, task, run, inner) = parts(path).ok_or_else(bad)?;
@@ -268,7 +272,7 @@ fn run<'a>(layout: &Layout, path: &'a str) -> Result<(PathBuf, &'a str), Error> 
     Ok((sandbox, inner))
 }
 
-/// The newest sandbox of a task: usually the only one, since a task id is used again only after its end.
+/// Returns a task's newest sandbox. There are several only if the task ID was reused.
 fn latest(task: &Path) -> Option<PathBuf> {
     let runs = std::fs::read_dir(task).ok()?.filter_map(Result::ok);
     let newest = runs.max_by_key(|run| run.metadata().and_then(|metadata| metadata.modified()).ok());
@@ -327,13 +331,13 @@ mod tests {
         symlink("/", sandbox.join("root")).unwrap();
         symlink("/proc/self/root", sandbox.join("magic")).unwrap();
         symlink("/etc/shadow", sandbox.join("shadow")).unwrap();
-        // Of another task.
+        // Another task's sandbox.
         let other = layout.sandbox("f", "other", "c").unwrap();
         std::fs::create_dir_all(&other).unwrap();
         std::fs::write(other.join("stdout"), "theirs").unwrap();
         symlink("../../other/c/stdout", sandbox.join("neighbour")).unwrap();
         symlink("../../other/c", sandbox.join("neighbours")).unwrap();
-        // What is read as one file from several is no other way out.
+        // Rotated output files cannot escape either.
         symlink(&secret, sandbox.join("stdout")).unwrap();
         symlink(other.join("stdout"), sandbox.join("stderr.1")).unwrap();
         std::fs::write(sandbox.join("file"), "own").unwrap();
@@ -404,7 +408,7 @@ mod tests {
         let done = std::sync::atomic::AtomicBool::new(false);
         let (own, refused) = std::thread::scope(|scope| {
             scope.spawn(|| {
-                // The directory and the link change places, as fast as can be.
+                // Swaps the directory and the symlink as fast as possible.
                 while !done.load(std::sync::atomic::Ordering::Relaxed) {
                     let (here, there) = (sandbox.join("dir"), sandbox.join("link"));
                     let flags = rustix::fs::RenameFlags::EXCHANGE;

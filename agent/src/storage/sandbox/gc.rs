@@ -1,4 +1,4 @@
-//! Keeps the disk free: removes sandboxes that are old, the sooner the fuller the disk is.
+//! Garbage collection of old sandboxes. The fuller the disk, the sooner they are removed.
 
 use std::collections::HashSet;
 use std::path::{Path, PathBuf};
@@ -9,25 +9,26 @@ use crate::faults;
 use crate::storage::checkpoint::layout::{Layout, SHARED, TASKS};
 use crate::storage::disk::Disk;
 
-/// Marks the sandbox of a container that ended: its age counts from now.
+/// Touches the sandbox of an exited container, so that its age starts now.
 pub(crate) fn ended(sandbox: &Path) {
     let touched = std::fs::File::open(sandbox).and_then(|directory| directory.set_modified(SystemTime::now()));
     if let Err(error) = touched {
-        tracing::debug!(sandbox = %sandbox.display(), %error, "the sandbox cannot be marked as ended");
+        tracing::debug!(sandbox = %sandbox.display(), %error, "failed to update the sandbox's modification time");
     }
 }
 
-/// For so long the sandbox of a failed task can be looked at, however full the disk is.
+/// Sandboxes are kept this long even on a full disk, so that failures can be inspected.
 const AGE_MIN: Duration = Duration::from_secs(300);
 
-/// How old a sandbox may become: `delay` on an empty disk, and the least age when no more than the head room is free.
+/// Returns the maximum age of a sandbox: it falls from about `delay` on an empty disk to [`AGE_MIN`] when only the
+/// headroom is free.
 pub(crate) fn age_max(delay: Duration, headroom: f64, used: f64) -> Duration {
     delay
         .mul_f64((1.0 - headroom - used).clamp(0.0, 1.0))
         .max(delay.min(AGE_MIN))
 }
 
-/// How much of the disk is used, from 0 to 1; of its space or its inodes, whichever is scarcer.
+/// Returns the used fraction of the disk's space or inodes, whichever is higher.
 pub(crate) fn used(directory: &Path) -> std::io::Result<f64> {
     let status = rustix::fs::statvfs(directory)?;
     let share = |total: u64, free: u64, available: u64| {
@@ -39,27 +40,25 @@ pub(crate) fn used(directory: &Path) -> std::io::Result<f64> {
     Ok(space.max(inodes))
 }
 
-/// The space of a disk.
 #[derive(Debug, Clone, Copy, Default)]
-pub(crate) struct Room {
-    /// All of it.
+pub(crate) struct DiskSpace {
     pub(crate) size_bytes: u64,
-    /// What is free for those without privileges.
+    /// The space available to unprivileged users.
     pub(crate) free_bytes: u64,
 }
 
-/// The space of the disk that a directory is on.
-pub(crate) fn room(directory: &Path) -> std::io::Result<Room> {
+/// Returns the size and free space of a directory's file system.
+pub(crate) fn room(directory: &Path) -> std::io::Result<DiskSpace> {
     let status = rustix::fs::statvfs(directory)?;
-    Ok(Room {
+    Ok(DiskSpace {
         size_bytes: status.f_blocks * status.f_frsize,
         free_bytes: status.f_bavail * status.f_frsize,
     })
 }
 
-/// Removes the sandboxes that were not changed for `delay`, except those of `live` containers; returns how many.
+/// Removes the sandboxes that are older than `delay`, except those of `live` containers, and returns their number.
 ///
-/// It begins with the oldest, and stops when `is_enough`.
+/// It starts with the oldest, and stops when `is_enough` returns true.
 pub(crate) fn remove_old(
     layout: &Layout,
     disk: &Disk,
@@ -82,7 +81,7 @@ pub(crate) fn remove_old(
         faults::SANDBOX_BEFORE_REMOVAL.pass();
         match remove(disk, run) {
             Ok(()) => removed += 1,
-            Err(error) => tracing::warn!(sandbox = %run.display(), %error, "an old sandbox cannot be removed"),
+            Err(error) => tracing::warn!(sandbox = %run.display(), %error, "failed to remove an old sandbox"),
         }
         faults::SANDBOX_REMOVED.pass();
     }
@@ -92,7 +91,7 @@ pub(crate) fn remove_old(
     removed
 }
 
-/// Removes a sandbox; of a pod, those of its tasks before, as each may have a limit of its own.
+/// Removes a sandbox. In a pod, the tasks' sandboxes go first, because each may have its own quota.
 fn remove(disk: &Disk, run: &Path) -> std::io::Result<()> {
     if is_pod(run) {
         for task in entries(&run.join(TASKS)) {
@@ -106,7 +105,7 @@ fn remove(disk: &Disk, run: &Path) -> std::io::Result<()> {
     disk.remove(run)
 }
 
-/// A directory that was changed lately may be about to get a sandbox.
+/// Skips recently changed directories, which may be about to get a sandbox.
 fn remove_empty(directory: &Path, delay: Duration) {
     if age(directory).is_some_and(|age| age >= delay.max(Duration::from_secs(60))) {
         let _ = std::fs::remove_dir(directory);

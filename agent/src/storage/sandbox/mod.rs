@@ -1,4 +1,4 @@
-//! The sandbox of a task: made before its container, read while it runs, bounded, and removed when it is old.
+//! Task sandboxes: creation and permissions, file access, and garbage collection.
 
 pub(crate) mod files;
 pub(crate) mod gc;
@@ -18,16 +18,16 @@ use crate::storage::checkpoint::layout::{SHARED, TASKS};
 use crate::storage::disk::{Disk, Limit};
 use crate::storage::file_modes::UNLISTED;
 
-/// A step of making a sandbox failed.
+/// A failed step of creating a sandbox.
 #[derive(Debug, thiserror::Error)]
-#[error("cannot {action} {}: {source}", path.display())]
+#[error("failed to {action} {}: {source}", path.display())]
 pub(crate) struct Error {
     action: &'static str,
     path: PathBuf,
     source: io::Error,
 }
 
-/// Who can pass through the directory that holds a sandbox.
+/// Access to the parent directory of a sandbox.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Parent {
     /// Only the agent. The container reaches the sandbox through a mount.
@@ -36,7 +36,7 @@ pub(crate) enum Parent {
     Open,
 }
 
-/// Makes the sandbox, owned by the user, with a limit. A sandbox that is there already is an error: a container is launched once.
+/// Creates a sandbox with a limit, owned by the user. Fails if it exists, because a container is launched only once.
 ///
 /// # Errors
 /// The step that failed.
@@ -51,17 +51,17 @@ pub(crate) fn make(
         let path = path.to_owned();
         move |source| Error { action, path, source }
     };
-    disk.make(sandbox, limit).map_err(failed("make", sandbox))?;
+    disk.make(sandbox, limit).map_err(failed("create", sandbox))?;
     set_parent(sandbox, parent, user).map_err(failed("set the mode of the parent of", sandbox))?;
-    // Last, so that nobody but the agent can touch what is made in it.
+    // The owner changes last, so that only the agent can touch the directory until then.
     let directory = File::open(sandbox).map_err(failed("open", sandbox))?;
     rustix::fs::fchmod(&directory, Mode::from_raw_mode(0o750))
-        .map_err(|errno| failed("open up", sandbox)(errno.into()))?;
-    own(&directory, user).map_err(failed("give away", sandbox))
+        .map_err(|errno| failed("set the mode of", sandbox)(errno.into()))?;
+    own(&directory, user).map_err(failed("set the owner of", sandbox))
 }
 
-/// Lets every user of a container enter its sandbox, and still no other user of the host. Only for a container of an image, which
-/// reaches its sandbox through a mount and not by the host's path.
+/// Opens a sandbox to every user in its container, but not to other host users. Only for a container with an image,
+/// which reaches its sandbox through a mount.
 ///
 /// # Errors
 /// A mode or group cannot be changed.
@@ -95,13 +95,13 @@ fn set_parent(sandbox: &Path, wanted: Parent, user: &User) -> io::Result<()> {
     Ok(rustix::fs::chmod(parent, Mode::from_raw_mode(0o750))?)
 }
 
-/// Gives a sandbox that was made for somebody else, and the file of that name in it, to the user. Nothing of the user ran yet.
+/// Changes the owner of a sandbox and of one file in it. No process of the user may have run yet.
 ///
 /// # Errors
 /// The step that failed.
 pub(crate) fn give(sandbox: &Path, file: &Path, user: &User) -> Result<(), Error> {
     let failed = |source| Error {
-        action: "give away",
+        action: "set the owner of",
         path: sandbox.to_owned(),
         source,
     };
@@ -115,8 +115,8 @@ pub(crate) fn give(sandbox: &Path, file: &Path, user: &User) -> Result<(), Error
     own(&directory, user).map_err(failed)
 }
 
-/// Makes the sandbox of a pod, and in it what its tasks share, which alone the limit is for: its tasks' users may enter both by
-/// their group, but what is in them is the agent's. What is there already is no error; two calls for one pod at a time are.
+/// Creates a pod's sandbox and its shared directory, to which `limit` applies. The agent owns both, and the tasks'
+/// group may enter them. Idempotent, but calls for one pod must not overlap.
 ///
 /// # Errors
 /// The step that failed.
@@ -131,9 +131,9 @@ pub(crate) fn make_pod(
         let path = path.to_owned();
         move |source| Error { action, path, source }
     };
-    // The running tasks of a pod that an earlier agent made may need the path as it is.
+    // Running tasks of a pod from an older agent may need the path's current mode.
     if let Some(directory) = sandbox.parent().filter(|_| parent == Parent::Open || !sandbox.exists()) {
-        std::fs::create_dir_all(directory).map_err(failed("make the parent of", sandbox))?;
+        std::fs::create_dir_all(directory).map_err(failed("create the parent of", sandbox))?;
         set_parent(sandbox, parent, user).map_err(failed("set the mode of the parent of", sandbox))?;
     }
     let shared = sandbox.join(SHARED);
@@ -143,20 +143,20 @@ pub(crate) fn make_pod(
     ] {
         match made {
             Err(error) if error.kind() == io::ErrorKind::AlreadyExists => continue,
-            result => result.map_err(failed("make", path))?,
+            result => result.map_err(failed("create", path))?,
         }
         let directory = File::open(path).map_err(failed("open", path))?;
         let opened = rustix::fs::fchmod(&directory, Mode::from_raw_mode(0o750));
-        opened.map_err(|errno| failed("open up", path)(errno.into()))?;
+        opened.map_err(|errno| failed("set the mode of", path)(errno.into()))?;
         if rustix::process::geteuid().is_root() {
             let given = std::os::unix::fs::fchown(&directory, None, Some(user.gid));
-            given.map_err(failed("give away", path))?;
+            given.map_err(failed("set the group of", path))?;
         }
     }
     Ok(())
 }
 
-/// Whether it is the sandbox of a pod, in which those of its tasks are. What a task calls so in its own is its own affair.
+/// Returns true for a pod's sandbox. The owner is checked, because a task may create its own `tasks` directory.
 fn is_pod(sandbox: &Path) -> bool {
     let agent = rustix::process::geteuid().as_raw();
     let is_agents = |path: &Path| {

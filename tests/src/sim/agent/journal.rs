@@ -3,7 +3,7 @@
 //! It mirrors the real agent's checkpointing. Written records survive a process crash. After a power failure, only
 //! synced records and a prefix of the others remain.
 
-use proffer_agent::storage::checkpoint::Need;
+use proffer_agent::storage::checkpoint::Durability;
 use proffer_agent::storage::checkpoint::record::Record;
 use proffer_agent::storage::checkpoint::state::SavedState;
 
@@ -23,7 +23,7 @@ pub(super) struct Journal {
 #[derive(Debug)]
 struct Batch {
     records: Vec<Record>,
-    need: Need,
+    need: Durability,
     ticket: u64,
 }
 
@@ -38,8 +38,8 @@ struct Syncing {
 impl Journal {
     /// Appends records. Returns true if their durability requirement is already met; otherwise [`Journal::finish`]
     /// returns the ticket later.
-    pub(super) fn append(&mut self, records: Vec<Record>, need: Need, ticket: u64) -> bool {
-        if need < Need::Durable && self.queued.is_empty() {
+    pub(super) fn append(&mut self, records: Vec<Record>, need: Durability, ticket: u64) -> bool {
+        if need < Durability::Durable && self.queued.is_empty() {
             self.written.extend(records);
             return true;
         }
@@ -60,8 +60,8 @@ impl Journal {
         let (mut tickets, mut is_synced) = (Vec::new(), false);
         for batch in self.queued.drain(..) {
             self.written.extend(batch.records);
-            is_synced |= batch.need == Need::Durable;
-            if batch.need > Need::Nothing {
+            is_synced |= batch.need == Durability::Durable;
+            if batch.need > Durability::Nothing {
                 tickets.push(batch.ticket);
             }
         }

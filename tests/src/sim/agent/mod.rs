@@ -12,7 +12,7 @@ use proffer_agent::core::{
     Core, Effect, FailureKind, IdGenerator, LaunchFailure, LaunchRequest, Settings, Timeouts, Timestamp, VolumesApplied,
 };
 use proffer_agent::spec::{ContainerId, Exit};
-use proffer_agent::storage::checkpoint::Need;
+use proffer_agent::storage::checkpoint::Durability;
 use proffer_agent::storage::checkpoint::record::{Fact, Record, Volume, Volumes};
 use proffer_master_core::ConnectionId;
 use proffer_proto::link::{self, AgentMessage, MasterMessage, agent_message, master_message};
@@ -316,7 +316,7 @@ impl Agent {
             }
             ProcessEvent::Flush => {
                 if self.journal.must_flush() {
-                    self.journal.append(Vec::new(), Need::Durable, 0);
+                    self.journal.append(Vec::new(), Durability::Durable, 0);
                     self.write(rng, actions);
                 }
                 return;
@@ -377,15 +377,15 @@ impl Agent {
 
     /// Journals the records of a step, and performs or defers its other effects.
     fn route(&mut self, now: u64, effects: Vec<Effect>, rng: &mut Rng, actions: &mut Vec<AgentAction>) {
-        let (mut records, mut rest, mut launches, mut need) = (Vec::new(), Vec::new(), Vec::new(), Need::Nothing);
+        let (mut records, mut rest, mut launches, mut need) = (Vec::new(), Vec::new(), Vec::new(), Durability::Nothing);
         for effect in effects {
             match effect {
                 Effect::Checkpoint(record) => {
-                    need = Need::Durable;
+                    need = Durability::Durable;
                     records.push(record);
                 }
                 Effect::Write(record) => {
-                    need = need.max(Need::Written);
+                    need = need.max(Durability::Written);
                     records.push(record);
                 }
                 Effect::Note(record) => records.push(record),
@@ -400,12 +400,12 @@ impl Agent {
         actions.extend(updates.map(|(key, status)| AgentAction::Generated(key, status)));
         let Some(process) = &mut self.process else { return };
         self.id = process.core.agent_id().cloned();
-        process.next_ticket += u64::from(need > Need::Nothing);
+        process.next_ticket += u64::from(need > Durability::Nothing);
         let ticket = process.next_ticket;
-        let is_written = self.journal.append(records, need, ticket) || need == Need::Nothing;
+        let is_written = self.journal.append(records, need, ticket) || need == Durability::Nothing;
         for order in launches {
             assert!(
-                need == Need::Durable,
+                need == Durability::Durable,
                 "{} is launched without a record",
                 order.container
             );
@@ -419,7 +419,7 @@ impl Agent {
         } else {
             self.perform(now, rest, rng, actions);
         }
-        if need == Need::Written {
+        if need == Durability::Written {
             self.soon(FLUSH_MS, ProcessEvent::Flush, actions);
         }
         self.write(rng, actions);

@@ -1,5 +1,5 @@
-//! What `mkfs.ext4` writes: the few blocks of an empty file system that are not zero. Written into a sparse file they make it again,
-//! in a fraction of a millisecond.
+//! A cache of the output of `mkfs.ext4`: the few non-zero blocks of an empty file system. Writing them to a sparse file
+//! formats it in under a millisecond.
 
 use std::fs::File;
 use std::io;
@@ -10,7 +10,7 @@ use rustix::io::Errno;
 
 use super::BLOCK_BYTES;
 
-/// The most that is kept of one: that of a file system of 8 TiB.
+/// The size limit of a template, which suffices for a file system of 8 TiB.
 const BYTES_MAX: usize = 8 << 20;
 
 /// An empty file system, as bytes in memory.
@@ -21,7 +21,8 @@ pub(super) struct Template {
 }
 
 impl Template {
-    /// Takes it from a file that `mkfs.ext4` has just made. None where it is large, or its own file system does not tell where it is empty.
+    /// Reads a freshly formatted image. Returns `None` if it has too much data, as it seems to when the host's file
+    /// system does not report holes.
     pub(super) fn read(image: &File) -> io::Result<Option<Self>> {
         let length = image.metadata()?.len();
         let mut blocks = Vec::new();
@@ -51,7 +52,7 @@ impl Template {
         Ok(Some(Template { length, blocks }))
     }
 
-    /// Makes the file system in an empty file.
+    /// Formats an empty file.
     pub(super) fn write(&self, image: &File) -> io::Result<()> {
         image.set_len(self.length)?;
         self.blocks

@@ -1,7 +1,7 @@
-//! Unpacks archives of strangers into a directory: nothing leaves it, nothing special is made, and there is an end to it.
+//! Safe extraction of untrusted archives: no path traversal, no special files, and bounded size.
 //!
-//! Owners in archives are passed over: everything belongs to the task's user. Devices, pipes, absolute paths, `..`, and links that
-//! lead out of the directory are errors; setuid, setgid and sticky bits are dropped.
+//! Owners in archives are ignored: everything belongs to the task's user. Devices, FIFOs, absolute paths, `..`, and
+//! links that escape the directory are errors. The setuid, setgid and sticky bits are dropped.
 
 mod tar;
 #[cfg(test)]
@@ -17,13 +17,13 @@ use proffer_images::compression::Compression;
 use super::artifact::Format;
 use crate::storage::confined_path::Destination;
 
-/// The most entries of an archive.
+/// The maximum number of entries.
 const ENTRIES_MAX: u64 = 1_000_000;
 
-/// Unpacks a file, whose owner keeps it from being changed, and counts what comes out of it against the budget.
+/// Extracts an archive and charges its contents to `budget`. The task must not be able to modify `file`.
 ///
 /// # Errors
-/// The entry and what is wrong with it.
+/// A message that names the failed entry.
 pub(super) fn unpack(
     file: &mut File,
     format: Format,
@@ -40,7 +40,7 @@ pub(super) fn unpack(
         Format::TarXz => tar::unpack(Compression::Xz.read(input)?, destination, budget),
         Format::TarZst => tar::unpack(Compression::Zstd.read(input)?, destination, budget),
         Format::Gz => {
-            // As gunzip(1): an `output_file` that does not end so has its name already.
+            // Strips `.gz` like gunzip(1). An `output_file` without that suffix is used as it is.
             let is_packed = name.extension().is_some_and(|ending| ending.eq_ignore_ascii_case("gz"));
             let name = if is_packed {
                 name.with_extension("")
@@ -54,7 +54,7 @@ pub(super) fn unpack(
     }
 }
 
-/// How much may still be written, and whether anybody still wants it.
+/// The remaining byte and entry limits of a fetch, and its cancellation check.
 pub(super) struct Budget<'a> {
     bytes_left: u64,
     entries_left: u64,
@@ -70,12 +70,12 @@ impl<'a> Budget<'a> {
         }
     }
 
-    /// How many bytes may still come.
+    /// Returns the remaining bytes.
     pub(super) fn left(&self) -> u64 {
         self.bytes_left
     }
 
-    /// Counts an entry.
+    /// Charges one entry.
     fn entry(&mut self) -> io::Result<()> {
         self.entries_left = self
             .entries_left
@@ -84,10 +84,10 @@ impl<'a> Budget<'a> {
         self.go_on()
     }
 
-    /// Counts bytes.
+    /// Charges bytes.
     pub(super) fn take(&mut self, bytes: u64) -> io::Result<()> {
         self.bytes_left = self.bytes_left.checked_sub(bytes).ok_or_else(|| {
-            io::Error::other("is larger than what the task may fetch: its `disk`, and --fetch-bytes-max")
+            io::Error::other("is larger than the task's fetch limit, which its `disk` and --fetch-bytes-max set")
         })?;
         self.go_on()
     }
@@ -96,11 +96,11 @@ impl<'a> Budget<'a> {
         if (self.wanted)() {
             Ok(())
         } else {
-            Err(io::Error::other("is not wanted any more"))
+            Err(io::Error::other("was cancelled"))
         }
     }
 
-    /// Copies all that there is, and counts it.
+    /// Copies until EOF, and charges the bytes.
     fn copy(&mut self, from: &mut impl Read, to: &mut impl io::Write) -> io::Result<u64> {
         let (mut buffer, mut total) = (vec![0; 64 << 10], 0);
         loop {
@@ -117,7 +117,7 @@ impl<'a> Budget<'a> {
     }
 }
 
-/// The path of an entry; empty for the directory itself.
+/// Validates an entry's path. It is empty for the root directory.
 fn path_of(name: &[u8]) -> io::Result<PathBuf> {
     use std::os::unix::ffi::OsStrExt;
     let mut path = PathBuf::new();
@@ -134,7 +134,7 @@ fn path_of(name: &[u8]) -> io::Result<PathBuf> {
     Ok(path)
 }
 
-/// Says which entry failed.
+/// Adds the entry's name to an error.
 fn named(name: &[u8], error: &io::Error) -> io::Error {
     let shown: String = String::from_utf8_lossy(name).chars().take(200).collect();
     io::Error::new(error.kind(), format!("entry `{}`: {error}", shown.escape_debug()))

@@ -1,4 +1,4 @@
-//! Tar archives.
+//! Extraction of tar archives.
 
 use std::ffi::OsStr;
 use std::io::{self, Read};
@@ -33,10 +33,10 @@ fn one(entry: &Entry, content: &mut impl Read, destination: &Destination, budget
         return Err(io::Error::other("has no name"));
     }
     if matches!(entry.kind, Kind::Symlink | Kind::HardLink) && entry.link.is_empty() {
-        return Err(io::Error::other("is a link that leads nowhere"));
+        return Err(io::Error::other("is a link with an empty target"));
     }
     match entry.kind {
-        Kind::File if entry.sparse.is_some() => Err(io::Error::other("is a sparse file, which is not unpacked")),
+        Kind::File if entry.sparse.is_some() => Err(io::Error::other("is a sparse file, which is not supported")),
         Kind::File => {
             let mut file = destination.replace(&path)?;
             budget.copy(content, &mut file)?;
@@ -45,8 +45,8 @@ fn one(entry: &Entry, content: &mut impl Read, destination: &Destination, budget
         Kind::Symlink => destination.symlink(&path, Path::new(OsStr::from_bytes(&entry.link))),
         Kind::HardLink => destination.hard_link(&path, &path_of(&entry.link)?),
         Kind::CharacterDevice | Kind::BlockDevice | Kind::Fifo => {
-            Err(io::Error::other("is a device or a pipe, which are not unpacked"))
+            Err(io::Error::other("is a device or a pipe, which is not supported"))
         }
-        Kind::Directory | Kind::Other => Err(io::Error::other("is of a kind that is not known")),
+        Kind::Directory | Kind::Other => Err(io::Error::other("has an unknown type")),
     }
 }

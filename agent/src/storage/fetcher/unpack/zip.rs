@@ -1,6 +1,6 @@
-//! Zip: stored and deflated entries, also beyond 4 GiB (PKWARE's APPNOTE 6.3, sections 4.3 and 4.5.3).
+//! Extraction of zip archives: stored and deflated entries, and Zip64 (PKWARE's APPNOTE 6.3, sections 4.3 and 4.5.3).
 //!
-//! The central directory is read entry by entry: its size in memory does not matter.
+//! The central directory is streamed, so memory use does not depend on its size.
 
 use std::fs::File;
 use std::io::{self, BufReader, Read};
@@ -20,7 +20,7 @@ const CENTRAL: [u8; 4] = *b"PK\x01\x02";
 const LOCAL: [u8; 4] = *b"PK\x03\x04";
 /// The end record and the longest comment after it.
 const END_BYTES_MAX: u64 = 22 + 0xffff;
-/// The longest target of a link.
+/// The maximum length of a symlink target.
 const LINK_BYTES_MAX: u64 = 4096;
 
 pub(super) fn unpack(file: &File, destination: &Destination, budget: &mut Budget<'_>) -> io::Result<()> {
@@ -42,7 +42,7 @@ struct Directory {
 }
 
 fn find_directory(file: &File, length: u64) -> io::Result<Directory> {
-    let not_zip = || io::Error::other("is not a whole zip archive");
+    let not_zip = || io::Error::other("is not a complete zip archive");
     let start = length.saturating_sub(END_BYTES_MAX);
     let mut tail = vec![0; usize::try_from(length - start).unwrap_or(0)];
     file.read_exact_at(&mut tail, start)?;
@@ -77,7 +77,7 @@ struct Entry {
     crc: u32,
     packed_bytes: u64,
     bytes: u64,
-    /// The Unix mode, where it was packed on Unix.
+    /// The Unix mode, if the archive was created on Unix.
     mode: Option<u32>,
     offset: u64,
 }
@@ -87,7 +87,7 @@ impl Entry {
         let mut head = [0; 46];
         directory.read_exact(&mut head)?;
         if head[..4] != CENTRAL {
-            return Err(io::Error::other("has a torn directory"));
+            return Err(io::Error::other("has a corrupt central directory"));
         }
         let mut read = |length: u16| -> io::Result<Vec<u8>> {
             let mut bytes = vec![0; usize::from(length)];
@@ -111,7 +111,7 @@ impl Entry {
         Ok(entry)
     }
 
-    /// The extra field 1 holds, in this order, those figures that do not fit 32 bits.
+    /// Applies the Zip64 extra field, which holds the values that exceed 32 bits, in this order.
     fn widen(&mut self, mut extra: &[u8]) {
         while let (Some(head), Some(rest)) = (extra.get(..4), extra.get(4..)) {
             let length = usize::from(short(head, 2)).min(rest.len());
@@ -143,7 +143,7 @@ impl Entry {
             0 => self.write(content, &path, destination, budget),
             8 => self.write(DeflateDecoder::new(content), &path, destination, budget),
             other => Err(io::Error::other(format!(
-                "is packed by method {other}; stored and deflated entries are accepted"
+                "uses compression method {other}; only stored and deflated entries are supported"
             ))),
         }
     }
@@ -152,7 +152,9 @@ impl Entry {
         let mut head = [0; 30];
         file.read_exact_at(&mut head, self.offset)?;
         if head[..4] != LOCAL {
-            return Err(io::Error::other("is not where the directory says"));
+            return Err(io::Error::other(
+                "has no header at the offset that the central directory gives",
+            ));
         }
         let skip = 30 + u64::from(short(&head, 26)) + u64::from(short(&head, 28));
         let at = self.offset.saturating_add(skip);
@@ -187,7 +189,7 @@ impl Entry {
                 destination.symlink(path, Path::new(std::ffi::OsStr::from_bytes(&target)))
             }
             0o040_000 => destination.directory(path),
-            _ => Err(io::Error::other("is a device or a pipe, which are not unpacked")),
+            _ => Err(io::Error::other("is a device or a pipe, which is not supported")),
         }
     }
 
@@ -197,7 +199,7 @@ impl Entry {
     }
 }
 
-/// A content whose CRC is computed as it is read.
+/// A reader that computes a CRC.
 struct Checked<R> {
     content: R,
     crc: Crc,
@@ -211,7 +213,7 @@ impl<R: Read> Read for Checked<R> {
     }
 }
 
-/// Reads a file from a place on, without moving its offset.
+/// A positional reader, which leaves the file's offset unchanged.
 struct At<'a> {
     file: &'a File,
     at: u64,

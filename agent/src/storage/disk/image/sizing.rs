@@ -1,4 +1,4 @@
-//! How large a file system must be for a limit, and how it is kept to it.
+//! The sizing and formatting of a sandbox image, and the reservation that makes its limit exact.
 
 use std::fs::File;
 use std::io;
@@ -11,32 +11,32 @@ use rustix::fs::{AtFlags, Mode, OFlags};
 use super::super::Limit;
 use super::BLOCK_BYTES;
 
-/// A file for so many bytes, as usual.
+/// The usual bytes-per-inode ratio.
 const BYTES_PER_FILE: u64 = 16 << 10;
 const FILES_MIN: u64 = 1024;
 const FILES_MAX: u64 = 16 << 20;
 const FILE_RECORD_BYTES: u64 = 256;
 
-/// What the root directory of an empty file system takes.
+/// The size of an empty root directory.
 const ROOT_BYTES: u64 = BLOCK_BYTES;
 
-/// What a file system is to hold.
+/// The size class of an image.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Shape(pub(super) Limit);
+pub(super) struct ImageSize(pub(super) Limit);
 
-impl Shape {
+impl ImageSize {
     fn files(self) -> u64 {
         (self.0.bytes_max / BYTES_PER_FILE).clamp(FILES_MIN, FILES_MAX)
     }
 
-    /// The size of the file: larger by its tables of files, maps of blocks, and copies of its description.
+    /// Returns the image size: the limit plus inode tables, block bitmaps and superblock copies.
     fn length(self) -> u64 {
         let bytes = self.0.bytes_max;
         let own = self.files() * FILE_RECORD_BYTES + bytes / 1024 + (4 << 20);
         (bytes + own).next_multiple_of(BLOCK_BYTES)
     }
 
-    /// Makes the file system in an empty file, which has this path. Without a journal: what a power cut leaves of a sandbox is of no use.
+    /// Formats the empty file at `path`. There is no journal, because a sandbox need not survive a power loss.
     pub(super) fn make(self, file: &File, path: &Path) -> io::Result<()> {
         file.set_len(self.length())?;
         let output = program()
@@ -56,27 +56,27 @@ impl Shape {
     }
 }
 
-/// Empties a file system that was just made, and keeps back what is beyond the limit.
+/// Empties a new file system and reserves the space beyond the limit.
 pub(super) fn limit(mount: BorrowedFd<'_>, device: u32, bytes: u64) -> io::Result<()> {
     let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::CLOEXEC;
     let root = rustix::fs::openat(mount, c".", flags, Mode::empty())?;
     let _ = rustix::fs::unlinkat(&root, c"lost+found", AtFlags::REMOVEDIR);
     rustix::fs::fchmod(&root, Mode::from_raw_mode(0o700))?;
-    keep_back(root, Path::new(&format!("loop{device}")), bytes)
+    reserve_surplus(root, Path::new(&format!("loop{device}")), bytes)
 }
 
-/// Keeps back what is beyond the limit, in the file system with this root on the device of this name.
-pub(super) fn keep_back(root: impl AsFd, device: &Path, bytes: u64) -> io::Result<()> {
+/// Reserves the space beyond the limit, in the file system with this root and device name.
+pub(super) fn reserve_surplus(root: impl AsFd, device: &Path, bytes: u64) -> io::Result<()> {
     let status = rustix::fs::fstatvfs(root)?;
     let room = (status.f_blocks * status.f_frsize).saturating_sub(ROOT_BYTES);
     let kept = room
         .checked_sub(bytes.next_multiple_of(BLOCK_BYTES))
-        .ok_or_else(|| io::Error::other("the file system was not made to hold so much"))?;
+        .ok_or_else(|| io::Error::other("the limit exceeds the size of the sandbox's file system"))?;
     let control = Path::new("/sys/fs/ext4").join(device).join("reserved_clusters");
     std::fs::write(control, (kept / BLOCK_BYTES).to_string())
 }
 
-/// `mkfs.ext4`, which is not always in the path of services.
+/// Returns the `mkfs.ext4` command, which is not always in a service's `PATH`.
 pub(super) fn program() -> Command {
     let mut command = Command::new("mkfs.ext4");
     command

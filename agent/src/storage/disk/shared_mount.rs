@@ -1,7 +1,7 @@
-//! A directory below which what the agent unmounts goes from all containers' views too.
+//! Shared mount propagation, so that the agent's unmounts also take effect in containers.
 //!
-//! A container starts with a copy of all mounts, and as long as it has one, the device below is in use. Copies follow the original only
-//! where it lies in a shared mount (mount_namespaces(7)), as with systemd everything does, and elsewhere nothing.
+//! A container starts with a copy of all mounts, and each copy keeps its device busy. An unmount propagates to copies
+//! only under a shared mount (mount_namespaces(7)). With systemd all mounts are shared; elsewhere none are.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -10,7 +10,7 @@ use rustix::mount::{MountPropagationFlags, UnmountFlags, mount_bind, mount_chang
 
 const MOUNTS: &str = "/proc/self/mountinfo";
 
-/// Sees to it that the directory lies in a shared mount: in one of its own where there is no other.
+/// Ensures that the directory is in a shared mount, by bind-mounting it on itself if necessary.
 pub(super) fn ensure(directory: &Path) -> io::Result<()> {
     let directory = directory.canonicalize()?;
     if is_shared(&std::fs::read_to_string(MOUNTS)?, &directory) {
@@ -20,7 +20,7 @@ pub(super) fn ensure(directory: &Path) -> io::Result<()> {
     Ok(mount_change(&directory, MountPropagationFlags::SHARED)?)
 }
 
-/// Takes the directory's own mount away, if it has one and nothing is mounted in it.
+/// Removes the directory's own bind mount, unless something is mounted in it.
 pub(super) fn give_up(directory: &Path) {
     let Ok(directory) = directory.canonicalize() else {
         return;
@@ -31,16 +31,16 @@ pub(super) fn give_up(directory: &Path) {
     }
 }
 
-/// Whether what is mounted in a directory is so for all who share the mount that it lies in.
+/// Returns true if the mount that contains the directory is shared.
 fn is_shared(mounts: &str, directory: &Path) -> bool {
     let around = points(mounts).filter(|(point, _)| directory.starts_with(point));
-    // Of several mounts at one place the last covers the others.
+    // Of several mounts on one path, the last is on top.
     around
         .max_by_key(|(point, _)| point.components().count())
         .is_some_and(|(_, shared)| shared)
 }
 
-/// Where something is mounted, and whether that is a shared mount (proc_pid_mountinfo(5)).
+/// Returns each mount point, and whether it is shared (proc_pid_mountinfo(5)).
 fn points(mounts: &str) -> impl Iterator<Item = (PathBuf, bool)> {
     mounts.lines().filter_map(|line| {
         let (before, _) = line.split_once(" - ")?;

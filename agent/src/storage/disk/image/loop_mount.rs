@@ -1,4 +1,4 @@
-//! Mounts a file that holds an ext4, as a loop device.
+//! Loop mounts of ext4 images.
 
 use std::ffi::CString;
 use std::fs::File;
@@ -13,31 +13,30 @@ use rustix::mount::{
     fsconfig_set_flag, fsconfig_set_string, fsmount, fsopen, fspick,
 };
 
-/// What is to become of a file system when the power is cut.
+/// Whether a file system must survive a power loss.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(in crate::storage::disk) enum Keeping {
-    /// What programs have synchronised is there. Its space is reserved, and stays so: nothing is given back (`discard`), and after an
-    /// error nothing is written.
-    Lasting,
-    /// Nothing of it is wanted: nobody waits for the disk.
-    Passing,
+pub(in crate::storage::disk) enum MountDurability {
+    /// Synced data survives. The space stays reserved (no `discard`), and an error makes the file system read-only.
+    Durable,
+    /// Nothing needs to survive, so there are no write barriers.
+    Volatile,
 }
 
-/// A mount that is attached nowhere, and ends when it is dropped; and the number of its loop device.
-pub(in crate::storage::disk) fn detached(image: &File, keeping: Keeping) -> io::Result<(OwnedFd, u32)> {
+/// Returns a detached mount, which is unmounted when dropped, and the number of its loop device.
+pub(in crate::storage::disk) fn detached(image: &File, keeping: MountDurability) -> io::Result<(OwnedFd, u32)> {
     let device = loopback::attach(image.as_fd(), false)?;
     let mount = detached_device(device.number, keeping)?;
     Ok((mount, device.number))
 }
 
-/// The same of a file that a loop device has already.
-pub(in crate::storage::disk) fn detached_device(number: u32, keeping: Keeping) -> io::Result<OwnedFd> {
+/// Returns a detached mount of an existing loop device.
+pub(in crate::storage::disk) fn detached_device(number: u32, keeping: MountDurability) -> io::Result<OwnedFd> {
     let context = fsopen(c"ext4", FsOpenFlags::FSOPEN_CLOEXEC)?;
     fsconfig_set_string(context.as_fd(), c"source", format!("/dev/loop{number}"))?;
     fsconfig_set_flag(context.as_fd(), c"noinit_itable")?;
     match keeping {
-        Keeping::Lasting => set_lasting(&context)?,
-        Keeping::Passing => {
+        MountDurability::Durable => set_durable_options(&context)?,
+        MountDurability::Volatile => {
             fsconfig_set_string(context.as_fd(), c"errors", c"continue")?;
             fsconfig_set_flag(context.as_fd(), c"discard")?;
             fsconfig_set_flag(context.as_fd(), c"nobarrier")?;
@@ -49,19 +48,19 @@ pub(in crate::storage::disk) fn detached_device(number: u32, keeping: Keeping) -
     Ok(fsmount(context.as_fd(), FsMountFlags::FSMOUNT_CLOEXEC, attributes)?)
 }
 
-/// Makes a file system that is mounted lasting, which an older agent mounted otherwise.
-pub(in crate::storage::disk) fn make_lasting(directory: &Path) -> io::Result<()> {
+/// Remounts a file system with the durable options, which older agents did not set.
+pub(in crate::storage::disk) fn remount_durable(directory: &Path) -> io::Result<()> {
     let context = fspick(CWD, directory, FsPickFlags::FSPICK_CLOEXEC)?;
-    set_lasting(&context)?;
+    set_durable_options(&context)?;
     Ok(fsconfig_reconfigure(context.as_fd())?)
 }
 
-fn set_lasting(context: &OwnedFd) -> io::Result<()> {
+fn set_durable_options(context: &OwnedFd) -> io::Result<()> {
     fsconfig_set_string(context.as_fd(), c"errors", c"remount-ro")?;
     Ok(fsconfig_set_flag(context.as_fd(), c"nodiscard")?)
 }
 
-/// Mounts it at a directory, to be read.
+/// Mounts an image read-only.
 pub(super) fn mount_to_read(image: &File, directory: &Path) -> io::Result<()> {
     let device = loopback::attach(image.as_fd(), true)?;
     let flags = MountFlags::NOSUID | MountFlags::NODEV | MountFlags::NOATIME | MountFlags::RDONLY;

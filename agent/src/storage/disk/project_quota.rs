@@ -1,7 +1,7 @@
-//! What XFS and ext4 have in common: a project for each sandbox.
+//! Project quotas, shared by the XFS and ext4 back ends.
 //!
-//! A sandbox's project is a number made from its path, moved on while somebody else has it: other agents, and other programs,
-//! may use projects of the same file system.
+//! A sandbox's project ID is a hash of its path, incremented while it is taken, because other agents and programs may
+//! use projects on the same file system.
 
 use std::io;
 use std::os::fd::AsFd;
@@ -11,12 +11,13 @@ use proffer_shim::quota;
 
 use super::{file_system, make_plain, open_directory};
 
-/// Numbers of our projects: from here on, so many.
+/// The agent's range of project IDs.
 const FIRST: u32 = 0x5000_0000;
 const COUNT: u32 = 0x1000_0000;
 const TRIES_MAX: u32 = 1000;
 
-/// Whether project quotas are enforced below a directory; an error without a text where it lies on another file system.
+/// Checks that project quotas are enforced under a directory. The error is empty if it is on a different kind of file
+/// system.
 pub(super) fn probe(directory: &Path, magic: i64, advice: &str) -> Result<(), String> {
     if file_system(directory) != magic {
         return Err(String::new());
@@ -47,14 +48,13 @@ fn limit(sandbox: &Path, bytes: u64) -> io::Result<()> {
         if taken.is_some_and(|quota| quota.limit_bytes > 0 || quota.used_bytes > 0) {
             continue;
         }
-        // Zero is no limit.
+        // Zero would mean unlimited.
         quota::set_limit(directory.as_fd(), project, bytes.max(512))?;
         return quota::set_project(directory.as_fd(), project);
     }
-    Err(io::Error::other("no project is free on the file system"))
+    Err(io::Error::other("no project ID is free on the file system"))
 }
 
-/// Gives the project of a sandbox another limit.
 pub(super) fn resize(sandbox: &Path, bytes: u64, magic: i64) -> io::Result<()> {
     match of(sandbox, magic) {
         Some(project) => quota::set_limit(open_directory(sandbox)?.as_fd(), project, bytes.max(512)),
@@ -62,7 +62,7 @@ pub(super) fn resize(sandbox: &Path, bytes: u64, magic: i64) -> io::Result<()> {
     }
 }
 
-/// The project of a sandbox, if it is one of ours on such a file system.
+/// Returns a sandbox's project ID, if it is in the agent's range and on this kind of file system.
 pub(super) fn of(sandbox: &Path, magic: i64) -> Option<u32> {
     if file_system(sandbox) != magic {
         return None;

@@ -1,0 +1,244 @@
+//! A pool of formatted, detached sandbox images. Creating one takes about 15 ms, mostly waiting in the kernel; taking
+//! one takes 0.1 ms.
+//!
+//! Each recently requested size has a bucket, which a thread refills. The pool does not outlive the agent: the kernel
+//! releases detached mounts, and the files are removed at the next start at the latest.
+//!
+//! The kernel serializes file creation and removal per directory, at a millisecond each in a large one. The pool thus
+//! has its own directory, and a launch waits for it only if its bucket is empty.
+
+use std::fs::OpenOptions;
+use std::io;
+use std::os::fd::{AsFd, OwnedFd};
+use std::os::unix::fs::OpenOptionsExt;
+use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, mpsc};
+use std::thread::JoinHandle;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use rustix::fs::CWD;
+use rustix::mount::{MoveMountFlags, move_mount};
+
+use super::loop_mount::MountDurability;
+use super::sizing::ImageSize;
+use super::template::Template;
+use super::{loop_mount, sizing};
+
+/// The number of most recently used sizes that have a bucket.
+const BUCKETS_MAX: usize = 4;
+/// A bucket holds as many images as were requested, up to this number.
+const READY_MAX: usize = 8;
+/// The delay before a taken image is replaced.
+const PAUSE: Duration = Duration::from_millis(10);
+
+#[derive(Debug)]
+pub(super) struct ImagePool {
+    shared: Arc<Shared>,
+    /// Started on first use.
+    filler: Mutex<Option<Filler>>,
+}
+
+#[derive(Debug)]
+struct Shared {
+    directory: PathBuf,
+    made: AtomicU64,
+    /// Least recently used first.
+    buckets: Mutex<Vec<Bucket>>,
+}
+
+#[derive(Debug)]
+struct Bucket {
+    shape: ImageSize,
+    template: Option<Arc<Template>>,
+    asked: usize,
+    ready: Vec<PooledImage>,
+}
+
+/// The thread that refills buckets.
+#[derive(Debug)]
+struct Filler {
+    orders: mpsc::Sender<(ImageSize, PooledImage)>,
+    thread: JoinHandle<()>,
+}
+
+impl ImagePool {
+    /// `directory` must exist before the first image is taken.
+    pub(super) fn new(directory: PathBuf) -> Self {
+        let shared = Shared {
+            directory,
+            made: AtomicU64::default(),
+            buckets: Mutex::default(),
+        };
+        ImagePool {
+            shared: Arc::new(shared),
+            filler: Mutex::default(),
+        }
+    }
+
+    pub(super) fn directory(&self) -> &PathBuf {
+        &self.shared.directory
+    }
+
+    /// Takes an image, or creates one if none is ready. Pass it to [`ImagePool::refill`] once it is in use.
+    pub(super) fn take(&self, shape: ImageSize) -> io::Result<PooledImage> {
+        let (ready, template, forgotten) = self.shared.ask(shape);
+        let taken = match ready {
+            Some(ready) => Ok(ready),
+            None => self.shared.prepare(shape, template),
+        };
+        drop(forgotten);
+        taken
+    }
+
+    /// Schedules a replacement for `used`, and the removal of its name in the pool.
+    pub(super) fn refill(&self, shape: ImageSize, used: PooledImage) {
+        let mut filler = self.filler.lock();
+        if filler.is_none() {
+            let (orders, incoming) = mpsc::channel();
+            let shared = Arc::clone(&self.shared);
+            let thread = std::thread::Builder::new().name("disk-stock".into()).spawn(move || {
+                let mut next = incoming.recv().ok();
+                while let Some((shape, used)) = next {
+                    // Leaves the CPU to the launch that took the image, unless more launches follow.
+                    let more = incoming.recv_timeout(PAUSE);
+                    drop(used);
+                    shared.fill(shape);
+                    next = more.or_else(|_| incoming.recv()).ok();
+                }
+            });
+            match thread {
+                Ok(thread) => *filler = Some(Filler { orders, thread }),
+                Err(error) => tracing::debug!(%error, "failed to start the thread that refills the disk image pool"),
+            }
+        }
+        if let Some(filler) = &*filler {
+            let _ = filler.orders.send((shape, used));
+        }
+    }
+}
+
+impl Drop for ImagePool {
+    fn drop(&mut self) {
+        // Dropping the buckets removes their images.
+        self.shared.buckets.lock().clear();
+        let filler = self.filler.get_mut();
+        if let Some(Filler { orders, thread }) = filler.take() {
+            drop(orders);
+            let _ = thread.join();
+        }
+    }
+}
+
+impl Shared {
+    /// Returns a ready image, the template, and an evicted bucket. Dropping the last is slow, so the caller does it
+    /// without the lock.
+    fn ask(&self, shape: ImageSize) -> (Option<PooledImage>, Option<Arc<Template>>, Option<Bucket>) {
+        let mut buckets = self.buckets.lock();
+        let mut bucket = match buckets.iter().position(|bucket| bucket.shape == shape) {
+            Some(place) => buckets.remove(place),
+            None => Bucket {
+                shape,
+                template: None,
+                asked: 0,
+                ready: Vec::new(),
+            },
+        };
+        bucket.asked = (bucket.asked + 1).min(READY_MAX);
+        let answer = (bucket.ready.pop(), bucket.template.clone());
+        buckets.push(bucket);
+        let forgotten = (buckets.len() > BUCKETS_MAX).then(|| buckets.remove(0));
+        (answer.0, answer.1, forgotten)
+    }
+
+    /// Creates an image, and caches its template.
+    fn prepare(&self, shape: ImageSize, template: Option<Arc<Template>>) -> io::Result<PooledImage> {
+        let number = self.made.fetch_add(1, Ordering::Relaxed);
+        let image = TemporaryFile(self.directory.join(format!("stock.{number}")));
+        let file = OpenOptions::new()
+            .read(true)
+            .write(true)
+            .create_new(true)
+            .mode(0o600)
+            .open(&image.0)?;
+        match template {
+            Some(template) => template.write(&file)?,
+            None => {
+                shape.make(&file, &image.0)?;
+                if let Some(template) = Template::read(&file)? {
+                    self.remember(shape, template);
+                }
+            }
+        }
+        let (mount, device) = loop_mount::detached(&file, MountDurability::Volatile)?;
+        sizing::limit(mount.as_fd(), device, shape.0.bytes)?;
+        Ok(PooledImage { mount, image })
+    }
+
+    fn remember(&self, shape: ImageSize, template: Template) {
+        let mut buckets = self.buckets.lock();
+        if let Some(bucket) = buckets.iter_mut().find(|bucket| bucket.shape == shape) {
+            bucket.template = Some(Arc::new(template));
+        }
+    }
+
+    /// Fills a bucket, unless it was evicted.
+    fn fill(&self, shape: ImageSize) {
+        loop {
+            let template = {
+                let mut buckets = self.buckets.lock();
+                let bucket = buckets.iter_mut().find(|bucket| bucket.shape == shape);
+                match bucket.filter(|bucket| bucket.ready.len() < bucket.asked) {
+                    Some(bucket) => bucket.template.clone(),
+                    None => return,
+                }
+            };
+            let prepared = match self.prepare(shape, template) {
+                Ok(prepared) => prepared,
+                // The next launch reports the error.
+                Err(error) => return tracing::debug!(%error, "failed to refill the disk image pool"),
+            };
+            let mut buckets = self.buckets.lock();
+            match buckets.iter_mut().find(|bucket| bucket.shape == shape) {
+                Some(bucket) => bucket.ready.push(prepared),
+                None => {
+                    drop(buckets);
+                    drop(prepared);
+                }
+            }
+        }
+    }
+}
+
+/// A formatted image with a detached mount. Dropping it removes both, except for links and attached mounts.
+#[derive(Debug)]
+pub(super) struct PooledImage {
+    mount: OwnedFd,
+    image: TemporaryFile,
+}
+
+impl PooledImage {
+    /// Hard-links the image to a new path on the same file system.
+    pub(super) fn name(&self, image: &Path) -> io::Result<()> {
+        std::fs::hard_link(&self.image.0, image)
+    }
+
+    /// Mounts it at a directory.
+    pub(super) fn attach(&self, directory: &Path) -> io::Result<()> {
+        let flags = MoveMountFlags::MOVE_MOUNT_F_EMPTY_PATH;
+        Ok(move_mount(&self.mount, c"", CWD, directory, flags)?)
+    }
+}
+
+/// A file that is removed on drop.
+#[derive(Debug)]
+struct TemporaryFile(PathBuf);
+
+impl Drop for TemporaryFile {
+    fn drop(&mut self) {
+        if let Err(error) = std::fs::remove_file(&self.0) {
+            tracing::debug!(image = %self.0.display(), %error, "failed to remove a pooled disk image");
+        }
+    }
+}
