@@ -1,6 +1,6 @@
-//! Builds the launcher a second time, static and small, so that the agent can carry it inside itself.
+//! Builds the shim as a small static binary, which the agent embeds.
 //!
-//! Cargo cannot depend on another crate's static binary, so this runs cargo once more, in a target directory of its own.
+//! Cargo cannot depend on another crate's static binary, so this runs a nested cargo with its own target directory.
 
 use std::env;
 use std::error::Error;
@@ -14,18 +14,17 @@ fn main() -> Result<(), Box<dyn Error>> {
     println!("cargo:rerun-if-changed=shim/src");
     let target_dir = PathBuf::from(env::var("OUT_DIR")?).join("shim");
     let target = env::var("TARGET")?;
-    // Without the static C library (a package of its own on some distributions) a dynamic launcher does the same with more memory.
+    // Without the static C library (a separate package on some distributions), fall back to a dynamic shim, which uses
+    // more memory.
     let static_flags = "-C target-feature=+crt-static -C relocation-model=static";
     let mut output = cargo(&target_dir, &target, static_flags)?;
     if !output.status.success() {
         let first = String::from_utf8_lossy(&output.stderr).into_owned();
         output = cargo(&target_dir, &target, "")?;
         if !output.status.success() {
-            return Err(format!("the launcher could not be built:\n{first}").into());
+            return Err(format!("failed to build the shim:\n{first}").into());
         }
-        println!(
-            "cargo:warning=the launcher is not static, since the C library is missing in its static form (libc.a)"
-        );
+        println!("cargo:warning=the shim is linked dynamically, because the static C library (libc.a) is missing");
     }
     let binary = target_dir.join(&target).join("release").join("proffer-shim");
     println!("cargo:rustc-env=PROFFER_SHIM={}", binary.display());
@@ -34,20 +33,20 @@ fn main() -> Result<(), Box<dyn Error>> {
     Ok(())
 }
 
-/// The format of plans that the launcher reads: `FORMAT_MARK` of its library. The agent compares it with its own, since the
-/// sources may have changed between the two builds.
+/// Returns the launch plan format that the shim binary reads (`FORMAT_MARK`). The agent compares it with its own,
+/// because the sources may change between the two builds.
 fn format(path: &Path) -> Result<u64, Box<dyn Error>> {
     const PREFIX: &[u8] = b"proffer-shim plan-format";
     let binary = fs::read(path)?;
     let found = binary.windows(PREFIX.len()).position(|window| window == PREFIX);
     let mark = found.and_then(|at| binary.get(at + PREFIX.len()..)?.first_chunk());
-    let mark = mark.ok_or_else(|| format!("{} does not say which plans it reads", path.display()))?;
+    let mark = mark.ok_or_else(|| format!("{} has no launch plan format mark", path.display()))?;
     Ok(u64::from_le_bytes(*mark))
 }
 
 fn cargo(target_dir: &Path, target: &str, flags: &str) -> Result<Output, Box<dyn Error>> {
     let mut command = Command::new(env::var("CARGO")?);
-    // What the outer cargo says to this script must not reach the inner one: flags, wrappers (clippy), profiles, directories.
+    // The outer cargo's flags, wrappers (clippy), profiles and directories must not leak into the nested build.
     for (name, _) in env::vars_os() {
         let text = name.to_string_lossy();
         let leaks = text.starts_with("CARGO_PROFILE_")
@@ -93,7 +92,7 @@ fn cargo(target_dir: &Path, target: &str, flags: &str) -> Result<Output, Box<dyn
     Ok(command.output()?)
 }
 
-/// FNV-1a: names the binary's version, guards nothing.
+/// FNV-1a. It only identifies the binary's version and has no security role.
 fn hash(path: &Path) -> Result<u64, Box<dyn Error>> {
     let step = |hash: u64, byte: &u8| (hash ^ u64::from(*byte)).wrapping_mul(0x0000_0100_0000_01b3);
     Ok(fs::read(path)?.iter().fold(0xcbf2_9ce4_8422_2325, step))

@@ -1,4 +1,4 @@
-//! Puts the parts together: starts, recovers, serves, and stops in one of two ways.
+//! Agent startup and shutdown: wires the components together, recovers, and serves.
 
 use std::collections::HashSet;
 use std::io;
@@ -22,12 +22,12 @@ use tokio::sync::{Semaphore, mpsc};
 use crate::api::executor_api;
 use crate::api::mesos_paths;
 use crate::api::server;
-use crate::api::sessions::secret::Secret;
+use crate::api::sessions::agent_token::AgentToken;
 use crate::auth::access::Access;
 use crate::auth::caller::Caller;
 use crate::auth::identity;
 use crate::auth::identity::Identity;
-use crate::auth::listener::Port;
+use crate::auth::listener::DualListener;
 use crate::config::{self, Args, Config};
 use crate::container::containerizer::{self, Containerizer};
 use crate::container::images::Images;
@@ -48,69 +48,69 @@ use crate::storage::disk::Disk;
 use crate::storage::fetcher::Fetcher;
 use crate::storage::file_modes;
 
-/// Events waiting for the loop; whoever has more waits.
+/// The capacity of the driver's inbox.
 const EVENTS_MAX: usize = 4096;
-/// Where the files of containers' networks are, below the runtime directory.
+/// The directory of containers' network files, in the runtime directory.
 const NETWORKS: &str = "networks";
-/// How long the last messages to the master may take.
-const FAREWELL: Duration = Duration::from_secs(1);
+/// The time allowed for the last messages to the master.
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// How the agent stops.
+/// The shutdown mode.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Stop {
-    /// The tasks run on; the next agent process takes them over.
+    /// The tasks keep running, and the next agent process recovers them.
     LeaveTasks,
-    /// The tasks are ended and the agent leaves the cluster.
+    /// The tasks are killed and the agent leaves the cluster.
     EndTasks,
 }
 
-/// Why the agent cannot run.
+/// A fatal error of the agent.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// A setting.
+    /// A setting is invalid.
     #[error(transparent)]
     Config(#[from] config::Error),
-    /// The work directory.
+    /// The work directory is unusable.
     #[error(transparent)]
     Checkpoint(#[from] checkpoint::Error),
-    /// The host's isolation.
+    /// The containerizer failed to start or to recover.
     #[error(transparent)]
     Containerizer(#[from] containerizer::Error),
-    /// The port.
-    #[error("cannot listen on {address}")]
+    /// The port cannot be bound.
+    #[error("failed to listen on {address}")]
     Listen {
         /// The address.
         address: std::net::SocketAddr,
-        /// Why.
+        /// The cause.
         source: io::Error,
     },
-    /// The certificate, or the token to join with.
+    /// The certificate or the join token is unusable.
     #[error(transparent)]
     Identity(#[from] identity::Error),
-    /// Anything else that the system refused.
-    #[error("cannot {action}")]
+    /// Another system call failed.
+    #[error("failed to {action}")]
     System {
-        /// What was attempted.
+        /// The operation, as a verb phrase.
         action: String,
-        /// Why.
+        /// The cause.
         source: io::Error,
     },
-    /// The resources are less than what is in use.
+    /// The configured resources are less than running tasks use.
     #[error("resources: {0}")]
     Resources(capacity::InsufficientResources),
     /// The journal failed while running.
-    #[error("the journal failed; tasks run on and are taken over when the agent is started again")]
+    #[error("the journal failed; tasks keep running and are recovered when the agent restarts")]
     Journal(#[from] journal::Error),
 }
 
-/// Runs the agent as a program: logging, runtime, signals.
+/// Sets up logging, the runtime and signal handling, and runs the agent.
 pub fn main_with(args: Args) -> ExitCode {
     file_modes::set_umask();
     logging::start(&args);
     let stop_tasks = args.stop_tasks_on_exit;
     let result = Config::resolve(args).map_err(Error::from).and_then(|config| {
-        // The link, the core and the supervisors' pipes share one thread: what is heard of a task goes from one to the other
-        // without waking another thread on the way. What blocks (launches, removals, files) has threads of its own.
+        // The link, the core and the supervisors' pipes share one thread, so a task's status reaches the master without
+        // waking another thread. Blocking work (launches, removals, file access) runs on other threads.
         let runtime = tokio::runtime::Builder::new_current_thread()
             .max_blocking_threads(16)
             .thread_stack_size(512 << 10)
@@ -118,10 +118,10 @@ pub fn main_with(args: Args) -> ExitCode {
             .build()
             .map_err(system("start the runtime"))?;
         let outcome = runtime.block_on(async {
-            let stop = signals(stop_tasks).map_err(system("watch signals"))?;
+            let stop = signals(stop_tasks).map_err(system("install signal handlers"))?;
             run(config, stop).await
         });
-        runtime.shutdown_timeout(FAREWELL);
+        runtime.shutdown_timeout(SHUTDOWN_TIMEOUT);
         outcome
     });
     match result {
@@ -130,10 +130,10 @@ pub fn main_with(args: Args) -> ExitCode {
     }
 }
 
-/// Runs the agent until it is told to stop, or has failed. Whoever drops the sender's end lets it run.
+/// Runs the agent until `stop` delivers a request or the agent fails. Dropping the sender does not stop it.
 ///
 /// # Errors
-/// What could not be set up, or the failure of the journal.
+/// Startup failed, or the journal did.
 pub async fn run(config: Config, mut stop: mpsc::Receiver<Stop>) -> Result<(), Error> {
     for (name, value) in config.flags() {
         tracing::info!(name, value, "setting");
@@ -161,7 +161,7 @@ pub async fn run(config: Config, mut stop: mpsc::Receiver<Stop>) -> Result<(), E
     }
     let disk = Disk::open(&layout.sandboxes(), layout.images(), config.disk);
     let disk = disk.map_err(system(format!(
-        "isolate disk as --disk-isolation says below {}",
+        "set up --disk-isolation in {}",
         layout.work_dir().display()
     )))?;
     match disk.is_enforced() {
@@ -169,13 +169,16 @@ pub async fn run(config: Config, mut stop: mpsc::Receiver<Stop>) -> Result<(), E
         false => tracing::warn!(isolator = "disk", text = disk.note(), "isolation is not enforced"),
     }
     let persistent = PersistentVolumes::open(&layout, config.disk, saved.volumes.as_ref());
-    let persistent = persistent.map_err(system(format!("make volumes below {}", layout.work_dir().display())))?;
+    let persistent = persistent.map_err(system(format!(
+        "set up persistent volumes in {}",
+        layout.work_dir().display()
+    )))?;
     let listener = proffer_http::listen(config.listen);
     let listener = listener.map_err(|source| Error::Listen {
         address: config.listen,
         source,
     })?;
-    let address = listener.local_addr().map_err(system("learn the address listened on"))?;
+    let address = listener.local_addr().map_err(system("read the listening address"))?;
 
     let boot_id = std::fs::read_to_string("/proc/sys/kernel/random/boot_id").map_err(system("read the boot id"))?;
     let layers = layout.layers();
@@ -196,7 +199,7 @@ pub async fn run(config: Config, mut stop: mpsc::Receiver<Stop>) -> Result<(), E
     let (mut core, mut first) = recover(&config, address.port(), saved, &containerizer, &networks).await?;
     let kept = images
         .recover(&core.containers_alive())
-        .map_err(system("find the images in use"))?;
+        .map_err(system("recover the images in use"))?;
     for (container, digest) in kept {
         core.step(Clock::start().now(), Input::Prepared(container, digest), &mut first);
     }
@@ -205,14 +208,14 @@ pub async fn run(config: Config, mut stop: mpsc::Receiver<Stop>) -> Result<(), E
     let fetcher = Fetcher::open(config.fetch.settings(fetched.clone()));
     let is_private = config.policy.hidden_sandboxes.is_some();
     file_modes::correct(&layout, &config.runtime_dir, &core.containers_alive(), is_private);
-    warn_of_closed_directories(&layout);
+    warn_of_inaccessible_directories(&layout);
     let socket = executor_socket(&layout);
     let endpoint = Endpoint {
         address: reachable(address).to_string(),
         socket: socket
             .as_ref()
             .map(|_| layout.executors_socket())
-            // Containers have a /tmp of their own.
+            // Containers have their own /tmp.
             .filter(|path| !path.starts_with("/tmp")),
     };
     let launcher = Arc::new(Launcher {
@@ -235,7 +238,7 @@ pub async fn run(config: Config, mut stop: mpsc::Receiver<Stop>) -> Result<(), E
     let driver = Driver::new(core, Arc::clone(&launcher), checkpoint, events.clone(), Clock::start());
 
     let token_file = &launcher.config.token_file;
-    let secret = Secret::open(token_file).map_err(system(format!("use {} as the token", token_file.display())))?;
+    let secret = AgentToken::open(token_file).map_err(system(format!("use {} as the token", token_file.display())))?;
     let containerizer = launcher.containerizer.clone();
     let executor_api = executor_api::router(events.clone(), containerizer, launcher.networks.clone(), access.clone());
     let api = server::Api {
@@ -244,17 +247,17 @@ pub async fn run(config: Config, mut stop: mpsc::Receiver<Stop>) -> Result<(), E
         sessions: Arc::default(),
         inputs: Arc::default(),
         started: unix_time::now().as_secs_f64(),
-        hosts: Hosts::new(launcher.config.page_hosts.iter().chain([&launcher.config.hostname])),
+        hosts: Hosts::new(launcher.config.allowed_hosts.iter().chain([&launcher.config.hostname])),
         secret,
         access: access.clone(),
         meter: driver.meter(),
     };
-    let for_executors = mesos_paths::also(executor_api.clone());
+    let for_executors = mesos_paths::with_aliases(executor_api.clone());
     let local = socket.map(|socket| proffer_http::serve(socket, for_executors, |stream, _| Caller::at_socket(stream)));
     let router = server::router(api, executor_api);
     tracing::debug!(target: "proffer::routes", ?router, "serving routes");
-    let router = mesos_paths::also(router);
-    let port = Port::open(listener, access).map_err(system("learn the address listened on"))?;
+    let router = mesos_paths::with_aliases(router);
+    let port = DualListener::open(listener, access).map_err(system("read the listening address"))?;
     let server = proffer_http::serve(port, router, Caller::at_port);
     if let Some(path) = &config.address_file {
         atomic::write_atomically(path, address.to_string()).map_err(system(format!("write {}", path.display())))?;
@@ -276,11 +279,11 @@ pub async fn run(config: Config, mut stop: mpsc::Receiver<Stop>) -> Result<(), E
     let outcome = driver.run(inbox, durable, first).await;
     stopping.cancel_all();
     if let Ok(Some(_open)) = &outcome {
-        // The link ends when its last messages are out and the master has closed the stream.
-        let _ = tokio::time::timeout(FAREWELL, &mut link).await;
+        // The link exits once its last messages are sent and the master has closed the stream.
+        let _ = tokio::time::timeout(SHUTDOWN_TIMEOUT, &mut link).await;
         stopping.persistent.release_mounts(&stopping.layout);
         if let Err(error) = stopping.networks.leave() {
-            tracing::warn!(%error, "the rules of the default network cannot be removed");
+            tracing::warn!(%error, "failed to remove the rules of the default network");
         }
     }
     for task in [stopper, watch, look_after, upkeep, link] {
@@ -292,10 +295,10 @@ pub async fn run(config: Config, mut stop: mpsc::Receiver<Stop>) -> Result<(), E
     outcome.map(drop).map_err(Error::from)
 }
 
-/// The socket that executors on this machine may use beside the port; none where its path is too long for one.
+/// Binds the Unix socket of the executor API. Returns `None` if that fails, for example because the path is too long.
 fn executor_socket(layout: &Layout) -> Option<UnixListener> {
     let path = layout.executors_socket();
-    // Of an agent that was killed; the work directory is locked.
+    // A killed agent leaves its socket behind. The work directory's lock makes removing it safe.
     let _ = std::fs::remove_file(&path);
     let opened = UnixListener::bind(&path).and_then(|listener| {
         std::fs::set_permissions(&path, std::fs::Permissions::from_mode(0o666))?;
@@ -303,12 +306,12 @@ fn executor_socket(layout: &Layout) -> Option<UnixListener> {
     });
     opened
         .inspect_err(
-            |error| tracing::warn!(path = %path.display(), %error, "no socket for executors: they use the agent's port"),
+            |error| tracing::warn!(path = %path.display(), %error, "failed to create the executor socket: executors use the agent's port"),
         )
         .ok()
 }
 
-/// Where a process on this machine reaches who listens there.
+/// Replaces a wildcard address by the loopback address.
 fn reachable(address: SocketAddr) -> SocketAddr {
     let ip = match address.ip() {
         IpAddr::V4(ip) if ip.is_unspecified() => Ipv4Addr::LOCALHOST.into(),
@@ -318,7 +321,7 @@ fn reachable(address: SocketAddr) -> SocketAddr {
     SocketAddr::new(ip, address.port())
 }
 
-/// Builds the core from the journal and hears what became of its containers.
+/// Restores the core from the journal, and feeds it the recovered state of its containers.
 async fn recover(
     config: &Config,
     port: u16,
@@ -355,7 +358,7 @@ async fn recover(
         known.any(|known| known.as_str() == container)
     });
     let (clock, tasks) = (Clock::start(), alive.len());
-    for (container, network) in joined.map_err(system("read which networks containers are in"))? {
+    for (container, network) in joined.map_err(system("recover the networks of containers"))? {
         let joined = Input::Joined(ContainerId(container), networks::infos(&network));
         core.step(clock.now(), joined, &mut effects);
     }
@@ -373,7 +376,7 @@ async fn recover(
     Ok((core, effects))
 }
 
-/// Turns signals into requests to stop. A second one while tasks are being ended leaves them.
+/// Turns signals into stop requests. A second signal during a shutdown leaves the remaining tasks running.
 fn signals(stop_tasks: bool) -> io::Result<mpsc::Receiver<Stop>> {
     let (stop, stops) = mpsc::channel(4);
     let mut terminate = signal(SignalKind::terminate())?;
@@ -401,8 +404,8 @@ fn signals(stop_tasks: bool) -> io::Result<mpsc::Receiver<Stop>> {
     Ok(stops)
 }
 
-/// Tasks run as their own users and must be able to reach their sandboxes.
-fn warn_of_closed_directories(layout: &Layout) {
+/// Warns if tasks, which run as their own users, cannot reach their sandboxes.
+fn warn_of_inaccessible_directories(layout: &Layout) {
     use std::os::unix::fs::MetadataExt;
     let sandboxes = layout.sandboxes();
     for directory in sandboxes.ancestors() {

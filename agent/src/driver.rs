@@ -1,8 +1,8 @@
-//! The loop around the core: receive, step, carry out.
+//! The event loop around the core: receive an event, step the core, execute the effects.
 //!
-//! The effects of a step wait until its checkpoints are on disk, and so do those of every later step: one queue keeps the
-//! order in which the core decided. Only launches begin at once, up to the point where the program would start: what they make
-//! until then is removed by recovery, should the checkpoint never have come to disk.
+//! A step's effects wait until its checkpoints are on disk, and so do those of all later steps: one queue keeps them in
+//! order. Only launches start at once, and stop just before the program would be executed. If the checkpoint never
+//! reaches the disk, recovery removes what they created.
 
 mod full_disk;
 
@@ -24,26 +24,26 @@ use crate::faults;
 use crate::launch::launcher::queues::{Cleanup, CleanupQueue, ResizeQueue, VolumeQueue};
 use crate::launch::launcher::{self, Launcher};
 use crate::monitor::checks;
-use crate::monitor::usage::{Meter, Sandbox};
+use crate::monitor::usage::{Sandbox, UsageSampler};
 use crate::spec::{ContainerId, Exit};
 use crate::storage::checkpoint::{Checkpoint, Durability, journal};
 use full_disk::FullDisk;
 
 const SIGTERM: i32 = 15;
-/// Events that are taken in one go.
+/// The maximum number of events per batch.
 const EVENTS_MAX: usize = 256;
-/// How long an agent that leaves waits for the traces of its containers to be removed.
-const RELEASE_PATIENCE: Duration = Duration::from_secs(5);
+/// How long a leaving agent waits for the cleanup of its containers.
+const CLEANUP_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The executors that wait for an answer, or hear events.
+/// The pending calls and open event streams of executors.
 #[derive(Default)]
 struct Executors {
     numbers: u64,
     answers: HashMap<u64, oneshot::Sender<Result<(), Rejection>>>,
     streams: HashMap<u64, mpsc::Sender<v1::executor::Event>>,
-    /// How many changes of limits were begun, and made.
+    /// The numbers of started and completed resizes.
     resizes: (u64, u64),
-    /// What executors are told after the changes that were begun before: a task finds its ports open and its memory there.
+    /// Events that wait for earlier resizes, so that a new task finds its ports and memory ready.
     held: VecDeque<(u64, Effect)>,
 }
 
@@ -54,7 +54,7 @@ pub(crate) struct Driver {
     checkpoint: Checkpoint,
     events: mpsc::Sender<Event>,
     stream: Option<Stream>,
-    /// Effects that wait for the ticket before them, oldest first.
+    /// Effects that wait for their journal ticket, oldest first.
     waiting: VecDeque<(u64, Vec<Effect>)>,
     next_ticket: u64,
     sandboxes: HashMap<ContainerId, Sandbox>,
@@ -63,10 +63,10 @@ pub(crate) struct Driver {
     resizes: ResizeQueue,
     layouts: VolumeQueue,
     executors: Executors,
-    meter: Meter,
+    meter: UsageSampler,
     full_disk: FullDisk,
     stopped: bool,
-    /// Whether the agent left the cluster, with nothing to come back to.
+    /// True if the agent has left the cluster for good.
     left: bool,
 }
 
@@ -109,23 +109,22 @@ impl Driver {
             resizes,
             layouts,
             executors: Executors::default(),
-            meter: Meter::default(),
+            meter: UsageSampler::default(),
             full_disk: FullDisk::default(),
             stopped: false,
             left: false,
         }
     }
 
-    /// What measures the containers.
-    pub(crate) fn meter(&self) -> Meter {
+    pub(crate) fn meter(&self) -> UsageSampler {
         self.meter.clone()
     }
 
-    /// Runs until the agent is to stop. An agent that left the cluster returns what keeps its stream open: its last words are
-    /// still on their way.
+    /// Runs until the agent stops. After leaving the cluster, returns the handle that keeps the stream open for the
+    /// last messages.
     ///
     /// # Errors
-    /// The journal failed: nothing can be promised any more.
+    /// The journal failed, so nothing can be made durable any more.
     pub(crate) async fn run(
         mut self,
         mut inbox: mpsc::Receiver<Event>,
@@ -165,7 +164,7 @@ impl Driver {
         if !self.left {
             return Ok(None);
         }
-        let _ = tokio::time::timeout(RELEASE_PATIENCE, self.releases.finish()).await;
+        let _ = tokio::time::timeout(CLEANUP_TIMEOUT, self.releases.finish()).await;
         Ok(self.stream.map(|stream| stream.open))
     }
 
@@ -219,7 +218,7 @@ impl Driver {
                 let made = self.executors.resizes.1;
                 while self.executors.held.front().is_some_and(|(after, _)| *after <= made) {
                     if let Some((_, effect)) = self.executors.held.pop_front() {
-                        self.tell(effect);
+                        self.notify_executor(effect);
                     }
                 }
             }
@@ -242,14 +241,14 @@ impl Driver {
         }
     }
 
-    /// Stops a launch, whether it has begun or waits for disk space.
+    /// Cancels a launch, whether it has started or waits for disk space.
     fn abandon(&mut self, container: ContainerId) {
         if !self.full_disk.cancel(&container) {
             return self.launcher.cancel(&container);
         }
         let failure = LaunchFailure {
             kind: FailureKind::Failed,
-            message: "the disk of the agent is full".to_owned(),
+            message: "the agent's disk is full".to_owned(),
         };
         let (events, launched) = (self.events.clone(), Input::Launched(container, Err(failure)));
         tokio::spawn(async move { drop(events.send(Event::Input(launched)).await) });
@@ -261,7 +260,7 @@ impl Driver {
         self.route(effects);
     }
 
-    /// Writes the checkpoints of a step and carries out the rest, or lets it wait.
+    /// Journals a step's records, and executes its other effects or queues them behind the ticket.
     fn route(&mut self, effects: Vec<Effect>) {
         let (mut records, mut rest, mut need) = (Vec::new(), Vec::new(), Durability::Nothing);
         let (mut gates, mut launches) = (Vec::new(), Vec::new());
@@ -281,8 +280,8 @@ impl Driver {
                     gates.push(gate);
                     launches.push((order, opened));
                 }
-                // Whether the agent lives, and a container has gone, does not depend on its disk.
-                Effect::Send(session, message) if is_so_anyway(&message) => self.send(session, message),
+                // Pongs and freed resources must not wait for the disk.
+                Effect::Send(session, message) if bypasses_journal(&message) => self.send(session, message),
                 other => rest.push(other),
             }
         }
@@ -293,7 +292,7 @@ impl Driver {
         } else if !records.is_empty() {
             self.checkpoint.append(records, need, 0, gates);
         }
-        // After the journal's thread was woken: the other way round the disk may begin only when the launch waits for it.
+        // Only after waking the journal thread. Otherwise the sync might not start until the launch waits for it.
         for (order, opened) in launches {
             self.launch(order, opened);
         }
@@ -307,7 +306,7 @@ impl Driver {
         }
     }
 
-    /// Carries out what waited for this ticket and those before it.
+    /// Executes the effects that waited for this ticket or an earlier one.
     fn release(&mut self, ticket: u64) {
         while self.waiting.front().is_some_and(|(waits_for, _)| *waits_for <= ticket) {
             let Some((_, effects)) = self.waiting.pop_front() else {
@@ -320,19 +319,19 @@ impl Driver {
     fn perform(&mut self, effect: Effect) {
         let containerizer = &self.launcher.containerizer;
         match effect {
-            // Taken out of the step before.
+            // Handled by `route`.
             Effect::Checkpoint(_) | Effect::Write(_) | Effect::Note(_) | Effect::Launch(_) => {}
             Effect::Watch(container) => self.watch(container),
             Effect::Terminate(container) => {
                 let image = self.launcher.images.of(&container);
                 let signal = image.and_then(|image| image.stop_signal()).unwrap_or(SIGTERM);
                 if let Err(error) = containerizer.signal(&container, signal) {
-                    tracing::warn!(container_id = %container, %error, "cannot signal the task");
+                    tracing::warn!(container_id = %container, %error, "failed to signal the task");
                 }
             }
             Effect::Destroy(container) => {
                 if let Err(error) = containerizer.destroy(&container) {
-                    tracing::error!(container_id = %container, %error, "cannot kill the task");
+                    tracing::error!(container_id = %container, %error, "failed to kill the task");
                 }
             }
             Effect::Check(order) => checks::run(&self.launcher, order, &self.events),
@@ -361,7 +360,7 @@ impl Driver {
             Effect::SendToExecutor(..) | Effect::CloseExecutor(_) => {
                 let (begun, made) = self.executors.resizes;
                 match begun == made {
-                    true => self.tell(effect),
+                    true => self.notify_executor(effect),
                     false => self.executors.held.push_back((begun, effect)),
                 }
             }
@@ -375,15 +374,15 @@ impl Driver {
         }
     }
 
-    /// Tells an executor something, or closes its stream.
-    fn tell(&mut self, effect: Effect) {
+    /// Sends an event to an executor, or closes its stream.
+    fn notify_executor(&mut self, effect: Effect) {
         let streams = &mut self.executors.streams;
         match effect {
             Effect::SendToExecutor(stream, event) => {
                 if let Some(events) = streams.get(&stream)
                     && events.try_send(*event).is_err()
                 {
-                    // It has gone, or reads too slowly; it hears what it missed when it subscribes again.
+                    // It disconnected or reads too slowly. It gets the missed events when it resubscribes.
                     streams.remove(&stream);
                 }
             }
@@ -392,7 +391,7 @@ impl Driver {
         }
     }
 
-    /// Begins a launch, whose program is started when the gate opens.
+    /// Starts a launch, whose program waits for the gate.
     fn launch(&mut self, order: Box<LaunchRequest>, gate: oneshot::Receiver<()>) {
         let Some((order, gate)) = self.full_disk.admit((order, gate)) else {
             return;
@@ -422,7 +421,7 @@ impl Driver {
         let (launcher, events) = (Arc::clone(&self.launcher), self.events.clone());
         tokio::spawn(async move {
             let exit = launcher.containerizer.wait(&container).await.unwrap_or_else(|error| {
-                tracing::error!(container_id = %container, %error, "the container cannot be watched");
+                tracing::error!(container_id = %container, %error, "failed to wait for the container");
                 Exit {
                     lost: true,
                     ..Exit::default()
@@ -442,15 +441,15 @@ impl Driver {
         };
         let once = matches!(message.body, Some(agent_message::Body::ExecutorExited(_)));
         if stream.outbound.try_send(message).is_err() {
-            tracing::debug!("the master reads too slowly: a message is dropped");
+            tracing::debug!("dropped a message, because the master reads too slowly");
             if once {
-                // Said by the next Register.
+                // Reconnect, so that the next `Register` conveys the exit.
                 self.stream = None;
             }
         }
     }
 
-    /// Numbers a call, and the stream that it opens. The end of a stream is an input too.
+    /// Assigns an ID to a call and to the stream that it opens. The stream's end becomes an input too.
     fn executor_request(
         &mut self,
         answer: oneshot::Sender<Result<(), Rejection>>,
@@ -472,13 +471,13 @@ impl Driver {
     }
 }
 
-/// Whether the message says what nothing on disk can change.
-fn is_so_anyway(message: &AgentMessage) -> bool {
+/// Returns true for messages that do not depend on the journal.
+fn bypasses_journal(message: &AgentMessage) -> bool {
     use agent_message::Body::{Freed, Pong};
     matches!(message.body, Some(Pong(_) | Freed(_)))
 }
 
-/// The wall clock at start, moved on by the monotonic one.
+/// A monotonic clock, anchored to the wall clock at startup.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Clock {
     start: Instant,
@@ -498,7 +497,7 @@ impl Clock {
         Timestamp(self.start_wall).after(self.start.elapsed())
     }
 
-    /// When to wake; an hour from now where there is nothing to wake for.
+    /// Converts a wake-up time, capped at an hour from now.
     fn instant(&self, at: Option<Timestamp>) -> Instant {
         const HOUR: u64 = 3_600_000_000_000;
         let now = self.now();
@@ -507,7 +506,7 @@ impl Clock {
     }
 }
 
-/// Random identities.
+/// Generates IDs from random UUIDs.
 #[derive(Debug)]
 pub(crate) struct RandomIds;
 

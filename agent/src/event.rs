@@ -1,4 +1,4 @@
-//! What the driver is told, by all who work for it.
+//! The events that other components send to the driver.
 
 use proffer_proto::link::AgentMessage;
 use proffer_proto::v1;
@@ -7,33 +7,32 @@ use tokio::sync::{mpsc, oneshot};
 use crate::core::{Core, Input, Rejection};
 use crate::spec::ContainerId;
 
-/// What the loop is told.
 #[allow(clippy::large_enum_variant, reason = "events are moved once, and most are messages")]
 pub(crate) enum Event {
     Input(Input),
     Attached(Stream),
-    /// A call of an executor, with where the events of a SUBSCRIBE go.
+    /// A call from an executor. `events` is the stream of a SUBSCRIBE.
     Executor {
         token: String,
-        /// The container whose program calls, if that matters and the kernel knows.
+        /// The caller's container, if it is needed and known.
         container: Option<ContainerId>,
         call: Box<v1::executor::Call>,
         answer: oneshot::Sender<Result<(), Rejection>>,
         events: Option<mpsc::Sender<v1::executor::Event>>,
     },
-    /// The oldest change of an executor's limits under way was made.
+    /// The oldest pending resize has completed.
     Resized,
-    /// Looks at the state between two steps.
+    /// Runs a function on the core, between two steps.
     Inspect(Box<dyn FnOnce(&Core) + Send>),
     /// Stop and leave the tasks to the next agent process.
     Stop,
 }
 
-/// The driver's end of a stream; dropping it closes the stream.
+/// The driver's end of the stream to the master. Dropping it closes the stream.
 #[derive(Debug)]
 pub(crate) struct Stream {
     pub(crate) session: u64,
     pub(crate) outbound: mpsc::Sender<AgentMessage>,
-    /// Dropped with the stream, which ends it at once.
+    /// Dropping this ends the stream immediately.
     pub(crate) open: oneshot::Sender<()>,
 }

@@ -1,28 +1,28 @@
-//! The places at which tests make an agent fail; see `proffer_faults`.
+//! The agent's failpoints; see `proffer_faults`.
 
 proffer_faults::failpoints! {
     /// Records are about to be appended to the journal.
     JOURNAL_BEFORE_WRITE = "journal-before-write";
     /// Records are in the journal and not synced.
     JOURNAL_WRITTEN = "journal-written";
-    /// Records are durable, and nobody was told.
+    /// Records are durable, and no effect has been executed yet.
     JOURNAL_SYNCED = "journal-synced";
     /// A compacted journal is durable under its temporary name.
     JOURNAL_BEFORE_RENAME = "journal-before-rename";
-    /// A compacted journal has its name.
+    /// A compacted journal was renamed into place.
     JOURNAL_RENAMED = "journal-renamed";
-    /// A container is prepared and its task is in the journal; the launcher was not told.
+    /// A container is prepared and its task is in the journal, but the starter has no request yet.
     LAUNCH_BEFORE_ORDER = "launch-before-order";
-    /// A program runs, and the core has not heard of it.
+    /// A program runs, and the core does not know yet.
     LAUNCHED = "launched";
-    /// A container has ended, and the core has not heard of it.
+    /// A container has exited, and the core does not know yet.
     EXITED = "exited";
-    /// An update was acknowledged, which is not in the journal.
+    /// An acknowledgement has arrived and is not in the journal yet.
     ACKNOWLEDGED = "acknowledged";
-    /// The cgroups of a container that ended are removed, and its records are there.
+    /// The cgroups of an exited container are removed, but not its records.
     RELEASE_BEFORE_RECORDS = "release-before-records";
     /// An old sandbox is about to be removed.
     SANDBOX_BEFORE_REMOVAL = "sandbox-before-removal";
-    /// An old sandbox is removed, and its parents are there.
+    /// An old sandbox is removed, but not its parents.
     SANDBOX_REMOVED = "sandbox-removed";
 }

@@ -1,7 +1,8 @@
-//! Keeps one stream to the leading master.
+//! The connection to the leading master: one gRPC stream, with reconnection.
 //!
-//! One that does not lead names the leader in the metadata `proffer-leader` of its refusal, where it knows it; [`LeaderSearch`]
-//! decides who is asked next. A master that is gone or stands still is noticed by HTTP/2 keep-alive within eight seconds.
+//! A follower rejects the stream and names the leader, if it knows it, in the metadata `proffer-leader`.
+//! [`LeaderSearch`] picks the next master to try. HTTP/2 keep-alive detects a dead or stalled master within eight
+//! seconds.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -20,22 +21,22 @@ use crate::auth::identity::{Identity, JoinError};
 use crate::core::Input;
 use crate::event::{Event, Stream};
 
-/// A stream on which nothing came for so long is asked for a sign of life.
+/// The idle time before a keep-alive ping.
 const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(3);
-/// How long the sign may take; a new leader has thousands of agents to answer.
+/// Generous, because a new leader has thousands of agents to respond to.
 const KEEP_ALIVE_TIMEOUT: Duration = Duration::from_secs(5);
-/// How long a master may take to answer Register.
+/// The timeout for the response to `Register`.
 const REGISTER_TIMEOUT: Duration = Duration::from_secs(15);
-/// Messages waiting to be sent; what does not fit is dropped, and sent again if it matters.
+/// The capacity of the send queue. Messages that do not fit are dropped, and important ones are retried.
 const OUTBOUND_MAX: usize = 4096;
 
-/// How a stream ended.
-struct Ended {
+/// The reason why a stream ended.
+struct Disconnect {
     end: MasterFailure,
     reason: String,
 }
 
-/// Connects again and again until the driver is gone. Masters of another cluster than the agent's are told so, and refuse it.
+/// Reconnects until the driver stops. The agent sends its cluster ID, so masters of another cluster reject it.
 pub(crate) async fn run(
     masters: Vec<String>,
     mut identity: Identity,
@@ -43,17 +44,17 @@ pub(crate) async fn run(
     events: mpsc::Sender<Event>,
 ) {
     let mut search = LeaderSearch::new(masters, SearchPolicy::LOW_LOAD);
-    // A master that knows no leader is asked again on the same connection.
+    // The connection is reused while the master knows no leader.
     let mut kept: Option<(String, Channel)> = None;
-    // What each master was last reported to say.
-    let mut said: BTreeMap<String, String> = BTreeMap::new();
+    // The last logged failure of each master.
+    let mut logged: BTreeMap<String, String> = BTreeMap::new();
     for session in 1.. {
         let master = search.next_candidate();
         let channel = match kept.take_if(|(address, _)| *address == master) {
             Some((_, channel)) => Ok(channel),
             None => connect(&search, &mut identity).await,
         };
-        let Ended { end, reason } = match channel {
+        let Disconnect { end, reason } = match channel {
             Ok(channel) => {
                 kept = Some((master.clone(), channel.clone()));
                 attach(channel, session, &mut identity, &mut cluster, &events).await
@@ -65,12 +66,12 @@ pub(crate) async fn run(
         }
         if end == MasterFailure::SessionLost {
             tracing::warn!(master, reason, "lost the master");
-            said.clear();
+            logged.clear();
         } else if end == MasterFailure::Unreachable && search.is_leader_only() {
-            tracing::debug!(master, reason, "the leader is not there");
+            tracing::debug!(master, reason, "the leader is unreachable");
         } else {
-            // Said once for as long as it stays the same: the agent goes on trying.
-            match said.insert(master.clone(), reason.clone()) == Some(reason.clone()) {
+            // A repeated failure is logged only at debug level.
+            match logged.insert(master.clone(), reason.clone()) == Some(reason.clone()) {
                 true => tracing::debug!(master, reason, "cannot register with the master"),
                 false => tracing::warn!(master, reason, "cannot register with the master"),
             }
@@ -82,38 +83,38 @@ pub(crate) async fn run(
     }
 }
 
-/// Connects to the candidate; an agent that has a token joins there first.
-async fn connect(search: &LeaderSearch, identity: &mut Identity) -> Result<Channel, Ended> {
+/// Connects to the candidate. An agent with a join token joins first.
+async fn connect(search: &LeaderSearch, identity: &mut Identity) -> Result<Channel, Disconnect> {
     let (master, timeout) = (search.candidate(), search.connect_timeout());
     let endpoint = Endpoint::from_shared(format!("http://{master}"))
-        .map_err(|error| Ended::unreached(format!("`{master}` is not HOST:PORT: {error}")))?
+        .map_err(|error| Disconnect::unreachable(format!("`{master}` is not HOST:PORT: {error}")))?
         .connect_timeout(timeout)
         .tcp_nodelay(true)
         .http2_keep_alive_interval(KEEP_ALIVE_INTERVAL)
         .keep_alive_timeout(KEEP_ALIVE_TIMEOUT)
         .keep_alive_while_idle(true);
     identity.join(&endpoint).await.map_err(|error| match error {
-        JoinError::Unreached(reason) => Ended::unreached(reason),
-        JoinError::Status(status) => Ended::by(&status),
+        JoinError::Unreachable(reason) => Disconnect::unreachable(reason),
+        JoinError::Status(status) => Disconnect::by(&status),
     })?;
     let timeout = timeout + HANDSHAKE_TIMEOUT;
     match tokio::time::timeout(timeout, identity.connect(&endpoint, search.is_leader_only())).await {
-        Ok(connected) => connected.map_err(Ended::unreached),
-        Err(_) => Err(Ended::unreached(format!(
+        Ok(connected) => connected.map_err(Disconnect::unreachable),
+        Err(_) => Err(Disconnect::unreachable(format!(
             "no connection within {} ms",
             timeout.as_millis()
         ))),
     }
 }
 
-/// One stream, from its beginning to its end.
+/// Runs one stream until it ends.
 async fn attach(
     channel: Channel,
     session: u64,
     identity: &mut Identity,
     cluster: &mut Option<String>,
     events: &mpsc::Sender<Event>,
-) -> Ended {
+) -> Disconnect {
     let (outbound, sending) = mpsc::channel(OUTBOUND_MAX);
     let (open, closed) = oneshot::channel();
     let stream = Stream {
@@ -122,16 +123,16 @@ async fn attach(
         open,
     };
     if events.send(Event::Attached(stream)).await.is_err() {
-        return Ended::unreached("the agent stops");
+        return Disconnect::unreachable("the agent is stopping");
     }
     let mut registered = false;
     let ended = tokio::select! {
         ended = receive(channel, sending, (session, identity), cluster, events, &mut registered) => ended,
-        _ = closed => Ended::unreached("the agent closed the stream"),
+        _ = closed => Disconnect::unreachable("the agent closed the stream"),
     };
     let _ = events.send(Event::Input(Input::Detached(session))).await;
     match registered {
-        true => Ended {
+        true => Disconnect {
             end: MasterFailure::SessionLost,
             ..ended
         },
@@ -139,7 +140,7 @@ async fn attach(
     }
 }
 
-/// Passes messages on until the stream ends.
+/// Forwards messages to the driver until the stream ends.
 async fn receive(
     channel: Channel,
     sending: mpsc::Receiver<AgentMessage>,
@@ -147,7 +148,7 @@ async fn receive(
     cluster: &mut Option<String>,
     events: &mpsc::Sender<Event>,
     registered: &mut bool,
-) -> Ended {
+) -> Disconnect {
     let mut client = AgentLinkClient::new(channel.clone())
         .max_decoding_message_size(LINK_MESSAGE_BYTES_MAX)
         .max_encoding_message_size(LINK_MESSAGE_BYTES_MAX);
@@ -159,8 +160,8 @@ async fn receive(
     let attached = proffer_http::timeout(timeout, client.attach(request)).await;
     let response = match attached {
         Ok(Ok(response)) => response,
-        Ok(Err(status)) => return Ended::by(&status),
-        Err(_) => return Ended::unreached("the master does not answer"),
+        Ok(Err(status)) => return Disconnect::by(&status),
+        Err(_) => return Disconnect::unreachable("the master did not respond"),
     };
     let theirs = response.metadata().get(CLUSTER);
     let theirs = theirs.and_then(|theirs| theirs.to_str().ok()).map(str::to_owned);
@@ -168,14 +169,14 @@ async fn receive(
     loop {
         let message: MasterMessage = match proffer_http::timeout(timeout, messages.message()).await {
             Ok(Ok(Some(message))) => message,
-            Ok(Ok(None)) => return Ended::unreached("the master ended the stream"),
-            Ok(Err(status)) => return Ended::by(&status),
-            Err(_) => return Ended::unreached(format!("heard nothing for {timeout:?}")),
+            Ok(Ok(None)) => return Disconnect::unreachable("the master closed the stream"),
+            Ok(Err(status)) => return Disconnect::by(&status),
+            Err(_) => return Disconnect::unreachable(format!("received nothing for {timeout:?}")),
         };
         match message.body {
-            // Before the next message is looked at, which may launch what strangers must not reach.
+            // Apply the policy before the next message, which may launch a task that needs its protection.
             Some(master_message::Body::Access(told)) => {
-                identity.access().tell(told).await;
+                identity.access().update(told).await;
                 continue;
             }
             Some(master_message::Body::NextKey(next)) => {
@@ -184,7 +185,7 @@ async fn receive(
             }
             Some(master_message::Body::Ping(Ping {
                 now_ms: Some(now_ms), ..
-            })) => identity.access().hear_time(now_ms),
+            })) => identity.access().set_master_time(now_ms),
             _ => {}
         }
         if let Some(master_message::Body::Registered(answer)) = &message.body {
@@ -192,7 +193,7 @@ async fn receive(
             if let Some(theirs) = theirs.clone() {
                 *cluster = Some(theirs.clone());
                 if events.send(Event::Input(Input::Cluster(theirs))).await.is_err() {
-                    return Ended::unreached("the agent stops");
+                    return Disconnect::unreachable("the agent is stopping");
                 }
             }
             let interval = Duration::try_from_secs_f64(answer.ping_interval_seconds).unwrap_or(REGISTER_TIMEOUT);
@@ -200,21 +201,21 @@ async fn receive(
         }
         let input = Event::Input(Input::Message(session, message));
         if events.send(input).await.is_err() {
-            return Ended::unreached("the agent stops");
+            return Disconnect::unreachable("the agent is stopping");
         }
     }
 }
 
-impl Ended {
-    fn unreached(reason: impl Into<String>) -> Self {
-        Ended {
+impl Disconnect {
+    fn unreachable(reason: impl Into<String>) -> Self {
+        Disconnect {
             end: MasterFailure::Unreachable,
             reason: reason.into(),
         }
     }
 
     fn by(status: &tonic::Status) -> Self {
-        Ended {
+        Disconnect {
             end: MasterFailure::from_status(status),
             reason: format!("{}: {}", status.code(), status.message()),
         }

@@ -1,6 +1,6 @@
-//! What the agent logs: as much as its settings say, or more for a while if an operator asks for it.
+//! Logging setup, and temporary changes of the log level by operators.
 //!
-//! Level 0 is what the settings say. Level 1 adds what Proffer's own parts log for developers (`debug`), level 2 all of it (`trace`).
+//! Level 0 is the configured filter. Level 1 adds `debug` for Proffer's own crates, and level 2 adds `trace`.
 
 use std::io;
 use std::sync::OnceLock;
@@ -14,10 +14,10 @@ use crate::config::{Args, LogFormat};
 /// The highest level.
 pub(crate) const LEVEL_MAX: u32 = 2;
 
-/// Takes another filter; whether it could.
+/// Installs a new filter, and returns true on success.
 type Reload = Box<dyn Fn(EnvFilter) -> bool + Send + Sync>;
 
-/// The log of this process; none if a program around the agent made it.
+/// Unset if a program that embeds the agent set up logging.
 static LOG: OnceLock<Log> = OnceLock::new();
 
 struct Log {
@@ -29,16 +29,16 @@ struct Log {
 #[derive(Clone, Copy, Default)]
 struct Level {
     now: u32,
-    /// How often it was set: only the latest request decides when it ends.
+    /// The number of changes. Only the latest change's timer resets the level.
     changes: u64,
 }
 
-/// Begins to log to standard error.
+/// Starts logging to standard error.
 pub(crate) fn start(args: &Args) {
     let lines = tracing_subscriber::fmt()
         .with_env_filter(EnvFilter::new(&args.log_level))
         .with_writer(io::stderr);
-    // Whoever embeds the agent may have set up logging already.
+    // A program that embeds the agent may have set up logging already.
     let reload: Option<Reload> = match args.log_format {
         LogFormat::Text => {
             let lines = lines.with_ansi(rustix::termios::isatty(io::stderr()));
@@ -67,12 +67,12 @@ pub(crate) fn start(args: &Args) {
     }
 }
 
-/// The level now.
+/// Returns the current level.
 pub(crate) fn level() -> u32 {
     LOG.get().map_or(0, |log| log.level.lock().now)
 }
 
-/// Sets the level for some time; whether that is the agent's to do.
+/// Sets the level for `duration`. Returns false if the agent does not control logging.
 pub(crate) fn set_level(level: u32, duration: Duration) -> bool {
     let Some((log, change)) = LOG.get().and_then(|log| Some((log, log.change(level)?))) else {
         return false;
@@ -82,14 +82,14 @@ pub(crate) fn set_level(level: u32, duration: Duration) -> bool {
         tokio::time::sleep(duration).await;
         let is_latest = log.level.lock().changes == change;
         if is_latest && log.change(0).is_some() {
-            tracing::info!("the logging level is that of the settings again");
+            tracing::info!("the logging level was reset to the configured one");
         }
     });
     true
 }
 
 impl Log {
-    /// The number of the change.
+    /// Applies a level and returns the number of the change.
     fn change(&self, now: u32) -> Option<u64> {
         let mut level = self.level.lock();
         let more = ["", ",proffer=debug", ",proffer=trace"].get(now as usize)?;

@@ -1,4 +1,4 @@
-//! The agent as a program of its own.
+//! The standalone agent binary.
 
 use std::process::ExitCode;
 

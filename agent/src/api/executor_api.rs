@@ -1,9 +1,12 @@
-//! The executor API: gRPC `Executor` and HTTP at `/api/v1/executor`, on the agent's port and on a unix socket.
+//! The executor API: the gRPC service `Executor` and HTTP at `/api/v1/executor`, on the agent's port and on a Unix
+//! socket.
 //!
-//! An executor shows the token that its environment holds, as `authorization: Bearer`. Executors made for Mesos may show none: the
-//! kernel then tells whether the caller is in the executor's container. In a closed cluster it has to be there with the token, too, so that
-//! a token is of no use elsewhere. A SUBSCRIBE is answered by a stream of events, in HTTP framed as RecordIO; any other call is answered
-//! when what it says is in the journal.
+//! An executor sends the token from its environment as `authorization: Bearer`. Executors written for Mesos may send
+//! none; the kernel then reports whether the caller is in the executor's container. If the cluster requires
+//! authentication, a caller with a token must also be in a container, so a leaked token is useless elsewhere.
+//!
+//! The response to SUBSCRIBE is an event stream, framed as RecordIO over HTTP. Any other call gets its response once
+//! its effects are in the journal.
 
 use std::convert::Infallible;
 use std::time::Duration;
@@ -32,15 +35,15 @@ use crate::core::executors::RejectionKind;
 use crate::event;
 use crate::spec::ContainerId;
 
-/// Events that an executor may be behind before its stream is closed.
+/// The number of unread events at which an executor's stream is closed.
 const EVENTS_MAX: usize = 1024;
-/// How often an idle stream shows that it is open.
+/// The heartbeat interval of an idle stream.
 const HEARTBEAT: Duration = Duration::from_secs(30);
 
-/// The largest call: an executor that subscribes again sends all of its tasks.
+/// The size limit of a call. A resubscribing executor sends all of its tasks.
 const BODY_BYTES_MAX: usize = 16 << 20;
 
-/// Passes calls on to the loop.
+/// Forwards calls to the driver.
 #[derive(Clone)]
 struct Api {
     inbox: mpsc::Sender<event::Event>,
@@ -49,24 +52,23 @@ struct Api {
     access: Access,
 }
 
-/// Who calls.
+/// The identity of a caller.
 struct Credentials {
-    /// Empty if none is shown.
+    /// Empty if the caller sent none.
     token: String,
-    /// Where the caller is, if that matters and is known.
+    /// The caller's container, if it is needed and known.
     container: Option<ContainerId>,
 }
 
-const OUTSIDE: &str = "in a closed cluster, executors call from their own containers only";
+const OUTSIDE: &str = "this cluster requires authentication, so executors may call only from their own containers";
 const PATH: &str = "/api/v1/executor";
 
-/// Whether a path is one of this API's.
+/// Returns true if the path belongs to this API.
 pub(crate) fn is_own(path: &str) -> bool {
     let service = path.strip_prefix('/').and_then(|path| path.strip_prefix(SERVICE_NAME));
     path == PATH || service.is_some_and(|method| method.starts_with('/'))
 }
 
-/// The routes of the API.
 pub(crate) fn router(
     inbox: mpsc::Sender<event::Event>,
     containerizer: Containerizer,
@@ -80,7 +82,7 @@ pub(crate) fn router(
         access,
     };
     let grpc = tonic::service::Routes::new(ExecutorServer::new(api.clone()));
-    // What is found nowhere is the port's business, of which this is a part.
+    // The server that merges this router provides the fallback.
     axum::Router::new()
         .route(PATH, axum::routing::post(over_http).with_state(api))
         .merge(grpc.into_axum_router().reset_fallback())
@@ -88,14 +90,14 @@ pub(crate) fn router(
 
 impl Api {
     fn caller(&self, headers: &HeaderMap, extensions: &Extensions) -> Result<Credentials, Failure> {
-        let (token, is_closed) = (bearer(headers), self.access.is_closed());
+        let (token, requires_authentication) = (bearer(headers), self.access.requires_authentication());
         let caller = extensions.get::<ConnectInfo<Caller>>();
-        let caller = caller.filter(|_| token.is_empty() || is_closed);
+        let caller = caller.filter(|_| token.is_empty() || requires_authentication);
         let Some(ConnectInfo(caller)) = caller else {
             return Ok(Credentials { token, container: None });
         };
         let tree = self.containerizer.tree();
-        if is_closed && caller.is_outside(tree, &self.networks) {
+        if requires_authentication && caller.is_outside(tree, &self.networks) {
             return Err(Failure::Outside);
         }
         let container = caller.container(tree, &self.networks);
@@ -122,7 +124,7 @@ impl Api {
     }
 }
 
-/// Adds a heartbeat wherever nothing was said for a while.
+/// Adds a heartbeat after each idle interval.
 fn with_heartbeats(received: mpsc::Receiver<Event>) -> impl Stream<Item = Event> {
     futures_util::stream::unfold(received, async |mut received| {
         let event = match tokio::time::timeout(HEARTBEAT, received.recv()).await {
@@ -136,7 +138,6 @@ fn with_heartbeats(received: mpsc::Receiver<Event>) -> impl Stream<Item = Event>
     })
 }
 
-/// Why a call is not carried out.
 enum Failure {
     Refused(Rejection),
     /// The caller is in no container.
@@ -153,7 +154,7 @@ impl From<Failure> for Status {
                 RejectionKind::Invalid => Status::invalid_argument(message),
             },
             Failure::Outside => Status::permission_denied(OUTSIDE),
-            Failure::Stopping => Status::unavailable("the agent stops"),
+            Failure::Stopping => Status::unavailable("the agent is stopping"),
         }
     }
 }
@@ -167,7 +168,7 @@ impl IntoResponse for Failure {
                 RejectionKind::Invalid => (StatusCode::BAD_REQUEST, message),
             },
             Failure::Outside => (StatusCode::FORBIDDEN, OUTSIDE.into()),
-            Failure::Stopping => (StatusCode::SERVICE_UNAVAILABLE, "the agent stops".into()),
+            Failure::Stopping => (StatusCode::SERVICE_UNAVAILABLE, "the agent is stopping".into()),
         };
         (status, message).into_response()
     }
@@ -194,7 +195,7 @@ impl Executor for Api {
     }
 }
 
-/// The token that a caller shows; empty where there is none.
+/// Returns the bearer token, or an empty string.
 fn bearer(headers: &HeaderMap) -> String {
     let shown = headers.get(header::AUTHORIZATION).and_then(|value| value.to_str().ok());
     let token = shown.and_then(|shown| shown.split_once(' '));
@@ -226,7 +227,7 @@ async fn answer(api: Api, request: Request) -> Result<Response, Response> {
     }
     let encoding = Encoding::of_answer(&head.headers).map_err(refused)?;
     let events = api.subscribe(caller, call).await.map_err(IntoResponse::into_response)?;
-    // Each record is an HTTP chunk of its own: some clients take one for the other.
+    // One HTTP chunk per record, because some clients assume that.
     let records = events.map(move |event| Ok::<_, Infallible>(recordio::encode(&encoding.encode(&event))));
     let kind = [(header::CONTENT_TYPE, encoding.media_type())];
     Ok((kind, Body::from_stream(records)).into_response())

@@ -1,4 +1,4 @@
-//! Other paths of the agent's pages, as clients of Mesos write them: below `/slave(1)`, and with the ending `.json`.
+//! Mesos-compatible path aliases: the prefix `/slave(1)` and the suffix `.json`.
 
 use axum::Router;
 use axum::extract::Request;
@@ -6,11 +6,11 @@ use axum::http::Uri;
 use axum::http::uri::PathAndQuery;
 use tower::util::MapRequest;
 
-/// How Mesos' agents call themselves; some clients write the parentheses by their numbers.
+/// The process name of a Mesos agent, plain and percent-encoded.
 const NAMES: [&str; 2] = ["/slave(1)", "/slave%281%29"];
 
-/// Answers requests for other paths, too.
-pub(crate) fn also(router: Router) -> Router {
+/// Wraps a router so that it also serves the aliases.
+pub(crate) fn with_aliases(router: Router) -> Router {
     Router::new().fallback_service(MapRequest::new(router.with_state(()), plain))
 }
 
@@ -21,7 +21,7 @@ fn plain(mut request: Request) -> Request {
     request
 }
 
-/// The path that a router knows; none if it is written so already.
+/// Returns the canonical URI, or `None` if it is canonical already.
 fn plain_uri(uri: &Uri) -> Option<Uri> {
     let path = uri.path();
     let below = NAMES.into_iter().find_map(|name| path.strip_prefix(name));

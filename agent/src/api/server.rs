@@ -1,21 +1,21 @@
-//! The agent's port: gRPC `AgentOperator`, the same calls over HTTP at `/api/v1`, the API of executors, and the pages that tools read.
+//! The agent's HTTP server: the gRPC service `AgentOperator`, the same calls at `/api/v1`, the executor API, and the
+//! JSON endpoints.
 //!
-//! Each page is also found where agents of Mesos have it: see `mesos_paths`. What everybody may ask for: `/health` and its like, and, of a
-//! container's processes, the calls of executors. For all else see `permit`. Requests that a foreign web page makes a browser send go no
-//! further.
+//! Each endpoint also has Mesos-compatible aliases (see `mesos_paths`). Health probes and executor calls skip operator
+//! authorization; for all else see `authorization`. Cross-site requests from browsers are rejected.
 
+mod authorization;
 mod calls;
 mod containers;
 mod files;
 mod health;
 mod metrics;
 mod nested_containers;
-mod permit;
 mod prometheus;
+mod revocation;
 mod state;
 mod streams;
 mod usage;
-mod watched;
 
 use std::sync::Arc;
 
@@ -30,38 +30,36 @@ use proffer_proto::api::agent_operator_server::AgentOperatorServer;
 use tokio::sync::{mpsc, oneshot};
 use tonic::Status;
 
-use permit::Permit;
+use authorization::CallerPermissions;
 
 use crate::api::executor_api;
-use crate::api::sessions::secret::Secret;
+use crate::api::sessions::agent_token::AgentToken;
 use crate::api::sessions::{Sessions, TaskInputs};
 use crate::auth::access::Access;
 use crate::auth::caller::Caller;
 use crate::core::Core;
 use crate::event::Event;
 use crate::launch::launcher::Launcher;
-use crate::monitor::usage::Meter;
+use crate::monitor::usage::UsageSampler;
 
-/// Answers the operator's calls.
+/// The state shared by the operator API's handlers.
 #[derive(Clone)]
 pub(crate) struct Api {
     pub(crate) launcher: Arc<Launcher>,
     pub(crate) events: mpsc::Sender<Event>,
     pub(crate) sessions: Arc<Sessions>,
     pub(crate) inputs: Arc<TaskInputs>,
-    /// When the agent was started, in seconds since 1970.
+    /// The agent's start time, in seconds since the Unix epoch.
     pub(crate) started: f64,
-    /// The names under which browsers may reach this port.
+    /// The allowed `Host` names.
     pub(crate) hosts: Hosts,
-    /// What callers need for what goes on inside containers, if they have no pass.
-    pub(crate) secret: Secret,
-    /// Who may call.
+    /// The agent's token, which callers without a scoped token need for exec and attach.
+    pub(crate) secret: AgentToken,
+    /// The cluster's access policy.
     pub(crate) access: Access,
-    /// What measures the containers.
-    pub(crate) meter: Meter,
+    pub(crate) meter: UsageSampler,
 }
 
-/// The routes of the port.
 pub(crate) fn router(api: Api, executor_api: axum::Router) -> axum::Router {
     let grpc = tonic::service::Routes::new(AgentOperatorServer::new(api.clone()));
     let pages = axum::Router::new()
@@ -94,7 +92,7 @@ pub(crate) fn router(api: Api, executor_api: axum::Router) -> axum::Router {
         .layer(axum::middleware::from_fn_with_state(api, guard))
 }
 
-/// Keeps foreign web pages out, and finds out what the caller may do.
+/// Middleware that rejects cross-site requests and authenticates the caller.
 async fn guard(
     State(api): State<Api>,
     ConnectInfo(caller): ConnectInfo<Caller>,
@@ -105,21 +103,21 @@ async fn guard(
         return refused(refusal);
     }
     let path = request.uri().path();
-    // Load balancers and systemd have no credential. Containers have no business with the other two.
+    // Load balancers and systemd have no credential. Containers get only `/health`.
     let is_open = path == "/health"
         || matches!(path, "/livez" | "/readyz")
             && !caller.is_contained(api.launcher.containerizer.tree(), &api.launcher.networks);
     if is_open || executor_api::is_own(path) {
         return next.run(request).await;
     }
-    let permit = Permit::find(&api, &caller, request.headers());
+    let permit = CallerPermissions::find(&api, &caller, request.headers());
     let permit = permit.and_then(|permit| permit.check_page(&request).map(|()| permit));
     match permit {
         Ok(permit) => {
             let removal = permit.caller().map(|caller| api.access.removal(caller));
             request.extensions_mut().insert(permit);
             match removal {
-                Some(removal) => watched::run(next.run(request), removal).await,
+                Some(removal) => revocation::run(next.run(request), removal).await,
                 None => next.run(request).await,
             }
         }
@@ -128,7 +126,7 @@ async fn guard(
     }
 }
 
-/// Without it gRPC's own answer would be given for every path, with status 200.
+/// The fallback. Without it, gRPC's fallback would answer every path with status 200.
 async fn unknown(uri: Uri, headers: HeaderMap) -> Response {
     let path = uri.path();
     if is_grpc(&headers) {
@@ -165,7 +163,7 @@ fn http_status(code: tonic::Code) -> StatusCode {
 }
 
 impl Api {
-    /// Looks at the core between two steps.
+    /// Runs a function on the core, between two steps.
     async fn inspect<T: Send + 'static>(&self, look: impl FnOnce(&Core) -> T + Send + 'static) -> Result<T, Status> {
         let (answer, answered) = oneshot::channel();
         let event = Event::Inspect(Box::new(move |core| drop(answer.send(look(core)))));

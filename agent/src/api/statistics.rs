@@ -1,4 +1,4 @@
-//! Shows what a container uses by the names of the v1 API.
+//! Conversion of container usage to the v1 API's `ResourceStatistics`.
 
 use std::collections::BTreeMap;
 
@@ -9,7 +9,7 @@ use proffer_units::unix_time;
 
 use crate::spec::{Pressure, Usage};
 
-/// The figures of a container that asked for `resources`, with these limits, now.
+/// Builds the statistics of a container with these requests and limits.
 pub(crate) fn of(
     resources: &[v1::Resource],
     limits: &BTreeMap<String, v1::value::Scalar>,
@@ -58,7 +58,7 @@ pub(crate) fn of(
     }
 }
 
-/// Of all devices together.
+/// Returns the I/O totals over all devices.
 fn disks(usage: &Usage) -> Option<blkio::Statistics> {
     let values = |read: Option<u64>, written: Option<u64>| {
         let both = [(Operation::Read, read), (Operation::Write, written)];

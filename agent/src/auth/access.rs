@@ -1,7 +1,7 @@
-//! Who may call the agent's port, as the masters last said.
+//! The cluster's access policy, as last received from the masters.
 //!
-//! An agent that was told that its cluster is closed remembers it: also one that is started while no master answers lets no stranger in.
-//! Passes end by the masters' clock, not by this host's, which may be wrong.
+//! The policy is stored on disk, so an agent that starts while no master responds still requires authentication. Scoped
+//! tokens expire by the masters' clock, because this host's may be wrong.
 
 use std::io;
 use std::path::PathBuf;
@@ -17,10 +17,10 @@ use proffer_units::unix_time;
 use rustls::ServerConfig;
 use tokio::sync::broadcast;
 
-/// Removals that whoever watches for one may be behind. One that has missed some takes his caller for removed.
+/// The capacity of the revocation channel. A subscriber that lags behind treats its caller as revoked.
 const REMOVALS_MAX: usize = 64;
 
-/// Cheap to clone; the clones share what they know.
+/// A cheaply cloneable handle to the policy.
 #[derive(Debug, Clone)]
 pub(crate) struct Access(Arc<Inner>);
 
@@ -28,11 +28,11 @@ pub(crate) struct Access(Arc<Inner>);
 struct Inner {
     file: PathBuf,
     certificate: Mutex<Option<Arc<Certificate>>>,
-    told: Mutex<Told>,
+    policy: Mutex<ReceivedPolicy>,
     removed: broadcast::Sender<Arc<[String]>>,
 }
 
-/// What the agent answers with over TLS, and checks passes with.
+/// The TLS settings and the token verifier of the agent's certificate.
 #[derive(Debug)]
 struct Certificate {
     settings: Arc<ServerConfig>,
@@ -40,17 +40,17 @@ struct Certificate {
 }
 
 #[derive(Debug, Default)]
-struct Told {
+struct ReceivedPolicy {
     access: link::Access,
-    /// The masters' time, and when it was heard.
+    /// The masters' time, and when it was received.
     time: Option<(Instant, i64)>,
 }
 
 impl Access {
-    /// Reads what the masters said before the agent was started.
+    /// Loads the stored policy.
     ///
     /// # Errors
-    /// The file cannot be read, or holds something else.
+    /// The file is unreadable or invalid.
     pub(crate) fn open(file: PathBuf) -> io::Result<Self> {
         let access = match std::fs::read(&file) {
             Ok(bytes) => link::Access::decode_from(&bytes)?,
@@ -61,12 +61,12 @@ impl Access {
         Ok(Self(Arc::new(Inner {
             file,
             certificate: Mutex::default(),
-            told: Mutex::new(Told { access, time: None }),
+            policy: Mutex::new(ReceivedPolicy { access, time: None }),
             removed,
         })))
     }
 
-    /// The agent has this certificate.
+    /// Installs the agent's certificate.
     pub(crate) fn certify(&self, credential: &Credential) {
         if let Some(inspector) = ScopedTokenVerifier::new(credential) {
             let settings = server::of_agent(credential);
@@ -74,71 +74,72 @@ impl Access {
         }
     }
 
-    /// The settings of TLS, as soon as there is a certificate.
+    /// Returns the TLS settings, once there is a certificate.
     pub(crate) fn tls(&self) -> Option<Arc<ServerConfig>> {
         let certificate = self.0.certificate.lock().clone();
         certificate.map(|certificate| Arc::clone(&certificate.settings))
     }
 
-    /// The master tells who may call. When this returns, the agent will know it after a restart, too.
-    pub(crate) async fn tell(&self, mut access: link::Access) {
-        self.hear_time(access.now_ms);
+    /// Applies a policy from the master, and stores it before returning.
+    pub(crate) async fn update(&self, mut access: link::Access) {
+        self.set_master_time(access.now_ms);
         let removed: Arc<[String]> = std::mem::take(&mut access.removed).into();
         access.now_ms = 0;
         let is_news = {
-            let mut told = self.0.told.lock();
-            let is_news = told.access != access;
-            told.access = access.clone();
+            let mut policy = self.0.policy.lock();
+            let is_news = policy.access != access;
+            policy.access = access.clone();
             is_news
         };
         if !removed.is_empty() {
-            // Nobody need watch.
+            // Fails only if there is no subscriber.
             let _ = self.0.removed.send(removed);
         }
         if !is_news {
             return;
         }
-        tracing::info!(closed = access.closed, "heard who may call this agent");
+        tracing::info!(closed = access.closed, "received the access policy");
         let file = self.0.file.clone();
         let written = tokio::task::spawn_blocking(move || write_private(&file, access.encoded())).await;
         if let Ok(Err(error)) = written {
             let path = self.0.file.display();
-            tracing::warn!(%error, %path, "cannot remember who may call this agent: after a restart everybody may until a master answers");
+            tracing::warn!(%error, %path, "failed to store the access policy: after a restart, the agent may accept unauthenticated callers \
+             until a master responds");
         }
     }
 
-    /// The master's time, in milliseconds since 1970.
-    pub(crate) fn hear_time(&self, now_ms: i64) {
-        self.0.told.lock().time = Some((Instant::now(), now_ms));
+    /// Records the master's time, in milliseconds since the Unix epoch.
+    pub(crate) fn set_master_time(&self, now_ms: i64) {
+        self.0.policy.lock().time = Some((Instant::now(), now_ms));
     }
 
-    /// Whether every caller needs a credential.
-    pub(crate) fn is_closed(&self) -> bool {
-        self.0.told.lock().access.closed
+    /// Returns true if every caller needs a credential.
+    pub(crate) fn requires_authentication(&self) -> bool {
+        self.0.policy.lock().access.closed
     }
 
-    /// What a pass allows.
+    /// Verifies a scoped token.
     ///
     /// # Errors
-    /// Why it allows nothing.
+    /// The token is invalid or expired.
     pub(crate) fn pass(&self, text: &str) -> Result<ScopedToken, ScopedTokenError> {
         let certificate = self.0.certificate.lock().clone().ok_or(ScopedTokenError::Unknown)?;
-        let now_ms = self.0.told.lock().now_ms();
+        let now_ms = self.0.policy.lock().now_ms();
         certificate.inspector.check(text, now_ms)
     }
 
-    /// Whether a token is that of a program which may read figures, and nothing else.
-    pub(crate) fn reads_figures(&self, text: &str) -> bool {
+    /// Returns true for a valid token that may read only metrics.
+    pub(crate) fn is_metrics_token(&self, text: &str) -> bool {
         let Ok(token) = text.parse::<Token>() else { return false };
-        let told = self.0.told.lock();
-        let known = told.access.figures.iter().find(|known| known.id == token.id);
+        let policy = self.0.policy.lock();
+        let known = policy.access.figures.iter().find(|known| known.id == token.id);
         known.is_some_and(|known| {
-            let is_over = known.ends_ms.is_some_and(|end| end <= told.now_ms());
+            let is_over = known.ends_ms.is_some_and(|end| end <= policy.now_ms());
             !is_over && token.secret().has_hash(&known.sha256)
         })
     }
 
-    /// Waits until a caller is removed from the cluster.
+    /// Waits until a principal's credentials are revoked.
     pub(crate) fn removal(&self, caller: &str) -> impl Future<Output = ()> + Send + use<> {
         let (mut removed, caller) = (self.0.removed.subscribe(), caller.to_owned());
         async move {
@@ -154,8 +155,8 @@ impl Access {
     }
 }
 
-impl Told {
-    /// By the masters' clock; by this host's until a master has told the time.
+impl ReceivedPolicy {
+    /// Returns the masters' time, or the local time until a master has sent it.
     fn now_ms(&self) -> i64 {
         match self.time {
             Some((heard, then)) => then.saturating_add(unix_time::milliseconds(heard.elapsed())),
@@ -178,28 +179,28 @@ mod tests {
     }
 
     fn own_time_ms() -> i64 {
-        Told::default().now_ms()
+        ReceivedPolicy::default().now_ms()
     }
 
     #[tokio::test]
     async fn a_closed_cluster_is_remembered() {
         let directory = tempfile::tempdir().unwrap();
         let access = open(&directory);
-        assert!(!access.is_closed());
+        assert!(!access.requires_authentication());
         let closed = link::Access {
             closed: true,
             now_ms: own_time_ms(),
             ..link::Access::default()
         };
-        access.tell(closed.clone()).await;
-        assert!(access.is_closed() && open(&directory).is_closed());
+        access.update(closed.clone()).await;
+        assert!(access.requires_authentication() && open(&directory).requires_authentication());
         access
-            .tell(link::Access {
+            .update(link::Access {
                 closed: false,
                 ..closed
             })
             .await;
-        assert!(!open(&directory).is_closed());
+        assert!(!open(&directory).requires_authentication());
     }
 
     #[tokio::test]
@@ -230,7 +231,7 @@ mod tests {
         access.certify(&authority.issue_credential(&machine));
         for ahead in [0, HOUR_MS, -HOUR_MS] {
             let masters_ms = own_time_ms() + ahead;
-            access.hear_time(masters_ms);
+            access.set_master_time(masters_ms);
             assert!(access.pass(&pass(masters_ms + 60_000)).is_ok());
             assert_eq!(access.pass(&pass(masters_ms)), Err(ScopedTokenError::Ended));
         }
@@ -250,16 +251,16 @@ mod tests {
         };
         let access = open(&directory);
         let now_ms = own_time_ms();
-        let told = link::Access {
+        let policy = link::Access {
             closed: true,
             now_ms,
             figures: vec![known(&valid, None), known(&ended, Some(now_ms))],
             removed: Vec::new(),
         };
-        access.tell(told).await;
-        assert!(access.reads_figures(&valid.to_string()));
+        access.update(policy).await;
+        assert!(access.is_metrics_token(&valid.to_string()));
         for other in [ended, token(b"1"), token(b"3")] {
-            assert!(!access.reads_figures(&other.to_string()));
+            assert!(!access.is_metrics_token(&other.to_string()));
         }
     }
 
@@ -270,7 +271,7 @@ mod tests {
         let (mut anna, mut bert) = (Box::pin(access.removal("anna")), Box::pin(access.removal("bert")));
         let removed = vec!["anna".to_owned()];
         access
-            .tell(link::Access {
+            .update(link::Access {
                 removed,
                 ..link::Access::default()
             })

@@ -1,9 +1,9 @@
-//! Who calls: a process of one of the agent's containers, or somebody else.
+//! The origin of a caller: one of the agent's containers, or outside them.
 //!
-//! Most containers share the host's network, so that a caller's address does not tell. The kernel knows the cgroup in which each socket
-//! was made, however it was handed on since: whoever connects from this host is looked up there. One with a network of its own is known
-//! by its address. Of a caller on the executors' socket the kernel knows the process, whose cgroup is read at once. A caller of whom it
-//! cannot be said counts as contained.
+//! Most containers share the host network, so an address does not identify them. A local TCP caller is looked up by the
+//! cgroup in which its socket was created, which holds even if the socket was passed on. A container with its own
+//! network is identified by its address, and a caller on the executor socket by its process's cgroup. A caller of
+//! unknown origin is treated as being in a container.
 
 use std::net::SocketAddr;
 use std::os::fd::AsRawFd;
@@ -17,30 +17,29 @@ use crate::auth::listener::Connection;
 use crate::container::cgroups::Hierarchy;
 use crate::spec::ContainerId;
 
-/// The other end of a connection.
+/// The peer of a connection.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Caller {
     /// Its address, and the agent's.
     addresses: Option<(SocketAddr, SocketAddr)>,
-    /// In the unified tree, where it calls on the executors' socket.
+    /// Its v2 cgroup, if it calls on the executor socket.
     cgroup: Option<String>,
     is_encrypted: bool,
-    place: Arc<OnceLock<Place>>,
+    origin: Arc<OnceLock<CallerOrigin>>,
 }
 
-/// Where a caller's socket was made.
+/// Where a caller's socket was created.
 #[derive(Clone, Debug, PartialEq, Eq)]
-enum Place {
-    /// On another host, or on this one in none of the containers.
+enum CallerOrigin {
+    /// On another host, or on this one outside all containers.
     Outside,
-    /// By the program of this container, or by what it started. A program that entered the container has a cgroup of its own there.
+    /// In this container. An exec'd program has its own cgroup and so a different ID.
     Container(ContainerId),
-    /// Nobody knows.
     Unknown,
 }
 
 impl Caller {
-    /// Of a connection to the agent's port.
+    /// Identifies the peer of a connection to the agent's port.
     pub(crate) fn at_port(connection: &Connection, address: SocketAddr) -> Self {
         let own = connection.local_addr();
         Caller {
@@ -50,10 +49,10 @@ impl Caller {
         }
     }
 
-    /// Of a connection to the executors' socket.
+    /// Identifies the peer of a connection to the executor socket.
     pub(crate) fn at_socket(stream: &UnixStream) -> Self {
         let process = stream.peer_cred().ok().and_then(|peer| peer.pid());
-        // Before the process can end, and another have its number.
+        // Read at once, before the pid can be reused.
         let cgroup =
             process.and_then(|process| cgroup_of(&std::fs::read_to_string(format!("/proc/{process}/cgroup")).ok()?));
         Caller {
@@ -62,96 +61,96 @@ impl Caller {
         }
     }
 
-    /// Whether it is in a container of this tree's, or may be.
+    /// Returns true if it is, or may be, in one of the agent's containers.
     pub(crate) fn is_contained(&self, tree: Option<&Hierarchy>, networks: &Networks) -> bool {
-        *self.place(tree, networks) != Place::Outside
+        *self.locate(tree, networks) != CallerOrigin::Outside
     }
 
-    /// Whether others on the way can read what is said.
+    /// Returns true if the connection uses TLS.
     pub(crate) fn is_encrypted(&self) -> bool {
         self.is_encrypted
     }
 
-    /// Whether it is on this machine, in a container or not.
-    pub(crate) fn is_near(&self, tree: Option<&Hierarchy>, networks: &Networks) -> bool {
+    /// Returns true if it is on this machine, in a container or not.
+    pub(crate) fn is_on_this_host(&self, tree: Option<&Hierarchy>, networks: &Networks) -> bool {
         self.addresses.is_none_or(|(caller, _)| is_local(caller)) || self.is_contained(tree, networks)
     }
 
-    /// Whether it is sure that it is in no container of this tree's.
+    /// Returns true if it is certainly outside the agent's containers.
     pub(crate) fn is_outside(&self, tree: Option<&Hierarchy>, networks: &Networks) -> bool {
-        *self.place(tree, networks) == Place::Outside
+        *self.locate(tree, networks) == CallerOrigin::Outside
     }
 
-    /// The container whose program calls, if that is sure.
+    /// Returns the caller's container, if that is certain.
     pub(crate) fn container(&self, tree: Option<&Hierarchy>, networks: &Networks) -> Option<ContainerId> {
-        match self.place(tree, networks) {
-            Place::Container(id) => Some(id.clone()),
+        match self.locate(tree, networks) {
+            CallerOrigin::Container(id) => Some(id.clone()),
             _ => None,
         }
     }
 
-    /// The kernel is asked once for a connection.
-    fn place(&self, tree: Option<&Hierarchy>, networks: &Networks) -> &Place {
-        self.place.get_or_init(|| {
+    /// Queries the kernel once per connection.
+    fn locate(&self, tree: Option<&Hierarchy>, networks: &Networks) -> &CallerOrigin {
+        self.origin.get_or_init(|| {
             if let (Some(cgroup), Some(tree)) = (&self.cgroup, tree) {
-                return place_of(&tree.mounted(cgroup), tree.root());
+                return classify_cgroup(&tree.mounted(cgroup), tree.root());
             }
             let Some((caller, own)) = self.addresses else {
-                return Place::Unknown;
+                return CallerOrigin::Unknown;
             };
             match networks.origin(caller.ip()) {
-                Origin::Container(id) => Place::Container(ContainerId(id)),
-                Origin::Somebody => Place::Unknown,
-                Origin::Elsewhere if is_local(caller) => place(caller, own, tree),
-                Origin::Elsewhere => Place::Outside,
+                Origin::Container(id) => CallerOrigin::Container(ContainerId(id)),
+                Origin::Somebody => CallerOrigin::Unknown,
+                Origin::Elsewhere if is_local(caller) => locate(caller, own, tree),
+                Origin::Elsewhere => CallerOrigin::Outside,
             }
         })
     }
 }
 
-/// Whether an address is one of this host's: nobody binds to another's.
+/// Returns true if the address belongs to this host, which a successful bind proves.
 fn is_local(address: SocketAddr) -> bool {
     address.ip().is_loopback() || std::net::UdpSocket::bind(SocketAddr::new(address.ip(), 0)).is_ok()
 }
 
-/// Whether it is sure that the socket at one end of a local connection was made in none of the containers.
+/// Returns true if the `caller` end of a local connection was certainly created outside the agent's containers.
 pub(crate) fn is_outside(caller: SocketAddr, own: SocketAddr, tree: Option<&Hierarchy>) -> bool {
-    place(caller, own, tree) == Place::Outside
+    locate(caller, own, tree) == CallerOrigin::Outside
 }
 
-/// Where the socket at one end of a local connection was made.
-fn place(caller: SocketAddr, own: SocketAddr, tree: Option<&Hierarchy>) -> Place {
-    let Some(tree) = tree else { return Place::Unknown };
+/// Looks up where the `caller` end of a local connection was created.
+fn locate(caller: SocketAddr, own: SocketAddr, tree: Option<&Hierarchy>) -> CallerOrigin {
+    let Some(tree) = tree else { return CallerOrigin::Unknown };
     let found = proffer_network::socket_cgroup(caller, own).and_then(|id| {
         let cgroup = proffer_shim::cgroup::open(tree.directory(), id)?;
         std::fs::read_link(format!("/proc/self/fd/{}", cgroup.as_raw_fd()))
     });
     match found {
-        Ok(path) => place_of(&path, tree.root()),
+        Ok(path) => classify_cgroup(&path, tree.root()),
         Err(error) => {
-            tracing::debug!(%caller, %error, "a local caller's cgroup is not known");
-            Place::Unknown
+            tracing::debug!(%caller, %error, "failed to find a local caller's cgroup");
+            CallerOrigin::Unknown
         }
     }
 }
 
-/// The place of a cgroup, where those of the containers are below `root`.
-fn place_of(cgroup: &Path, root: &Path) -> Place {
+/// Classifies a cgroup. Those of containers are under `root`.
+fn classify_cgroup(cgroup: &Path, root: &Path) -> CallerOrigin {
     match cgroup.strip_prefix(root) {
-        Ok(below) => ContainerId::from_cgroup(below).map_or(Place::Unknown, Place::Container),
-        Err(_) if cgroup.starts_with("/") => Place::Outside,
-        Err(_) => Place::Unknown,
+        Ok(below) => ContainerId::from_cgroup(below).map_or(CallerOrigin::Unknown, CallerOrigin::Container),
+        Err(_) if cgroup.starts_with("/") => CallerOrigin::Outside,
+        Err(_) => CallerOrigin::Unknown,
     }
 }
 
-/// The path in the unified tree, of what the kernel tells of a process: cgroups(7).
+/// Extracts the v2 path from `/proc/<pid>/cgroup` (cgroups(7)).
 fn cgroup_of(text: &str) -> Option<String> {
     text.lines()
         .find_map(|line| line.strip_prefix("0::"))
         .map(str::to_owned)
 }
 
-/// An IPv4 address is the same in both kinds of sockets.
+/// Converts an IPv4-mapped IPv6 address to IPv4.
 fn unmapped(address: SocketAddr) -> SocketAddr {
     match address {
         SocketAddr::V6(six) => match six.ip().to_ipv4_mapped() {
@@ -208,17 +207,20 @@ mod tests {
 
     #[test]
     fn only_a_containers_own_cgroup_is_the_container() {
-        let place = |path: &str| place_of(Path::new(path), Path::new("/sys/fs/cgroup/proffer/agent"));
-        let container = |id: &str| Place::Container(ContainerId(id.into()));
-        assert_eq!(place("/sys/fs/cgroup/proffer/agent/one"), container("one"));
-        assert_eq!(place("/sys/fs/cgroup/proffer/agent/pod/task"), container("pod.task"));
+        let locate = |path: &str| classify_cgroup(Path::new(path), Path::new("/sys/fs/cgroup/proffer/agent"));
+        let container = |id: &str| CallerOrigin::Container(ContainerId(id.into()));
+        assert_eq!(locate("/sys/fs/cgroup/proffer/agent/one"), container("one"));
+        assert_eq!(locate("/sys/fs/cgroup/proffer/agent/pod/task"), container("pod.task"));
         assert_eq!(
-            place("/sys/fs/cgroup/proffer/agent/one/enter-1"),
+            locate("/sys/fs/cgroup/proffer/agent/one/enter-1"),
             container("one.enter-1")
         );
-        assert_eq!(place("/sys/fs/cgroup/proffer/agent/one (deleted)"), Place::Unknown);
-        assert_eq!(place("/sys/fs/cgroup/proffer/agent"), Place::Unknown);
-        assert_eq!(place("/sys/fs/cgroup/proffer/agent-2/one"), Place::Outside);
-        assert_eq!(place("(unreachable)/x"), Place::Unknown);
+        assert_eq!(
+            locate("/sys/fs/cgroup/proffer/agent/one (deleted)"),
+            CallerOrigin::Unknown
+        );
+        assert_eq!(locate("/sys/fs/cgroup/proffer/agent"), CallerOrigin::Unknown);
+        assert_eq!(locate("/sys/fs/cgroup/proffer/agent-2/one"), CallerOrigin::Outside);
+        assert_eq!(locate("(unreachable)/x"), CallerOrigin::Unknown);
     }
 }

@@ -1,6 +1,6 @@
-//! The agent's port: TLS and what is not encrypted, on one. The first byte tells which it is.
+//! The agent's listener, which serves TLS and plaintext on one port and tells them apart by the first byte.
 //!
-//! Handshakes take place beside each other, so that nobody waits for a peer that says nothing.
+//! Handshakes run concurrently, so a silent peer blocks no other.
 
 use std::io;
 use std::net::SocketAddr;
@@ -19,35 +19,34 @@ use tokio_rustls::server::TlsStream;
 
 use crate::auth::access::Access;
 
-/// A peer that has not said its first byte, or has not finished the handshake of TLS, by then is disconnected.
-const SPEAKS_WITHIN: Duration = Duration::from_secs(5);
-/// Connections that are ready, and wait for the server.
+/// The timeout for the first byte and the TLS handshake.
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
+/// The number of established connections that may wait for the server.
 const READY_MAX: usize = 64;
 
-/// Connections of the port that are ready for requests.
+/// A listener that yields connections after their handshake.
 #[derive(Debug)]
-pub(crate) struct Port {
+pub(crate) struct DualListener {
     address: SocketAddr,
     ready: mpsc::Receiver<(Connection, SocketAddr)>,
 }
 
-/// A connection of the port.
 #[derive(Debug)]
 pub(crate) enum Connection {
     Plain(TcpStream),
     Encrypted(Box<TlsStream<TcpStream>>),
 }
 
-impl Port {
-    /// Serves TLS as soon as the agent has a certificate. It ends with what this returns.
+impl DualListener {
+    /// Starts accepting connections, until the result is dropped. TLS is served once the agent has a certificate.
     ///
     /// # Errors
-    /// The address listened on cannot be learnt.
+    /// The local address is unavailable.
     pub(crate) fn open(listener: TcpListener, access: Access) -> io::Result<Self> {
         let address = listener.local_addr()?;
         let (served, ready) = mpsc::channel(READY_MAX);
         tokio::spawn(accept(listener, access, served));
-        Ok(Port { address, ready })
+        Ok(DualListener { address, ready })
     }
 }
 
@@ -61,41 +60,41 @@ async fn accept(mut listener: TcpListener, access: Access, served: mpsc::Sender<
         let (access, served, mut place) = (access.clone(), served.clone(), pending_connections.enter(address.ip()));
         tokio::spawn(async move {
             let opened = tokio::select! {
-                opened = tokio::time::timeout(SPEAKS_WITHIN, open(stream, &access)) => opened,
+                opened = tokio::time::timeout(HANDSHAKE_TIMEOUT, open(stream, &access)) => opened,
                 () = place.lost() => return,
             };
             drop(place);
             match opened {
-                // Where nobody serves any more, the connection ends.
+                // If the server has stopped, this closes the connection.
                 Ok(Ok(connection)) => drop(served.send((connection, address)).await),
                 Ok(Err(error)) => tracing::debug!(%error, %address, "a connection broke before the first request"),
-                Err(_) => tracing::debug!(%address, "a connection that says nothing is closed"),
+                Err(_) => tracing::debug!(%address, "closed a connection that sent nothing"),
             }
         });
     }
 }
 
 async fn open(stream: TcpStream, access: &Access) -> io::Result<Connection> {
-    // Nagle's algorithm and delayed acknowledgements together cost small answers 40 ms.
+    // Nagle's algorithm and delayed ACKs together would delay small responses by 40 ms.
     stream.set_nodelay(true)?;
     match access.tls() {
         Some(settings) if first_byte::is_tls(&stream).await? => {
             let stream = TlsAcceptor::from(settings).accept(stream).await?;
             Ok(Connection::Encrypted(Box::new(stream)))
         }
-        // Whoever speaks TLS where there is none is told so by an error of HTTP.
+        // A TLS client gets an HTTP error if there is no certificate.
         _ => Ok(Connection::Plain(stream)),
     }
 }
 
-impl Listener for Port {
+impl Listener for DualListener {
     type Io = Connection;
     type Addr = SocketAddr;
 
     async fn accept(&mut self) -> (Connection, SocketAddr) {
         match self.ready.recv().await {
             Some(ready) => ready,
-            // The runtime ends.
+            // The runtime is shutting down.
             None => std::future::pending().await,
         }
     }
@@ -106,12 +105,10 @@ impl Listener for Port {
 }
 
 impl Connection {
-    /// Whether others on the way can read what is said.
     pub(crate) fn is_encrypted(&self) -> bool {
         matches!(self, Connection::Encrypted(_))
     }
 
-    /// The agent's end of it.
     pub(crate) fn local_addr(&self) -> io::Result<SocketAddr> {
         match self {
             Connection::Plain(stream) => stream.local_addr(),

@@ -1,15 +1,15 @@
-//! The IP address at which others reach this host, and so its tasks.
+//! Detection of the IP address at which others reach this host and its tasks.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
 
-/// Addresses for documentation (RFC 5737, RFC 3849): the way there is the way to any other network.
+/// Documentation addresses (RFC 5737, RFC 3849), which select the default route.
 const ELSEWHERE: [IpAddr; 2] = [
     IpAddr::V4(Ipv4Addr::new(192, 0, 2, 1)),
     IpAddr::V6(Ipv6Addr::new(0x2001, 0xdb8, 0, 0, 0, 0, 0, 1)),
 ];
 
-/// The first of the names that is an address, or else the one that is listened on. An agent that listens on all has the address from
-/// which it reaches its masters, or other networks.
+/// Returns the first name that is an IP address, or else the listening address. For a wildcard, returns the source
+/// address of the route to the masters, or of the default route.
 pub(super) fn of_host(names: [Option<&str>; 2], listen: IpAddr, masters: &[String]) -> IpAddr {
     let mut named = names.into_iter().flatten();
     let named = named.find_map(|name| name.trim_matches(['[', ']']).parse().ok());
@@ -23,7 +23,7 @@ pub(super) fn of_host(names: [Option<&str>; 2], listen: IpAddr, masters: &[Strin
     found.unwrap_or(Ipv4Addr::LOCALHOST.into())
 }
 
-/// The address from which packets would go there. None is sent.
+/// Returns the source address of the route to `other`. Sends no packet.
 fn address_towards(other: SocketAddr) -> Option<IpAddr> {
     let any: IpAddr = match other {
         SocketAddr::V4(_) => Ipv4Addr::UNSPECIFIED.into(),
@@ -46,7 +46,7 @@ mod tests {
         assert_eq!(address([Some("192.0.2.9"), Some("node1")], listen), "192.0.2.9");
         assert_eq!(address([None, Some("[2001:db8::7]")], listen), "2001:db8::7");
         assert_eq!(address([Some("node1.example.org"), Some("node1")], listen), "10.0.0.7");
-        // Whatever this host has.
+        // Depends on the host.
         let found = of_host(
             [None, Some("node1")],
             Ipv4Addr::UNSPECIFIED.into(),

@@ -1,4 +1,4 @@
-//! Detects the resources that the operator does not name.
+//! Auto-detection of the resources that the operator does not specify.
 
 use std::io;
 use std::path::Path;
@@ -6,43 +6,43 @@ use std::time::Duration;
 
 use proffer_proto::v1;
 
-use super::{Error, text};
+use super::{Error, syntax};
 use crate::storage::checkpoint::layout::Layout;
 use crate::storage::disk::du;
 
-/// Ports that no host uses for itself by default: below the ephemeral range of Linux.
+/// The default ports, below Linux's ephemeral range.
 const PORTS: (u64, u64) = (31_000, 31_999);
 
-/// How long the files of an agent may be counted that ran before this was remembered.
+/// The timeout for measuring a work directory that has no `disk-of-others` file yet.
 const MEASURE_MAX: Duration = Duration::from_secs(3);
 
-/// Adds those of cpus, mem, disk and ports that are missing; whether disk was.
+/// Adds any of cpus, mem, disk and ports that is missing. Returns true if disk was.
 pub(super) fn fill(resources: &mut Vec<v1::Resource>, work_dir: &Path) -> Result<bool, Error> {
     let missing = |resources: &[v1::Resource], name: &str| resources.iter().all(|resource| resource.name != name);
     if missing(resources, "cpus") {
         let cpus = std::thread::available_parallelism()
-            .map_err(|error| Error::new("resources", format!("cpus cannot be detected ({error}): name them")))?;
-        resources.push(text::scalar("cpus", cpus.get() as f64));
+            .map_err(|error| Error::new("resources", format!("failed to detect cpus ({error}): specify them")))?;
+        resources.push(syntax::scalar("cpus", cpus.get() as f64));
     }
     if missing(resources, "mem") {
         let total = memory_mebibytes()
-            .ok_or_else(|| Error::new("resources", "mem cannot be detected from /proc/meminfo: name it"))?;
-        resources.push(text::scalar("mem", less_reserve(total, 1024) as f64));
+            .ok_or_else(|| Error::new("resources", "failed to detect mem from /proc/meminfo: specify it"))?;
+        resources.push(syntax::scalar("mem", less_reserve(total, 1024) as f64));
     }
     let is_disk_missing = missing(resources, "disk");
     if is_disk_missing {
         let disk = disk_mebibytes(&Layout::new(work_dir))
-            .map_err(|error| Error::new("resources", format!("disk cannot be detected ({error}): name it")))?;
-        resources.push(text::scalar("disk", disk as f64));
+            .map_err(|error| Error::new("resources", format!("failed to detect disk ({error}): specify it")))?;
+        resources.push(syntax::scalar("disk", disk as f64));
     }
     if missing(resources, "ports") {
-        resources.push(text::range("ports", PORTS.0, PORTS.1));
+        resources.push(syntax::range("ports", PORTS.0, PORTS.1));
     }
     Ok(is_disk_missing)
 }
 
-/// What is free when the agent first starts. From then on what others took at that time is known, so that an agent that is started again
-/// offers the same, whatever its tasks have written.
+/// Returns the space that was free at the agent's first start. The space that others used then is stored, so a
+/// restarted agent offers the same amount whatever its tasks have written.
 fn disk_mebibytes(layout: &Layout) -> io::Result<u64> {
     let status = rustix::fs::statvfs(layout.work_dir())?;
     let mebibytes = |blocks: u64| (blocks * status.f_frsize) >> 20;
@@ -54,7 +54,7 @@ fn disk_mebibytes(layout: &Layout) -> io::Result<u64> {
             let (own_bytes, is_all) = du::measure_within(layout.work_dir(), MEASURE_MAX)?;
             let others = size.saturating_sub(free).saturating_sub(own_bytes >> 20);
             if is_all && let Err(error) = std::fs::write(layout.disk_of_others(), others.to_string()) {
-                tracing::warn!(%error, "cannot save how much of the disk others use");
+                tracing::warn!(%error, "failed to save how much of the disk other programs use");
             }
             others
         }
@@ -62,7 +62,7 @@ fn disk_mebibytes(layout: &Layout) -> io::Result<u64> {
     Ok(less_reserve(size.saturating_sub(others), 5 * 1024))
 }
 
-/// Leaves something for the host itself: the reserve, or half where that is less.
+/// Subtracts a reserve for the host, but at most half.
 fn less_reserve(total: u64, reserve: u64) -> u64 {
     total.saturating_sub(reserve).max(total / 2)
 }

@@ -1,20 +1,21 @@
-//! The devices that are handed out, and how much may be read from and written to disks.
+//! The flags `--devices` and `--io-max`, and GPU detection.
 
 use std::os::unix::fs::{FileTypeExt, MetadataExt};
 use std::path::{Path, PathBuf};
 
 use proffer_proto::v1;
 
-use super::{Error, text};
+use super::{Error, syntax};
 use crate::spec::{DeviceUnit, IoMax};
 
 const GPUS: &str = "gpus";
-/// What every NVIDIA GPU needs besides its own node.
+/// The nodes that every NVIDIA GPU needs besides its own.
 const NVIDIA_SHARED: [&str; 4] = ["nvidiactl", "nvidia-uvm", "nvidia-uvm-tools", "nvidia-modeset"];
-/// The resources that are no devices.
+/// The resource names that cannot be devices.
 const OTHERS: [&str; 4] = ["cpus", "mem", "disk", "ports"];
 
-/// Reads `NAME=/dev/node[+/dev/node…]` each, finds GPUs where `gpus` are offered and none is named, and offers what is named.
+/// Parses `NAME=/dev/node[+/dev/node…]` entries and adds their resources. Detects GPUs if `gpus` are offered and none
+/// is named.
 pub(super) fn units(named: &[String], resources: &mut Vec<v1::Resource>, dev: &Path) -> Result<Vec<DeviceUnit>, Error> {
     let mut units = Vec::new();
     for text in named.iter().filter(|text| !text.is_empty()) {
@@ -30,11 +31,11 @@ pub(super) fn units(named: &[String], resources: &mut Vec<v1::Resource>, dev: &P
     names.dedup();
     for name in names {
         let count = units.iter().filter(|unit| unit.resource == name).count();
-        // For everybody and for roles.
+        // Both unreserved and reserved ones.
         let offered = resources.iter().filter(|resource| resource.name == name);
         let amounts = offered.map(|offered| offered.scalar.as_ref().map_or(f64::NAN, |scalar| scalar.value));
         let Some(amount) = amounts.reduce(|sum, amount| sum + amount) else {
-            resources.push(text::scalar(name, count as f64));
+            resources.push(syntax::scalar(name, count as f64));
             continue;
         };
         if amount.fract() != 0.0 || amount.is_nan() || amount > count as f64 {
@@ -73,7 +74,7 @@ fn unit(text: &str) -> Result<DeviceUnit, Error> {
     })
 }
 
-/// `/dev/nvidia0` and so on, in order.
+/// Finds `/dev/nvidia0` and so on, in order.
 fn nvidia(dev: &Path) -> Vec<DeviceUnit> {
     let shared: Vec<PathBuf> = NVIDIA_SHARED
         .iter()
@@ -95,7 +96,7 @@ fn nvidia(dev: &Path) -> Vec<DeviceUnit> {
     numbers.into_iter().map(unit).collect()
 }
 
-/// Reads `/dev/DISK:KEY=VALUE[:KEY=VALUE…]` each.
+/// Parses `/dev/DISK:KEY=VALUE[:KEY=VALUE…]` entries.
 pub(super) fn io_max(texts: &[String]) -> Result<Vec<IoMax>, Error> {
     texts
         .iter()
@@ -147,7 +148,7 @@ mod tests {
     use super::*;
 
     fn offered(text: &str) -> Vec<v1::Resource> {
-        text::resources(text).unwrap()
+        syntax::resources(text).unwrap()
     }
 
     #[test]
@@ -165,7 +166,7 @@ mod tests {
         let found: Vec<_> = units.iter().map(names).collect();
         assert_eq!(found, ["nvidia2 nvidiactl nvidia-uvm", "nvidia10 nvidiactl nvidia-uvm"]);
         assert!(super::units(&[], &mut offered("gpus:3"), dev.path()).is_err());
-        assert!(text::resources("gpus:0.5").is_err());
+        assert!(syntax::resources("gpus:0.5").is_err());
         assert_eq!(
             super::units(&[], &mut offered("cpus:3"), dev.path()).unwrap(),
             [],
@@ -179,7 +180,7 @@ mod tests {
         let named = ["fpgas=/dev/null+/dev/zero".to_owned(), "fpgas=/dev/full".to_owned()];
         let units = units(&named, &mut resources, Path::new("/nowhere")).unwrap();
         assert_eq!(units[0].to_string(), named[0]);
-        assert_eq!(text::show_resources(&resources), "cpus:1;fpgas:2");
+        assert_eq!(syntax::show_resources(&resources), "cpus:1;fpgas:2");
         for bad in [
             "fpgas",
             "=/dev/null",

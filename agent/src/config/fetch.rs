@@ -8,13 +8,13 @@ use proffer_images::transport::Proxies;
 use super::{Error, at_least};
 use crate::storage::fetcher;
 
-/// How long the fetcher waits before it asks a server again for the first time.
+/// The first retry delay of a download.
 pub(super) const PAUSE: Duration = Duration::from_millis(200);
 
-/// How artifacts are fetched.
+/// The flags of the fetcher.
 #[derive(Debug, Clone, clap::Args)]
 pub struct FetchArgs {
-    /// Size of the cache of files that tasks fetch with `cache`; 0 for no cache
+    /// Size of the cache for artifacts that tasks fetch with `cache`; 0 disables it
     #[arg(
         long,
         env = "PROFFER_AGENT_FETCH_CACHE_BYTES",
@@ -23,7 +23,7 @@ pub struct FetchArgs {
         value_parser = proffer_settings::bytes
     )]
     pub fetch_cache_bytes: u64,
-    /// Size that one task may fetch, after unpacking; a task with `disk` may fetch no more than that either
+    /// Maximum size of one task's artifacts after extraction; the task's `disk` also limits it
     #[arg(
         long,
         env = "PROFFER_AGENT_FETCH_BYTES_MAX",
@@ -32,7 +32,7 @@ pub struct FetchArgs {
         value_parser = proffer_settings::bytes
     )]
     pub fetch_bytes_max: u64,
-    /// Time for which a server may send nothing before the connection counts as broken
+    /// Timeout for a server that sends nothing
     #[arg(
         long,
         alias = "fetch-stall",
@@ -42,10 +42,10 @@ pub struct FetchArgs {
         value_parser = proffer_settings::duration
     )]
     pub fetch_stall_timeout: Duration,
-    /// Certificates (PEM) to trust for https instead of the host's
+    /// CA certificates (PEM) to trust for HTTPS instead of the host's
     #[arg(long, env = "PROFFER_AGENT_FETCH_CA_FILE", value_name = "FILE")]
     pub fetch_ca_file: Option<PathBuf>,
-    /// Number of tasks that fetch at once; others wait
+    /// Maximum number of tasks that fetch at once
     #[arg(
         long,
         env = "PROFFER_AGENT_FETCH_PARALLEL",
@@ -69,7 +69,7 @@ pub struct Fetch {
     pub ca_file: Option<PathBuf>,
     /// See [`FetchArgs::fetch_parallel`].
     pub parallel: u64,
-    /// What the environment says of proxies.
+    /// The proxies from the environment.
     pub proxies: Proxies,
 }
 

@@ -1,4 +1,4 @@
-//! The flags of images.
+//! The flags of container images.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -9,19 +9,19 @@ use proffer_images::{Ids, Settings};
 use super::fetch::PAUSE;
 use super::{Error, at_least};
 
-/// How images are pulled and kept.
+/// The flags for pulling and storing images.
 #[derive(Debug, Clone, clap::Args)]
 pub struct ImageArgs {
-    /// Directory with images that need no registry: `NAME:TAG.tar` of `docker save`, OCI layouts `NAME/`, and `.aci` files
+    /// Directory of local images: `NAME:TAG.tar` from `docker save`, OCI layouts `NAME/`, and `.aci` files
     #[arg(long, env = "PROFFER_AGENT_IMAGE_DIR", value_name = "DIR")]
     pub image_dir: Option<PathBuf>,
-    /// File that says how registries are reached: mirrors, certificates, proxies. It may change at any time
+    /// Registry configuration file: mirrors, certificates, proxies. Changes apply without a restart
     #[arg(long, env = "PROFFER_AGENT_REGISTRIES", value_name = "FILE")]
     pub registries: Option<PathBuf>,
-    /// Credentials for registries, for all tasks: a `config.json` of `docker login`
+    /// Registry credentials for all tasks: a `config.json` from `docker login`
     #[arg(long, env = "PROFFER_AGENT_DOCKER_CONFIG", value_name = "FILE")]
     pub docker_config: Option<PathBuf>,
-    /// Size that one image may have, after unpacking
+    /// Maximum size of one image after extraction
     #[arg(
         long,
         env = "PROFFER_AGENT_IMAGE_BYTES_MAX",
@@ -30,7 +30,7 @@ pub struct ImageArgs {
         value_parser = proffer_settings::bytes
     )]
     pub image_bytes_max: u64,
-    /// Time for which a registry that is busy is waited for
+    /// How long to retry a busy registry
     #[arg(
         long,
         alias = "image-patience",
@@ -54,18 +54,18 @@ pub struct ImageArgs {
     pub image_uids: Uids,
 }
 
-/// The host's ids for the users of images.
+/// The host's ID range for the users of images.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Uids {
     /// The default range of the work directory.
     Auto,
     /// This range.
     Range(Ids),
-    /// The ids of the image, unmapped.
+    /// No mapping.
     None,
 }
 
-/// Above the subordinate ids that `useradd` assigns, which end at 600100000 (`SUB_UID_MAX`, login.defs(5)).
+/// Above the subordinate IDs that `useradd` assigns, which end at 600100000 (`SUB_UID_MAX`, login.defs(5)).
 const DEFAULT_IDS: Ids = Ids {
     first: 700_000_000,
     count: 65_536,
@@ -77,7 +77,7 @@ const LEGACY_IDS: Ids = Ids {
 };
 
 impl Uids {
-    /// The range for the image stores below `directory`.
+    /// Returns the range for the image stores in `directory`.
     fn resolve(self, directory: &Path) -> Option<Ids> {
         match self {
             Uids::Auto => {
@@ -92,7 +92,7 @@ impl Uids {
     }
 }
 
-/// The image store of a range: the owners of its files are shifted.
+/// Returns the image store of a range. Each range needs its own, because file owners are shifted.
 fn store(directory: &Path, ids: Option<Ids>) -> PathBuf {
     let range = ids.map_or_else(|| "0".into(), |ids| format!("{}-{}", ids.first, ids.count));
     directory.join("1").join(range)
@@ -114,7 +114,7 @@ fn uids(text: &str) -> Result<Uids, String> {
     Ok(Uids::Range(Ids { first, count }))
 }
 
-/// Warns of accounts that can act as users of images through their subordinate ids.
+/// Warns of accounts whose subordinate IDs let them act as users of images.
 fn warn_of_overlaps(ids: Ids) {
     for file in ["/etc/subuid", "/etc/subgid"] {
         for account in overlapping(&std::fs::read_to_string(file).unwrap_or_default(), ids) {
@@ -189,7 +189,7 @@ impl Images {
         ]
     }
 
-    /// In `directory`, for the format and the numbers that the files have; with the connections of the fetcher.
+    /// Builds the settings of the image store in `directory`. It shares the fetcher's connection settings.
     pub(crate) fn settings(&self, directory: &Path, fetch: &super::Fetch, boot_id: &str) -> Settings {
         let args = &self.args;
         let ids = args.image_uids.resolve(directory);

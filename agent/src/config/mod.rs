@@ -1,7 +1,7 @@
-//! What an operator says, turned once into a validated [`Config`].
+//! The agent's flags, and their validation into a [`Config`].
 //!
-//! Flag > environment (`PROFFER_AGENT_…`) > file > default. No other part of the agent reads flags or the environment. What can be
-//! checked without this host is checked by the parsers of the flags.
+//! Precedence: flag > environment (`PROFFER_AGENT_…`) > file > default. No other part of the agent reads flags or the
+//! environment. The flag parsers do all checks that do not depend on this host.
 
 mod address;
 mod detect;
@@ -10,7 +10,7 @@ mod fetch;
 mod images;
 mod network;
 mod ports;
-mod text;
+mod syntax;
 
 use std::fmt;
 use std::net::{IpAddr, SocketAddr};
@@ -33,13 +33,13 @@ pub use fetch::{Fetch, FetchArgs};
 pub use images::{ImageArgs, Images, Uids};
 pub use network::{Network, NetworkArgs};
 
-/// The isolator that is not the containerizer's.
+/// The one isolator that is outside the containerizer.
 const DISK: &str = "disk";
 
 /// The flags of the agent.
 #[derive(Debug, Clone, clap::Args)]
 pub struct Args {
-    /// Masters of the cluster. The agent finds the one that leads
+    /// Masters of the cluster. The agent finds the leader
     #[arg(
         long,
         env = "PROFFER_AGENT_MASTER",
@@ -49,10 +49,11 @@ pub struct Args {
         value_parser = host_port
     )]
     pub master: Vec<String>,
-    /// Token with which this agent joins the cluster, or `@FILE`
+    /// Token for joining the cluster, or `@FILE`
     ///
-    /// The first master of a cluster prints one, and `proffer access join` more. The agent gets a certificate for it, which it keeps in the
-    /// work directory. From then on it does not use the token any more, and speaks to masters only over TLS.
+    /// The first master of a cluster prints one, and `proffer access join` creates more. The agent exchanges it for a
+    /// certificate, which it stores in the work directory. From then on it ignores the token and connects to masters
+    /// only over TLS.
     #[arg(long, env = "PROFFER_CREDENTIAL", hide_env_values = true, value_name = "TOKEN")]
     pub join_token: Option<String>,
     /// Address to listen on. Port 0 lets the kernel choose a port
@@ -64,12 +65,13 @@ pub struct Args {
         value_parser = proffer_settings::listening_address
     )]
     pub listen: SocketAddr,
-    /// Address at which others reach this agent, if it is not the address to listen on
+    /// Address at which others reach this agent, if it differs from `--listen`
     #[arg(long, env = "PROFFER_AGENT_ADVERTISE", value_name = "HOST:PORT", value_parser = host_port)]
     pub advertise: Option<String>,
     /// Host name in offers, at which tasks of this agent are reached
     ///
-    /// The default is the host of `--advertise`, or else the IP address to listen on. If that is 0.0.0.0, it is the system's host name.
+    /// The default is the host of `--advertise`, or else the IP address of `--listen`. If that is 0.0.0.0, it is the
+    /// system's host name.
     #[arg(long, env = "PROFFER_AGENT_HOSTNAME", value_name = "NAME")]
     pub hostname: Option<String>,
     /// Directory of the journal and the sandboxes
@@ -80,22 +82,22 @@ pub struct Args {
         value_name = "DIR"
     )]
     pub work_dir: PathBuf,
-    /// Directory of the containers' state; below /run/proffer by default
+    /// Directory of container state; under /run/proffer by default
     ///
-    /// It must survive the agent, but not a reboot. A tmpfs is fastest. If it is mounted noexec, as `/run` often is, the launcher lies
-    /// in the work directory.
+    /// It must survive an agent restart, but not a reboot. A tmpfs is fastest. If it is mounted noexec, as `/run` often
+    /// is, the shim binary goes to the work directory.
     #[arg(long, env = "PROFFER_AGENT_RUNTIME_DIR", value_name = "DIR")]
     pub runtime_dir: Option<PathBuf>,
     /// Resources to offer, such as `cpus:4;mem:8GiB;ports:[31000-31999]`. A plain number of mem or disk means MiB
     ///
-    /// Resources of cpus, mem, disk and ports that are not named are detected. `disk(db):10240` is reserved for the role db.
+    /// cpus, mem, disk and ports are detected unless specified. `disk(db):10240` is reserved for the role db.
     #[arg(
         long,
         env = "PROFFER_AGENT_RESOURCES",
         default_value = "",
         hide_default_value = true,
         value_name = "NAME:VALUE;...",
-        value_parser = checked(text::resources)
+        value_parser = checked(syntax::resources)
     )]
     pub resources: String,
     /// Attributes that frameworks can choose agents by, such as `rack:r1;zone:a`
@@ -105,13 +107,13 @@ pub struct Args {
         default_value = "",
         hide_default_value = true,
         value_name = "NAME:VALUE;...",
-        value_parser = checked(text::attributes)
+        value_parser = checked(syntax::attributes)
     )]
     pub attributes: String,
     /// Region and zone of this agent, for frameworks that spread their tasks
     #[arg(long, env = "PROFFER_AGENT_DOMAIN", value_name = "REGION/ZONE", value_parser = domain)]
     pub domain: Option<v1::DomainInfo>,
-    /// Isolators to use; by default all that this host has
+    /// Isolators to use; by default all that this host supports
     ///
     /// The agent does not start if an isolator that you name cannot be enforced.
     #[arg(
@@ -122,7 +124,7 @@ pub struct Args {
         value_parser = isolator
     )]
     pub isolation: Vec<String>,
-    /// How a sandbox is kept within the `disk` of its task; `auto` takes the first that the file system allows
+    /// Disk quota back end for sandboxes; `auto` uses the first that the file system supports
     #[arg(
         long,
         env = "PROFFER_AGENT_DISK_ISOLATION",
@@ -131,16 +133,17 @@ pub struct Args {
         value_parser = disk_isolation()
     )]
     pub disk_isolation: Choice,
-    /// Control group of the agent below each hierarchy; by default below `proffer-tasks.service` under systemd, else below `proffer`
+    /// The agent's cgroup in each hierarchy; by default under `proffer-tasks.service` with systemd, else under
+    /// `proffer`
     ///
-    /// The agent removes control groups below it that it does not know.
+    /// The agent removes unknown cgroups under it.
     #[arg(long, env = "PROFFER_AGENT_CGROUP_ROOT", value_name = "PATH", value_parser = cgroup_root)]
     pub cgroup_root: Option<String>,
     /// Let tasks run as root
     #[arg(long, env = "PROFFER_AGENT_ALLOW_ROOT_TASKS", value_name = "BOOL", value_parser = switch(), action = ArgAction::Set,
         num_args = 0..=1, require_equals = true, default_missing_value = "true", default_value = "false")]
     pub allow_root_tasks: bool,
-    /// Linux capabilities that tasks may ask for, such as `NET_RAW,SYS_PTRACE`
+    /// Linux capabilities that tasks may request, such as `NET_RAW,SYS_PTRACE`
     #[arg(
         long,
         env = "PROFFER_AGENT_ALLOW_CAPABILITIES",
@@ -149,16 +152,16 @@ pub struct Args {
         value_parser = checked(capability)
     )]
     pub allow_capabilities: Vec<String>,
-    /// Let tasks ask for system calls without a filter
+    /// Let tasks disable the seccomp filter
     #[arg(long, env = "PROFFER_AGENT_ALLOW_UNCONFINED_TASKS", value_name = "BOOL", value_parser = switch(), action = ArgAction::Set,
         num_args = 0..=1, require_equals = true, default_missing_value = "true", default_value = "false")]
     pub allow_unconfined_tasks: bool,
-    /// Directories of the host where tasks may write, if file permissions allow it
+    /// Host directories that tasks may write to, if file permissions allow it
     ///
-    /// Tasks can always write to their sandbox, their volumes, and a `/tmp` and `/dev/shm` of their own.
+    /// Tasks can always write to their sandbox, their volumes, and their private `/tmp` and `/dev/shm`.
     #[arg(long, env = "PROFFER_AGENT_WRITABLE", value_delimiter = ',', value_name = "DIR,...")]
     pub writable: Vec<PathBuf>,
-    /// Directories of the host that tasks may mount as volumes, with all below them; `/` for all
+    /// Host directories under which tasks may mount volumes; `/` for all
     #[arg(
         long,
         env = "PROFFER_AGENT_HOST_VOLUMES",
@@ -172,10 +175,10 @@ pub struct Args {
     #[arg(long, env = "PROFFER_AGENT_SHARED_SANDBOXES", value_name = "BOOL", value_parser = switch(), action = ArgAction::Set,
         num_args = 0..=1, require_equals = true, default_missing_value = "true", default_value = "false")]
     pub shared_sandboxes: bool,
-    /// Devices that are given to one task at a time, such as `fpgas=/dev/fpga0`
+    /// Devices to assign to one task at a time, such as `fpgas=/dev/fpga0`
     ///
-    /// The name is that of a resource, which counts the devices. Write further nodes of the same device after a `+`. If `gpus` are
-    /// offered and none is named, the agent finds those of NVIDIA.
+    /// The name becomes a resource that counts the devices. Add further nodes of the same device after a `+`. If `gpus`
+    /// are offered and none is named, the agent detects NVIDIA GPUs.
     #[arg(
         long,
         env = "PROFFER_AGENT_DEVICES",
@@ -183,9 +186,9 @@ pub struct Args {
         value_name = "NAME=NODE,..."
     )]
     pub devices: Vec<String>,
-    /// Limits of each task for reading and writing a disk, such as `/dev/sda:rbps=1000000:wiops=100`
+    /// Per-task I/O limits on a disk, such as `/dev/sda:rbps=1000000:wiops=100`
     ///
-    /// The limits are `rbps` and `wbps` in bytes a second, `riops` and `wiops` in operations a second.
+    /// The limits are `rbps` and `wbps` in bytes per second, and `riops` and `wiops` in operations per second.
     #[arg(
         long,
         env = "PROFFER_AGENT_IO_MAX",
@@ -193,7 +196,7 @@ pub struct Args {
         value_name = "DISK:LIMITS,..."
     )]
     pub io_max: Vec<String>,
-    /// User that runs tasks whose own user is empty or unknown on this host; without it such tasks fail
+    /// User for tasks whose own user is empty or unknown on this host; without it such tasks fail
     #[arg(long, env = "PROFFER_AGENT_DEFAULT_USER", value_name = "USER")]
     pub default_user: Option<String>,
     /// Time between SIGTERM and SIGKILL when a task is killed, unless its kill policy says otherwise
@@ -206,7 +209,7 @@ pub struct Args {
         value_parser = proffer_settings::duration
     )]
     pub kill_grace: Duration,
-    /// Time that an executor has to subscribe after its start
+    /// Timeout for an executor to subscribe after its start
     #[arg(
         long,
         env = "PROFFER_AGENT_EXECUTOR_REGISTRATION_TIMEOUT",
@@ -215,7 +218,7 @@ pub struct Args {
         value_parser = proffer_settings::duration
     )]
     pub executor_registration_timeout: Duration,
-    /// Time that an executor has to subscribe again after the agent was restarted
+    /// Timeout for an executor to resubscribe after an agent restart
     #[arg(
         long,
         env = "PROFFER_AGENT_EXECUTOR_REREGISTRATION_TIMEOUT",
@@ -224,7 +227,7 @@ pub struct Args {
         value_parser = proffer_settings::duration
     )]
     pub executor_reregistration_timeout: Duration,
-    /// Time for which executors try to reach an agent that is away
+    /// How long executors try to reconnect to an agent that is down
     #[arg(
         long,
         env = "PROFFER_AGENT_RECOVERY_TIMEOUT",
@@ -233,7 +236,7 @@ pub struct Args {
         value_parser = proffer_settings::duration
     )]
     pub recovery_timeout: Duration,
-    /// Time for which the sandbox of an ended task is kept; `none` for as long as there is room
+    /// How long to keep the sandbox of a finished task; `none` keeps it while there is space
     ///
     /// The fuller the disk, the shorter the time: see `--gc-headroom`.
     #[arg(
@@ -244,9 +247,9 @@ pub struct Args {
         value_parser = proffer_settings::duration_or_forever
     )]
     pub gc_delay: Duration,
-    /// Part of the disk to keep free, from 0 to 1
+    /// Fraction of the disk to keep free, from 0 to 1
     ///
-    /// If no more is free, sandboxes are removed five minutes after their tasks end.
+    /// If no more than this is free, sandboxes are removed five minutes after their tasks finish.
     #[arg(
         long,
         env = "PROFFER_AGENT_GC_HEADROOM",
@@ -255,7 +258,7 @@ pub struct Args {
         value_parser = share
     )]
     pub gc_headroom: f64,
-    /// Size of the stdout, and of the stderr, of one task; beyond that the oldest output is removed
+    /// Maximum size of each of a task's stdout and stderr; beyond it the oldest output is removed
     #[arg(
         long,
         env = "PROFFER_AGENT_MAX_LOG_BYTES",
@@ -264,7 +267,7 @@ pub struct Args {
         value_parser = proffer_settings::bytes
     )]
     pub max_log_bytes: u64,
-    /// Number of files that stdout, and stderr, are divided into, from 1 to 1000
+    /// Number of rotated files for each of stdout and stderr, from 1 to 1000
     ///
     /// They are `stdout`, `stdout.1` and so on, the oldest last. Each holds at least 4096 bytes.
     #[arg(
@@ -284,7 +287,7 @@ pub struct Args {
     /// Networks that containers can join.
     #[command(flatten)]
     pub network: NetworkArgs,
-    /// Number of processes and threads that a task may have
+    /// Maximum number of processes and threads per task
     #[arg(
         long,
         env = "PROFFER_AGENT_PIDS_MAX",
@@ -293,34 +296,35 @@ pub struct Args {
         value_parser = clap::value_parser!(u64).range(1..)
     )]
     pub pids_max: u64,
-    /// End all tasks and leave the cluster on SIGTERM and SIGINT; otherwise tasks run on, and the next agent process takes them over
+    /// Kill all tasks and leave the cluster on SIGTERM and SIGINT; otherwise tasks keep running, and the next agent
+    /// process recovers them
     ///
-    /// SIGUSR1 ends all tasks in any case.
+    /// SIGUSR1 always kills all tasks.
     #[arg(long, env = "PROFFER_AGENT_STOP_TASKS_ON_EXIT", value_name = "BOOL", value_parser = switch(), action = ArgAction::Set,
         num_args = 0..=1, require_equals = true, default_missing_value = "true", default_value = "false")]
     pub stop_tasks_on_exit: bool,
-    /// Names under which browsers and tools reach this agent, if they are not its host name
+    /// Additional host names under which browsers and tools reach this agent
     ///
-    /// The port refuses HTTP requests for other names that have a dot, and requests of web pages from elsewhere. Name the hosts of
-    /// reverse proxies here. Clients of gRPC may use any name.
+    /// The agent rejects HTTP requests for other names that contain a dot, and cross-site requests. List the hosts of
+    /// reverse proxies here. gRPC clients may use any name.
     #[arg(
         long,
         alias = "page-hosts",
         env = "PROFFER_AGENT_ALLOWED_HOSTS",
         value_delimiter = ',',
         value_name = "HOST,...",
-        value_parser = page_host
+        value_parser = allowed_host
     )]
     pub allowed_hosts: Vec<String>,
     /// File to write this agent's address to, once it listens
     #[arg(long, env = "PROFFER_AGENT_ADDRESS_FILE", value_name = "FILE")]
     pub address_file: Option<PathBuf>,
-    /// File of the token that `proffer exec` and `proffer attach` must show; `token` in the work directory by default
+    /// File with the token that `proffer exec` and `proffer attach` need; `token` in the work directory by default
     ///
-    /// The agent makes the file if there is none.
+    /// The agent creates the file if it is missing.
     #[arg(long, env = "PROFFER_AGENT_TOKEN_FILE", value_name = "FILE")]
     pub token_file: Option<PathBuf>,
-    /// What to log: error, warn, info, debug, trace, or directives such as `info,proffer_agent=debug`
+    /// Log level: error, warn, info, debug, trace, or directives such as `info,proffer_agent=debug`
     #[arg(
         long,
         env = "PROFFER_AGENT_LOG_LEVEL",
@@ -329,7 +333,7 @@ pub struct Args {
         value_parser = proffer_settings::log_level
     )]
     pub log_level: String,
-    /// Format of the log
+    /// Log format
     #[arg(
         long,
         env = "PROFFER_AGENT_LOG_FORMAT",
@@ -338,17 +342,17 @@ pub struct Args {
         ignore_case = true
     )]
     pub log_format: LogFormat,
-    /// Which of these a file has set
+    /// The settings file and line of each flag that a file set
     #[arg(skip)]
     pub origins: Origins,
 }
 
-/// How log lines look.
+/// The format of log lines.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
 pub enum LogFormat {
-    /// For people
+    /// Human-readable text
     Text,
-    /// For programs: one JSON object a line
+    /// One JSON object per line
     Json,
 }
 
@@ -359,25 +363,25 @@ pub struct Config {
     pub masters: Vec<String>,
     /// See [`Args::join_token`].
     pub join_token: Option<String>,
-    /// Where the agent listens.
+    /// The listening address.
     pub listen: SocketAddr,
     /// The host name in offers.
     pub hostname: String,
     /// The IP address of the host, which tasks share.
     pub address: IpAddr,
     /// See [`Args::allowed_hosts`].
-    pub page_hosts: Vec<String>,
-    /// The port in offers, where it is not the one that is listened on.
+    pub allowed_hosts: Vec<String>,
+    /// The port in offers, if it differs from the listening port.
     pub advertise_port: Option<u16>,
-    /// Absolute.
+    /// The absolute path of the work directory.
     pub work_dir: PathBuf,
-    /// Absolute.
+    /// The absolute path of the runtime directory.
     pub runtime_dir: PathBuf,
-    /// Without leading or trailing slash.
+    /// The agent's cgroup, without a leading or trailing slash.
     pub cgroup_root: String,
-    /// The agent's total.
+    /// The agent's total resources.
     pub resources: Vec<v1::Resource>,
-    /// Whether nobody named its `disk`.
+    /// True if `disk` was auto-detected.
     pub disk_is_detected: bool,
     /// Its attributes.
     pub attributes: Vec<v1::Attribute>,
@@ -385,17 +389,17 @@ pub struct Config {
     pub domain: Option<v1::DomainInfo>,
     /// The containerizer's isolators in use.
     pub isolation: Vec<String>,
-    /// What keeps a sandbox within the task's `disk`.
+    /// The disk quota back end.
     pub disk: Choice,
-    /// Whether tasks may run as root.
+    /// True if tasks may run as root.
     pub allow_root_tasks: bool,
-    /// What else tasks may do.
+    /// The security policy for containers.
     pub policy: Policy,
-    /// Who runs tasks whose user does not exist.
+    /// The user for tasks whose own user does not exist.
     pub default_user: Option<String>,
     /// See [`Args::kill_grace`].
     pub kill_grace: Duration,
-    /// How long executors may take.
+    /// Executor timeouts.
     pub executors: Timeouts,
     /// See [`Args::gc_delay`].
     pub gc_delay: Duration,
@@ -403,11 +407,11 @@ pub struct Config {
     pub gc_headroom: f64,
     /// See [`Args::max_log_bytes`] and [`Args::log_files`].
     pub logs: LogLimits,
-    /// How artifacts are fetched.
+    /// The fetcher's settings.
     pub fetch: Fetch,
-    /// How images are pulled and kept.
+    /// The settings of container images.
     pub images: Images,
-    /// Networks that containers can join.
+    /// The settings of container networks.
     pub network: Network,
     /// See [`Args::pids_max`].
     pub pids_max: u64,
@@ -419,12 +423,12 @@ pub struct Config {
     pub token_file: PathBuf,
 }
 
-/// A setting that cannot be used.
+/// An invalid setting.
 #[derive(Debug)]
 pub struct Error {
     flag: &'static str,
     problem: String,
-    /// File and line, if a file has it.
+    /// The file and line, if a settings file set it.
     place: Option<String>,
 }
 
@@ -457,10 +461,10 @@ impl fmt::Display for Error {
 impl std::error::Error for Error {}
 
 impl Config {
-    /// Validates the flags and detects what they leave open. Makes the work directory.
+    /// Validates the flags, detects the unspecified values, and creates the work directory.
     ///
     /// # Errors
-    /// A flag that cannot be used, with what would be accepted.
+    /// An invalid flag, with what would be accepted.
     pub fn resolve(args: Args) -> Result<Self, Error> {
         let origins = args.origins.clone();
         Self::resolve_here(args).map_err(|error| error.at(&origins))
@@ -476,7 +480,12 @@ impl Config {
         let hostname = hostname.unwrap_or_else(|| default_hostname(listen_ip));
         let work_dir = std::fs::create_dir_all(&args.work_dir)
             .and_then(|()| args.work_dir.canonicalize())
-            .map_err(|error| Error::new("work-dir", format!("cannot make {}: {error}", args.work_dir.display())))?;
+            .map_err(|error| {
+                Error::new(
+                    "work-dir",
+                    format!("failed to create {}: {error}", args.work_dir.display()),
+                )
+            })?;
         let isolation: Vec<String> = args.isolation.into_iter().filter(|name| !name.is_empty()).collect();
         let named = !isolation.is_empty();
         let (isolation, disk) = isolators(isolation, args.disk_isolation);
@@ -485,7 +494,7 @@ impl Config {
         if has_own_mounts {
             check_seen(&work_dir, &writable)?;
         }
-        let mut resources = text::resources(&args.resources)?;
+        let mut resources = syntax::resources(&args.resources)?;
         let disk_is_detected = detect::fill(&mut resources, &work_dir)?;
         let policy = Policy {
             named,
@@ -508,7 +517,7 @@ impl Config {
         let names = [advertise.as_ref().map(|(host, _)| host.as_str()), Some(&hostname)];
         Ok(Self {
             address: address::of_host(names, listen_ip, &args.master),
-            page_hosts: args.allowed_hosts.into_iter().filter(|name| !name.is_empty()).collect(),
+            allowed_hosts: args.allowed_hosts.into_iter().filter(|name| !name.is_empty()).collect(),
             masters: args.master,
             join_token: args.join_token,
             listen: args.listen,
@@ -521,7 +530,7 @@ impl Config {
                 .unwrap_or_else(|| crate::container::cgroups::default_root(&instance)),
             resources,
             disk_is_detected,
-            attributes: text::attributes(&args.attributes)?,
+            attributes: syntax::attributes(&args.attributes)?,
             domain: args.domain,
             isolation,
             disk,
@@ -550,18 +559,18 @@ impl Config {
         })
     }
 
-    /// The effective settings as names and values.
+    /// Returns the effective settings as names and values.
     pub fn flags(&self) -> Vec<(&'static str, String)> {
         let mut flags = vec![
             ("master", self.masters.join(",")),
             ("listen", self.listen.to_string()),
             ("hostname", self.hostname.clone()),
-            ("allowed-hosts", self.page_hosts.join(",")),
+            ("allowed-hosts", self.allowed_hosts.join(",")),
             ("work-dir", self.work_dir.display().to_string()),
             ("runtime-dir", self.runtime_dir.display().to_string()),
             ("cgroup-root", self.cgroup_root.clone()),
-            ("resources", text::show_resources(&self.resources)),
-            ("attributes", text::show_attributes(&self.attributes)),
+            ("resources", syntax::show_resources(&self.resources)),
+            ("attributes", syntax::show_attributes(&self.attributes)),
             (
                 "domain",
                 self.domain
@@ -613,12 +622,12 @@ fn default_hostname(listen: IpAddr) -> String {
     }
 }
 
-/// Lets the text through that a parser of [`Config::resolve`] will take.
+/// Wraps a parser as a clap validator that keeps the original text.
 fn checked<T: 'static>(parse: fn(&str) -> Result<T, Error>) -> impl Fn(&str) -> Result<String, String> + Clone {
     move |text| parse(text).map(|_| text.to_owned()).map_err(|error| error.problem)
 }
 
-/// `true` and `false`, `yes` and `no`, `on` and `off`, `1` and `0`.
+/// Accepts `true` and `false`, `yes` and `no`, `on` and `off`, `1` and `0`.
 fn switch() -> BoolishValueParser {
     BoolishValueParser::new()
 }
@@ -633,8 +642,8 @@ fn host_port(text: &str) -> Result<String, String> {
         .ok_or_else(accepted)
 }
 
-/// A host name, with or without a port.
-fn page_host(text: &str) -> Result<String, String> {
+/// Validates a host name with an optional port.
+fn allowed_host(text: &str) -> Result<String, String> {
     let text = text.trim();
     let host = text.rsplit_once(':').map_or(text, |(host, _)| host);
     let is_name = |letter: char| letter.is_ascii_alphanumeric() || "-_.".contains(letter);
@@ -655,7 +664,7 @@ fn isolator(name: &str) -> Result<String, String> {
     is_known.then(|| name.to_owned()).ok_or_else(accepted)
 }
 
-/// The containerizer's isolators, and what keeps sandboxes within their limits, which is the agent's own.
+/// Splits `--isolation` into the containerizer's isolators and the disk quota choice.
 fn isolators(mut names: Vec<String>, disk: Choice) -> (Vec<String>, Choice) {
     if names.is_empty() {
         return (ISOLATORS.iter().map(|name| (*name).to_owned()).collect(), disk);
@@ -673,7 +682,7 @@ fn capabilities(names: &[String]) -> Result<u64, Error> {
     names.iter().try_fold(0, |all, name| Ok(all | capability(name)?))
 }
 
-/// The bit of a capability; none for an empty name.
+/// Returns a capability's mask, or zero for an empty name.
 fn capability(name: &str) -> Result<u64, Error> {
     let name = name.trim();
     if name.is_empty() {
@@ -705,16 +714,16 @@ fn present(flag: &'static str, paths: Vec<PathBuf>) -> Result<Vec<PathBuf>, Erro
     Ok(resolved)
 }
 
-/// Refuses directories that are not what tasks see at these paths: none could be started.
+/// Rejects directories that containers hide, because no task could then start.
 fn check_seen(work_dir: &Path, writable: &[PathBuf]) -> Result<(), Error> {
     if let Some(private) = ["/dev", "/proc", "/sys"].iter().find(|path| work_dir.starts_with(path)) {
         let problem = format!(
-            "{} lies in {private}, and tasks have their own {private}",
+            "{} is in {private}, and tasks have their own {private}",
             work_dir.display()
         );
         return Err(Error::new("work-dir", problem));
     }
-    // What is in the `/dev` of every task.
+    // These exist in every task's `/dev`.
     let own = ["/dev/shm", "/dev/pts", "/dev/mqueue"];
     for path in writable {
         let real = path.canonicalize().unwrap_or_else(|_| path.clone());
@@ -726,7 +735,7 @@ fn check_seen(work_dir: &Path, writable: &[PathBuf]) -> Result<(), Error> {
             && !own.iter().any(|own| real == Path::new(own))
         {
             let problem = format!(
-                "{} lies in {private}, and tasks have their own {private}: choose a directory elsewhere",
+                "{} is in {private}, and tasks have their own {private}: choose a directory elsewhere",
                 path.display()
             );
             return Err(Error::new("writable", problem));
@@ -806,15 +815,15 @@ mod tests {
     #[test]
     fn what_is_left_open_is_detected() {
         let config = resolve(&["--resources", "cpus:0.5;ports:[31000-31009]"]).unwrap();
-        let shown = text::show_resources(&config.resources);
+        let shown = syntax::show_resources(&config.resources);
         assert!(shown.starts_with("cpus:0.5;disk:"), "{shown}");
         assert!(
             shown.contains(";mem:") && shown.ends_with(";ports:[31000-31009]"),
             "{shown}"
         );
-        // Who reserves all of the disk offers none beside.
+        // If the disk is reserved, no unreserved disk is detected.
         let config = resolve(&["--resources", "disk(db):100"]).unwrap();
-        assert!(text::show_resources(&config.resources).contains("disk(db):100;mem:"));
+        assert!(syntax::show_resources(&config.resources).contains("disk(db):100;mem:"));
         assert!(!config.disk_is_detected);
         assert_eq!(config.hostname, "127.0.0.1");
         assert_eq!(config.kill_grace, Duration::from_secs(5));
@@ -834,7 +843,7 @@ mod tests {
             (json, "disk"),
             ("ports:[]", "ports"),
         ] {
-            let shown = text::show_resources(&resolve(&["--resources", given]).unwrap().resources);
+            let shown = syntax::show_resources(&resolve(&["--resources", given]).unwrap().resources);
             assert!(
                 !shown.contains(name) && shown.split(';').count() == 3,
                 "{given}: {shown}"

@@ -1,17 +1,17 @@
-//! The flags of networks.
+//! The flags of container networks.
 
 use std::net::{Ipv4Addr, SocketAddr, SocketAddrV4};
 use std::path::PathBuf;
 
 use proffer_network::{Settings, Subnet};
 
-/// The port of name servers.
+/// The DNS port.
 const NAME_PORT: u16 = 53;
 
-/// Networks that containers can join.
+/// The flags of container networks.
 #[derive(Debug, Clone, clap::Args)]
 pub struct NetworkArgs {
-    /// Addresses of containers in the default network
+    /// Subnet of the default network
     #[arg(
         long,
         env = "PROFFER_AGENT_CONTAINER_SUBNET",
@@ -20,7 +20,7 @@ pub struct NetworkArgs {
         value_parser = |text: &str| text.parse::<Subnet>()
     )]
     pub container_subnet: Subnet,
-    /// Name servers for containers with a network of their own; by default those of the host
+    /// DNS servers for containers with their own network; by default the host's
     #[arg(
         long,
         env = "PROFFER_AGENT_CONTAINER_DNS",
@@ -29,7 +29,7 @@ pub struct NetworkArgs {
         value_parser = server
     )]
     pub container_dns: Vec<SocketAddrV4>,
-    /// Domains in which such containers look for names; by default those of the host
+    /// DNS search domains for containers with their own network; by default the host's
     #[arg(
         long,
         env = "PROFFER_AGENT_CONTAINER_SEARCH",
@@ -45,7 +45,8 @@ pub struct NetworkArgs {
         value_parser = clap::value_parser!(u16).range(576..)
     )]
     pub container_mtu: Option<u16>,
-    /// What happens if the host's firewall drops packets of the default network: `enforce` turns the network off, `warn` only logs it
+    /// Action if the host's firewall drops packets of the default network: `enforce` disables the network, `warn` only
+    /// logs it
     #[arg(
         long,
         env = "PROFFER_AGENT_FIREWALL_CHECK",
@@ -54,7 +55,7 @@ pub struct NetworkArgs {
         value_parser = ["enforce", "warn"]
     )]
     pub firewall_check: String,
-    /// Whose packets the host forwards if it was the agent that enabled forwarding: `containers` or `all`
+    /// Packets that the host forwards if the agent enabled forwarding: `containers` or `all`
     #[arg(
         long,
         env = "PROFFER_AGENT_HOST_FORWARDING",
@@ -63,7 +64,7 @@ pub struct NetworkArgs {
         value_parser = ["containers", "all"]
     )]
     pub host_forwarding: String,
-    /// Directory of the files that describe networks of CNI plugins
+    /// Directory of CNI network configuration files
     #[arg(
         long,
         env = "PROFFER_AGENT_CNI_CONFIG_DIR",
@@ -122,7 +123,8 @@ impl Network {
         }
     }
 
-    /// What the agent's networks are made by, which listens there; `table` names its rules.
+    /// Builds the settings of `proffer_network`. `table` names the agent's nftables table, and `listens` is its
+    /// address.
     pub(crate) fn settings(&self, records: PathBuf, runtime: PathBuf, table: String, listens: SocketAddr) -> Settings {
         Settings {
             records,

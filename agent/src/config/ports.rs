@@ -1,7 +1,7 @@
-//! Keeps the ports that are offered apart from those that the kernel hands out by itself.
+//! The check that offered ports are outside the kernel's ephemeral range.
 //!
-//! A program that binds port 0, or connects, is given an ephemeral port, which the port isolation cannot refuse: an offered
-//! port could be taken by somebody to whom it was not given.
+//! A program that binds port 0 or connects gets an ephemeral port, which port isolation cannot deny. It could thus take
+//! a port that is offered to another task.
 
 use std::ops::RangeInclusive;
 
@@ -12,7 +12,7 @@ use super::Error;
 const EPHEMERAL: &str = "/proc/sys/net/ipv4/ip_local_port_range";
 const RESERVED: &str = "/proc/sys/net/ipv4/ip_local_reserved_ports";
 
-/// Checks the offered ports against the kernel's settings; settings that cannot be read are passed over.
+/// Checks the offered ports against the kernel's settings. Unreadable settings are ignored.
 pub(super) fn check(resources: &[v1::Resource]) -> Result<(), Error> {
     let Ok(ephemeral) = std::fs::read_to_string(EPHEMERAL) else {
         return Ok(());
@@ -43,14 +43,14 @@ pub(super) fn check(resources: &[v1::Resource]) -> Result<(), Error> {
     }
 }
 
-/// The first offered port that the kernel may hand out.
+/// Returns the first offered port that the kernel may assign.
 fn conflict(
     offered: &[RangeInclusive<u64>],
     ephemeral: &RangeInclusive<u64>,
     reserved: &[RangeInclusive<u64>],
 ) -> Option<u64> {
     let shared = offered.iter().flat_map(|ports| {
-        // Beyond 65535 there is no port, whatever a range says.
+        // Bounds the iteration, whatever the ranges say.
         *ports.start().max(ephemeral.start())..=*ports.end().min(ephemeral.end()).min(&65_535)
     });
     shared

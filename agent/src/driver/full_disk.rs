@@ -1,6 +1,6 @@
 //! Detection of a full disk under the work directory, and the launches that wait for free space.
 //!
-//! The journal cannot tell: it writes into space that it allocated earlier.
+//! The journal cannot detect this, because it writes to preallocated space.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -16,7 +16,7 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 const FREE_BYTES_MIN: u64 = 1 << 20;
 const FREE_INODES_MIN: u64 = 32;
 
-/// A launch, and the gate before its program.
+/// A launch request and its gate.
 pub(super) type Launch = (Box<LaunchRequest>, oneshot::Receiver<()>);
 
 /// The driver's view of the disk.
@@ -28,7 +28,7 @@ pub(super) struct FullDisk {
 }
 
 impl FullDisk {
-    /// Takes a change, and returns the launches that may begin now.
+    /// Records a change, and returns the launches that may start now.
     pub(super) fn set(&mut self, is_full: bool) -> Vec<Launch> {
         self.is_full = Some(is_full);
         self.held.extract_if(.., |_| !is_full).collect()
@@ -50,7 +50,7 @@ impl FullDisk {
         self.held.len() < before
     }
 
-    /// The report for the master; none if the disk has never been full.
+    /// Returns the report for the master, unless the disk has never been full.
     pub(super) fn report(&self) -> Option<AgentMessage> {
         let disk_full = Some(self.is_full?);
         let body = Some(agent_message::Body::Conditions(Conditions { disk_full }));
@@ -58,7 +58,7 @@ impl FullDisk {
     }
 }
 
-/// Sends whether the disk is full at every change, until the driver is gone.
+/// Polls the disk and sends each change, until the driver stops.
 pub(super) async fn watch(work_dir: PathBuf, changes: mpsc::Sender<bool>) {
     let mut was_full = false;
     while !changes.is_closed() {
@@ -68,7 +68,7 @@ pub(super) async fn watch(work_dir: PathBuf, changes: mpsc::Sender<bool>) {
             let disk = work_dir.display();
             match is_full {
                 true => tracing::error!(%disk, "the disk is full: no task is started until there is free space"),
-                false => tracing::warn!(%disk, "the disk has room again: tasks are started"),
+                false => tracing::warn!(%disk, "the disk has space again: tasks are started"),
             }
             was_full = is_full;
             let _ = changes.send(is_full).await;
@@ -77,7 +77,8 @@ pub(super) async fn watch(work_dir: PathBuf, changes: mpsc::Sender<bool>) {
     }
 }
 
-/// For tasks, which cannot use the reserve of root. A file system that has no limit reports a total of 0.
+/// Checks the space available to tasks, which excludes root's reserve. A file system without a limit reports a total of
+/// 0.
 fn is_full(directory: &Path, was_full: bool) -> Option<bool> {
     let status = rustix::fs::statvfs(directory).ok()?;
     let factor = if was_full { 2 } else { 1 };

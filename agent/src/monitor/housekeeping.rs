@@ -1,4 +1,4 @@
-//! What is done now and then: old sandboxes are removed, and directories that no kernel limits are looked through.
+//! Housekeeping: garbage collection of sandboxes and images, and scans of directories without a kernel quota.
 
 use std::collections::{HashMap, HashSet};
 use std::path::{Path, PathBuf};
@@ -18,23 +18,22 @@ use crate::storage::checkpoint::layout::{Layout, SHARED};
 use crate::storage::disk::du::{self, INTERVAL};
 use crate::storage::sandbox::gc;
 
-/// How often old sandboxes are looked for.
 const GC_INTERVAL: Duration = Duration::from_secs(60);
-/// Looking through directories takes no more than one part in so many of the time.
+/// Scans take at most this fraction (one in N) of the time.
 const BUSY_SHARE: u32 = 10;
 
 /// Removes the sandboxes of finished containers: periodically, and when a pull needs their space.
 #[derive(Debug, Clone)]
-struct Sandboxes {
+struct SandboxCollector {
     /// Weak, because the launcher's image store holds this.
     launcher: Weak<Launcher>,
     events: mpsc::WeakSender<Event>,
-    /// One removal at a time.
+    /// Serializes removals.
     removing: Arc<Mutex<()>>,
 }
 
-impl Sandboxes {
-    /// Removes those that are too old for a disk with this share `used`, until `is_enough`. Blocks.
+impl SandboxCollector {
+    /// Removes the sandboxes that are too old for a disk with this `used` fraction, until `is_enough`. Blocks.
     fn remove(&self, used: f64, is_enough: &dyn Fn() -> bool) -> Option<u64> {
         let _alone = self.removing.lock();
         let (answer, answered) = oneshot::channel();
@@ -58,15 +57,15 @@ impl Sandboxes {
     }
 }
 
-impl Reclaim for Sandboxes {
+impl Reclaim for SandboxCollector {
     fn reclaim(&self, has_space: &dyn Fn() -> bool) -> u64 {
         self.remove(1.0, has_space).unwrap_or(0)
     }
 }
 
-/// Removes old sandboxes and unused images, the sooner the fuller the disk, for as long as the agent runs.
+/// Periodically removes old sandboxes and unused images. The fuller the disk, the sooner they go.
 pub(crate) async fn collect_garbage(launcher: Arc<Launcher>, events: mpsc::Sender<Event>) {
-    let sandboxes = Sandboxes {
+    let sandboxes = SandboxCollector {
         launcher: Arc::downgrade(&launcher),
         events: events.downgrade(),
         removing: Arc::default(),
@@ -82,29 +81,29 @@ pub(crate) async fn collect_garbage(launcher: Arc<Launcher>, events: mpsc::Sende
         let used = used.await.ok().flatten();
         let is_full = used.is_some_and(|used| used + launcher.config.gc_headroom >= 1.0);
         if is_full != was_full {
-            say_full(launcher.layout.work_dir(), is_full);
+            log_disk_state(launcher.layout.work_dir(), is_full);
             was_full = is_full;
         }
     }
 }
 
-/// Once each time that it comes to that.
-fn say_full(work_dir: &Path, is_full: bool) {
+/// Logs a change of the disk's state.
+fn log_disk_state(work_dir: &Path, is_full: bool) {
     let free_mebibytes = gc::room(work_dir).unwrap_or_default().free_bytes >> 20;
     let disk = work_dir.display();
     match is_full {
         true => tracing::warn!(
             %disk,
             free_mebibytes,
-            "the disk is nearly full: tasks may fail to write, and to start; their sandboxes are removed soon after they end. Make room, \
-             or give --resources a smaller `disk`"
+            "the disk is nearly full: tasks may fail to write or to start, and their sandboxes are removed \
+             soon after they finish. Free some space, or give --resources a smaller `disk`"
         ),
-        false => tracing::info!(%disk, free_mebibytes, "the disk has room again"),
+        false => tracing::info!(%disk, free_mebibytes, "the disk has space again"),
     }
 }
 
-/// Removes old images and sandboxes, and returns the share of the disk that was used before.
-fn collect(launcher: &Launcher, sandboxes: &Sandboxes) -> Option<f64> {
+/// Removes old images and sandboxes, and returns the fraction of the disk that was used before.
+fn collect(launcher: &Launcher, sandboxes: &SandboxCollector) -> Option<f64> {
     launcher.persistent.reserve_all(&launcher.layout);
     let measured = gc::used(launcher.layout.work_dir()).ok();
     // Nothing is removed early from a disk that cannot be measured.
@@ -113,13 +112,13 @@ fn collect(launcher: &Launcher, sandboxes: &Sandboxes) -> Option<f64> {
     match launcher.images.remove_old(age_max) {
         Ok(0) => {}
         Ok(images) => tracing::info!(images, "unused images removed"),
-        Err(error) => tracing::warn!(%error, "unused images cannot be removed"),
+        Err(error) => tracing::warn!(%error, "failed to remove unused images"),
     }
     sandboxes.remove(used, &|| false)?;
     measured
 }
 
-/// Looks through the sandboxes and volumes that no kernel limits, for as long as the agent runs.
+/// Periodically scans the sandboxes and volumes that have no kernel quota.
 pub(crate) async fn watch_disks(launcher: Arc<Launcher>, events: mpsc::Sender<Event>) {
     if launcher.disk.name().is_none() {
         return;
@@ -145,7 +144,7 @@ pub(crate) async fn watch_disks(launcher: Arc<Launcher>, events: mpsc::Sender<Ev
                 let Some(used) = measured(&owner, &limited) else {
                     continue;
                 };
-                // What an executor holds by right is not too much because a task of it has ended.
+                // An executor whose limit shrank when a task finished may keep the data that it had.
                 if used > limited.bytes.max(before.get(&limited.directory).copied().unwrap_or(0)) {
                     beyond.push((limited.container, used));
                 } else {
@@ -157,7 +156,7 @@ pub(crate) async fn watch_disks(launcher: Arc<Launcher>, events: mpsc::Sender<Ev
         let (holding, beyond) = found.await.unwrap_or_default();
         held = holding;
         for (container, used_bytes) in beyond {
-            tracing::info!(container_id = %container, used_bytes, "a task holds more than its disk");
+            tracing::info!(container_id = %container, used_bytes, "a task exceeded its disk limit");
             let _ = events.send(Event::Input(Input::DiskExceeded(container))).await;
         }
         // The time may include a pause of the agent or of the disk.
@@ -166,19 +165,19 @@ pub(crate) async fn watch_disks(launcher: Arc<Launcher>, events: mpsc::Sender<Ev
 }
 
 /// A directory with a limit.
-struct Limited {
-    /// Of the task, the executor or the pod.
+struct LimitedDirectory {
+    /// The task's, executor's or pod's container.
     container: ContainerId,
     directory: PathBuf,
-    /// Whether that is a volume, and no sandbox.
+    /// True for a volume, false for a sandbox.
     is_volume: bool,
     bytes: u64,
 }
 
-fn limited(core: &Core, layout: &Layout) -> Vec<Limited> {
+fn limited(core: &Core, layout: &Layout) -> Vec<LimitedDirectory> {
     let running = core.tasks().filter(|(_, task)| task.pid().is_some());
     let tasks = running.flat_map(|(name, task)| {
-        let limited = |is_volume, directory, bytes| Limited {
+        let limited = |is_volume, directory, bytes| LimitedDirectory {
             container: task.container.clone(),
             directory,
             is_volume,
@@ -201,7 +200,7 @@ fn limited(core: &Core, layout: &Layout) -> Vec<Limited> {
             true => (sandbox.join(SHARED), task_spec::disk_bytes(&executor.info.resources)),
             false => (sandbox, task_spec::disk_bytes_of(&core.size(name)?.parts)),
         };
-        Some(Limited {
+        Some(LimitedDirectory {
             container,
             directory,
             is_volume: false,
@@ -211,8 +210,8 @@ fn limited(core: &Core, layout: &Layout) -> Vec<Limited> {
     tasks.chain(executors).collect()
 }
 
-/// How much a directory holds that no kernel limits.
-fn measured(launcher: &Launcher, limited: &Limited) -> Option<u64> {
+/// Scans a directory, unless it has a kernel quota.
+fn measured(launcher: &Launcher, limited: &LimitedDirectory) -> Option<u64> {
     let disk = match limited.is_volume {
         true => launcher.persistent.disk(),
         false => &launcher.disk,

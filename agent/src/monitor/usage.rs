@@ -1,4 +1,4 @@
-//! What containers use: together, as the masters are told with the answers to their pings, and each over the last half hour.
+//! Usage sampling: the totals that pongs report to the master, and 30 minutes of history per container.
 
 mod history;
 
@@ -19,11 +19,11 @@ use crate::spec::ContainerId;
 
 pub(crate) use history::History;
 
-/// Where a container keeps its files, and whose resources it has.
+/// A container's sandbox and role.
 #[derive(Clone, Debug)]
 pub(crate) struct Sandbox {
     pub(crate) path: PathBuf,
-    /// Empty where nobody says.
+    /// Empty if unknown.
     role: String,
 }
 
@@ -34,47 +34,47 @@ impl Sandbox {
     }
 }
 
-/// The role to which resources were offered.
+/// Returns the role that the resources are allocated to.
 pub(crate) fn allocation_role<'a>(resources: impl IntoIterator<Item = &'a v1::Resource>) -> Option<&'a str> {
     let mut resources = resources.into_iter();
     resources.find_map(|resource| resource.allocation_info.as_ref()?.role.as_deref())
 }
 
-/// Measures beside the driver. What it tells is as old as the last question.
+/// Samples usage off the driver's thread. Each request returns the sample that the previous one triggered.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Meter(Arc<Mutex<State>>);
+pub(crate) struct UsageSampler(Arc<Mutex<State>>);
 
 #[derive(Debug, Default)]
 struct State {
     is_measuring: bool,
-    /// When it was measured last, and what it was.
+    /// The time and the counters of the last sample.
     before: Option<(Instant, Counters)>,
     usage: Option<Usage>,
-    past: Past,
+    past: UsageHistory,
 }
 
-/// The last half hour.
+/// The history of the last 30 minutes.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Past {
-    /// All containers together.
-    pub(crate) together: History<InUse>,
-    /// How long the machine waited.
-    pub(crate) pressure: History<Waited>,
-    /// The containers that are there.
-    pub(crate) containers: BTreeMap<ContainerId, History<InUse>>,
+pub(crate) struct UsageHistory {
+    /// The total of all containers.
+    pub(crate) together: History<UsageSample>,
+    /// The host's pressure.
+    pub(crate) pressure: History<HostPressure>,
+    /// Each current container.
+    pub(crate) containers: BTreeMap<ContainerId, History<UsageSample>>,
 }
 
-/// What is in use at one moment.
+/// One usage sample.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize)]
-pub(crate) struct InUse {
-    /// How many processors are busy.
+pub(crate) struct UsageSample {
+    /// The number of busy CPUs.
     cpus: f64,
     mem_bytes: u64,
 }
 
-/// How much of ten seconds some processes of the machine stood still for want of a resource, in percent.
+/// The host's pressure stall percentages (`some`, over ten seconds).
 #[derive(Clone, Copy, Debug, PartialEq, Serialize)]
-pub(crate) struct Waited {
+pub(crate) struct HostPressure {
     cpu: f64,
     memory: f64,
     io: f64,
@@ -82,18 +82,18 @@ pub(crate) struct Waited {
 
 type Counters = BTreeMap<ContainerId, Counter>;
 
-/// What a container says of itself.
+/// The raw counters of a container.
 #[derive(Clone, Debug, Default)]
 struct Counter {
-    /// How long it has computed, in microseconds.
+    /// Its CPU time in microseconds.
     cpu_usec: u64,
     mem_bytes: u64,
     disk_bytes: u64,
     role: String,
 }
 
-impl Meter {
-    /// What was measured last. Begins to measure for the next question.
+impl UsageSampler {
+    /// Returns the last sample, and starts taking the next.
     pub(crate) fn ask(&self, launcher: &Arc<Launcher>, sandboxes: &HashMap<ContainerId, Sandbox>) -> Option<Usage> {
         let mut state = self.0.lock();
         if !std::mem::replace(&mut state.is_measuring, true) {
@@ -103,14 +103,13 @@ impl Meter {
         state.usage.clone()
     }
 
-    /// What was measured over the last half hour.
-    pub(crate) fn past(&self) -> Past {
+    pub(crate) fn past(&self) -> UsageHistory {
         self.0.lock().past.clone()
     }
 
     fn measure(&self, launcher: &Launcher, sandboxes: &HashMap<ContainerId, Sandbox>) {
         let count = |(container, sandbox): (&ContainerId, &Sandbox)| {
-            // One that has just ended uses nothing.
+            // A container that has just exited counts as zero.
             let own = launcher.containerizer.usage(container).unwrap_or_default();
             let counter = Counter {
                 cpu_usec: own.cpu_usec.unwrap_or_default(),
@@ -127,7 +126,7 @@ impl Meter {
 }
 
 impl State {
-    fn take(&mut self, now: Instant, at_ms: u64, counters: Counters, waited: Option<Waited>) {
+    fn take(&mut self, now: Instant, at_ms: u64, counters: Counters, waited: Option<HostPressure>) {
         self.is_measuring = false;
         let past = &mut self.past;
         past.containers.retain(|container, _| counters.contains_key(container));
@@ -139,7 +138,7 @@ impl State {
             let mut roles: BTreeMap<&str, RoleUsage> = BTreeMap::new();
             for (container, counter) in &counters {
                 let cpus = cpus(before.get(container), counter, now - *at);
-                // What a pod uses is what its containers use, and more.
+                // A pod's usage already includes its containers.
                 if container.pod().is_none_or(|pod| !counters.contains_key(&pod)) {
                     sum.cpus += cpus;
                     sum.mem_bytes += counter.mem_bytes;
@@ -151,7 +150,7 @@ impl State {
                 }
                 let mem_bytes = counter.mem_bytes;
                 let own = past.containers.entry(container.clone()).or_default();
-                own.push(at_ms, InUse { cpus, mem_bytes });
+                own.push(at_ms, UsageSample { cpus, mem_bytes });
             }
             sum.roles = roles
                 .into_iter()
@@ -161,27 +160,27 @@ impl State {
                 })
                 .collect();
             let (cpus, mem_bytes) = (sum.cpus, sum.mem_bytes);
-            past.together.push(at_ms, InUse { cpus, mem_bytes });
+            past.together.push(at_ms, UsageSample { cpus, mem_bytes });
             self.usage = Some(sum);
         }
         self.before = Some((now, counters));
     }
 }
 
-/// How many processors a container kept busy.
+/// Returns a container's average number of busy CPUs.
 fn cpus(before: Option<&Counter>, now: &Counter, span: Duration) -> f64 {
     let before = before.map_or(0, |before| before.cpu_usec);
     let cpus = now.cpu_usec.saturating_sub(before) as f64 / 1e6 / span.as_secs_f64().max(1e-3);
     (cpus * 1000.0).round() / 1000.0
 }
 
-/// What the kernel tells of the machine, where it does.
-fn waited() -> Option<Waited> {
+/// Reads the host's pressure, if the kernel reports it.
+fn waited() -> Option<HostPressure> {
     let of = |resource: &str| {
         let text = std::fs::read(format!("/proc/pressure/{resource}")).ok()?;
         pressure(&text).map(|pressure| pressure.some_percent)
     };
-    Some(Waited {
+    Some(HostPressure {
         cpu: of("cpu")?,
         memory: of("memory")?,
         io: of("io")?,
@@ -218,7 +217,7 @@ mod tests {
         );
         assert_eq!(state.usage, None, "nobody knows yet how busy they are");
         let after = counters(&[("a", 5_000_000, 10), ("pod", 10_000_000, 30), ("pod.x", 10_000_000, 20)]);
-        let waited = Waited {
+        let waited = HostPressure {
             cpu: 1.5,
             memory: 0.0,
             io: 2.0,

@@ -147,7 +147,7 @@ async fn a_check_tells_exit_codes_and_a_stuck_one_is_ended() -> anyhow::Result<(
         (TaskRunning, Reason::TaskCheckStatusUpdated)
     );
     let stuck = update(&master, "the stuck check is told", |status| {
-        code(status) == Some(None) && status.message().contains("no answer within 1 s")
+        code(status) == Some(None) && status.message().contains("no response within 1 s")
     })
     .await?;
     assert_eq!(stuck.state(), TaskRunning);

@@ -12,22 +12,22 @@ use proffer_proto::v1::agent::{Call, Response, response};
 use proffer_proto::{redact, secrets, v1};
 use tonic::Status;
 
-use super::permit::Permit;
+use super::authorization::CallerPermissions;
 use super::{Api, blocking, health, refusal, refused, streams};
 use crate::core::{Core, Executor};
 use crate::logging;
 use crate::storage::sandbox::files;
 
-/// The largest call.
+/// The size limit of a call.
 const BODY_BYTES_MAX: usize = 4 << 20;
-/// The numbers of Mesos' calls about resource providers.
+/// The type numbers of Mesos' resource provider calls.
 const ABOUT_PROVIDERS: [i32; 5] = [26, 27, 28, 29, 32];
 const NO_PROVIDERS: &str = "type: this agent has no resource providers; its resources are a setting";
 
 #[tonic::async_trait]
 impl AgentOperator for Api {
     async fn submit(&self, request: tonic::Request<Call>) -> Result<tonic::Response<Response>, Status> {
-        let permit = Permit::of(request.extensions())?;
+        let permit = CallerPermissions::of(request.extensions())?;
         self.authorize(&permit, request.get_ref()).await?;
         let answer = self.answer(request.into_inner(), &permit).await;
         answer.map(tonic::Response::new)
@@ -36,7 +36,7 @@ impl AgentOperator for Api {
     type OutputStream = streams::Messages;
 
     async fn output(&self, request: tonic::Request<Call>) -> Result<tonic::Response<Self::OutputStream>, Status> {
-        let permit = Permit::of(request.extensions())?;
+        let permit = CallerPermissions::of(request.extensions())?;
         self.authorize(&permit, request.get_ref()).await?;
         let outbound = self.stream(request.into_inner()).await?;
         Ok(tonic::Response::new(streams::messages(outbound)))
@@ -46,17 +46,17 @@ impl AgentOperator for Api {
         &self,
         request: tonic::Request<tonic::Streaming<Call>>,
     ) -> Result<tonic::Response<Response>, Status> {
-        let permit = Permit::of(request.extensions())?;
+        let permit = CallerPermissions::of(request.extensions())?;
         self.authorize(&permit, &streams::input_call()).await?;
         self.feed(&permit, request.into_inner()).await?;
         Ok(tonic::Response::new(Response::default()))
     }
 }
 
-/// One call a request.
+/// Handles one call per HTTP request.
 pub(super) async fn over_http(State(api): State<Api>, request: Request) -> HttpResponse {
     let (head, body) = request.into_parts();
-    let permit = match Permit::of(&head.extensions) {
+    let permit = match CallerPermissions::of(&head.extensions) {
         Ok(permit) => permit,
         Err(status) => return refusal(&status),
     };
@@ -70,7 +70,7 @@ pub(super) async fn over_http(State(api): State<Api>, request: Request) -> HttpR
 
 async fn respond(
     api: &Api,
-    permit: &Permit,
+    permit: &CallerPermissions,
     headers: &HeaderMap,
     body: axum::body::Body,
 ) -> Result<HttpResponse, HttpResponse> {
@@ -85,7 +85,7 @@ async fn respond(
     if streams::is_output(&call) {
         return Ok(streams::output_over_http(api, headers, call).await);
     }
-    // A caller that does not say what it reads reads what it writes.
+    // Without `Accept`, the response uses the request's encoding.
     let wanted = match headers.contains_key(header::ACCEPT) {
         true => Encoding::of_answer(headers).map_err(refused)?,
         false => written,
@@ -95,7 +95,7 @@ async fn respond(
     Ok((kind, wanted.encode(&response)).into_response())
 }
 
-/// Whether a call is one of those that have no name here.
+/// Returns true for a resource provider call, whose type name this agent's enum lacks.
 fn is_about_providers(call: &[u8]) -> bool {
     #[derive(serde::Deserialize)]
     struct Named {
@@ -106,12 +106,12 @@ fn is_about_providers(call: &[u8]) -> bool {
 
 impl Api {
     #[allow(deprecated, reason = "some calls have two names")]
-    async fn answer(&self, call: Call, permit: &Permit) -> Result<Response, Status> {
+    async fn answer(&self, call: Call, permit: &CallerPermissions) -> Result<Response, Status> {
         let kind = call.r#type();
         let mut answer = Response::default();
         match kind {
             Type::GetHealth => {
-                // Answered by the loop: healthy means that it turns.
+                // Goes through the driver, so that a stuck loop is not healthy.
                 let healthy = self.inspect(|_| true).await?;
                 answer.get_health = Some(response::GetHealth { healthy });
             }
@@ -166,7 +166,7 @@ impl Api {
                 let pruned = blocking(move || launcher.images.prune(&excluded)).await?;
                 let images =
                     pruned.map_err(|problem| Status::invalid_argument(format!("excluded_images: {problem}")))?;
-                tracing::info!(images, "unused images removed as asked");
+                tracing::info!(images, "pruned unused images");
             }
             Type::Unknown if call.r#type.is_some_and(|number| ABOUT_PROVIDERS.contains(&number)) => {
                 return Err(Status::unimplemented(NO_PROVIDERS));
@@ -182,13 +182,13 @@ impl Api {
         }
         let kind = response::Type::from_str_name(kind.as_str_name()).unwrap_or(response::Type::Unknown);
         answer.set_type(kind);
-        if matches!(permit, Permit::Pass(_)) {
+        if matches!(permit, CallerPermissions::Pass(_)) {
             redact_listing(&mut answer);
         }
         Ok(answer)
     }
 
-    /// The settings that the agent runs with.
+    /// Returns the effective settings.
     pub(super) fn flags(&self) -> response::GetFlags {
         let flags = self.launcher.config.flags();
         let flags = flags.into_iter().map(|(name, value)| v1::Flag {
@@ -230,7 +230,7 @@ fn set_logging_level(asked: Option<SetLoggingLevel>) -> Result<(), Status> {
     let asked = asked.ok_or_else(|| Status::invalid_argument("set_logging_level: must be set"))?;
     if asked.level > logging::LEVEL_MAX {
         let text = format!(
-            "set_logging_level.level: {} is not from 0, what the settings say, to {}, everything",
+            "set_logging_level.level: {} is not between 0 (the configured level) and {} (everything)",
             asked.level,
             logging::LEVEL_MAX
         );
@@ -241,12 +241,12 @@ fn set_logging_level(asked: Option<SetLoggingLevel>) -> Result<(), Status> {
     match logging::set_level(asked.level, Duration::from_nanos(nanoseconds)) {
         true => Ok(()),
         false => Err(Status::failed_precondition(
-            "the program around this agent decides what is logged",
+            "the log level is controlled by the program that embeds this agent",
         )),
     }
 }
 
-/// Why a call is not carried out.
+/// Explains why a call type is not served here.
 #[allow(deprecated, reason = "some calls have two names")]
 fn why_not(kind: Type) -> &'static str {
     match kind {
@@ -254,16 +254,16 @@ fn why_not(kind: Type) -> &'static str {
             "containers are launched by frameworks; LAUNCH_NESTED_CONTAINER_SESSION runs a program in one"
         }
         Type::LaunchNestedContainerSession | Type::AttachContainerOutput => {
-            "the answer is a stream: call AgentOperator.Output, or POST /api/v1"
+            "the response is a stream: call AgentOperator.Output, or POST /api/v1"
         }
         Type::AttachContainerInput => {
             "the call is a stream: call AgentOperator.Input, or POST /api/v1 with `Content-Type: application/recordio`"
         }
-        _ => "this version does not know the call",
+        _ => "this version does not support the call",
     }
 }
 
-/// Tasks and executors are listed with a pass for `list`, which shows no environments or output.
+/// Redacts environments and output, which the `list` permission does not cover.
 fn redact_listing(answer: &mut Response) {
     let (tasks, executors) = match &mut answer.get_state {
         Some(state) => (&mut state.get_tasks, &mut state.get_executors),

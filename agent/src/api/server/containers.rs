@@ -1,4 +1,4 @@
-//! What runs in containers, and what it uses: GET_CONTAINERS, and the pages `/containers` and `/monitor/statistics`.
+//! Container listings with resource usage: GET_CONTAINERS, `/containers` and `/monitor/statistics`.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -18,17 +18,17 @@ use crate::core::{Core, Executor, ExecutorName, Task, TaskName};
 use crate::spec::ContainerId;
 use crate::storage::checkpoint::layout::{InvalidId, Layout};
 
-/// Which containers `/containers` lists.
+/// The query parameters of `/containers`.
 #[derive(Debug, Default, serde::Deserialize)]
-pub(super) struct Question {
+pub(super) struct QueryParameters {
     container_id: Option<String>,
 }
 
-/// As tools of Mesos expect it.
-pub(super) async fn page(State(api): State<Api>, Query(question): Query<Question>) -> Response {
-    let wanted = question.container_id;
-    let is_wanted = |listed: &Listed| wanted.as_deref().is_none_or(|id| listed.container.as_str() == id);
-    let shown = |(listed, statistics): &(Listed, v1::ResourceStatistics)| {
+/// Serves `/containers` in the format of Mesos.
+pub(super) async fn page(State(api): State<Api>, Query(parameters): Query<QueryParameters>) -> Response {
+    let wanted = parameters.container_id;
+    let is_wanted = |listed: &ContainerSummary| wanted.as_deref().is_none_or(|id| listed.container.as_str() == id);
+    let shown = |(listed, statistics): &(ContainerSummary, v1::ResourceStatistics)| {
         let mut entry = listed.entry(statistics);
         entry["container_id"] = json!(listed.container.as_str());
         entry["status"] = as_json(&listed.status());
@@ -43,16 +43,16 @@ pub(super) async fn page(State(api): State<Api>, Query(question): Query<Question
     }
 }
 
-/// The same without the state of the containers.
+/// Serves `/monitor/statistics`, which omits the container status.
 pub(super) async fn statistics_page(State(api): State<Api>) -> Response {
-    let shown = |(listed, statistics): &(Listed, v1::ResourceStatistics)| listed.entry(statistics);
+    let shown = |(listed, statistics): &(ContainerSummary, v1::ResourceStatistics)| listed.entry(statistics);
     match api.containers().await {
         Ok(all) => Json(all.iter().map(shown).collect::<Vec<_>>()).into_response(),
         Err(status) => refusal(&status),
     }
 }
 
-/// A message of the v1 API as a part of a page.
+/// Converts a v1 message to JSON.
 pub(super) fn as_json<M: prost::Message + prost::Name>(message: &M) -> Value {
     serde_json::from_slice(&proffer_proto::json::encode(message)).unwrap_or_default()
 }
@@ -67,22 +67,22 @@ impl Api {
         })
     }
 
-    /// The containers of tasks and of executors.
-    pub(super) async fn running(&self) -> Result<Vec<Listed>, Status> {
+    /// Lists the containers of tasks and executors.
+    pub(super) async fn running(&self) -> Result<Vec<ContainerSummary>, Status> {
         let running = self.inspect(|core| {
             let alive = core.tasks().filter(|(_, task)| task.is_alive() && !task.is_delegated());
-            let tasks = alive.map(|(name, task)| Listed::task(core, name, task));
+            let tasks = alive.map(|(name, task)| ContainerSummary::task(core, name, task));
             let custom = core.executors().filter(|(_, executor)| !executor.is_pod());
-            let executors = custom.map(|(name, executor)| Listed::executor(core, name, executor));
+            let executors = custom.map(|(name, executor)| ContainerSummary::executor(core, name, executor));
             tasks.chain(executors).collect()
         });
         running.await
     }
 
-    /// All containers with what they use now.
-    pub(super) async fn containers(&self) -> Result<Vec<(Listed, v1::ResourceStatistics)>, Status> {
+    /// Lists all containers with their current usage.
+    pub(super) async fn containers(&self) -> Result<Vec<(ContainerSummary, v1::ResourceStatistics)>, Status> {
         let (running, launcher) = (self.running().await?, Arc::clone(&self.launcher));
-        let measure = move |listed: Listed| {
+        let measure = move |listed: ContainerSummary| {
             let usage = launcher.containerizer.usage(&listed.container).unwrap_or_default();
             let sandbox = listed.sandbox(&launcher.layout);
             let disk_used_bytes = sandbox.ok().and_then(|path| launcher.disk.used(&path).ok()?);
@@ -93,15 +93,15 @@ impl Api {
     }
 }
 
-/// A container of a task or of an executor.
-pub(super) struct Listed {
+/// The container of a task or an executor.
+pub(super) struct ContainerSummary {
     pub(super) container: ContainerId,
     pub(super) framework: String,
     pub(super) executor: String,
     /// None for an executor.
     pub(super) task: Option<String>,
     name: String,
-    /// What the framework says of where the executor comes from.
+    /// The deprecated `ExecutorInfo.source`.
     source: String,
     pid: Option<u32>,
     networks: Vec<v1::NetworkInfo>,
@@ -109,7 +109,7 @@ pub(super) struct Listed {
     limits: BTreeMap<String, v1::value::Scalar>,
 }
 
-impl Listed {
+impl ContainerSummary {
     fn task(core: &Core, name: &TaskName, task: &Task) -> Self {
         Self {
             container: task.container.clone(),
@@ -125,7 +125,7 @@ impl Listed {
         }
     }
 
-    /// With what its tasks bring.
+    /// The resources include those of its tasks.
     #[allow(deprecated, reason = "tools of Mesos read `source`")]
     fn executor(core: &Core, name: &ExecutorName, executor: &Executor) -> Self {
         let parts = core.size(name).map_or_else(Vec::new, |size| size.parts);
@@ -171,7 +171,7 @@ impl Listed {
         }
     }
 
-    /// An entry of a page.
+    /// Returns the JSON fields that both endpoints share.
     fn entry(&self, statistics: &v1::ResourceStatistics) -> Value {
         json!({
             "framework_id": self.framework,

@@ -1,5 +1,5 @@
-//! Files of sandboxes over plain HTTP: `/files/browse`, `/files/read`, `/files/download`, `/files/follow` and `/files/acknowledge`, each
-//! with `path`, and `/files/debug`.
+//! The sandbox file endpoints: `/files/browse`, `/files/read`, `/files/download`, `/files/follow` and
+//! `/files/acknowledge`, each with `path`, and `/files/debug`.
 //!
 //! All but `/files/follow` and `/files/acknowledge` are as in Mesos. Downloads and followed files are streamed in bounded memory. A stream
 //! has no gaps: if bytes are removed before they are sent, the response is aborted.
@@ -27,28 +27,28 @@ use crate::storage::checkpoint::layout::{InvalidId, Layout};
 use crate::storage::sandbox::files;
 use crate::storage::sandbox::watch::Watch;
 
-/// How much is read at once.
+/// The size of one read.
 const PIECE_BYTES: u64 = 256 << 10;
-/// How often a file that is followed is looked at, though the kernel tells when it changes: it may have no watch to give.
-const LOOK_INTERVAL: Duration = Duration::from_millis(200);
-/// The shortest time between two looks at a file that is written to all the time.
-const LOOK_INTERVAL_MIN: Duration = Duration::from_millis(5);
+/// The polling interval of a followed file, in case no inotify watch is available.
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
+/// The minimum interval between reads of a file that changes constantly.
+const POLL_INTERVAL_MIN: Duration = Duration::from_millis(5);
 
-/// What is asked for.
+/// The query parameters of the file endpoints.
 #[derive(Debug, serde::Deserialize)]
-pub(super) struct Question {
+pub(super) struct QueryParameters {
     path: String,
-    /// From the end of the file if negative, as tools of Mesos ask how long it is.
+    /// A negative offset returns only the file's length, as in Mesos.
     offset: Option<i64>,
-    /// As much as there is if negative.
+    /// A negative length means no limit.
     length: Option<i64>,
-    /// Whether a stream must start exactly at the offset. Otherwise 0 means the oldest byte that is kept, and the offset may be beyond the
-    /// end.
+    /// True if a stream must start exactly at the offset. Otherwise 0 means the oldest retained byte, and the offset
+    /// may be beyond the end.
     #[serde(default)]
     exact: bool,
 }
 
-impl Question {
+impl QueryParameters {
     pub(super) fn path(&self) -> &str {
         &self.path
     }
@@ -62,16 +62,16 @@ impl Question {
     }
 }
 
-pub(super) async fn browse(State(api): State<Api>, Query(question): Query<Question>) -> Response {
-    match look(&api, question.path, files::list).await {
+pub(super) async fn browse(State(api): State<Api>, Query(parameters): Query<QueryParameters>) -> Response {
+    match look(&api, parameters.path, files::list).await {
         Ok(files) => Json(files.iter().map(shown).collect::<Vec<_>>()).into_response(),
         Err(response) => response,
     }
 }
 
-pub(super) async fn read(State(api): State<Api>, Query(question): Query<Question>) -> Response {
-    let is_end = question.offset.is_some_and(|offset| offset < 0);
-    let (offset, length) = (question.offset().unwrap_or(0), question.length());
+pub(super) async fn read(State(api): State<Api>, Query(parameters): Query<QueryParameters>) -> Response {
+    let is_end = parameters.offset.is_some_and(|offset| offset < 0);
+    let (offset, length) = (parameters.offset().unwrap_or(0), parameters.length());
     let read = move |layout: &Layout, path: &str| match is_end {
         true => {
             let size = files::read(layout, path, 0, Some(0))?.size;
@@ -79,13 +79,13 @@ pub(super) async fn read(State(api): State<Api>, Query(question): Query<Question
         }
         false => Ok((offset, files::read(layout, path, offset, length)?.data)),
     };
-    match look(&api, question.path, read).await {
+    match look(&api, parameters.path, read).await {
         Ok((offset, data)) => Json(json!({ "offset": offset, "data": String::from_utf8_lossy(&data) })).into_response(),
         Err(response) => response,
     }
 }
 
-/// Where the sandboxes lie whose files can be read, by the beginning of their paths.
+/// Serves the mapping from virtual paths to sandbox directories.
 pub(super) async fn debug(State(api): State<Api>) -> Response {
     match api.inspect(sandboxes).await {
         Ok(found) => {
@@ -100,7 +100,7 @@ pub(super) async fn debug(State(api): State<Api>) -> Response {
     }
 }
 
-/// The sandbox of an executor, which that of a command is too.
+/// The sandbox of an executor or a command task.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Sandbox {
     pub(super) framework: String,
@@ -109,7 +109,6 @@ pub(super) struct Sandbox {
 }
 
 impl Sandbox {
-    /// The path under which its files are read.
     pub(super) fn virtual_path(&self) -> String {
         let Sandbox {
             framework,
@@ -124,7 +123,7 @@ impl Sandbox {
     }
 }
 
-/// Of all that the agent has not forgotten.
+/// Lists the sandboxes of all tasks and executors that the core knows.
 fn sandboxes(core: &Core) -> Vec<Sandbox> {
     let commands = core.tasks().filter(|(_, task)| task.executor.is_none());
     let commands = commands.map(|(name, task)| Sandbox {
@@ -140,8 +139,8 @@ fn sandboxes(core: &Core) -> Vec<Sandbox> {
     commands.chain(executors).collect()
 }
 
-pub(super) async fn download(State(api): State<Api>, Query(question): Query<Question>) -> Response {
-    let name = question.path.rsplit('/').next().unwrap_or_default();
+pub(super) async fn download(State(api): State<Api>, Query(parameters): Query<QueryParameters>) -> Response {
+    let name = parameters.path.rsplit('/').next().unwrap_or_default();
     let plain: String = name
         .chars()
         .filter(|letter| letter.is_ascii_graphic() && !"\"\\;".contains(*letter))
@@ -151,28 +150,29 @@ pub(super) async fn download(State(api): State<Api>, Query(question): Query<Ques
         (header::CONTENT_TYPE, "application/octet-stream".to_owned()),
         (header::CONTENT_DISPOSITION, disposition),
     ];
-    match Reading::begin(api, question, false).await {
+    match FileStream::begin(api, parameters, false).await {
         Ok(reading) => (headers, reading.body()).into_response(),
         Err(response) => response,
     }
 }
 
-pub(super) async fn follow(State(api): State<Api>, Query(question): Query<Question>) -> Response {
+pub(super) async fn follow(State(api): State<Api>, Query(parameters): Query<QueryParameters>) -> Response {
     let headers = [(header::CONTENT_TYPE, "application/octet-stream")];
-    match Reading::begin(api, question, true).await {
+    match FileStream::begin(api, parameters, true).await {
         Ok(reading) => (headers, reading.body()).into_response(),
         Err(response) => response,
     }
 }
 
-/// Records that the reader of an attached task has `stdout` or `stderr` up to the offset, and renews its lease.
-pub(super) async fn acknowledge(State(api): State<Api>, Query(question): Query<Question>) -> Response {
-    let (Some(name @ ("stdout" | "stderr")), Some(offset)) = (files::inner_path(&question.path), question.offset())
+/// Records that the reader of an attached task has received `stdout` or `stderr` up to the offset, and renews its
+/// lease.
+pub(super) async fn acknowledge(State(api): State<Api>, Query(parameters): Query<QueryParameters>) -> Response {
+    let (Some(name @ ("stdout" | "stderr")), Some(offset)) = (files::inner_path(&parameters.path), parameters.offset())
     else {
         let text = "path must name `stdout` or `stderr` of a task, and offset must be 0 or more";
         return (StatusCode::BAD_REQUEST, text).into_response();
     };
-    let container = match look(&api, question.path.clone(), files::container).await {
+    let container = match look(&api, parameters.path.clone(), files::container).await {
         Ok(container) => container,
         Err(response) => return response,
     };
@@ -183,28 +183,28 @@ pub(super) async fn acknowledge(State(api): State<Api>, Query(question): Query<Q
     }
 }
 
-/// A file that is being read from one end to the other.
-struct Reading {
+/// The state of a download or of a followed file.
+struct FileStream {
     api: Api,
     path: String,
     offset: u64,
     /// The size of the file at the last read.
     size: u64,
-    /// Where a download ends: what is written meanwhile is not a part of it.
+    /// The end offset of a download. Later writes are not included.
     end: Option<u64>,
-    /// Whose end ends the reading.
+    /// The container whose exit ends a followed stream.
     container: Option<ContainerId>,
-    /// Set when the container has ended.
+    /// Set when the container has exited.
     ended: bool,
     watch: Option<Arc<Watch>>,
-    /// When all that was there had been read for the last time, with something new in it.
+    /// When a read last returned data and reached the end of the file.
     read_at: Option<Instant>,
 }
 
-impl Reading {
-    async fn begin(api: Api, question: Question, follows: bool) -> Result<Self, Response> {
-        let offset = question.offset().unwrap_or(0);
-        let found = look(&api, question.path.clone(), move |layout, path| {
+impl FileStream {
+    async fn begin(api: Api, parameters: QueryParameters, follows: bool) -> Result<Self, Response> {
+        let offset = parameters.offset().unwrap_or(0);
+        let found = look(&api, parameters.path.clone(), move |layout, path| {
             Ok((
                 files::read(layout, path, offset, Some(1))?,
                 files::container(layout, path)?,
@@ -212,19 +212,19 @@ impl Reading {
         });
         let (first, container) = found.await?;
         let (size, start) = (first.size, first.kept_from.unwrap_or(offset));
-        if offset < start && (offset > 0 || question.exact) {
+        if offset < start && (offset > 0 || parameters.exact) {
             return Err((StatusCode::GONE, Json(json!({ "kept_from": start }))).into_response());
         }
-        if offset > size && question.exact {
+        if offset > size && parameters.exact {
             let text = format!("the file was truncated: it has {size} bytes, and the offset is {offset}");
             return Err((StatusCode::RANGE_NOT_SATISFIABLE, text).into_response());
         }
-        let end = question
+        let end = parameters
             .length()
             .map_or(size, |length| size.min(start.saturating_add(length)));
-        Ok(Reading {
+        Ok(FileStream {
             api,
-            path: question.path,
+            path: parameters.path,
             offset: start,
             size,
             end: (!follows).then_some(end),
@@ -245,12 +245,12 @@ impl Reading {
 
     async fn next(&mut self) -> Option<Result<Bytes, std::io::Error>> {
         loop {
-            if let Some(rest) = self.read_at.and_then(|at| LOOK_INTERVAL_MIN.checked_sub(at.elapsed()))
+            if let Some(rest) = self.read_at.and_then(|at| POLL_INTERVAL_MIN.checked_sub(at.elapsed()))
                 && self.container.is_some()
             {
                 tokio::time::sleep(rest).await;
             }
-            // Looked at before the file is, so that what was written last is read.
+            // Checked before the read, so that the last write is not missed.
             let container = self.container.as_ref().filter(|_| !self.ended);
             let lives = container.is_some_and(|id| self.api.launcher.containerizer.holds(id));
             let length = self
@@ -261,7 +261,8 @@ impl Reading {
             }
             let (offset, watch) = (self.offset, self.watch.clone());
             let found = look(&self.api, self.path.clone(), move |layout, path| {
-                // Before it is read, so that no change is missed; a task's output goes on in another file from time to time.
+                // Watch before reading, so that no change is missed. Log rotation replaces the file, so watch it again
+                // each time.
                 if let Some(watch) = watch
                     && let Ok(file) = files::open(layout, path)
                 {
@@ -290,7 +291,7 @@ impl Reading {
         }
     }
 
-    /// Waits until the file has changed or the container has ended.
+    /// Waits until the file changes or the container exits.
     async fn wait(&mut self) {
         let containerizer = &self.api.launcher.containerizer;
         let changed = async {
@@ -308,7 +309,7 @@ impl Reading {
         let ended = tokio::select! {
             () = changed => false,
             () = ended => true,
-            () = tokio::time::sleep(LOOK_INTERVAL) => false,
+            () = tokio::time::sleep(POLL_INTERVAL) => false,
         };
         self.ended |= ended;
     }
@@ -326,7 +327,7 @@ async fn look<T: Send + 'static>(
     result.map_err(|status| refusal(&status))
 }
 
-/// How a call is answered that asks for a file which is not shown.
+/// Converts a file error to a gRPC status.
 pub(super) fn status(error: files::Error) -> Status {
     let text = error.to_string();
     match error {
@@ -336,7 +337,7 @@ pub(super) fn status(error: files::Error) -> Status {
     }
 }
 
-/// As Mesos shows it.
+/// Formats a directory entry as Mesos does.
 fn shown(file: &v1::FileInfo) -> serde_json::Value {
     let seconds = file.mtime.as_ref().map_or(0, |time| time.nanoseconds / 1_000_000_000);
     json!({
@@ -350,7 +351,7 @@ fn shown(file: &v1::FileInfo) -> serde_json::Value {
     })
 }
 
-/// As `ls -l` shows it.
+/// Formats a mode as `ls -l` does.
 fn mode(mode: u32) -> String {
     let kind = match mode & 0o170_000 {
         0o040_000 => 'd',

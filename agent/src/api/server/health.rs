@@ -1,4 +1,4 @@
-//! Whether the agent works and is of use, and which version it is.
+//! The health, liveness, readiness and version endpoints.
 
 use std::time::Duration;
 
@@ -11,28 +11,28 @@ use serde_json::json;
 use super::Api;
 use crate::core::Core;
 
-/// How long the loop may take to answer.
-const ANSWERS_WITHIN: Duration = Duration::from_secs(5);
+/// How long the driver may take to respond.
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// For whoever starts the agent.
+/// Reports that the server is up.
 pub(super) async fn health() -> &'static str {
     "OK"
 }
 
-/// Whether the process works: restart it if not.
+/// The liveness probe: restart the agent if it fails.
 pub(super) async fn live(State(api): State<Api>) -> Response {
-    match tokio::time::timeout(ANSWERS_WITHIN, api.inspect(|_| ())).await {
+    match tokio::time::timeout(RESPONSE_TIMEOUT, api.inspect(|_| ())).await {
         Ok(Ok(())) => Json(json!({ "live": true })).into_response(),
-        _ => no("live", "the agent's loop does not answer"),
+        _ => no("live", "the agent's event loop is not responding"),
     }
 }
 
-/// Whether tasks can be launched here.
+/// The readiness probe: succeeds if tasks can be launched here.
 pub(super) async fn ready(State(api): State<Api>) -> Response {
-    match tokio::time::timeout(ANSWERS_WITHIN, api.inspect(Core::is_registered)).await {
+    match tokio::time::timeout(RESPONSE_TIMEOUT, api.inspect(Core::is_registered)).await {
         Ok(Ok(true)) => Json(json!({ "ready": true })).into_response(),
-        Ok(Ok(false)) => no("ready", "no master has this agent registered"),
-        _ => no("ready", "the agent's loop does not answer"),
+        Ok(Ok(false)) => no("ready", "the agent is not registered with a master"),
+        _ => no("ready", "the agent's event loop is not responding"),
     }
 }
 
@@ -45,7 +45,7 @@ pub(super) async fn version() -> Response {
     Json(json!({ "version": plain_version() })).into_response()
 }
 
-/// The version in whole numbers between dots: clients of Mesos compare it so.
+/// Returns the version without a pre-release or build suffix, because Mesos clients parse it as numbers.
 pub(super) fn plain_version() -> &'static str {
     let version = env!("CARGO_PKG_VERSION");
     version.split(['-', '+']).next().unwrap_or(version)

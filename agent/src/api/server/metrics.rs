@@ -1,4 +1,4 @@
-//! What the agent counts: GET_METRICS and `/metrics/snapshot`, with the names of Mesos where it has them.
+//! Mesos-style metrics: GET_METRICS and `/metrics/snapshot`.
 
 use std::collections::BTreeMap;
 
@@ -16,7 +16,6 @@ use crate::core::{Core, ResourceShare};
 use crate::storage::fetcher;
 use crate::storage::sandbox::gc;
 
-/// Every metric and its value.
 pub(super) async fn snapshot(State(api): State<Api>) -> Response {
     match api.metrics().await {
         Ok(metrics) => {
@@ -32,29 +31,29 @@ pub(super) async fn snapshot(State(api): State<Api>) -> Response {
     }
 }
 
-/// The resources that are counted.
+/// The resources that have metrics.
 const RESOURCES: [&str; 4] = ["cpus", "gpus", "mem", "disk"];
 
-/// What the core knows at one moment.
+/// A snapshot of the core's metrics.
 #[derive(Debug, Default)]
-pub(super) struct Figures {
+pub(super) struct CoreMetrics {
     pub(super) is_registered: bool,
     pub(super) frameworks: usize,
-    /// Tasks that have not ended, by state.
+    /// Non-terminal tasks, by state.
     pub(super) tasks: BTreeMap<TaskState, usize>,
-    /// Tasks that have ended since the agent was started, by state.
+    /// Tasks terminated since the agent started, by state.
     pub(super) ended: BTreeMap<TaskState, u64>,
-    /// Tasks that the agent has not forgotten.
+    /// All tasks, including terminal ones with unacknowledged updates.
     pub(super) tasks_known: usize,
-    /// Status updates that no framework has acknowledged yet.
+    /// Unacknowledged status updates.
     pub(super) updates_waiting: usize,
-    /// Executors that wait for their program to subscribe, that run, and that are being ended. A command is its own executor.
+    /// The numbers of registering, running and terminating executors. A command task counts as its own executor.
     pub(super) executors: [usize; 3],
-    /// The amounts of [`RESOURCES`] that the agent has, and that tasks and executors hold.
+    /// The total and the allocated amount of each of [`RESOURCES`].
     pub(super) resources: BTreeMap<&'static str, (f64, f64)>,
 }
 
-impl Figures {
+impl CoreMetrics {
     pub(super) fn of(core: &Core) -> Self {
         let mut tasks = BTreeMap::new();
         let mut executors = [0; 3];
@@ -114,7 +113,7 @@ fn amount(resources: &[v1::Resource], name: &str) -> f64 {
 
 impl Api {
     pub(super) async fn metrics(&self) -> Result<Vec<v1::Metric>, Status> {
-        let figures = self.inspect(Figures::of).await?;
+        let figures = self.inspect(CoreMetrics::of).await?;
         let work_dir = self.launcher.layout.work_dir().to_owned();
         let room = blocking(move || gc::room(&work_dir)).await?;
         let mut metrics = of_core(&figures);
@@ -141,7 +140,7 @@ fn metric(name: &str, value: f64) -> v1::Metric {
     }
 }
 
-fn of_core(figures: &Figures) -> Vec<v1::Metric> {
+fn of_core(figures: &CoreMetrics) -> Vec<v1::Metric> {
     let registered = f64::from(u8::from(figures.is_registered));
     let alive: usize = figures.tasks.values().sum();
     let mut metrics = vec![
@@ -183,7 +182,7 @@ fn of_core(figures: &Figures) -> Vec<v1::Metric> {
     metrics
 }
 
-fn of_fetcher(figures: fetcher::Figures) -> Vec<v1::Metric> {
+fn of_fetcher(figures: fetcher::FetcherMetrics) -> Vec<v1::Metric> {
     let held = figures.held;
     [
         ("containerizer/fetcher/task_fetches_running", figures.running),
@@ -211,7 +210,7 @@ fn of_images(figures: proffer_images::StoreMetrics) -> Vec<v1::Metric> {
     .to_vec()
 }
 
-/// Load, processors and memory of the host, as far as `/proc` tells.
+/// Returns the host's load, CPUs and memory from `/proc`.
 fn of_host() -> Vec<v1::Metric> {
     let load = std::fs::read_to_string("/proc/loadavg").unwrap_or_default();
     let load = load.split(' ').filter_map(|number| number.parse().ok());

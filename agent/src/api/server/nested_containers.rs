@@ -1,8 +1,5 @@
-//! The calls about programs inside containers.
-#![allow(
-    deprecated,
-    reason = "the calls that the v1 API has two names for are answered by both"
-)]
+//! The nested container calls: launch, attach to, wait for, kill and remove exec sessions.
+#![allow(deprecated, reason = "the v1 API has two names for these calls, and both are served")]
 
 use proffer_proto::v1;
 use proffer_proto::v1::agent::call::Type;
@@ -17,7 +14,7 @@ use crate::spec::ContainerId;
 const SIGKILL: i32 = 9;
 
 impl Api {
-    /// LAUNCH_NESTED_CONTAINER_SESSION.
+    /// Handles the calls whose response is an output stream.
     pub(super) async fn stream(&self, call: Call) -> Result<Outbound, Status> {
         match call.r#type() {
             Type::LaunchNestedContainerSession => {
@@ -31,7 +28,7 @@ impl Api {
                     .await
             }
             other => Err(Status::invalid_argument(format!(
-                "type: {} has no stream of output; LAUNCH_NESTED_CONTAINER_SESSION and ATTACH_CONTAINER_OUTPUT are accepted",
+                "type: {} has no output stream; use LAUNCH_NESTED_CONTAINER_SESSION or ATTACH_CONTAINER_OUTPUT",
                 other.as_str_name()
             ))),
         }
@@ -52,7 +49,7 @@ impl Api {
             container = in_pod;
         } else if nested.is_some() {
             let text =
-                "container_id.parent: must be unset; the output of a program in a container goes to who launched it";
+                "container_id.parent: must be unset; a session's output goes only to the caller that launched it";
             return Err(Status::invalid_argument(text));
         }
         let target = self.target(container, "container_id").await?;
@@ -61,14 +58,14 @@ impl Api {
         Ok(sessions::follow(containerizer, target.container, spec.sandbox))
     }
 
-    /// The container of a task in a pod, where the id is that of one.
+    /// Returns the container ID if it names a task in a pod.
     pub(super) fn in_pod(&self, id: &v1::ContainerId) -> Option<ContainerId> {
         let container = ContainerId(id.to_string());
         let known = id.parent.is_some() && self.launcher.containerizer.knows(&container);
         known.then_some(container)
     }
 
-    /// The running task, or executor, of a container.
+    /// Finds the running task or executor of a container.
     async fn target(&self, container: ContainerId, field: &str) -> Result<Target, Status> {
         let id = container.clone();
         let found = self.inspect(move |core| {
@@ -88,7 +85,7 @@ impl Api {
             .ok_or_else(|| Status::not_found(format!("{field}: no container is named {container}")))?;
         if !runs {
             return Err(Status::failed_precondition(format!(
-                "{field}: {container} does not run"
+                "{field}: {container} is not running"
             )));
         }
         Ok(Target {
@@ -126,7 +123,7 @@ impl Api {
         let signal = signal.unwrap_or(SIGKILL);
         if !(1..=64).contains(&signal) {
             return Err(Status::invalid_argument(format!(
-                "signal: {signal} is not from 1 to 64"
+                "signal: {signal} is not between 1 and 64"
             )));
         }
         self.sessions.find(&nested(Some(id), "kill_container")?)?.signal(signal)
@@ -143,7 +140,7 @@ fn nested(id: Option<v1::ContainerId>, field: &str) -> Result<NestedName, Status
     let (_, nested) = sessions::names(&id.ok_or_else(|| missing(field))?)?;
     nested.ok_or_else(|| {
         Status::invalid_argument(
-            "container_id.parent: must be set; the containers of tasks are their frameworks' to end",
+            "container_id.parent: must be set; a task's container can be stopped only through its framework",
         )
     })
 }

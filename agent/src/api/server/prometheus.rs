@@ -1,4 +1,4 @@
-//! The page `/metrics`, which Prometheus reads.
+//! The Prometheus endpoint `/metrics`.
 
 use axum::extract::State;
 use axum::http::header;
@@ -7,11 +7,11 @@ use proffer_http::metrics::{CONTENT_TYPE, Page, process};
 use proffer_proto::v1::TaskState;
 use tonic::Status;
 
-use super::metrics::Figures;
+use super::metrics::CoreMetrics;
 use super::{Api, blocking, refusal};
 use crate::launch::launcher::LaunchMetrics;
 use crate::storage::fetcher;
-use crate::storage::sandbox::gc::{self, Room};
+use crate::storage::sandbox::gc::{self, DiskSpace};
 
 pub(super) async fn page(State(api): State<Api>) -> Response {
     match api.seen().await {
@@ -25,22 +25,22 @@ pub(super) async fn page(State(api): State<Api>) -> Response {
     }
 }
 
-/// The agent at one moment.
+/// A snapshot of all metrics.
 #[derive(Default)]
-struct Seen {
-    figures: Figures,
-    fetcher: fetcher::Figures,
+struct MetricsSnapshot {
+    figures: CoreMetrics,
+    fetcher: fetcher::FetcherMetrics,
     images: proffer_images::Figures,
-    /// How many containers there are, and the memory that they use.
+    /// The number of containers, and their total memory usage.
     containers: (usize, u64),
-    /// Processor time of all containers, in seconds.
+    /// The CPU time of all containers, in seconds.
     cpu_seconds: f64,
-    work_dir: Room,
+    work_dir: DiskSpace,
 }
 
 impl Api {
-    async fn seen(&self) -> Result<Seen, Status> {
-        let figures = self.inspect(Figures::of).await?;
+    async fn seen(&self) -> Result<MetricsSnapshot, Status> {
+        let figures = self.inspect(CoreMetrics::of).await?;
         let containers = self.containers().await?;
         let memory = containers.iter().filter_map(|(_, used)| used.mem_total_bytes);
         let launcher = self.launcher.clone();
@@ -50,7 +50,7 @@ impl Api {
         };
         let containers = (containers.len(), memory.sum());
         let (work_dir, cpu_time) = blocking(look).await?;
-        Ok(Seen {
+        Ok(MetricsSnapshot {
             figures,
             fetcher: self.launcher.fetcher.figures(),
             images: self.launcher.images.figures(),
@@ -61,7 +61,7 @@ impl Api {
     }
 }
 
-impl Seen {
+impl MetricsSnapshot {
     fn write(&self, page: &mut Page, launches: &LaunchMetrics) {
         let figures = &self.figures;
         let version = env!("CARGO_PKG_VERSION");
@@ -206,13 +206,13 @@ mod tests {
 
     use super::*;
 
-    /// Writes `docs/metrics.md` anew if it is set.
+    /// If this variable is set, the test regenerates `docs/metrics.md`.
     const WRITE: &str = "PROFFER_WRITE_DOCS";
 
     #[test]
     fn the_page_about_metrics_has_those_that_an_agent_serves() {
         let mut page = Page::default();
-        Seen::default().write(&mut page, &LaunchMetrics::default());
+        MetricsSnapshot::default().write(&mut page, &LaunchMetrics::default());
         let rows = proffer_http::metrics::table(page.as_str());
         let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/metrics.md");
         let text = std::fs::read_to_string(&path).unwrap();

@@ -1,8 +1,8 @@
-//! The pages `/state` and `/flags`, with the fields that tools of Mesos read.
+//! The Mesos-compatible endpoints `/state` and `/flags`.
 //!
-//! Mesos has an executor for each command, and so has this page: its id is the task's. Its `directory` is where the pages below
-//! `/files` find the sandbox. What the agent has forgotten is not listed: the lists of what is completed have only tasks whose end
-//! waits for its acknowledgement.
+//! As in Mesos, each command task has an executor with the task's ID, whose `directory` is the sandbox's path for
+//! `/files`. The agent keeps no history: the `completed_*` lists contain only tasks whose terminal update is
+//! unacknowledged.
 
 use std::collections::BTreeMap;
 
@@ -13,23 +13,23 @@ use proffer_proto::v1::value::{Ranges, Set, Type};
 use proffer_proto::{redact, v1};
 use serde_json::{Map, Value, json};
 
+use super::authorization::CallerPermissions;
 use super::containers::as_json;
 use super::files::Sandbox;
 use super::health::plain_version;
-use super::permit::Permit;
 use super::{Api, refusal};
 use crate::core::{CAPABILITIES, Core, Task, TaskName};
 use crate::monitor::usage::allocation_role;
 
-pub(super) async fn page(State(api): State<Api>, Extension(permit): Extension<Permit>) -> Response {
-    match api.inspect(Seen::of).await {
+pub(super) async fn page(State(api): State<Api>, Extension(permit): Extension<CallerPermissions>) -> Response {
+    match api.inspect(StateSnapshot::of).await {
         Ok(seen) => {
-            let mut shown = seen.shown(&api);
-            // This page needs `list`, and the settings need `operate`.
-            if matches!(permit, Permit::Pass(_)) {
-                shown["flags"] = json!({});
+            let mut value = seen.to_json(&api);
+            // This endpoint needs only `list`, but the flags need `operate`.
+            if matches!(permit, CallerPermissions::Pass(_)) {
+                value["flags"] = json!({});
             }
-            Json(shown).into_response()
+            Json(value).into_response()
         }
         Err(status) => refusal(&status),
     }
@@ -39,20 +39,20 @@ pub(super) async fn flags_page(State(api): State<Api>) -> Response {
     Json(json!({ "flags": flags(&api) })).into_response()
 }
 
-/// With names as Mesos writes them.
+/// Returns the flags with underscores in their names, as in Mesos.
 fn flags(api: &Api) -> BTreeMap<String, String> {
     let flags = api.launcher.config.flags().into_iter();
     flags.map(|(name, value)| (name.replace('-', "_"), value)).collect()
 }
 
-/// What the core knows at one moment.
-struct Seen {
+/// A snapshot of the core's state.
+struct StateSnapshot {
     agent: v1::AgentInfo,
     frameworks: Vec<v1::FrameworkInfo>,
     executors: Vec<Executor>,
 }
 
-/// An executor, or a command in its place.
+/// An executor, or the implicit executor of a command task.
 struct Executor {
     sandbox: Sandbox,
     name: String,
@@ -65,7 +65,7 @@ struct Executor {
     completed: Vec<v1::Task>,
 }
 
-impl Seen {
+impl StateSnapshot {
     fn of(core: &Core) -> Self {
         let of_framework = core.executors().map(|(name, executor)| {
             let sandbox = Sandbox {
@@ -74,19 +74,19 @@ impl Seen {
                 container: executor.container.clone(),
             };
             let info = &executor.info;
-            let mut shown = Executor::new(sandbox, info.name().to_owned());
+            let mut value = Executor::new(sandbox, info.name().to_owned());
             #[allow(deprecated, reason = "tools of Mesos read it")]
             {
-                shown.source = info.source().to_owned();
+                value.source = info.source().to_owned();
             }
-            shown.kind = Some(info.r#type().as_str_name());
-            shown.labels.clone_from(&info.labels);
-            shown.own_resources.clone_from(&info.resources);
+            value.kind = Some(info.r#type().as_str_name());
+            value.labels.clone_from(&info.labels);
+            value.own_resources.clone_from(&info.resources);
             let own = |(task, _): &(&TaskName, &Task)| task.framework == name.framework;
             let tasks = core.tasks().filter(own);
             let tasks = tasks.filter(|(_, task)| task.executor.as_ref() == Some(&name.executor));
-            tasks.for_each(|(name, task)| shown.add(name, task));
-            shown
+            tasks.for_each(|(name, task)| value.add(name, task));
+            value
         });
         let commands = core.tasks().filter(|(_, task)| task.executor.is_none());
         let commands = commands.map(|(name, task)| {
@@ -95,10 +95,10 @@ impl Seen {
                 executor: name.task.clone(),
                 container: task.container.clone(),
             };
-            let mut shown = Executor::new(sandbox, format!("Command Executor (Task: {})", name.task));
-            shown.source.clone_from(&name.task);
-            shown.add(name, task);
-            shown
+            let mut value = Executor::new(sandbox, format!("Command Executor (Task: {})", name.task));
+            value.source.clone_from(&name.task);
+            value.add(name, task);
+            value
         });
         Self {
             agent: core.agent_info(),
@@ -107,8 +107,8 @@ impl Seen {
         }
     }
 
-    fn shown(&self, api: &Api) -> Value {
-        let Seen {
+    fn to_json(&self, api: &Api) -> Value {
+        let StateSnapshot {
             agent,
             frameworks,
             executors,
@@ -153,24 +153,24 @@ impl Seen {
         let id = framework.id.as_ref().map(|id| &id.value);
         let executors = self.executors.iter();
         let executors = executors.filter(|executor| Some(&executor.sandbox.framework) == id);
-        let mut shown = json!({
+        let mut value = json!({
             "id": id,
             "name": framework.name,
             "user": framework.user,
             "failover_timeout": framework.failover_timeout(),
             "checkpoint": framework.checkpoint(),
             "hostname": framework.hostname(),
-            "executors": executors.map(Executor::shown).collect::<Vec<_>>(),
+            "executors": executors.map(Executor::to_json).collect::<Vec<_>>(),
             "completed_executors": [],
         });
         if let Some(principal) = &framework.principal {
-            shown["principal"] = json!(principal);
+            value["principal"] = json!(principal);
         }
         match framework.roles.is_empty() {
-            true => shown["role"] = json!(framework.role()),
-            false => shown["roles"] = json!(framework.roles),
+            true => value["role"] = json!(framework.role()),
+            false => value["roles"] = json!(framework.roles),
         }
-        shown
+        value
     }
 }
 
@@ -200,15 +200,15 @@ impl Executor {
         list.push(task);
     }
 
-    /// What it holds, with its tasks.
+    /// Returns its resources, including those of its tasks.
     fn resources(&self) -> impl Iterator<Item = &v1::Resource> {
         let tasks = self.tasks.iter().chain(&self.queued);
         self.own_resources.iter().chain(tasks.flat_map(|task| &task.resources))
     }
 
-    fn shown(&self) -> Value {
+    fn to_json(&self) -> Value {
         let tasks = |list: &[v1::Task]| list.iter().map(task).collect::<Vec<_>>();
-        let mut shown = json!({
+        let mut value = json!({
             "id": self.sandbox.executor,
             "name": self.name,
             "source": self.source,
@@ -220,30 +220,30 @@ impl Executor {
             "completed_tasks": tasks(&self.completed),
         });
         if let Some(role) = allocation_role(self.resources()) {
-            shown["role"] = json!(role);
+            value["role"] = json!(role);
         }
         if let Some(kind) = self.kind {
-            shown["type"] = json!(kind);
+            value["type"] = json!(kind);
         }
         if let Some(labels) = &self.labels {
-            shown["labels"] = as_json(labels)["labels"].take();
+            value["labels"] = as_json(labels)["labels"].take();
         }
-        shown
+        value
     }
 }
 
 fn task(task: &v1::Task) -> Value {
     let statuses = task.statuses.iter().map(|status| {
-        let mut shown = json!({ "state": status.state().as_str_name(), "timestamp": status.timestamp() });
+        let mut value = json!({ "state": status.state().as_str_name(), "timestamp": status.timestamp() });
         if let Some(container) = &status.container_status {
-            shown["container_status"] = as_json(container);
+            value["container_status"] = as_json(container);
         }
         if let Some(healthy) = status.healthy {
-            shown["healthy"] = json!(healthy);
+            value["healthy"] = json!(healthy);
         }
-        shown
+        value
     });
-    let mut shown = json!({
+    let mut value = json!({
         "id": task.task_id.value,
         "name": task.name,
         "framework_id": task.framework_id.value,
@@ -255,19 +255,19 @@ fn task(task: &v1::Task) -> Value {
         "statuses": statuses.collect::<Vec<_>>(),
     });
     if let Some(labels) = &task.labels {
-        shown["labels"] = as_json(labels)["labels"].take();
+        value["labels"] = as_json(labels)["labels"].take();
     }
     if let Some(discovery) = &task.discovery {
-        shown["discovery"] = as_json(&**discovery);
+        value["discovery"] = as_json(&**discovery);
     }
     if let Some(container) = &task.container {
-        shown["container"] = as_json(&**container);
+        value["container"] = as_json(&**container);
     }
-    shown
+    value
 }
 
-/// What is reserved for nobody, and what for each role.
-#[allow(deprecated, reason = "what is reserved in the old form counts, too")]
+/// Splits resources into the unreserved ones and those of each role.
+#[allow(deprecated, reason = "old-style reservations count too")]
 fn by_role(all: &[v1::Resource]) -> (Vec<&v1::Resource>, BTreeMap<&str, Vec<&v1::Resource>>) {
     let (mut unreserved, mut reserved) = (Vec::new(), BTreeMap::<_, Vec<_>>::new());
     for resource in all {
@@ -283,7 +283,7 @@ fn by_role(all: &[v1::Resource]) -> (Vec<&v1::Resource>, BTreeMap<&str, Vec<&v1:
     (unreserved, reserved)
 }
 
-/// Amounts by name, with those of one name added up. Four names are always there.
+/// Sums resources by name. `cpus`, `gpus`, `mem` and `disk` are always present.
 fn resources<'a>(all: impl IntoIterator<Item = &'a v1::Resource>) -> Value {
     let mut scalars: BTreeMap<String, f64> = ["cpus", "gpus", "mem", "disk"]
         .map(|name| (name.to_owned(), 0.0))
@@ -305,7 +305,7 @@ fn resources<'a>(all: impl IntoIterator<Item = &'a v1::Resource>) -> Value {
             _ => *scalars.entry(name).or_default() += resource.scalar.as_ref().map_or(0.0, |scalar| scalar.value),
         }
     }
-    // Amounts are thousandths; sums of doubles would show more.
+    // Rounds to thousandths, to hide floating-point error.
     let scalars = scalars
         .into_iter()
         .map(|(name, sum)| (name, json!((sum * 1000.0).round() / 1000.0)));
@@ -317,7 +317,7 @@ fn resources<'a>(all: impl IntoIterator<Item = &'a v1::Resource>) -> Value {
 }
 
 fn attributes(all: &[v1::Attribute]) -> Value {
-    let shown = all.iter().map(|attribute| {
+    let value = all.iter().map(|attribute| {
         let value = match attribute {
             v1::Attribute {
                 scalar: Some(scalar), ..
@@ -330,7 +330,7 @@ fn attributes(all: &[v1::Attribute]) -> Value {
         };
         (attribute.name.clone(), value)
     });
-    Value::Object(shown.collect())
+    Value::Object(value.collect())
 }
 
 fn ranges_text(ranges: &Ranges) -> String {

@@ -1,4 +1,4 @@
-//! Streams over gRPC and, as RecordIO, over HTTP.
+//! Streaming calls, over gRPC and as RecordIO over HTTP.
 
 use std::pin::Pin;
 
@@ -13,22 +13,22 @@ use proffer_proto::v1::agent::{Call, ProcessIo};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Status;
 
-use super::permit::Permit;
+use super::authorization::CallerPermissions;
 use super::{Api, refusal, refused};
 use crate::api::sessions::{Input, Outbound, names};
 
 const RECORDIO: &str = "application/recordio";
-/// The largest piece of input.
+/// The size limit of an input record.
 const RECORD_BYTES_MAX: usize = 1 << 20;
 
-/// What a gRPC caller reads.
+/// A gRPC output stream.
 pub(super) type Messages = Pin<Box<dyn Stream<Item = Result<ProcessIo, Status>> + Send>>;
 
 pub(super) fn messages(outbound: Outbound) -> Messages {
     Box::pin(ReceiverStream::new(outbound))
 }
 
-/// What a stream of input is before it says for which container.
+/// Returns a placeholder call, to authorize an input stream before it names its container.
 pub(super) fn input_call() -> Call {
     Call {
         r#type: Some(Type::AttachContainerInput.into()),
@@ -36,13 +36,13 @@ pub(super) fn input_call() -> Call {
     }
 }
 
-/// Whether the body is a stream of calls.
+/// Returns true if the request body is a stream of calls.
 pub(super) fn is_streamed(headers: &HeaderMap) -> bool {
     let kind = headers.get(header::CONTENT_TYPE);
     kind.is_some_and(|kind| kind.as_bytes() == RECORDIO.as_bytes())
 }
 
-/// Whether the answer is a stream.
+/// Returns true if the call's response is a stream.
 pub(super) fn is_output(call: &Call) -> bool {
     matches!(
         call.r#type(),
@@ -50,7 +50,7 @@ pub(super) fn is_output(call: &Call) -> bool {
     )
 }
 
-/// Answers with a stream of RecordIO, in the encoding that `Message-Accept` names, or else `Accept`; JSON by default.
+/// Responds with a RecordIO stream, encoded as `Message-Accept` or else `Accept` says. The default is JSON.
 pub(super) async fn output_over_http(api: &Api, headers: &HeaderMap, call: Call) -> HttpResponse {
     let encoding = match encoding_of_messages(headers) {
         Ok(encoding) => encoding,
@@ -78,8 +78,13 @@ fn encoding_of_messages(headers: &HeaderMap) -> Result<Encoding, Refusal> {
     Encoding::of_answer(&accepted.into_iter().map(|value| (header::ACCEPT, value)).collect())
 }
 
-/// ATTACH_CONTAINER_INPUT as a stream of RecordIO.
-pub(super) async fn feed_over_http(api: &Api, permit: &Permit, headers: &HeaderMap, body: Body) -> HttpResponse {
+/// Handles ATTACH_CONTAINER_INPUT as a RecordIO stream.
+pub(super) async fn feed_over_http(
+    api: &Api,
+    permit: &CallerPermissions,
+    headers: &HeaderMap,
+    body: Body,
+) -> HttpResponse {
     let inner = headers.get("message-content-type").cloned();
     let inner: HeaderMap = inner.into_iter().map(|value| (header::CONTENT_TYPE, value)).collect();
     let Ok(encoding) = Encoding::of_body(&inner) else {
@@ -99,7 +104,7 @@ pub(super) async fn feed_over_http(api: &Api, permit: &Permit, headers: &HeaderM
     }
 }
 
-/// Takes the records out of a body.
+/// Decodes the RecordIO records of a body.
 fn records(body: axum::body::BodyDataStream) -> impl Stream<Item = Result<Bytes, Status>> + Send {
     let state = (body, Decoder::new(RECORD_BYTES_MAX));
     futures_util::stream::try_unfold(state, |(mut body, mut decoder)| async move {
@@ -127,7 +132,7 @@ impl Api {
     /// ATTACH_CONTAINER_INPUT: the first call names the container, the others are its input.
     pub(super) async fn feed(
         &self,
-        permit: &Permit,
+        permit: &CallerPermissions,
         mut calls: impl Stream<Item = Result<Call, Status>> + Send + Unpin,
     ) -> Result<(), Status> {
         let mut input: Option<Input> = None;
@@ -153,7 +158,7 @@ impl Api {
         Ok(())
     }
 
-    async fn attach(&self, permit: &Permit, call: AttachContainerInput) -> Result<Input, Status> {
+    async fn attach(&self, permit: &CallerPermissions, call: AttachContainerInput) -> Result<Input, Status> {
         let id = call.container_id;
         let id = id.ok_or_else(|| Status::invalid_argument("attach_container_input.container_id: must be set"))?;
         self.authorize_input(permit, &id).await?;

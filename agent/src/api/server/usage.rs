@@ -1,37 +1,37 @@
-//! `/monitor/usage`: what containers have used over the last half hour, and how long the machine waited for resources.
+//! The endpoint `/monitor/usage`: 30 minutes of container usage and host pressure.
 
 use axum::Json;
 use axum::extract::{Query, State};
 use axum::response::{IntoResponse, Response};
 use serde_json::{Value, json};
 
-use super::containers::Listed;
+use super::containers::ContainerSummary;
 use super::{Api, refusal};
 
-/// The task of which the whole half hour is wanted. Otherwise each has its last point.
+/// Selects the task whose whole history is returned. Otherwise each container has only its latest point.
 #[derive(Debug, Default, serde::Deserialize)]
-pub(super) struct Question {
+pub(super) struct QueryParameters {
     framework_id: Option<String>,
     task_id: Option<String>,
 }
 
-impl Question {
-    fn is_about(&self, listed: &Listed) -> bool {
+impl QueryParameters {
+    fn is_about(&self, listed: &ContainerSummary) -> bool {
         let is = |wanted: &Option<String>, own: Option<&String>| wanted.is_none() || wanted.as_ref() == own;
         is(&self.framework_id, Some(&listed.framework)) && is(&self.task_id, listed.task.as_ref())
     }
 }
 
-pub(super) async fn page(State(api): State<Api>, Query(question): Query<Question>) -> Response {
+pub(super) async fn page(State(api): State<Api>, Query(parameters): Query<QueryParameters>) -> Response {
     let running = match api.running().await {
         Ok(running) => running,
         Err(status) => return refusal(&status),
     };
     let past = api.meter.past();
-    let wanted = running.iter().filter(|listed| question.is_about(listed));
+    let wanted = running.iter().filter(|listed| parameters.is_about(listed));
     let containers = wanted.filter_map(|listed| {
         let own = past.containers.get(&listed.container)?;
-        let points = match question.task_id {
+        let points = match parameters.task_id {
             Some(_) => own.clone(),
             None => own.latest(),
         };

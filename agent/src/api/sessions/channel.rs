@@ -1,4 +1,4 @@
-//! A pipe or a terminal, read and written without blocking a thread.
+//! Asynchronous I/O on a pipe or a terminal.
 
 use std::io;
 use std::os::fd::OwnedFd;
@@ -14,14 +14,14 @@ impl Channel {
     /// Must be called on the runtime.
     #[allow(
         deprecated,
-        reason = "its successor is unsafe for descriptors that are not owned; this one is"
+        reason = "the replacement is unsafe for borrowed descriptors; this one is owned"
     )]
     pub(super) fn new(descriptor: OwnedFd) -> io::Result<Self> {
         rustix::io::ioctl_fionbio(&descriptor, true)?;
         Ok(Channel(AsyncFd::new(descriptor)?))
     }
 
-    /// Reads some bytes; none at the end. A terminal that no program has open any more says so by an error.
+    /// Reads some bytes, or returns 0 at EOF. A terminal signals EOF by `EIO`.
     pub(super) async fn read(&self, buffer: &mut [u8]) -> io::Result<usize> {
         loop {
             let mut ready = self.0.readable().await?;

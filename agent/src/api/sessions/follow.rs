@@ -1,5 +1,5 @@
-//! New output of a task, streamed from its files. Readers do not slow the task down: the stream of one that falls behind the rotation
-//! ends with an error.
+//! Streaming of a task's new output from its log files. Readers do not slow the task down: a stream that falls behind
+//! the rotation ends with an error.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -13,15 +13,15 @@ use crate::container::containerizer::Containerizer;
 use crate::spec::ContainerId;
 use crate::storage::sandbox::files;
 
-/// How much is passed on at a time.
+/// The size limit of a message.
 const CHUNK_BYTES: u64 = 16 << 10;
-/// How often the files are looked at: soon after something was written, and otherwise.
+/// The minimum and maximum polling intervals.
 const INTERVALS: (Duration, Duration) = (Duration::from_millis(10), Duration::from_millis(100));
 
-/// Follows a container's outputs until it ends or nobody reads any more.
+/// Follows a container's output until it exits or the reader disconnects.
 pub(crate) fn follow(containerizer: Containerizer, container: ContainerId, sandbox: PathBuf) -> Outbound {
     let (outbound, stream) = mpsc::channel(OUTBOUND_MAX);
-    // Opened before the caller hears that it is attached: nothing of what comes then is missed.
+    // Take the offsets before responding, so that no later output is missed.
     let mut files = [(data::Type::Stdout, "stdout"), (data::Type::Stderr, "stderr")]
         .map(|(kind, name)| Followed::new(kind, name, &sandbox));
     tokio::spawn(async move {
@@ -60,7 +60,7 @@ pub(crate) fn follow(containerizer: Containerizer, container: ContainerId, sandb
     stream
 }
 
-/// The stream has ended.
+/// The stream is closed.
 struct Closed;
 
 struct Followed {
@@ -75,13 +75,13 @@ impl Followed {
         Followed { kind, name, offset }
     }
 
-    /// Passes on what is new; whether anything was.
+    /// Forwards new output, and returns true if there was any.
     async fn pass(&mut self, sandbox: &Path, outbound: &Sender) -> Result<bool, Closed> {
         let mut wrote = false;
-        // What cannot be read, such as a link in the place of the file, is not there.
+        // An unreadable file, such as a symlink in its place, counts as empty.
         while let Ok(part) = files::written(sandbox, self.name, self.offset, CHUNK_BYTES) {
             if part.size < self.offset {
-                // It was cut, or replaced: begins again.
+                // The file was truncated or replaced, so start over.
                 self.offset = 0;
                 continue;
             }

@@ -1,4 +1,4 @@
-//! Feeds a program in a container: what an operator types, the size of the terminal, the end of the input.
+//! The input of an exec session or a task: data, terminal resizes and EOF.
 
 use std::io;
 use std::sync::Arc;
@@ -14,17 +14,17 @@ use super::task_input::TaskInput;
 use crate::launch::task_spec::window;
 use crate::spec::WindowSize;
 
-/// What a terminal takes for the end of the input, at the beginning of a line.
+/// Ctrl-D, which a terminal treats as EOF at the start of a line.
 const END_OF_TRANSMISSION: &[u8] = &[4];
 
-/// The right to feed a session or a task; there is one at a time for each.
+/// Exclusive access to the input of a session or a task.
 #[derive(Debug)]
 pub(crate) struct Input {
     reader: Reader,
     channel: OwnedMutexGuard<Option<Channel>>,
 }
 
-/// Who reads.
+/// The program that reads the input.
 #[derive(Debug)]
 pub(super) enum Reader {
     Session(Arc<Session>),
@@ -55,7 +55,7 @@ impl Reader {
         }
     }
 
-    /// Nothing more comes.
+    /// Signals EOF.
     fn end(&self) {
         if let Reader::Task(task) = self {
             task.end();
@@ -64,7 +64,7 @@ impl Reader {
 }
 
 impl Session {
-    /// Begins to feed the session.
+    /// Attaches to the session's input.
     pub(crate) fn feed(self: Arc<Self>) -> Result<Input, Status> {
         let channel = Arc::clone(&self.input);
         Input::new(Reader::Session(self), channel)
@@ -74,11 +74,11 @@ impl Session {
 impl Input {
     pub(super) fn new(reader: Reader, channel: Arc<tokio::sync::Mutex<Option<Channel>>>) -> Result<Self, Status> {
         let channel = channel.try_lock_owned();
-        let channel = channel.map_err(|_| Status::aborted("container_id: somebody else is attached to its input"))?;
+        let channel = channel.map_err(|_| Status::aborted("container_id: another client is attached to its input"))?;
         Ok(Input { reader, channel })
     }
 
-    /// Passes one message on. What a program does not read is waited for; a program that reads no more is no error.
+    /// Forwards one message. Waits while the program does not read, and succeeds if it has closed its input.
     pub(crate) async fn take(&mut self, message: ProcessIo) -> Result<(), Status> {
         match message.r#type() {
             process_io::Type::Data => self.data(message.data.unwrap_or_default()).await,
@@ -119,7 +119,7 @@ impl Input {
                 let size = size
                     .ok_or_else(|| Status::invalid_argument("process_io.control.tty_info.window_size: must be set"))?;
                 let resized = self.reader.resize(window(&size));
-                resized.map_err(|error| Status::internal(format!("resize the terminal: {error}")))
+                resized.map_err(|error| Status::internal(format!("failed to resize the terminal: {error}")))
             }
             control::Type::Unknown => Err(Status::invalid_argument(
                 "process_io.control.type: must be TTY_INFO or HEARTBEAT",

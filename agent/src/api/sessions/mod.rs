@@ -1,18 +1,18 @@
-//! Programs that operators run inside containers, with their input and output.
+//! Exec sessions: programs that operators run inside containers, with their input and output.
 //!
 //! ```text
 //! LAUNCH_NESTED_CONTAINER_SESSION starts a session and streams its output -> ATTACH_CONTAINER_INPUT feeds it ->
-//! WAIT_CONTAINER tells how it ended -> REMOVE_CONTAINER forgets it, or the end of many others does
+//! WAIT_CONTAINER returns its exit status -> REMOVE_CONTAINER removes it, unless it was evicted
 //! ```
 //!
-//! A session ends with the stream of its output, because nobody is left who could see it. Output that nobody reads is
-//! not stored: the program waits, as at a full pipe.
+//! A session is killed when its output stream closes. Unread output is not stored: the program blocks, as on a full
+//! pipe.
 
+pub(crate) mod agent_token;
 mod channel;
 mod follow;
 mod input;
 mod output;
-pub(crate) mod secret;
 mod task_input;
 mod wire;
 
@@ -36,30 +36,30 @@ pub(crate) use input::Input;
 pub(crate) use task_input::TaskInputs;
 pub(crate) use wire::{NestedName, names};
 
-/// How many sessions may run at once.
+/// The maximum number of running sessions.
 const SESSIONS_MAX: usize = 256;
-/// How many that have ended are remembered.
+/// The number of exited sessions that are kept for WAIT_CONTAINER.
 const ENDED_MAX: usize = 256;
-/// Messages that wait for the reader of a stream.
+/// The capacity of an output stream.
 pub(crate) const OUTBOUND_MAX: usize = 4;
 
-/// A stream of messages to a caller; dropping it is noticed. An error ends it.
+/// An output stream to a caller. The sender notices when it is dropped. An error ends it.
 pub(crate) type Outbound = mpsc::Receiver<Result<ProcessIo, Status>>;
 /// The other end of [`Outbound`].
 type Sender = mpsc::Sender<Result<ProcessIo, Status>>;
 
-/// The container that is entered.
+/// The container of an exec or attach.
 pub(crate) struct Target {
     pub(crate) container: ContainerId,
     pub(crate) framework: v1::FrameworkInfo,
-    /// Its task, or what stands for an executor.
+    /// Its task, or the synthetic task of an executor.
     pub(crate) task: v1::TaskInfo,
-    /// What an executor's has to hold.
+    /// The resources of an executor's container.
     pub(crate) parts: Option<Vec<ResourceShare>>,
 }
 
 impl Target {
-    /// What it is made from.
+    /// Rebuilds the container's spec.
     pub(crate) fn describe(&self, launcher: &Launcher) -> Result<ContainerSpec, Status> {
         let described = launcher.container_spec(SpecRequest {
             executor_resources: self.parts.as_deref(),
@@ -72,51 +72,51 @@ impl Target {
 /// All sessions of the agent.
 #[derive(Debug)]
 pub(crate) struct Sessions {
-    held: Mutex<Held>,
-    /// One is taken by each that runs or is being started.
-    places: Arc<Semaphore>,
+    held: Mutex<SessionTable>,
+    /// One permit per running or starting session.
+    permits: Arc<Semaphore>,
 }
 
 impl Default for Sessions {
     fn default() -> Self {
         Self {
             held: Mutex::default(),
-            places: Arc::new(Semaphore::new(SESSIONS_MAX)),
+            permits: Arc::new(Semaphore::new(SESSIONS_MAX)),
         }
     }
 }
 
 #[derive(Debug, Default)]
-struct Held {
+struct SessionTable {
     sessions: HashMap<NestedName, Arc<Session>>,
     /// Oldest first.
     ended: VecDeque<NestedName>,
 }
 
-/// One program in a container.
+/// One exec session.
 #[derive(Debug)]
 pub(crate) struct Session {
     program: ExecProcess,
     terminal: bool,
-    /// Taken for as long as somebody feeds it; none when it was closed.
+    /// Locked while a client is attached; `None` once closed.
     input: Arc<tokio::sync::Mutex<Option<Channel>>>,
 }
 
 impl Session {
-    /// Waits until it has ended.
+    /// Waits for its exit.
     pub(crate) async fn wait(&self) -> Exit {
         self.program.wait().await
     }
 
-    /// Sends a signal, SIGKILL to all of it.
+    /// Sends a signal. `SIGKILL` reaches all its processes.
     pub(crate) fn signal(&self, signal: i32) -> Result<(), Status> {
         let sent = self.program.signal(signal);
-        sent.map_err(|error| Status::internal(format!("signal: {error}")))
+        sent.map_err(|error| Status::internal(format!("failed to send the signal: {error}")))
     }
 }
 
 impl Sessions {
-    /// Starts a session; what it writes comes on the stream, which ends with it.
+    /// Starts a session and returns its output stream, which ends when it exits.
     pub(crate) async fn launch(
         self: &Arc<Self>,
         launcher: &Launcher,
@@ -129,15 +129,15 @@ impl Sessions {
         if self.held.lock().sessions.contains_key(&name) {
             return Err(name_in_use());
         }
-        let place = Arc::clone(&self.places).try_acquire_owned().map_err(|_| {
+        let place = Arc::clone(&self.permits).try_acquire_owned().map_err(|_| {
             Status::resource_exhausted(format!(
-                "{SESSIONS_MAX} programs run in containers already; end one first"
+                "the limit of {SESSIONS_MAX} exec sessions is reached; stop one first"
             ))
         })?;
         let entered = launcher.containerizer.enter(&spec, streams).await;
         let mut program = entered
-            .map_err(|error| Status::failed_precondition(format!("{} failed: {}", error.stage, error.reason)))?;
-        let failed = |error: std::io::Error| Status::internal(format!("the program's streams: {error}"));
+            .map_err(|error| Status::failed_precondition(format!("failed to {}: {}", error.stage, error.reason)))?;
+        let failed = |error: std::io::Error| Status::internal(format!("failed to open the program's streams: {error}"));
         let output = program.output.take().map(Channel::new).transpose().map_err(failed)?;
         let errors = program.errors.take().map(Channel::new).transpose().map_err(failed)?;
         let input = program.input.take().map(Channel::new).transpose().map_err(failed)?;
@@ -157,20 +157,19 @@ impl Sessions {
         let sessions = Arc::clone(self);
         tokio::spawn(async move {
             output::pump(&session, output, errors, outbound.clone()).await;
-            // Whoever sees the end of the stream may remove the session, or start another one.
+            // Record the exit first: a client that sees the stream end may remove the session or start another.
             sessions.ended(name);
             drop((place, outbound));
         });
         Ok(stream)
     }
 
-    /// The session of that name.
     pub(crate) fn find(&self, name: &NestedName) -> Result<Arc<Session>, Status> {
         let found = self.held.lock().sessions.get(name).cloned();
         found.ok_or_else(|| Status::not_found(format!("container_id: no container is named {name}")))
     }
 
-    /// Forgets a session that has ended.
+    /// Removes an exited session.
     pub(crate) fn remove(&self, name: &NestedName) -> Result<(), Status> {
         let mut held = self.held.lock();
         if !held.sessions.contains_key(name) {
@@ -178,7 +177,7 @@ impl Sessions {
         }
         if !held.ended.contains(name) {
             return Err(Status::failed_precondition(format!(
-                "container_id: {name} has not ended; kill it first"
+                "container_id: {name} is still running; kill it first"
             )));
         }
         held.sessions.remove(name);
@@ -201,7 +200,7 @@ fn name_in_use() -> Status {
     Status::already_exists("container_id: is in use; choose another `value`")
 }
 
-/// The container's, with another program.
+/// Returns the container's spec with the session's command.
 fn spec(launcher: &Launcher, target: &Target, command: v1::CommandInfo) -> Result<ContainerSpec, Status> {
     let mut spec = target.describe(launcher)?;
     wire::check_command(&command, &target.task)?;

@@ -1,4 +1,4 @@
-//! Passes on what a program in a container writes.
+//! Forwarding of an exec session's output.
 
 use std::time::Duration;
 
@@ -8,13 +8,13 @@ use tokio::sync::mpsc;
 use super::channel::Channel;
 use super::{Sender, Session, wire};
 
-/// How much is passed on at a time.
+/// The size limit of a message.
 const CHUNK_BYTES: usize = 16 << 10;
-/// After such a silence a sign of life is sent: a caller that is gone is then noticed.
+/// The heartbeat interval. Heartbeats detect a caller that is gone.
 pub(super) const HEARTBEAT: Duration = Duration::from_secs(15);
 const SIGKILL: i32 = 9;
 
-/// Returns when the session has ended: by itself, or because nobody reads its output any more.
+/// Forwards output until the session exits. Kills the session if the reader disconnects.
 pub(super) async fn pump(session: &Session, output: Option<Channel>, errors: Option<Channel>, outbound: Sender) {
     let gone = async {
         tokio::select! {
@@ -28,7 +28,7 @@ pub(super) async fn pump(session: &Session, output: Option<Channel>, errors: Opt
         tokio::join!(out, err);
         session.wait().await;
     };
-    // It goes, and with it the streams, only when the program has ended.
+    // Pinned here, so that the pipes stay open until the program has exited.
     tokio::pin!(passed);
     tokio::select! {
         () = &mut passed => {}
@@ -44,13 +44,13 @@ async fn pass(channel: Option<Channel>, kind: data::Type, outbound: &Sender) {
     let mut buffer = vec![0; CHUNK_BYTES];
     while let Ok(length @ 1..) = channel.read(&mut buffer).await {
         if outbound.send(Ok(wire::data(kind, &buffer[..length]))).await.is_err() {
-            // The stream stays open until the program was killed: it is not to end by a broken pipe.
+            // Keep the pipe open until the program is killed, so that it does not die of `SIGPIPE`.
             return std::future::pending().await;
         }
     }
 }
 
-/// Ends when the reader is gone. One that has messages waiting needs no sign of life.
+/// Sends heartbeats until the reader disconnects. A full stream needs none.
 pub(super) async fn heartbeats(outbound: &Sender) {
     loop {
         tokio::time::sleep(HEARTBEAT).await;

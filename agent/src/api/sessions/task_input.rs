@@ -14,14 +14,14 @@ use crate::spec::{ContainerId, WindowSize};
 
 type Slot = tokio::sync::Mutex<Option<Channel>>;
 
-/// Who is attached to which task's input.
+/// The attached inputs of tasks.
 #[derive(Debug, Default)]
 pub(crate) struct TaskInputs {
     slots: Mutex<HashMap<ContainerId, Weak<Slot>>>,
 }
 
 impl TaskInputs {
-    /// Begins to feed a task.
+    /// Attaches to a task's input.
     pub(crate) fn feed(&self, containerizer: &Containerizer, container: &ContainerId) -> Result<Input, Status> {
         let gone = |error: crate::container::containerizer::Error| Status::not_found(format!("container_id: {error}"));
         let console = containerizer.console(container).map_err(gone)?;
@@ -30,13 +30,13 @@ impl TaskInputs {
                 "container_id: has no input to attach to; a task has one when `container.tty_info` or `container.stdin` is set",
             )
         })?;
-        let failed = |error: io::Error| Status::internal(format!("the task's input: {error}"));
+        let failed = |error: io::Error| Status::internal(format!("failed to open the task's input: {error}"));
         let channel = Channel::new(console.input.try_clone().map_err(failed)?).map_err(failed)?;
         let slot = {
             let mut slots = self.slots.lock();
             slots.retain(|_, slot| slot.strong_count() > 0);
             if slots.contains_key(container) {
-                return Err(Status::aborted("container_id: somebody else is attached to its input"));
+                return Err(Status::aborted("container_id: another client is attached to its input"));
             }
             let slot = Arc::new(Slot::new(Some(channel)));
             slots.insert(container.clone(), Arc::downgrade(&slot));
@@ -52,7 +52,7 @@ impl TaskInputs {
     }
 }
 
-/// A task that is fed.
+/// The attached input of one task.
 #[derive(Debug)]
 pub(super) struct TaskInput {
     pub(super) terminal: bool,
@@ -71,11 +71,11 @@ impl TaskInput {
         console.as_ref().map_or(Ok(()), |console| console.resize(size))
     }
 
-    /// The supervisor closes its end; ours is closed before.
+    /// Closes the agent's copy of the input, then the supervisor's.
     pub(super) fn end(&self) {
         drop(self.console.lock().take());
         if let Err(error) = self.containerizer.close_input(&self.container) {
-            tracing::debug!(container_id = %self.container, %error, "the input cannot be ended");
+            tracing::debug!(container_id = %self.container, %error, "failed to close the task's input");
         }
     }
 }

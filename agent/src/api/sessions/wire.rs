@@ -1,4 +1,4 @@
-//! The messages of sessions: their names, what may be asked for, and what is said.
+//! Validation and construction of the API messages of exec sessions.
 
 use std::fmt;
 use std::time::Duration;
@@ -11,10 +11,10 @@ use crate::container::containerizer::Streams;
 use crate::launch::task_spec::window;
 use crate::spec::{ContainerId, WindowSize};
 
-/// The terminal of somebody who does not say how big theirs is.
+/// The default terminal size.
 const WINDOW: WindowSize = WindowSize { rows: 24, columns: 80 };
 
-/// A container within a container.
+/// The ID of an exec session.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub(crate) struct NestedName {
     /// The container of the task.
@@ -28,14 +28,14 @@ impl fmt::Display for NestedName {
     }
 }
 
-/// The container that an id names, and the one within it if it names one.
+/// Splits an ID into the task's container and, if nested, the session.
 pub(crate) fn names(id: &v1::ContainerId) -> Result<(ContainerId, Option<NestedName>), Status> {
     let name = |field: &str, value: &str| {
         let name = ContainerId(value.to_owned());
         match name.is_valid() {
             true => Ok(name),
             false => Err(Status::invalid_argument(format!(
-                "{field}: {value:?} is not 1 to 128 characters of [A-Za-z0-9._-] that begin with no dot"
+                "{field}: {value:?} must be 1 to 128 characters of [A-Za-z0-9._-] and not start with a dot"
             ))),
         }
     };
@@ -53,7 +53,7 @@ pub(crate) fn names(id: &v1::ContainerId) -> Result<(ContainerId, Option<NestedN
     }
 }
 
-/// Refuses what a program in a container cannot have.
+/// Validates a session's command.
 pub(super) fn check_command(command: &v1::CommandInfo, task: &v1::TaskInfo) -> Result<(), Status> {
     let refuse = |field: &str, problem: &str| Err(Status::invalid_argument(format!("command.{field}: {problem}")));
     let value = command.value.as_deref().unwrap_or_default();
@@ -71,15 +71,12 @@ pub(super) fn check_command(command: &v1::CommandInfo, task: &v1::TaskInfo) -> R
         );
     }
     if !command.uris.is_empty() {
-        return refuse(
-            "uris",
-            "nothing is fetched for a program in a container; leave it empty",
-        );
+        return refuse("uris", "not supported for a program in a container; leave it empty");
     }
     Ok(())
 }
 
-/// Pipes, or a terminal where one is asked for.
+/// Returns pipes, or a terminal if one is requested.
 pub(super) fn streams(container: Option<&v1::ContainerInfo>) -> Result<Streams, Status> {
     let Some(container) = container else {
         return Ok(Streams::Pipes);
@@ -100,7 +97,7 @@ pub(super) fn streams(container: Option<&v1::ContainerInfo>) -> Result<Streams, 
     })
 }
 
-/// Bytes that a program wrote.
+/// Builds an output message.
 pub(super) fn data(kind: process_io::data::Type, bytes: &[u8]) -> ProcessIo {
     let mut message = ProcessIo::default();
     message.set_type(process_io::Type::Data);
@@ -113,7 +110,7 @@ pub(super) fn data(kind: process_io::data::Type, bytes: &[u8]) -> ProcessIo {
     message
 }
 
-/// A sign of life.
+/// Builds a heartbeat message.
 pub(super) fn heartbeat(interval: Duration) -> ProcessIo {
     let mut message = ProcessIo::default();
     message.set_type(process_io::Type::Control);

@@ -1,8 +1,7 @@
-//! The agent's certificate. The agent gets it for a token when it joins, and keeps it in its work directory.
+//! The agent's TLS identity: a certificate that it gets for a join token and stores in its work directory.
 //!
-//! An agent with a certificate speaks to masters only over TLS, whatever answers at their addresses. So nobody in
-//! between can make it fall back to plain text. An agent with neither certificate nor token speaks without TLS, as long
-//! as its cluster allows that.
+//! An agent with a certificate connects to masters only over TLS, so an attacker cannot downgrade it to plaintext. An
+//! agent with neither certificate nor token uses plaintext, if its cluster allows that.
 
 mod join;
 mod renewal;
@@ -20,63 +19,63 @@ pub(crate) use join::JoinError;
 
 use crate::auth::access::Access;
 
-/// Who the agent is to masters.
+/// The agent's credentials for masters.
 #[derive(Debug)]
 pub(crate) struct Identity {
-    /// Where the certificate is kept.
+    /// The certificate file.
     file: PathBuf,
-    standing: Standing,
-    /// A certificate of the key that the cluster is about to get.
+    credentials: Credentials,
+    /// A certificate under the cluster's next key, during a key rotation.
     next: Option<Credential>,
-    /// What depends on the certificate at the agent's port.
+    /// The access policy, which serves TLS with the same certificate.
     access: Access,
 }
 
 #[derive(Debug)]
-enum Standing {
-    /// It has nothing to show.
+enum Credentials {
+    /// It has neither certificate nor token.
     Unknown,
     /// It joins as soon as it reaches a master.
     Joining(Box<Token>),
     /// It has a certificate.
-    Known(Pin, Arc<ClientConfig>),
+    Certified(Pin, Arc<ClientConfig>),
 }
 
-/// Why the agent cannot say who it is.
+/// An error loading the agent's identity.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// The file of the certificate cannot be read.
-    #[error("cannot read {}", path.display())]
+    /// The certificate file is unreadable.
+    #[error("failed to read {}", path.display())]
     Read {
         /// The file.
         path: PathBuf,
-        /// Why not.
+        /// The cause.
         source: io::Error,
     },
-    /// The file holds something else.
+    /// The file is not a certificate.
     #[error("{}; without this file the agent joins again, with a new token", path.display())]
     Damaged {
         /// The file.
         path: PathBuf,
-        /// What would be accepted.
+        /// The cause.
         source: NotACredential,
     },
-    /// There is no token where one should be.
+    /// The join token is missing or malformed.
     #[error("--join-token")]
     Token(#[from] CredentialError),
-    /// The token is for something else.
+    /// The token is not a join token for agents.
     #[error("--join-token")]
     Kind(#[from] JoinRefusal),
 }
 
 impl Identity {
-    /// Reads the certificate. If there is one, the token matters only where the cluster has another key now: it may have ended, and its
-    /// file may be gone.
+    /// Loads the certificate. With a certificate, the token is used only if it is for a new cluster key, so it may be
+    /// expired or its file missing.
     ///
     /// # Errors
-    /// The certificate cannot be used, or the token that is needed in its place.
+    /// The certificate is unusable, or there is none and the token is.
     pub(crate) fn open(file: PathBuf, token: Option<&str>, access: Access) -> Result<Self, Error> {
-        let standing = match std::fs::read_to_string(&file) {
+        let credentials = match std::fs::read_to_string(&file) {
             Ok(text) => {
                 let credential = Credential::from_pem(&text).map_err(|source| Error::Damaged {
                     path: file.clone(),
@@ -84,8 +83,8 @@ impl Identity {
                 })?;
                 let token = token.and_then(|token| of_other_key(token, &credential));
                 match token.filter(|token| !renewal::is_earlier(&file, token.pin)) {
-                    Some(token) => Standing::Joining(Box::new(token)),
-                    None => Standing::of(&credential, &access),
+                    Some(token) => Credentials::Joining(Box::new(token)),
+                    None => Credentials::of(&credential, &access),
                 }
             }
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
@@ -96,9 +95,9 @@ impl Identity {
                             let (is, wanted) = (token.kind, Kind::Agent);
                             return Err(JoinRefusal::Kind { is, wanted }.into());
                         }
-                        Standing::Joining(Box::new(token))
+                        Credentials::Joining(Box::new(token))
                     }
-                    None => Standing::Unknown,
+                    None => Credentials::Unknown,
                 }
             }
             Err(source) => return Err(Error::Read { path: file, source }),
@@ -106,13 +105,12 @@ impl Identity {
         let next = renewal::read_next(&file);
         Ok(Self {
             file,
-            standing,
+            credentials,
             next,
             access,
         })
     }
 
-    /// Who may call the agent's port.
     pub(crate) fn access(&self) -> &Access {
         &self.access
     }
@@ -120,30 +118,30 @@ impl Identity {
     /// Gets a certificate from a master, if the agent has a token and no certificate yet.
     ///
     /// # Errors
-    /// The master cannot be reached, or refuses the token.
+    /// The master is unreachable or rejects the token.
     pub(crate) async fn join(&mut self, endpoint: &Endpoint) -> Result<(), JoinError> {
-        let Standing::Joining(token) = &self.standing else {
+        let Credentials::Joining(token) = &self.credentials else {
             return Ok(());
         };
         let credential = join::join(endpoint, token, self.file.clone()).await?;
         tracing::info!(file = %self.file.display(), "the agent has joined the cluster, and has a certificate now");
-        self.standing = Standing::of(&credential, &self.access);
+        self.credentials = Credentials::of(&credential, &self.access);
         if self.next.take().is_some() {
             renewal::forget_next(&self.file).await;
         }
         Ok(())
     }
 
-    /// Connects to a master, over TLS where the agent has a certificate. See [`client::for_leader`] for `wants_leader`.
+    /// Connects to a master, over TLS if the agent has a certificate. See [`client::for_leader`] for `wants_leader`.
     ///
     /// # Errors
-    /// Why there is no connection, for people.
+    /// A description of the failure.
     pub(crate) async fn connect(&mut self, endpoint: &Endpoint, wants_leader: bool) -> Result<Channel, String> {
-        let (pin, settings) = match &self.standing {
-            Standing::Known(pin, settings) if wants_leader => (*pin, client::for_leader(settings)),
-            Standing::Known(pin, settings) => (*pin, settings.clone()),
-            Standing::Unknown => return tls::connect_plainly(endpoint).await,
-            Standing::Joining(_) => return Err("the agent has not joined yet".to_owned()),
+        let (pin, settings) = match &self.credentials {
+            Credentials::Certified(pin, settings) if wants_leader => (*pin, client::for_leader(settings)),
+            Credentials::Certified(pin, settings) => (*pin, settings.clone()),
+            Credentials::Unknown => return tls::connect_plaintext(endpoint).await,
+            Credentials::Joining(_) => return Err("the agent has not joined yet".to_owned()),
         };
         let refused = match tls::connect(endpoint, &settings).await {
             Ok(channel) => return Ok(channel),
@@ -156,15 +154,15 @@ impl Identity {
         let connected = tls::connect(endpoint, &client::settings(next_pin, Some(next))).await;
         let channel = connected.map_err(|refused| refused.reason)?;
         renewal::replace(&self.file, pin, next).await;
-        tracing::info!("the cluster has a new key, and the agent a certificate of it");
-        self.standing = Standing::of(next, &self.access);
+        tracing::info!("switched to the certificate under the cluster's new key");
+        self.credentials = Credentials::of(next, &self.access);
         self.next = None;
         Ok(channel)
     }
 
-    /// The master at the end of this channel says which key comes next: gets a certificate of it, unless there is one.
+    /// Gets a certificate under the cluster's next key, which has this pin, unless the agent has one.
     pub(crate) async fn renew(&mut self, channel: Channel, pin: &str) {
-        let (Standing::Known(..), Ok(pin)) = (&self.standing, pin.parse()) else {
+        let (Credentials::Certified(..), Ok(pin)) = (&self.credentials, pin.parse()) else {
             return;
         };
         if self.next.as_ref().and_then(Credential::pin) == Some(pin) {
@@ -172,22 +170,22 @@ impl Identity {
         }
         match renewal::ask(channel, pin, &self.file).await {
             Ok(next) => self.next = Some(next),
-            Err(reason) => tracing::warn!(reason, "the agent gets no certificate of the cluster's next key"),
+            Err(reason) => tracing::warn!(reason, "failed to get a certificate under the cluster's next key"),
         }
     }
 }
 
-/// A token that is for agents of a cluster with another key than that of the certificate.
+/// Parses the token if it is an agent's join token for a different key than the certificate's.
 fn of_other_key(token: &str, credential: &Credential) -> Option<Token> {
     let token = Token::of_setting(token).ok()?;
     (token.kind == Kind::Agent && Some(token.pin) != credential.pin()).then_some(token)
 }
 
-impl Standing {
+impl Credentials {
     fn of(credential: &Credential, access: &Access) -> Self {
         access.certify(credential);
         let pin = credential.pin().expect("a credential that was read has a pin");
-        Standing::Known(pin, client::settings(pin, Some(credential)))
+        Credentials::Certified(pin, client::settings(pin, Some(credential)))
     }
 }
 
@@ -203,15 +201,21 @@ mod tests {
         let file = directory.path().join("certificate");
         let access = || Access::open(directory.path().join("access")).unwrap();
         let open = |token: Option<&str>| Identity::open(file.clone(), token, access());
-        assert!(matches!(open(None).unwrap().standing, Standing::Unknown));
+        assert!(matches!(open(None).unwrap().credentials, Credentials::Unknown));
         let authority = Authority::generate();
         let token = |kind| JoinToken::new(kind, None, None).sign(&authority).to_string();
         let agent = token(Kind::Agent);
-        assert!(matches!(open(Some(&agent)).unwrap().standing, Standing::Joining(_)));
+        assert!(matches!(
+            open(Some(&agent)).unwrap().credentials,
+            Credentials::Joining(_)
+        ));
         let of_file = directory.path().join("token");
         std::fs::write(&of_file, format!(" {agent}\n")).unwrap();
         let of_file = format!("@{}", of_file.display());
-        assert!(matches!(open(Some(&of_file)).unwrap().standing, Standing::Joining(_)));
+        assert!(matches!(
+            open(Some(&of_file)).unwrap().credentials,
+            Credentials::Joining(_)
+        ));
         assert!(matches!(open(Some(&token(Kind::Master))), Err(Error::Kind(_))));
         assert!(matches!(open(Some(&agent[..40])), Err(Error::Token(_))));
 
@@ -224,12 +228,12 @@ mod tests {
         .unwrap();
         for token in [None, Some("@/gone"), Some(&agent[..40])] {
             let opened = open(token).unwrap();
-            assert!(matches!(opened.standing, Standing::Known(..)) && opened.access.tls().is_some());
+            assert!(matches!(opened.credentials, Credentials::Certified(..)) && opened.access.tls().is_some());
         }
         let new_key = JoinToken::new(Kind::Agent, None, None).sign(&Authority::generate());
         assert!(matches!(
-            open(Some(&new_key.to_string())).unwrap().standing,
-            Standing::Joining(_)
+            open(Some(&new_key.to_string())).unwrap().credentials,
+            Credentials::Joining(_)
         ));
         std::fs::write(&file, "something else").unwrap();
         assert!(matches!(open(None), Err(Error::Damaged { .. })));

@@ -1,7 +1,7 @@
-//! The agent's certificate while its cluster gets another key.
+//! Certificate renewal during a rotation of the cluster's key.
 //!
-//! `certificate.next` waits until a master shows the new key. `certificate.earlier` lists the pins of the keys that were replaced: a join
-//! token of one of them may still be in the settings, and must not be taken for that of a new key.
+//! `certificate.next` is used once a master presents the new key. `certificate.earlier` lists the pins of replaced
+//! keys, so that an old join token in the settings is not mistaken for one of a new key.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -13,8 +13,8 @@ use proffer_proto::access::RenewCertificate;
 use proffer_proto::api::keys_client::KeysClient;
 use tonic::transport::Channel;
 
-/// All agents ask at once.
-const ANSWER_WITHIN: Duration = Duration::from_secs(30);
+/// Generous, because all agents renew at once.
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(30);
 
 fn next_file(certificate: &Path) -> PathBuf {
     certificate.with_extension("next")
@@ -24,43 +24,43 @@ fn earlier_file(certificate: &Path) -> PathBuf {
     certificate.with_extension("earlier")
 }
 
-/// The certificate that waits beside this one. One that cannot be read is none.
+/// Reads the next certificate, if there is a readable one.
 pub(super) fn read_next(certificate: &Path) -> Option<Credential> {
     Credential::from_pem(&fs::read_to_string(next_file(certificate)).ok()?).ok()
 }
 
-/// Removes the certificate that waits, if there is one. Whoever had the key that it was got under may have its key, too.
+/// Removes the next certificate. Anyone who had the key that it was requested with may have its key too.
 pub(super) async fn forget_next(certificate: &Path) {
     let _ = tokio::fs::remove_file(next_file(certificate)).await;
 }
 
-/// Whether the cluster had the key with this pin before.
+/// Returns true if the pin belongs to a replaced key.
 pub(super) fn is_earlier(certificate: &Path, pin: Pin) -> bool {
     let earlier = fs::read_to_string(earlier_file(certificate)).unwrap_or_default();
     earlier.lines().any(|line| line.parse() == Ok(pin))
 }
 
-/// Gets a certificate of the key with this pin. Where it cannot be kept, it is good until the agent ends.
+/// Gets a certificate under the key with this pin. If it cannot be stored, it lasts until the agent stops.
 pub(super) async fn ask(channel: Channel, pin: Pin, certificate: &Path) -> Result<Credential, String> {
     let key = MachineKey::generate();
     let public_key = key.public().to_vec();
     let mut client = KeysClient::new(channel);
-    let answer = tokio::time::timeout(ANSWER_WITHIN, client.renew(RenewCertificate { public_key })).await;
-    let answer = answer.map_err(|_| "the master does not answer")?;
+    let answer = tokio::time::timeout(RESPONSE_TIMEOUT, client.renew(RenewCertificate { public_key })).await;
+    let answer = answer.map_err(|_| "the master did not respond")?;
     let chain = answer
         .map_err(|status| status.message().to_owned())?
         .into_inner()
         .certificates;
     let credential = Credential::new(key, chain.into_iter().map(Into::into).collect());
     if credential.pin() != Some(pin) || credential.machine().is_none() {
-        return Err("the master answers with no certificate of that key".to_owned());
+        return Err("the master's response has no certificate under that key".to_owned());
     }
     let (file, text) = (next_file(certificate), credential.to_pem());
     write(move || write_private(&file, text)).await;
     Ok(credential)
 }
 
-/// Puts the next certificate in the place of the one of this pin.
+/// Replaces the certificate by the next one, and records the `earlier` pin.
 pub(super) async fn replace(certificate: &Path, earlier: Pin, next: &Credential) {
     let (certificate, text) = (certificate.to_owned(), next.to_pem());
     write(move || {
@@ -75,6 +75,6 @@ pub(super) async fn replace(certificate: &Path, earlier: Pin, next: &Credential)
 
 async fn write(write: impl FnOnce() -> io::Result<()> + Send + 'static) {
     if let Ok(Err(error)) = tokio::task::spawn_blocking(write).await {
-        tracing::warn!(%error, "the certificate of the cluster's new key cannot be kept: a restart may need a new join token");
+        tracing::warn!(%error, "failed to store the certificate under the cluster's new key: a restart may need a new join token");
     }
 }

@@ -1,4 +1,4 @@
-//! Connections to masters.
+//! TLS and plaintext connections to masters.
 
 use std::sync::Arc;
 
@@ -10,24 +10,23 @@ use proffer_identity::client;
 use rustls::ClientConfig;
 use tonic::transport::{Channel, Endpoint};
 
-/// Why there is no connection over TLS.
+/// A failed TLS connection.
 #[derive(Debug)]
-pub(super) struct Refused {
-    /// For people.
+pub(super) struct ConnectError {
     pub(super) reason: String,
-    /// Who answers has another key.
+    /// True if the peer has a different cluster key.
     pub(super) is_other_cluster: bool,
 }
 
-/// Connects without TLS.
-pub(super) async fn connect_plainly(endpoint: &Endpoint) -> Result<Channel, String> {
+pub(super) async fn connect_plaintext(endpoint: &Endpoint) -> Result<Channel, String> {
     channel::open(endpoint.clone(), None)
         .await
         .map_err(|error| with_causes(&error))
 }
 
-/// Connects over TLS, to masters of one cluster only. The endpoint's limit is for reaching one; its handshake may take longer.
-pub(super) async fn connect(endpoint: &Endpoint, settings: &Arc<ClientConfig>) -> Result<Channel, Refused> {
+/// Connects over TLS to a master of one cluster. The endpoint's timeout covers only the TCP connection; the handshake
+/// gets extra time.
+pub(super) async fn connect(endpoint: &Endpoint, settings: &Arc<ClientConfig>) -> Result<Channel, ConnectError> {
     let reached_within = endpoint.get_connect_timeout().unwrap_or(HANDSHAKE_TIMEOUT);
     let connector = Connector::to_masters(settings.clone());
     let dial = move |address| {
@@ -38,7 +37,7 @@ pub(super) async fn connect(endpoint: &Endpoint, settings: &Arc<ClientConfig>) -
     let connected = channel::open_by(patient, dial).await;
     connected.map_err(|error| {
         let address = endpoint.uri().authority().map_or("", |authority| authority.as_str());
-        Refused {
+        ConnectError {
             reason: tls::reason(&format!("the master at {address}"), &error),
             is_other_cluster: client::is_other_cluster(&error),
         }

@@ -1,4 +1,4 @@
-//! Runs a command in the container. It ends with the check, with all that it started.
+//! The command probe, which runs in the task's container. Its processes are killed when the check ends.
 
 use std::fs::File;
 use std::os::fd::OwnedFd;
@@ -13,7 +13,7 @@ use crate::core::checks::{CheckRequest, ProbeOutcome};
 use crate::launch::launcher::{Launcher, SpecRequest};
 use crate::launch::task_environment;
 
-pub(super) async fn ask(
+pub(super) async fn probe(
     launcher: &Launcher,
     order: &CheckRequest,
     command: &v1::CommandInfo,
@@ -24,16 +24,16 @@ pub(super) async fn ask(
     task_environment::override_variables(&mut container.environment, command);
     container.argv = shell::argv_in(&container, command)?;
     let entered = launcher.containerizer.enter(&container, Streams::Pipes).await;
-    let mut program = entered.map_err(|error| format!("{} failed: {}", error.stage, error.reason))?;
+    let mut program = entered.map_err(|error| format!("failed to {}: {}", error.stage, error.reason))?;
     drop(program.input.take());
-    // Read to the end: a program that cannot write would not end.
+    // Drain both streams, or the program could block on a full pipe.
     let [stdout, stderr] = [program.output.take(), program.errors.take()].map(|stream| read(stream, output));
     let exit = tokio::join!(stdout, stderr, program.wait()).2;
     match (exit.code, exit.signal) {
         (Some(0), _) => Ok((ProbeOutcome::ExitCode(0), String::new())),
         (Some(code), _) => Ok((ProbeOutcome::ExitCode(code), format!("exited with code {code}"))),
         (None, Some(signal)) => Err(format!("ended by signal {signal}")),
-        (None, None) => Err("ended with its container".into()),
+        (None, None) => Err("terminated with its container".into()),
     }
 }
 
@@ -44,7 +44,7 @@ async fn read(stream: Option<OwnedFd>, output: &Output) {
     }
     #[allow(
         deprecated,
-        reason = "its successor is unsafe for descriptors that are not owned; this one is"
+        reason = "the replacement is unsafe for borrowed descriptors; this one is owned"
     )]
     let Ok(stream) = AsyncFd::new(File::from(stream)) else {
         return;

@@ -1,4 +1,4 @@
-//! Asks by the gRPC health checking protocol (`grpc.health.v1`).
+//! The gRPC probe, by the health checking protocol (`grpc.health.v1`).
 
 use std::io;
 use std::net::{IpAddr, SocketAddr};
@@ -30,11 +30,11 @@ pub(super) struct HealthCheckResponse {
 /// `SERVING`.
 const SERVING: i32 = 1;
 
-pub(super) async fn ask(address: (IpAddr, u16), service: &str, tree: Option<&Hierarchy>, output: &Output) -> Result {
+pub(super) async fn probe(address: (IpAddr, u16), service: &str, tree: Option<&Hierarchy>, output: &Output) -> Result {
     let mut stream = Some(TokioIo::new(connect(address, tree).await?));
     let address = SocketAddr::from(address);
     let endpoint = Endpoint::from_shared(format!("http://{address}")).map_err(|error| error.to_string())?;
-    // There is one connection: a channel that loses it would make others by itself.
+    // Allow only this connection; the channel would otherwise reconnect by itself.
     let dial = move |_| {
         let stream = stream
             .take()
@@ -61,7 +61,7 @@ pub(super) async fn ask(address: (IpAddr, u16), service: &str, tree: Option<&Hie
             };
             Ok((ProbeOutcome::Serving(serves), message))
         }
-        // What the protocol answers for a service that it does not know.
+        // The protocol's response for an unknown service.
         Err(status) if status.code() == Code::NotFound => Ok((
             ProbeOutcome::Serving(false),
             format!("service {service:?} is not known"),

@@ -1,4 +1,4 @@
-//! Asks a web server. Only the status counts.
+//! The HTTP probe. Only the status code counts.
 
 use std::net::{IpAddr, SocketAddr};
 
@@ -11,9 +11,9 @@ use tokio::io::{AsyncRead, AsyncWrite};
 
 use super::{Result, connect, tls};
 use crate::container::cgroups::Hierarchy;
-use crate::core::checks::Seen;
+use crate::core::checks::ProbeOutcome;
 
-pub(super) async fn ask(tls: bool, address: (IpAddr, u16), path: &str, tree: Option<&Hierarchy>) -> Result {
+pub(super) async fn probe(tls: bool, address: (IpAddr, u16), path: &str, tree: Option<&Hierarchy>) -> Result {
     let stream = connect(address, tree).await?;
     let authority = SocketAddr::from(address);
     let scheme = if tls { "https" } else { "http" };
@@ -27,7 +27,7 @@ pub(super) async fn ask(tls: bool, address: (IpAddr, u16), path: &str, tree: Opt
     let path = redact::uri(path);
     let status = status.map_err(|problem| format!("GET {scheme}://{authority}{path}: {problem}"))?;
     Ok((
-        Seen::HttpStatus(status),
+        ProbeOutcome::HttpStatus(status),
         format!("GET {scheme}://{authority}{path}: status {status}"),
     ))
 }

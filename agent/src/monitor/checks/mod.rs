@@ -1,4 +1,4 @@
-//! Makes the checks that the core orders: commands in containers, and questions to ports of this host.
+//! Execution of health checks: command, HTTP, TCP and gRPC probes.
 
 mod command;
 mod grpc;
@@ -24,17 +24,18 @@ use crate::core::checks::{CheckRequest, CheckResult, Probe, ProbeOutcome};
 use crate::event::Event;
 use crate::launch::launcher::Launcher;
 
-/// How many commands run at once: more would only delay each other, and launches. The others wait before their time counts.
+/// Limits concurrent command probes, which would otherwise delay each other and launches. Waiting does not count
+/// towards the timeout.
 static COMMANDS: Semaphore = Semaphore::const_new(16);
-/// How many questions are under way at once.
-static QUESTIONS: Semaphore = Semaphore::const_new(256);
-/// The limit of a check's message, and that of its output.
+/// Limits concurrent network probes.
+static NETWORK_PROBES: Semaphore = Semaphore::const_new(256);
+/// The size limit of a check's message, and of its output.
 const MESSAGE_BYTES_MAX: usize = 1024;
 
-/// The result, and a message that holds nothing of the task's output.
+/// The outcome, and a message that contains none of the task's output.
 type Result = std::result::Result<(ProbeOutcome, String), String>;
 
-/// The beginning of what a check printed, or of a server's error text. It outlasts a timeout.
+/// The start of a check's output, or of a server's error text. It survives a timeout.
 #[derive(Debug, Default)]
 struct Output(Mutex<Vec<u8>>);
 
@@ -51,7 +52,7 @@ impl Output {
     }
 }
 
-/// Makes a check and tells the driver.
+/// Runs a check in the background and reports the result to the driver.
 pub(crate) fn run(launcher: &Arc<Launcher>, order: Box<CheckRequest>, events: &mpsc::Sender<Event>) {
     let (launcher, events) = (Arc::clone(launcher), events.clone());
     tokio::spawn(async move {
@@ -75,46 +76,47 @@ pub(crate) fn run(launcher: &Arc<Launcher>, order: Box<CheckRequest>, events: &m
 async fn make(launcher: &Launcher, order: &CheckRequest, output: &Output) -> (ProbeOutcome, String) {
     let permits = match order.probe {
         Probe::Command(_) => &COMMANDS,
-        _ => &QUESTIONS,
+        _ => &NETWORK_PROBES,
     };
     let _permit = permits.acquire().await;
     let tree = launcher.containerizer.tree();
-    let ask = async {
+    let probe = async {
         match &order.probe {
-            Probe::Command(command) => command::ask(launcher, order, command, output).await,
-            Probe::Http { tls, address, path, .. } => http::ask(*tls, *address, path, tree).await,
+            Probe::Command(command) => command::probe(launcher, order, command, output).await,
+            Probe::Http { tls, address, path, .. } => http::probe(*tls, *address, path, tree).await,
             Probe::Tcp { address } => match connect(*address, tree).await {
                 Ok(_connected) => Ok((ProbeOutcome::Connected(true), String::new())),
                 Err(problem) => Ok((ProbeOutcome::Connected(false), problem)),
             },
-            Probe::Grpc { address, service } => grpc::ask(*address, service, tree, output).await,
+            Probe::Grpc { address, service } => grpc::probe(*address, service, tree, output).await,
         }
     };
-    let (seen, message) = within(order.timeout, ask).await;
+    let (seen, message) = within(order.timeout, probe).await;
     match (seen, &order.probe) {
         (ProbeOutcome::Nothing, Probe::Tcp { .. }) => (ProbeOutcome::Connected(false), message),
         (seen, _) => (seen, message),
     }
 }
 
-/// What a question gives within its time, from the connection to the answer. Nothing of it goes on afterwards.
-/// A pause of the agent does not fail a check.
-async fn within(limit: Duration, ask: impl Future<Output = Result>) -> (ProbeOutcome, String) {
-    match proffer_http::timeout(limit, ask).await {
+/// Runs a probe with a timeout that includes connecting, and cancels it afterwards. A pause of the agent does not fail
+/// the check.
+async fn within(limit: Duration, probe: impl Future<Output = Result>) -> (ProbeOutcome, String) {
+    match proffer_http::timeout(limit, probe).await {
         Ok(Ok(seen)) => seen,
         Ok(Err(problem)) => (ProbeOutcome::Nothing, problem),
         Err(_) => (
             ProbeOutcome::Nothing,
-            format!("no answer within {}", format_duration(limit)),
+            format!("no response within {}", format_duration(limit)),
         ),
     }
 }
 
-/// Connects to a port of a task. Who had the port before may still answer there, while the task cannot bind it: that is no sign of life.
+/// Connects to a task's port. Fails if a process outside all containers holds the port, because the task then cannot
+/// have bound it.
 async fn connect((host, port): (IpAddr, u16), tree: Option<&Hierarchy>) -> std::result::Result<TcpStream, String> {
     let address = SocketAddr::new(host, port);
     let connected = TcpStream::connect(address).await;
-    let stream = connected.map_err(|error: io::Error| format!("cannot connect to {address}: {error}"))?;
+    let stream = connected.map_err(|error: io::Error| format!("failed to connect to {address}: {error}"))?;
     match stream.local_addr() {
         Ok(own) if is_outside(address, own, tree) => {
             Err(format!("{address} is served by a process outside of all containers"))

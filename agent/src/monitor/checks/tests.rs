@@ -40,13 +40,13 @@ async fn a_web_server_is_asked_for_its_status() {
         .route("/bad", get(|| async { StatusCode::SERVICE_UNAVAILABLE }));
     let port = serve(router).await;
     for (path, status) in [("/good?a=b", 200), ("/bad", 503), ("/none", 404)] {
-        let (seen, message) = http::ask(false, (HOST, port), path, None).await.unwrap();
+        let (seen, message) = http::probe(false, (HOST, port), path, None).await.unwrap();
         assert_eq!(seen, ProbeOutcome::HttpStatus(status), "{message}");
         let shown = path.trim_end_matches("?a=b");
         assert!(message.ends_with(&format!("{shown}: status {status}")), "{message}");
     }
-    let problem = http::ask(false, (HOST, nobody().await), "/", None).await.unwrap_err();
-    assert!(problem.contains("cannot connect to 127.0.0.1:"), "{problem}");
+    let problem = http::probe(false, (HOST, nobody().await), "/", None).await.unwrap_err();
+    assert!(problem.contains("failed to connect to 127.0.0.1:"), "{problem}");
     assert!(connect((HOST, port), None).await.is_ok());
 
     // What answers nonsense is no web server.
@@ -58,7 +58,7 @@ async fn a_web_server_is_asked_for_its_status() {
             let _ = stream.write_all(b"SSH-2.0-none\r\n\r\n").await;
         }
     });
-    assert!(http::ask(false, (HOST, port), "/", None).await.is_err());
+    assert!(http::probe(false, (HOST, port), "/", None).await.is_err());
 }
 
 #[tokio::test]
@@ -107,11 +107,11 @@ async fn a_certificate_that_nobody_knows_is_good_enough() {
                 .await;
         }
     });
-    let (seen, message) = http::ask(true, (HOST, port), "/x", None).await.unwrap();
+    let (seen, message) = http::probe(true, (HOST, port), "/x", None).await.unwrap();
     assert_eq!(seen, ProbeOutcome::HttpStatus(200), "{message}");
     assert!(message.starts_with("GET https://127.0.0.1:"), "{message}");
     let plain = nobody().await;
-    assert!(http::ask(true, (HOST, plain), "/", None).await.is_err());
+    assert!(http::probe(true, (HOST, plain), "/", None).await.is_err());
 }
 
 #[tokio::test]
@@ -138,11 +138,11 @@ async fn a_grpc_service_is_asked_whether_it_serves() {
     });
     tokio::spawn(async move { axum::serve(listener, router).await });
     assert_eq!(
-        grpc::ask((HOST, port), "", None, &Output::default()).await.unwrap().0,
+        grpc::probe((HOST, port), "", None, &Output::default()).await.unwrap().0,
         ProbeOutcome::Serving(true)
     );
     assert_eq!(connections.load(Ordering::SeqCst), 1);
-    let (seen, message) = grpc::ask((HOST, port), "tired", None, &Output::default())
+    let (seen, message) = grpc::probe((HOST, port), "tired", None, &Output::default())
         .await
         .unwrap();
     assert_eq!(
@@ -150,18 +150,18 @@ async fn a_grpc_service_is_asked_whether_it_serves() {
         (ProbeOutcome::Serving(false), "not SERVING: status 2")
     );
     assert_eq!(
-        grpc::ask((HOST, port), "unheard", None, &Output::default())
+        grpc::probe((HOST, port), "unheard", None, &Output::default())
             .await
             .unwrap()
             .0,
         ProbeOutcome::Serving(false)
     );
     let output = Output::default();
-    let message = grpc::ask((HOST, port), "closed", None, &output).await.unwrap_err();
+    let message = grpc::probe((HOST, port), "closed", None, &output).await.unwrap_err();
     assert!(!message.contains("not for you"), "{message}");
     assert_eq!(output.into_text(), "not for you");
     assert!(
-        grpc::ask((HOST, nobody().await), "", None, &Output::default())
+        grpc::probe((HOST, nobody().await), "", None, &Output::default())
             .await
             .unwrap_err()
             .contains("cannot connect")
@@ -184,10 +184,10 @@ async fn a_question_that_nobody_answers_ends_with_its_time_and_its_connection_wi
         }
     });
     let limit = Duration::from_millis(50);
-    let (seen, message) = within(limit, grpc::ask((HOST, port), "", None, &Output::default())).await;
+    let (seen, message) = within(limit, grpc::probe((HOST, port), "", None, &Output::default())).await;
     assert_eq!(
         (seen, message.as_str()),
-        (ProbeOutcome::Nothing, "no answer within 50 ms")
+        (ProbeOutcome::Nothing, "no response within 50 ms")
     );
     tokio::time::timeout(Duration::from_secs(20), left)
         .await

@@ -1,4 +1,4 @@
-//! TLS to a server of this host, whose certificate says nothing: it need not name this address, nor be signed by anybody known.
+//! TLS for HTTPS probes, without certificate verification.
 
 use std::io;
 use std::net::IpAddr;
@@ -12,7 +12,7 @@ use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 
-/// Shakes hands.
+/// Performs the handshake.
 pub(super) async fn over(stream: TcpStream, host: IpAddr) -> io::Result<TlsStream<TcpStream>> {
     static CONFIG: OnceLock<Arc<ClientConfig>> = OnceLock::new();
     let config = match CONFIG.get() {
@@ -25,7 +25,7 @@ pub(super) async fn over(stream: TcpStream, host: IpAddr) -> io::Result<TlsStrea
 }
 
 fn config_of(provider: Arc<CryptoProvider>) -> ClientConfig {
-    let anyone = Arc::new(Anyone(Arc::clone(&provider)));
+    let anyone = Arc::new(NoVerification(Arc::clone(&provider)));
     ClientConfig::builder_with_provider(provider)
         .with_safe_default_protocol_versions()
         .expect("the provider has suites for the versions that are on by default")
@@ -34,11 +34,11 @@ fn config_of(provider: Arc<CryptoProvider>) -> ClientConfig {
         .with_no_client_auth()
 }
 
-/// Takes every certificate.
+/// Accepts every certificate.
 #[derive(Debug)]
-struct Anyone(Arc<CryptoProvider>);
+struct NoVerification(Arc<CryptoProvider>);
 
-impl ServerCertVerifier for Anyone {
+impl ServerCertVerifier for NoVerification {
     fn verify_server_cert(
         &self,
         _: &CertificateDer<'_>,

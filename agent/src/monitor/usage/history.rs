@@ -1,17 +1,16 @@
-//! What was measured over the last half hour, with about half a minute between two points.
+//! A time series of the last 30 minutes, with about 30 seconds between points.
 
 use std::collections::VecDeque;
 
 use serde::Serialize;
 
-const KEPT_MS: u64 = 30 * 60_000;
-/// Pings come every 15 s or so.
-const APART_MS: u64 = 25_000;
+const RETENTION_MS: u64 = 30 * 60_000;
+/// Samples arrive with pings, about every 15 seconds.
+const SPACING_MS: u64 = 25_000;
 
-/// What was measured at one moment.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize)]
 pub(crate) struct Point<T> {
-    /// In milliseconds since 1970.
+    /// Milliseconds since the Unix epoch.
     at_ms: u64,
     #[serde(flatten)]
     value: T,
@@ -29,21 +28,21 @@ impl<T> Default for History<T> {
 }
 
 impl<T: Copy> History<T> {
-    /// Adds a point. The last one is always the latest; those before it are apart.
+    /// Adds a point. The last point is always the latest sample; earlier ones are thinned out.
     pub(super) fn push(&mut self, at_ms: u64, value: T) {
         let points = &mut self.0;
         if let [.., before, last] = points.make_contiguous()
-            && last.at_ms < before.at_ms + APART_MS
+            && last.at_ms < before.at_ms + SPACING_MS
         {
             points.pop_back();
         }
         points.push_back(Point { at_ms, value });
-        while points.front().is_some_and(|first| first.at_ms + KEPT_MS < at_ms) {
+        while points.front().is_some_and(|first| first.at_ms + RETENTION_MS < at_ms) {
             points.pop_front();
         }
     }
 
-    /// The last point alone.
+    /// Returns a history with only the last point.
     pub(crate) fn latest(&self) -> Self {
         Self(self.0.back().copied().into_iter().collect())
     }

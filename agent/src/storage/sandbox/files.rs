@@ -16,7 +16,7 @@ use proffer_proto::v1;
 use rustix::fs::{Mode, OFlags};
 use rustix::io::Errno;
 
-use super::{is_pod, stream};
+use super::{is_pod, rotated_log};
 use crate::spec::ContainerId;
 use crate::storage::checkpoint::layout::{InvalidId, Layout, SHARED, TASKS, component};
 use crate::storage::confined_path;
@@ -65,7 +65,7 @@ pub(crate) struct FileChunk {
 pub(crate) fn read(layout: &Layout, path: &str, offset: u64, length: Option<u64>) -> Result<FileChunk, Error> {
     let (sandbox, inner) = resolve(layout, path)?;
     let length = length.unwrap_or(READ_BYTES_MAX).min(READ_BYTES_MAX);
-    if stream::NAMES.contains(&inner) {
+    if rotated_log::NAMES.contains(&inner) {
         return output(inner, offset, length, |name| open_in(&sandbox, name, path));
     }
     let file = open_in(&sandbox, Path::new(inner), path)?;
@@ -100,7 +100,7 @@ fn output(
     length: u64,
     open: impl Fn(&Path) -> Result<File, Error>,
 ) -> Result<FileChunk, Error> {
-    let stream::Read { size, kept_from, data } = stream::read(name, offset, length, open)?;
+    let rotated_log::Read { size, kept_from, data } = rotated_log::read(name, offset, length, open)?;
     Ok(FileChunk { size, kept_from, data })
 }
 

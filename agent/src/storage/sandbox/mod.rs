@@ -2,7 +2,7 @@
 
 pub(crate) mod files;
 pub(crate) mod gc;
-mod stream;
+mod rotated_log;
 pub(crate) mod watch;
 
 use std::fs::{DirBuilder, File};

@@ -1,4 +1,4 @@
-//! Tells a reader that follows a file when the file has changed.
+//! An inotify watch that wakes a reader when a followed file changes.
 
 use std::fs::File;
 use std::io;
@@ -8,39 +8,38 @@ use std::os::fd::{AsRawFd, OwnedFd};
 use rustix::fs::inotify::{self, CreateFlags, WatchFlags};
 use tokio::io::unix::AsyncFd;
 
-/// Events that are read at a time; they have no names, as only files are watched.
+/// The read buffer. Events carry no names, because only files are watched.
 const EVENTS_BYTES: usize = 1024;
 
-/// A watch on files.
 #[derive(Debug)]
 pub(crate) struct Watch(AsyncFd<OwnedFd>);
 
 impl Watch {
-    /// Watches nothing yet. Must be called on the runtime.
+    /// Creates an empty watch. Must be called on the runtime.
     ///
     /// # Errors
-    /// The kernel allows no more watches to this user.
+    /// The user's inotify limit is reached.
     #[allow(
         deprecated,
-        reason = "its successor is unsafe for descriptors that are not owned; this one is"
+        reason = "the replacement is unsafe for borrowed descriptors; this one is owned"
     )]
     pub(crate) fn new() -> io::Result<Self> {
         let watch = inotify::init(CreateFlags::CLOEXEC | CreateFlags::NONBLOCK)?;
         Ok(Watch(AsyncFd::new(watch)?))
     }
 
-    /// Watches a file, too. Repeating this for the same file does no harm.
+    /// Adds a file. Idempotent.
     ///
     /// # Errors
-    /// The kernel allows no more watches to this user.
+    /// The user's inotify limit is reached.
     pub(crate) fn add(&self, file: &File) -> io::Result<()> {
-        // Not by its name: a task may have put something else there since.
+        // By descriptor, because a task may have replaced the name.
         let path = format!("/proc/self/fd/{}", file.as_raw_fd());
         inotify::add_watch(self.0.get_ref(), path, WatchFlags::MODIFY | WatchFlags::MOVE_SELF)?;
         Ok(())
     }
 
-    /// Returns when a watched file has changed since the last time.
+    /// Waits until a watched file has changed since the last call.
     pub(crate) async fn changed(&self) -> io::Result<()> {
         let mut ready = self.0.readable().await?;
         let mut events = [MaybeUninit::<u8>::uninit(); EVENTS_BYTES];

@@ -1,7 +1,8 @@
-//! What a caller may do at the agent's port.
+//! Authentication and authorization of operator API calls.
 //!
-//! In an open cluster everybody may look at everything, and whoever has the agent's token may act inside containers. In a closed one a
-//! caller shows a pass, which allows one thing for one executor, one framework or the whole agent; or the agent's token, on its machine.
+//! If the cluster allows anonymous access, any caller may read everything, and the agent's token allows exec and
+//! attach. If it requires authentication, a caller needs a scoped token, which grants one permission for one executor,
+//! one framework or the whole agent. The agent's token also works, but only from its machine.
 
 use std::sync::Arc;
 
@@ -22,117 +23,120 @@ use crate::api::sessions::names;
 use crate::auth::caller::Caller;
 use crate::storage::sandbox::files::owner_of;
 
-/// How the credentials of a cluster begin. The agent's own token is another text.
-const CREDENTIALS_BEGIN: &str = "pfr_";
-const PLAIN: &str = "this port wants TLS and a pass: use the `proffer` command, which gets one from the masters";
-const WITHOUT_PASS: &str = "this agent lets in only callers with a pass of the masters: use the `proffer` command with a credential, \
-                            or on this machine the token in the file that the agent's flag `token-file` names";
-const FOR_MASTERS: &str =
-    "this credential is for masters, and agents do not accept it: use the `proffer` command, which gets a pass for it";
-const ELSEWHERE: &str =
+/// The prefix of cluster credentials. The agent's own token lacks it.
+const CREDENTIAL_PREFIX: &str = "pfr_";
+const TLS_REQUIRED: &str =
+    "this port requires TLS and a scoped token: use the `proffer` command, which gets one from the masters";
+const TOKEN_REQUIRED: &str = "this agent requires a scoped token from the masters: use the `proffer` command with a credential, or on this \
+ machine the token in the file that the agent's flag `token-file` names";
+const FOR_MASTERS: &str = "this credential is for masters, and agents do not accept it: use the `proffer` command, which exchanges \
+     it for a scoped token";
+const REMOTE_AGENT_TOKEN: &str =
     "the agent's token is accepted on the agent's machine only: use the `proffer` command with a credential";
-const CONTAINED: &str = "authorization: callers in containers of this agent, and those of this host of whom the kernel does not say whether \
-                         they are (it takes Linux 5.8 and the module inet_diag), need `Bearer` and the agent's token, which is in the file \
-                         that its flag `token-file` names";
-const OF_FIGURES: &str = "this credential is for `/metrics` only";
+const CONTAINED: &str = "authorization: callers in containers of this agent need `Bearer` and the agent's token, which is in the file \
+ that its flag `token-file` names. So do other local callers if the kernel cannot report their cgroup (that \
+ needs Linux 5.8 and the module inet_diag)";
+const METRICS_ONLY: &str = "this credential is for `/metrics` only";
 
-/// What a caller may do.
+/// The permissions of an authenticated request.
 #[derive(Debug, Clone)]
-pub(super) enum Permit {
-    /// As everybody in an open cluster, with what is shown for what goes on inside containers.
-    Anybody(Option<HeaderValue>),
+pub(super) enum CallerPermissions {
+    /// An anonymous caller, where the cluster allows that, with its `authorization` header.
+    Anonymous(Option<HeaderValue>),
     /// Everything: the caller has the agent's token.
     Owner,
-    /// To read figures.
-    Figures,
-    /// What the pass says.
+    /// A token that may read only metrics.
+    MetricsOnly,
+    /// A scoped token.
     ScopedToken(Arc<ScopedToken>),
 }
 
-/// What a call is about.
+/// The object of a call.
 #[derive(Debug, Clone, PartialEq, Eq)]
-enum Subject {
+enum CallTarget {
     /// The whole agent.
     Agent,
-    /// One executor, which a command is too.
+    /// One executor or command task.
     Executor { framework: String, executor: String },
 }
 
-impl Permit {
-    /// Looks at what a caller shows, and where it calls from.
+impl CallerPermissions {
+    /// Authenticates a request by its credential and its origin.
     pub(super) fn find(api: &Api, caller: &Caller, headers: &HeaderMap) -> Result<Self, Status> {
         let (tree, networks) = (api.launcher.containerizer.tree(), &api.launcher.networks);
-        let is_closed = api.access.is_closed();
-        if is_closed && !caller.is_encrypted() && !caller.is_near(tree, networks) {
-            return Err(Status::permission_denied(PLAIN));
+        let requires_authentication = api.access.requires_authentication();
+        if requires_authentication && !caller.is_encrypted() && !caller.is_on_this_host(tree, networks) {
+            return Err(Status::permission_denied(TLS_REQUIRED));
         }
         let shown = headers.get(header::AUTHORIZATION);
         let credential = shown.and_then(|shown| shown.to_str().ok()?.split_once(' '));
         let credential = credential.map(|(_, credential)| credential.trim());
-        match credential.filter(|credential| credential.starts_with(CREDENTIALS_BEGIN)) {
+        match credential.filter(|credential| credential.starts_with(CREDENTIAL_PREFIX)) {
             Some(pass) if is_scoped_token(pass) => {
                 let pass = api.access.pass(pass);
                 let pass = pass.map_err(|refusal| Status::unauthenticated(refusal.to_string()))?;
-                return Ok(Permit::ScopedToken(Arc::new(pass)));
+                return Ok(CallerPermissions::ScopedToken(Arc::new(pass)));
             }
-            Some(token) if api.access.reads_figures(token) => return Ok(Permit::Figures),
-            Some(_) if is_closed => return Err(Status::unauthenticated(FOR_MASTERS)),
+            Some(token) if api.access.is_metrics_token(token) => return Ok(CallerPermissions::MetricsOnly),
+            Some(_) if requires_authentication => return Err(Status::unauthenticated(FOR_MASTERS)),
             _ => {}
         }
         let has_token = api.secret.check(shown.map(HeaderValue::as_bytes)).is_ok();
         match has_token {
-            true if is_closed && !caller.is_near(tree, networks) => Err(Status::unauthenticated(ELSEWHERE)),
-            true => Ok(Permit::Owner),
-            false if is_closed => Err(Status::unauthenticated(WITHOUT_PASS)),
+            true if requires_authentication && !caller.is_on_this_host(tree, networks) => {
+                Err(Status::unauthenticated(REMOTE_AGENT_TOKEN))
+            }
+            true => Ok(CallerPermissions::Owner),
+            false if requires_authentication => Err(Status::unauthenticated(TOKEN_REQUIRED)),
             false if caller.is_contained(tree, networks) => Err(Status::unauthenticated(CONTAINED)),
-            false => Ok(Permit::Anybody(shown.cloned())),
+            false => Ok(CallerPermissions::Anonymous(shown.cloned())),
         }
     }
 
-    /// What the guard of the port found out about a request.
+    /// Returns the permissions that the middleware attached to the request.
     pub(super) fn of(extensions: &axum::http::Extensions) -> Result<Self, Status> {
-        let found = extensions.get::<Permit>().cloned();
-        found.ok_or_else(|| Status::unauthenticated(WITHOUT_PASS))
+        let found = extensions.get::<CallerPermissions>().cloned();
+        found.ok_or_else(|| Status::unauthenticated(TOKEN_REQUIRED))
     }
 
-    /// The name of a caller that may be removed while it is served.
+    /// Returns the principal, whose revocation aborts the request.
     pub(super) fn caller(&self) -> Option<&str> {
         match self {
-            Permit::ScopedToken(pass) => Some(&pass.caller),
-            Permit::Anybody(_) | Permit::Owner | Permit::Figures => None,
+            CallerPermissions::ScopedToken(pass) => Some(&pass.caller),
+            CallerPermissions::Anonymous(_) | CallerPermissions::Owner | CallerPermissions::MetricsOnly => None,
         }
     }
 
-    /// Checks what can be said of a request by its address. Calls are looked at when they are read.
+    /// Authorizes a request by its path. API calls are authorized after their body is parsed.
     pub(super) fn check_page(&self, request: &Request) -> Result<(), Status> {
         let path = request.uri().path();
         let service = path.strip_prefix('/').and_then(|path| path.strip_prefix(SERVICE_NAME));
         if path.starts_with("/api/v1") || service.is_some() {
             return match self {
-                Permit::Figures => Err(Status::permission_denied(OF_FIGURES)),
+                CallerPermissions::MetricsOnly => Err(Status::permission_denied(METRICS_ONLY)),
                 _ => Ok(()),
             };
         }
         match path {
-            "/version" => self.check(None, &Subject::Agent),
-            "/metrics" | "/metrics/snapshot" if matches!(self, Permit::Figures) => Ok(()),
-            "/flags" => self.check(Some(Right::Operate), &Subject::Agent),
+            "/version" => self.check(None, &CallTarget::Agent),
+            "/metrics" | "/metrics/snapshot" if matches!(self, CallerPermissions::MetricsOnly) => Ok(()),
+            "/flags" => self.check(Some(Right::Operate), &CallTarget::Agent),
             _ if path.starts_with("/files/") => self.check(Some(Right::Read), &sandbox_of(request.uri())),
-            _ => self.check(Some(Right::List), &Subject::Agent),
+            _ => self.check(Some(Right::List), &CallTarget::Agent),
         }
     }
 
-    fn check(&self, right: Option<Right>, subject: &Subject) -> Result<(), Status> {
+    fn check(&self, right: Option<Right>, subject: &CallTarget) -> Result<(), Status> {
         let pass = match self {
-            Permit::Anybody(_) | Permit::Owner => return Ok(()),
-            Permit::Figures => return Err(Status::permission_denied(OF_FIGURES)),
-            Permit::ScopedToken(pass) => pass,
+            CallerPermissions::Anonymous(_) | CallerPermissions::Owner => return Ok(()),
+            CallerPermissions::MetricsOnly => return Err(Status::permission_denied(METRICS_ONLY)),
+            CallerPermissions::ScopedToken(pass) => pass,
         };
         let allowed = Right::try_from(i32::from(pass.right)).unwrap_or(Right::Unknown);
         if let Some(right) = right.filter(|right| *right != allowed) {
             let name = |right: Right| right.as_str_name().to_ascii_lowercase();
             let text = format!(
-                "this pass is for {:?}, and the call needs {:?}",
+                "this token is for {:?}, and the call needs {:?}",
                 name(allowed),
                 name(right)
             );
@@ -141,7 +145,7 @@ impl Permit {
         match covers(pass, subject) || right.is_none() {
             true => Ok(()),
             false => Err(Status::permission_denied(format!(
-                "this pass is for {} alone",
+                "this token is only for {}",
                 match &*pass.executor {
                     "" => format!("framework {}", pass.framework),
                     executor => format!("{executor} of framework {}", pass.framework),
@@ -151,68 +155,68 @@ impl Permit {
     }
 }
 
-fn covers(pass: &ScopedToken, subject: &Subject) -> bool {
+fn covers(pass: &ScopedToken, subject: &CallTarget) -> bool {
     match subject {
-        Subject::Agent => pass.framework.is_empty(),
-        Subject::Executor { framework, executor } => {
+        CallTarget::Agent => pass.framework.is_empty(),
+        CallTarget::Executor { framework, executor } => {
             pass.framework.is_empty()
                 || pass.framework == *framework && (pass.executor.is_empty() || pass.executor == *executor)
         }
     }
 }
 
-/// Whose sandbox a page of files is about. Of a path that leads into none, the handler says what is wrong with it.
-fn sandbox_of(uri: &Uri) -> Subject {
-    let question = Query::<files::Question>::try_from_uri(uri).ok();
-    question.map_or(Subject::Agent, |Query(question)| sandbox(question.path()))
+/// Returns the owner of the sandbox in a file request. The handler reports invalid paths.
+fn sandbox_of(uri: &Uri) -> CallTarget {
+    let parameters = Query::<files::QueryParameters>::try_from_uri(uri).ok();
+    parameters.map_or(CallTarget::Agent, |Query(parameters)| sandbox(parameters.path()))
 }
 
-fn sandbox(path: &str) -> Subject {
-    owner_of(path).map_or(Subject::Agent, |(framework, executor)| Subject::Executor {
+fn sandbox(path: &str) -> CallTarget {
+    owner_of(path).map_or(CallTarget::Agent, |(framework, executor)| CallTarget::Executor {
         framework: framework.to_owned(),
         executor: executor.to_owned(),
     })
 }
 
 impl Api {
-    /// Checks a call of the operator API.
-    pub(super) async fn authorize(&self, permit: &Permit, call: &Call) -> Result<(), Status> {
+    /// Authorizes a call of the operator API.
+    pub(super) async fn authorize(&self, permit: &CallerPermissions, call: &Call) -> Result<(), Status> {
         let kind = call.r#type();
         let right = right_for(kind);
-        if let Permit::Anybody(shown) = permit {
-            // ATTACH_CONTAINER_OUTPUT needs the agent's token as long as there are no passes.
+        if let CallerPermissions::Anonymous(shown) = permit {
+            // Without scoped tokens, ATTACH_CONTAINER_OUTPUT needs the agent's token.
             let is_inside = right == Some(Right::Exec) || kind == Type::AttachContainerOutput;
             return match is_inside {
                 true => self.secret.check(shown.as_ref().map(HeaderValue::as_bytes)),
                 false => Ok(()),
             };
         }
-        let Permit::ScopedToken(_) = permit else {
-            return permit.check(right, &Subject::Agent);
+        let CallerPermissions::ScopedToken(_) = permit else {
+            return permit.check(right, &CallTarget::Agent);
         };
         let subject = match kind {
-            // What others have is left out of the answer; and each stream of input says later what it is for.
+            // The listing is filtered later, and an input stream names its container in its first message.
             Type::GetContainers | Type::AttachContainerInput => return permit.check_right(right),
             Type::ListFiles => sandbox(call.list_files.as_ref().map_or("", |asked| &asked.path)),
             Type::ReadFile => sandbox(call.read_file.as_ref().map_or("", |asked| &asked.path)),
             _ => match container_of(call) {
                 Some(id) => self.subject(id).await?,
-                None => Subject::Agent,
+                None => CallTarget::Agent,
             },
         };
         permit.check(right, &subject)
     }
 
-    /// Checks what a stream of input is for.
-    pub(super) async fn authorize_input(&self, permit: &Permit, container: &WireId) -> Result<(), Status> {
+    /// Authorizes an input stream for its container.
+    pub(super) async fn authorize_input(&self, permit: &CallerPermissions, container: &WireId) -> Result<(), Status> {
         match permit {
-            Permit::ScopedToken(_) => permit.check(Some(Right::Exec), &self.subject(container).await?),
+            CallerPermissions::ScopedToken(_) => permit.check(Some(Right::Exec), &self.subject(container).await?),
             _ => Ok(()),
         }
     }
 
-    /// Whose a container is, or the one in which a program runs.
-    async fn subject(&self, id: &WireId) -> Result<Subject, Status> {
+    /// Returns the owner of a container, or of an exec session's parent.
+    async fn subject(&self, id: &WireId) -> Result<CallTarget, Status> {
         let (container, _) = names(id)?;
         let container = self.in_pod(id).unwrap_or(container);
         let found = self.inspect(move |core| {
@@ -223,35 +227,35 @@ impl Api {
             let executor = task.executor.clone().unwrap_or_else(|| name.task.clone());
             Some((name.framework.clone(), executor))
         });
-        // Of one that is not there, nothing can be done but for the whole agent.
+        // Only a token for the whole agent covers an unknown container.
         Ok(found
             .await?
-            .map_or(Subject::Agent, |(framework, executor)| Subject::Executor {
+            .map_or(CallTarget::Agent, |(framework, executor)| CallTarget::Executor {
                 framework,
                 executor,
             }))
     }
 }
 
-impl Permit {
+impl CallerPermissions {
     fn check_right(&self, right: Option<Right>) -> Result<(), Status> {
         match self {
-            Permit::ScopedToken(pass) => {
-                let own = Subject::Executor {
+            CallerPermissions::ScopedToken(pass) => {
+                let own = CallTarget::Executor {
                     framework: pass.framework.clone(),
                     executor: pass.executor.clone(),
                 };
                 self.check(right, &own)
             }
-            _ => self.check(right, &Subject::Agent),
+            _ => self.check(right, &CallTarget::Agent),
         }
     }
 
-    /// Takes out of a list what the pass is not for.
+    /// Removes the containers that the token does not cover.
     pub(super) fn filter(&self, mut list: GetContainers) -> GetContainers {
-        if let Permit::ScopedToken(pass) = self {
+        if let CallerPermissions::ScopedToken(pass) = self {
             list.containers.retain(|container| {
-                let subject = Subject::Executor {
+                let subject = CallTarget::Executor {
                     framework: container.framework_id.clone().unwrap_or_default().value,
                     executor: container.executor_id.clone().unwrap_or_default().value,
                 };
@@ -262,7 +266,7 @@ impl Permit {
     }
 }
 
-/// The container that a call is about: the very one that its handler takes, whatever else is in the call.
+/// Returns the container that the call's handler will use, whatever other fields are set.
 #[allow(deprecated, reason = "some calls have two names")]
 fn container_of(call: &Call) -> Option<&WireId> {
     match call.r#type() {
@@ -291,8 +295,8 @@ fn container_of(call: &Call) -> Option<&WireId> {
 mod tests {
     use super::*;
 
-    fn pass(right: Right, framework: &str, executor: &str) -> Permit {
-        Permit::ScopedToken(Arc::new(ScopedToken {
+    fn pass(right: Right, framework: &str, executor: &str) -> CallerPermissions {
+        CallerPermissions::ScopedToken(Arc::new(ScopedToken {
             caller: "anna".to_owned(),
             agent: String::new(),
             right: right as u8,
@@ -302,7 +306,7 @@ mod tests {
         }))
     }
 
-    fn may(permit: &Permit, address: &str) -> bool {
+    fn may(permit: &CallerPermissions, address: &str) -> bool {
         let request = Request::builder().uri(address).body(axum::body::Body::empty());
         permit.check_page(&request.unwrap()).is_ok()
     }
@@ -335,9 +339,12 @@ mod tests {
 
     #[test]
     fn programs_that_read_figures_read_nothing_else() {
-        assert!(may(&Permit::Figures, "/metrics") && may(&Permit::Figures, "/metrics/snapshot"));
+        assert!(
+            may(&CallerPermissions::MetricsOnly, "/metrics")
+                && may(&CallerPermissions::MetricsOnly, "/metrics/snapshot")
+        );
         for other in ["/state", "/version", "/api/v1", "/proffer.api.v1.AgentOperator/Submit"] {
-            assert!(!may(&Permit::Figures, other), "{other}");
+            assert!(!may(&CallerPermissions::MetricsOnly, other), "{other}");
         }
     }
 

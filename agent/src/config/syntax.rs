@@ -1,5 +1,5 @@
-//! Resources and attributes as operators write them: `name:value;name:value`. A value is a number, `[1-5,8-9]` or `{a,b}`; `mem` and
-//! `disk` may also be sizes, and attributes any text.
+//! The text syntax of resources and attributes: `name:value;name:value`. A value is a number, `[1-5,8-9]` or `{a,b}`.
+//! `mem` and `disk` may also be sizes, and attributes any text.
 
 use std::fmt::Write as _;
 
@@ -9,7 +9,7 @@ use proffer_proto::v1::value::{Range, Ranges, Scalar, Set, Text, Type};
 
 use super::Error;
 
-/// Parses resources, those that are statically reserved too: `disk(role):10240`.
+/// Parses resources, including static reservations such as `disk(role):10240`.
 pub(super) fn resources(text: &str) -> Result<Vec<v1::Resource>, Error> {
     let bad = |problem: String| Error::new("resources", problem);
     let is_json = text.trim_start().starts_with('[');
@@ -33,11 +33,14 @@ pub(super) fn resources(text: &str) -> Result<Vec<v1::Resource>, Error> {
         return Err(bad(format!("`{}` is given twice", twice[0])));
     }
     if !resources.converted().is_empty() {
-        let problem = format!("{} is made by operations, not here", resources.converted());
+        let problem = format!(
+            "{} can be created only by an operation, not by this flag",
+            resources.converted()
+        );
         return Err(bad(problem));
     }
     let mut resources = resources.to_wire();
-    // Resources of nothing are none, but `disk:0` also says that the disk is not to be detected.
+    // Parsing drops zero amounts, but `disk:0` must still disable detection.
     for name in named(text) {
         if resources.iter().all(|resource| resource.name != name) {
             resources.push(match name.as_str() {
@@ -54,12 +57,15 @@ pub(super) fn resources(text: &str) -> Result<Vec<v1::Resource>, Error> {
         .filter_map(|ports| ports.ranges.as_ref())
         .flat_map(|ranges| &ranges.range);
     match ranges.find(|range| range.end > 65_535) {
-        Some(range) => Err(bad(format!("ports: {} is no port; up to 65535 is accepted", range.end))),
+        Some(range) => Err(bad(format!(
+            "ports: {} is not a valid port; up to 65535 is accepted",
+            range.end
+        ))),
         None => Ok(resources),
     }
 }
 
-/// The names in a valid text of resources, whatever their amounts.
+/// Returns the names in a valid resource string, including those with zero amounts.
 fn named(text: &str) -> Vec<String> {
     if let Ok(list) = serde_json::from_str::<Vec<v1::Resource>>(text) {
         return list.into_iter().map(|resource| resource.name).collect();
@@ -68,7 +74,7 @@ fn named(text: &str) -> Vec<String> {
     parts.map(|(name, _)| name.trim().to_owned()).collect()
 }
 
-/// `mem:8GiB` as `mem:8192`.
+/// Converts `mem:8GiB` to `mem:8192`.
 fn in_mebibytes(part: &str) -> Result<String, Error> {
     let Some((subject, value)) = part.split_once(':') else {
         return Ok(part.to_owned());
@@ -91,7 +97,7 @@ pub(super) fn attributes(text: &str) -> Result<Vec<v1::Attribute>, Error> {
     parts.map(attribute).collect()
 }
 
-/// A value that is no text is written as that of a resource.
+/// Parses one attribute. Values other than text use the syntax of resources.
 fn attribute(part: &str) -> Result<v1::Attribute, Error> {
     let refused = |problem: String| Error::new("attributes", problem);
     let pair = part.split_once(':').map(|(name, value)| (name.trim(), value.trim()));
@@ -118,7 +124,7 @@ fn attribute(part: &str) -> Result<v1::Attribute, Error> {
             attribute.r#type = parsed.r#type;
             (attribute.scalar, attribute.ranges, attribute.set) = (parsed.scalar, parsed.ranges, parsed.set);
         }
-        // Resources of nothing are none.
+        // Parsing drops empty values.
         None if is_enclosed('{', '}') => {
             attribute.set_type(Type::Set);
             attribute.set = Some(Set::default());
@@ -151,13 +157,13 @@ pub(super) fn range(name: &str, begin: u64, end: u64) -> v1::Resource {
     }
 }
 
-/// The text form again.
+/// Formats resources in the flag's syntax.
 pub(super) fn show_resources(resources: &[v1::Resource]) -> String {
-    // What makes no sense was refused before.
+    // Invalid resources were rejected earlier.
     Resources::from_wire(resources).unwrap_or_default().to_string()
 }
 
-/// The text form again.
+/// Formats attributes in the flag's syntax.
 pub(super) fn show_attributes(attributes: &[v1::Attribute]) -> String {
     let shown = attributes.iter().map(|attribute| {
         show(

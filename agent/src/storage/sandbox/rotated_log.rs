@@ -1,8 +1,7 @@
-//! Reads a task's output as one file, though it is divided into several (`stdout.2`, `stdout.1`, `stdout`).
+//! Reading of a task's rotated log files (`stdout.2`, `stdout.1`, `stdout`) as one stream.
 //!
-//! Offsets count from the first byte that the task wrote. Each file says in an attribute at which offset it begins, so a reader
-//! that follows never notices that a file was begun or an old one removed: what was at an offset stays there. What was removed
-//! reads as zeros, like a hole of a file.
+//! Offsets count from the first byte that the task wrote. Each file stores its start offset in an extended attribute,
+//! so rotation never moves data to another offset. Removed output reads as zeros, like a hole in a file.
 
 use std::fs::File;
 use std::os::unix::fs::{FileExt, MetadataExt};
@@ -10,35 +9,35 @@ use std::path::Path;
 
 use proffer_shim::plan::LOG_START_ATTRIBUTE;
 
-/// The files that are divided.
+/// The rotated streams.
 pub(super) const NAMES: [&str; 2] = ["stdout", "stderr"];
-/// The most files that are looked at.
+/// The maximum number of files to open.
 const FILES_MAX: u32 = 1000;
 
-/// How often files are looked for again because one was begun meanwhile.
+/// The maximum number of rescans after concurrent rotations.
 const SCANS_MAX: u32 = 32;
 
-/// What was read.
+/// The result of a read.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Read {
-    /// The offset of the end.
+    /// The end offset of the stream.
     pub(super) size: u64,
-    /// Where what is kept begins, if that is after what was asked for.
+    /// The first retained offset, if it is after the requested one.
     pub(super) kept_from: Option<u64>,
-    /// The bytes; zeros for what was removed.
+    /// The bytes. Removed output reads as zeros.
     pub(super) data: Vec<u8>,
 }
 
-/// One of the files.
-struct Part {
+/// One rotated file.
+struct LogFile {
     file: File,
-    /// Device and number of the file.
+    /// Its device and inode number.
     identity: Option<(u64, u64)>,
     start: u64,
     bytes: u64,
 }
 
-impl Part {
+impl LogFile {
     fn end(&self) -> u64 {
         self.start.saturating_add(self.bytes)
     }
@@ -80,12 +79,14 @@ pub(super) fn read<E>(
     })
 }
 
-/// The files, newest first, until one reaches back to an offset; never none.
+/// Opens the files, newest first, until one reaches back to the offset. The result is never empty.
 ///
-/// A file may be begun at any time:
-/// 1. `stdout.1` is renamed to `stdout.2`, and `stdout` to `stdout.1`: for a while one number is nobody's, the first one too.
-/// 2. `stdout` is made. What was found before that may have been found twice, or lie behind a second gap: all is looked for again.
-fn parts<E>(name: &str, back_to: u64, open: &impl Fn(&Path) -> Result<File, E>) -> Result<Vec<Part>, E> {
+/// A rotation can happen at any time:
+/// 1. `stdout.1` is renamed to `stdout.2`, and `stdout` to `stdout.1`. In between, one name is missing, possibly
+///    `stdout`.
+/// 2. A new `stdout` is created. The scan may then have seen a file twice or stopped at a second gap, so it is
+///    repeated.
+fn parts<E>(name: &str, back_to: u64, open: &impl Fn(&Path) -> Result<File, E>) -> Result<Vec<LogFile>, E> {
     let numbered = |number: u32| match number {
         0 => open(Path::new(name)),
         _ => open(Path::new(&format!("{name}.{number}"))),
@@ -99,7 +100,7 @@ fn parts<E>(name: &str, back_to: u64, open: &impl Fn(&Path) -> Result<File, E>) 
             Ok(part) => (vec![part], None),
             Err(error) => (Vec::new(), Some(error)),
         };
-        let reached = |parts: &[Part]| {
+        let reached = |parts: &[LogFile]| {
             let oldest = parts.last();
             oldest.is_some_and(|oldest| oldest.start <= back_to || oldest.start == 0)
         };
@@ -128,14 +129,14 @@ fn parts<E>(name: &str, back_to: u64, open: &impl Fn(&Path) -> Result<File, E>) 
     }
 }
 
-fn part(file: File) -> Part {
+fn part(file: File) -> LogFile {
     let mut text = [0; 20];
     let length = rustix::fs::fgetxattr(&file, LOG_START_ATTRIBUTE, &mut text).unwrap_or(0);
     let start = text
         .get(..length)
         .and_then(|text| std::str::from_utf8(text).ok()?.parse().ok());
     let metadata = file.metadata().ok();
-    Part {
+    LogFile {
         start: start.unwrap_or(0),
         bytes: metadata.as_ref().map_or(0, |metadata| metadata.len()),
         identity: metadata.map(|metadata| (metadata.dev(), metadata.ino())),
@@ -143,7 +144,7 @@ fn part(file: File) -> Part {
     }
 }
 
-/// What cannot be read is not there.
+/// Stops silently at a read error.
 fn read_at(file: &File, offset: u64, length: u64, data: &mut Vec<u8>) {
     let begin = data.len();
     data.resize(begin + usize::try_from(length).unwrap_or(0), 0);
@@ -199,7 +200,7 @@ mod tests {
         assert_eq!(read(21, 1), (23, b"l".to_vec()));
         assert_eq!(read(23, 9), (23, vec![]));
         assert_eq!(read(u64::MAX, u64::MAX), (23, vec![]));
-        // Between two renamings, of which each leaves a number to nobody.
+        // Between two renames, each of which leaves one name missing.
         for (from, to) in [
             ("stdout.2", "stdout.3"),
             ("stdout.1", "stdout.2"),
@@ -215,7 +216,7 @@ mod tests {
         ] {
             std::fs::rename(directory.path().join(from), directory.path().join(to)).unwrap();
         }
-        // Now the oldest goes, and the rest moves on.
+        // Now the oldest is removed and the rest are renamed.
         for (from, to) in [("stdout.1", "stdout.2"), ("stdout", "stdout.1")] {
             std::fs::rename(directory.path().join(from), directory.path().join(to)).unwrap();
         }

@@ -1,4 +1,4 @@
-//! What a caller is served ends when he is removed from the cluster, however long ago he was let in.
+//! Aborts a response in progress when the caller's credential is revoked.
 
 use std::io;
 use std::pin::Pin;
@@ -13,7 +13,7 @@ const REMOVED: &str = "the caller was removed from the cluster";
 
 type Removal = Pin<Box<dyn Future<Output = ()> + Send>>;
 
-/// Answers, unless the caller is removed before the answer ends.
+/// Runs a handler, and aborts it or its response body when `removal` completes.
 pub(super) async fn run(
     answer: impl Future<Output = Response>,
     removal: impl Future<Output = ()> + Send + 'static,
@@ -23,16 +23,16 @@ pub(super) async fn run(
         response = answer => response,
         () = &mut removal => return (StatusCode::UNAUTHORIZED, REMOVED).into_response(),
     };
-    response.map(|body| Body::new(Watched { body, removal }))
+    response.map(|body| Body::new(RevocableBody { body, removal }))
 }
 
-/// A body that breaks off when its reader is removed.
-struct Watched {
+/// A response body that fails on revocation.
+struct RevocableBody {
     body: Body,
     removal: Removal,
 }
 
-impl HttpBody for Watched {
+impl HttpBody for RevocableBody {
     type Data = Bytes;
     type Error = axum::Error;
 
