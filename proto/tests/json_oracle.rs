@@ -304,9 +304,9 @@ fn what_is_wrong_is_named_by_its_path() {
         ),
         (
             r#"{"accept": {"filters": {"refuse_seconds": "soon"}}}"#,
-            "`accept.filters.refuse_seconds` is wrong",
+            "`accept.filters.refuse_seconds` is invalid",
         ),
-        (r#"{"acknowledge": {"uuid": "%"}}"#, "`acknowledge.uuid` is wrong"),
+        (r#"{"acknowledge": {"uuid": "%"}}"#, "`acknowledge.uuid` is invalid"),
     ] {
         let error = read::<scheduler::Call>(text).unwrap_err();
         assert!(error.starts_with(expected), "{text}: {error}");

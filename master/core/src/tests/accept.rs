@@ -155,7 +155,7 @@ fn an_invalid_task_does_not_keep_the_others_from_running() {
          > 1ms f1 accepts o1 launch=t1:cpus,1;mem,32+t1:cpus,1+a/b:cpus,1+t3:cpus,4+t4:disk,1+t5:cpus,1 refuse=0
            answer accepted
            f1 <- update t1 ERROR on a1 (task_invalid): `accept.operations[0].launch.task_infos[1].task_id` is \"t1\", which the framework has used before; accepted: an id that is new within the framework
-           f1 <- update a/b ERROR on a1 (task_invalid): `accept.operations[0].launch.task_infos[2].task_id.value` holds '/'; accepted: 1 to 255 bytes without `/`, `\\` and control characters, and not `.` or `..`
+           f1 <- update a/b ERROR on a1 (task_invalid): `accept.operations[0].launch.task_infos[2].task_id.value` contains '/'; accepted: 1 to 255 bytes without `/`, `\\` and control characters, and not `.` or `..`
            f1 <- update t3 ERROR on a1 (task_invalid): `accept.operations[0].launch.task_infos[3].resources` are cpus:4, which exceeds the remaining offered resources; accepted: at most cpus:3;mem:992
            f1 <- update t4 ERROR on a1 (task_invalid): `accept.operations[0].launch.task_infos[4].resources` contain neither `cpus` nor `mem`; accepted: a positive amount of at least one of them
            a1 <- launch f1/t1 cpus:1;mem:32, f1/t5 cpus:1

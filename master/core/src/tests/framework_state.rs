@@ -340,7 +340,7 @@ fn what_is_no_call_is_rejected() {
          > 1ms state gets
            answer rejected: `namespace` is empty; accepted: 1 to 256 bytes of `A-Z a-z 0-9 . _ - /`
          > 1ms state gets a+b k
-           answer rejected: `namespace` holds '+'; accepted: 1 to 256 bytes of `A-Z a-z 0-9 . _ - /`
+           answer rejected: `namespace` contains '+'; accepted: 1 to 256 bytes of `A-Z a-z 0-9 . _ - /`
          > 1ms state gets framework/f9 k
            answer rejected: `namespace` is \"framework/f9\", but no framework with this id is registered; accepted: `framework/` followed by the id of a registered framework, or a name without that prefix
          > 1ms state gets app
@@ -352,7 +352,7 @@ fn what_is_no_call_is_rejected() {
          > 1ms state lists app limit=0
            answer rejected: `list.limit` is 0; accepted: 1 or more, or none
          > 1ms w1 watches a:b
-           answer rejected: `namespace` holds ':'; accepted: 1 to 256 bytes of `A-Z a-z 0-9 . _ - /`",
+           answer rejected: `namespace` contains ':'; accepted: 1 to 256 bytes of `A-Z a-z 0-9 . _ - /`",
     );
 }
 

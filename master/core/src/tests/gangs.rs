@@ -919,7 +919,7 @@ fn what_is_wrong_with_a_gang_is_said() {
          > 11ms f1 gangs g1 t1:cpus,1 offers=o1 wait=3600001
            answer rejected: `accept.gang.max_wait.nanoseconds` is 3600001000000; accepted: nanoseconds, from 0 to 3600000000000 (the masters' --gang-wait-max)
          > 12ms f1 gangs g/1 t1:cpus,1 offers=o1
-           answer rejected: `accept.gang.id` holds '/'; accepted: 1 to 255 bytes without `/`, `\\` and control characters, and not `.` or `..`
+           answer rejected: `accept.gang.id` contains '/'; accepted: 1 to 255 bytes without `/`, `\\` and control characters, and not `.` or `..`
          > 13ms f1 gangs g1 t1:cpus,1 t1:cpus,1 offers=o1
            answer rejected: `accept.gang.members[1].task_id` is \"t1\", a duplicate of `members[0]`; accepted: an id that is unique within the gang
          > 14ms f1 gangs g1 t1:cpus,1@a9 offers=o1

@@ -35,7 +35,7 @@ fn a_framework_from_another_cluster_keeps_its_id() {
          > 3ms f1 subscribes rules=mesos
            answer rejected: `framework_id` is \"old-0001\": Framework has been removed; accepted: the id of a framework that has not been removed; subscribe without an id to get a new one
          > 4ms f2 subscribes as=a/b rules=mesos
-           answer rejected: `framework_id.value` holds '/'; accepted: 1 to 255 bytes without `/`, `\\` and control characters, and not `.` or `..`
+           answer rejected: `framework_id.value` contains '/'; accepted: 1 to 255 bytes without `/`, `\\` and control characters, and not `.` or `..`
          > 5ms f3 subscribes as=old-0002
            answer rejected: `framework_id` is \"old-0002\", which is not a framework of this cluster; accepted: the id of a framework that has not been removed; subscribe without an id to get a new one",
     );
