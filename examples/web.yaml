@@ -6,7 +6,7 @@ instances: 3
 cpus: 0.2
 mem: 64                       # MiB
 ports:
-  - name: http                # $PORT0 and $PORT_HTTP; add `port: 8080` for that very port
+  - name: http                # $PORT0 and $PORT_HTTP; add `port: 8080` for a fixed port
 user: nobody
 kill_grace_seconds: 5
 backoff:

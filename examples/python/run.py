@@ -49,7 +49,7 @@ class Scheduler:
             sys.exit(f"{kind}: {answer.status} {answer.read().decode()}")
 
     def events(self):
-        """Each event is a line with its length, and so many bytes of JSON."""
+        """Reads RecordIO: each event is a line with its length, followed by that many bytes of JSON."""
         while length := self.stream.readline():
             event = json.loads(self.stream.read(int(length)))
             yield event["type"], event.get(event["type"].lower())

@@ -1,4 +1,4 @@
--- The number of bids and the highest price in every 5 seconds. The job makes the bids itself, so it needs no files.
+-- The number of bids and the highest price in every 5 seconds. The job generates the bids itself, so it needs no files.
 --
 --   proffer stream run examples/streaming/bids.sql
 --   proffer stream logs bids

@@ -5,7 +5,7 @@
 
 CREATE SOURCE requests (
   ts_ms TIMESTAMP, route VARCHAR, status INT, latency_us BIGINT,
-  -- A minute is over when all logs are a second past it; one in which nothing is written for 5 s is not waited for.
+  -- A window closes when all logs are one second past its end. A log that is idle for 5 s does not hold back the watermark.
   WATERMARK FOR ts_ms AS ts_ms - INTERVAL '1' SECOND
 ) WITH (connector = 'files', path = '${logs}', idle_ms = 5000);
 

@@ -1,4 +1,4 @@
--- Joins orders with the payments that came for them within an hour. Where none did, `paid` is NULL.
+-- Joins orders with their payments that arrive within an hour. Without a payment, `paid` is NULL.
 --
 --   proffer stream try paid.sql --set orders=/tmp/orders.json --set payments=/tmp/payments.csv --set out=/tmp/paid
 --
@@ -18,7 +18,7 @@ CREATE SOURCE payments (
 
 CREATE SINK paid WITH (connector = 'files', path = '${out}', timestamps = 'iso');
 
--- The condition says for how long an order is kept: no longer than a payment may come.
+-- The time bounds in the condition limit how long an order is kept in the join's state.
 INSERT INTO paid
 SELECT o.id, o.customer, o.total, p.amount AS paid, p.at
 FROM orders AS o

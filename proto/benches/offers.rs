@@ -1,8 +1,9 @@
-//! How many offers one core writes as JSON in a second: what a scheduler costs the master that reads its events over HTTP.
+//! Benchmark of offers encoded as JSON per second on one core, which is the master's cost for a scheduler on the HTTP
+//! API.
 //!
 //! `cargo bench -p proffer-proto --bench offers`
 
-// A benchmark tells its figures.
+// A benchmark prints its results.
 #![allow(clippy::print_stdout)]
 
 use std::hint::black_box;
@@ -13,10 +14,10 @@ use proffer_proto::v1::scheduler::{Event, event};
 use proffer_proto::{json, recordio};
 use prost::Message as _;
 
-/// Of one event.
+/// Number of offers in one event.
 const OFFERS: usize = 512;
 
-/// An offer of a usual agent.
+/// Builds the offer of a typical agent.
 fn offer(number: usize) -> Offer {
     let text = format!(
         r#"{{"id":{{"value":"0d0ca5b3-7e9b-4bd3-a3b2-a4e3c5a3a1c5-1-7-O{number}"}},
@@ -44,7 +45,7 @@ fn main() {
     let (mut events, mut bytes) = (0, 0);
     let began = Instant::now();
     while began.elapsed() < Duration::from_secs(3) {
-        // As the transport does it: protobuf waits in the queue, and is written as JSON when it leaves.
+        // As in the transport, the event is queued as protobuf and transcoded when it is sent.
         let waiting = black_box(&event).encode_to_vec();
         let record = recordio::write(waiting.len() * 3, |out| json::write_ascii::<Event>(&waiting, out));
         bytes = black_box(record).len();

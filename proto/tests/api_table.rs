@@ -1,4 +1,4 @@
-//! No name, number, type, label or default of the v1 API may drift from the table that was written down from its reference.
+//! Checks the names, numbers, types, labels and defaults of the v1 API against a table taken from its reference.
 
 use std::collections::{BTreeMap, BTreeSet};
 

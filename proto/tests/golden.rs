@@ -1,4 +1,4 @@
-//! Messages written down by hand from the tables of the v1 API, as bytes and as JSON: the encoder had no part in them.
+//! Golden tests: messages as bytes and as JSON, written from the tables of the v1 API without using the encoder.
 
 use std::fmt::Debug;
 
@@ -8,7 +8,7 @@ use prost::{Message, Name};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-/// Turns `0a 04 "root"` into bytes; `#` begins a remark.
+/// Turns `0a 04 "root"` into bytes; `#` starts a comment.
 fn bytes(text: &str) -> Vec<u8> {
     let mut bytes = Vec::new();
     for line in text.lines() {

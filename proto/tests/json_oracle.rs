@@ -1,4 +1,4 @@
-//! The JSON mapping against reflection: random messages of every kind have to look the same through both.
+//! Differential test of the JSON mapping against `prost-reflect`, on random messages of every type.
 
 use proffer_proto::v1::{self, agent, executor, maintenance, master, quota, scheduler};
 use proffer_proto::{DESCRIPTORS, json, required};
@@ -103,7 +103,7 @@ fn random_value(random: &mut Random, kind: &Kind, depth: usize) -> Value {
     }
 }
 
-/// What reflection makes of the message.
+/// Returns the JSON that reflection produces for the message.
 fn oracle(message: &DynamicMessage) -> serde_json::Value {
     let options = SerializeOptions::new()
         .use_proto_field_name(true)
@@ -113,7 +113,7 @@ fn oracle(message: &DynamicMessage) -> serde_json::Value {
         .unwrap()
 }
 
-/// Adds what the v1 API writes besides: the default of an unset optional field that has one and is not deprecated.
+/// Adds what the v1 API also writes: the default of each unset optional field that is not deprecated.
 fn add_defaults(message: &DynamicMessage, json: &mut serde_json::Value) {
     let descriptor = message.descriptor();
     if descriptor.full_name() == "google.protobuf.Duration" {
@@ -161,7 +161,7 @@ fn add_defaults(message: &DynamicMessage, json: &mut serde_json::Value) {
     }
 }
 
-/// Removes one required field somewhere in the message, if there is one, and says its path.
+/// Removes a random required field, if there is one, and returns its path.
 fn remove_required(message: &DynamicMessage, json: &mut serde_json::Value, random: &mut Random) -> Option<String> {
     let object = json.as_object_mut()?;
     let fields: Vec<FieldDescriptor> = message.descriptor().fields().filter(|f| message.has_field(f)).collect();

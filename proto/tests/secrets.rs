@@ -1,10 +1,10 @@
-//! No field may hold a secret that `secrets` does not know of: answers to those who only look would show it.
+//! Checks that `secrets` knows every field that can hold a secret. An unknown one would leak in API responses.
 
 use std::collections::BTreeSet;
 
 use prost_reflect::{DescriptorPool, Kind};
 
-/// What `proffer_proto::secrets` takes out of tasks and executors.
+/// The fields that `proffer_proto::secrets` redacts in tasks and executors.
 const KNOWN: [&str; 5] = [
     "mesos.v1.Credentials.credentials",
     "mesos.v1.Environment.Variable.secret",

@@ -85,7 +85,7 @@ fn no_format_passes_control_characters() {
     assert_eq!(read["name"], rows[0].name);
 }
 
-/// Values that YAML readers like to take for something else.
+/// Strings that YAML parsers may read as another type.
 fn ambiguous() -> serde_json::Value {
     let words = "no No NO y on OFF null Null ~ true 1e3 010 0o7 0x1f 0b1 1_000 12:30 1.0 .5 .inf .NaN 2026-01-01 << = --- ... \
                  *a &a !a !!str %a @a `a #a a:b ünï 🚀 \u{85} \u{a0} \u{2028} \u{feff} \u{ffff}";
@@ -116,7 +116,7 @@ fn yaml_1_2_reads_what_was_written() {
 #[test]
 fn pyyaml_reads_what_was_written() {
     let python = |script: &str| {
-        // Debian's packages are for this interpreter, whichever is first in the path.
+        // Debian's packages are installed for this interpreter, not for the first one in PATH.
         let mut command = Command::new("/usr/bin/python3");
         command.args(["-c", script]).env("PYTHONUTF8", "1");
         command

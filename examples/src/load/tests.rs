@@ -1,4 +1,4 @@
-//! The load against real servers, in this process and killed on purpose.
+//! Tests of the load generator against in-process servers, some of which are killed.
 
 use std::io::{Read as _, Write as _};
 
@@ -92,7 +92,7 @@ async fn an_orderly_end_of_one_server_loses_no_line() {
     .await;
 }
 
-/// A server that reads each request and closes the connection in place of an answer.
+/// Starts a server that reads each request and closes the connection without a complete response.
 fn deaf_server() -> u16 {
     let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let port = listener.local_addr().unwrap().port();

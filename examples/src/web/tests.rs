@@ -1,4 +1,4 @@
-//! The server over real sockets.
+//! Tests of the web server over real sockets.
 
 use std::path::PathBuf;
 
@@ -143,7 +143,7 @@ async fn a_request_in_flight_is_answered_after_the_stop() {
         let mut stream = TcpStream::connect(("127.0.0.1", server.port)).await.unwrap();
         ask(&mut stream, "GET /", "").await;
         let slow = tokio::task::spawn_local(async move { ask(&mut stream, "GET /slow?ms=200", "").await.0 });
-        // All run on one thread: the server has read the slow request before it answers a later one.
+        // Everything runs on one thread, so the server has read the slow request before it responds to a later one.
         server.ask("GET /", "").await;
         server.stop.send(()).unwrap();
         assert_eq!(slow.await.unwrap(), 200);

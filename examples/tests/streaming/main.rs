@@ -1,10 +1,10 @@
-//! The examples of streaming jobs, each on small input of which the test knows what must come out.
+//! Tests of the example streaming jobs, on small inputs with known results.
 
+mod clicks_equivalence;
+mod harness;
 mod program;
-mod running;
+mod restarts;
 mod scripts;
-mod stops;
-mod two_ways;
 
 #[allow(dead_code, unreachable_pub)]
 #[path = "../../streaming/clicks.rs"]

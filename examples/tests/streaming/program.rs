@@ -1,4 +1,5 @@
-//! The word count as what it is: a program of a user's own, which runs its job, says how it is run, and is the workers of it.
+//! Tests of the word count as a standalone program: it runs locally, prints how to submit it, and acts as its own
+//! workers.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -13,9 +14,9 @@ use proffer_streaming::assignment::{
     ASSIGNMENT_VARIABLE, Assignment, CommitEntry, Ended, Program, Tuning, snapshot_key,
 };
 
-use crate::running::{lines, until};
+use crate::harness::{lines, until};
 
-/// The program, which was built beside the tests.
+/// Returns the path of the example, which cargo builds with the tests.
 fn program() -> PathBuf {
     let test = std::env::current_exe().unwrap();
     let program = test.parent().unwrap().parent().unwrap().join("examples/words");
@@ -27,14 +28,14 @@ fn program() -> PathBuf {
     program
 }
 
-/// Writes texts. Returns what must come out.
+/// Writes the input files and returns the expected output.
 fn texts(directory: &Path) -> Vec<String> {
     let mut counts: BTreeMap<&str, u64> = BTreeMap::new();
     for file in 0..4 {
         let mut text = String::new();
         for n in 0..3_000 {
             let hash = mix(n * 4 + file);
-            // Low numbers are more frequent, as some words are.
+            // Skew the distribution, as in real text.
             let word = ["the", "of", "ärger", "stream", "7", "x"][(hash % 6).min((hash >> 8) & 7) as usize];
             *counts.entry(word).or_default() += 1;
             text += &if (hash >> 16) & 1 == 0 {
@@ -93,7 +94,7 @@ fn a_program_runs_its_job_or_says_how_it_is_run() {
     assert!(text.starts_with("words: lines: "), "{text}");
 }
 
-/// Workers, which are killed where a test fails; then it is shown what they said.
+/// Worker processes. If a test fails, they are killed and their logs are printed.
 struct Workers(Vec<(Child, PathBuf)>);
 
 impl Drop for Workers {
@@ -119,7 +120,7 @@ async fn a_program_is_the_workers_of_its_job() {
     let (texts, counts) = (dir.path().join("*.txt"), dir.path().join("counts"));
     let master = FakeMaster::start().await;
     let state = State::of(master.masters(), "streaming");
-    // What a scheduler does before it launches an attempt.
+    // Write the entry that a scheduler writes before it launches an attempt.
     let begin = CommitEntry {
         attempt: 1,
         ..CommitEntry::default()

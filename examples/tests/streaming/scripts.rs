@@ -1,4 +1,4 @@
-//! The examples that are scripts alone.
+//! Tests of the examples that exist only as SQL scripts.
 
 use std::fmt::Write as _;
 use std::fs::{self, OpenOptions};
@@ -6,9 +6,9 @@ use std::io::Write as _;
 
 use proffer_stream_engine::local::{Handle, Outcome};
 
-use crate::running::{Script, follow, lines, quick, until};
+use crate::harness::{Script, follow, lines, quick, until};
 
-/// A moment of one day, so many milliseconds after its begin, as the examples write it.
+/// Formats the timestamp `ms` milliseconds after the start of a fixed day.
 fn moment(ms: u64) -> String {
     let (hours, minutes, seconds) = (ms / 3_600_000, ms / 60_000 % 60, ms / 1_000 % 60);
     format!("2026-03-01T{hours:02}:{minutes:02}:{seconds:02}.{:03}Z", ms % 1_000)
@@ -27,7 +27,7 @@ fn an_order_has_the_payments_of_its_hour() {
     let at = |name: &str| dir.path().join(name).display().to_string();
     let (mut orders, mut payments, mut expected) = (String::new(), Vec::new(), Vec::new());
     for id in 0..500 {
-        // An order each half a minute, but two of them always the wrong way round.
+        // One order every 30 s, with each pair swapped.
         let ordered = (id ^ 1) * 30_000;
         let total = format!("{}.{:02}", id * 7 % 300, id * 31 % 100);
         let (customer, time) = (format!("c{}", id % 40), moment(ordered));
@@ -97,7 +97,7 @@ fn late_visits_are_counted_for_a_minute_and_then_put_aside() {
             visit("/about", 59);
             visit("/", 70);
             counted(count(0, "/", 1));
-            // The first minute has been told, but this one still belongs to it.
+            // The first minute's result was already emitted, but this visit still belongs to it.
             visit("/", 20);
             counted(count(0, "/", 2));
             visit("/", 200);

@@ -1,4 +1,4 @@
-//! No program that is released is built with what makes it fail.
+//! Checks that no released program is built with armed failpoints.
 
 use std::process::Command;
 

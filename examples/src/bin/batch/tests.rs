@@ -8,7 +8,7 @@ use proffer_sdk::{Masters, tokio};
 
 use super::*;
 
-/// Runs the program until it ends by itself, or is dropped, as by `kill -9`.
+/// Runs the program until it exits. Dropping the future simulates `kill -9`.
 async fn start(masters: Masters) -> anyhow::Result<()> {
     let config = Config::new(masters, "batch");
     let commands = ["./first", "./second"].map(str::to_owned).into();
@@ -63,7 +63,7 @@ async fn a_command_runs_once_though_its_scheduler_is_killed() {
         .unwrap()
         .unwrap();
 
-    // One that stood by meanwhile has nothing left to do.
+    // A standby that takes over afterwards has nothing left to do.
     let third = tokio::time::timeout(Duration::from_secs(20), start(master.masters()));
     third.await.unwrap().unwrap();
     master.call(call::Type::Teardown).await;

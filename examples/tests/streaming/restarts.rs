@@ -1,4 +1,4 @@
-//! The pattern with timers, which forgets and doubles nothing, however often it is stopped.
+//! Exactly-once test of the fraud example: restarts neither lose nor duplicate alerts.
 
 use std::collections::BTreeMap;
 use std::fs::OpenOptions;
@@ -10,7 +10,7 @@ use proffer_stream_engine::local::{Handle, Outcome};
 use proffer_stream_engine::typed::Timestamp;
 
 use crate::fraud::{self, LARGE, Payment, SMALL, SOON};
-use crate::running::{follow, lines, quick, until};
+use crate::harness::{follow, lines, quick, until};
 
 const PAYMENTS: u64 = 20_000;
 
@@ -30,7 +30,7 @@ fn payment(file: u64, n: u64) -> Payment {
     }
 }
 
-/// The payments of both files as lines, the alerts that must come of them, and how many payments are none.
+/// Returns the payment lines of both files, the expected alerts, and the number of invalid payments.
 fn payments() -> ([Vec<String>; 2], Vec<String>, usize) {
     let (mut alerts, mut tried, mut nothing) = (Vec::new(), BTreeMap::new(), 0);
     let files = [0, 1].map(|file| {
@@ -82,7 +82,7 @@ fn cards_that_are_tried_out_are_told_once_however_often_the_job_is_stopped() {
             follow(|handle| job.run_in(local, handle).unwrap(), || {});
             break;
         }
-        // Stopped in the middle of things: what counts by then is some of what is there, or all of it.
+        // Stop mid-stream, when only some or all of the input is committed.
         let handle = Handle::default();
         thread::scope(|scope| {
             let running = scope.spawn(|| job.run_in(local, &handle).unwrap());

@@ -1,4 +1,4 @@
-//! Runs the scripts as a user does, and reads what was written.
+//! Test helpers that run the example scripts and read their output.
 
 use std::fs;
 use std::path::Path;
@@ -11,7 +11,7 @@ use proffer_stream_engine::sql;
 
 const DEADLINE: Duration = Duration::from_secs(60);
 
-/// A script of the examples.
+/// A planned example script.
 pub(crate) struct Script(Plan);
 
 impl Script {
@@ -24,21 +24,21 @@ impl Script {
         Script(plan.unwrap_or_else(|error| panic!("{error}")))
     }
 
-    /// Runs it to its end.
+    /// Runs the script to completion.
     pub(crate) fn run(&self, local: Local, handle: &Handle) -> Outcome {
         let plan = self.0.clone();
         local.run(move || plan.graph().unwrap(), handle).unwrap()
     }
 }
 
-/// A job with epochs so short that a test need not wait for them.
+/// Returns a local runner with short epochs, so that tests need not wait.
 pub(crate) fn quick(workers: usize) -> Local {
     let mut local = Local::new("example", workers);
     local.settings.epoch = Duration::from_millis(20);
     local
 }
 
-/// Runs a job that follows files, does something meanwhile, and lets it end then with what is there.
+/// Runs an unbounded job while `meanwhile` runs, then drains it.
 pub(crate) fn follow(run: impl FnOnce(&Handle) -> Outcome + Send, meanwhile: impl FnOnce()) {
     let handle = Handle::default();
     thread::scope(|scope| {
@@ -60,7 +60,7 @@ pub(crate) fn until(what: &str, mut done: impl FnMut() -> bool) {
     }
 }
 
-/// The lines of all files in a directory that can be seen, sorted.
+/// Returns the sorted lines of all committed files in a directory.
 pub(crate) fn lines(directory: &Path) -> Vec<String> {
     let mut lines = Vec::new();
     for entry in fs::read_dir(directory).into_iter().flatten() {

@@ -1,4 +1,4 @@
-//! The clicks of the web service's access logs, by a script and by a program: both give the same.
+//! Tests that the SQL and Rust versions of the clicks job give the same results.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -9,7 +9,7 @@ use proffer_stream_engine::key::mix;
 use serde::Deserialize;
 
 use crate::clicks;
-use crate::running::{Script, follow, lines, quick};
+use crate::harness::{Script, follow, lines, quick};
 
 /// 2026-03-01T00:00:00Z
 const BEGIN_MS: u64 = 1_772_323_200_000;
@@ -70,7 +70,7 @@ fn the_same_clicks_come_of_a_script_and_a_program() {
         let clicks: Clicks = serde_json::from_str(&line).unwrap();
         let (failed, latencies) = &expected[&(clicks.minute, &*clicks.route)];
         assert_eq!((clicks.requests, clicks.failed), (latencies.len(), *failed), "{line}");
-        // The percentile is right to within 1 %, and lies between two values.
+        // The percentile is accurate to 1 %, and lies between two values.
         let place = latencies.len() * 99 / 100;
         let (below, above) = (
             latencies[place - 1] as f64,
