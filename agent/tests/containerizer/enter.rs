@@ -175,7 +175,7 @@ fn everything_that_entered_ends_when_asked_and_with_the_container() {
             .enter(&spec, Streams::Pipes)
             .await
             .expect_err("it has ended");
-        assert!(refused.to_string().contains("does not run"), "{refused}");
+        assert!(refused.to_string().contains("is not running"), "{refused}");
         host.finish().await;
     });
 }

@@ -100,7 +100,7 @@ async fn a_program_runs_in_the_container_of_a_task() -> anyhow::Result<()> {
         (
             &["exec", "--token-file", "/dev/null", "entered", "--", "true"],
             5,
-            "lets in only callers with a pass",
+            "requires a scoped token",
         ),
         (
             &["exec", "--token-file", "/no/such/file", "entered", "--", "true"],

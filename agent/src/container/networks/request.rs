@@ -333,7 +333,7 @@ mod tests {
         )]);
         assert!(twice.ends_with("is mapped twice"), "{twice}");
         assert!(problem(vec![info("", vec![mapped(31000, 80, Some("sctp"))])]).contains("must be tcp or udp"));
-        assert!(problem(vec![info("", vec![mapped(31000, 0, None)])]).contains("container_port: 0 is not from 1"));
+        assert!(problem(vec![info("", vec![mapped(31000, 0, None)])]).contains("container_port: 0 is not between 1"));
         assert!(problem(vec![info("web", vec![]), info("web", vec![])]).contains("twice"));
         let mut grouped = info("web", vec![]);
         grouped.groups.push("a".into());

@@ -572,7 +572,7 @@ mod tests {
         );
         let pending = VecDeque::from(vec![status(TaskRunning, 3 << 20); 5]);
         let rejection = check_update_size(&status(TaskRunning, 3 << 20), &pending).unwrap_err();
-        assert!(rejection.message.ends_with("at most 16 MiB together"), "{rejection:?}");
+        assert!(rejection.message.ends_with("the limit is 16 MiB in total"), "{rejection:?}");
         assert_eq!(check_update_size(&status(TaskFinished, 3 << 20), &pending), Ok(()));
         assert_eq!(check_update_size(&status(TaskRunning, 100_000), &pending), Ok(()));
     }

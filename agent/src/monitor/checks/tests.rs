@@ -164,7 +164,7 @@ async fn a_grpc_service_is_asked_whether_it_serves() {
         grpc::probe((HOST, nobody().await), "", None, &Output::default())
             .await
             .unwrap_err()
-            .contains("cannot connect")
+            .contains("failed to connect")
     );
 }
 
