@@ -392,7 +392,7 @@ pub struct Config {
     /// The time after which an unanswered offer is rescinded.
     pub offer_timeout: Option<Duration>,
     /// The same timeout for an offer whose resources another framework is waiting for.
-    pub offer_patience: Option<Duration>,
+    pub contended_offer_timeout: Option<Duration>,
     /// How long a gang may hold resources while it waits for more.
     pub gang_wait_max: Duration,
     /// The idle time after which reserved and guaranteed resources are offered as revocable.
@@ -466,7 +466,7 @@ impl Config {
             cluster: "proffer".to_owned(),
             domain: None,
             offer_timeout: Some(Duration::from_secs(300)),
-            offer_patience: Some(Duration::from_secs(1)),
+            contended_offer_timeout: Some(Duration::from_secs(1)),
             gang_wait_max: Duration::from_secs(3600),
             idle_after: Duration::from_secs(60),
             revocable_grace: Duration::from_secs(10),
@@ -511,7 +511,7 @@ impl Config {
             cluster: args.cluster,
             domain: args.domain,
             offer_timeout: args.offer_timeout,
-            offer_patience: args.contended_offer_timeout,
+            contended_offer_timeout: args.contended_offer_timeout,
             gang_wait_max: args.gang_wait_max,
             idle_after: args.idle_after,
             revocable_grace: args.revocable_grace,
@@ -706,7 +706,7 @@ mod tests {
         let config = read(&["--config", path.to_str().unwrap(), "--cluster", "red"]).unwrap();
         assert_eq!((config.listen.port(), config.cluster.as_str()), (6000, "red"));
         assert_eq!(
-            (config.offer_timeout, config.offer_patience),
+            (config.offer_timeout, config.contended_offer_timeout),
             (Some(Duration::from_secs(30)), None)
         );
         assert_eq!(config.begin, Bootstrap::Peers(vec!["a:1".to_owned(), "b:1".to_owned()]));
