@@ -182,7 +182,7 @@ impl Api {
         }
         let kind = response::Type::from_str_name(kind.as_str_name()).unwrap_or(response::Type::Unknown);
         answer.set_type(kind);
-        if matches!(permit, CallerPermissions::Pass(_)) {
+        if matches!(permit, CallerPermissions::ScopedToken(_)) {
             redact_listing(&mut answer);
         }
         Ok(answer)

@@ -30,7 +30,7 @@ pub(super) async fn page(State(api): State<Api>) -> Response {
 struct MetricsSnapshot {
     figures: CoreMetrics,
     fetcher: fetcher::FetcherMetrics,
-    images: proffer_images::Figures,
+    images: proffer_images::StoreMetrics,
     /// The number of containers, and their total memory usage.
     containers: (usize, u64),
     /// The CPU time of all containers, in seconds.

@@ -26,7 +26,7 @@ pub(super) async fn page(State(api): State<Api>, Extension(permit): Extension<Ca
         Ok(seen) => {
             let mut value = seen.to_json(&api);
             // This endpoint needs only `list`, but the flags need `operate`.
-            if matches!(permit, CallerPermissions::Pass(_)) {
+            if matches!(permit, CallerPermissions::ScopedToken(_)) {
                 value["flags"] = json!({});
             }
             Json(value).into_response()

@@ -10,7 +10,7 @@ use std::os::fd::AsRawFd;
 use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt, fchown};
 use std::path::{Path, PathBuf};
 
-use proffer_images::Place;
+use proffer_images::MountPoint;
 use proffer_shim::plan::Step;
 use rustix::fs::{Mode, OFlags, ResolveFlags};
 
@@ -183,11 +183,11 @@ fn create_mount_point(spec: &ContainerSpec, volume: &Volume, is_directory: bool)
             (Ok(rest), _) => create(&spec.sandbox, &spec.user, rest),
             (Err(_), Some(image)) => {
                 let place = if is_directory {
-                    Place::Directory(0o755)
+                    MountPoint::Directory(0o755)
                 } else {
-                    Place::File
+                    MountPoint::File
                 };
-                image.upper(&spec.sandbox).make_place(&path, place)
+                image.upper(&spec.sandbox).create_mount_point(&path, place)
             }
             (Err(_), None) => Ok(()),
         },

@@ -58,12 +58,12 @@ impl Launcher {
     pub(super) fn join_networks(&self, order: &LaunchRequest) -> Result<(), LaunchFailure> {
         for (container, request) in requests(order, &self.images)? {
             let connected = self.networks.connect(container.as_str(), &request);
-            let led = connected.and_then(|_| {
+            let forwarded = connected.and_then(|_| {
                 let default = request.networks.iter().filter(|network| network.name == DEFAULT);
                 let ports: Vec<_> = default.flat_map(|network| network.ports.clone()).collect();
-                self.networks.lead(container.as_str(), &ports)
+                self.networks.forward_ports(container.as_str(), &ports)
             });
-            led.map_err(|error| match error.is_of_request() {
+            forwarded.map_err(|error| match error.is_invalid_request() {
                 true => invalid(format!("container.network_infos: {error}")),
                 false => failed(with_causes(&error)),
             })?;

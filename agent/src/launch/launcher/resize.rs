@@ -15,11 +15,11 @@ impl Launcher {
         let sum = self.total_resources(&order.parts)?;
         if let Some(network) = self.networks.of(order.container.as_str()) {
             let resources: Vec<_> = order.parts.iter().map(|part| &part.resources[..]).collect();
-            let led = self.networks.lead(
+            let forwarded = self.networks.forward_ports(
                 order.container.as_str(),
                 &networks::task_port_mappings(&network, &resources),
             );
-            led.map_err(|error| with_causes(&error))?;
+            forwarded.map_err(|error| with_causes(&error))?;
         }
         let limits = match self.containerizer.update_blocking(&order.container, &sum) {
             Err(containerizer::Error::UnknownContainer(_)) => return Ok(UpdateOutcome::Complete),
