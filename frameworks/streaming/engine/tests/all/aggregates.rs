@@ -70,7 +70,7 @@ const AGGREGATES: [&str; 29] = [
 
 const ROWS_AT_A_TIME: u32 = 5;
 
-/// A row of a table replaces the one that came so many rows before, which is of the other group.
+/// A row of the table replaces the one this many rows earlier, which belongs to the other group.
 const KEYS: u32 = 7;
 
 fn source(path: &Path, is_bounded: bool, is_table: bool) -> String {
@@ -90,7 +90,7 @@ fn source(path: &Path, is_bounded: bool, is_table: bool) -> String {
     )
 }
 
-/// One sink for each aggregate, with all columns whose types it takes.
+/// One sink for each aggregate, with all columns whose types it accepts.
 fn sinks() -> String {
     let sink = |index: usize, calls: &str| {
         format!("CREATE SINK out{index} WITH (connector = 'print') AS SELECT k, {calls} FROM input GROUP BY k;")
@@ -108,10 +108,10 @@ fn sinks() -> String {
 }
 
 fn record(n: u32) -> String {
-    // Event times differ from each other, and are out of order.
+    // Event times are distinct and out of order.
     let (k, id, second) = (n % 2, n % KEYS, n * 7 % 31);
     let mut record = format!(r#"{{"k": {k}, "n": {n}, "id": {id}, "at": "2026-03-01T00:00:{second:02}Z""#);
-    // The fields that are left out are NULL.
+    // Omitted fields are NULL.
     for (name, _, value) in COLUMNS.iter().filter(|_| n % 5 != 1) {
         write!(record, ", \"{name}\": {}", value(n)).unwrap();
     }
@@ -136,7 +136,7 @@ fn every_aggregate_of_every_type_survives_retractions() {
     check(true, [3, 1]);
 }
 
-/// Runs one job after the other on the same state, each with its number of workers.
+/// Runs several jobs in sequence on the same state, each with its own number of workers.
 fn check(is_table: bool, workers: [usize; 2]) {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().join("input.json");

@@ -1,4 +1,4 @@
-//! Jobs that join two streams and keep the first rows, on any number of workers and stopped at random.
+//! Stream joins and top-N, with any number of workers and random stops.
 
 mod bounded;
 
@@ -13,14 +13,14 @@ use crate::restarts::{Job, all_bids, bids, on_any_number_of_workers, torment};
 const KEYS: u64 = 2_000;
 const WINDOW: u64 = 20;
 
-/// The columns of several schemas, any of which may be NULL.
+/// Concatenates schemas, with all columns nullable.
 fn together(schemas: &[&SchemaRef]) -> SchemaRef {
     let fields = schemas.iter().flat_map(|schema| schema.fields().iter());
     let nullable = |field: &Arc<Field>| Field::clone(field).with_nullable(true);
     Arc::new(Schema::new(fields.map(nullable).collect::<Vec<_>>()))
 }
 
-/// Bids with other bids for the same auction that come 1 to 10 ms after them; or alone.
+/// Each bid, outer-joined with the bids for the same auction 1 to 10 ms later.
 const NEAR: Job = Job {
     plan: |rows, rate| {
         let (left, right) = (bids("left", KEYS, rows, rate), bids("right", KEYS, rows, rate));
@@ -71,7 +71,7 @@ const NEAR: Job = Job {
     },
 };
 
-/// A stream of bids in windows of 20 ms: the source at one place of the plan, the windows at the next.
+/// A stream of bids in windows of 20 ms: a source node, followed by its window assignment.
 fn in_windows(name: &str, place: usize, rows: u64, rate: Option<u64>) -> [Node; 2] {
     let source = bids(name, KEYS, rows, rate);
     let bounds = crate::restarts::schema(&[("window_start", EVENT_TIME), ("window_end", EVENT_TIME)]);
@@ -89,7 +89,7 @@ fn in_windows(name: &str, place: usize, rows: u64, rate: Option<u64>) -> [Node; 
     [source, assign]
 }
 
-/// The two best pairs of bids for each auction in a window: the highest left one, with the lowest right ones.
+/// The top two pairs of bids per auction and window: the highest left bid, with the lowest right ones.
 const TOP: Job = Job {
     plan: |rows, rate| {
         let [left, left_in] = in_windows("left", 0, rows, rate);

@@ -1,4 +1,4 @@
-//! What scripts become, and what is said of those that are wrong.
+//! Tests of the SQL planner: golden plans, error messages, limits and fuzzing.
 
 use std::fmt::Write;
 use std::sync::mpsc;
@@ -10,7 +10,7 @@ use proffer_stream_engine::local::{Handle, Local, Outcome};
 use proffer_stream_engine::sql;
 use proptest::prelude::*;
 
-/// What the scripts of `sql_plans.txt` and `sql_errors.txt` read and write.
+/// The sources and sinks that the scripts of `sql_plans.txt` and `sql_errors.txt` use.
 const TABLES: &str = "
 CREATE SOURCE bid (
   auction BIGINT, bidder BIGINT, price BIGINT, channel VARCHAR, url VARCHAR, date_time TIMESTAMP, extra VARCHAR,
@@ -26,8 +26,8 @@ CREATE SINK output WITH (connector = 'blackhole');
 CREATE SINK more WITH (connector = 'blackhole');
 ";
 
-/// Compares what becomes of each script of a file with what stands below it. With `UPDATE_PLANS=1` in the environment the file
-/// is written anew instead, for somebody to look at.
+/// Compares the result of each script in a golden file with the text below it. With `UPDATE_PLANS=1` the file is
+/// rewritten instead, for review.
 fn transcript(file: &str, of: impl Fn(&str) -> String) {
     let path = format!("{}/tests/all/{file}", env!("CARGO_MANIFEST_DIR"));
     let text = fs::read_to_string(&path).unwrap();
@@ -353,7 +353,7 @@ fn a_clause_that_would_be_ignored_is_refused_unless_the_job_is_stored() {
     }
 }
 
-/// Words of the language, and what goes wrong with them.
+/// The tokens that the fuzzer inserts.
 const WORDS: &[&str] = &[
     "SELECT",
     "FROM",
@@ -457,7 +457,7 @@ const WORDS: &[&str] = &[
     "DECIMAL(38, 38)",
 ];
 
-/// Queries that are right, for something in them to be changed.
+/// Valid queries for the fuzzer to mutate.
 fn queries() -> Vec<String> {
     let text = include_str!("sql_plans.txt");
     text.split("\n====\n")
@@ -465,7 +465,7 @@ fn queries() -> Vec<String> {
         .collect()
 }
 
-/// A query that was right, with some words changed, or words by chance.
+/// A valid query with some tokens mutated, or random tokens.
 fn altered(seed: u64) -> String {
     let mut seed = seed;
     let mut roll = |sides: usize| {
@@ -500,7 +500,7 @@ proptest! {
     fn any_words_are_a_script_or_refused(seed: u64) {
         for script in (0..10).map(|more| altered(seed.wrapping_add(more))) {
             if let Ok(plan) = sql::plan(&script) {
-                // What was planned can be carried out.
+                // Every plan can be lowered.
                 prop_assert!(plan.graph().is_ok(), "{}", script);
             }
         }
@@ -532,7 +532,7 @@ fn what_is_planned_runs_to_its_end() {
     assert!(jobs > 1_000, "{jobs} jobs");
 }
 
-/// An upgrade must not end a job that runs.
+/// An upgrade must not fail a running job.
 #[test]
 fn a_script_that_was_accepted_before_is_planned_though_it_would_be_refused_today() {
     let script = |query: &str| {

@@ -1,4 +1,4 @@
-//! Expressions of SQL against the same computed row by row, one value after the other.
+//! SQL expressions against a row-by-row reference implementation.
 
 use std::sync::Arc;
 
@@ -9,7 +9,7 @@ use proffer_stream_engine::plan::Kind;
 use proffer_stream_engine::sql;
 use proptest::prelude::*;
 
-/// A random number that the seed decides.
+/// A seeded random number.
 struct Dice(u64);
 
 impl Dice {
@@ -35,7 +35,7 @@ enum Type {
 enum Tree {
     Column(Type, usize),
     Value(Type, V),
-    /// SQL in which `$0` and so on stand for the parts.
+    /// A SQL template in which `$0`, `$1` and so on stand for the operands.
     Call(&'static str, Vec<Tree>),
 }
 
@@ -186,7 +186,7 @@ fn sql_of(tree: &Tree) -> String {
             };
             format!("CAST(NULL AS {of})")
         }
-        // As it is written, a small number is an INT.
+        // A small integer literal is an INT.
         Tree::Value(_, V::Number(number)) => format!("CAST('{number}' AS BIGINT)"),
         Tree::Value(_, V::Text(text)) => format!("'{}'", text.replace('\'', "''")),
         Tree::Value(_, V::Float(number)) => format!("CAST('{number}' AS DOUBLE)"),
@@ -305,7 +305,7 @@ fn eval(tree: &Tree, row: &[V]) -> V {
             (Some(false), Some(false)) => Some(false),
             _ => None,
         }),
-        // All that are left have no result if a part has none.
+        // All remaining functions are NULL if an operand is.
         (_, of) if of.contains(&V::Null) => V::Null,
         ("($0 + $1)", [V::Number(one), V::Number(other)]) => number(one.checked_add(*other)),
         ("($0 - $1)", [V::Number(one), V::Number(other)]) => number(one.checked_sub(*other)),
@@ -390,7 +390,7 @@ fn eval(tree: &Tree, row: &[V]) -> V {
     }
 }
 
-/// Whether a part is a calculation that has no result for any row, though all of what it is made of is there.
+/// Returns true if a subexpression is constant arithmetic that yields NULL from operands that are not NULL.
 fn has_no_result(tree: &Tree) -> bool {
     let Tree::Call(sql, parts) = tree else { return false };
     let calculates = ["($0 + $1)", "($0 - $1)", "($0 * $1)", "($0 / $1)", "MOD($0, $1)"].contains(sql);
@@ -400,7 +400,7 @@ fn has_no_result(tree: &Tree) -> bool {
     (calculates && there && value_of(tree) == Some(V::Null)) || parts.iter().any(has_no_result)
 }
 
-/// The value that a part has for all rows, as far as that can be seen without its columns.
+/// The value of a subexpression, if it can be folded to a constant.
 fn value_of(tree: &Tree) -> Option<V> {
     match tree {
         Tree::Column(..) => None,
@@ -466,7 +466,7 @@ proptest! {
         );
         let plan = match sql::plan(&script) {
             Ok(plan) => plan,
-            // Constants without a result are refused.
+            // Constant overflow and division by zero are rejected.
             Err(error) => {
                 prop_assert!(has_no_result(&tree), "{}", error);
                 return Ok(());
@@ -478,7 +478,7 @@ proptest! {
                 types.iter().flat_map(|of| [value(&mut dice, *of), value(&mut dice, *of)]).collect()
             })
             .collect();
-        // What is used twice is computed by a step of its own.
+        // A common subexpression is computed in a separate projection.
         let first = batch(&rows, &plan.nodes[0].schema);
         let last = plan.nodes.iter().fold(first, |batch, node| match &node.kind {
             Kind::Project(exprs) => {

@@ -1,4 +1,4 @@
-//! Scripts that run, against the same computed over all rows at once.
+//! SQL jobs against a batch computation over the same rows.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,7 +8,7 @@ use crate::sql_run::{rows, run};
 
 const ROWS: u64 = 20_000;
 
-/// Bids of 200 ms of event time, 100 for each, for 50 auctions.
+/// Bids over 200 ms of event time, 100 per millisecond, for 50 auctions.
 fn tables() -> String {
     format!(
         "CREATE SOURCE bid (
@@ -105,8 +105,8 @@ fn what_is_written_to_several_sinks_is_of_the_same_rows() {
 
 #[test]
 fn a_row_is_counted_in_its_window_or_late() {
-    // Times go up and down by more than the watermark allows. A row is late only when the watermark has come between it and an
-    // earlier one, so these come bit by bit: a quick machine reads them all at once if it may.
+    // Times are further out of order than the watermark allows. A row is only late if the watermark advanced before it,
+    // so the source is rate-limited: a fast machine would otherwise read all rows at once.
     let found = run(
         "CREATE SOURCE wild (
            n BIGINT, ts AS TO_TIMESTAMP_LTZ(n + n * 7919 % 5000, 3), WATERMARK FOR ts AS ts - INTERVAL '1' SECOND

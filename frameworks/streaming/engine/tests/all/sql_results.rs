@@ -1,13 +1,14 @@
-//! Scripts over small files and their expected rows, in `results/`. `published.txt` has first scripts of users of other engines.
+//! Scripts over small files and their expected rows, in `results/`. `published.txt` has introductory scripts from users
+//! of other engines.
 //!
-//! A section says what is right, has the files (each behind `> NAME`, up to an empty line), the script, and, behind `----`, the
-//! rows of all sinks, each behind the name of its sink.
+//! A section has a title, the input files (each after `> NAME`, up to an empty line), the script and, after `----`, the
+//! rows of all sinks, each prefixed with its sink's name.
 
 use std::fs;
 
 use crate::sql_run::run;
 
-/// Runs a script whose files are in a directory of their own, and gives all rows.
+/// Runs a script with its files in a temporary directory, and returns all rows.
 fn result(section: &str, workers: usize) -> String {
     let directory = tempfile::tempdir().unwrap();
     let mut rest = section.split_once('\n').unwrap().1;

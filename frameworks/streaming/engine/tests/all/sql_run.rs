@@ -1,4 +1,4 @@
-//! Runs scripts in this process, and reads the same input beside them.
+//! Helpers that run scripts in this process, and read their input for comparison.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -18,7 +18,7 @@ use proffer_stream_engine::sql;
 
 use crate::memory::Memory;
 
-/// The graph of a plan whose sinks keep what they are given. Where that may be taken back, the last value of a row says what happened.
+/// Builds the graph of a plan with sinks that collect their rows. The last value of a changelog row is its operation.
 pub(crate) fn graph(plan: &Plan, memories: &BTreeMap<String, Memory>) -> Graph {
     let mut plan = plan.clone();
     for place in 0..plan.nodes.len() {
@@ -47,7 +47,7 @@ pub(crate) fn graph(plan: &Plan, memories: &BTreeMap<String, Memory>) -> Graph {
     graph
 }
 
-/// A script that runs.
+/// A running script.
 pub(crate) struct Running {
     pub(crate) handle: Handle,
     memories: BTreeMap<String, Memory>,
@@ -55,7 +55,7 @@ pub(crate) struct Running {
 }
 
 impl Running {
-    /// Waits until something is true.
+    /// Waits until a condition holds.
     pub(crate) fn wait(&self, what: &str, mut is_true: impl FnMut(&Handle) -> bool) {
         let deadline = Instant::now() + Duration::from_secs(60);
         while !is_true(&self.handle) {
@@ -69,7 +69,7 @@ impl Running {
         }
     }
 
-    /// Waits until so many rows came out of a step.
+    /// Waits until a step has emitted this many rows.
     pub(crate) fn wait_for(&self, step: &str, rows: u64) {
         self.wait(&format!("row {rows} of {step}"), |handle| {
             let measures = handle.measures();
@@ -78,37 +78,37 @@ impl Running {
         });
     }
 
-    /// Waits for the end, and gives the rows of each sink, sorted.
+    /// Waits for the job to finish, and returns the sorted rows of each sink.
     pub(crate) fn end(self) -> BTreeMap<String, Vec<String>> {
         assert_eq!(self.job.join().unwrap(), Outcome::Finished);
         let memories = self.memories.into_iter();
         memories.map(|(name, memory)| (name, memory.rows())).collect()
     }
 
-    /// Reads what is there now, and gives the rows of the only sink.
+    /// Drains the job, and returns the rows of its only sink.
     pub(crate) fn drain(self) -> Vec<String> {
         self.handle.drain();
         self.end().pop_first().unwrap().1
     }
 
-    /// Ends it in the middle of things.
+    /// Stops the job without draining it.
     pub(crate) fn stop(self) {
         self.handle.stop();
         assert_eq!(self.job.join().unwrap(), Outcome::Stopped);
     }
 }
 
-/// Runs a script to its end, and gives the rows of each sink, sorted. TIMESTAMPs are numbers.
+/// Runs a script to its end, and returns the sorted rows of each sink. TIMESTAMPs are numbers.
 pub(crate) fn run(script: &str, workers: usize) -> BTreeMap<String, Vec<String>> {
     start(script, workers, None).end()
 }
 
-/// Begins to run a script, with or without a directory for snapshots.
+/// Starts a script, with an optional snapshot directory.
 pub(crate) fn start(script: &str, workers: usize, store: Option<&Path>) -> Running {
     let plan = sql::plan(script).unwrap_or_else(|error| panic!("{error}"));
     let sinks = plan.nodes.iter().filter(|node| matches!(node.kind, Kind::Sink(_)));
     let memories: BTreeMap<String, Memory> = sinks.map(|node| (node.name.clone(), Memory::default())).collect();
-    // A plan that cannot be carried out is told here, and not to a worker.
+    // Fail here, and not in a worker, if the plan cannot be lowered.
     drop(graph(&plan, &memories));
     let mut local = Local::new("sql", workers);
     local.settings.epoch = Duration::from_millis(20);
@@ -149,7 +149,7 @@ pub(crate) fn generated(columns: &[(&str, DataType)], options: &[(&str, &str)]) 
     arrow_select::concat::concat_batches(&schema, &intake.batches).unwrap()
 }
 
-/// A column of whole numbers or moments.
+/// A column of integers or timestamps.
 pub(crate) fn numbers(batch: &RecordBatch, name: &str) -> Vec<i64> {
     let column = batch.column_by_name(name).unwrap();
     match *column.data_type() == EVENT_TIME {
@@ -158,7 +158,7 @@ pub(crate) fn numbers(batch: &RecordBatch, name: &str) -> Vec<i64> {
     }
 }
 
-/// A column of texts.
+/// A column of strings.
 pub(crate) fn texts(batch: &RecordBatch, name: &str) -> Vec<String> {
     let column = batch.column_by_name(name).unwrap().as_string::<i32>();
     column.iter().map(|text| text.unwrap().to_owned()).collect()

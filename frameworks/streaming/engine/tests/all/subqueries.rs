@@ -1,4 +1,4 @@
-//! The plans, refusals and failures of subqueries. Their rows are in `results/subqueries.txt`.
+//! Plans, planner errors and runtime failures of subqueries. Their results are in `results/subqueries.txt`.
 
 use std::collections::BTreeMap;
 
@@ -7,7 +7,7 @@ use proffer_stream_engine::sql;
 
 use crate::sql_run::graph;
 
-/// Unbounded inputs, and a sink that takes no retractions.
+/// Unbounded inputs, and an append-only sink.
 const TABLES: &str = "
     CREATE SOURCE a (id INT, k INT, ts TIMESTAMP, WATERMARK FOR ts AS ts) WITH (connector = 'files', path = '/in/a.json');
     CREATE SOURCE b (id INT, k INT, ts TIMESTAMP, WATERMARK FOR ts AS ts) WITH (connector = 'files', path = '/in/b.json');

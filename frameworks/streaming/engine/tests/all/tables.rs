@@ -1,4 +1,4 @@
-//! Streams whose rows are looked up in tables that were read first.
+//! Lookup joins, whose tables are loaded before the stream starts.
 
 use std::fmt::Write as _;
 use std::fs;
@@ -6,7 +6,7 @@ use std::path::Path;
 
 use crate::sql_run::{rows, start};
 
-/// Orders of users, who have a name each and live in one of three cities.
+/// Writes orders and their users, who each have a name and one of three cities.
 fn write(directory: &Path, orders: u64, users: u64) {
     let text = |count: u64, line: &dyn Fn(u64) -> String| {
         (0..count).fold(String::new(), |mut text, n| {
@@ -22,7 +22,7 @@ fn write(directory: &Path, orders: u64, users: u64) {
     fs::write(directory.join("cities.json"), text(3, &city)).unwrap();
 }
 
-/// The declarations, with more options for the orders and for the tables.
+/// The declarations, with extra options for the orders and for the tables.
 fn declared(directory: &Path, orders: &str, tables: &str) -> String {
     let directory = directory.display();
     format!(
@@ -55,7 +55,7 @@ fn a_stream_begins_when_its_tables_were_read() {
                 rows(&script, workers) == names(orders, users),
                 "{orders} orders, {workers} workers"
             );
-            // A table that is followed is read to where it ends at the start.
+            // An unbounded table is first read up to its end at startup.
             let script = declared(dir.path(), "", "") + NAMES;
             let running = start(&script, workers, None);
             running.wait_for("out.join", orders);
@@ -125,7 +125,7 @@ fn a_job_that_is_stopped_while_it_reads_its_table_goes_on_with_that() {
     write(dir.path(), 1_000, 100);
     let found = start(&script, 3, Some(store.path())).end();
     assert_eq!(found["out"].len(), 1_000);
-    // Nothing is waited for that was read before.
+    // After a restart, the stream does not wait for a table that was already loaded.
     let script = declared(dir.path(), "", "") + NAMES;
     let store = tempfile::tempdir().unwrap();
     let running = start(&script, 1, Some(store.path()));

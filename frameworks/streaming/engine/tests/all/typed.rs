@@ -1,4 +1,4 @@
-//! Jobs that are written in Rust: what they give is what is computed over all records at once, whatever stops them.
+//! Jobs of the typed API against a batch computation, with random stops.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
@@ -118,7 +118,7 @@ fn in_window<V>(key: i64, (start, end): (i64, i64), value: V) -> InWindow<i64, V
     InWindow { key, start, end, value }
 }
 
-/// The records of each key in each window that begins at a multiple of `slide`.
+/// Groups records by key and by windows that start at multiples of `slide`.
 fn hops(readings: &[Reading], size: i64, slide: i64) -> BTreeMap<(i64, i64), Vec<&Reading>> {
     let mut windows: BTreeMap<(i64, i64), Vec<&Reading>> = BTreeMap::new();
     for reading in readings {
@@ -132,7 +132,7 @@ fn hops(readings: &[Reading], size: i64, slide: i64) -> BTreeMap<(i64, i64), Vec
     windows
 }
 
-/// The records of each key, as long as the next is at most `gap` later.
+/// Groups the records of each key into sessions with this `gap`.
 fn sessions(readings: &[Reading], gap: i64) -> Vec<Vec<&Reading>> {
     let mut sorted: Vec<&Reading> = readings.iter().collect();
     sorted.sort_by_key(|reading| (reading.sensor, reading.at));
@@ -206,8 +206,8 @@ proptest! {
     }
 }
 
-/// Stops a job at random moments, and lets it go on with a random number of workers, until it has finished. Returns how often
-/// it was stopped.
+/// Stops a job at random times and resumes it with a random number of workers, until it finishes. Returns the number of
+/// stops.
 fn torment(job: &Job, seed: u64) -> u32 {
     let mut state = seed;
     let mut roll = move |sides: u64| {
@@ -224,11 +224,11 @@ fn torment(job: &Job, seed: u64) -> u32 {
         local.store = Some(dir.path().to_owned());
         let handle = Handle::default();
         let stop = {
-            // Later and later: a machine that has much else to do must come to the end, too.
+            // Stop later each time, so that the job also finishes on a loaded machine.
             let at = (5 + roll(120)) * u64::from(1 + stops / 4);
             let (handle, at) = (handle.clone(), Duration::from_millis(at));
             thread::spawn(move || {
-                // Not to wait for something: the moment of the stop is what is random.
+                // This waits for no condition: it randomizes the time of the stop.
                 thread::park_timeout(at);
                 handle.stop();
             })
@@ -254,7 +254,7 @@ struct Bid {
 const GAP: Duration = Duration::from_millis(12);
 const CHEAP: Side<(i64, Timestamp)> = Side::named("cheap");
 
-/// Tells how many bids there were for an auction before there was none for a while.
+/// Emits the number of bids for an auction after a period without bids.
 struct Pauses;
 
 impl Process<i64, Bid> for Pauses {
@@ -272,7 +272,7 @@ impl Process<i64, Bid> for Pauses {
     fn timer(&mut self, timer: Timer, seen: &mut Self::State, context: &mut Context<'_, i64, Self::Output>) {
         let Timer::Event(now) = timer else { return };
         let last = now - GAP;
-        // Everything up to now was seen: is there none behind `last`?
+        // The watermark has passed: check that no bid came after `last`.
         if seen.range(last..=now).nth(1).is_none() {
             let later = seen.split_off(&(last + Duration::from_millis(1)));
             context.emit(&(*context.key(), last, seen.values().sum()));
@@ -331,7 +331,7 @@ fn state_and_timers_outlive_stops_at_any_moment_with_any_number_of_workers() {
     assert!(stops >= 4, "{stops} stops");
 }
 
-/// Records that come when those before them were heard of: a late one is late for sure.
+/// Emits each record only after the earlier ones were processed, so that a late record is always late.
 #[derive(Debug)]
 struct OneAfterTheOther {
     left: Vec<(usize, Reading)>,
@@ -461,7 +461,7 @@ fn timers_of_the_clock_wake_a_key_that_nothing_comes_for() {
     let job = Job::new("echo", {
         let heard = heard.clone();
         move |flow| {
-            // The numbers come at once; the generator's one row a second keeps the job going.
+            // The numbers arrive at once. The generator's one row per second keeps the job running.
             let numbers = flow.source("numbers", Origin::rows([(1, 5), (2, 6)]));
             let slow = Origin::<(i64, i64)>::custom(|context| {
                 let options = [("connector", "generator"), ("rate", "1"), ("kind", "sequence")];
@@ -586,7 +586,7 @@ fn a_table_is_looked_up_in_and_holds_up_no_window() {
     let job = Job::new("look up", {
         let (counts, found) = (counts.clone(), found.clone());
         move |flow| {
-            // The table goes on for ever: a window that waited for it would never be over.
+            // The table is unbounded, so a window that waited for it would never close.
             let table = Origin::splits(["names"], |_: &str, position: Option<i64>| {
                 Ok((position.unwrap_or(0)..).map(|number| ((number % 3, format!("name {}", number % 3)), number + 1)))
             });
@@ -647,7 +647,7 @@ fn lines_have_a_time_when_they_are_records() {
     let job = Job::new("lines", {
         let counts = counts.clone();
         move |flow| {
-            // There is no end: a window is over when the watermark says so.
+            // The input is unbounded, so only the watermark closes a window.
             let lines = Origin::splits(["lines"], |_: &str, position: Option<i64>| {
                 let line = |number: i64| {
                     if number % 7 == 3 {

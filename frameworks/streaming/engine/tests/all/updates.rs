@@ -1,4 +1,4 @@
-//! Queries without windows that answer while their input goes on, against the same computed over all rows at once.
+//! Updating queries without windows against a batch computation over the same rows.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -13,7 +13,7 @@ use crate::memory::Memory;
 use crate::restarts::{Dice, all_bids};
 use crate::sql_run::{graph, rows, start};
 
-/// What is left of changes, sorted: their last value says whether a row comes or goes.
+/// Applies a changelog, whose last value is the operation, and returns the sorted result.
 pub(crate) fn left(changes: &[String]) -> Vec<String> {
     let mut counts: BTreeMap<&str, i64> = BTreeMap::new();
     for change in changes {
@@ -36,7 +36,7 @@ fn sorted(rows: impl IntoIterator<Item = String>) -> Vec<String> {
 /// The auction, price and time of a bid.
 type Bid = (u64, u64, u64);
 
-/// A query over bids, and its result over the first so many.
+/// A query over bids, and its expected result for a prefix of them.
 struct Query {
     text: &'static str,
     expected: fn(&[Bid]) -> Vec<String>,
@@ -52,7 +52,7 @@ fn totals(bids: &[Bid]) -> BTreeMap<u64, (u64, u64)> {
 }
 
 const QUERIES: [Query; 8] = [
-    // Of all bids, and of what changes all the time.
+    // Global aggregates, over the source and over a changelog.
     Query {
         text: "SELECT bids, COUNT(*), MAX(auction), SUM(total)
                FROM (SELECT auction, COUNT(*) AS bids, SUM(price) AS total FROM bid GROUP BY auction) AS totals GROUP BY bids",
@@ -66,7 +66,7 @@ const QUERIES: [Query; 8] = [
             counts.into_iter().map(row).collect()
         },
     },
-    // The first rows of each group, and of all.
+    // Top-N per group, and overall.
     Query {
         text: "SELECT auction, price, place FROM (
                  SELECT *, ROW_NUMBER() OVER (PARTITION BY auction ORDER BY price DESC) AS place FROM bid
@@ -91,7 +91,7 @@ const QUERIES: [Query; 8] = [
             counts.into_iter().take(3).map(|(count, auction)| format!("{auction} {count}")).collect()
         },
     },
-    // A join of what changes on both sides, where some rows have no partner.
+    // A join of two changelogs, with unmatched rows.
     Query {
         text: "SELECT a.auction, a.bids, b.most
                FROM (SELECT auction, COUNT(*) AS bids FROM bid GROUP BY auction) AS a
@@ -113,7 +113,7 @@ const QUERIES: [Query; 8] = [
             counts.into_iter().filter(|count| *count > 3).map(|count| count.to_string()).collect()
         },
     },
-    // A query that is a value.
+    // A scalar subquery.
     Query {
         text: "WITH counts AS (SELECT auction, COUNT(*) AS bids FROM bid GROUP BY auction)
                SELECT auction, bids FROM counts WHERE bids = (SELECT MAX(bids) FROM counts)",
@@ -124,7 +124,7 @@ const QUERIES: [Query; 8] = [
             first.map(|(auction, (count, _))| format!("{auction} {count}")).collect()
         },
     },
-    // Equal rows that one side has more of.
+    // Duplicates that one side has more of.
     Query {
         text: "SELECT price % 5 AS rest FROM bid WHERE auction < 30 EXCEPT ALL SELECT price % 5 FROM bid WHERE auction >= 30",
         expected: |bids| {
@@ -136,7 +136,7 @@ const QUERIES: [Query; 8] = [
             counts.into_iter().flat_map(rows).collect()
         },
     },
-    // Windows of rows that change.
+    // Windows over a changelog.
     Query {
         text: "SELECT EPOCH_MS(window_start) AS since, COUNT(*), SUM(bids) FROM TUMBLE((
                  SELECT auction, MIN(price) AS least, MAX(ts) AS last, COUNT(*) AS bids FROM bid GROUP BY auction
@@ -157,7 +157,7 @@ const QUERIES: [Query; 8] = [
     },
 ];
 
-/// A script whose only sink is told every change, over so many bids, of which so many come in a second.
+/// A script whose only sink gets every change, for a given number and rate of bids.
 fn script(query: &Query, rows: u64, rate: u64) -> String {
     format!(
         "CREATE SOURCE bid (auction BIGINT NOT NULL, price BIGINT, ts TIMESTAMP)
@@ -167,7 +167,8 @@ fn script(query: &Query, rows: u64, rate: u64) -> String {
     )
 }
 
-/// Stops a job at random moments, lets it go on with a random number of workers, and compares what is left of all that it told.
+/// Stops a job at random times, resumes it with a random number of workers, and checks the result of its whole
+/// changelog.
 fn torment(query: &Query, seed: u64, rows: u64, rate: u64) -> u32 {
     let plan = sql::plan(&script(query, rows, rate)).unwrap_or_else(|error| panic!("{error}"));
     let bids: Vec<_> = all_bids(40, rows).collect();
@@ -185,11 +186,11 @@ fn torment(query: &Query, seed: u64, rows: u64, rate: u64) -> u32 {
         let handle = Handle::default();
         let memories = BTreeMap::from([("out".to_owned(), memory.clone())]);
         let stop = {
-            // Later and later: a machine that has much else to do must come to the end, too.
+            // Stop later each time, so that the job also finishes on a loaded machine.
             let at = Duration::from_millis((5 + dice.roll(120)) * u64::from(1 + stops / 4));
             let (handle, with_savepoint) = (handle.clone(), dice.roll(3) == 0);
             thread::spawn(move || {
-                // Not to wait for something: the moment of the stop is what is random.
+                // This waits for no condition: it randomizes the time of the stop.
                 thread::park_timeout(at);
                 match with_savepoint {
                     true => handle.stop_with_savepoint(),
@@ -397,7 +398,7 @@ fn tables_are_joined_by_any_column_and_with_each_other() {
     }
 }
 
-/// What a script is refused with, in one line.
+/// Returns the planner's error message for a script.
 fn refused(query: &str, sink: &str) -> String {
     let script = format!(
         "CREATE SOURCE sales (shop VARCHAR, city VARCHAR, amount INT, at TIMESTAMP, WATERMARK FOR at AS at)
@@ -479,7 +480,7 @@ fn a_plan_says_which_steps_give_changes_and_grow_without_limit() {
     assert!(error.message.contains("'1 day'"), "{error}");
 }
 
-/// A job that was accepted when queries without windows answered at the end goes on as it was.
+/// A job from a release without updating results keeps emitting at the end of its input.
 #[test]
 fn a_job_of_a_former_version_answers_at_the_end_of_its_input() {
     let script = "CREATE SOURCE sales (shop VARCHAR) WITH (connector = 'files', path = '/sales');

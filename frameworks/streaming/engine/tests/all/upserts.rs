@@ -36,7 +36,7 @@ const QUERIES: [&str; 19] = [
     "SELECT u.part, o.id FROM {c} c CROSS JOIN UNNEST(SPLIT(c.city, ' ')) AS u(part) JOIN orders o ON o.amount = c.score",
 ];
 
-/// What stands for `{c}`.
+/// The replacements for `{c}`.
 const WRAPPERS: [&str; 5] = [
     "customers",
     "renamed",
@@ -85,7 +85,7 @@ fn write_tables(directory: &Path) {
     append(&directory.join("orders.json"), (0..30).map(order));
 }
 
-/// One sink for each query. A last column `x` tells rows from changes, which end with their operation.
+/// One sink for each query. A last column `x` distinguishes plain rows from changes, which end with their operation.
 fn sinks(queries: impl IntoIterator<Item = String>, options: &str) -> String {
     (0..).zip(queries).fold(String::new(), |mut script, (number, query)| {
         let sink = format!("CREATE SINK q{number:02} WITH ({options})");
@@ -94,7 +94,7 @@ fn sinks(queries: impl IntoIterator<Item = String>, options: &str) -> String {
     })
 }
 
-/// The rows that are left in each sink.
+/// The final rows of each sink.
 fn results(sinks: BTreeMap<String, Vec<String>>) -> Vec<Vec<String>> {
     let result = |rows: Vec<String>| match rows.iter().all(|row| row.ends_with(" x")) {
         true => rows,
@@ -196,7 +196,7 @@ fn the_corrected_row_of_a_window_replaces_the_first() {
         }
         running.handle.drain();
         let found = results(running.end());
-        // With a watermark that waits for them, no rows are late.
+        // With a watermark that is delayed enough, no rows are late.
         let script = visits(&path, 60, &window.replace("{}", "")).replace(".json'", ".json', bounded = TRUE")
             + &sinks(OVER_WINDOWS.map(str::to_owned), ROWS);
         for ((query, found), expected) in OVER_WINDOWS.iter().zip(found).zip(results(run(&script, 1))) {
