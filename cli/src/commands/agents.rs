@@ -189,8 +189,8 @@ pub(crate) fn all(agents: &GetAgents) -> impl Iterator<Item = &AgentInfo> {
 }
 
 fn not_unreachable(agents: &GetAgents) -> impl Iterator<Item = &AgentInfo> {
-    let not_unreachable = agents.agents.iter().map(|agent| &agent.agent_info);
-    not_unreachable.chain(&agents.recovered_agents)
+    let registered = agents.agents.iter().map(|agent| &agent.agent_info);
+    registered.chain(&agents.recovered_agents)
 }
 
 fn unreachable(agents: &GetAgents) -> impl Iterator<Item = &AgentInfo> {

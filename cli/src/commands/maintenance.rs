@@ -96,12 +96,7 @@ impl MachineRow {
             ("down", ..) => "down",
             (_, Some(0), _) => "no agent",
             (_, _, Some(0)) => "empty",
-            _ if self
-                .time_until_start()
-                .is_some_and(|time_until_start| !time_until_start.is_zero()) =>
-            {
-                "planned"
-            }
+            _ if self.time_until_start().is_some_and(|left| !left.is_zero()) => "planned",
             _ => self.state,
         }
     }

@@ -116,7 +116,7 @@ pub(super) fn reserved(agent: Option<&Agent>, role: &str, id: Option<&str>) -> R
 
 /// Gives each wanted resource the reservation that it has in `reserved`. Fails if there is none or more than one.
 fn match_reservations(reserved: &Resources, wanted: &Resources) -> Result<Resources, Failure> {
-    let mut match_reservations = Resources::new();
+    let mut matched = Resources::new();
     for entry in wanted {
         let same: Vec<&Key> = reserved
             .iter()
@@ -133,9 +133,9 @@ fn match_reservations(reserved: &Resources, wanted: &Resources) -> Result<Resour
             return Err(Failure::new(FailureKind::NotFound, text));
         };
         let plain = wanted.filter(|other| other.key() == entry.key());
-        match_reservations += key.reservations().iter().fold(plain, Resources::reserve);
+        matched += key.reservations().iter().fold(plain, Resources::reserve);
     }
-    Ok(match_reservations)
+    Ok(matched)
 }
 
 pub(super) fn parse(text: &str) -> Result<Resources, Failure> {

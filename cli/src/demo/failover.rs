@@ -6,8 +6,8 @@ use std::time::{Duration, Instant};
 use proffer_examples::load::Load;
 use proffer_sdk::operator::OperatorClient;
 
-use super::demo::DemoCluster;
-use super::tracker::UpdateTracker;
+use super::cluster::DemoCluster;
+use super::update_tracker::UpdateTracker;
 use super::{DEADLINE, announce, failed, with_deadline};
 use crate::commands::{all_tasks, is_active};
 use crate::exit::Failure;

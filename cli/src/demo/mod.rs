@@ -5,7 +5,7 @@
 //! a worker, and tries to bind forbidden ports. Then it compares the counts.
 
 mod burst;
-mod demo;
+mod cluster;
 mod failover;
 mod http;
 mod image;
@@ -27,7 +27,7 @@ use tokio::signal::unix::{SignalKind, signal};
 use crate::commands::FormatOrJsonArgs;
 use crate::exit::{Failure, FailureKind};
 use crate::preflight;
-use demo::DemoCluster;
+use cluster::DemoCluster;
 use job::Job;
 use summary::Summary;
 
@@ -145,7 +145,7 @@ async fn run_scenario(demo: &mut DemoCluster, args: &DemoArgs) -> Result<Summary
         job_drained: ended.outcome == Some(Outcome::Finished),
         job_restarts: ended.restarts,
         worker_gap_ms,
-        masters: demo::MASTERS as u64,
+        masters: cluster::MASTERS as u64,
         leader_gap_ms: gap.calls_ms,
         gap_requests_answered: gap.requests_answered,
         gap_requests_failed: gap.requests_failed,

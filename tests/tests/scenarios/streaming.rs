@@ -9,7 +9,7 @@ use std::time::Instant;
 
 use anyhow::{Context as _, ensure};
 use proffer::local::{LocalProcess, ProcessSpec};
-use proffer_examples::web::access::{AccessLog, Entry};
+use proffer_examples::web::access_log::{AccessLog, Entry};
 use proffer_tests::{Cluster, DEADLINE, cluster, require_isolation};
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;

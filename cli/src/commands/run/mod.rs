@@ -341,7 +341,7 @@ fn joined(result: Result<Result<CopyResult, WriteError>, tokio::task::JoinError>
 struct Run<'a> {
     args: &'a RunArgs,
     masters: Masters,
-    wishes: Sender<TaskControl>,
+    controls: Sender<TaskControl>,
     pending: PendingReporter<'a>,
     /// Where the task was launched.
     place: Option<TaskLocation>,
@@ -355,11 +355,16 @@ struct Run<'a> {
 }
 
 impl<'a> Run<'a> {
-    fn new(cluster: &'a ClusterArgs, args: &'a RunArgs, constraints: Constraints, wishes: Sender<TaskControl>) -> Self {
+    fn new(
+        cluster: &'a ClusterArgs,
+        args: &'a RunArgs,
+        constraints: Constraints,
+        controls: Sender<TaskControl>,
+    ) -> Self {
         Run {
             args,
             masters: cluster.master.clone(),
-            wishes,
+            controls,
             pending: PendingReporter::new(cluster, constraints),
             place: None,
             is_following: false,
@@ -372,7 +377,7 @@ impl<'a> Run<'a> {
 
     fn control(&self, control: TaskControl) {
         // The scheduler may have exited already.
-        let _ = self.wishes.send(control);
+        let _ = self.controls.send(control);
     }
 
     /// Starts copying the task's output and forwarding its input.
