@@ -354,15 +354,15 @@ impl<'a> Binder<'a> {
         if let Some(name) = path.first() {
             budget::at(name.span.start);
         }
-        let refusal = match relation::column(self.columns, path) {
+        let error = match relation::column(self.columns, path) {
             Ok(column) => return Ok(column.expr.clone()),
-            Err(refusal) => refusal,
+            Err(error) => error,
         };
         let Some((name, before)) = path.split_last().filter(|(_, before)| !before.is_empty()) else {
-            return Err(refusal);
+            return Err(error);
         };
         let Ok(row) = self.column(before) else {
-            return Err(refusal);
+            return Err(error);
         };
         self.field(row, name)
     }

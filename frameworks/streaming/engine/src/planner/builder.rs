@@ -496,14 +496,14 @@ impl Planner {
     }
 
     /// Resolves a name in FROM.
-    pub(super) fn table(&self, name: &Ident, near: &[(String, Relation)]) -> Result<Relation, PlanError> {
+    pub(super) fn table(&self, name: &Ident, ctes: &[(String, Relation)]) -> Result<Relation, PlanError> {
         let is = |known: &str| known.eq_ignore_ascii_case(&name.value);
-        let known = near.iter().chain(&self.tables).any(|(known, _)| is(known));
+        let known = ctes.iter().chain(&self.tables).any(|(known, _)| is(known));
         if !known && self.sinks.iter().any(|sink| is(&sink.spec.name)) {
             let message = format!("cannot read from `{name}` because it is a sink; use CREATE VIEW to share a query");
             return Err(PlanError::new(name.span, message));
         }
-        let known = near.iter().rev().chain(&self.tables);
+        let known = ctes.iter().rev().chain(&self.tables);
         find(
             name,
             "source, table or view",

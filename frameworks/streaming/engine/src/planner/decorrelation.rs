@@ -139,12 +139,12 @@ impl Planner {
         query: &Query,
         usage: Usage,
         outer: &Relation,
-        near: &Ctes,
+        ctes: &Ctes,
         scope: &str,
     ) -> Result<Decorrelated, PlanError> {
-        match self.expression_lookup(query, usage, outer, near) {
+        match self.expression_lookup(query, usage, outer, ctes) {
             Some(plan) => Ok(plan),
-            None => self.decorrelate_rows(query, usage, &outer.columns, near, scope),
+            None => self.decorrelate_rows(query, usage, &outer.columns, ctes, scope),
         }
     }
 
@@ -154,26 +154,26 @@ impl Planner {
         query: &Query,
         usage: Usage,
         outer: &[Column],
-        near: &Ctes,
+        ctes: &Ctes,
         scope: &str,
     ) -> Result<Decorrelated, PlanError> {
         let query = &normalized(query, usage);
-        let unresolved = match self.attempt(|planner| planner.uncorrelated(query, near, scope)) {
+        let unresolved = match self.attempt(|planner| planner.uncorrelated(query, ctes, scope)) {
             Ok(rows) => return Ok(Decorrelated::keyed(rows, Vec::new())),
-            Err(refusal) => refusal.or_at(query.span()),
+            Err(error) => error.or_at(query.span()),
         };
         outer_column(outer, &unresolved)?;
         let mut needs_domain = false;
         let by_equalities = self.attempt(|planner| {
-            let plan = planner.by_equalities(query, usage, outer, near, scope)?;
+            let plan = planner.by_equalities(query, usage, outer, ctes, scope)?;
             needs_domain = plan.is_none();
             plan.ok_or_else(|| unresolved.clone())
         });
         match by_equalities {
-            Err(refusal) if needs_domain || refusal.unresolved.is_some() => {
-                self.dependent(query, outer, unresolved, near, scope)
+            Err(error) if needs_domain || error.unresolved.is_some() => {
+                self.dependent(query, outer, unresolved, ctes, scope)
             }
-            other => other.map_err(|refusal| refusal.or_at(query.span())),
+            other => other.map_err(|error| error.or_at(query.span())),
         }
     }
 
@@ -192,8 +192,8 @@ impl Planner {
         }
     }
 
-    fn uncorrelated(&mut self, query: &Query, near: &Ctes, scope: &str) -> Result<Keyed, PlanError> {
-        let relation = self.query(query, near, scope)?;
+    fn uncorrelated(&mut self, query: &Query, ctes: &Ctes, scope: &str) -> Result<Keyed, PlanError> {
+        let relation = self.query(query, ctes, scope)?;
         let relation = visible(self.materialize_deferred(relation, scope)?);
         Ok(Keyed {
             is_unique: self.has_one_row(relation.node),
@@ -208,14 +208,14 @@ impl Planner {
         query: &Query,
         usage: Usage,
         outer: &[Column],
-        near: &Ctes,
+        ctes: &Ctes,
         scope: &str,
     ) -> Result<Option<Decorrelated>, PlanError> {
         let SetExpr::Select(select) = &*query.body else {
             return Ok(None);
         };
-        let near = &self.with(query.with.as_ref(), near, scope)?;
-        let Some(inner) = self.inner_columns(select, near, scope) else {
+        let ctes = &self.with(query.with.as_ref(), ctes, scope)?;
+        let Some(inner) = self.inner_columns(select, ctes, scope) else {
             return Ok(None);
         };
         let mut select = select.as_ref().clone();
@@ -230,8 +230,8 @@ impl Planner {
             select.projection.clear();
         }
         let order = order_of(query)?;
-        let is_global = self.add_keys(&mut select, order, &keys, !is_version_1, near, scope)?;
-        let relation = self.select(&select, order, near, scope)?;
+        let is_global = self.add_keys(&mut select, order, &keys, !is_version_1, ctes, scope)?;
+        let relation = self.select(&select, order, ctes, scope)?;
         let mut rows = self.limited(relation, query, keys.len(), is_global, scope)?;
         rows.is_null_safe = false;
         if is_global {
@@ -248,14 +248,14 @@ impl Planner {
     }
 
     /// Returns the columns of a subquery's FROM, or `None` if the FROM depends on the outer rows.
-    pub(super) fn inner_columns(&mut self, select: &Select, near: &Ctes, scope: &str) -> Option<Vec<Column>> {
+    pub(super) fn inner_columns(&mut self, select: &Select, ctes: &Ctes, scope: &str) -> Option<Vec<Column>> {
         let mut columns = |from: &[_]| {
             let select = Select {
                 from: from.to_vec(),
                 selection: None,
                 ..select.clone()
             };
-            self.dry_run(|planner| Ok(planner.from(&select, near, scope)?.columns))
+            self.dry_run(|planner| Ok(planner.from(&select, ctes, scope)?.columns))
         };
         // A comma join of streams cannot be planned without its WHERE, so plan each table alone.
         columns(&select.from).ok().or_else(|| {
@@ -272,7 +272,7 @@ impl Planner {
         order: &[OrderByExpr],
         keys: &[Ast],
         partitions: bool,
-        near: &Ctes,
+        ctes: &Ctes,
         scope: &str,
     ) -> Result<bool, PlanError> {
         let is_plain = select.projection.iter().all(is_plain_item) && select.having.is_none() && order.is_empty();
@@ -299,9 +299,9 @@ impl Planner {
             GroupByExpr::Expressions(by, _) if by.is_empty() && is_plain => return Ok(false),
             GroupByExpr::Expressions(by, _) if by.is_empty() => {
                 // The keys are plain columns, so selecting them fails exactly if the SELECT aggregates.
-                match self.dry_run(|planner| planner.select(select, order, near, scope)) {
+                match self.dry_run(|planner| planner.select(select, order, ctes, scope)) {
                     Ok(_) => return Ok(false),
-                    Err(refusal) if refusal.unresolved.is_some() => return Err(refusal),
+                    Err(error) if error.unresolved.is_some() => return Err(error),
                     Err(_) => true,
                 }
             }

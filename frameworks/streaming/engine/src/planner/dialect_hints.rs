@@ -52,8 +52,8 @@ const HINTS: &[(&str, &str)] = &[
 const LOOKBEHIND_TOKENS: usize = 4;
 
 /// Appends a hint to a syntax error if a keyword of another dialect shortly precedes it.
-pub(super) fn with_dialect_hint(refusal: PlanError, tokens: &[TokenWithSpan]) -> PlanError {
-    let before = |token: &&TokenWithSpan| place(token.span.start) <= place(refusal.at);
+pub(super) fn with_dialect_hint(error: PlanError, tokens: &[TokenWithSpan]) -> PlanError {
+    let before = |token: &&TokenWithSpan| place(token.span.start) <= place(error.at);
     let words = tokens.iter().take_while(before).filter_map(|token| match &token.token {
         Token::Whitespace(_) => None,
         Token::Word(word) if word.quote_style.is_none() => Some(word.value.to_ascii_uppercase()),
@@ -65,8 +65,8 @@ pub(super) fn with_dialect_hint(refusal: PlanError, tokens: &[TokenWithSpan]) ->
         .filter_map(|word| HINTS.iter().find(|(known, _)| known == word))
         .next();
     match hint {
-        Some((_, hint)) => PlanError::new(refusal.at, format!("{}; {hint}", refusal.message)),
-        None => refusal,
+        Some((_, hint)) => PlanError::new(error.at, format!("{}; {hint}", error.message)),
+        None => error,
     }
 }
 

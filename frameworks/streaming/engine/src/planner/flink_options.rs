@@ -407,11 +407,11 @@ mod tests {
     use super::*;
 
     fn options(statement: &str, role: Role) -> Result<Vec<String>, String> {
-        let script = parse(statement).map_err(|refusal| refusal.message)?;
+        let script = parse(statement).map_err(|error| error.message)?;
         let [Statement::Source(declaration)] = &script.statements[..] else {
             panic!("{statement} declares no table");
         };
-        let made = translated(declaration, role).map_err(|refusal| refusal.message)?;
+        let made = translated(declaration, role).map_err(|error| error.message)?;
         let options = made.options.iter();
         Ok(options
             .map(|setting| format!("{}={}", setting.key, setting.value))

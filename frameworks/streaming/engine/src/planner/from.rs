@@ -29,12 +29,12 @@ struct FromList<'a> {
 
 impl Planner {
     /// Plans the FROM and WHERE of a SELECT.
-    pub(super) fn from(&mut self, select: &Select, near: &Ctes, scope: &str) -> Result<Relation, PlanError> {
+    pub(super) fn from(&mut self, select: &Select, ctes: &Ctes, scope: &str) -> Result<Relation, PlanError> {
         let (partners, selection) = match &select.selection {
             Some(condition) => subquery_predicate::split_subquery_predicates(condition),
             None => (Vec::new(), None),
         };
-        let mut parts = self.parts_of(&select.from, selection.as_ref(), near, scope)?;
+        let mut parts = self.parts_of(&select.from, selection.as_ref(), ctes, scope)?;
         let (selection, mut asking) = without_queries(selection.clone(), &parts);
         let split = split_join_conditions(&parts);
         for (place, plain, queries) in &split {
@@ -53,10 +53,10 @@ impl Planner {
             _ => self.joined(parts, selection.as_ref(), scope)?,
         };
         for partner in &partners {
-            relation = self.filter_by_predicate(relation, partner, near, scope)?;
+            relation = self.filter_by_predicate(relation, partner, ctes, scope)?;
         }
         for condition in &asking {
-            relation = self.filter_by_queries(relation, condition, near, scope)?;
+            relation = self.filter_by_queries(relation, condition, ctes, scope)?;
         }
         Ok(relation)
     }
@@ -66,7 +66,7 @@ impl Planner {
         &mut self,
         list: &'a [TableWithJoins],
         selection: Option<&'a Ast>,
-        near: &Ctes,
+        ctes: &Ctes,
         scope: &str,
     ) -> Result<Vec<FromItem<'a>>, PlanError> {
         let pads_left = |join: &Join| matches!(join_of(join), Ok((JoinKind::Right | JoinKind::Full, _)));
@@ -79,22 +79,22 @@ impl Planner {
             let TableWithJoins { relation, joins } = item;
             // A comma binds less tightly than JOIN, which matters for RIGHT and FULL JOIN.
             if !tables.parts.is_empty() && joins.iter().any(pads_left) && !compat::is_version_1() {
-                let joined = self.nested(item, near, scope)?;
+                let joined = self.nested(item, ctes, scope)?;
                 tables.parts.push(FromItem::listed(joined, relation.span()));
                 continue;
             }
-            self.add_part(&mut tables, &Factor::of(relation)?, None, near, scope)?;
+            self.add_part(&mut tables, &Factor::of(relation)?, None, ctes, scope)?;
             for join in joins {
                 let factor = Factor::of(&join.relation)?;
-                self.add_part(&mut tables, &factor, Some(join_of(join)?), near, scope)?;
+                self.add_part(&mut tables, &factor, Some(join_of(join)?), ctes, scope)?;
             }
         }
         Ok(tables.parts)
     }
 
     /// Plans a parenthesized join.
-    fn nested(&mut self, joins: &TableWithJoins, near: &Ctes, scope: &str) -> Result<Relation, PlanError> {
-        let parts = self.parts_of(std::slice::from_ref(joins), None, near, scope)?;
+    fn nested(&mut self, joins: &TableWithJoins, ctes: &Ctes, scope: &str) -> Result<Relation, PlanError> {
+        let parts = self.parts_of(std::slice::from_ref(joins), None, ctes, scope)?;
         self.joined(parts, None, scope)
     }
 
@@ -104,7 +104,7 @@ impl Planner {
         tables: &mut FromList<'a>,
         factor: &Factor<'_>,
         join: Option<(JoinKind, Constraint<'a>)>,
-        near: &Ctes,
+        ctes: &Ctes,
         scope: &str,
     ) -> Result<(), PlanError> {
         let (alias, span, is_listed) = (factor.alias.as_ref(), factor.span, join.is_none());
@@ -116,7 +116,7 @@ impl Planner {
                 return self.join_elements(tables, &array, (outer, constraint), span, scope);
             }
             Rows::Named { name, as_of: time } => {
-                let relation = self.table(name, near)?;
+                let relation = self.table(name, ctes)?;
                 if let Some(time) = time {
                     let before = if is_listed {
                         Vec::new()
@@ -128,17 +128,17 @@ impl Planner {
                 relation
             }
             Rows::Function { name, arguments } => {
-                self.windows(&plain_text(name), arguments, name.span(), near, scope)?
+                self.windows(&plain_text(name), arguments, name.span(), ctes, scope)?
             }
-            Rows::Joins(joins) => self.nested(joins, near, scope)?,
+            Rows::Joins(joins) => self.nested(joins, ctes, scope)?,
             Rows::Query { query, lateral: false } => {
                 let inner = alias.map_or_else(|| scope.to_owned(), |alias| format!("{scope}.{}", alias.name));
-                self.query(query, near, &inner)?.named("")
+                self.query(query, ctes, &inner)?.named("")
             }
             Rows::Query { query, lateral: true } => {
                 let inner = format!("{scope}.{}", alias.map_or("lateral", |alias| alias.name));
                 let relation;
-                (relation, lateral) = self.lateral(query, tables, near, &inner)?;
+                (relation, lateral) = self.lateral(query, tables, ctes, &inner)?;
                 relation.named("")
             }
         };
@@ -191,21 +191,21 @@ impl Planner {
         &mut self,
         query: &Query,
         tables: &mut FromList<'_>,
-        near: &Ctes,
+        ctes: &Ctes,
         scope: &str,
     ) -> Result<(Relation, Vec<Expr>), PlanError> {
-        if let Ok(relation) = self.attempt(|planner| planner.query(query, near, scope)) {
+        if let Ok(relation) = self.attempt(|planner| planner.query(query, ctes, scope)) {
             return Ok((relation, Vec::new()));
         }
         let outer = subquery_predicate::numbered(&columns_of(&tables.parts), 0);
-        let mut plan = self.decorrelate_rows(query, Usage::Lateral, &outer, near, scope)?;
+        let mut plan = self.decorrelate_rows(query, Usage::Lateral, &outer, ctes, scope)?;
         let mut rows = match plan.rows {
             decorrelation::Rows::Keyed(rows) => *rows,
             _ => {
                 // The domain is taken from the joined tables.
                 let before = self.joined_so_far(tables, query.span(), scope)?;
                 let outer = subquery_predicate::numbered(&before.columns, 0);
-                plan = self.decorrelate_rows(query, Usage::Lateral, &outer, near, scope)?;
+                plan = self.decorrelate_rows(query, Usage::Lateral, &outer, ctes, scope)?;
                 let joined = Joined::new(before.clone());
                 let values: Vec<Expr> = plan.outer.iter().map(|value| joined.over(value)).collect();
                 let rows = self.keyed_rows(&plan, &before, &values, scope)?;
@@ -218,7 +218,7 @@ impl Planner {
         let on = rows.condition(&plan.outer, &columns);
         let keys = rows.relation.columns.iter_mut().rev().take(rows.keys);
         keys.for_each(|key| key.hidden = true);
-        Ok((rows.relation, on.map_err(|refusal| refusal.or_at(query.span()))?))
+        Ok((rows.relation, on.map_err(|error| error.or_at(query.span()))?))
     }
 
     /// Removes the tables planned so far and joins them. Without tables, the result is one row.
@@ -233,7 +233,7 @@ impl Planner {
             }
         };
         self.materialize_deferred(joined, scope)
-            .map_err(|refusal| refusal.or_at(span))
+            .map_err(|error| error.or_at(span))
     }
 
     /// Applies WHERE to a single relation.
@@ -291,7 +291,7 @@ impl Planner {
             rewrite_along(&mut relation, &mut inside, |relation| {
                 self.assign_windows(relation, scope)
             })
-            .map_err(|refusal| refusal.or_at(span))?;
+            .map_err(|error| error.or_at(span))?;
             relation.node = self.filter(relation.node, inside, scope)?;
         }
         Ok(relation)
@@ -402,7 +402,7 @@ impl Planner {
         name: &str,
         arguments: &[FunctionArg],
         span: Span,
-        near: &Ctes,
+        ctes: &Ctes,
         scope: &str,
     ) -> Result<Relation, PlanError> {
         let name = name.to_ascii_uppercase();
@@ -411,9 +411,9 @@ impl Planner {
             return Err(PlanError::new(span, message));
         }
         let relation = match arguments.first() {
-            Some(FunctionArg::Unnamed(FunctionArgExpr::Expr(Ast::Identifier(table)))) => self.table(table, near)?,
+            Some(FunctionArg::Unnamed(FunctionArgExpr::Expr(Ast::Identifier(table)))) => self.table(table, ctes)?,
             Some(FunctionArg::Unnamed(FunctionArgExpr::Expr(Ast::Subquery(query)))) => {
-                self.query(query, near, scope)?
+                self.query(query, ctes, scope)?
             }
             _ => {
                 return Err(PlanError::new(
@@ -425,11 +425,11 @@ impl Planner {
         let mut relation = self.materialize_deferred(relation, scope)?;
         let changing = self
             .changing_windows(&name, &arguments[1..], &mut relation, span, scope)
-            .map_err(|refusal| refusal.or_at(span))?;
+            .map_err(|error| error.or_at(span))?;
         let unusual = changing
             || self
                 .variable_length_windows(&name, &arguments[1..], &mut relation, span, scope)
-                .map_err(|refusal| refusal.or_at(span))?;
+                .map_err(|error| error.or_at(span))?;
         let (start, end) = match &relation.windows {
             Windows::Columns(bounds) if unusual => {
                 let schema = self.schema(relation.node);

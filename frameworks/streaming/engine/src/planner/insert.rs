@@ -84,7 +84,7 @@ impl Planner {
     ) -> Result<(), PlanError> {
         let relation = self
             .materialize_deferred(relation, scope)
-            .map_err(|refusal| refusal.or_at(at.span))?;
+            .map_err(|error| error.or_at(at.span))?;
         let shown: Vec<Column> = relation.shown().cloned().collect();
         if self.sinks[sink].open {
             self.infer_sink_schema(sink, &shown, names, at)?;

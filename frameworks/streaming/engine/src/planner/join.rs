@@ -482,14 +482,14 @@ impl Planner {
         left: &Joined,
         right: &Joined,
         times: (usize, usize),
-        mut near: TimeBounds,
+        mut time_bounds: TimeBounds,
         rest: &[Expr],
     ) -> bool {
         let first = self.schema(left.node).fields().len();
         for part in self.rest(left, right, rest) {
-            near.tighten(&part, times.0, times.1 + first);
+            time_bounds.tighten(&part, times.0, times.1 + first);
         }
-        near.lower_ms.is_some() && near.upper_ms.is_some()
+        time_bounds.lower_ms.is_some() && time_bounds.upper_ms.is_some()
     }
 
     /// Rejects a cross join of two unbounded streams.
@@ -524,18 +524,18 @@ impl Planner {
         scope: &str,
     ) -> Result<(usize, Windows), PlanError> {
         let times = self.nodes[left.node].event_time.zip(self.nodes[right.node].event_time);
-        let mut near = TimeBounds::default();
+        let mut time_bounds = TimeBounds::default();
         if let Some((one, other)) = times {
             condition.keys.retain(|(left, right)| {
                 let same = left.as_column() == Some(one) && right.as_column() == Some(other);
                 if same {
-                    near.at_least(0);
-                    near.at_most(0);
+                    time_bounds.at_least(0);
+                    time_bounds.at_most(0);
                 }
                 !same
             });
         }
-        let is_interval = times.is_some_and(|times| self.is_interval(left, right, times, near, &condition.rest));
+        let is_interval = times.is_some_and(|times| self.is_interval(left, right, times, time_bounds, &condition.rest));
         let is_keyless = condition.keys.is_empty();
         if is_keyless && !is_interval {
             if outer == JoinKind::Inner
@@ -556,11 +556,13 @@ impl Planner {
         if let Some((one, other)) = times {
             others = rest
                 .iter()
-                .filter(|part| !near.tighten(part, one, other + first))
+                .filter(|part| !time_bounds.tighten(part, one, other + first))
                 .cloned()
                 .collect();
         }
-        if let (Some((left_time, right_time)), Some(lower_ms), Some(upper_ms)) = (times, near.lower_ms, near.upper_ms) {
+        if let (Some((left_time, right_time)), Some(lower_ms), Some(upper_ms)) =
+            (times, time_bounds.lower_ms, time_bounds.upper_ms)
+        {
             if lower_ms > upper_ms {
                 return Err(PlanError::new(
                     span,

@@ -357,13 +357,13 @@ impl Planner {
         let (first, _) = joining.take(0, 0);
         let first = self
             .materialize_deferred(first.relation, scope)
-            .map_err(|refusal| refusal.or_at(first.span))?;
+            .map_err(|error| error.or_at(first.span))?;
         let mut left = Joined::new(first);
         while let Some(table) = joining.next(|node| self.has_one_row(node)) {
             let (part, on) = joining.take(table, left.exprs.len());
             let right = self
                 .materialize_deferred(part.relation, scope)
-                .map_err(|refusal| refusal.or_at(part.span))?;
+                .map_err(|error| error.or_at(part.span))?;
             left = match &part.versions {
                 None => self.join(left, right, part.outer, on, part.span, scope)?,
                 Some(time) => self.version_join(left, right, part.outer, on, (time, part.span), scope)?,

@@ -405,7 +405,7 @@ impl Planner {
         );
         let (node, places) = self
             .as_columns(relation.node, &exprs, scope)
-            .map_err(|refusal| refusal.or_at(first.span))?;
+            .map_err(|error| error.or_at(first.span))?;
         let (partition, rest) = places.split_at(first.partition.len());
         let by_clock = first.order.iter().any(|(by, _)| is_clock(by));
         let (order, rest) = rest.split_at(if by_clock { 0 } else { first.order.len() });

@@ -186,7 +186,7 @@ pub(super) fn parse(script: &str) -> Result<Script, PlanError> {
     };
     let statements = reading
         .statements()
-        .map_err(|refusal| with_dialect_hint(refusal, &tokens))?;
+        .map_err(|error| with_dialect_hint(error, &tokens))?;
     Ok(Script {
         statements,
         explain: reading.explain,

@@ -149,14 +149,14 @@ impl Planner {
         &mut self,
         relation: Relation,
         condition: &Ast,
-        near: &Ctes,
+        ctes: &Ctes,
         scope: &str,
     ) -> Result<Relation, PlanError> {
         let mut relation = self
             .materialize_deferred(relation, scope)
-            .map_err(|refusal| refusal.or_at(condition.span()))?;
+            .map_err(|error| error.or_at(condition.span()))?;
         let find = |relation: &Relation| queries_in(&relation.columns, |binder| binder.condition(condition));
-        let subqueries = self.subqueries(&mut relation, find, near, scope)?;
+        let subqueries = self.subqueries(&mut relation, find, ctes, scope)?;
         let mut condition = Binder::new(&relation.columns).condition(condition)?;
         self.join_subqueries(&mut relation, &subqueries, vec![&mut condition], scope)?;
         relation.node = self.filter(relation.node, vec![condition], scope)?;
@@ -168,7 +168,7 @@ impl Planner {
         &mut self,
         relation: &mut Relation,
         find: impl Fn(&Relation) -> Vec<Subquery>,
-        near: &Ctes,
+        ctes: &Ctes,
         scope: &str,
     ) -> Result<Vec<PlannedSubquery>, PlanError> {
         let (mut subqueries, outer) = (Vec::new(), relation.clone());
@@ -181,7 +181,7 @@ impl Planner {
                     continue;
                 }
                 let span = query.span();
-                let plan = self.decorrelate(&query, usage, &outer, near, &format!("{scope}.value"))?;
+                let plan = self.decorrelate(&query, usage, &outer, ctes, &format!("{scope}.value"))?;
                 let data_type = match (usage, &plan.types[..]) {
                     (Usage::Scalar, [data_type]) => data_type.clone(),
                     (Usage::Scalar, types) => {
@@ -287,7 +287,7 @@ impl Planner {
                 Usage::Scalar => self.join_scalar(relation, plan, arguments, *span, &scope),
                 _ => self.mark_join(relation, *usage, plan, arguments, &scope),
             };
-            let value = value.map_err(|refusal| refusal.or_at(*span))?;
+            let value = value.map_err(|error| error.or_at(*span))?;
             let mut known = |expr: &Expr| (expr == next).then(|| value.clone());
             relation.replace(&mut known);
             for other in &mut others {

@@ -25,7 +25,7 @@ pub(super) type Ctes = [(String, Relation)];
 
 impl Planner {
     /// Plans a query. The names of its nodes start with `scope`.
-    pub(super) fn query(&mut self, query: &Query, near: &Ctes, scope: &str) -> Result<Relation, PlanError> {
+    pub(super) fn query(&mut self, query: &Query, ctes: &Ctes, scope: &str) -> Result<Relation, PlanError> {
         // No `..` in this file, so that a new field in the parser's AST must be handled or rejected.
         let Query {
             with,
@@ -50,7 +50,7 @@ impl Planner {
                 "unsupported clause; a query may use WITH, SELECT, set operations, ORDER BY and LIMIT",
             ));
         }
-        let known = self.with(with.as_ref(), near, scope)?;
+        let known = self.with(with.as_ref(), ctes, scope)?;
         let order = order_of(query)?;
         let relation = match &**body {
             SetExpr::Select(select) => self.select(select, order, &known, scope)?,
@@ -63,10 +63,10 @@ impl Planner {
     pub(super) fn with(
         &mut self,
         with: Option<&With>,
-        near: &Ctes,
+        ctes: &Ctes,
         scope: &str,
     ) -> Result<Vec<(String, Relation)>, PlanError> {
-        let mut known = near.to_vec();
+        let mut known = ctes.to_vec();
         let Some(with) = with else { return Ok(known) };
         let With {
             with_token: _,
@@ -157,7 +157,7 @@ impl Planner {
         &mut self,
         select: &Select,
         order: &[OrderByExpr],
-        near: &Ctes,
+        ctes: &Ctes,
         scope: &str,
     ) -> Result<Relation, PlanError> {
         reject_unsupported_clauses(select)?;
@@ -165,7 +165,7 @@ impl Planner {
         if let [only] = &sets[..]
             && !only.is_explicit
         {
-            let selected = self.selected(select, order, only, near, scope)?;
+            let selected = self.selected(select, order, only, ctes, scope)?;
             return self.finish(selected, select, order, scope);
         }
         let mut parts = Vec::with_capacity(sets.len());
@@ -176,7 +176,7 @@ impl Planner {
                 return Err(PlanError::new(qualify.span(), message));
             }
             for set in &sets {
-                let selected = self.selected(select, &[], set, near, scope)?;
+                let selected = self.selected(select, &[], set, ctes, scope)?;
                 let relation = self.finish(selected, select, &[], scope)?;
                 parts.push(self.materialize_deferred(relation, scope)?);
             }
@@ -184,7 +184,7 @@ impl Planner {
         }
         let mut outer = None;
         for set in &sets {
-            let selected = self.selected(select, order, set, near, scope)?;
+            let selected = self.selected(select, order, set, ctes, scope)?;
             parts.push(self.materialize_deferred(selected.relation, scope)?);
             outer = selected.outer;
         }
@@ -200,11 +200,11 @@ impl Planner {
         select: &Select,
         order: &[OrderByExpr],
         set: &GroupingSet,
-        near: &Ctes,
+        ctes: &Ctes,
         scope: &str,
     ) -> Result<Selected, PlanError> {
         self.count_select(select.span())?;
-        let mut relation = self.from(select, near, scope)?;
+        let mut relation = self.from(select, ctes, scope)?;
         let keys = self.group_by(select, set, &mut relation, scope)?;
         // Subqueries are planned first, since the types of the expressions depend on theirs.
         let find = |relation: &Relation| {
@@ -212,7 +212,7 @@ impl Planner {
             let _ = SelectList::of(select, order, relation, Some(&mut queries));
             queries
         };
-        let subqueries = self.subqueries(&mut relation, find, near, scope)?;
+        let subqueries = self.subqueries(&mut relation, find, ctes, scope)?;
         let mut asked = SelectList::of(select, order, &relation, None)?;
         check_column_count(asked.items.len(), select.span())?;
         let outer = (set.is_explicit && !compat::is_version_1()).then(|| asked.split_off_outer());
@@ -223,7 +223,7 @@ impl Planner {
             mut ranking,
             mut overs,
         } = asked;
-        check_aggregates(&relation, &wanted, near, select.span())?;
+        check_aggregates(&relation, &wanted, ctes, select.span())?;
         self.join_aggregated_subqueries(&mut relation, &subqueries, &mut wanted, scope)?;
         let spans: Vec<_> = items.iter().map(|item| item.span).collect();
         let mut columns: Vec<Column> = items.into_iter().map(items::Item::column).collect();
@@ -235,7 +235,7 @@ impl Planner {
             }
             let grouped = self
                 .grouped(&relation, keys, &columns, wanted, scope)
-                .map_err(|refusal| refusal.or_at(span))?;
+                .map_err(|error| error.or_at(span))?;
             // From here on, expressions are over the groups instead of the input rows.
             let mut others: Vec<&mut Expr> = having.iter_mut().collect();
             if let Some(ranking) = &mut ranking {
@@ -254,7 +254,7 @@ impl Planner {
         relation.columns = columns;
         relation.ranking = ranking;
         relation.table.clear();
-        self.add_empty_groups(&mut relation, select, near, scope)?;
+        self.add_empty_groups(&mut relation, select, ctes, scope)?;
         let others = having.iter_mut().chain(overs.iter_mut().flat_map(BoundOver::exprs));
         self.join_subqueries(&mut relation, &subqueries, others.collect(), scope)?;
         let mut parts = Vec::new();
@@ -274,7 +274,7 @@ impl Planner {
         let (mut relation, span) = (selected.relation, select.span());
         if !selected.overs.is_empty() {
             self.overs_of(&mut relation, selected.overs, scope)
-                .map_err(|refusal| refusal.or_at(span))?;
+                .map_err(|error| error.or_at(span))?;
         }
         let stray = |column: &Column| uses(&column.expr, |column| column == WINDOW_START || column == WINDOW_END);
         if !matches!(relation.windows, Windows::Pending(_)) && relation.columns.iter().any(stray) {
@@ -289,19 +289,18 @@ impl Planner {
             }
             relation = self
                 .restricted(relation, conditions, qualify.span(), scope)
-                .map_err(|refusal| refusal.or_at(span))?;
+                .map_err(|error| error.or_at(span))?;
         }
         match &select.distinct {
             None | Some(Distinct::All) => {}
             Some(Distinct::Distinct) if is_unique_by_number(&relation) => {}
             Some(Distinct::Distinct) => {
-                self.numbered(&mut relation, scope).map_err(|refusal| {
+                self.numbered(&mut relation, scope).map_err(|error| {
                     let message = "DISTINCT with ROW_NUMBER over an unbounded input requires a limit in the same SELECT, \
                      such as QUALIFY n <= 10";
-                    PlanError::new(refusal.at, message)
+                    PlanError::new(error.at, message)
                 })?;
-                self.distinct(&mut relation, scope)
-                    .map_err(|refusal| refusal.or_at(span))?;
+                self.distinct(&mut relation, scope).map_err(|error| error.or_at(span))?;
             }
             Some(Distinct::On(exprs)) => {
                 relation = self.materialize_deferred(relation, scope)?;

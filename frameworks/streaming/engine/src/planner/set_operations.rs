@@ -18,10 +18,10 @@ use crate::plan::Kind;
 
 impl Planner {
     /// Plans a query body: a SELECT, VALUES or a set operation.
-    pub(super) fn set(&mut self, body: &SetExpr, near: &Ctes, scope: &str) -> Result<Relation, PlanError> {
+    pub(super) fn set(&mut self, body: &SetExpr, ctes: &Ctes, scope: &str) -> Result<Relation, PlanError> {
         let (op, set_quantifier, sides) = match body {
-            SetExpr::Select(select) => return self.select(select, &[], near, scope),
-            SetExpr::Query(query) => return self.query(query, near, scope),
+            SetExpr::Select(select) => return self.select(select, &[], ctes, scope),
+            SetExpr::Query(query) => return self.query(query, ctes, scope),
             // ROW(...) and VALUE are only alternative spellings.
             SetExpr::Values(Values {
                 explicit_row: _,
@@ -51,13 +51,13 @@ impl Planner {
         };
         match op {
             SetOperator::Union => {}
-            SetOperator::Intersect => return self.intersect_or_except(sides, true, all, body.span(), near, scope),
+            SetOperator::Intersect => return self.intersect_or_except(sides, true, all, body.span(), ctes, scope),
             SetOperator::Except | SetOperator::Minus => {
-                return self.intersect_or_except(sides, false, all, body.span(), near, scope);
+                return self.intersect_or_except(sides, false, all, body.span(), ctes, scope);
             }
         }
         let mut parts = Vec::new();
-        self.parts(body, set_quantifier, near, scope, &mut parts)?;
+        self.parts(body, set_quantifier, ctes, scope, &mut parts)?;
         let mut relation = self.union(parts, body.span(), scope)?;
         if !all {
             self.distinct(&mut relation, scope)?;
@@ -72,15 +72,15 @@ impl Planner {
         is_both: bool,
         all: bool,
         span: Span,
-        near: &Ctes,
+        ctes: &Ctes,
         scope: &str,
     ) -> Result<Relation, PlanError> {
         let mut parts = Vec::new();
         for (side, body) in (0..).zip(sides) {
-            let relation = self.set(body, near, scope)?;
+            let relation = self.set(body, ctes, scope)?;
             let mut relation = self
                 .materialize_deferred(relation, scope)
-                .map_err(|refusal| refusal.or_at(body.span()))?;
+                .map_err(|error| error.or_at(body.span()))?;
             relation.columns.retain(|column| !column.hidden);
             if all {
                 // With ALL, the n-th duplicate matches the n-th duplicate of the other side.
@@ -103,7 +103,7 @@ impl Planner {
         };
         let grouped = self
             .group(&relation, Some(by), &[bound("MIN")?, bound("MAX")?], scope)
-            .map_err(|refusal| refusal.or_at(span))?;
+            .map_err(|error| error.or_at(span))?;
         let refuse = |message: String| PlanError::new(span, message);
         for column in &mut relation.columns {
             column.expr = grouped.rewritten(&column.expr).map_err(refuse)?;
@@ -131,7 +131,7 @@ impl Planner {
         &mut self,
         body: &SetExpr,
         wanted: SetQuantifier,
-        near: &Ctes,
+        ctes: &Ctes,
         scope: &str,
         parts: &mut Vec<Relation>,
     ) -> Result<(), PlanError> {
@@ -143,13 +143,13 @@ impl Planner {
         } = body
             && *set_quantifier == wanted
         {
-            self.parts(left, wanted, near, scope, parts)?;
-            return self.parts(right, wanted, near, scope, parts);
+            self.parts(left, wanted, ctes, scope, parts)?;
+            return self.parts(right, wanted, ctes, scope, parts);
         }
-        let relation = self.set(body, near, scope)?;
+        let relation = self.set(body, ctes, scope)?;
         let relation = self
             .materialize_deferred(relation, scope)
-            .map_err(|refusal| refusal.or_at(body.span()))?;
+            .map_err(|error| error.or_at(body.span()))?;
         parts.push(relation);
         Ok(())
     }

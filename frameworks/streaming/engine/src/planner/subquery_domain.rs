@@ -31,7 +31,7 @@ const DOMAIN: &str = "outer rows";
 #[derive(Debug)]
 pub(super) struct Dependent {
     query: Query,
-    near: Vec<(String, Relation)>,
+    ctes: Vec<(String, Relation)>,
     /// The outer columns that it uses.
     columns: Vec<Column>,
     /// True if it looks up rows of a TABLE. Its domain is then a changelog, which keeps the results current for later
@@ -53,9 +53,9 @@ pub(super) fn unpacked(value: Expr, data_type: &DataType) -> Expr {
 }
 
 /// Finds the outer column for the name that a subquery could not resolve, or returns the error to report.
-pub(super) fn outer_column<'a>(outer: &'a [Column], refusal: &PlanError) -> Result<&'a Column, PlanError> {
-    let Some(path) = &refusal.unresolved else {
-        return Err(refusal.clone());
+pub(super) fn outer_column<'a>(outer: &'a [Column], error: &PlanError) -> Result<&'a Column, PlanError> {
+    let Some(path) = &error.unresolved else {
+        return Err(error.clone());
     };
     // The rest of a path names fields of a ROW.
     let mut prefixes = (1..=path.len().min(2)).rev();
@@ -68,13 +68,13 @@ pub(super) fn outer_column<'a>(outer: &'a [Column], refusal: &PlanError) -> Resu
     };
     Err(match relation::column(outer, path) {
         Err(other) if other.unresolved.is_none() || outer.iter().any(is_outer_table) => other,
-        _ => refusal.clone(),
+        _ => error.clone(),
     })
 }
 
-/// Returns the keys of the innermost domain in `near`. Their names differ from those of enclosing domains.
-fn domain_keys(near: &Ctes) -> Vec<Ast> {
-    let Some((_, domain)) = near.last().filter(|(name, _)| name == DOMAIN) else {
+/// Returns the keys of the innermost domain in `ctes`. Their names differ from those of enclosing domains.
+fn domain_keys(ctes: &Ctes) -> Vec<Ast> {
+    let Some((_, domain)) = ctes.last().filter(|(name, _)| name == DOMAIN) else {
         return Vec::new();
     };
     let keys = &domain.columns[..domain.columns.len() / 2];
@@ -86,10 +86,10 @@ fn domain_keys(near: &Ctes) -> Vec<Ast> {
 pub(super) fn check_aggregates(
     relation: &Relation,
     wanted: &[AggregateCall],
-    near: &Ctes,
+    ctes: &Ctes,
     span: Span,
 ) -> Result<(), PlanError> {
-    let keys = domain_keys(near);
+    let keys = domain_keys(ctes);
     let keys = keys
         .iter()
         .filter_map(|key| Binder::new(&relation.columns).bind(key).ok());
@@ -110,23 +110,23 @@ pub(super) fn check_aggregates(
 }
 
 impl Planner {
-    /// Finds the outer columns that a subquery uses. `refusal` is the error from planning it alone.
+    /// Finds the outer columns that a subquery uses. `error` is the error from planning it alone.
     pub(super) fn dependent(
         &mut self,
         query: &Query,
         outer: &[Column],
-        mut refusal: PlanError,
-        near: &Ctes,
+        mut error: PlanError,
+        ctes: &Ctes,
         scope: &str,
     ) -> Result<Decorrelated, PlanError> {
         let mut dependent = Dependent {
             query: query.clone(),
-            near: near.to_vec(),
+            ctes: ctes.to_vec(),
             columns: Vec::new(),
             has_lookup: false,
         };
         loop {
-            let column = outer_column(outer, &refusal).map_err(|refusal| refusal.or_at(query.span()))?;
+            let column = outer_column(outer, &error).map_err(|error| error.or_at(query.span()))?;
             let is_it = |known: &Column| (&known.table, &known.name) == (&column.table, &column.name);
             if dependent.columns.iter().any(is_it) {
                 let message = format!(
@@ -135,7 +135,7 @@ impl Planner {
                      of a window",
                     column.name
                 );
-                return Err(PlanError::new(refusal.at, message));
+                return Err(PlanError::new(error.at, message));
             }
             dependent.columns.push(column.clone());
             let outer: Vec<Expr> = dependent.columns.iter().map(|column| packed(&column.expr)).collect();
@@ -145,7 +145,7 @@ impl Planner {
                     let rows = Rows::Dependent(Box::new(dependent));
                     return Ok(Decorrelated { rows, outer, types });
                 }
-                Err(next) => refusal = next,
+                Err(next) => error = next,
             }
         }
     }
@@ -178,14 +178,14 @@ impl Planner {
         scope: &str,
     ) -> Result<Keyed, PlanError> {
         let query = &dependent.query;
-        let mut near = self.with(query.with.as_ref(), &dependent.near, scope)?;
-        let domain = self.domain(dependent, relation, outer, near.len(), &format!("{scope}.domain"))?;
-        near.push((DOMAIN.to_owned(), domain));
+        let mut ctes = self.with(query.with.as_ref(), &dependent.ctes, scope)?;
+        let domain = self.domain(dependent, relation, outer, ctes.len(), &format!("{scope}.domain"))?;
+        ctes.push((DOMAIN.to_owned(), domain));
         let (mut body, order) = (query.body.clone(), order_of(query)?);
-        let is_global = self.add_domain(&mut body, order, &near, scope)?;
+        let is_global = self.add_domain(&mut body, order, &ctes, scope)?;
         let relation = match &*body {
-            SetExpr::Select(select) => self.select(select, order, &near, scope)?,
-            body => self.set(body, &near, scope)?,
+            SetExpr::Select(select) => self.select(select, order, &ctes, scope)?,
+            body => self.set(body, &ctes, scope)?,
         };
         self.limited(relation, query, outer.len(), is_global, scope)
     }
@@ -229,20 +229,20 @@ impl Planner {
         &mut self,
         body: &mut SetExpr,
         order: &[OrderByExpr],
-        near: &Ctes,
+        ctes: &Ctes,
         scope: &str,
     ) -> Result<bool, PlanError> {
         match body {
             SetExpr::Select(select) => {
-                self.join_domain(select, near, scope)?;
-                return self.add_keys(select, order, &domain_keys(near), true, near, scope);
+                self.join_domain(select, ctes, scope)?;
+                return self.add_keys(select, order, &domain_keys(ctes), true, ctes, scope);
             }
             SetExpr::SetOperation { left, right, .. } => {
-                self.add_domain(left, &[], near, scope)?;
-                self.add_domain(right, &[], near, scope)?;
+                self.add_domain(left, &[], ctes, scope)?;
+                self.add_domain(right, &[], ctes, scope)?;
             }
             SetExpr::Query(query) if query.with.is_none() && query.order_by.is_none() && !has_limit(query) => {
-                self.add_domain(&mut query.body, &[], near, scope)?;
+                self.add_domain(&mut query.body, &[], ctes, scope)?;
             }
             other => {
                 let message = "this part of a correlated subquery must be a SELECT; wrap it in SELECT * FROM (...)";
@@ -254,8 +254,8 @@ impl Planner {
 
     /// Adds the domain to a FROM. It goes first, so that its windows are preserved and other tables can use it, or
     /// after uncorrelated outer joins.
-    fn join_domain(&mut self, select: &mut Select, near: &Ctes, scope: &str) -> Result<(), PlanError> {
-        let is_correlated = self.inner_columns(select, near, scope).is_none();
+    fn join_domain(&mut self, select: &mut Select, ctes: &Ctes, scope: &str) -> Result<(), PlanError> {
+        let is_correlated = self.inner_columns(select, ctes, scope).is_none();
         let (mut has_left_join, mut has_right_join) = (false, false);
         for table in &mut select.from {
             for join in &table.joins {
@@ -290,13 +290,13 @@ impl Planner {
         &mut self,
         relation: &mut Relation,
         select: &Select,
-        near: &Ctes,
+        ctes: &Ctes,
         scope: &str,
     ) -> Result<(), PlanError> {
-        let keys = domain_keys(near);
+        let keys = domain_keys(ctes);
         let is_by_keys =
             matches!(&select.group_by, GroupByExpr::Expressions(by, _) if by.iter().cloned().eq(group_keys(&keys)));
-        let Some((_, domain)) = near.last().filter(|_| !keys.is_empty() && is_by_keys) else {
+        let Some((_, domain)) = ctes.last().filter(|_| !keys.is_empty() && is_by_keys) else {
             return Ok(());
         };
         let Some(mut row) = self.empty_row(relation.node) else {

@@ -81,9 +81,9 @@ impl Planner {
         within: &SubqueryPredicate<'_>,
         operands: &[Expr],
         outer: &Relation,
-        near: &Ctes,
+        ctes: &Ctes,
     ) -> Option<Decorrelated> {
-        let plan = self.lookup(within.query, within.usage, outer, near)?;
+        let plan = self.lookup(within.query, within.usage, outer, ctes)?;
         let lookup = plan.as_lookup()?;
         if let (true, [operand], [key]) = (lookup.is_by_operand, operands, &plan.types[..]) {
             let casts_key = common_type(operand.data_type(), key).as_ref() != Some(key);
@@ -101,9 +101,9 @@ impl Planner {
         query: &Query,
         usage: Usage,
         outer: &Relation,
-        near: &Ctes,
+        ctes: &Ctes,
     ) -> Option<Decorrelated> {
-        let plan = self.lookup(query, usage, outer, near)?;
+        let plan = self.lookup(query, usage, outer, ctes)?;
         let lookup = plan.as_lookup()?;
         (!lookup.is_by_operand || !self.is_batch(lookup, outer)).then_some(plan)
     }
@@ -115,8 +115,8 @@ impl Planner {
     }
 
     /// Matches a subquery that fixes the whole primary key of a TABLE.
-    fn lookup(&self, query: &Query, usage: Usage, outer: &Relation, near: &Ctes) -> Option<Decorrelated> {
-        let (mut lookup, outer) = self.bound(query, usage, outer, near)?;
+    fn lookup(&self, query: &Query, usage: Usage, outer: &Relation, ctes: &Ctes) -> Option<Decorrelated> {
+        let (mut lookup, outer) = self.bound(query, usage, outer, ctes)?;
         let keys = lookup.table.table.iter().map(|key| lookup.place_of(*key));
         let keys = keys.collect::<Option<Vec<usize>>>()?;
         lookup.key = *keys.first()?;
@@ -139,10 +139,10 @@ impl Planner {
         &mut self,
         relation: &Relation,
         query: &Query,
-        near: &Ctes,
+        ctes: &Ctes,
         scope: &str,
     ) -> Option<Relation> {
-        let (mut lookup, outer) = self.bound(query, Usage::Exists, relation, near)?;
+        let (mut lookup, outer) = self.bound(query, Usage::Exists, relation, ctes)?;
         let time = self.nodes[lookup.table.node].event_time;
         lookup.key = lookup.place_of(time.filter(|_| lookup.table.table.is_empty())?)?;
         let mut relation = relation.clone();
@@ -158,9 +158,9 @@ impl Planner {
     }
 
     /// Binds a subquery that only filters one table. Also returns the outer values that it uses.
-    fn bound(&self, query: &Query, usage: Usage, outer: &Relation, near: &Ctes) -> Option<(Lookup, Vec<Expr>)> {
+    fn bound(&self, query: &Query, usage: Usage, outer: &Relation, ctes: &Ctes) -> Option<(Lookup, Vec<Expr>)> {
         let (select, name, alias) = plain_select(query)?;
-        let table = self.table(name, near).ok()?.named(alias);
+        let table = self.table(name, ctes).ok()?.named(alias);
         if table.ranking.is_some() || matches!(table.windows, Windows::Pending(_)) {
             return None;
         }

@@ -118,39 +118,39 @@ impl Planner {
         &mut self,
         relation: Relation,
         within: &SubqueryPredicate<'_>,
-        near: &Ctes,
+        ctes: &Ctes,
         scope: &str,
     ) -> Result<Relation, PlanError> {
         let is_nested = |ast: &Ast| !queries_in(&relation.columns, |binder| binder.bind(ast)).is_empty();
         let is_join = matches!(within.usage, Usage::Exists | Usage::Any(Comparison::Equal));
         if !is_join || within.operands.iter().any(is_nested) {
-            return self.filter_by_queries(relation, within.ast, near, scope);
+            return self.filter_by_queries(relation, within.ast, ctes, scope);
         }
-        let filtered = self.filter_by_join(relation, within, near, scope);
-        filtered.map_err(|refusal| refusal.or_at(within.ast.span()))
+        let filtered = self.filter_by_join(relation, within, ctes, scope);
+        filtered.map_err(|error| error.or_at(within.ast.span()))
     }
 
     fn filter_by_join(
         &mut self,
         relation: Relation,
         within: &SubqueryPredicate<'_>,
-        near: &Ctes,
+        ctes: &Ctes,
         scope: &str,
     ) -> Result<Relation, PlanError> {
         let mut relation = self.materialize_deferred(relation, scope)?;
         let scope = &format!("{scope}.in");
         if (within.usage, within.negated) == (Usage::Exists, true)
             && !compat::is_version_1()
-            && let Some(unmatched) = self.interval_anti_join(&relation, within.query, near, scope)
+            && let Some(unmatched) = self.interval_anti_join(&relation, within.query, ctes, scope)
         {
             return Ok(unmatched);
         }
         let operands = within.operands.iter();
         let operands = operands.map(|operand| Binder::new(&relation.columns).bind(operand));
         let operands = operands.collect::<Result<Vec<Expr>, PlanError>>()?;
-        let plan = match self.filter_lookup(within, &operands, &relation, near) {
+        let plan = match self.filter_lookup(within, &operands, &relation, ctes) {
             Some(plan) => plan,
-            None => self.decorrelate_rows(within.query, within.usage, &relation.columns, near, scope)?,
+            None => self.decorrelate_rows(within.query, within.usage, &relation.columns, ctes, scope)?,
         };
         let arguments = checked(within.usage, &plan, &[plan.outer.clone(), operands].concat())?;
         let condition = match (plan.as_lookup(), within.negated) {
