@@ -11,7 +11,7 @@ use clap::builder::{BoolishValueParser, PossibleValuesParser, TypedValueParser};
 use clap::{ArgAction, ValueEnum};
 use proffer_master_core::LEVEL;
 use proffer_master_core::allocator::{AgentOrder, Policy};
-use proffer_pages::elsewhere::PageLinks;
+use proffer_pages::external_links::PageLinks;
 use proffer_proto::domain;
 use proffer_proto::v1::DomainInfo;
 use proffer_settings::{Effective, OrNever, Origins};

@@ -4,8 +4,8 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use proffer_pages::Model;
-use proffer_pages::findings::{self, Finding, Findings, Headline, Known, Severity};
-use proffer_pages::reading::Answers;
+use proffer_pages::findings::{self, Finding, Findings, Headline, IgnoreRule, Severity};
+use proffer_pages::model_builder::Responses;
 use proffer_proto::v1::master::Call;
 use proffer_proto::v1::master::call::Type;
 use proffer_proto::v1::master::response::GetRoles;
@@ -28,7 +28,7 @@ pub(crate) struct StatusArgs {
     format: FormatOrJsonArgs,
     /// Ignore known findings: all of a kind, or those about one object.
     #[arg(long, value_name = "KIND[=NAME]")]
-    ignore: Vec<Known>,
+    ignore: Vec<IgnoreRule>,
     /// Also exit with 7 for warnings.
     #[arg(long)]
     strict: bool,
@@ -108,12 +108,12 @@ pub(super) async fn read(cluster: &ClusterArgs) -> Result<Model, Failure> {
     Ok(Model::read(at, &state, tasks, &answers))
 }
 
-async fn answers(operator: &mut OperatorClient) -> Result<Answers, CallError> {
+async fn answers(operator: &mut OperatorClient) -> Result<Responses, CallError> {
     let metrics = Call {
         r#type: Some(Type::GetMetrics.into()),
         ..Call::default()
     };
-    Ok(Answers {
+    Ok(Responses {
         master: operator.get_master().await?,
         roles: GetRoles {
             roles: operator.get_roles().await?,
@@ -125,6 +125,6 @@ async fn answers(operator: &mut OperatorClient) -> Result<Answers, CallError> {
         // Older masters do not have this call.
         subjects: operator.get_subjects().await.unwrap_or_default(),
         metrics: operator.submit(metrics).await?.get_metrics.unwrap_or_default().metrics,
-        ..Answers::default()
+        ..Responses::default()
     })
 }

@@ -6,9 +6,9 @@ use std::io::IsTerminal as _;
 use std::time::Duration;
 
 use proffer_pages::Model;
+use proffer_pages::components::shown;
 use proffer_pages::findings;
 use proffer_pages::model::{Agent, Amounts, Framework};
-use proffer_pages::parts::shown;
 use proffer_pages::text::{name, percent, share};
 
 use super::{ClusterArgs, status, terminal};

@@ -148,5 +148,5 @@ fn since_epoch(time: TimeInfo) -> Option<Duration> {
 /// Describes a reason as a sentence.
 pub(super) fn detail(reason: &Reason) -> String {
     let now = i64::try_from(unix_time::now().as_millis()).unwrap_or(i64::MAX);
-    proffer_pages::why::detail(reason, now)
+    proffer_pages::explain::detail(reason, now)
 }

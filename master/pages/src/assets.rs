@@ -1,8 +1,9 @@
-//! The files that pages need: style sheet, scripts, icon. They are in the program, at addresses that change when they do.
+//! The static assets: style sheet, scripts and icon. They are compiled into the binary, and their URLs contain a
+//! content hash.
 
 use std::sync::LazyLock;
 
-/// A file with its name and its type.
+/// An asset's name, media type and content.
 type Asset = (&'static str, &'static str, &'static [u8]);
 
 const STYLE: &str = "text/css; charset=utf-8";
@@ -19,7 +20,7 @@ const ASSETS: [Asset; 8] = [
     ("log.js", SCRIPT, include_bytes!("../static/log.js")),
 ];
 
-/// FNV-1a over all of them.
+/// The FNV-1a hash of all assets.
 static HASH: LazyLock<String> = LazyLock::new(|| {
     let bytes = ASSETS
         .iter()
@@ -30,18 +31,18 @@ static HASH: LazyLock<String> = LazyLock::new(|| {
     format!("{hash:016x}")
 });
 
-/// What tells these files from those of other versions.
+/// Returns the content hash, which identifies this version of the assets.
 pub fn hash() -> &'static str {
     &HASH
 }
 
-/// A file by its name, with its type.
+/// Returns an asset's media type and content.
 pub fn get(name: &str) -> Option<(&'static str, &'static [u8])> {
     let found = ASSETS.iter().find(|(known, ..)| *known == name);
     found.map(|(_, kind, bytes)| (*kind, *bytes))
 }
 
-/// The names of all files.
+/// Returns the names of all assets.
 pub fn names() -> impl Iterator<Item = &'static str> {
     ASSETS.iter().map(|(name, ..)| *name)
 }

@@ -1,19 +1,20 @@
-//! Small charts of the last half hour, drawn on the server.
+//! Server-rendered SVG line charts of the last 30 minutes.
 //!
-//! The picture is stretched to the width of its panel, and lines keep theirs. Words stand beside it, where they are not stretched.
+//! The SVG is stretched to its panel's width, with constant stroke widths. Labels are outside it, so they are not
+//! distorted.
 
 use crate::model::Millis;
 use crate::text::{self, short_clock};
 
-/// The size of the picture, in its own units.
+/// The size of the SVG view box.
 const SIZE: (f64, f64) = (600.0, 100.0);
 const SHOWN: Millis = 30 * 60_000;
-/// Over a longer silence no line is drawn.
+/// A longer gap between points breaks the line.
 const GAP: Millis = 3 * 60_000;
-/// The looks of the lines, the first with a filled ground.
+/// The CSS classes of the lines.
 const CLASSES: [&str; 3] = ["v", "v two", "v three"];
 
-/// What the values are.
+/// The unit of a chart's values.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Unit {
     /// Plain numbers.
@@ -26,13 +27,13 @@ pub enum Unit {
     Percent,
 }
 
-/// The heights that a chart may have in seconds. Half of each is a good number, too.
+/// The possible axis maxima for seconds. Half of each is also a round number.
 const SECONDS: [f64; 14] = [
     1.0, 2.0, 4.0, 10.0, 20.0, 60.0, 120.0, 240.0, 600.0, 1200.0, 3600.0, 7200.0, 14_400.0, 86_400.0,
 ];
 
 impl Unit {
-    /// The height of a chart with room for a value.
+    /// Returns a round axis maximum that is at least `value`.
     fn top(self, value: f64) -> f64 {
         match self {
             Self::Bytes => value.max(1_048_576.0).log2().ceil().exp2(),
@@ -51,7 +52,7 @@ impl Unit {
         }
     }
 
-    /// A value in words.
+    /// Formats a value.
     pub fn write(self, value: f64) -> String {
         match self {
             Self::Number => text::amount((value * 1000.0).round() as u64),
@@ -62,7 +63,7 @@ impl Unit {
     }
 }
 
-/// A line of values over time.
+/// A time series.
 #[derive(Debug, Clone)]
 pub struct Line {
     name: &'static str,
@@ -70,7 +71,7 @@ pub struct Line {
 }
 
 impl Line {
-    /// A line; its points are oldest first.
+    /// Creates a series from points in time order.
     pub fn new(name: &'static str, points: impl IntoIterator<Item = (Millis, f64)>) -> Self {
         let points = points.into_iter().filter(|(_, value)| value.is_finite());
         Self {
@@ -80,37 +81,37 @@ impl Line {
     }
 }
 
-/// A line that is drawn.
+/// A rendered series.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Drawn {
-    /// What it is.
+pub struct RenderedLine {
+    /// The legend text.
     pub name: String,
-    /// Its class in the style sheet.
+    /// The CSS class.
     pub class: &'static str,
-    /// Its path.
+    /// The SVG path.
     pub path: String,
-    /// The ground below it; nothing where there are several.
+    /// The SVG path of the filled area; empty if the chart has several series.
     pub ground: String,
 }
 
 /// A chart.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Chart {
-    /// The values at its top, its middle and its foot.
+    /// The labels of the value axis: top, middle and bottom.
     pub values: [String; 3],
-    /// The times at its beginning, its middle and its end.
+    /// The labels of the time axis: start, middle and end.
     pub times: [String; 3],
     /// The lines.
-    pub lines: Vec<Drawn>,
-    /// The same in words.
+    pub lines: Vec<RenderedLine>,
+    /// The accessible description.
     pub label: String,
 }
 
 impl Chart {
-    /// A chart of lines; `held` is a line at one height. None where there is too little to draw.
+    /// Renders a chart, with a horizontal line at the allocation `held`. Returns `None` if there are too few points.
     pub fn of(lines: Vec<Line>, held: Option<f64>, unit: Unit, now: Millis) -> Option<Self> {
         let all = || lines.iter().flat_map(|line| &line.points);
-        // The time at the end is that of the last point, so that an open page changes with the points and not with each second.
+        // End at the last point, so that a live page changes with new data rather than every second.
         let end = all().map(|(at, _)| *at).max()?;
         let begin = end - SHOWN;
         let most = all().map(|(_, value)| *value).fold(held.unwrap_or_default(), f64::max);
@@ -135,19 +136,19 @@ impl Chart {
                     ground += &format!("M{places}L{:.1} 100L{:.1} 100z", place(last).0, place(first).0);
                 }
             }
-            Drawn {
+            RenderedLine {
                 name: line.name.to_owned(),
                 class: CLASSES[index.min(CLASSES.len() - 1)],
                 path,
                 ground,
             }
         };
-        let mut drawn: Vec<Drawn> = lines.iter().enumerate().map(draw).collect();
+        let mut drawn: Vec<RenderedLine> = lines.iter().enumerate().map(draw).collect();
         let said = lines.iter().filter_map(|line| {
             let last = line.points.last()?.1;
             let most = line.points.iter().map(|(_, value)| *value).fold(0.0, f64::max);
             Some(format!(
-                "{} {} now, {} at most",
+                "{} {} now, peak {}",
                 line.name,
                 unit.write(last),
                 unit.write(most)
@@ -155,8 +156,8 @@ impl Chart {
         });
         let mut label: Vec<String> = said.collect();
         if let Some(held) = held.filter(|held| *held > 0.0) {
-            label.push(format!("{} held", unit.write(held)));
-            drawn.push(Drawn {
+            label.push(format!("{} allocated", unit.write(held)));
+            drawn.push(RenderedLine {
                 name: "held".to_owned(),
                 class: "held",
                 path: format!("M0 {:.1}H600", height(held)),
@@ -204,7 +205,7 @@ mod tests {
         assert!(line.ground.ends_with("L600.0 100L580.0 100z"), "{}", line.ground);
         assert_eq!((held.class, held.path.as_str()), ("held", "M0 0.0H600"));
         assert_eq!(chart.values, ["2", "1", "0"]);
-        assert_eq!(chart.label, "The last 30 minutes: in use 1 now, 1 at most; 2 held");
+        assert_eq!(chart.label, "The last 30 minutes: in use 1 now, peak 1; 2 held");
     }
 
     #[test]

@@ -1,29 +1,30 @@
-//! What is worth a look: one sentence each, with its reason, a page and a command. The pages and `proffer status` show the same.
+//! Health findings: problems of the cluster, each with a reason, a page and a command. The web UI and `proffer status`
+//! share them.
 //!
-//! [`findings`] is a function of the model and the time. A condition counts when it has held for some time, so that nobody is told of
-//! what mends itself. Where nobody looked before, its beginning is not known, and it counts at once.
+//! [`findings`] is a pure function of the model and the time. A condition is reported only after it has held for a
+//! while, which hides transient problems. If its start time is unknown, it is reported immediately.
 
 mod agents;
 mod frameworks;
 mod masters;
 mod roles;
-mod subjects;
 #[cfg(test)]
 mod tests;
+mod workloads;
 
 use serde::Serialize;
 
 use crate::model::{Millis, Model};
 
-/// How much a finding matters.
+/// The severity of a finding.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Severity {
     /// Something is broken.
     Bad,
-    /// Something may break, or is worse than it should be.
+    /// Something is degraded or at risk.
     Warn,
-    /// Something that somebody chose, such as a limit.
+    /// A consequence of configuration, such as a limit.
     Note,
 }
 
@@ -50,33 +51,33 @@ pub const KINDS: [(&str, Severity); 19] = [
     ("job-restarts", Severity::Warn),
 ];
 
-/// Something that is worth a look.
+/// A detected problem.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct Finding {
     /// Its kind, one of [`KINDS`].
     pub kind: &'static str,
-    /// How much it matters.
+    /// Its severity.
     pub severity: Severity,
-    /// What is the matter.
+    /// The description.
     pub sentence: String,
-    /// Why, or what follows; may be empty.
+    /// The cause or consequence; may be empty.
     pub reason: String,
-    /// What it is about, by name; `--ignore KIND=NAME` takes one of them.
+    /// The names of the affected objects, as `--ignore KIND=NAME` takes them.
     pub names: Vec<String>,
-    /// Since when, in milliseconds since 1970, where that is known.
+    /// The start time, in milliseconds since the Unix epoch, if known.
     #[serde(rename = "since_ms")]
     pub since: Option<Millis>,
-    /// The page that shows it.
+    /// The URL of the relevant page.
     pub page: String,
-    /// What the link to it says.
+    /// The text of the link to that page.
     #[serde(skip)]
     pub link: &'static str,
-    /// The command that shows it.
+    /// The CLI command that shows details.
     pub command: String,
 }
 
 impl Finding {
-    /// A finding of a kind; the rest is to be filled in.
+    /// Creates a finding with only its kind and description.
     fn new(kind: &'static str, sentence: String) -> Self {
         let severity = KINDS
             .iter()
@@ -96,14 +97,14 @@ impl Finding {
     }
 }
 
-/// What somebody knows already: a kind of findings, or one thing of that kind.
+/// A rule that ignores a kind of finding, or one object of that kind.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Known {
+pub struct IgnoreRule {
     kind: String,
     name: Option<String>,
 }
 
-impl std::str::FromStr for Known {
+impl std::str::FromStr for IgnoreRule {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
@@ -115,103 +116,100 @@ impl std::str::FromStr for Known {
             return Ok(Self { kind, name });
         }
         let kinds: Vec<&str> = KINDS.iter().map(|(kind, _)| *kind).collect();
-        Err(format!(
-            "`{kind}` is no kind of finding; accepted: {}",
-            kinds.join(", ")
-        ))
+        Err(format!("unknown finding `{kind}`; accepted: {}", kinds.join(", ")))
     }
 }
 
-/// What is worth a look and not known, and how much is known.
+/// The findings that are not ignored.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Findings {
-    /// The worst first, then the oldest.
+    /// Sorted by severity, then oldest first.
     pub list: Vec<Finding>,
-    /// How many things are left out because somebody knows them.
+    /// The number of ignored objects.
     pub ignored: usize,
 }
 
 impl Findings {
-    /// How many findings matter so much.
+    /// Counts the findings of a severity.
     pub fn count(&self, severity: Severity) -> usize {
         self.list.iter().filter(|finding| finding.severity == severity).count()
     }
 
-    /// How many are worth a look, which notes are not.
+    /// Counts the findings that need attention, which excludes notes.
     pub fn to_look_at(&self) -> usize {
         self.list.len() - self.count(Severity::Note)
     }
 }
 
-/// What is worth a look.
+/// Returns all findings.
 pub fn findings(model: &Model, now: Millis) -> Vec<Finding> {
     look(model, now, &[]).list
 }
 
-/// What is worth a look beside what is known.
-pub fn look(model: &Model, now: Millis, known: &[Known]) -> Findings {
-    let mut ignoring = Ignoring { known, ignored: 0 };
+/// Returns the findings that no rule ignores.
+pub fn look(model: &Model, now: Millis, known: &[IgnoreRule]) -> Findings {
+    let mut filter = IgnoreFilter { known, ignored: 0 };
     let mut list = Vec::new();
-    masters::look(model, now, &mut ignoring, &mut list);
+    masters::look(model, now, &mut filter, &mut list);
     if model.leader.is_some() {
-        agents::look(model, now, &mut ignoring, &mut list);
-        frameworks::look(model, now, &mut ignoring, &mut list);
-        roles::look(model, now, &mut ignoring, &mut list);
-        subjects::look(model, now, &mut ignoring, &mut list);
+        agents::look(model, now, &mut filter, &mut list);
+        frameworks::look(model, now, &mut filter, &mut list);
+        roles::look(model, now, &mut filter, &mut list);
+        workloads::look(model, now, &mut filter, &mut list);
     }
     list.sort_by_key(|finding| (finding.severity, finding.since.unwrap_or(Millis::MAX)));
     Findings {
         list,
-        ignored: ignoring.ignored,
+        ignored: filter.ignored,
     }
 }
 
-/// Leaves out what is known, and counts it.
+/// Applies ignore rules and counts their matches.
 #[derive(Debug)]
-struct Ignoring<'a> {
-    known: &'a [Known],
+struct IgnoreFilter<'a> {
+    known: &'a [IgnoreRule],
     ignored: usize,
 }
 
-impl Ignoring<'_> {
-    /// Whether a thing is to be told of.
-    fn tells(&mut self, kind: &str, name: &str) -> bool {
-        let is_known = |known: &Known| known.kind == kind && known.name.as_ref().is_none_or(|known| known == name);
+impl IgnoreFilter<'_> {
+    /// Returns true unless a rule ignores the object.
+    fn should_report(&mut self, kind: &str, name: &str) -> bool {
+        let is_known = |known: &IgnoreRule| known.kind == kind && known.name.as_ref().is_none_or(|known| known == name);
         let is_known = self.known.iter().any(is_known);
         self.ignored += usize::from(is_known);
         !is_known
     }
 }
 
-/// Whether a condition has held for long enough. One whose beginning nobody saw has.
-fn has_held(since: Option<Millis>, now: Millis, least: Millis) -> bool {
+/// Returns true if a condition has held for `least`, or its start time is unknown.
+fn has_lasted(since: Option<Millis>, now: Millis, least: Millis) -> bool {
     since.is_none_or(|since| now - since >= least)
 }
 
-/// The first headline of the pages, and of `proffer status`.
+/// The summary at the top of the overview and of `proffer status`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Headline {
-    /// Whether it is well.
+    /// The overall health.
     pub title: String,
-    /// The numbers behind it.
+    /// The counts of agents, tasks and masters.
     pub line: String,
 }
 
-/// Says in words how the cluster is.
+/// Summarizes the cluster's health.
 pub fn headline(model: &Model, findings: &Findings) -> Headline {
     use crate::text::{count, things};
     if model.leader.is_none() {
         return Headline {
             title: "No master leads".to_owned(),
-            line: "Tasks run on. Nothing new starts until most masters are back.".to_owned(),
+            line: "Running tasks continue. No new tasks start until a majority of the masters is back.".to_owned(),
         };
     }
     let (all, silent) = (model.agents.len() as u64, model.silent_agents());
     let title = match findings.to_look_at() {
         _ if all > 0 && silent == all => "No agent answers".to_owned(),
         0 => "All is well".to_owned(),
-        1 => "The cluster works, with one thing to look at".to_owned(),
-        several => format!("The cluster works, with {several} things to look at"),
+        1 => "The cluster is running, with 1 issue".to_owned(),
+        several => format!("The cluster is running, with {several} issues"),
     };
     let agents = match (all, silent) {
         (0, _) => "There is no agent yet".to_owned(),
@@ -220,9 +218,9 @@ pub fn headline(model: &Model, findings: &Findings) -> Headline {
         (all, silent) => format!("{} of {} answer", count(all - silent), things(all, "agent")),
     };
     let tasks = match model.running() {
-        0 => "no task runs".to_owned(),
-        1 => "1 task runs".to_owned(),
-        tasks => format!("{} tasks run", count(tasks)),
+        0 => "no tasks are running".to_owned(),
+        1 => "1 task is running".to_owned(),
+        tasks => format!("{} tasks are running", count(tasks)),
     };
     let away = model
         .masters
@@ -236,8 +234,8 @@ pub fn headline(model: &Model, findings: &Findings) -> Headline {
                 line: format!("{agents}, and {tasks}."),
             };
         }
-        (_, 0) => "the masters agree".to_owned(),
-        (all, away) => format!("{} of {all} masters agree", all - away),
+        (_, 0) => "all masters are in sync".to_owned(),
+        (all, away) => format!("{} of {all} masters are in sync", all - away),
     };
     Headline {
         title,

@@ -1,38 +1,41 @@
-//! The web pages of a master, and the findings that they and `proffer status` show. Nothing here does I/O.
+//! The master's web UI, and the health findings that it shares with `proffer status`. This crate does no I/O.
 //!
 //! ```text
-//! answers of the operator API --reading--> Model --findings--> sentences --pages--> parts --templates--> HTML
+//! operator API responses --model_builder--> Model --findings, pages--> components --templates--> HTML
 //! ```
 //!
-//! [`site::reply`] answers a request. The master asks for the answers, serves the pages and keeps them up to date.
+//! [`site::reply`] renders a page. The master fetches the data, serves the pages and streams their updates.
 
+pub mod actions;
+mod agent_map;
 pub mod assets;
 pub mod chart;
-pub mod deeds;
-pub mod elsewhere;
+pub mod components;
+pub mod condition_tracker;
+pub mod dataflow;
+pub mod explain;
+pub mod external_links;
 pub mod findings;
-pub mod flow;
+#[cfg(test)]
+#[path = "../../../tests/imports.rs"]
+mod imports;
 pub mod links;
-mod list;
 pub mod live;
-mod map;
 pub mod model;
+pub mod model_builder;
 mod pages;
-pub mod parts;
-pub mod place;
+mod pagination;
 pub mod query;
-pub mod reader;
-pub mod reading;
 pub mod roles;
+pub mod route;
 #[cfg(any(test, feature = "sample"))]
 pub mod sample;
 pub mod site;
+mod state_labels;
 pub mod task_source;
 pub mod text;
 pub mod usage;
-pub mod watch;
-pub mod why;
-mod words;
+pub mod viewer;
 
 pub use model::Model;
 pub use pages::Extras;

@@ -1,40 +1,40 @@
-//! The addresses of pages.
+//! URL builders for the pages.
 
-use crate::model::{JOB, SERVICE, Subject};
+use crate::model::{JOB, SERVICE, Workload};
 use crate::text::encoded;
 
-/// The page of an agent.
+/// Returns the URL of an agent.
 pub fn agent(id: &str) -> String {
     format!("/ui/agents/{}", encoded(id, ""))
 }
 
-/// The page of a framework.
+/// Returns the URL of a framework.
 pub fn framework(id: &str) -> String {
     format!("/ui/frameworks/{}", encoded(id, ""))
 }
 
-/// The page of a task.
+/// Returns the URL of a task.
 pub fn task(framework_id: &str, id: &str) -> String {
     format!("/ui/tasks/{}/{}", encoded(framework_id, ""), encoded(id, ""))
 }
 
-/// The page of a file or a folder in the sandbox of a task.
+/// Returns the URL of a file or directory in a task's sandbox.
 pub fn file(framework_id: &str, id: &str, path: &str) -> String {
     format!("{}/files/{}", task(framework_id, id), encoded(path, "/"))
 }
 
-/// The page of a service.
+/// Returns the URL of a service.
 pub fn service(framework_id: &str, name: &str) -> String {
     format!("/ui/services/{}/{}", encoded(framework_id, ""), encoded(name, ""))
 }
 
-/// The page of a streaming job.
+/// Returns the URL of a streaming job.
 pub fn job(framework_id: &str, name: &str) -> String {
     format!("/ui/streaming/{}/{}", encoded(framework_id, ""), encoded(name, ""))
 }
 
-/// The page that tells of something that a framework runs: its framework's, where it has none of its own.
-pub fn subject(subject: &Subject) -> String {
+/// Returns the URL of a workload, or of its framework if its kind has no page.
+pub fn subject(subject: &Workload) -> String {
     match subject.kind.as_str() {
         SERVICE => service(&subject.framework_id, &subject.name),
         JOB => job(&subject.framework_id, &subject.name),
@@ -42,12 +42,12 @@ pub fn subject(subject: &Subject) -> String {
     }
 }
 
-/// The page of a role, whose name keeps its `/`.
+/// Returns the URL of a role. Slashes in the name are kept.
 pub fn role(name: &str) -> String {
     format!("/ui/roles/{}", encoded(name, "/"))
 }
 
-/// Whether a framework's own page may be linked: other addresses could run scripts.
+/// Returns true for an http or https URL. Other schemes could run scripts, so they are never linked.
 pub fn is_web(address: &str) -> bool {
     let scheme = address.split_once("://").map(|(scheme, _)| scheme.to_ascii_lowercase());
     matches!(scheme.as_deref(), Some("http" | "https")) && !address.contains(char::is_control)

@@ -1,11 +1,11 @@
-//! What an open page is sent: server-sent events with the parts that have changed.
+//! Server-sent events with the changed fragments of a page.
 
 use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 
 use crate::site;
 
-/// An element of a page that is replaced as a whole.
+/// A page fragment that is replaced as a whole.
 #[derive(Debug)]
 pub struct Part {
     id: String,
@@ -13,7 +13,7 @@ pub struct Part {
     hash: u64,
 }
 
-/// The parts of a page in their order.
+/// Splits a page into its fragments.
 pub fn parts(html: &str) -> Vec<Part> {
     let part = |(id, html): (&str, &str)| {
         let mut hasher = DefaultHasher::new();
@@ -27,12 +27,12 @@ pub fn parts(html: &str) -> Vec<Part> {
     site::parts(html).into_iter().map(part).collect()
 }
 
-/// What one reader has of each part.
+/// The hashes of the fragments that one client has.
 #[derive(Debug, Default)]
-pub struct Sent(BTreeMap<String, u64>);
+pub struct SentFragments(BTreeMap<String, u64>);
 
-impl Sent {
-    /// Writes the events after which the reader has these parts.
+impl SentFragments {
+    /// Appends the events that bring the client up to date.
     pub fn update(&mut self, parts: &[Part], out: &mut String) {
         let mut before = "";
         for part in parts {
@@ -51,7 +51,7 @@ impl Sent {
     }
 }
 
-/// Writes an event. Each line of its data has a name of its own.
+/// Appends a server-sent event, with one `data:` field for each line.
 pub fn event(out: &mut String, name: &str, data: &str) {
     out.extend(["event: ", name, "\n"]);
     for line in data.split('\n') {

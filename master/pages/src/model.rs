@@ -1,8 +1,8 @@
-//! What the pages know of a cluster: plain rows, made of the answers of a master at one moment.
+//! The cluster model behind the pages: plain rows, built from the operator API's responses.
 
 mod statuses;
-mod subject;
 mod task_list;
+mod workload;
 
 use std::collections::BTreeMap;
 use std::ops::{Add, AddAssign};
@@ -10,67 +10,67 @@ use std::ops::{Add, AddAssign};
 use proffer_proto::v1::TaskState;
 
 pub use statuses::Statuses;
-pub use subject::{Figure, JOB, Part, SERVICE, Subject};
 pub use task_list::TaskList;
+pub use workload::{Figure, JOB, Part, SERVICE, Workload};
 
-/// Milliseconds since 1970.
+/// Milliseconds since the Unix epoch, or a duration in milliseconds.
 pub type Millis = i64;
 
-/// A cluster as one master knows it.
+/// A snapshot of the cluster, as one master knows it.
 #[derive(Debug, Clone, Default)]
 pub struct Model {
-    /// When it was read.
+    /// The time of the snapshot.
     pub at: Millis,
     /// The cluster's name.
     pub cluster: String,
-    /// Where the leader is reached; none while nobody leads.
+    /// The leader's address, if there is a leader.
     pub leader: Option<String>,
     /// When it was elected.
     pub elected: Option<Millis>,
-    /// The term of the election.
+    /// The raft term.
     pub term: u64,
     /// The group of masters.
     pub masters: Vec<Master>,
     /// The agents.
     pub agents: Vec<Agent>,
-    /// The frameworks that are not removed.
+    /// The frameworks, without removed ones.
     pub frameworks: Vec<Framework>,
-    /// The tasks, also those that have ended and are remembered.
+    /// The tasks, including recently completed ones.
     pub tasks: TaskList,
-    /// The roles by their names, with every role above one that is used.
+    /// The roles by name, including all ancestors of used roles.
     pub roles: BTreeMap<String, Role>,
-    /// The offers that are not answered.
+    /// The outstanding offers.
     pub offers: Vec<Offer>,
-    /// The machines whose maintenance is planned or under way.
+    /// The machines with planned or ongoing maintenance.
     pub machines: Vec<Machine>,
-    /// What frameworks say that they run.
-    pub subjects: Vec<Subject>,
-    /// What happened lately, the latest last.
+    /// The workloads that frameworks have published.
+    pub subjects: Vec<Workload>,
+    /// The recent events, oldest first.
     pub events: Vec<Event>,
-    /// How much of the space for the state of frameworks is used, and how much there is, in bytes.
+    /// The used and total bytes of framework state.
     pub state_bytes: Option<(u64, u64)>,
 }
 
-/// Amounts of the resources that all agents have, in thousandths; memory and disk in MiB. Ports are counted.
+/// Amounts of the standard resources, in thousandths of a CPU, GPU or MiB. Ports are a plain count.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Amounts {
-    /// Processors.
+    /// CPUs.
     pub cpus: u64,
     /// Memory.
     pub mem: u64,
     /// Disk space.
     pub disk: u64,
-    /// Graphics processors.
+    /// GPUs.
     pub gpus: u64,
     /// Ports.
     pub ports: u64,
 }
 
-/// The kinds of resources, as operators name them and as people read them.
+/// The resource names, each with its display name.
 pub const KINDS: [(&str, &str); 4] = [("cpus", "cpus"), ("mem", "memory"), ("disk", "disk"), ("gpus", "gpus")];
 
 impl Amounts {
-    /// The amount of a kind.
+    /// Returns the amount of a resource.
     pub fn get(&self, kind: &str) -> u64 {
         match kind {
             "cpus" => self.cpus,
@@ -82,18 +82,18 @@ impl Amounts {
         }
     }
 
-    /// The largest part that this is of what there is of any kind, in thousandths.
+    /// Returns the dominant share of `of`, in thousandths.
     pub fn largest_share(&self, of: &Self) -> u64 {
         self.largest(of).1
     }
 
-    /// The kind of which this is the largest part, and that part in thousandths.
+    /// Returns the dominant resource and its share, in thousandths.
     pub fn largest(&self, of: &Self) -> (&'static str, u64) {
         let shares = KINDS.map(|(kind, _)| (kind, crate::text::share(self.get(kind), of.get(kind))));
         shares.into_iter().max_by_key(|(_, share)| *share).unwrap_or_default()
     }
 
-    /// What is left without the other.
+    /// Subtracts `other`, saturating at zero.
     #[must_use]
     pub fn without(&self, other: &Self) -> Self {
         Self {
@@ -135,44 +135,44 @@ impl std::iter::Sum for Amounts {
 /// A master of the group.
 #[derive(Debug, Clone, Default)]
 pub struct Master {
-    /// Where it is reached, `host:port`.
+    /// Its `host:port`.
     pub address: String,
-    /// Its part: `voter`, `learner` or `leaving`.
+    /// Its raft role: `voter`, `learner` or `leaving`.
     pub role: &'static str,
-    /// Whether it leads.
+    /// True if it is the leader.
     pub leads: bool,
     /// Its version.
     pub version: String,
-    /// The newest format of the registry that it understands.
+    /// The highest registry level that it supports.
     pub level: u32,
-    /// Whether the leader heard of it lately; only the leader knows.
+    /// True if the leader has heard from it recently. Only the leader knows this.
     pub answers: Option<bool>,
-    /// How many entries of the log it lacks.
+    /// The number of log entries by which it lags.
     pub behind: Option<u64>,
-    /// Since when it does not answer, if it was seen to stop.
+    /// When it became unreachable, if that was observed.
     pub away_since: Option<Millis>,
 }
 
-/// Where an agent stands.
+/// The state of an agent, from worst to best.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum AgentState {
-    /// Unreachable.
-    NoAnswer,
-    /// It does not answer, and is not yet unreachable.
+    /// Marked unreachable.
+    Unreachable,
+    /// Unresponsive, but not yet marked unreachable.
     Disconnected,
     /// It starts no tasks, because its disk is full.
     DiskFull,
-    /// Its tasks are being ended.
+    /// Its tasks are being stopped.
     Draining,
-    /// Not heard of since the election.
-    NotBack,
-    /// Its tasks have ended, and it is not offered.
+    /// Not reregistered since the election.
+    Recovered,
+    /// Its tasks have stopped, and its resources are not offered.
     Drained,
-    /// It is not offered.
+    /// Its resources are not offered.
     Deactivated,
     /// Connected and offered.
     #[default]
-    Works,
+    Active,
 }
 
 /// An agent.
@@ -182,62 +182,62 @@ pub struct Agent {
     pub id: String,
     /// Its host name.
     pub host: String,
-    /// Where it serves, `host:port`; empty while that is not known.
+    /// Its `host:port`; empty if unknown.
     pub address: String,
     /// Its version.
     pub version: String,
-    /// Where it stands.
+    /// Its state.
     pub state: AgentState,
-    /// Since when it does not answer, or is being drained.
+    /// When it became unresponsive, or its drain started.
     pub since: Option<Millis>,
-    /// Whether its disk is full, whatever its state is.
+    /// True if its disk is full, in any state.
     pub disk_full: bool,
-    /// How long its tasks have to end while it is being drained, where the operator said so.
+    /// The drain's maximum grace period, if one was set.
     pub grace: Option<Millis>,
     /// When it registered.
     pub registered: Option<Millis>,
-    /// All that it has.
+    /// Its total resources.
     pub total: Amounts,
-    /// What tasks and executors have of it.
+    /// The resources allocated to tasks and executors.
     pub allocated: Amounts,
-    /// What they use of that.
+    /// The resources actually in use.
     pub used: Amounts,
-    /// What is in offers.
+    /// The resources in outstanding offers.
     pub offered: Amounts,
-    /// What is reserved, by role.
+    /// The reserved resources, by role.
     pub reserved: BTreeMap<String, Amounts>,
-    /// What its operator says of it, in the order of the names.
+    /// Its attributes.
     pub attributes: BTreeMap<String, String>,
-    /// How many tasks run there.
+    /// The number of active tasks.
     pub tasks: u64,
 }
 
 impl Agent {
-    /// Its zone, or nothing.
+    /// Returns its zone, or an empty string.
     pub fn zone(&self) -> &str {
         self.attributes.get("zone").map_or("", String::as_str)
     }
 
-    /// Its rack, or nothing.
+    /// Returns its rack, or an empty string.
     pub fn rack(&self) -> &str {
         self.attributes.get("rack").map_or("", String::as_str)
     }
 }
 
-/// Where a framework stands.
+/// The state of a framework, from worst to best.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum FrameworkState {
-    /// Its scheduler left.
-    Away,
-    /// Its scheduler held offers that others waited for, or reads its events too slowly.
-    HeldBack,
-    /// Not heard of since the election.
-    NotBack,
+    /// Its scheduler is disconnected.
+    Disconnected,
+    /// Its scheduler held contended offers, or reads events too slowly.
+    Throttled,
+    /// Not resubscribed since the election.
+    Recovered,
     /// It is being removed.
-    Ending,
+    Removing,
     /// Its scheduler is connected.
     #[default]
-    Works,
+    Active,
 }
 
 /// A framework.
@@ -249,15 +249,15 @@ pub struct Framework {
     pub name: String,
     /// The Unix user of its tasks.
     pub user: String,
-    /// As whom its scheduler called.
+    /// Its scheduler's principal.
     pub principal: String,
-    /// Where its scheduler runs, as it says.
+    /// Its scheduler's self-reported host.
     pub host: String,
-    /// Its own web page.
+    /// The URL of its own web UI.
     pub page: String,
-    /// Where it stands.
+    /// Its state.
     pub state: FrameworkState,
-    /// Since when.
+    /// When it entered that state.
     pub since: Option<Millis>,
     /// How long its tasks outlive its scheduler.
     pub failover_timeout: Millis,
@@ -265,82 +265,82 @@ pub struct Framework {
     pub registered: Option<Millis>,
     /// Its roles.
     pub roles: Vec<String>,
-    /// Whether it is a shared scheduler, which runs the workloads of many principals.
+    /// True if it is a shared scheduler, which runs the workloads of many principals.
     pub is_shared: bool,
-    /// What it declares to understand.
+    /// Its capabilities.
     pub capabilities: Vec<String>,
-    /// What its tasks and executors have.
+    /// The resources allocated to its tasks and executors.
     pub allocated: Amounts,
     /// How many offers it holds.
     pub offers: u64,
-    /// How many of its tasks run.
+    /// The number of active tasks.
     pub tasks: u64,
 }
 
-/// A state of a task, and what was said about it.
+/// A task status update.
 #[derive(Debug, Clone, Default)]
 pub struct Status {
     /// The state.
     pub state: TaskState,
-    /// When.
+    /// The timestamp.
     pub at: Option<Millis>,
-    /// Who says so: `master`, `agent` or `executor`.
+    /// The source: `master`, `agent` or `executor`.
     pub source: &'static str,
-    /// The reason, as the API names it without its first word.
+    /// The API's reason, without the prefix `REASON_`.
     pub reason: &'static str,
-    /// In words.
+    /// The message.
     pub message: String,
-    /// How the program ended, as waitpid(2) tells it.
+    /// The exit status, as from waitpid(2).
     pub exit: Option<i32>,
-    /// Whether its health check succeeded.
+    /// The result of its health check.
     pub healthy: Option<bool>,
 }
 
 /// A task.
 #[derive(Debug, Clone, Default)]
 pub struct Task {
-    /// Its id, which is its framework's alone.
+    /// Its id, unique within its framework.
     pub id: String,
     /// Its name.
     pub name: String,
-    /// Its framework's place in [`Model::frameworks`].
+    /// Its framework's index in [`Model::frameworks`].
     pub framework: Option<usize>,
     /// Its framework's id.
     pub framework_id: String,
-    /// Its agent's place in [`Model::agents`].
+    /// Its agent's index in [`Model::agents`].
     pub agent: Option<usize>,
     /// Its agent's id.
     pub agent_id: String,
-    /// The role whose resources it has.
+    /// The role that its resources are allocated to.
     pub role: String,
     /// Its state.
     pub state: TaskState,
-    /// What it has.
+    /// Its resources.
     pub resources: Amounts,
-    /// The numbers of its ports.
+    /// Its port numbers.
     pub ports: Vec<u64>,
-    /// Its executor's id, where it has one of its own framework.
+    /// Its executor's id, if it has a custom executor.
     pub executor: Option<String>,
-    /// Whether its sandbox is in that of its pod.
+    /// True if its sandbox is nested in a pod's.
     pub in_pod: bool,
-    /// What it was told.
+    /// Its status history.
     pub statuses: Statuses,
     /// Its labels.
     pub labels: Vec<(String, String)>,
 }
 
 impl Task {
-    /// When it was first heard of.
+    /// Returns the time of its first status.
     pub fn began(&self) -> Option<Millis> {
         self.statuses.iter().find_map(|status| status.at)
     }
 
-    /// When its last state began.
+    /// Returns the time of its latest status.
     pub fn changed(&self) -> Option<Millis> {
         self.statuses.changed()
     }
 
-    /// The path of its sandbox, under which its agent shows files.
+    /// Returns the virtual path of its sandbox in the agent's file API.
     pub fn sandbox(&self) -> String {
         let executor = self.executor.as_ref().unwrap_or(&self.id);
         let within = match self.in_pod {
@@ -354,7 +354,7 @@ impl Task {
     }
 }
 
-/// Whether a task ended by a fault.
+/// Returns true for the terminal states that indicate a failure.
 pub(crate) fn is_failed(state: TaskState) -> bool {
     matches!(
         state,
@@ -362,125 +362,128 @@ pub(crate) fn is_failed(state: TaskState) -> bool {
     )
 }
 
-/// A role. What roles below it have counts, too.
+/// A role. Its amounts include its child roles.
 #[derive(Debug, Clone, Default)]
 pub struct Role {
-    /// Its weight among the roles beside it, in thousandths.
+    /// Its weight among its siblings, in thousandths.
     pub weight: u64,
-    /// The ids of the frameworks that have the role itself.
+    /// The ids of the frameworks that are subscribed to exactly this role.
     pub frameworks: Vec<String>,
-    /// What tasks and executors have.
+    /// The resources allocated to tasks and executors.
     pub allocated: Amounts,
-    /// What they use of that.
+    /// The resources actually in use.
     pub in_use: Amounts,
-    /// What is in offers.
+    /// The resources in outstanding offers.
     pub offered: Amounts,
-    /// How many tasks run.
+    /// The number of active tasks.
     pub tasks: u64,
-    /// Its part of the cluster if all roles took what their weights allow, in thousandths.
-    /// `None` if the role is not in use, or the reader does not see all roles.
+    /// Its weighted fair share of the cluster, in thousandths. `None` if the role is unused, or the viewer cannot see
+    /// all roles.
     pub fair: Option<u64>,
-    /// What its quota guarantees, by the names of resources, in thousandths.
+    /// Its quota guarantees by resource name, in thousandths.
     pub guarantees: BTreeMap<String, u64>,
-    /// What its quota limits it to.
+    /// Its quota limits.
     pub limits: BTreeMap<String, u64>,
-    /// What of the quota is used.
+    /// The amounts counted against its quota.
     pub used: BTreeMap<String, u64>,
     /// How many of its frameworks want offers and have none.
     pub waiting: u64,
-    /// Since when some do, if they were seen to begin.
+    /// When they started waiting, if that was observed.
     pub waiting_since: Option<Millis>,
 }
 
-/// An offer that is not answered.
+/// An outstanding offer.
 #[derive(Debug, Clone, Default)]
 pub struct Offer {
     /// Its id.
     pub id: String,
-    /// Its framework's place in [`Model::frameworks`].
+    /// Its framework's index in [`Model::frameworks`].
     pub framework: usize,
     /// Its agent's id.
     pub agent_id: String,
     /// Its agent's host name.
     pub host: String,
-    /// The role that it is made to.
+    /// The role that it is allocated to.
     pub role: String,
-    /// What is offered.
+    /// The offered resources.
     pub resources: Amounts,
-    /// When it is taken back at the latest.
+    /// When it is rescinded at the latest.
     pub until: Option<Millis>,
 }
 
-/// A machine whose maintenance is planned or under way.
+/// A machine with planned or ongoing maintenance.
 #[derive(Debug, Clone, Default)]
 pub struct Machine {
     /// Its host name, or else its address.
     pub name: String,
-    /// When it goes down.
+    /// The start of the maintenance window.
     pub from: Option<Millis>,
-    /// How long that is meant to last.
+    /// The window's duration.
     pub lasts: Option<Millis>,
-    /// Whether it is down.
+    /// True if it is down.
     pub down: bool,
     /// How many tasks and executors run there.
     pub running: u64,
-    /// The names of frameworks that will leave.
+    /// The frameworks that accepted the inverse offer.
     pub accepted: Vec<String>,
-    /// The names of those that will not.
+    /// The frameworks that declined it.
     pub declined: Vec<String>,
 }
 
-/// Something that happened.
+/// A cluster event.
 #[derive(Debug, Clone, Default)]
 pub struct Event {
-    /// Its number among all events.
+    /// Its sequence number.
     pub number: u64,
-    /// When.
+    /// The timestamp.
     pub at: Millis,
-    /// What, such as `agent-unreachable`.
+    /// The kind, such as `agent-unreachable`.
     pub kind: String,
-    /// To whom.
+    /// The name of the affected object.
     pub subject: String,
-    /// More about it.
+    /// The details.
     pub message: String,
     /// The agent, if it is about one.
     pub agent_id: Option<String>,
     /// The framework, if it is about one or was reported by one.
     pub framework_id: Option<String>,
-    /// Its name.
+    /// That framework's name.
     pub framework: Option<String>,
 }
 
 impl Model {
-    /// What the agents have that are not given up.
+    /// Returns the total resources of all agents that are not unreachable.
     pub fn capacity(&self) -> Amounts {
-        let there = self.agents.iter().filter(|agent| agent.state != AgentState::NoAnswer);
+        let there = self
+            .agents
+            .iter()
+            .filter(|agent| agent.state != AgentState::Unreachable);
         there.map(|agent| agent.total).sum()
     }
 
-    /// How many agents stand there.
-    pub fn agents_that(&self, state: AgentState) -> u64 {
+    /// Counts the agents in a state.
+    pub fn count_agents(&self, state: AgentState) -> u64 {
         self.agents.iter().filter(|agent| agent.state == state).count() as u64
     }
 
-    /// How many agents do not answer, however briefly.
+    /// Counts the unresponsive agents, however briefly they have been so.
     pub fn silent_agents(&self) -> u64 {
-        let states = [AgentState::NoAnswer, AgentState::Disconnected, AgentState::NotBack];
-        states.map(|state| self.agents_that(state)).iter().sum()
+        let states = [AgentState::Unreachable, AgentState::Disconnected, AgentState::Recovered];
+        states.map(|state| self.count_agents(state)).iter().sum()
     }
 
-    /// The number of tasks that run.
+    /// Counts the running tasks.
     pub fn running(&self) -> u64 {
         self.tasks.running()
     }
 
-    /// The task with that id.
+    /// Finds a task.
     pub fn task(&self, framework_id: &str, id: &str) -> Option<&Task> {
         let mut tasks = self.tasks.iter();
         tasks.find(|task| task.id == id && task.framework_id == framework_id)
     }
 
-    /// The framework with that id.
+    /// Finds a framework.
     pub fn framework(&self, id: &str) -> Option<&Framework> {
         self.frameworks.iter().find(|framework| framework.id == id)
     }

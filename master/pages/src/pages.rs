@@ -1,137 +1,137 @@
-//! What each page says: its answer first, then its parts.
+//! Page dispatch and shared helpers. Each page has a heading, followed by sections.
 
 mod agents;
-mod ask;
+mod confirm;
 mod events;
 mod files;
-mod find;
 mod frameworks;
-mod machines;
+mod maintenance;
 mod masters;
 mod offers;
 mod overview;
 mod roles;
+mod search;
 mod services;
 mod streaming;
-mod subjects;
 mod tasks;
+mod workloads;
 
 use proffer_proto::v1::FileInfo;
 use proffer_proto::v1::master::response::Explain;
 use serde_json::Value;
 
-use crate::deeds::Deed;
+use crate::actions::Action;
+use crate::components::{Cell, Choice, Heading, Link, Log, Section, Table};
 use crate::findings::Findings;
 use crate::model::{Amounts, Millis, Model};
-use crate::parts::{Answer, Cell, Choice, Link, Log, Section, Table};
-use crate::place::Place;
 use crate::query::Query;
-use crate::reader::Reader;
+use crate::route::PageRoute;
 use crate::text::{count, name, plain};
 use crate::usage::Usage;
+use crate::viewer::Viewer;
 
-/// What some pages need beside the model.
+/// Data that some pages need besides the model. Each error explains why the data is unavailable.
 #[derive(Debug, Clone, Default)]
 pub struct Extras {
-    /// Why a framework or a role is not offered more; an error says why nobody knows.
+    /// Why a framework or role gets no more offers.
     pub why: Option<Result<Explain, String>>,
-    /// The files of a folder in a sandbox.
+    /// A directory listing of a sandbox.
     pub files: Option<Result<Vec<FileInfo>, String>>,
-    /// A file, or the end of what a task wrote.
+    /// The tail of a file or of a task's output.
     pub log: Option<Result<Log, String>>,
-    /// What the scheduler of a service says of its versions.
+    /// A service's version history.
     pub versions: Option<Result<Value, String>>,
-    /// What an agent says of the last half hour.
+    /// An agent's resource usage over the last 30 minutes.
     pub usage: Option<Result<Usage, String>>,
-    /// What would follow from a change; an error says why nobody knows.
+    /// The result of a dry run.
     pub follows: Option<Result<Vec<String>, String>>,
-    /// Why a change was refused.
+    /// The reason why an action was rejected.
     pub refusal: String,
 }
 
-/// What pages are made of.
+/// The inputs of a page.
 pub(crate) struct View<'a> {
     pub(crate) model: &'a Model,
     pub(crate) now: Millis,
     pub(crate) query: &'a Query,
-    pub(crate) reader: &'a Reader,
+    pub(crate) reader: &'a Viewer,
     pub(crate) findings: &'a Findings,
     pub(crate) extras: &'a Extras,
-    /// What nobody has.
+    /// The resources that are neither allocated nor offered.
     pub(crate) free: Amounts,
 }
 
 impl View<'_> {
-    fn may(&self, deed: &Deed) -> bool {
-        self.reader.may_change(self.model, deed).is_ok()
+    fn may(&self, action: &Action) -> bool {
+        self.reader.may_change(self.model, action).is_ok()
     }
 
-    /// The button for a change, if the reader may make it.
-    fn button(&self, text: &str, deed: &Deed) -> Option<Link> {
-        self.may(deed).then(|| Link::new(text, deed.page()))
+    /// Returns the button for an action, if the viewer may perform it.
+    fn button(&self, text: &str, action: &Action) -> Option<Link> {
+        self.may(action).then(|| Link::new(text, action.page()))
     }
 }
 
-/// A page without its frame.
+/// The content of a page, without the layout.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Shown {
+pub(crate) struct PageContent {
     pub(crate) is_missing: bool,
     pub(crate) is_forbidden: bool,
-    pub(crate) answer: Answer,
+    pub(crate) answer: Heading,
     pub(crate) sections: Vec<Section>,
 }
 
-/// A page, or the address where it is.
-pub(crate) enum Found {
-    Page(Shown),
-    Elsewhere(String),
+/// A page, or a redirect.
+pub(crate) enum PageResult {
+    Page(PageContent),
+    Redirect(String),
 }
 
-impl From<Shown> for Found {
-    fn from(shown: Shown) -> Self {
+impl From<PageContent> for PageResult {
+    fn from(shown: PageContent) -> Self {
         Self::Page(shown)
     }
 }
 
-/// Shows a place.
-pub(crate) fn show(view: &View<'_>, place: &Place) -> Found {
+/// Builds the page for a route.
+pub(crate) fn show(view: &View<'_>, place: &PageRoute) -> PageResult {
     match place {
-        Place::Overview => overview::show(view).into(),
-        Place::Agents => agents::list(view).into(),
-        Place::Agent(id) => agents::one(view, id),
-        Place::Tasks => tasks::list(view).into(),
-        Place::Task { framework, id } => tasks::one(view, framework, id),
-        Place::File { framework, id, path } => files::show(view, framework, id, path).into(),
-        Place::Frameworks => frameworks::list(view).into(),
-        Place::Framework(id) => frameworks::one(view, id),
-        Place::Services => services::list(view).into(),
-        Place::Service { framework, name } => services::one(view, framework, name),
-        Place::Streaming => streaming::list(view).into(),
-        Place::Job { framework, name } => streaming::one(view, framework, name),
-        Place::Roles => roles::list(view).into(),
-        Place::Role(name) => roles::one(view, name).into(),
-        Place::Offers => offers::list(view).into(),
-        Place::Masters => masters::show(view).into(),
-        Place::Maintenance => machines::list(view).into(),
-        Place::Events => events::list(view).into(),
-        Place::Find => find::show(view),
-        Place::Keys => find::keys().into(),
-        Place::Ask(verb) => ask::show(view, verb).into(),
-        Place::Nowhere => missing("There is no such page", Vec::new()).into(),
+        PageRoute::Overview => overview::show(view).into(),
+        PageRoute::Agents => agents::list(view).into(),
+        PageRoute::Agent(id) => agents::one(view, id),
+        PageRoute::Tasks => tasks::list(view).into(),
+        PageRoute::Task { framework, id } => tasks::one(view, framework, id),
+        PageRoute::File { framework, id, path } => files::show(view, framework, id, path).into(),
+        PageRoute::Frameworks => frameworks::list(view).into(),
+        PageRoute::Framework(id) => frameworks::one(view, id),
+        PageRoute::Services => services::list(view).into(),
+        PageRoute::Service { framework, name } => services::one(view, framework, name),
+        PageRoute::Streaming => streaming::list(view).into(),
+        PageRoute::Job { framework, name } => streaming::one(view, framework, name),
+        PageRoute::Roles => roles::list(view).into(),
+        PageRoute::Role(name) => roles::one(view, name).into(),
+        PageRoute::Offers => offers::list(view).into(),
+        PageRoute::Masters => masters::show(view).into(),
+        PageRoute::Maintenance => maintenance::list(view).into(),
+        PageRoute::Events => events::list(view).into(),
+        PageRoute::Find => search::show(view),
+        PageRoute::Keys => search::keys().into(),
+        PageRoute::Confirm(verb) => confirm::show(view, verb).into(),
+        PageRoute::NotFound => missing("Page not found", Vec::new()).into(),
     }
 }
 
-/// The page for something that is not there, with what is alike.
-pub(crate) fn missing(title: impl Into<String>, alike: Vec<Section>) -> Shown {
-    let answer = Answer {
+/// Builds a not-found page, with similar objects if there are any.
+pub(crate) fn missing(title: impl Into<String>, alike: Vec<Section>) -> PageContent {
+    let answer = Heading {
         title: title.into(),
         line: match alike.is_empty() {
-            true => "It may have ended and be forgotten, or the address is not whole.".to_owned(),
-            false => "These are alike:".to_owned(),
+            true => "It may have been removed, or the URL is incomplete.".to_owned(),
+            false => "Similar names:".to_owned(),
         },
-        ..Answer::default()
+        ..Heading::default()
     };
-    Shown {
+    PageContent {
         is_missing: true,
         answer,
         is_forbidden: false,
@@ -139,21 +139,21 @@ pub(crate) fn missing(title: impl Into<String>, alike: Vec<Section>) -> Shown {
     }
 }
 
-/// The page for a reader who lacks a permission.
-fn forbidden(why: &str) -> Shown {
-    let answer = Answer {
+/// Builds the page for a missing permission.
+fn forbidden(why: &str) -> PageContent {
+    let answer = Heading {
         title: "Permission denied".to_owned(),
         line: plain(why),
-        ..Answer::default()
+        ..Heading::default()
     };
-    Shown {
+    PageContent {
         is_forbidden: true,
         answer,
-        ..Shown::default()
+        ..PageContent::default()
     }
 }
 
-/// The one thing that an id or the beginning of one names; all that it could name otherwise.
+/// Finds an object by its id or a unique prefix. Otherwise returns all candidates.
 fn find<'a, T>(
     things: impl Iterator<Item = &'a T> + Clone,
     text: &str,
@@ -171,7 +171,7 @@ fn find<'a, T>(
     }
 }
 
-/// Kinds of rows, each with its number; those of which there are none are left out.
+/// Builds the filter chips, each with its count. Empty filters are omitted.
 fn choices(query: &Query, parameter: &str, all: u64, kinds: &[(&str, &str, u64)]) -> Vec<Choice> {
     let asked = query.get(parameter);
     let every = Choice {
@@ -193,8 +193,8 @@ fn choices(query: &Query, parameter: &str, all: u64, kinds: &[(&str, &str, u64)]
     if choices.len() == 1 { Vec::new() } else { choices }
 }
 
-/// A filter that came with a link and has no choice of its own: one click takes it off.
-fn taken_off(query: &Query, parameter: &str, text: &str) -> Option<Choice> {
+/// Builds a chip that removes a filter which came from a link.
+fn removable_filter(query: &Query, parameter: &str, text: &str) -> Option<Choice> {
     let value = query.get(parameter)?;
     Some(Choice {
         text: format!("{text} {} ✕", name(value)),
@@ -204,13 +204,13 @@ fn taken_off(query: &Query, parameter: &str, text: &str) -> Option<Choice> {
     })
 }
 
-/// Says what a table without rows would have, and how to get there.
-fn or_else(mut table: Table, all: u64, things: &str, nothing: &str, query: &Query) -> Table {
+/// Sets the placeholder text of an empty table.
+fn with_empty_text(mut table: Table, all: u64, things: &str, nothing: &str, query: &Query) -> Table {
     if table.rows.is_empty() {
         table.empty = match all {
             0 => vec![Cell::Quiet(nothing.to_owned())],
             all => vec![
-                Cell::Quiet(format!("None of {} {things} is like that.", count(all))),
+                Cell::Quiet(format!("None of {} {things} matches.", count(all))),
                 Cell::Link(Link::new("Show all", query.path())),
             ],
         };
@@ -218,7 +218,7 @@ fn or_else(mut table: Table, all: u64, things: &str, nothing: &str, query: &Quer
     table
 }
 
-/// Whether one of these texts has what is looked for, however it is written.
+/// Returns true if any text contains `wanted`, ignoring case.
 fn has(texts: &[&str], wanted: &str) -> bool {
     let wanted = wanted.to_lowercase();
     texts.iter().any(|text| text.to_lowercase().contains(&wanted))

@@ -1,11 +1,11 @@
-//! The part of an address behind `?`: filters, sort orders and places in lists.
+//! Query strings: filters, sort orders and pagination cursors.
 
 use crate::text::{decoded, encoded};
 
-/// Where a list goes on; another filter or order begins it anew.
+/// The pagination parameters, which a change of filter or order resets.
 const PLACE: [&str; 3] = ["after", "before", "id"];
 
-/// An address with its parameters.
+/// A path with its query parameters.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Query {
     path: String,
@@ -13,7 +13,7 @@ pub struct Query {
 }
 
 impl Query {
-    /// The parameters of a page, as they are written behind its path. Forms are read the same way.
+    /// Parses a query string or a form body.
     pub fn read(path: &str, query: &str) -> Self {
         let pairs = query.split('&').filter(|pair| !pair.is_empty());
         let pairs = pairs.map(|pair| {
@@ -27,18 +27,18 @@ impl Query {
         }
     }
 
-    /// The value of a parameter, if it has one.
+    /// Returns a parameter's value, unless it is missing or empty.
     pub fn get(&self, name: &str) -> Option<&str> {
         let found = self.pairs.iter().find(|(known, _)| known == name);
         found.map(|(_, value)| value.as_str()).filter(|value| !value.is_empty())
     }
 
-    /// Whether a parameter is there, also an empty one.
+    /// Returns true if a parameter is present, even if it is empty.
     pub fn has(&self, name: &str) -> bool {
         self.pairs.iter().any(|(known, _)| known == name)
     }
 
-    /// Every value of a parameter.
+    /// Returns all values of a parameter.
     pub fn all<'a>(&'a self, name: &'a str) -> impl Iterator<Item = &'a str> {
         self.pairs
             .iter()
@@ -46,7 +46,7 @@ impl Query {
             .map(|(_, value)| value.as_str())
     }
 
-    /// The address with other values; one that is empty is left out.
+    /// Returns the URL with some parameters changed. Empty values are omitted.
     pub fn with(&self, changes: &[(&str, &str)]) -> String {
         let is_kept = |name: &str| !PLACE.contains(&name) && changes.iter().all(|(changed, _)| *changed != name);
         let kept = self
@@ -64,14 +64,14 @@ impl Query {
         }
     }
 
-    /// The parameters that a form has to keep which sets one of them.
+    /// Returns the parameters that a form must preserve when it sets `set`.
     pub fn kept_beside(&self, set: &str) -> Vec<(String, String)> {
         let is_kept =
             |(name, value): &&(String, String)| name != set && !PLACE.contains(&name.as_str()) && !value.is_empty();
         self.pairs.iter().filter(is_kept).cloned().collect()
     }
 
-    /// The path alone.
+    /// Returns the path.
     pub fn path(&self) -> &str {
         &self.path
     }

@@ -1,4 +1,4 @@
-//! The tree of roles: what each has with the roles below it, its fair part, and what it waits for.
+//! The role hierarchy: totals with child roles, fair shares, and the reasons why a role waits.
 
 use std::collections::BTreeMap;
 use std::ops::Bound::{Included, Unbounded};
@@ -8,17 +8,17 @@ use crate::model::{Amounts, KINDS, Model, Role};
 /// The whole cluster, in thousandths.
 const ALL: u64 = 1000;
 
-/// The role above this one.
+/// Returns a role's parent.
 pub fn parent(name: &str) -> Option<&str> {
     name.rsplit_once('/').map(|(parent, _)| parent)
 }
 
-/// How far below the top a role is.
+/// Returns a role's depth; 0 at the top level.
 pub fn depth(name: &str) -> usize {
     name.matches('/').count()
 }
 
-/// Adds the roles above those that are there, and counts for each what those below it have.
+/// Adds missing ancestors, sums child roles into them, and computes fair shares.
 pub(crate) fn complete(roles: &mut BTreeMap<String, Role>) {
     let own: Vec<(String, Role)> = roles.iter().map(|(name, role)| (name.clone(), role.clone())).collect();
     for (name, role) in &own {
@@ -38,7 +38,7 @@ pub(crate) fn complete(roles: &mut BTreeMap<String, Role>) {
     share(roles);
 }
 
-/// Gives each role that is used its part of what the role above it has, by its weight.
+/// Divides each role's fair share among its active children, by weight.
 fn share(roles: &mut BTreeMap<String, Role>) {
     let is_used = |name: &str, roles: &BTreeMap<String, Role>| {
         let below = format!("{name}/");
@@ -50,7 +50,7 @@ fn share(roles: &mut BTreeMap<String, Role>) {
     for name in &used {
         *sums.entry(parent(name).map(str::to_owned)).or_default() += roles[name].weight.max(1);
     }
-    // A role comes after the one above it.
+    // Parents sort before their children.
     for name in &used {
         let above = parent(name).map(str::to_owned);
         let whole = above
@@ -63,7 +63,7 @@ fn share(roles: &mut BTreeMap<String, Role>) {
     }
 }
 
-/// The role itself and those below it, with their names.
+/// Returns a role and its descendants.
 pub fn tree<'a>(model: &'a Model, name: &'a str) -> impl Iterator<Item = (&'a str, &'a Role)> {
     let is_in = move |other: &str| {
         other
@@ -78,31 +78,32 @@ pub fn tree<'a>(model: &'a Model, name: &'a str) -> impl Iterator<Item = (&'a st
         .map(|(other, role)| (other.as_str(), role))
 }
 
-/// What a role or one below it waits for.
-pub fn wants_below(model: &Model, free: &Amounts, name: &str) -> Wants {
+/// Returns what a role or one of its descendants is waiting for.
+pub fn wants_below(model: &Model, free: &Amounts, name: &str) -> WaitReason {
     let mut all = tree(model, name).map(|(name, _)| wants(model, free, name));
-    all.find(|wants| *wants != Wants::Nothing).unwrap_or(Wants::Nothing)
+    all.find(|wants| *wants != WaitReason::Nothing)
+        .unwrap_or(WaitReason::Nothing)
 }
 
-/// What a role waits for.
+/// What a role is waiting for.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Wants {
-    /// It has what it wants.
+pub enum WaitReason {
+    /// It is not waiting.
     Nothing,
-    /// Its own limit for this resource leaves no more.
+    /// It has reached its limit for this resource.
     Limit(String),
     /// All of this resource is in use.
     InUse(&'static str),
-    /// Something else, which EXPLAIN tells.
+    /// Another reason, which EXPLAIN reports.
     More,
 }
 
-/// Tells what a role waits for.
-pub fn wants(model: &Model, free: &Amounts, name: &str) -> Wants {
+/// Returns what a role is waiting for.
+pub fn wants(model: &Model, free: &Amounts, name: &str) -> WaitReason {
     if model.roles.get(name).is_none_or(|role| role.waiting == 0) {
-        return Wants::Nothing;
+        return WaitReason::Nothing;
     }
-    // The limit of a role above it counts as well.
+    // The limits of its ancestors also apply.
     let mut at = Some(name);
     while let Some(limited) = at {
         if let Some(known) = model.roles.get(limited) {
@@ -112,7 +113,7 @@ pub fn wants(model: &Model, free: &Amounts, name: &str) -> Wants {
                 .iter()
                 .find(|(resource, limit)| used(resource) * 20 >= **limit * 19)
             {
-                return Wants::Limit(resource.clone());
+                return WaitReason::Limit(resource.clone());
             }
         }
         at = parent(limited);
@@ -123,19 +124,19 @@ pub fn wants(model: &Model, free: &Amounts, name: &str) -> Wants {
     KINDS
         .iter()
         .find(taken)
-        .map_or(Wants::More, |(_, words)| Wants::InUse(words))
+        .map_or(WaitReason::More, |(_, words)| WaitReason::InUse(words))
 }
 
-/// What no task has and no offer holds, on agents that are offered.
+/// Returns the resources of active agents that are neither allocated nor offered.
 pub fn free(model: &Model) -> Amounts {
-    use crate::model::AgentState::Works;
-    let offered = model.agents.iter().filter(|agent| agent.state == Works);
+    use crate::model::AgentState::Active;
+    let offered = model.agents.iter().filter(|agent| agent.state == Active);
     offered
         .map(|agent| agent.total.without(&agent.allocated).without(&agent.offered))
         .sum()
 }
 
-/// The name of a resource as people read it.
+/// Returns the display name of a resource.
 pub fn words(resource: &str) -> &str {
     KINDS
         .iter()
@@ -207,10 +208,10 @@ mod tests {
             ..Model::default()
         };
         let free = free(&model);
-        assert_eq!(wants(&model, &free, "a/b"), Wants::Limit("cpus".into()));
-        assert_eq!(wants(&model, &free, "c"), Wants::InUse("gpus"));
+        assert_eq!(wants(&model, &free, "a/b"), WaitReason::Limit("cpus".into()));
+        assert_eq!(wants(&model, &free, "c"), WaitReason::InUse("gpus"));
         model.agents[0].allocated.gpus = 0;
-        assert_eq!(wants(&model, &super::free(&model), "c"), Wants::More);
-        assert_eq!(wants(&model, &free, "d"), Wants::Nothing);
+        assert_eq!(wants(&model, &super::free(&model), "c"), WaitReason::More);
+        assert_eq!(wants(&model, &free, "d"), WaitReason::Nothing);
     }
 }

@@ -1,4 +1,4 @@
-//! A made-up cluster for tests: always the same, as large as one likes, with a bit of everything that can be the matter.
+//! A deterministic sample cluster of any size, for tests.
 
 mod variants;
 
@@ -9,26 +9,26 @@ use proffer_proto::v1::{FileInfo, TaskState};
 use serde_json::json;
 pub use variants::{full, named, with_every_finding};
 
+use crate::components::Log;
 use crate::model::{
     Agent, AgentState, Amounts, Event, Figure, Framework, FrameworkState, JOB, Machine, Master, Millis, Model, Offer,
-    Part, Role, SERVICE, Status, Subject, Task,
+    Part, Role, SERVICE, Status, Task, Workload,
 };
 use crate::pages::Extras;
-use crate::parts::Log;
-use crate::place::Place;
 use crate::query::Query;
 use crate::roles;
-use crate::usage::{Container, InUse, Usage, Waited};
+use crate::route::PageRoute;
+use crate::usage::{Container, PressureSample, Usage, UsageSample};
 
-/// The time of the cluster: 2026-03-01 14:26:08 UTC.
+/// The sample's current time: 2026-03-01 14:26:08 UTC.
 pub const NOW: Millis = 1_772_375_168_000;
 
 const MINUTE: Millis = 60_000;
 
-/// Numbers that look like chance (xorshift).
-struct Chance(u64);
+/// A xorshift random number generator.
+struct Random(u64);
 
-impl Chance {
+impl Random {
     fn below(&mut self, end: u64) -> u64 {
         self.0 ^= self.0 << 13;
         self.0 ^= self.0 >> 7;
@@ -37,11 +37,11 @@ impl Chance {
     }
 }
 
-/// A cluster of so many agents and tasks, in which all is well.
+/// Returns a healthy cluster of the given size.
 pub fn healthy(agents: usize, tasks: usize) -> Model {
-    let mut chance = Chance(0x9e37_79b9_7f4a_7c15);
+    let mut random = Random(0x9e37_79b9_7f4a_7c15);
     let racks = (agents / 40).max(6);
-    let agents: Vec<Agent> = (0..agents).map(|index| agent(index, racks, &mut chance)).collect();
+    let agents: Vec<Agent> = (0..agents).map(|index| agent(index, racks, &mut random)).collect();
     let names = [
         ("services", "shop"),
         ("etl", "ads/etl"),
@@ -66,7 +66,7 @@ pub fn healthy(agents: usize, tasks: usize) -> Model {
         ..Model::default()
     };
     for index in 0..tasks {
-        let task = task(&model, index, &mut chance);
+        let task = task(&model, index, &mut random);
         if !task.state.is_terminal() {
             let (agent, framework) = (task.agent.unwrap_or_default(), task.framework.unwrap_or_default());
             model.agents[agent].tasks += 1;
@@ -96,8 +96,8 @@ pub fn healthy(agents: usize, tasks: usize) -> Model {
     model
 }
 
-/// Two services and a job.
-fn subjects(model: &Model) -> Vec<Subject> {
+/// Returns two services and a job.
+fn subjects(model: &Model) -> Vec<Workload> {
     let framework = &model.frameworks[0];
     let figure = |(name, value, unit): (&str, f64, &str)| Figure {
         name: name.to_owned(),
@@ -114,7 +114,7 @@ fn subjects(model: &Model) -> Vec<Subject> {
         text: String::new(),
     };
     let parts: Vec<Part> = tasks.take(4).enumerate().map(part).collect();
-    let subject = |kind: &str, name: &str, text: &str| Subject {
+    let subject = |kind: &str, name: &str, text: &str| Workload {
         kind: kind.to_owned(),
         name: name.to_owned(),
         framework_id: framework.id.clone(),
@@ -126,7 +126,7 @@ fn subjects(model: &Model) -> Vec<Subject> {
         since: Some(NOW - 90 * MINUTE),
         parts: parts.clone(),
         path: format!("/v1/{kind}s/{name}"),
-        ..Subject::default()
+        ..Workload::default()
     };
     let ready = [
         ("ready", 4.0, ""),
@@ -156,7 +156,7 @@ fn subjects(model: &Model) -> Vec<Subject> {
         ("snapshot-age", 1.0, "s"),
         ("snapshot-took", 340.0, "ms"),
     ];
-    // It began to fall back ten minutes ago.
+    // Its lag started to grow ten minutes ago.
     let points = |value: fn(i64) -> i64| (0..60).map(value).collect::<Vec<i64>>();
     let history = json!({
         "at_s": points(|point| NOW / 1000 - 30 * (59 - point)),
@@ -165,16 +165,16 @@ fn subjects(model: &Model) -> Vec<Subject> {
         "took_ms": points(|point| 300 + point % 5 * 40),
     });
     vec![
-        Subject {
+        Workload {
             figures: ready.map(figure).into(),
             details: json!({"rolls": false}),
             ..subject(SERVICE, "checkout", "checkout has 4 of 4 instances.")
         },
-        Subject {
+        Workload {
             figures: ready.map(figure).into(),
             ..subject(SERVICE, "search", "search has 4 of 4 instances.")
         },
-        Subject {
+        Workload {
             figures: job.map(figure).into(),
             details: json!({"steps": steps, "history": history, "attempt": 8, "savepoints": [{"epoch": 812, "at_ms": NOW - MINUTE}]}),
             ..subject(JOB, "clicks", "clicks keeps up.")
@@ -182,7 +182,7 @@ fn subjects(model: &Model) -> Vec<Subject> {
     ]
 }
 
-/// What agents and schedulers say when the page at this address is asked for.
+/// Returns the agent and scheduler data for the page at `address`.
 pub fn extras(model: &Model, address: &str) -> Extras {
     let (path, query) = address.split_once('?').unwrap_or((address, ""));
     let mut extras = Extras::default();
@@ -191,21 +191,21 @@ pub fn extras(model: &Model, address: &str) -> Extras {
         size: Some(4096),
         ..FileInfo::default()
     };
-    let points = |held: &Amounts| -> Vec<InUse> {
+    let points = |held: &Amounts| -> Vec<UsageSample> {
         let wave = |point: i64| 5 + point % 11;
-        let point = |point: i64| InUse {
+        let point = |point: i64| UsageSample {
             at_ms: NOW - 30_000 * (59 - point),
             cpus: held.cpus as f64 / 1000.0 * wave(point) as f64 / 20.0,
             mem_bytes: ((held.mem / 1000) << 20) / 60 * (20 + point).cast_unsigned().min(60),
         };
         (0..60).map(point).collect()
     };
-    match Place::of(path) {
-        Place::Agent(id) => {
+    match PageRoute::of(path) {
+        PageRoute::Agent(id) => {
             let Some(agent) = model.agents.iter().find(|agent| agent.id == id) else {
                 return extras;
             };
-            let wait = |point: &InUse| Waited {
+            let wait = |point: &UsageSample| PressureSample {
                 at_ms: point.at_ms,
                 cpu: point.cpus % 7.0,
                 memory: 0.0,
@@ -224,7 +224,7 @@ pub fn extras(model: &Model, address: &str) -> Extras {
                 containers: containers.collect(),
             }));
         }
-        Place::Task { framework, id } => {
+        PageRoute::Task { framework, id } => {
             let Some(task) = model.task(&framework, &id) else {
                 return extras;
             };
@@ -245,10 +245,10 @@ pub fn extras(model: &Model, address: &str) -> Extras {
                 ..Log::default()
             }));
         }
-        Place::File { path, .. } if path.is_empty() => {
+        PageRoute::File { path, .. } if path.is_empty() => {
             extras.files = Some(Ok(["stdout", "stderr", "report.html"].map(file).into()));
         }
-        Place::File { path, .. } => {
+        PageRoute::File { path, .. } => {
             extras.log = Some(Ok(Log {
                 name: path,
                 text: "<h1>This is text</h1>\n".to_owned(),
@@ -256,7 +256,7 @@ pub fn extras(model: &Model, address: &str) -> Extras {
                 ..Log::default()
             }));
         }
-        Place::Ask(verb) if verb == "scale" && Query::read("", query).get("instances").is_some() => {
+        PageRoute::Confirm(verb) if verb == "scale" && Query::read("", query).get("instances").is_some() => {
             extras.follows = Some(Ok(vec!["2 instances start now: on a-00-03, b-01-07.".to_owned()]));
         }
         _ => {}
@@ -264,7 +264,8 @@ pub fn extras(model: &Model, address: &str) -> Extras {
     extras
 }
 
-/// The same with things to look at: agents that do not answer, a slow drain, a framework that is away, a role at its limit.
+/// Returns a cluster with problems: unresponsive agents, a slow drain, a disconnected framework and a role at its
+/// limit.
 pub fn troubled(agents: usize, tasks: usize) -> Model {
     let mut model = healthy(agents, tasks);
     let rack = model
@@ -275,31 +276,31 @@ pub fn troubled(agents: usize, tasks: usize) -> Model {
         .unwrap_or_default();
     let lost = model.agents.iter_mut().filter(|agent| agent.rack() == rack).take(9);
     for agent in lost {
-        agent.state = AgentState::NoAnswer;
+        agent.state = AgentState::Unreachable;
         agent.since = Some(NOW - 24 * MINUTE);
     }
     if let Some(agent) = model
         .agents
         .iter_mut()
         .rev()
-        .find(|agent| agent.state == AgentState::Works)
+        .find(|agent| agent.state == AgentState::Active)
     {
         agent.state = AgentState::Draining;
         agent.since = Some(NOW - 9 * MINUTE);
     }
-    if let Some(agent) = model.agents.iter_mut().find(|agent| agent.state == AgentState::Works) {
+    if let Some(agent) = model.agents.iter_mut().find(|agent| agent.state == AgentState::Active) {
         agent.state = AgentState::Deactivated;
     }
     for task in model.tasks.iter_mut() {
         let is_lost = task
             .agent
-            .is_some_and(|at| model.agents[at].state == AgentState::NoAnswer);
+            .is_some_and(|at| model.agents[at].state == AgentState::Unreachable);
         if is_lost && !task.state.is_terminal() {
             task.state = TaskState::TaskUnreachable;
         }
     }
     let etl = &mut model.frameworks[1];
-    (etl.state, etl.since) = (FrameworkState::Away, Some(NOW - 3 * MINUTE));
+    (etl.state, etl.since) = (FrameworkState::Disconnected, Some(NOW - 3 * MINUTE));
     if let Some(shop) = model.roles.get_mut("shop") {
         shop.waiting = 1;
         shop.limits.insert("cpus".to_owned(), shop.allocated.cpus);
@@ -332,12 +333,12 @@ fn master(index: u32) -> Master {
     }
 }
 
-fn agent(index: usize, racks: usize, chance: &mut Chance) -> Agent {
+fn agent(index: usize, racks: usize, random: &mut Random) -> Agent {
     let rack = index % racks;
     let zone = ["a", "b", "c"][rack % 3];
     let host = format!("{zone}-{:02}-{:02}", rack / 3, index / racks);
     // Some racks are fuller than others.
-    let full = 15 + rack as u64 * 37 % 55 + chance.below(25);
+    let full = 15 + rack as u64 * 37 % 55 + random.below(25);
     let total = Amounts {
         cpus: 32_000,
         mem: 131_072_000,
@@ -360,7 +361,7 @@ fn agent(index: usize, racks: usize, chance: &mut Chance) -> Agent {
             cpus: part(total.cpus, full),
             mem: part(total.mem, full + 9),
             disk: part(total.disk, full / 2),
-            gpus: total.gpus / 4000 * chance.below(5) * 1000,
+            gpus: total.gpus / 4000 * random.below(5) * 1000,
             ports: full / 4,
         },
         total,
@@ -394,11 +395,11 @@ fn framework(at: usize, name: &str, role: &str) -> Framework {
     }
 }
 
-fn task(model: &Model, index: usize, chance: &mut Chance) -> Task {
-    let agent = chance.below(model.agents.len().max(1) as u64) as usize;
-    let framework = chance.below(4) as usize;
+fn task(model: &Model, index: usize, random: &mut Random) -> Task {
+    let agent = random.below(model.agents.len().max(1) as u64) as usize;
+    let framework = random.below(4) as usize;
     let name = ["checkout", "resize", "train", "front"][framework];
-    let began = NOW - MINUTE - chance.below(7_000_000) as Millis;
+    let began = NOW - MINUTE - random.below(7_000_000) as Millis;
     let mut statuses = vec![
         Status {
             state: TaskState::TaskStarting,
@@ -413,7 +414,7 @@ fn task(model: &Model, index: usize, chance: &mut Chance) -> Task {
             ..Status::default()
         },
     ];
-    let end = Some(NOW - chance.below(50_000) as Millis);
+    let end = Some(NOW - random.below(50_000) as Millis);
     match index % 40 {
         7 => statuses.push(Status {
             state: TaskState::TaskFailed,

@@ -1,23 +1,23 @@
-//! Answers requests for pages: an address and a model go in, HTML comes out.
+//! Page rendering: turns a URL and a model into HTML.
 
 use askama::Template;
 
 use crate::assets;
-use crate::elsewhere::{self, PageLink};
-use crate::findings::{self, Known};
+use crate::components::{Body, Cell, Choice, Heading, Link, Section};
+use crate::external_links::{self, PageLink};
+use crate::findings::{self, IgnoreRule};
 use crate::model::{JOB, Master, Millis, Model, SERVICE};
-use crate::pages::{self, Extras, Found, Shown, View};
-use crate::parts::{Answer, Body, Cell, Choice, Link, Section};
-use crate::place::Place;
+use crate::pages::{self, Extras, PageContent, PageResult, View};
 use crate::query::Query;
-use crate::reader::Reader;
 use crate::roles;
+use crate::route::PageRoute;
 use crate::text::{clock, count, encoded, name};
+use crate::viewer::Viewer;
 
-/// Colours that a reader chose over those of the system.
+/// The colour theme.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash)]
 pub enum Theme {
-    /// As the system has it.
+    /// Follow the system setting.
     #[default]
     System,
     /// Dark on light.
@@ -27,10 +27,10 @@ pub enum Theme {
 }
 
 impl Theme {
-    /// The name of the cookie that keeps the choice.
+    /// The name of the cookie that stores the theme.
     pub const COOKIE: &str = "proffer-theme";
 
-    /// From its name.
+    /// Parses a theme's name.
     pub fn named(name: &str) -> Self {
         match name {
             "light" => Self::Light,
@@ -39,7 +39,7 @@ impl Theme {
         }
     }
 
-    /// Its name.
+    /// Returns the theme's name.
     pub fn name(self) -> &'static str {
         match self {
             Self::System => "system",
@@ -48,7 +48,7 @@ impl Theme {
         }
     }
 
-    /// From the header `Cookie`.
+    /// Reads the theme from a `Cookie` header.
     pub fn of_cookie(header: &str) -> Self {
         let mut cookies = header.split(';').filter_map(|cookie| cookie.trim().split_once('='));
         cookies
@@ -59,30 +59,30 @@ impl Theme {
 
 /// A request for a page.
 #[derive(Debug, Clone, Copy)]
-pub struct Asked<'a> {
+pub struct RenderRequest<'a> {
     /// The path.
     pub path: &'a str,
-    /// What is behind its `?`.
+    /// The query string.
     pub query: &'a str,
-    /// The colours.
+    /// The theme.
     pub theme: Theme,
-    /// Who asks.
-    pub reader: &'a Reader,
-    /// The master that the browser reaches.
+    /// The user.
+    pub reader: &'a Viewer,
+    /// The master that the browser is connected to.
     pub served_by: &'a str,
     /// Its version.
     pub version: &'a str,
-    /// Links to pages of other programs.
+    /// The external links.
     pub links: &'a [PageLink],
 }
 
-/// The answer to a request.
+/// The response to a request.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Reply {
     /// A page with its status.
     Page(u16, String),
-    /// The page is at this address.
-    Elsewhere(String),
+    /// A redirect to this URL.
+    Redirect(String),
 }
 
 /// An entry of the menu.
@@ -101,26 +101,26 @@ struct Page<'a> {
     cluster: &'a str,
     menu: Vec<Vec<Entry>>,
     themes: Vec<Choice>,
-    answer: Answer,
+    answer: Heading,
     sections: Vec<Section>,
-    /// The same page at the other masters.
+    /// The same page on the other masters.
     others: Vec<Link>,
-    /// Where changes of this page come from; nothing where it does not change.
+    /// The URL of the live update stream; empty for a static page.
     live: String,
     here: String,
     at: String,
-    asked: Asked<'a>,
+    asked: RenderRequest<'a>,
     leader: Option<&'a str>,
     term: u64,
     found: &'a str,
     hash: &'a str,
 }
 
-/// Answers a request.
-pub fn reply(model: &Model, now: Millis, asked: Asked<'_>, extras: &Extras) -> Reply {
-    let place = Place::of(asked.path);
+/// Renders the page for a request.
+pub fn reply(model: &Model, now: Millis, asked: RenderRequest<'_>, extras: &Extras) -> Reply {
+    let place = PageRoute::of(asked.path);
     let query = Query::read(asked.path, asked.query);
-    let known: Vec<Known> = query.all("ignore").filter_map(|known| known.parse().ok()).collect();
+    let known: Vec<IgnoreRule> = query.all("ignore").filter_map(|known| known.parse().ok()).collect();
     let findings = findings::look(model, now, &known);
     let view = View {
         model,
@@ -132,25 +132,30 @@ pub fn reply(model: &Model, now: Millis, asked: Asked<'_>, extras: &Extras) -> R
         free: roles::free(model),
     };
     let shown = match pages::show(&view, &place) {
-        // A part of the cluster is not known: nothing is said to be missing then.
-        Found::Page(shown) if shown.is_missing && model.leader.is_none() => leaderless(&view),
-        Found::Page(shown) => shown,
-        Found::Elsewhere(address) => return Reply::Elsewhere(address),
+        // Without a leader, an object cannot be reported as missing.
+        PageResult::Page(shown) if shown.is_missing && model.leader.is_none() => leaderless(&view),
+        PageResult::Page(shown) => shown,
+        PageResult::Redirect(address) => return Reply::Redirect(address),
     };
     let status = match (shown.is_missing, shown.is_forbidden) {
         (true, _) => 404,
         (false, true) => 403,
         (false, false) => 200,
     };
-    let Shown {
+    let PageContent {
         mut answer, sections, ..
     } = shown;
-    answer.actions.extend(elsewhere::on(asked.links, model, now, &place));
+    answer
+        .actions
+        .extend(external_links::on(asked.links, model, now, &place));
     let here = match asked.query {
         "" => asked.path.to_owned(),
         query => format!("{}?{query}", asked.path),
     };
-    let is_live = !matches!(place, Place::Ask(_) | Place::Keys | Place::Nowhere | Place::Find);
+    let is_live = !matches!(
+        place,
+        PageRoute::Confirm(_) | PageRoute::Keys | PageRoute::NotFound | PageRoute::Find
+    );
     let page = Page {
         title: format!("{} · {}", answer.title, name(&model.cluster)),
         theme: asked.theme,
@@ -170,12 +175,12 @@ pub fn reply(model: &Model, now: Millis, asked: Asked<'_>, extras: &Extras) -> R
         asked,
         leader: model.leader.as_deref(),
         term: model.term,
-        found: query.get("q").filter(|_| place == Place::Find).unwrap_or_default(),
+        found: query.get("q").filter(|_| place == PageRoute::Find).unwrap_or_default(),
         hash: assets::hash(),
     };
     match page.render() {
         Ok(html) => Reply::Page(status, html),
-        // Writing into memory does not fail, and templates call nothing that does.
+        // Rendering to memory cannot fail.
         Err(error) => Reply::Page(500, error.to_string()),
     }
 }
@@ -189,7 +194,7 @@ struct Login<'a> {
     hash: &'a str,
 }
 
-/// The page at which people log in. It tells nothing of the cluster.
+/// Renders the login page, which reveals nothing about the cluster.
 pub fn login(theme: Theme, back: &str, refusal: &str) -> String {
     let page = Login {
         theme,
@@ -200,7 +205,7 @@ pub fn login(theme: Theme, back: &str, refusal: &str) -> String {
     page.render().unwrap_or_default()
 }
 
-/// The colours that one can choose; then one is back on this page.
+/// Returns the theme links, each of which returns to this page.
 fn themes(theme: Theme, here: &str) -> Vec<Choice> {
     let choice = |other: Theme| Choice {
         text: other.name().to_owned(),
@@ -211,29 +216,29 @@ fn themes(theme: Theme, here: &str) -> Vec<Choice> {
     [Theme::System, Theme::Light, Theme::Dark].map(choice).into()
 }
 
-/// The page at the masters that answer, for whom the one that serves it has gone.
+/// Returns links to this page on the other reachable masters, as a fallback if this one fails.
 fn others(model: &Model, served_by: &str, here: &str) -> Vec<Link> {
     let masters = model.masters.iter();
     let others = masters.filter(|master| master.address != served_by && master.answers != Some(false));
-    // With the scheme by which this page came.
+    // Scheme-relative.
     let link = |master: &Master| Link::new(name(&master.address), format!("//{}{here}", master.address));
     others.map(link).collect()
 }
 
-/// Without a leader nobody knows what is there.
-fn leaderless(view: &View<'_>) -> Shown {
-    match pages::show(view, &Place::Overview) {
-        Found::Page(shown) => shown,
-        Found::Elsewhere(_) => Shown::default(),
+/// Returns the overview, which is all that can be shown without a leader.
+fn leaderless(view: &View<'_>) -> PageContent {
+    match pages::show(view, &PageRoute::Overview) {
+        PageResult::Page(shown) => shown,
+        PageResult::Redirect(_) => PageContent::default(),
     }
 }
 
-fn menu(model: &Model, place: &Place) -> Vec<Vec<Entry>> {
+fn menu(model: &Model, place: &PageRoute) -> Vec<Vec<Entry>> {
     let here = place.menu();
     let entry = |text, href: &'static str, number: Option<usize>| Entry {
         text,
         href,
-        // Without a leader nobody knows how many there are, but for the masters.
+        // Without a leader, only the number of masters is known.
         count: number
             .filter(|_| model.leader.is_some() || href == "/ui/masters")
             .map_or_else(String::new, |number| count(number as u64)),
@@ -258,7 +263,7 @@ fn menu(model: &Model, place: &Place) -> Vec<Vec<Entry>> {
     ]
 }
 
-/// The parts of a page that change while it is open, by the ids of their elements. Text of users has no `<` left that could begin one.
+/// Splits a page into its live fragments, by element id. User text is escaped, so it cannot contain a marker.
 pub fn parts(html: &str) -> Vec<(&str, &str)> {
     let begin = html.split("<!--part ").skip(1);
     let part = |rest: &'_ str| -> Option<(usize, usize, usize)> {

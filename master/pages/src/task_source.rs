@@ -1,38 +1,38 @@
-//! Where a model has its tasks from: an answer of the operator API, or a master's own memory.
+//! The source of a model's tasks: an operator API response, or the master's own view.
 
 use std::borrow::Cow;
 
 use proffer_proto::v1::master::response::GetTasks;
 use proffer_proto::v1::{Task, TaskState};
 
-/// The tasks of a cluster at one moment.
+/// A snapshot of a cluster's tasks.
 pub trait TaskSource: Send + Sync + 'static {
-    /// Those that have not ended, to be counted.
+    /// Returns the counts of non-terminal tasks.
     fn active(&self) -> impl Iterator<Item = Active<'_>>;
 
-    /// All of them, with those that have ended last.
+    /// Returns all tasks, completed ones last.
     fn all(&self) -> impl Iterator<Item = Cow<'_, Task>>;
 }
 
-/// Some tasks that have not ended. Each is among those of its agent, and among those of its framework.
+/// A count of non-terminal tasks. Each task is counted once for its agent and once for its framework.
 #[derive(Debug, Clone, Copy)]
 pub enum Active<'a> {
-    /// On an agent.
+    /// The tasks on an agent.
     OnAgent {
-        /// Which.
+        /// The agent.
         agent_id: &'a str,
-        /// How many.
+        /// The number of tasks.
         tasks: u64,
     },
-    /// Of a framework, with the resources of a role.
+    /// The tasks of a framework in one role.
     OfFramework {
-        /// Which.
+        /// The framework.
         framework_id: &'a str,
         /// The role.
         role: &'a str,
-        /// How many.
+        /// The number of tasks.
         tasks: u64,
-        /// How many of them run.
+        /// How many of them are running.
         running: u64,
     },
 }

@@ -1,4 +1,4 @@
-//! Numbers, times and names as the pages and `proffer status` write them.
+//! Formatting and escaping of numbers, times and names, for the web UI and `proffer status`.
 
 use std::time::Duration;
 
@@ -8,10 +8,10 @@ pub use proffer_units::{
 };
 use proffer_units::{format_duration, format_timestamp};
 
-/// Longer names are cut in their middle.
-const NAME_LETTERS_MAX: usize = 120;
+/// Longer names are truncated in the middle.
+const NAME_CHARS_MAX: usize = 120;
 
-/// A number of things, such as `1 task` and `2 tasks`.
+/// Formats a count with its noun, such as `1 task` or `2 tasks`.
 pub fn things(number: u64, one: &str) -> String {
     match number {
         1 => format!("1 {one}"),
@@ -19,7 +19,7 @@ pub fn things(number: u64, one: &str) -> String {
     }
 }
 
-/// A part of a whole, in thousandths of it.
+/// Returns `part / whole` in thousandths.
 pub fn share(part: u64, whole: u64) -> u64 {
     match whole {
         0 => 0,
@@ -27,7 +27,7 @@ pub fn share(part: u64, whole: u64) -> u64 {
     }
 }
 
-/// Thousandths as a number of percent, such as `31.4`.
+/// Formats thousandths as a percentage, such as `31.4`.
 pub fn percent(thousandths: u64) -> String {
     format!("{}.{}", thousandths / 10, thousandths % 10)
 }
@@ -41,7 +41,7 @@ fn date_time(millis: i64) -> DateTime {
     DateTime::from_unix_seconds(millis.div_euclid(1000))
 }
 
-/// The time of day, with the date where that is another one: `14:02:11` or `21 Dec 14:02`.
+/// Formats a time, with the date unless it is today: `14:02:11` or `21 Dec 14:02`.
 pub fn clock(millis: i64, now: i64) -> String {
     const MONTHS: [&str; 12] = [
         "Jan", "Feb", "Mar", "Apr", "May", "Jun", "Jul", "Aug", "Sep", "Oct", "Nov", "Dec",
@@ -61,7 +61,7 @@ pub fn clock(millis: i64, now: i64) -> String {
     }
 }
 
-/// The hour and minute alone, with the date where that is another one.
+/// Like [`clock`], without seconds.
 pub fn short_clock(millis: i64, now: i64) -> String {
     let text = clock(millis, now);
     match text.len() {
@@ -70,30 +70,31 @@ pub fn short_clock(millis: i64, now: i64) -> String {
     }
 }
 
-/// The whole time in UTC, such as `2026-03-01 12:30:05 UTC`.
+/// Formats a full UTC timestamp, such as `2026-03-01 12:30:05 UTC`.
 pub fn whole_time(millis: i64) -> String {
     format_timestamp(millis.div_euclid(1000))
         .replace('T', " ")
         .replace('Z', " UTC")
 }
 
-/// Text of users on one line: what would not be seen, or would turn the rest round, is shown as a sign.
+/// Sanitizes user text for one line: control and bidirectional characters are replaced with visible symbols.
 pub fn plain(text: &str) -> String {
     text.chars().map(|letter| visible(letter).unwrap_or(letter)).collect()
 }
 
-/// What a program wrote, as text: lines stay, sequences for terminals are left out, and other letters that are not seen are signs.
+/// Sanitizes program output: keeps line breaks, strips terminal escape sequences, and replaces other control
+/// characters.
 pub fn written(text: &str) -> String {
     let mut shown = String::with_capacity(text.len());
     let mut letters = text.chars().peekable();
     while let Some(letter) = letters.next() {
         match letter {
             '\n' | '\t' => shown.push(letter),
-            // Of a line that a program wrote again and again all states are there.
+            // Show every state of a line that was overwritten with carriage returns.
             '\r' if letters.peek() == Some(&'\n') => {}
             '\r' => shown.push('\n'),
             '\u{1b}' => match letters.next() {
-                // Up to the letter that ends a control sequence, or the bell that ends a title.
+                // Skip to the end of a control sequence or a title.
                 Some('[') => drop(letters.find(|letter| ('@'..='~').contains(letter))),
                 Some(']') => drop(letters.find(|letter| matches!(letter, '\u{7}' | '\u{1b}'))),
                 _ => {}
@@ -104,7 +105,7 @@ pub fn written(text: &str) -> String {
     shown
 }
 
-/// The sign for a letter that is not seen itself.
+/// Returns the visible replacement of an invisible character.
 fn visible(letter: char) -> Option<char> {
     match letter {
         '\0'..='\u{1f}' => char::from_u32(0x2400 + letter as u32),
@@ -118,25 +119,25 @@ fn visible(letter: char) -> Option<char> {
     }
 }
 
-/// A name of a user's: as [`plain`], and cut in its middle where it is too long for a line.
+/// Sanitizes a user-provided name like [`plain`], and truncates a long one in the middle.
 pub fn name(text: &str) -> String {
     let text = plain(text);
     let letters = text.chars().count();
-    if letters <= NAME_LETTERS_MAX {
+    if letters <= NAME_CHARS_MAX {
         return text;
     }
-    let half = NAME_LETTERS_MAX / 2;
+    let half = NAME_CHARS_MAX / 2;
     let (begin, end) = (text.chars().take(half), text.chars().skip(letters - half));
     begin.chain(['…']).chain(end).collect()
 }
 
-/// The parts of a text of our own, and which of them stand between backquotes: names and commands.
+/// Splits our own text at backticks. The flag is true for code spans.
 pub fn pieces(text: &str) -> impl Iterator<Item = (bool, &str)> {
     let parts = text.split('`').enumerate().map(|(at, part)| (at % 2 == 1, part));
     parts.filter(|(_, part)| !part.is_empty())
 }
 
-/// A text as a part of an address: in paths, queries and fragments alike. `keep` are signs that stay.
+/// Percent-encodes text for any part of a URL, except the characters in `keep`.
 pub fn encoded(text: &str, keep: &str) -> String {
     let mut encoded = String::with_capacity(text.len());
     for byte in text.bytes() {
@@ -149,7 +150,7 @@ pub fn encoded(text: &str, keep: &str) -> String {
     encoded
 }
 
-/// The text of a part of an address. What is no UTF-8 is replaced.
+/// Percent-decodes text. Invalid UTF-8 is replaced.
 pub fn decoded(text: &str) -> String {
     let digit = |at: usize| {
         text.as_bytes()
@@ -171,7 +172,7 @@ pub fn decoded(text: &str) -> String {
     String::from_utf8_lossy(&bytes).into_owned()
 }
 
-/// A name as a shell takes it.
+/// Quotes a name for a shell.
 pub(crate) fn quoted(text: &str) -> String {
     let is_plain = |letter: char| letter.is_ascii_alphanumeric() || "-_./:@".contains(letter);
     match !text.is_empty() && text.chars().all(is_plain) {
@@ -218,7 +219,7 @@ mod tests {
             "red\n50 %\n60 %\t␈"
         );
         let long = name(&"x".repeat(10_000));
-        assert_eq!(long.chars().count(), NAME_LETTERS_MAX + 1);
+        assert_eq!(long.chars().count(), NAME_CHARS_MAX + 1);
     }
 
     #[test]

@@ -1,4 +1,4 @@
-//! What an agent says of the last half hour: what its containers used, and how long its machine waited for resources.
+//! An agent's usage history: container usage and resource pressure over the last 30 minutes.
 
 use std::collections::HashMap;
 
@@ -7,70 +7,70 @@ use serde::Deserialize;
 use crate::chart::{Chart, Line, Unit};
 use crate::model::{Millis, Task};
 
-/// The last half hour of an agent. Points are oldest first.
+/// An agent's usage history. Points are oldest first.
 #[derive(Debug, Clone, Default, PartialEq, Deserialize)]
 pub struct Usage {
-    /// All containers together.
+    /// The total of all containers.
     #[serde(default)]
-    pub together: Vec<InUse>,
-    /// How long the machine waited; empty where its kernel does not tell.
+    pub together: Vec<UsageSample>,
+    /// The machine's resource pressure; empty if the kernel does not report it.
     #[serde(default)]
-    pub pressure: Vec<Waited>,
-    /// The containers. Only of one that was asked for there is more than the last point.
+    pub pressure: Vec<PressureSample>,
+    /// The containers. Only a requested container has more than its latest point.
     #[serde(default)]
     pub containers: Vec<Container>,
 }
 
-/// What was in use at one moment.
+/// A usage sample.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Deserialize)]
-pub struct InUse {
-    /// When.
+pub struct UsageSample {
+    /// The timestamp.
     pub at_ms: Millis,
-    /// How many processors were busy.
+    /// The CPUs in use.
     pub cpus: f64,
-    /// How much memory was in use.
+    /// The memory in use.
     pub mem_bytes: u64,
 }
 
-/// How much of ten seconds some processes stood still for want of a resource, in percent.
+/// A pressure sample: the percentage of ten seconds in which some processes were stalled on a resource.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Deserialize)]
-pub struct Waited {
-    /// When.
+pub struct PressureSample {
+    /// The timestamp.
     pub at_ms: Millis,
-    /// For a processor.
+    /// Stalled on CPU.
     pub cpu: f64,
-    /// For memory.
+    /// Stalled on memory.
     pub memory: f64,
-    /// For a disk.
+    /// Stalled on I/O.
     pub io: f64,
 }
 
 /// The container of a task or an executor.
 #[derive(Debug, Clone, Default, PartialEq, Deserialize)]
 pub struct Container {
-    /// The id of its framework.
+    /// Its framework's id.
     pub framework_id: String,
-    /// The id of its task; none for that of an executor.
+    /// Its task's id; `None` for an executor's container.
     pub task_id: Option<String>,
-    /// What it used.
-    pub in_use: Vec<InUse>,
+    /// Its usage samples.
+    pub in_use: Vec<UsageSample>,
 }
 
-impl InUse {
-    /// The processors in thousandths.
+impl UsageSample {
+    /// Returns the CPUs in thousandths.
     pub fn cpus(&self) -> u64 {
         (self.cpus.max(0.0) * 1000.0).round() as u64
     }
 
-    /// The memory in thousandths of a MiB.
+    /// Returns the memory in thousandths of a MiB.
     pub fn mem(&self) -> u64 {
         u64::try_from((u128::from(self.mem_bytes) * 1000) >> 20).unwrap_or(u64::MAX)
     }
 }
 
 impl Usage {
-    /// What each task uses now, by the ids of its framework and its own.
-    pub fn by_task(&self) -> HashMap<(&str, &str), InUse> {
+    /// Returns the latest sample of each task, by framework id and task id.
+    pub fn by_task(&self) -> HashMap<(&str, &str), UsageSample> {
         let now = |container: &'_ Container| container.in_use.last().copied();
         let tasks = self.containers.iter().filter_map(|container| {
             let ids = (container.framework_id.as_str(), container.task_id.as_deref()?);
@@ -79,8 +79,8 @@ impl Usage {
         tasks.collect()
     }
 
-    /// The last half hour of a task.
-    pub fn of(&self, task: &Task) -> &[InUse] {
+    /// Returns a task's samples.
+    pub fn of(&self, task: &Task) -> &[UsageSample] {
         let mut containers = self.containers.iter();
         let own = containers.find(|container| {
             container.framework_id == task.framework_id && container.task_id.as_deref() == Some(task.id.as_str())
@@ -89,9 +89,10 @@ impl Usage {
     }
 }
 
-/// Processors and memory over time, each with a line at what is held of it.
-pub(crate) fn charts(points: &[InUse], held: (u64, u64), now: Millis) -> [Option<Chart>; 2] {
-    let line = |value: fn(&InUse) -> f64| Line::new("in use", points.iter().map(|point| (point.at_ms, value(point))));
+/// Renders the CPU and memory charts, each with a line at the allocation.
+pub(crate) fn charts(points: &[UsageSample], held: (u64, u64), now: Millis) -> [Option<Chart>; 2] {
+    let line =
+        |value: fn(&UsageSample) -> f64| Line::new("in use", points.iter().map(|point| (point.at_ms, value(point))));
     let mem_bytes = held.1 as f64 / 1000.0 * 1_048_576.0;
     [
         Chart::of(
@@ -109,10 +110,11 @@ pub(crate) fn charts(points: &[InUse], held: (u64, u64), now: Millis) -> [Option
     ]
 }
 
-/// How long the machine waited, over time.
-pub(crate) fn pressure(points: &[Waited], now: Millis) -> Option<Chart> {
-    let line =
-        |name, value: fn(&Waited) -> f64| Line::new(name, points.iter().map(|point| (point.at_ms, value(point))));
+/// Renders the pressure chart.
+pub(crate) fn pressure(points: &[PressureSample], now: Millis) -> Option<Chart> {
+    let line = |name, value: fn(&PressureSample) -> f64| {
+        Line::new(name, points.iter().map(|point| (point.at_ms, value(point))))
+    };
     let lines = vec![
         line("cpu", |point| point.cpu),
         line("memory", |point| point.memory),

@@ -1,7 +1,7 @@
-// Questions before a change open over the page. Without a script they are pages of their own.
+// Confirmation dialogs. Without JavaScript, confirmations are separate pages.
 
-/** Opens links to questions as dialogs. */
-export function ask() {
+/** Opens links to confirmations as dialogs. */
+export function enable_dialogs() {
   document.addEventListener("click", async (event) => {
     const link = event.target.closest?.('a[href^="/ui/do/"]');
     if (!link || event.ctrlKey || event.metaKey || event.shiftKey || event.button) return;
@@ -36,7 +36,7 @@ function open(html, link) {
   leave.focus();
 }
 
-/** The button works once, and not before the name is typed. The other one asks what would follow. */
+/** Enables the submit button once the required name is typed, prevents double submission, and wires up the preview. */
 function guard(form) {
   const button = form.querySelector(".main, .final");
   const fields = [...form.querySelectorAll("[data-must-be]")];
@@ -45,23 +45,23 @@ function guard(form) {
   form.addEventListener("submit", (event) => {
     if (event.submitter?.formMethod !== "get") return setTimeout(() => (button.disabled = true));
     event.preventDefault();
-    rehearse(form);
+    preview(form);
   });
   let timer = 0;
   if (form.querySelector("[formmethod=get]")) {
     form.addEventListener("input", () => {
       clearTimeout(timer);
-      timer = setTimeout(rehearse, 400, form);
+      timer = setTimeout(preview, 400, form);
     });
   }
   check();
 }
 
-/** Shows what would follow from what is typed. */
-async function rehearse(form) {
+/** Updates the preview with a dry run of the current input. */
+async function preview(form) {
   const typed = new URLSearchParams(new FormData(form)).toString();
   const page = await (await fetch(`${form.getAttribute("action")}?${typed}`)).text();
   const follows = new DOMParser().parseFromString(page, "text/html").querySelector(".follows");
-  // A later answer is on its way where more was typed meanwhile.
+  // Ignore a stale response: if the input has changed, a newer request is in flight.
   if (follows && typed === new URLSearchParams(new FormData(form)).toString()) form.querySelector(".follows").replaceWith(follows);
 }

@@ -1,29 +1,29 @@
-// Keeps a page up to date by one stream, which is closed while nobody sees the page.
+// Live page updates over server-sent events. The stream is closed while the page is hidden.
 import { morph } from "./morph.js";
 
 const STALE = 5_000;
 const BAND = 15_000;
 const RETRY = [500, 1_000, 2_000, 4_000, 8_000];
 
-/** Listens to the changes of a page; `events` are for those of its own. `more` adds to the address of each new stream. */
+/** Subscribes to page updates. `events` has extra event handlers, and `more` returns a URL suffix for each reconnect. */
 export function follow(address, events = {}, more = () => "") {
   const fresh = document.getElementById("fresh");
   const band = document.getElementById("band");
   const as_of = fresh.textContent.trim();
   let source = null;
-  let heard = Date.now();
+  let last_heartbeat = Date.now();
   let at = as_of.replace(/^As of /, "");
   let tries = 0;
   let timer = 0;
 
   const show = () => {
-    const silent = Date.now() - heard;
+    const silent = Date.now() - last_heartbeat;
     const is_live = source && silent < STALE;
     const shape = document.createElement("i");
     shape.className = is_live ? "st" : "st away";
     fresh.replaceChildren(shape, is_live ? "Live" : `${Math.round(silent / 1000)} s old`);
     const late = silent >= BAND;
-    if (late) band.firstElementChild.textContent = `As of ${at}. Trying again. Numbers may have changed since.`;
+    if (late) band.firstElementChild.textContent = `As of ${at}. Reconnecting. The numbers may be out of date.`;
     band.hidden = !late;
     document.body.classList.toggle("stale", late);
   };
@@ -32,13 +32,13 @@ export function follow(address, events = {}, more = () => "") {
     clearTimeout(timer);
     if (source || document.hidden) return;
     source = new EventSource(address + more());
-    // A stream begins with all parts. Others have gone while the page had none.
+    // A stream starts with all fragments. Any other fragment was removed while disconnected.
     let first = new Set();
     source.addEventListener("beat", (event) => {
       if (first?.size) for (const old of document.querySelectorAll("main .cols > section")) if (!first.has(old.id)) old.remove();
       first = null;
       const [time, build] = event.data.split("\n");
-      [heard, at, tries] = [Date.now(), time, 0];
+      [last_heartbeat, at, tries] = [Date.now(), time, 0];
       const is_busy = document.querySelector("dialog[open]") || document.activeElement?.value;
       if (build !== document.body.dataset.build && !is_busy) location.reload();
       show();
@@ -67,7 +67,7 @@ export function follow(address, events = {}, more = () => "") {
   open();
 }
 
-/** Puts a part of the page in the place of the same part. What the server writes has no text of users in its markup. */
+/** Replaces, adds or removes one fragment. The server escapes all user text. */
 function part(id, before, html) {
   const old = document.getElementById(id);
   const next = new DOMParser().parseFromString(html, "text/html").getElementById(id);
@@ -77,7 +77,7 @@ function part(id, before, html) {
   if (id === "answer") document.title = next.dataset.title;
 }
 
-/** A part that was not there stands behind the one before it. */
+/** Inserts a new fragment after its predecessor. */
 function place(next, before) {
   const columns = document.querySelector("main .cols");
   const anchor = document.getElementById(before);

@@ -1,9 +1,9 @@
-// Shows what a task writes while it writes it.
+// Live tail of a task's output.
 import { follow } from "./live.js";
 
-/** So much text stays on the page; what came before is in the file. */
-const LETTERS = 2_000_000;
-/** The text is in blocks of about so many letters, since a browser lays out a whole block again when it grows. */
+/** The maximum number of characters kept on the page. */
+const CHARS_MAX = 2_000_000;
+/** The approximate block size in characters. Browsers lay out a whole block again when it grows. */
 const BLOCK = 16_000;
 
 /** Follows the end of a file. */
@@ -54,9 +54,9 @@ export function tail(log) {
     log: (event) => {
       const first = event.data.indexOf("\n");
       end = Number(event.data.slice(0, first));
-      // Once for each picture: a browser that is slower than the task must not fall behind.
+      // Draw once per animation frame, so that a slow browser does not fall behind.
       if (!waiting) requestAnimationFrame(draw);
-      waiting = (waiting + event.data.slice(first + 1)).slice(-LETTERS);
+      waiting = (waiting + event.data.slice(first + 1)).slice(-CHARS_MAX);
     },
   };
   follow(document.body.dataset.live, events, () => `&from=${end}`);
@@ -64,25 +64,25 @@ export function tail(log) {
   show();
 }
 
-/** Returns what appends text, and takes the oldest away. */
+/** Returns a function that appends text and drops the oldest. */
 function blocks(log) {
   const begin = () => log.appendChild(document.createElement("span"));
   const there = [...log.childNodes];
-  let letters = log.textContent.length;
+  let chars = log.textContent.length;
   let last = begin();
   last.append(...there);
   return (text) => {
-    letters += text.length;
+    chars += text.length;
     const length = last.textContent.length + text.length;
-    // A block ends with a line, unless that never ends.
+    // End a block at a line break, unless the line is very long.
     const cut = length < BLOCK ? 0 : text.lastIndexOf("\n") + 1 || (length > 16 * BLOCK ? text.length : 0);
     if (cut) {
       last.append(text.slice(0, cut));
       last = begin();
     }
     last.append(text.slice(cut));
-    while (letters > LETTERS && log.childNodes.length > 2) {
-      letters -= log.firstChild.textContent.length;
+    while (chars > CHARS_MAX && log.childNodes.length > 2) {
+      chars -= log.firstChild.textContent.length;
       log.firstChild.remove();
     }
   };

@@ -1,33 +1,33 @@
-// Everything that needs a script, begun where the page has something for it. All reading works without.
+// The entry point: keyboard shortcuts, and setup of the other scripts. Pages are readable without JavaScript.
 import { follow } from "./live.js";
-import { ask } from "./dialog.js";
+import { enable_dialogs } from "./dialog.js";
 import { tail } from "./log.js";
-import { walk } from "./map.js";
+import { enable_arrow_keys } from "./map.js";
 
 const find = document.getElementById("find");
-const goes = { c: "/ui/", a: "/ui/agents", t: "/ui/tasks", s: "/ui/services", j: "/ui/streaming", f: "/ui/frameworks", r: "/ui/roles", o: "/ui/offers" };
+const destinations = { c: "/ui/", a: "/ui/agents", t: "/ui/tasks", s: "/ui/services", j: "/ui/streaming", f: "/ui/frameworks", r: "/ui/roles", o: "/ui/offers" };
 let prefix = false;
 
-const types = (target) => target instanceof HTMLElement && (target.isContentEditable || /^(INPUT|TEXTAREA|SELECT)$/.test(target.tagName));
+const is_typing = (target) => target instanceof HTMLElement && (target.isContentEditable || /^(INPUT|TEXTAREA|SELECT)$/.test(target.tagName));
 
 document.addEventListener("keydown", (event) => {
   if (event.ctrlKey || event.altKey || event.metaKey || localStorage.getItem("proffer-keys") === "off") return;
-  if (event.key === "Escape" && types(event.target)) return event.target.blur();
-  if (types(event.target) || document.querySelector("dialog[open]")) return;
-  const went = prefix && goes[event.key];
+  if (event.key === "Escape" && is_typing(event.target)) return event.target.blur();
+  if (is_typing(event.target) || document.querySelector("dialog[open]")) return;
+  const destination = prefix && destinations[event.key];
   prefix = event.key === "g";
-  if (went) location.href = went;
+  if (destination) location.href = destination;
   else if (event.key === "/") find.focus();
   else if (event.key === "?") location.href = "/ui/keys";
   else return;
   event.preventDefault();
 });
 
-/** On the page of keys they can be turned off. */
-function offer_switch(list) {
+/** Adds the button that disables shortcuts. */
+function add_toggle(list) {
   const button = document.createElement("button");
   button.className = "btn";
-  const show = () => (button.textContent = localStorage.getItem("proffer-keys") === "off" ? "Turn the keys on" : "Turn the keys off");
+  const show = () => (button.textContent = localStorage.getItem("proffer-keys") === "off" ? "Enable shortcuts" : "Disable shortcuts");
   button.addEventListener("click", () => {
     localStorage.setItem("proffer-keys", localStorage.getItem("proffer-keys") === "off" ? "on" : "off");
     show();
@@ -37,9 +37,9 @@ function offer_switch(list) {
 }
 
 const keys = document.getElementById("keys");
-if (keys) offer_switch(keys);
-ask();
-walk();
+if (keys) add_toggle(keys);
+enable_dialogs();
+enable_arrow_keys();
 const log = document.querySelector("#log .log");
 if (log) tail(log);
 else if (document.body.dataset.live) follow(document.body.dataset.live);

@@ -1,15 +1,15 @@
-// Arrow keys move from tile to tile on a map of agents. Tab comes to its first tile, and leaves it.
+// Arrow key navigation on the agent map. Tab enters at the first tile, and leaves the map.
 
 const DIRECTIONS = { ArrowLeft: [-1, 0], ArrowRight: [1, 0], ArrowUp: [0, -1], ArrowDown: [0, 1] };
 
-/** Where the middle of a tile is. */
+/** Returns the center of a tile. */
 const middle = (tile) => {
   const { left, top, width, height } = tile.getBoundingClientRect();
   return [left + width / 2, top + height / 2];
 };
 
-/** Listens for arrows wherever a map is, also one that comes later. */
-export function walk() {
+/** Handles arrow keys on any map, including one added by a live update. */
+export function enable_arrow_keys() {
   document.addEventListener("keydown", (event) => {
     const tile = event.target.closest?.(".tiles a");
     const direction = DIRECTIONS[event.key];
@@ -21,7 +21,7 @@ export function walk() {
       const [right, down] = middle(other).map((at, axis) => at - [x, y][axis]);
       const ahead = right * direction[0] + down * direction[1];
       const aside = Math.abs(right * direction[1]) + Math.abs(down * direction[0]);
-      // What lies straight ahead comes before what is nearer and aside.
+      // Prefer a tile straight ahead to a closer one off to the side.
       if (ahead > 1 && ahead + 4 * aside < least) [nearest, least] = [other, ahead + 4 * aside];
     }
     nearest?.focus();

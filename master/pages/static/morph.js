@@ -1,17 +1,17 @@
-// Changes a part of the page into another, and leaves alone what is the same: selected text, focus and scrolling stay.
+// DOM diffing: patches a fragment in place, which preserves the selection, focus and scroll position.
 
 const SVG = "http://www.w3.org/2000/svg";
 
 const same = (one, other) =>
   one.nodeType === other.nodeType && one.nodeName === other.nodeName && one.id === other.id && one.dataset?.key === other.dataset?.key;
 
-/** Makes one element like another. */
+/** Patches `old` to match `next`. */
 export function morph(old, next) {
-  // The browser compares far faster than a script walks. Rows may have changes that wait.
+  // Native comparison is much faster than walking the tree. It is limited to SVG, because tables may have deferred changes.
   if (old.namespaceURI === SVG && old.isEqualNode(next)) return;
   for (const { name } of [...old.attributes]) if (!next.hasAttribute(name)) old.removeAttribute(name);
   for (const { name, value } of next.attributes) if (old.getAttribute(name) !== value) old.setAttribute(name, value);
-  if (old.nodeName === "TBODY" && rests(old) && differs(old, next)) return wait(old, next);
+  if (old.nodeName === "TBODY" && is_in_use(old) && differs(old, next)) return defer_rows(old, next);
   old.parentElement?.querySelector(":scope > .waiting")?.remove();
   children(old, next);
 }
@@ -45,15 +45,15 @@ const selected = (node) => {
   return selection && !selection.isCollapsed && selection.containsNode(node, true);
 };
 
-/** Whether somebody is at these rows. */
-const rests = (body) => body.matches(":hover") || body.contains(document.activeElement);
+/** Returns true if the pointer or the focus is on these rows. */
+const is_in_use = (body) => body.matches(":hover") || body.contains(document.activeElement);
 
 const keys = (body) => [...body.children].map((row) => row.dataset.key);
 
 const differs = (old, next) => keys(old).join("\n") !== keys(next).join("\n");
 
-/** Rows neither jump nor vanish under the pointer: cells change, and the rest waits until one asks or leaves. */
-function wait(old, next) {
+/** Updates cells only. Rows are added, removed or reordered when the user asks or the pointer leaves. */
+function defer_rows(old, next) {
   const rows = new Map([...next.children].map((row) => [row.dataset.key, row]));
   const known = new Set(keys(old));
   let changes = [...rows.keys()].filter((key) => !known.has(key)).length;
@@ -70,7 +70,7 @@ function wait(old, next) {
     scroll.before(button);
     old.closest("table").addEventListener("pointerleave", () => button.click(), { once: true });
   }
-  button.textContent = changes ? `${changes} changes` : "another order";
+  button.textContent = changes ? `${changes} changes` : "order changed";
   button.onclick = () => {
     button.remove();
     children(old, next);

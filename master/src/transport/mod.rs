@@ -32,7 +32,7 @@ use std::sync::Arc;
 
 use axum::Router;
 use proffer_identity::Authority;
-use proffer_pages::elsewhere::PageLink;
+use proffer_pages::external_links::PageLink;
 use proffer_proto::api::access_server::AccessServer;
 use proffer_proto::api::agent_link_server::AgentLinkServer;
 use proffer_proto::api::backups_server::BackupsServer;

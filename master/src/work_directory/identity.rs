@@ -225,7 +225,7 @@ mod tests {
         for (text, problem) in [
             (r#"{"format":3,"member":1}"#, "this version supports 1 to 2"),
             (r#"{"format":2,"member":1}"#, "a field is missing"),
-            (r#"{"format":2,"#, "is damaged"),
+            (r#"{"format":2,"#, "is corrupt"),
         ] {
             std::fs::write(&path, text).unwrap();
             let refused = read(directory.path()).unwrap_err().to_string();

@@ -269,7 +269,7 @@ async fn without_a_leader_the_answer_says_so() -> anyhow::Result<()> {
     let deadline = std::time::Instant::now() + crate::common::PATIENCE;
     let refused = loop {
         let answer = call(address, &json!({ "type": "GET_WEIGHTS" })).await?;
-        if answer.text().contains("no master leads") {
+        if answer.text().contains("there is no leader") {
             break answer;
         }
         anyhow::ensure!(std::time::Instant::now() < deadline, "{}", answer.text());
@@ -279,7 +279,7 @@ async fn without_a_leader_the_answer_says_so() -> anyhow::Result<()> {
     let ready = ask(address, "GET /readyz", &[], b"").await?;
     assert_eq!(
         (ready.status, &ready.json()?["reason"]),
-        (503, &"no master leads".into())
+        (503, &"there is no leader".into())
     );
     assert_eq!(ask(address, "GET /livez", &[], b"").await?.status, 200);
     group.stop().await

@@ -5,9 +5,9 @@ use std::time::Instant;
 
 use flate2::Compression;
 use flate2::write::GzEncoder;
-use proffer_pages::reader::Reader;
 use proffer_pages::sample::{NOW, troubled};
-use proffer_pages::site::{self, Asked, Reply, Theme};
+use proffer_pages::site::{self, RenderRequest, Reply, Theme};
+use proffer_pages::viewer::Viewer;
 use proffer_pages::{Extras, Model};
 use proffer_tests::bench;
 
@@ -41,8 +41,8 @@ pub(super) fn measure() -> anyhow::Result<()> {
 
 fn write(model: &Model, address: &str) -> anyhow::Result<String> {
     let (path, query) = address.split_once('?').unwrap_or((address, ""));
-    let reader = Reader::default();
-    let asked = Asked {
+    let reader = Viewer::default();
+    let asked = RenderRequest {
         path,
         query,
         theme: Theme::System,

@@ -3,10 +3,10 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use proffer_pages::live::{Sent, event, parts};
-use proffer_pages::reader::Reader;
+use proffer_pages::live::{SentFragments, event, parts};
 use proffer_pages::sample::{NOW, extras};
-use proffer_pages::site::{self, Asked, Reply, Theme};
+use proffer_pages::site::{self, RenderRequest, Reply, Theme};
+use proffer_pages::viewer::Viewer;
 use proffer_pages::{Model, assets};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
@@ -96,8 +96,8 @@ impl SyntheticSite {
 
 fn page(model: &Model, target: &str) -> Reply {
     let (path, query) = target.split_once('?').unwrap_or((target, ""));
-    let reader = Reader::default();
-    let asked = Asked {
+    let reader = Viewer::default();
+    let asked = RenderRequest {
         path,
         query,
         theme: Theme::System,
@@ -136,7 +136,7 @@ async fn answer(
         let reply = page(&told.borrow(), target);
         match reply {
             Reply::Page(status, html) => (status, "text/html; charset=utf-8", String::new(), html.into_bytes()),
-            Reply::Elsewhere(address) => (303, "text/plain", format!("Location: {address}\r\n"), Vec::new()),
+            Reply::Redirect(address) => (303, "text/plain", format!("Location: {address}\r\n"), Vec::new()),
         }
     };
     let rules = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; form-action 'self'";
@@ -155,7 +155,7 @@ async fn keep_up(stream: &mut TcpStream, told: &mut watch::Receiver<Arc<Model>>,
     stream
         .write_all(b"HTTP/1.1 200 x\r\nContent-Type: text/event-stream\r\nConnection: close\r\n\r\n")
         .await?;
-    let mut sent = Sent::default();
+    let mut sent = SentFragments::default();
     loop {
         let mut events = String::new();
         // A file page gets updates of the file only.

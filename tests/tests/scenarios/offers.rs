@@ -66,7 +66,7 @@ async fn regions_constraints_and_demand_decide_what_is_offered() -> anyhow::Resu
     let masters = cluster.masters().to_string();
 
     let _plain = cluster.framework("plain").await?;
-    told(&masters, "plain", "they are in another region").await?;
+    told(&masters, "plain", "the agents are in another region").await?;
 
     let info = Framework::new("aware").capability(Capability::RegionAware).build();
     let elsewhere = constraints([("*", [vec![Attribute::zone().equals("c")]])]);
@@ -77,7 +77,7 @@ async fn regions_constraints_and_demand_decide_what_is_offered() -> anyhow::Resu
         .update_framework_with(aware.info().clone(), Vec::new(), elsewhere)
         .await?;
     aware.decline(offer, 0.0).await?;
-    told(&masters, "aware", "its offer constraints do not accept them").await?;
+    told(&masters, "aware", "its offer constraints exclude these agents").await?;
     let here = constraints([(
         "*",
         [vec![Attribute::zone().equals("b"), Attribute::region().matches("u.")]],

@@ -1,41 +1,41 @@
-//! Agents that do not answer, are not back since an election, have a full disk or a broken network, or are drained for too long.
+//! Findings about agents: unresponsive, not reregistered, full disk, broken network, or slow drain.
 
 use std::collections::BTreeMap;
 
 use proffer_proto::networks::{DEFAULT_FAILED_ATTRIBUTE, NO_DEFAULT_ATTRIBUTE};
 
-use super::{Finding, Ignoring, has_held};
+use super::{Finding, IgnoreFilter, has_lasted};
 use crate::model::{Agent, AgentState, Millis, Model};
 use crate::text::{count, quoted, short_clock, span, things};
 
-/// Agents register again within seconds of an election.
+/// Agents normally reregister within seconds of an election.
 const RETURNING: Millis = 5_000;
-/// An agent that is restarted is back by then. The masters may have needed 10 s to notice that it left.
+/// A restarted agent reconnects within this time. The masters may have needed 10 s to detect the disconnect.
 const DISCONNECTED: Millis = 3_000;
-/// An agent has noticed by then that its leader is gone, and has found the new one.
+/// An agent detects the loss of its leader and finds the new one within this time.
 const NOT_BACK: Millis = 10_000;
-/// Tasks that were killed may take so much longer than their grace.
+/// How long killed tasks may exceed their grace period.
 const DRAIN_LATE: Millis = 60_000;
 
-pub(super) fn look(model: &Model, now: Millis, ignoring: &mut Ignoring<'_>, list: &mut Vec<Finding>) {
-    returning(model, now, ignoring, list);
-    away(model, now, ignoring, list);
-    disk_full(model, ignoring, list);
-    network_failed(model, ignoring, list);
-    drained_slowly(model, now, ignoring, list);
+pub(super) fn look(model: &Model, now: Millis, filter: &mut IgnoreFilter<'_>, list: &mut Vec<Finding>) {
+    returning(model, now, filter, list);
+    away(model, now, filter, list);
+    disk_full(model, filter, list);
+    network_failed(model, filter, list);
+    drained_slowly(model, now, filter, list);
 }
 
-fn returning(model: &Model, now: Millis, ignoring: &mut Ignoring<'_>, list: &mut Vec<Finding>) {
-    let missing = model.agents_that(AgentState::NotBack);
-    if missing == 0 || !has_held(model.elected, now, RETURNING) || !ignoring.tells("agents-returning", "") {
+fn returning(model: &Model, now: Millis, filter: &mut IgnoreFilter<'_>, list: &mut Vec<Finding>) {
+    let missing = model.count_agents(AgentState::Recovered);
+    if missing == 0 || !has_lasted(model.elected, now, RETURNING) || !filter.should_report("agents-returning", "") {
         return;
     }
-    let all = model.agents.len() as u64 - model.agents_that(AgentState::NoAnswer);
+    let all = model.agents.len() as u64 - model.count_agents(AgentState::Unreachable);
     let since = model
         .elected
         .map_or_else(String::new, |at| format!(" at {}", short_clock(at, now)));
     list.push(Finding {
-        reason: "What runs on the others is not known yet.".to_owned(),
+        reason: "The tasks on the others are not known yet.".to_owned(),
         since: model.elected,
         page: "/ui/agents?state=returning".to_owned(),
         link: "Show the agents",
@@ -43,7 +43,7 @@ fn returning(model: &Model, now: Millis, ignoring: &mut Ignoring<'_>, list: &mut
         ..Finding::new(
             "agents-returning",
             format!(
-                "{} of {} are back since the election{since}.",
+                "{} of {} have reregistered since the election{since}.",
                 count(all - missing),
                 things(all, "agent")
             ),
@@ -51,15 +51,15 @@ fn returning(model: &Model, now: Millis, ignoring: &mut Ignoring<'_>, list: &mut
     });
 }
 
-fn away(model: &Model, now: Millis, ignoring: &mut Ignoring<'_>, list: &mut Vec<Finding>) {
+fn away(model: &Model, now: Millis, filter: &mut IgnoreFilter<'_>, list: &mut Vec<Finding>) {
     let silent = model.agents.iter().filter(|agent| match agent.state {
-        AgentState::NoAnswer => true,
-        AgentState::Disconnected => has_held(agent.since, now, DISCONNECTED),
-        AgentState::NotBack => has_held(agent.since.or(model.elected), now, NOT_BACK),
+        AgentState::Unreachable => true,
+        AgentState::Disconnected => has_lasted(agent.since, now, DISCONNECTED),
+        AgentState::Recovered => has_lasted(agent.since.or(model.elected), now, NOT_BACK),
         _ => false,
     });
     let silent: Vec<&Agent> = silent
-        .filter(|agent| ignoring.tells("agent-away", &agent.host))
+        .filter(|agent| filter.should_report("agent-away", &agent.host))
         .collect();
     let Some(first) = silent
         .iter()
@@ -92,7 +92,7 @@ fn away(model: &Model, now: Millis, ignoring: &mut Ignoring<'_>, list: &mut Vec<
         _ => format!("The first since {}.", short_clock(first, now)),
     };
     let tasks = match tasks {
-        // After an election their tasks are not known.
+        // Their tasks are unknown after an election.
         0 => String::new(),
         1 => format!(" {theirs} task is unreachable."),
         tasks => format!(" {theirs} {} tasks are unreachable.", count(tasks)),
@@ -103,7 +103,7 @@ fn away(model: &Model, now: Millis, ignoring: &mut Ignoring<'_>, list: &mut Vec<
         since: Some(first),
         page: match &silent[..] {
             [one] => crate::links::agent(&one.id),
-            several if several.iter().any(|agent| agent.state == AgentState::NotBack) => "/ui/agents".to_owned(),
+            several if several.iter().any(|agent| agent.state == AgentState::Recovered) => "/ui/agents".to_owned(),
             _ => "/ui/agents?state=silent".to_owned(),
         },
         link: if silent.len() == 1 {
@@ -116,18 +116,17 @@ fn away(model: &Model, now: Millis, ignoring: &mut Ignoring<'_>, list: &mut Vec<
     });
 }
 
-fn disk_full(model: &Model, ignoring: &mut Ignoring<'_>, list: &mut Vec<Finding>) {
+fn disk_full(model: &Model, filter: &mut IgnoreFilter<'_>, list: &mut Vec<Finding>) {
     let full = model.agents.iter().filter(|agent| agent.disk_full);
-    let reason = "No task starts there, and output may be lost. Free space on the disk of the work directory.";
+    let reason = "No tasks start there, and output may be lost. Free up space on the disk of the work directory.";
     let describe = |hosts: &str, _: &Agent| (format!("The disk is full on {hosts}."), reason.to_owned());
-    list.extend(shared("agent-disk-full", full, ignoring, describe));
+    list.extend(shared("agent-disk-full", full, filter, describe));
 }
 
-fn network_failed(model: &Model, ignoring: &mut Ignoring<'_>, list: &mut Vec<Finding>) {
-    let failed = model
-        .agents
-        .iter()
-        .filter(|agent| agent.state != AgentState::NoAnswer && agent.attributes.contains_key(DEFAULT_FAILED_ATTRIBUTE));
+fn network_failed(model: &Model, filter: &mut IgnoreFilter<'_>, list: &mut Vec<Finding>) {
+    let failed = model.agents.iter().filter(|agent| {
+        agent.state != AgentState::Unreachable && agent.attributes.contains_key(DEFAULT_FAILED_ATTRIBUTE)
+    });
     let describe = |hosts: &str, first: &Agent| {
         let reason = first.attributes.get(NO_DEFAULT_ATTRIBUTE).cloned();
         (
@@ -135,17 +134,18 @@ fn network_failed(model: &Model, ignoring: &mut Ignoring<'_>, list: &mut Vec<Fin
             reason.unwrap_or_default(),
         )
     };
-    list.extend(shared("network-failed", failed, ignoring, describe));
+    list.extend(shared("network-failed", failed, filter, describe));
 }
 
-/// One finding for all agents with the same fault. `describe` makes its sentence and reason of their hosts, and of the first agent.
+/// Combines agents with the same fault into one finding. `describe` builds its text and reason from the host list and
+/// the first agent.
 fn shared<'a>(
     kind: &'static str,
     agents: impl Iterator<Item = &'a Agent>,
-    ignoring: &mut Ignoring<'_>,
+    filter: &mut IgnoreFilter<'_>,
     describe: impl Fn(&str, &Agent) -> (String, String),
 ) -> Option<Finding> {
-    let agents: Vec<&Agent> = agents.filter(|agent| ignoring.tells(kind, &agent.host)).collect();
+    let agents: Vec<&Agent> = agents.filter(|agent| filter.should_report(kind, &agent.host)).collect();
     let (first, others) = agents.split_first()?;
     let (hosts, page, link) = match others.len() as u64 {
         0 => (first.host.clone(), crate::links::agent(&first.id), "Show the agent"),
@@ -165,7 +165,7 @@ fn shared<'a>(
     })
 }
 
-/// The rack, or else the zone, that half of these agents or more share, and how many do.
+/// Returns the rack, or else the zone, that at least half of the agents share, with their count.
 fn place(agents: &[&Agent]) -> Option<(String, usize)> {
     for kind in ["rack", "zone"] {
         let mut places: BTreeMap<&str, usize> = BTreeMap::new();
@@ -182,28 +182,31 @@ fn place(agents: &[&Agent]) -> Option<(String, usize)> {
     None
 }
 
-fn drained_slowly(model: &Model, now: Millis, ignoring: &mut Ignoring<'_>, list: &mut Vec<Finding>) {
+fn drained_slowly(model: &Model, now: Millis, filter: &mut IgnoreFilter<'_>, list: &mut Vec<Finding>) {
     let is_late = |agent: &&Agent| {
-        agent.state == AgentState::Draining && has_held(agent.since, now, agent.grace.unwrap_or_default() + DRAIN_LATE)
+        agent.state == AgentState::Draining
+            && has_lasted(agent.since, now, agent.grace.unwrap_or_default() + DRAIN_LATE)
     };
     let late = model.agents.iter().filter(is_late);
-    let late: Vec<&Agent> = late.filter(|agent| ignoring.tells("drain-slow", &agent.host)).collect();
+    let late: Vec<&Agent> = late
+        .filter(|agent| filter.should_report("drain-slow", &agent.host))
+        .collect();
     let first = late.iter().filter_map(|agent| agent.since).min();
     let tasks = match late.iter().map(|agent| agent.tasks).sum::<u64>() {
-        0 => "updates of its tasks are not acknowledged".to_owned(),
-        1 => "1 task has not ended".to_owned(),
-        tasks => format!("{} tasks have not ended", count(tasks)),
+        0 => "its task updates are not acknowledged".to_owned(),
+        1 => "1 task has not stopped".to_owned(),
+        tasks => format!("{} tasks have not stopped", count(tasks)),
     };
     let lasts = first.map_or_else(String::new, |since| format!(" for {}", span(now - since)));
     let (sentence, page) = match &late[..] {
         [] => return,
         [one] => (
-            format!("{} is being drained{lasts}: {tasks}.", one.host),
+            format!("{} has been draining{lasts}: {tasks}.", one.host),
             crate::links::agent(&one.id),
         ),
         several => {
             let number = count(several.len() as u64);
-            let sentence = format!("{number} agents are being drained, the first{lasts}: {tasks}.");
+            let sentence = format!("{number} agents are draining, the first{lasts}: {tasks}.");
             (sentence, "/ui/agents?state=draining".to_owned())
         }
     };
@@ -211,7 +214,7 @@ fn drained_slowly(model: &Model, now: Millis, ignoring: &mut Ignoring<'_>, list:
         names: late.iter().map(|agent| agent.host.clone()).collect(),
         since: first,
         page,
-        link: "Show what is left",
+        link: "Show the remaining tasks",
         command: format!("proffer tasks --agent {}", quoted(&late[0].host)),
         ..Finding::new("drain-slow", sentence)
     });

@@ -1,17 +1,17 @@
-//! The group of masters, and what it keeps.
+//! Findings about the masters: no leader, unreachable members, and low state space.
 
-use super::{Finding, Ignoring, has_held};
+use super::{Finding, IgnoreFilter, has_lasted};
 use crate::model::{Master, Millis, Model};
 use crate::text;
 
-/// A master that stops for an upgrade is back by then.
+/// A master that restarts for an upgrade is back within this time.
 const AWAY: Millis = 10_000;
 
-pub(super) fn look(model: &Model, now: Millis, ignoring: &mut Ignoring<'_>, list: &mut Vec<Finding>) {
+pub(super) fn look(model: &Model, now: Millis, filter: &mut IgnoreFilter<'_>, list: &mut Vec<Finding>) {
     if model.leader.is_none() {
-        if ignoring.tells("no-leader", "") {
+        if filter.should_report("no-leader", "") {
             list.push(Finding {
-                reason: "Tasks run on; nothing new starts.".to_owned(),
+                reason: "Running tasks continue; no new tasks start.".to_owned(),
                 page: "/ui/masters".to_owned(),
                 link: "Show the masters",
                 command: "proffer masters ls".to_owned(),
@@ -25,32 +25,33 @@ pub(super) fn look(model: &Model, now: Millis, ignoring: &mut Ignoring<'_>, list
     let first = away.iter().filter_map(|master| master.away_since).min();
     let survives_no_loss = voters.len() - away.len() <= voters.len() / 2 + 1;
     let (kind, consequence) = match survives_no_loss {
-        true => ("no-spare-master", ": the group survives no further loss"),
+        true => ("no-spare-master", ": one more failure would lose the quorum"),
         false => ("master-away", ""),
     };
     if let Some(one) = away.first()
-        && has_held(first, now, AWAY)
-        && ignoring.tells(kind, &one.address)
+        && has_lasted(first, now, AWAY)
+        && filter.should_report(kind, &one.address)
     {
         let names: Vec<String> = away.iter().map(|master| master.address.clone()).collect();
         let are = if names.len() == 1 { "is" } else { "are" };
         list.push(Finding {
-            reason: format!("{} of {} masters agree.", voters.len() - away.len(), voters.len()),
+            reason: format!("{} of {} masters are in sync.", voters.len() - away.len(), voters.len()),
             since: first,
             page: "/ui/masters".to_owned(),
             link: "Show the masters",
             command: "proffer masters ls".to_owned(),
             names: names.clone(),
-            ..Finding::new(kind, format!("{} {are} away{consequence}.", names.join(" and ")))
+            ..Finding::new(kind, format!("{} {are} unreachable{consequence}.", names.join(" and ")))
         });
     }
     if let Some((used, all)) = model.state_bytes
         && text::share(used, all) > 800
-        && ignoring.tells("space-low", "state")
+        && filter.should_report("space-low", "state")
     {
         let percent = text::share(used, all) / 10;
         list.push(Finding {
-            reason: "Raise state-bytes-max of all masters, or let frameworks delete what they do not need.".to_owned(),
+            reason: "Raise --state-bytes-max on all masters, or delete framework state that is no longer needed."
+                .to_owned(),
             names: vec!["state".to_owned()],
             page: "/ui/masters".to_owned(),
             link: "Show the masters",
@@ -58,7 +59,7 @@ pub(super) fn look(model: &Model, now: Millis, ignoring: &mut Ignoring<'_>, list
             ..Finding::new(
                 "space-low",
                 format!(
-                    "The state of frameworks has {percent} % of its {} in the masters.",
+                    "Framework state uses {percent} % of its {} limit in the masters.",
                     text::bytes(all)
                 ),
             )

@@ -1,15 +1,15 @@
-//! Roles that lack what was promised to them, and those that wait.
+//! Findings about roles: below their guarantee, or waiting for resources.
 
-use super::{Finding, Ignoring, has_held};
+use super::{Finding, IgnoreFilter, has_lasted};
 use crate::links;
 use crate::model::{Millis, Model};
-use crate::roles::{Wants, free, tree, wants, words};
+use crate::roles::{WaitReason, free, tree, wants, words};
 use crate::text::{amount, quoted, space};
 
-/// Offers are made and answered all the time; who waits for so long lacks something.
+/// Short waits are normal between offers. A longer one indicates a shortage.
 const WAITS: Millis = 60_000;
 
-pub(super) fn look(model: &Model, now: Millis, ignoring: &mut Ignoring<'_>, list: &mut Vec<Finding>) {
+pub(super) fn look(model: &Model, now: Millis, filter: &mut IgnoreFilter<'_>, list: &mut Vec<Finding>) {
     let free = free(model);
     for (name, role) in &model.roles {
         let mut waiting = tree(model, name).filter(|(_, role)| role.waiting > 0);
@@ -20,7 +20,7 @@ pub(super) fn look(model: &Model, now: Millis, ignoring: &mut Ignoring<'_>, list
                 .chain(first.waiting_since)
                 .min(),
         };
-        if !has_held(since, now, WAITS) {
+        if !has_lasted(since, now, WAITS) {
             continue;
         }
         let used = |resource: &str| role.used.get(resource).copied().unwrap_or_default();
@@ -35,7 +35,7 @@ pub(super) fn look(model: &Model, now: Millis, ignoring: &mut Ignoring<'_>, list
             ..Finding::new("role-starved", String::new())
         };
         if let Some((resource, guarantee)) = lacking {
-            if ignoring.tells("role-starved", name) {
+            if filter.should_report("role-starved", name) {
                 let shown = |amount_of: u64| {
                     if matches!(&**resource, "mem" | "disk") {
                         space(amount_of)
@@ -46,21 +46,21 @@ pub(super) fn look(model: &Model, now: Millis, ignoring: &mut Ignoring<'_>, list
                 let (has, promised) = (shown(used(resource)), shown(*guarantee));
                 list.push(Finding {
                     sentence: format!("{name} has {has} of {promised} guaranteed {}.", words(resource)),
-                    reason: "It wants more, and is not offered it.".to_owned(),
+                    reason: "It wants more resources, but gets no offers.".to_owned(),
                     ..finding
                 });
             }
             continue;
         }
         let (sentence, reason) = match wants(model, &free, name) {
-            Wants::Limit(resource) => (
+            WaitReason::Limit(resource) => (
                 format!("{name} is at its limit for {}.", words(&resource)),
                 "Its frameworks want more than its quota allows.".to_owned(),
             ),
-            Wants::InUse(resource) => (format!("{name} waits for {resource}: all are in use."), String::new()),
-            Wants::Nothing | Wants::More => continue,
+            WaitReason::InUse(resource) => (format!("{name} waits for {resource}: all are in use."), String::new()),
+            WaitReason::Nothing | WaitReason::More => continue,
         };
-        if ignoring.tells("role-waits", name) {
+        if filter.should_report("role-waits", name) {
             let severity = super::Severity::Note;
             list.push(Finding {
                 kind: "role-waits",

@@ -28,7 +28,7 @@ fn a_healthy_cluster_has_nothing_to_look_at() {
     assert_eq!(said.title, "All is well");
     assert_eq!(
         said.line,
-        "All 100 agents answer, 950 tasks run, and the masters agree."
+        "All 100 agents answer, 950 tasks are running, and all masters are in sync."
     );
 }
 
@@ -48,7 +48,7 @@ fn the_worst_comes_first_and_similar_things_share_a_line() {
     assert_eq!(findings.to_look_at(), 3, "a note is nothing to look at");
     assert_eq!(
         headline(&model, &findings).title,
-        "The cluster works, with 3 things to look at"
+        "The cluster is running, with 3 issues"
     );
 }
 
@@ -61,7 +61,7 @@ fn conditions_count_when_they_have_held() {
     model.masters[2].away_since = Some(NOW - 10_000);
     assert_eq!(
         sentence(&model, "no-spare-master"),
-        "10.0.0.3:5050 is away: the group survives no further loss."
+        "10.0.0.3:5050 is away: one more failure would lose the quorum."
     );
     // Nobody looked before.
     model.masters[2].away_since = None;
@@ -70,25 +70,25 @@ fn conditions_count_when_they_have_held() {
     assert_eq!(kinds(&model), [""; 0]);
 
     let framework = &mut model.frameworks[0];
-    (framework.state, framework.since, framework.tasks) = (FrameworkState::Away, Some(NOW - 10_000), 4120);
+    (framework.state, framework.since, framework.tasks) = (FrameworkState::Disconnected, Some(NOW - 10_000), 4120);
     let found = &findings(&model, NOW)[0];
     assert_eq!(found.sentence, "services is away.");
     assert_eq!(
         found.reason,
-        "Its 4,120 tasks are killed in 6 d 23 h. Start its scheduler again."
+        "Its 4,120 tasks are killed in 6 d 23 h. Restart its scheduler."
     );
     model.frameworks[0].tasks = 0;
     assert_eq!(kinds(&model), [""; 0], "nothing is lost");
-    (model.frameworks[0].state, model.frameworks[0].since) = (FrameworkState::HeldBack, Some(NOW - 10_000));
+    (model.frameworks[0].state, model.frameworks[0].since) = (FrameworkState::Throttled, Some(NOW - 10_000));
     assert_eq!(kinds(&model), ["offers-held"]);
-    model.frameworks[0].state = FrameworkState::Works;
+    model.frameworks[0].state = FrameworkState::Active;
 
-    (model.agents[0].state, model.elected) = (AgentState::NotBack, Some(NOW - 4_000));
+    (model.agents[0].state, model.elected) = (AgentState::Recovered, Some(NOW - 4_000));
     assert_eq!(kinds(&model), [""; 0]);
     model.elected = Some(NOW - 5_000);
     assert_eq!(
         sentence(&model, "agents-returning"),
-        "9 of 10 agents are back since the election at 14:26."
+        "9 of 10 agents have reregistered since the election at 14:26."
     );
     let agent = &mut model.agents[0];
     (agent.state, agent.since, agent.grace, agent.tasks) = (AgentState::Draining, Some(NOW - 89_000), Some(30_000), 2);
@@ -97,9 +97,9 @@ fn conditions_count_when_they_have_held() {
     let host = model.agents[0].host.clone();
     assert_eq!(
         sentence(&model, "drain-slow"),
-        format!("{host} is being drained for 1 min 30 s: 2 tasks have not ended.")
+        format!("{host} has been draining for 1 min 30 s: 2 tasks have not stopped.")
     );
-    model.agents[0].state = AgentState::Works;
+    model.agents[0].state = AgentState::Active;
 
     model.state_bytes = Some((210, 256));
     assert_eq!(kinds(&model), ["space-low"]);
@@ -116,7 +116,7 @@ fn conditions_count_when_they_have_held() {
 
 #[test]
 fn agents_are_away_long_before_they_are_unreachable() {
-    for (state, least) in [(AgentState::Disconnected, 3_000), (AgentState::NotBack, 10_000)] {
+    for (state, least) in [(AgentState::Disconnected, 3_000), (AgentState::Recovered, 10_000)] {
         let mut model = healthy(2, 0);
         model.elected = Some(NOW - 1_000);
         (model.agents[0].state, model.agents[0].since) = (state, Some(NOW - least + 1));
@@ -145,7 +145,7 @@ fn a_broken_default_network_is_a_finding_but_one_that_was_never_used_is_not() {
 #[test]
 fn names_in_advised_commands_are_quoted() {
     let mut model = healthy(2, 0);
-    (model.frameworks[0].state, model.frameworks[0].name) = (FrameworkState::HeldBack, "*".to_owned());
+    (model.frameworks[0].state, model.frameworks[0].name) = (FrameworkState::Throttled, "*".to_owned());
     assert_eq!(findings(&model, NOW)[0].command, "proffer why '*'");
 }
 
@@ -188,24 +188,24 @@ fn services_and_jobs_are_told_of_when_it_has_lasted() {
         (job.name, job.finding) = (format!("job-{index}"), "job-behind".to_owned());
         model.subjects.push(job);
     }
-    assert_eq!(sentence(&model, "job-behind"), "12 jobs are behind, or do not run.");
+    assert_eq!(sentence(&model, "job-behind"), "12 jobs are lagging or not running.");
 }
 
 #[test]
 fn what_is_known_is_left_out_and_counted() {
     let model = troubled(400, 4000);
     let all = look(&model, NOW, &[]);
-    let known: Vec<Known> = ["agent-away", "framework-away=etl", "drain-slow=other"]
+    let known: Vec<IgnoreRule> = ["agent-away", "framework-away=etl", "drain-slow=other"]
         .map(|text| text.parse().unwrap())
         .into();
     let rest = look(&model, NOW, &known);
     assert_eq!((rest.list.len(), rest.ignored), (all.list.len() - 2, 10));
-    let one: Known = format!("agent-away={}", all.list[0].names[0]).parse().unwrap();
+    let one: IgnoreRule = format!("agent-away={}", all.list[0].names[0]).parse().unwrap();
     let rest = look(&model, NOW, &[one]);
     assert!(rest.list[0].sentence.starts_with("8 agents"), "{:?}", rest.list[0]);
     assert!(
         "nothing"
-            .parse::<Known>()
+            .parse::<IgnoreRule>()
             .unwrap_err()
             .contains("accepted: no-leader, ")
     );

@@ -1,19 +1,19 @@
-//! What a task was told.
+//! The status history of a task.
 
 use std::ops::Deref;
 
 use super::{Millis, Status};
 
-/// From the first state to the last.
+/// The statuses of a task, oldest first.
 #[derive(Debug, Clone, Default)]
 pub struct Statuses {
     list: Box<[Status]>,
-    /// Kept beside the list, as all tasks of a cluster are sorted by it.
+    /// Cached, because all tasks of a cluster are sorted by it.
     changed: Option<Millis>,
 }
 
 impl Statuses {
-    /// When the last state began.
+    /// Returns the time of the latest status.
     pub(super) fn changed(&self) -> Option<Millis> {
         self.changed
     }

@@ -1,4 +1,4 @@
-//! The tasks of a model. They are most of a large cluster and most pages only count them, so they are read when somebody looks.
+//! The lazily loaded task list. Tasks dominate a large cluster's model, and most pages only need their count.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -9,55 +9,55 @@ use proffer_proto::v1::TaskState;
 
 use super::{Millis, Task, is_failed};
 
-/// A list that is made at its first use.
+/// A list of tasks that is loaded on first use.
 #[derive(Clone, Default)]
 pub struct TaskList {
     rows: OnceLock<Vec<Task>>,
     read: Option<Arc<dyn Fn() -> Vec<Task> + Send + Sync>>,
-    /// How many of them run, where that is known without the list.
+    /// The number of running tasks, if known without loading.
     running: Option<u64>,
-    census: OnceLock<Census>,
+    statistics: OnceLock<TaskStatistics>,
 }
 
-/// What every reader of the list would count.
+/// Cached statistics of the list.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Census {
-    /// How many tasks are in each state.
+pub(crate) struct TaskStatistics {
+    /// The number of tasks in each state.
     pub(crate) states: BTreeMap<TaskState, u64>,
-    /// When tasks failed.
+    /// The times of task failures.
     pub(crate) failures: Vec<Millis>,
 }
 
 impl TaskList {
-    /// A list of which so many tasks run, and which `read` makes.
+    /// Creates a list that `read` loads on first use.
     pub fn later(running: u64, read: impl Fn() -> Vec<Task> + Send + Sync + 'static) -> Self {
         Self {
             rows: OnceLock::new(),
             read: Some(Arc::new(read)),
             running: Some(running),
-            census: OnceLock::new(),
+            statistics: OnceLock::new(),
         }
     }
 
     pub(super) fn running(&self) -> u64 {
-        let counted = || self.census().states.get(&TaskState::TaskRunning).copied();
+        let counted = || self.statistics().states.get(&TaskState::TaskRunning).copied();
         self.running.or_else(counted).unwrap_or_default()
     }
 
-    pub(crate) fn census(&self) -> &Census {
-        self.census.get_or_init(|| {
-            let mut census = Census::default();
+    pub(crate) fn statistics(&self) -> &TaskStatistics {
+        self.statistics.get_or_init(|| {
+            let mut statistics = TaskStatistics::default();
             for task in self.iter() {
-                *census.states.entry(task.state).or_default() += 1;
+                *statistics.states.entry(task.state).or_default() += 1;
                 if is_failed(task.state) {
-                    census.failures.extend(task.changed());
+                    statistics.failures.extend(task.changed());
                 }
             }
-            census
+            statistics
         })
     }
 
-    /// Makes it now, unless that is done.
+    /// Returns the tasks, loading them if necessary.
     pub fn rows(&self) -> &Vec<Task> {
         self.rows
             .get_or_init(|| self.read.as_ref().map_or_else(Vec::new, |read| read()))
@@ -76,8 +76,8 @@ impl DerefMut for TaskList {
     fn deref_mut(&mut self) -> &mut Vec<Task> {
         self.rows();
         self.running = None;
-        self.census.take();
-        self.rows.get_mut().expect("it was just made")
+        self.statistics.take();
+        self.rows.get_mut().expect("the list was just loaded")
     }
 }
 

@@ -1,30 +1,34 @@
-//! Which agents need me? What is on this one, and may it go?
+//! The agent list and the page of one agent.
 
-use super::{Found, Shown, View, choices, find, has, missing, or_else, taken_off, tasks};
-use crate::deeds::Deed;
+use super::{PageContent, PageResult, View, choices, find, has, missing, removable_filter, tasks, with_empty_text};
+use crate::actions::Action;
+use crate::agent_map::Map;
+use crate::components::{self, Bar, Body, Cell, Filter, Heading, Link, Section, Table};
 use crate::links;
-use crate::list::{Column, Key, List};
-use crate::map::Map;
 use crate::model::{Agent, AgentState, Amounts, Millis};
-use crate::parts::{self, Answer, Bar, Body, Cell, Filter, Link, Section, Table};
+use crate::pagination::{Column, Key, List};
 use crate::query::Query;
 use crate::text::{self, clock, count, name, share, span, things};
-use crate::{usage, words};
+use crate::{state_labels, usage};
 
-/// The filters of states, by their names in addresses.
+/// The state filters: URL value, label and states.
 const STATES: [(&str, &str, &[AgentState]); 6] = [
-    ("silent", "No answer", &[AgentState::NoAnswer, AgentState::Disconnected]),
+    (
+        "silent",
+        "Unresponsive",
+        &[AgentState::Unreachable, AgentState::Disconnected],
+    ),
     ("disk-full", "Disk full", &[AgentState::DiskFull]),
     ("draining", "Drained", &[AgentState::Draining, AgentState::Drained]),
-    ("returning", "Not back yet", &[AgentState::NotBack]),
+    ("returning", "Not reregistered", &[AgentState::Recovered]),
     ("deactivated", "Deactivated", &[AgentState::Deactivated]),
-    ("works", "Working", &[AgentState::Works]),
+    ("works", "Active", &[AgentState::Active]),
 ];
 
-pub(super) fn list(view: &View<'_>) -> Shown {
+pub(super) fn list(view: &View<'_>) -> PageContent {
     let (model, query) = (view.model, view.query);
     let all = model.agents.len() as u64;
-    let number = |states: &[AgentState]| states.iter().map(|state| model.agents_that(*state)).sum();
+    let number = |states: &[AgentState]| states.iter().map(|state| model.count_agents(*state)).sum();
     let kinds: Vec<(&str, &str, u64)> = STATES
         .iter()
         .map(|(key, text, states)| (*key, *text, number(states)))
@@ -48,8 +52,8 @@ pub(super) fn list(view: &View<'_>) -> Shown {
     };
     let rows: Vec<&Agent> = model.agents.iter().filter(|agent| is_wanted(agent)).collect();
     let mut shown = choices(query, "state", all, &kinds);
-    shown.extend(taken_off(query, "zone", "Zone"));
-    shown.extend(taken_off(query, "rack", "Rack"));
+    shown.extend(removable_filter(query, "zone", "Zone"));
+    shown.extend(removable_filter(query, "rack", "Rack"));
     let table = Table {
         filter: Some(Filter {
             action: query.path().to_owned(),
@@ -61,7 +65,7 @@ pub(super) fn list(view: &View<'_>) -> Shown {
         ..table(view, rows, query)
     };
     let nothing = "No agent has registered. Start one with `proffer agent --master ADDRESS`.";
-    let table = or_else(table, all, "agents", nothing, query);
+    let table = with_empty_text(table, all, "agents", nothing, query);
     let mut sections = Vec::new();
     if all > 12 {
         let map = Map::of(model, "cpus", is_wanted);
@@ -76,19 +80,19 @@ pub(super) fn list(view: &View<'_>) -> Shown {
         (all, 1) => format!("1 of {} does not answer", things(all, "agent")),
         (all, silent) => format!("{} of {} do not answer", count(silent), things(all, "agent")),
     };
-    Shown {
-        answer: Answer {
+    PageContent {
+        answer: Heading {
             title,
-            ..Answer::default()
+            ..Heading::default()
         },
         sections,
-        ..Shown::default()
+        ..PageContent::default()
     }
 }
 
 type Of<'a> = Column<'a, &'a Agent>;
 
-/// A table of agents.
+/// Builds a table of agents.
 pub(super) fn table<'a>(view: &View<'a>, rows: Vec<&'a Agent>, query: &Query) -> Table {
     let now = view.now;
     let has_racks = rows.iter().any(|agent| !agent.rack().is_empty());
@@ -98,7 +102,7 @@ pub(super) fn table<'a>(view: &View<'a>, rows: Vec<&'a Agent>, query: &Query) ->
             "State",
             |agent| Key::Number(agent.state as i64),
             |agent| {
-                let (shape, word) = words::agent(agent.state);
+                let (shape, word) = state_labels::agent(agent.state);
                 Cell::State(shape, word.to_owned())
             },
         ),
@@ -159,9 +163,9 @@ pub(super) fn table<'a>(view: &View<'a>, rows: Vec<&'a Agent>, query: &Query) ->
     list.table(rows, query)
 }
 
-/// Whether the agent says what it has.
+/// Returns true if the agent's resources are known.
 fn is_known(agent: &Agent) -> bool {
-    !matches!(agent.state, AgentState::NoAnswer | AgentState::NotBack)
+    !matches!(agent.state, AgentState::Unreachable | AgentState::Recovered)
 }
 
 fn taken(agent: &Agent, kind: &str) -> Key<'static> {
@@ -184,7 +188,7 @@ fn bar(agent: &Agent, kind: &str) -> Cell {
 }
 
 fn left(agent: &Agent, kind: &str) -> Cell {
-    let shown = |amount| parts::shown(kind, amount);
+    let shown = |amount| components::shown(kind, amount);
     match is_known(agent) {
         true => Cell::Text(format!(
             "{} of {}",
@@ -195,20 +199,20 @@ fn left(agent: &Agent, kind: &str) -> Cell {
     }
 }
 
-/// Since when an agent stands where it stands.
+/// Returns when the agent entered its state.
 fn since(agent: &Agent) -> Option<Millis> {
     agent.since.or(agent.registered)
 }
 
-pub(super) fn one(view: &View<'_>, id: &str) -> Found {
+pub(super) fn one(view: &View<'_>, id: &str) -> PageResult {
     let agents = view.model.agents.iter();
     let agent = match find(agents.clone(), id, |agent| &agent.id) {
         Ok(agent) if agent.id == id => agent,
-        Ok(agent) => return Found::Elsewhere(links::agent(&agent.id)),
+        Ok(agent) => return PageResult::Redirect(links::agent(&agent.id)),
         Err(mut alike) => {
             alike.extend(agents.filter(|agent| agent.host == id));
             if let [one] = alike[..] {
-                return Found::Elsewhere(links::agent(&one.id));
+                return PageResult::Redirect(links::agent(&one.id));
             }
             let table = table(view, alike.clone(), view.query);
             let alike = (!alike.is_empty()).then(|| Section::new("alike", "Agents", Body::Table(table)));
@@ -217,30 +221,36 @@ pub(super) fn one(view: &View<'_>, id: &str) -> Found {
     };
     let own = view.model.tasks.iter().filter(|task| task.agent_id == agent.id);
     let (running, ended): (Vec<_>, Vec<_>) = own.partition(|task| !task.state.is_terminal());
-    let resources = parts::resources(&agent.total, &agent.allocated, &agent.used, &agent.offered, |kind| {
+    let resources = components::resources(&agent.total, &agent.allocated, &agent.used, &agent.offered, |kind| {
         in_use(&agent.used, kind)
     });
-    let mut sections = vec![Section::new("room", "Room", Body::Resources(resources))];
-    sections.extend(lately(view, agent));
+    let mut sections = vec![Section::new("room", "Capacity", Body::Resources(resources))];
+    sections.extend(history_charts(view, agent));
     let tasks_of = |rows| tasks::table(view, rows, view.query, tasks::Without::Agent);
-    let table = or_else(tasks_of(running.clone()), 0, "tasks", "No task runs there.", view.query);
+    let table = with_empty_text(
+        tasks_of(running.clone()),
+        0,
+        "tasks",
+        "No tasks are running on this agent.",
+        view.query,
+    );
     sections.push(Section::new("tasks", "Tasks", Body::Table(table)).note(count(running.len() as u64)));
     if !ended.is_empty() {
         let note = count(ended.len() as u64);
-        sections.push(Section::new("ended", "Ended lately", Body::Table(tasks_of(ended))).note(note));
+        sections.push(Section::new("ended", "Recently completed", Body::Table(tasks_of(ended))).note(note));
     }
-    sections.push(Section::new("about", "About it", Body::Pairs(about(view, agent))));
-    let (shape, word) = words::agent(agent.state);
-    Shown {
+    sections.push(Section::new("about", "Details", Body::Pairs(about(view, agent))));
+    let (shape, word) = state_labels::agent(agent.state);
+    PageContent {
         answer: answer(view, agent, shape, word),
         sections,
-        ..Shown::default()
+        ..PageContent::default()
     }
     .into()
 }
 
-/// What its containers used over the last half hour, and how long its machine waited.
-fn lately(view: &View<'_>, agent: &Agent) -> Vec<Section> {
+/// Builds the charts of the agent's usage and resource pressure.
+fn history_charts(view: &View<'_>, agent: &Agent) -> Vec<Section> {
     let usage = match &view.extras.usage {
         Some(Ok(usage)) => usage,
         Some(Err(why)) => {
@@ -255,7 +265,7 @@ fn lately(view: &View<'_>, agent: &Agent) -> Vec<Section> {
     let charts = [
         ("lately-cpus", "cpus in use", cpus),
         ("lately-memory", "Memory in use", memory),
-        ("pressure", "Waits for", waits),
+        ("pressure", "Resource pressure", waits),
     ];
     let shown = charts
         .into_iter()
@@ -264,41 +274,41 @@ fn lately(view: &View<'_>, agent: &Agent) -> Vec<Section> {
     shown.collect()
 }
 
-fn answer(view: &View<'_>, agent: &Agent, shape: words::Shape, word: &str) -> Answer {
+fn answer(view: &View<'_>, agent: &Agent, shape: state_labels::Shape, word: &str) -> Heading {
     let host = name(&agent.host);
     let for_long = agent
         .since
         .map_or_else(String::new, |since| format!(" for {}", span(view.now - since)));
     let title = match agent.state {
-        AgentState::Works => {
-            let taken = parts::shown("cpus", agent.allocated.cpus);
+        AgentState::Active => {
+            let taken = components::shown("cpus", agent.allocated.cpus);
             format!(
-                "{host} works: {taken} of {} cpus are allocated",
-                parts::shown("cpus", agent.total.cpus)
+                "{host} is active: {taken} of {} cpus are allocated",
+                components::shown("cpus", agent.total.cpus)
             )
         }
-        AgentState::NoAnswer | AgentState::Disconnected => format!("{host} does not answer{for_long}"),
+        AgentState::Unreachable | AgentState::Disconnected => format!("{host} does not answer{for_long}"),
         AgentState::Draining => format!(
-            "{host} is being drained{for_long}: {} left",
+            "{host} has been draining{for_long}: {} left",
             things(agent.tasks, "task")
         ),
         _ => format!("{host} is {word}"),
     };
     let mut actions = Vec::new();
-    if view.may(&Deed::Drain(agent.id.clone())) {
-        let mut offer = |text: &str, deed: Deed| actions.push(Link::new(text, deed.page()));
+    if view.may(&Action::Drain(agent.id.clone())) {
+        let mut offer = |text: &str, action: Action| actions.push(Link::new(text, action.page()));
         match agent.state {
             AgentState::Draining | AgentState::Drained | AgentState::Deactivated => {
-                offer("Reactivate…", Deed::Reactivate(agent.id.clone()));
+                offer("Reactivate…", Action::Reactivate(agent.id.clone()));
             }
-            _ => offer("Deactivate…", Deed::Deactivate(agent.id.clone())),
+            _ => offer("Deactivate…", Action::Deactivate(agent.id.clone())),
         }
         if !matches!(agent.state, AgentState::Draining | AgentState::Drained) {
-            offer("Drain…", Deed::Drain(agent.id.clone()));
+            offer("Drain…", Action::Drain(agent.id.clone()));
         }
-        offer("Mark as gone…", Deed::Gone(agent.id.clone()));
+        offer("Mark as gone…", Action::Gone(agent.id.clone()));
     }
-    Answer {
+    Heading {
         above: vec![Link::new("Agents", "/ui/agents")],
         shape: Some(shape),
         title,
@@ -329,7 +339,7 @@ fn about(view: &View<'_>, agent: &Agent) -> Vec<(String, Cell)> {
     pairs.extend(reserved.map(|(role, amounts)| {
         (
             format!("Reserved for {}", name(role)),
-            Cell::Text(parts::in_words(amounts)),
+            Cell::Text(components::in_words(amounts)),
         )
     }));
     let attributes = agent.attributes.iter();
@@ -338,10 +348,10 @@ fn about(view: &View<'_>, agent: &Agent) -> Vec<(String, Cell)> {
     pairs
 }
 
-/// What tasks use of a resource, where that is known.
+/// Formats the usage of a resource, if it is known.
 pub(super) fn in_use(used: &Amounts, kind: &str) -> String {
     match used.get(kind) {
         0 => String::new(),
-        amount => format!("{} in use", parts::shown(kind, amount)),
+        amount => format!("{} in use", components::shown(kind, amount)),
     }
 }

@@ -1,43 +1,43 @@
-//! What happened in the cluster, the latest first.
+//! The page of recent cluster events, newest first.
 
-use super::{Shown, View};
+use super::{PageContent, View};
+use crate::components::{Body, Cell, Heading, Line, Link, Section};
 use crate::links;
 use crate::model::Event;
-use crate::parts::{Answer, Body, Cell, Line, Link, Section};
+use crate::state_labels::Shape;
 use crate::text::{clock, name, plain, things, whole_time};
-use crate::words::Shape;
 
-/// So many are on the page of all events.
+/// The number of events on the page.
 const EVENTS: usize = 200;
 
-pub(super) fn list(view: &View<'_>) -> Shown {
+pub(super) fn list(view: &View<'_>) -> PageContent {
     let lines = lines(view, EVENTS);
     let title = match lines.len() {
-        0 => "Nothing has happened yet".to_owned(),
+        0 => "No events yet".to_owned(),
         number => format!("The latest {}", things(number as u64, "change")),
     };
-    let line = "Starts and ends of ordinary tasks are not among them. `proffer events -f` follows them in a terminal."
+    let line = "Starts and exits of ordinary tasks are not listed. `proffer events -f` follows events in a terminal."
         .to_owned();
     let body = match lines.is_empty() {
         true => Body::Words(vec![Cell::Quiet(
-            "Agents and frameworks that come and go are listed here.".to_owned(),
+            "Events such as agents and frameworks joining or leaving are listed here.".to_owned(),
         )]),
         false => Body::Feed(lines),
     };
-    let answer = Answer {
+    let answer = Heading {
         above: vec![Link::new("Cluster", "/ui/")],
         title,
         line,
-        ..Answer::default()
+        ..Heading::default()
     };
-    Shown {
+    PageContent {
         answer,
         sections: vec![Section::new("list", "", body)],
-        ..Shown::default()
+        ..PageContent::default()
     }
 }
 
-/// The latest events in words.
+/// Formats the latest events.
 pub(super) fn lines(view: &View<'_>, most: usize) -> Vec<Line> {
     let latest = view.model.events.iter().rev().take(most);
     let line = |event: &Event| {
@@ -52,7 +52,7 @@ pub(super) fn lines(view: &View<'_>, most: usize) -> Vec<Line> {
     latest.map(line).collect()
 }
 
-/// The page of what an event is about; nothing where there is none.
+/// Returns the URL of an event's object; empty if it has no page.
 fn page(event: &Event) -> String {
     match event {
         Event {
@@ -71,35 +71,35 @@ fn page(event: &Event) -> String {
     }
 }
 
-/// What happened, to be read behind the name.
+/// Returns an event's symbol and the text that follows the object's name.
 fn words(event: &Event) -> (Option<Shape>, String) {
     let (shape, text) = match event.kind.as_str() {
-        "master-elected" => (None, "leads since an election"),
+        "master-elected" => (None, "was elected leader"),
         "master-joined" => (None, "joined the group of masters"),
         "master-left" => (None, "left the group of masters"),
         "agent-joined" => (None, "joined the cluster"),
         "agent-away" => (Some(Shape::Warn), "does not answer"),
-        "agent-unreachable" => (Some(Shape::Bad), "was lost"),
-        "agent-back" => (None, "is back"),
+        "agent-unreachable" => (Some(Shape::Bad), "is unreachable"),
+        "agent-back" => (None, "reconnected"),
         "agent-left" => (None, "left the cluster"),
         "agent-gone" => (Some(Shape::Away), "is gone"),
-        "agent-draining" => (None, "is being drained"),
+        "agent-draining" => (None, "is draining"),
         "agent-drained" => (None, "is drained"),
         "agent-deactivated" => (None, "was deactivated"),
-        "agent-reactivated" => (None, "is offered again"),
-        "maintenance-planned" => (None, "is planned to go down"),
-        "maintenance-moved" => (None, "goes down at another time"),
-        "maintenance-cancelled" => (None, "does not go down any more"),
+        "agent-reactivated" => (None, "was reactivated"),
+        "maintenance-planned" => (None, "is scheduled for maintenance"),
+        "maintenance-moved" => (None, "had its maintenance rescheduled"),
+        "maintenance-cancelled" => (None, "had its maintenance cancelled"),
         "machine-down" => (Some(Shape::Away), "went down for maintenance"),
         "machine-up" => (None, "is up again"),
         "framework-joined" => (None, "subscribed"),
-        "framework-away" => (Some(Shape::Warn), "is away"),
-        "framework-back" => (None, "is back"),
+        "framework-away" => (Some(Shape::Warn), "disconnected"),
+        "framework-back" => (None, "reconnected"),
         "framework-removed" => (Some(Shape::Away), "was removed"),
         "task-killed" => (None, "was killed"),
-        "quota-set" => (None, "has another quota"),
-        "weight-set" => (None, "has another weight"),
-        // What frameworks report has words of their own.
+        "quota-set" => (None, "has a new quota"),
+        "weight-set" => (None, "has a new weight"),
+        // Events that frameworks report are shown by their kind.
         other => (None, other),
     };
     let by = match &event.framework {

@@ -1,20 +1,20 @@
-//! What did it say? The sandbox of a task, and the files in it.
+//! The sandbox browser: a task's directories and files.
 
 use proffer_proto::v1::FileInfo;
 
-use super::{Shown, View, forbidden, missing};
+use super::{PageContent, View, forbidden, missing};
+use crate::components::{Body, Cell, Head, Heading, Link, Row, Section, Table, TableCell};
 use crate::links;
-use crate::parts::{Answer, Body, Cell, Head, Link, Placed, Row, Section, Table};
+use crate::state_labels;
 use crate::text::{bytes, clock, name, plain, whole_time};
-use crate::words;
 
-/// Of the mode of a file: whether it is a folder.
+/// The file type bits of a mode.
 const KIND: u32 = 0o170_000;
 const FOLDER: u32 = 0o040_000;
-/// The page of a service has all its instances.
+/// The maximum number of links to other instances. The service's page lists all.
 const OTHERS_MAX: usize = 20;
 
-pub(super) fn show(view: &View<'_>, framework: &str, id: &str, path: &str) -> Shown {
+pub(super) fn show(view: &View<'_>, framework: &str, id: &str, path: &str) -> PageContent {
     let Some(task) = view.model.task(framework, id) else {
         return missing(format!("There is no task {}", name(id)), Vec::new());
     };
@@ -45,7 +45,7 @@ pub(super) fn show(view: &View<'_>, framework: &str, id: &str, path: &str) -> Sh
             let table = table(view, files, |path| file(path));
             sections.push(Section::new(
                 "files",
-                if path.is_empty() { "" } else { "Beside it" },
+                if path.is_empty() { "" } else { "Directory" },
                 Body::Table(table),
             ));
         }
@@ -53,13 +53,13 @@ pub(super) fn show(view: &View<'_>, framework: &str, id: &str, path: &str) -> Sh
         None => {}
     }
     sections.extend(others(view, framework, id, path));
-    let (shape, _) = words::task(task.state);
+    let (shape, _) = state_labels::task(task.state);
     let title = match path {
-        "" => format!("The files of {}", name(id)),
+        "" => format!("Files of {}", name(id)),
         path => name(path),
     };
-    Shown {
-        answer: Answer {
+    PageContent {
+        answer: Heading {
             above,
             shape: Some(shape),
             title,
@@ -67,11 +67,11 @@ pub(super) fn show(view: &View<'_>, framework: &str, id: &str, path: &str) -> Sh
             actions,
         },
         sections,
-        ..Shown::default()
+        ..PageContent::default()
     }
 }
 
-/// Links to the same file of the other instances of a service, or workers of a job.
+/// Builds links to the same file of a workload's other instances.
 fn others(view: &View<'_>, framework: &str, id: &str, path: &str) -> Option<Section> {
     let mut subjects = view
         .model
@@ -85,12 +85,12 @@ fn others(view: &View<'_>, framework: &str, id: &str, path: &str) -> Option<Sect
         .filter(|part| !part.task.is_empty() && part.task != id);
     let cells = others.map(|part| Cell::named(&part.task, links::file(framework, &part.task, path)));
     let cells: Vec<Cell> = cells.take(OTHERS_MAX).collect();
-    (!cells.is_empty()).then(|| Section::new("others", "At other instances", Body::Words(cells)))
+    (!cells.is_empty()).then(|| Section::new("others", "Other instances", Body::Words(cells)))
 }
 
-/// The files of a folder, whose paths begin with that of the sandbox.
+/// Builds a directory listing.
 fn table(view: &View<'_>, files: &[FileInfo], link: impl Fn(&str) -> String) -> Table {
-    let place = |class, cell| Placed { class, cell };
+    let place = |class, cell| TableCell { class, cell };
     let head = |text, class| Head {
         text,
         class,
@@ -128,11 +128,11 @@ fn table(view: &View<'_>, files: &[FileInfo], link: impl Fn(&str) -> String) -> 
         heads: vec![
             head("Name", ""),
             head("Size", "num"),
-            head("Changed", "num"),
+            head("Modified", "num"),
             head("Owner", ""),
         ],
         rows: files.iter().map(row).collect(),
-        empty: vec![Cell::Quiet("There is no file.".to_owned())],
+        empty: vec![Cell::Quiet("The directory is empty.".to_owned())],
         ..Table::default()
     }
 }

@@ -1,56 +1,56 @@
-//! Who is here, and does it get what it wants?
+//! The framework list and the page of one framework.
 
 use proffer_proto::v1::master::response::Explain;
 
-use super::{Found, Shown, View, find, missing, offers, or_else, subjects, tasks};
-use crate::deeds::Deed;
+use super::{PageContent, PageResult, View, find, missing, offers, tasks, with_empty_text, workloads};
+use crate::actions::Action;
+use crate::components::Head;
+use crate::components::{self, Bar, Body, Cell, Heading, Link, Row, Section, Table, TableCell};
 use crate::links;
-use crate::list::{Column, Key, List};
 use crate::model::{Amounts, Framework, FrameworkState};
-use crate::parts::Head;
-use crate::parts::{self, Answer, Bar, Body, Cell, Link, Placed, Row, Section, Table};
+use crate::pagination::{Column, Key, List};
 use crate::query::Query;
 use crate::text::{self, count, name, percent, plain, span, things};
-use crate::{why, words};
+use crate::{explain, state_labels};
 
-/// So many tasks are shown on the page of a framework.
+/// The number of tasks shown on a framework's page.
 const TASKS: usize = 100;
 
 type Of<'a> = Column<'a, &'a Framework>;
 
-pub(super) fn list(view: &View<'_>) -> Shown {
+pub(super) fn list(view: &View<'_>) -> PageContent {
     let all = view.model.frameworks.len() as u64;
     let table = table(view, view.model.frameworks.iter().collect(), view.query);
     let nothing = "No framework has subscribed. `proffer services` and `proffer streaming` start the bundled ones.";
-    let table = or_else(table, all, "frameworks", nothing, view.query);
+    let table = with_empty_text(table, all, "frameworks", nothing, view.query);
     let troubled = view
         .model
         .frameworks
         .iter()
-        .filter(|framework| framework.state < FrameworkState::NotBack)
+        .filter(|framework| framework.state < FrameworkState::Recovered)
         .count();
     let title = match (all, troubled) {
-        (0, _) => "No framework is here".to_owned(),
-        (1, 0) => "1 framework is here".to_owned(),
-        (all, 0) => format!("{} frameworks are here", count(all)),
+        (0, _) => "No frameworks".to_owned(),
+        (1, 0) => "1 framework".to_owned(),
+        (all, 0) => format!("{} frameworks", count(all)),
         (all, troubled) => format!(
-            "{troubled} of {} {} a look",
+            "{troubled} of {} {} attention",
             things(all, "framework"),
             if troubled == 1 { "needs" } else { "need" }
         ),
     };
     let sections = vec![Section::new("list", "", Body::Table(table))];
-    Shown {
-        answer: Answer {
+    PageContent {
+        answer: Heading {
             title,
-            ..Answer::default()
+            ..Heading::default()
         },
         sections,
-        ..Shown::default()
+        ..PageContent::default()
     }
 }
 
-/// A table of frameworks.
+/// Builds a table of frameworks.
 pub(super) fn table<'a>(view: &View<'a>, rows: Vec<&'a Framework>, query: &Query) -> Table {
     let (capacity, now) = (view.model.capacity(), view.now);
     let share = move |framework: &Framework| framework.allocated.largest_share(&capacity);
@@ -60,7 +60,7 @@ pub(super) fn table<'a>(view: &View<'a>, rows: Vec<&'a Framework>, query: &Query
             "State",
             |framework| Key::Number(framework.state as i64),
             |framework| {
-                let (shape, word) = words::framework(framework.state);
+                let (shape, word) = state_labels::framework(framework.state);
                 Cell::State(shape, word.to_owned())
             },
         ),
@@ -87,7 +87,7 @@ pub(super) fn table<'a>(view: &View<'a>, rows: Vec<&'a Framework>, query: &Query
         ),
         Of::text(
             "share",
-            "Largest share",
+            "Dominant share",
             move |framework| share(framework).into(),
             move |framework| Cell::Bar(Bar::of(share(framework), 0, 1000)),
         )
@@ -125,15 +125,15 @@ pub(super) fn table<'a>(view: &View<'a>, rows: Vec<&'a Framework>, query: &Query
     list.table(rows, query)
 }
 
-pub(super) fn one(view: &View<'_>, id: &str) -> Found {
+pub(super) fn one(view: &View<'_>, id: &str) -> PageResult {
     let frameworks = view.model.frameworks.iter();
     let framework = match find(frameworks.clone(), id, |framework| &framework.id) {
         Ok(framework) if framework.id == id => framework,
-        Ok(framework) => return Found::Elsewhere(links::framework(&framework.id)),
+        Ok(framework) => return PageResult::Redirect(links::framework(&framework.id)),
         Err(mut alike) => {
             alike.extend(frameworks.filter(|framework| framework.name == id));
             if let [one] = alike[..] {
-                return Found::Elsewhere(links::framework(&one.id));
+                return PageResult::Redirect(links::framework(&one.id));
             }
             let table = table(view, alike.clone(), view.query);
             let alike = (!alike.is_empty()).then(|| Section::new("alike", "Frameworks", Body::Table(table)));
@@ -145,14 +145,14 @@ pub(super) fn one(view: &View<'_>, id: &str) -> Found {
         }
     };
     let mut sections = Vec::new();
-    sections.extend(subjects::of_framework(view, &framework.id));
+    sections.extend(workloads::of_framework(view, &framework.id));
     sections.extend(reasons(view));
     let own = view.model.tasks.iter();
     let own = own.filter(|task| task.framework_id == framework.id);
     let (active, ended): (Vec<_>, Vec<_>) = own.partition(|task| !task.state.is_terminal());
     let (running, number) = (active.len(), active.len() + ended.len());
     let table = |tasks| tasks::table(view, tasks, view.query, tasks::Without::Framework);
-    let active = or_else(table(active), 0, "tasks", "None of its tasks runs.", view.query);
+    let active = with_empty_text(table(active), 0, "tasks", "It has no running tasks.", view.query);
     let mut shown = Section::new("tasks", "Tasks", Body::Table(active)).note(count(running as u64));
     if number > TASKS {
         let all = Query::read("/ui/tasks", "").with(&[("framework", &framework.id)]);
@@ -161,7 +161,7 @@ pub(super) fn one(view: &View<'_>, id: &str) -> Found {
     sections.push(shown);
     if !ended.is_empty() {
         let note = count(ended.len() as u64);
-        sections.push(Section::new("ended", "Ended lately", Body::Table(table(ended))).note(note));
+        sections.push(Section::new("ended", "Recently completed", Body::Table(table(ended))).note(note));
     }
     let held: Vec<_> = view
         .model
@@ -172,48 +172,50 @@ pub(super) fn one(view: &View<'_>, id: &str) -> Found {
     if !held.is_empty() {
         sections.push(Section::new(
             "offers",
-            "Offers that it has not answered",
+            "Outstanding offers",
             Body::Table(offers::table(view, held, view.query)),
         ));
     }
-    sections.push(Section::new("about", "About it", Body::Pairs(about(view, framework))));
-    Shown {
+    sections.push(Section::new("about", "Details", Body::Pairs(about(view, framework))));
+    PageContent {
         answer: answer(view, framework),
         sections,
-        ..Shown::default()
+        ..PageContent::default()
     }
     .into()
 }
 
-fn answer(view: &View<'_>, framework: &Framework) -> Answer {
-    let (shape, _) = words::framework(framework.state);
+fn answer(view: &View<'_>, framework: &Framework) -> Heading {
+    let (shape, _) = state_labels::framework(framework.state);
     let (shown, tasks) = (name(&framework.name), things(framework.tasks, "task"));
     let for_long = framework
         .since
         .map_or_else(String::new, |since| format!(" for {}", span(view.now - since)));
     let title = match framework.state {
-        FrameworkState::Works => format!("{shown} has {tasks}"),
-        FrameworkState::Away => format!("{shown} has been away{for_long}"),
-        FrameworkState::NotBack => format!("{shown} has not come back since the election"),
-        FrameworkState::HeldBack => format!("{shown} is offered only what no other wants"),
-        FrameworkState::Ending => format!("{shown} is being removed"),
+        FrameworkState::Active => format!("{shown} has {tasks}"),
+        FrameworkState::Disconnected => format!("{shown} has been disconnected{for_long}"),
+        FrameworkState::Recovered => format!("{shown} has not resubscribed since the election"),
+        FrameworkState::Throttled => format!("{shown} is offered only resources that no other framework wants"),
+        FrameworkState::Removing => format!("{shown} is being removed"),
     };
     let line = match framework.state {
-        FrameworkState::Away | FrameworkState::NotBack => {
+        FrameworkState::Disconnected | FrameworkState::Recovered => {
             format!(
-                "Its {tasks} outlive its scheduler for {}.",
+                "It has {tasks}, and a failover timeout of {}.",
                 span(framework.failover_timeout)
             )
         }
-        FrameworkState::HeldBack => "It held offers that others waited for, or reads its events too slowly.".to_owned(),
+        FrameworkState::Throttled => {
+            "It held offers that other frameworks were waiting for, or reads events too slowly.".to_owned()
+        }
         _ => String::new(),
     };
     let mut actions = Vec::new();
     if links::is_web(&framework.page) {
-        actions.push(Link::new("Its own page", &framework.page));
+        actions.push(Link::new("Framework UI", &framework.page));
     }
-    actions.extend(view.button("Tear down…", &Deed::TearDown(framework.id.clone())));
-    Answer {
+    actions.extend(view.button("Tear down…", &Action::TearDown(framework.id.clone())));
+    Heading {
         above: vec![Link::new("Frameworks", "/ui/frameworks")],
         shape: Some(shape),
         title,
@@ -222,13 +224,13 @@ fn answer(view: &View<'_>, framework: &Framework) -> Answer {
     }
 }
 
-/// Why a framework or a role is not offered more.
+/// Builds the section that explains why a framework or role gets no more offers.
 pub(super) fn reasons(view: &View<'_>) -> Option<Section> {
     let body = match view.extras.why.as_ref()? {
         Ok(explained) => Body::Table(reasons_table(view, explained)),
         Err(why) => Body::Words(vec![Cell::Quiet(plain(why))]),
     };
-    Some(Section::new("why", "Why not more", body).note("as `proffer why` says it"))
+    Some(Section::new("why", "Why no more offers", body).note("as shown by `proffer why`"))
 }
 
 fn reasons_table(view: &View<'_>, explained: &Explain) -> Table {
@@ -238,7 +240,7 @@ fn reasons_table(view: &View<'_>, explained: &Explain) -> Table {
         href: String::new(),
         sorted: "",
     };
-    let place = |class, cell| Placed { class, cell };
+    let place = |class, cell| TableCell { class, cell };
     let rows = explained.claims.iter().flat_map(|claim| {
         claim.reasons.iter().map(move |reason| {
             let largest = Amounts::of(&reason.largest);
@@ -255,12 +257,12 @@ fn reasons_table(view: &View<'_>, explained: &Explain) -> Table {
                     place("", Cell::Text(name(&claim.role))),
                     place("", Cell::Text(name(&claim.framework_name))),
                     place("num", Cell::Text(count(reason.agents.into()))),
-                    place("wrap", Cell::Text(plain(&why::detail(reason, view.now)))),
+                    place("wrap", Cell::Text(plain(&explain::detail(reason, view.now)))),
                     place(
                         "",
                         match largest == Amounts::default() {
                             true => Cell::none(),
-                            false => Cell::Text(parts::in_words(&largest)),
+                            false => Cell::Text(components::in_words(&largest)),
                         },
                     ),
                     place(
@@ -276,12 +278,12 @@ fn reasons_table(view: &View<'_>, explained: &Explain) -> Table {
             head("Role", ""),
             head("Framework", ""),
             head("Agents", "num"),
-            head("Why", ""),
-            head("The most that one has free", ""),
+            head("Reason", ""),
+            head("Largest free resources", ""),
             head("Agent", ""),
         ],
         rows: rows.collect(),
-        empty: vec![Cell::Quiet("Nothing holds it back.".to_owned())],
+        empty: vec![Cell::Quiet("Nothing prevents further offers.".to_owned())],
         ..Table::default()
     }
 }
@@ -294,17 +296,20 @@ fn about(view: &View<'_>, framework: &Framework) -> Vec<(String, Cell)> {
     let mut pairs = vec![
         ("Id".to_owned(), Cell::Mono(plain(&framework.id))),
         ("Roles".to_owned(), Cell::Links(roles.collect())),
-        ("Has".to_owned(), Cell::Text(parts::in_words(&framework.allocated))),
+        (
+            "Allocated".to_owned(),
+            Cell::Text(components::in_words(&framework.allocated)),
+        ),
         ("Runs tasks as".to_owned(), Cell::Text(name(&framework.user))),
         ("Scheduler".to_owned(), Cell::Text(name(&framework.host))),
         ("Principal".to_owned(), Cell::Text(name(&framework.principal))),
         ("Subscribed".to_owned(), Cell::time(framework.registered, view.now)),
         (
-            "Tasks outlive it for".to_owned(),
+            "Failover timeout".to_owned(),
             Cell::Text(span(framework.failover_timeout)),
         ),
         (
-            "Understands".to_owned(),
+            "Capabilities".to_owned(),
             Cell::Text(text::plain(&framework.capabilities.join(", "))),
         ),
     ];

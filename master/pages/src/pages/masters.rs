@@ -1,72 +1,72 @@
-//! Can we lose one more?
+//! The masters page: the group's members and its failure tolerance.
 
-use super::{Shown, View};
-use crate::list::{Column, Key, List};
+use super::{PageContent, View};
+use crate::components::{Body, Cell, Fact, Heading, Section};
 use crate::model::Master;
-use crate::parts::{Answer, Body, Cell, Fact, Section};
+use crate::pagination::{Column, Key, List};
 use crate::query::Query;
+use crate::state_labels::Shape;
 use crate::text::{self, clock, count, name, span};
-use crate::words::Shape;
 
 type Of<'a> = Column<'a, &'a Master>;
 
-pub(super) fn show(view: &View<'_>) -> Shown {
+pub(super) fn show(view: &View<'_>) -> PageContent {
     let model = view.model;
     let voters: Vec<&Master> = model.masters.iter().filter(|master| master.role != "learner").collect();
     let answering = voters.iter().filter(|master| master.answers != Some(false)).count();
     let spare = answering.saturating_sub(voters.len() / 2 + 1);
     let title = match (&model.leader, voters.len(), spare) {
         (None, ..) => "No master leads".to_owned(),
-        (_, 1, _) => "One master leads alone".to_owned(),
-        (_, all, 0) => format!("{answering} of {all} masters agree; the group can lose none"),
-        (_, all, 1) if answering == all => format!("{all} masters agree; the group can lose one"),
-        (_, all, spare) => format!("{answering} of {all} masters agree; the group can lose {spare}"),
+        (_, 1, _) => "A single master is the leader".to_owned(),
+        (_, all, 0) => format!("{answering} of {all} masters are in sync; the group can lose none"),
+        (_, all, 1) if answering == all => format!("{all} masters are in sync; the group can lose one"),
+        (_, all, spare) => format!("{answering} of {all} masters are in sync; the group can lose {spare}"),
     };
     let line = match (&model.leader, voters.len()) {
-        (None, _) => "Tasks run on; nothing new starts.",
-        (_, 1) => "A group of three survives the loss of one: `proffer master --join` adds the others.",
+        (None, _) => "Running tasks continue; no new tasks start.",
+        (_, 1) => "A group of three tolerates the loss of one. Add masters with `proffer master --join`.",
         _ => "",
     };
     let mut facts = vec![Fact::new("Term", count(model.term), "")];
     if let Some(elected) = model.elected {
         facts.push(Fact::new(
-            "Leads for",
+            "Leader for",
             span(view.now - elected),
             format!("since {}", clock(elected, view.now)),
         ));
     }
     if let Some((used, all)) = model.state_bytes.filter(|(_, all)| *all > 0) {
         facts.push(Fact::new(
-            "State of frameworks",
+            "Framework state",
             text::bytes(used),
             format!("of {}", text::bytes(all)),
         ));
     }
     let sections = vec![Section::new("figures", "", Body::Facts(facts)), group(view)];
-    let answer = Answer {
+    let answer = Heading {
         title,
         line: line.to_owned(),
-        ..Answer::default()
+        ..Heading::default()
     };
-    Shown {
+    PageContent {
         answer,
         sections,
-        ..Shown::default()
+        ..PageContent::default()
     }
 }
 
-/// The masters.
+/// Builds the table of masters.
 pub(super) fn group(view: &View<'_>) -> Section {
     let is_led = view.model.leader.is_some();
     let state = move |master: &Master| match master {
-        master if master.leads => (Shape::Good, "leads"),
-        _ if !is_led => (Shape::Away, "not known"),
+        master if master.leads => (Shape::Good, "leader"),
+        _ if !is_led => (Shape::Away, "unknown"),
         Master {
             answers: Some(false), ..
-        } => (Shape::Bad, "away"),
-        Master { role: "learner", .. } => (Shape::Busy, "learns"),
+        } => (Shape::Bad, "unreachable"),
+        Master { role: "learner", .. } => (Shape::Busy, "learner"),
         Master { role: "leaving", .. } => (Shape::Away, "leaving"),
-        _ => (Shape::Good, "follows"),
+        _ => (Shape::Good, "follower"),
     };
     let columns = vec![
         Of::text(

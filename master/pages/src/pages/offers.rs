@@ -1,46 +1,47 @@
-//! Who sits on what?
+//! The page of outstanding offers.
 
-use super::{Shown, View, or_else};
+use super::{PageContent, View, with_empty_text};
+use crate::components::{self, Body, Cell, Heading, Section, Table};
 use crate::links;
-use crate::list::{Column, Key, List};
 use crate::model::Offer;
-use crate::parts::{self, Answer, Body, Cell, Section, Table};
+use crate::pagination::{Column, Key, List};
 use crate::query::Query;
 use crate::text::{name, span, things, whole_time};
 
 type Of<'a> = Column<'a, &'a Offer>;
 
-pub(super) fn list(view: &View<'_>) -> Shown {
+pub(super) fn list(view: &View<'_>) -> PageContent {
     let all = view.model.offers.len() as u64;
     let table = table(view, view.model.offers.iter().collect(), view.query);
-    let table = or_else(table, all, "offers", "Nothing is offered at this moment.", view.query);
+    let table = with_empty_text(table, all, "offers", "There are no outstanding offers.", view.query);
     let title = match all {
-        0 => "No offer waits for an answer".to_owned(),
-        1 => "1 offer waits for an answer".to_owned(),
-        all => format!("{} wait for an answer", things(all, "offer")),
+        0 => "No outstanding offers".to_owned(),
+        1 => "1 offer is outstanding".to_owned(),
+        all => format!("{} are outstanding", things(all, "offer")),
     };
-    let line = "What an offer holds is nobody else's until its framework answers. `why` on the page of a framework says who waits.";
+    let line = "Offered resources are unavailable to others until the framework responds. A framework's page shows why it \
+     is waiting.";
     let sections = vec![Section::new("list", "", Body::Table(table))];
-    Shown {
-        answer: Answer {
+    PageContent {
+        answer: Heading {
             title,
             line: line.to_owned(),
-            ..Answer::default()
+            ..Heading::default()
         },
         sections,
-        ..Shown::default()
+        ..PageContent::default()
     }
 }
 
-/// A table of offers.
+/// Builds a table of offers.
 pub(super) fn table<'a>(view: &View<'a>, rows: Vec<&'a Offer>, query: &Query) -> Table {
     let (model, now) = (view.model, view.now);
     let framework = move |offer: &Offer| &model.frameworks[offer.framework];
     let columns = vec![
-        // All offers have the same time, so the first that ends is the oldest.
+        // All offers have the same timeout, so the first to expire is the oldest.
         Of::number(
             "until",
-            "Taken back in",
+            "Expires in",
             |offer| Key::Number(offer.until.unwrap_or(i64::MAX)),
             move |offer| {
                 offer
@@ -68,9 +69,9 @@ pub(super) fn table<'a>(view: &View<'a>, rows: Vec<&'a Offer>, query: &Query) ->
         ),
         Of::number(
             "cpus",
-            "What",
+            "Resources",
             |offer| offer.resources.cpus.into(),
-            |offer| Cell::Text(name(&parts::in_words(&offer.resources))),
+            |offer| Cell::Text(name(&components::in_words(&offer.resources))),
         )
         .class("long"),
     ];

@@ -1,65 +1,65 @@
-//! Is my cluster well?
+//! The overview page: findings, capacity, agents, roles and recent events.
 
-use super::{Shown, View, agents, events};
+use super::{PageContent, View, agents, events};
+use crate::agent_map::Map;
+use crate::components::{self, Bar, Body, Cell, Choice, FindingRow, Heading, Link, Section};
 use crate::findings::{Severity, headline};
 use crate::links;
-use crate::list::{Column, Key, List};
-use crate::map::Map;
 use crate::model::{AgentState, Amounts, KINDS, Role};
-use crate::parts::{self, Answer, Bar, Body, Cell, Choice, Find, Link, Section};
+use crate::pagination::{Column, Key, List};
 use crate::query::Query;
-use crate::roles::{Wants, depth, wants_below, words};
+use crate::roles::{WaitReason, depth, wants_below, words};
+use crate::state_labels::Shape;
 use crate::text::{count, percent, things};
-use crate::words::Shape;
 
-/// Fewer agents than this are listed with their resources: a map of them would say less.
+/// Up to this many agents are shown as a table instead of a map.
 const LISTED_MAX: usize = 12;
-/// So many findings, events and roles are shown here.
+/// The numbers of findings, events and roles shown.
 const FINDS: usize = 12;
 const EVENTS: usize = 8;
 const ROLES: usize = 8;
 
-pub(super) fn show(view: &View<'_>) -> Shown {
+pub(super) fn show(view: &View<'_>) -> PageContent {
     let said = headline(view.model, view.findings);
-    let answer = Answer {
+    let answer = Heading {
         title: said.title,
         line: said.line,
-        ..Answer::default()
+        ..Heading::default()
     };
     let mut sections = Vec::new();
     if !view.findings.list.is_empty() {
-        sections.push(Section::new("finds", "", Body::Finds(finds(view))));
+        sections.push(Section::new("finds", "", Body::Findings(finds(view))));
     }
     if view.model.leader.is_none() {
         sections.push(super::masters::group(view));
-        return Shown {
+        return PageContent {
             answer,
             sections,
-            ..Shown::default()
+            ..PageContent::default()
         };
     }
     if view.model.agents.is_empty() {
         let start = "Start the first agent: `proffer agent --master ADDRESS`. Its resources are shown here.";
         sections.push(Section::new(
             "room",
-            "Room",
+            "Capacity",
             Body::Words(vec![Cell::Quiet(start.to_owned())]),
         ));
     } else {
         sections.push(room(view));
         sections.push(agents_part(view));
     }
-    sections.push(who_has_it(view));
-    let lately = Section::new("lately", "Lately", Body::Feed(events::lines(view, EVENTS)));
-    sections.push(lately.more("All changes", "/ui/events").wide("c5"));
-    Shown {
+    sections.push(role_allocation(view));
+    let lately = Section::new("lately", "Recent events", Body::Feed(events::lines(view, EVENTS)));
+    sections.push(lately.more("All events", "/ui/events").wide("c5"));
+    PageContent {
         answer,
         sections,
-        ..Shown::default()
+        ..PageContent::default()
     }
 }
 
-/// What a link to all of them says.
+/// Returns the text of a link to the full list.
 fn all_of(number: usize, one: &str) -> String {
     match number {
         0 | 1 => format!("All {one}s"),
@@ -67,8 +67,8 @@ fn all_of(number: usize, one: &str) -> String {
     }
 }
 
-fn finds(view: &View<'_>) -> Vec<Find> {
-    let find = |finding: &crate::findings::Finding| Find {
+fn finds(view: &View<'_>) -> Vec<FindingRow> {
+    let find = |finding: &crate::findings::Finding| FindingRow {
         shape: match finding.severity {
             Severity::Bad => Shape::Bad,
             Severity::Warn => Shape::Warn,
@@ -86,7 +86,7 @@ fn room(view: &View<'_>) -> Section {
         .model
         .agents
         .iter()
-        .filter(|agent| agent.state != AgentState::NoAnswer);
+        .filter(|agent| agent.state != AgentState::Unreachable);
     let (mut total, mut allocated, mut used, mut offered) = <(Amounts, Amounts, Amounts, Amounts)>::default();
     for agent in there {
         total += agent.total;
@@ -98,21 +98,21 @@ fn room(view: &View<'_>) -> Section {
         view.model
             .agents
             .iter()
-            .filter(|agent| agent.state == AgentState::Works)
+            .filter(|agent| agent.state == AgentState::Active)
     };
     let most = |kind: &str| {
         let free = works()
             .map(|agent| agent.total.without(&agent.allocated).get(kind))
             .max()
             .unwrap_or_default();
-        let most = format!("at most {} on one agent", parts::shown(kind, free));
+        let most = format!("at most {} on one agent", components::shown(kind, free));
         match agents::in_use(&used, kind) {
             used if used.is_empty() => most,
             used => format!("{used}, {most}"),
         }
     };
-    let resources = parts::resources(&total, &allocated, &used, &offered, most);
-    Section::new("room", "Room", Body::Resources(resources))
+    let resources = components::resources(&total, &allocated, &used, &offered, most);
+    Section::new("room", "Capacity", Body::Resources(resources))
 }
 
 fn agents_part(view: &View<'_>) -> Section {
@@ -147,8 +147,8 @@ fn agents_part(view: &View<'_>) -> Section {
         .more(more, "/ui/agents")
 }
 
-/// The roles at the top, by what they have.
-fn who_has_it(view: &View<'_>) -> Section {
+/// Builds the table of top-level roles, by dominant share.
+fn role_allocation(view: &View<'_>) -> Section {
     let capacity = view.model.capacity();
     let top = view.model.roles.iter().filter(|(name, _)| depth(name) == 0);
     let mut top: Vec<_> = top
@@ -190,13 +190,13 @@ fn who_has_it(view: &View<'_>) -> Section {
         head.href.clear();
     }
     table.empty = vec![Cell::Quiet("No framework has subscribed yet.".to_owned())];
-    Section::new("roles", "Who has it", Body::Table(table))
-        .note("largest share of anything, and the fair share")
+    Section::new("roles", "Allocation by role", Body::Table(table))
+        .note("dominant share, with the fair share marked")
         .more(all_of(view.model.roles.len(), "role"), "/ui/roles")
         .wide("c7")
 }
 
-/// The largest share that a role has of anything, what it uses of that, and its fair share.
+/// Returns a bar with a role's dominant share, its usage and its fair share.
 pub(super) fn share(role: &Role, capacity: &Amounts) -> Bar {
     let (kind, share) = role.allocated.largest(capacity);
     let bar = Bar::of(share, 0, 1000);
@@ -207,12 +207,12 @@ pub(super) fn share(role: &Role, capacity: &Amounts) -> Bar {
     }
 }
 
-/// What a role waits for, in a cell.
+/// Returns a cell that says what a role is waiting for.
 pub(super) fn wanting(view: &View<'_>, name: &str) -> Cell {
     match wants_below(view.model, &view.free, name) {
-        Wants::Nothing => Cell::Quiet("no".to_owned()),
-        Wants::Limit(resource) => Cell::State(Shape::Warn, format!("at its limit for {}", words(&resource))),
-        Wants::InUse(resource) => Cell::Text(format!("{resource}, which are in use")),
-        Wants::More => Cell::Text("yes".to_owned()),
+        WaitReason::Nothing => Cell::Quiet("no".to_owned()),
+        WaitReason::Limit(resource) => Cell::State(Shape::Warn, format!("at its limit for {}", words(&resource))),
+        WaitReason::InUse(resource) => Cell::Text(format!("{resource}, which are in use")),
+        WaitReason::More => Cell::Text("yes".to_owned()),
     }
 }

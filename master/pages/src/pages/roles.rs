@@ -1,21 +1,21 @@
-//! Who may have how much, and who has it?
+//! The role list and the page of one role.
 
 use std::collections::BTreeSet;
 
-use super::{Shown, View, frameworks, missing, or_else, overview};
-use crate::deeds::Deed;
+use super::{PageContent, View, frameworks, missing, overview, with_empty_text};
+use crate::actions::Action;
+use crate::components::{self, Bar, Body, Cell, Fact, Head, Heading, Link, Row, Section, Table, TableCell};
 use crate::links;
-use crate::list::{Column, Key, List};
 use crate::model::Role;
-use crate::parts::{self, Answer, Bar, Body, Cell, Fact, Head, Link, Placed, Row, Section, Table};
-use crate::roles::{self, Wants, wants_below, words};
+use crate::pagination::{Column, Key, List};
+use crate::roles::{self, WaitReason, wants_below, words};
+use crate::state_labels::Shape;
 use crate::text::{amount, count, name, percent, things};
-use crate::words::Shape;
 
 type One<'a> = (&'a str, &'a Role);
 type Of<'a> = Column<'a, One<'a>>;
 
-pub(super) fn list(view: &View<'_>) -> Shown {
+pub(super) fn list(view: &View<'_>) -> PageContent {
     let rows: Vec<One<'_>> = view
         .model
         .roles
@@ -26,7 +26,7 @@ pub(super) fn list(view: &View<'_>) -> Shown {
     let limited = rows
         .iter()
         .find_map(|(name, _)| match roles::wants(view.model, &view.free, name) {
-            Wants::Limit(resource) => Some(format!(
+            WaitReason::Limit(resource) => Some(format!(
                 "{} is at its limit for {}",
                 crate::text::name(name),
                 words(&resource)
@@ -37,21 +37,21 @@ pub(super) fn list(view: &View<'_>) -> Shown {
         0 => "There is no role yet".to_owned(),
         all => format!("{} share the cluster", things(all, "role")),
     });
-    let table = or_else(
+    let table = with_empty_text(
         table(view, rows),
         all,
         "roles",
-        "Roles come with the frameworks that name them.",
+        "Roles appear when a framework subscribes to them.",
         view.query,
     );
     let sections = vec![Section::new("list", "", Body::Table(table))];
-    Shown {
-        answer: Answer {
+    PageContent {
+        answer: Heading {
             title,
-            ..Answer::default()
+            ..Heading::default()
         },
         sections,
-        ..Shown::default()
+        ..PageContent::default()
     }
 }
 
@@ -73,14 +73,14 @@ fn table(view: &View<'_>, rows: Vec<One<'_>>) -> Table {
         ),
         Of::text(
             "share",
-            "Largest share",
+            "Dominant share",
             move |row| share(row.1).into(),
             move |row| Cell::Bar(overview::share(row.1, &capacity)),
         )
         .class("bars"),
         Of::number(
             "has",
-            "has %",
+            "share %",
             move |row| share(row.1).into(),
             move |row| Cell::Text(percent(share(row.1))),
         ),
@@ -130,7 +130,7 @@ fn quota_in_words(role: &Role) -> Cell {
     let list = |amounts: &std::collections::BTreeMap<String, u64>| {
         let parts = amounts
             .iter()
-            .map(|(name, amount)| format!("{} {}", parts::shown(name, *amount), words(name)));
+            .map(|(name, amount)| format!("{} {}", components::shown(name, *amount), words(name)));
         parts.collect::<Vec<_>>().join(", ")
     };
     match (role.guarantees.is_empty(), role.limits.is_empty()) {
@@ -145,7 +145,7 @@ fn quota_in_words(role: &Role) -> Cell {
     }
 }
 
-pub(super) fn one(view: &View<'_>, role: &str) -> Shown {
+pub(super) fn one(view: &View<'_>, role: &str) -> PageContent {
     let Some(known) = view.model.roles.get(role) else {
         let close = view
             .model
@@ -158,7 +158,7 @@ pub(super) fn one(view: &View<'_>, role: &str) -> Shown {
     };
     let capacity = view.model.capacity();
     let share = known.allocated.largest_share(&capacity);
-    let mut facts = vec![Fact::new("Largest share", percent(share), "%")];
+    let mut facts = vec![Fact::new("Dominant share", percent(share), "%")];
     facts.extend(known.fair.map(|fair| Fact::new("Fair share", percent(fair), "%")));
     facts.extend([
         Fact::new("Weight", amount(known.weight), ""),
@@ -166,13 +166,13 @@ pub(super) fn one(view: &View<'_>, role: &str) -> Shown {
         Fact::new("Frameworks", count(known.frameworks.len() as u64), ""),
     ]);
     let mut sections = vec![Section::new("figures", "", Body::Facts(facts))];
-    let quota = Section::new("quota", "What it has", Body::Table(quota(view, known)));
-    sections.push(quota.note("with the roles below it"));
+    let quota = Section::new("quota", "Resources", Body::Table(quota(view, known)));
+    sections.push(quota.note("including child roles"));
     sections.extend(frameworks::reasons(view));
     let below = roles::tree(view.model, role).filter(|(name, _)| *name != role);
     let below: Vec<One<'_>> = below.collect();
     if !below.is_empty() {
-        sections.push(Section::new("below", "Roles below it", Body::Table(table(view, below))));
+        sections.push(Section::new("below", "Child roles", Body::Table(table(view, below))));
     }
     let own = view
         .model
@@ -186,29 +186,29 @@ pub(super) fn one(view: &View<'_>, role: &str) -> Shown {
     }
     let shown = name(role);
     let (shape, title) = match wants_below(view.model, &view.free, role) {
-        Wants::Limit(resource) => (Shape::Warn, format!("{shown} is at its limit for {}", words(&resource))),
-        Wants::InUse(resource) => (Shape::Busy, format!("{shown} waits for {resource}: all are in use")),
-        Wants::More => (Shape::Busy, format!("{shown} wants more than it has")),
-        Wants::Nothing => (Shape::Good, format!("{shown} has what it wants")),
+        WaitReason::Limit(resource) => (Shape::Warn, format!("{shown} is at its limit for {}", words(&resource))),
+        WaitReason::InUse(resource) => (Shape::Busy, format!("{shown} waits for {resource}: all are in use")),
+        WaitReason::More => (Shape::Busy, format!("{shown} is waiting for more resources")),
+        WaitReason::Nothing => (Shape::Good, format!("{shown} is not waiting for resources")),
     };
-    let actions = Vec::from_iter(view.button("Change the quota…", &Deed::Quota(role.to_owned())));
+    let actions = Vec::from_iter(view.button("Change the quota…", &Action::Quota(role.to_owned())));
     let mut above = vec![Link::new("Roles", "/ui/roles")];
     above.extend(roles::parent(role).map(|parent| Link::new(name(parent), links::role(parent))));
-    let answer = Answer {
+    let answer = Heading {
         above,
         shape: Some(shape),
         title,
         line: String::new(),
         actions,
     };
-    Shown {
+    PageContent {
         answer,
         sections,
-        ..Shown::default()
+        ..PageContent::default()
     }
 }
 
-/// What a role has of each resource, and what its quota says of it.
+/// Builds the table of a role's resources and quota.
 fn quota(view: &View<'_>, role: &Role) -> Table {
     let capacity = view.model.capacity();
     let there = crate::model::KINDS
@@ -217,9 +217,9 @@ fn quota(view: &View<'_>, role: &Role) -> Table {
         .filter(|kind| capacity.get(kind) > 0);
     let quota = role.guarantees.keys().chain(role.limits.keys()).map(String::as_str);
     let kinds: BTreeSet<&str> = there.chain(quota).collect();
-    let place = |class, cell| Placed { class, cell };
+    let place = |class, cell| TableCell { class, cell };
     let amount_of = |kind: &str, amounts: &std::collections::BTreeMap<String, u64>| match amounts.get(kind) {
-        Some(amount) => Cell::Text(parts::shown(kind, *amount)),
+        Some(amount) => Cell::Text(components::shown(kind, *amount)),
         None => Cell::none(),
     };
     let row = |kind: &str| {
@@ -233,18 +233,18 @@ fn quota(view: &View<'_>, role: &Role) -> Table {
                     "bars",
                     Cell::Bar(Bar::of(has, role.offered.get(kind), whole).used(role.in_use.get(kind), whole)),
                 ),
-                place("num", Cell::Text(parts::shown(kind, has))),
-                // Nobody measures how busy ports and graphics processors are.
+                place("num", Cell::Text(components::shown(kind, has))),
+                // Usage is not measured for ports and GPUs.
                 place(
                     "num",
                     match role.in_use.get(kind) {
                         0 => Cell::none(),
-                        amount => Cell::Text(parts::shown(kind, amount)),
+                        amount => Cell::Text(components::shown(kind, amount)),
                     },
                 ),
                 place("num", amount_of(kind, &role.guarantees)),
                 place("num", amount_of(kind, &role.limits)),
-                place("num", Cell::Text(parts::shown(kind, capacity.get(kind)))),
+                place("num", Cell::Text(components::shown(kind, capacity.get(kind)))),
             ],
         }
     };
@@ -257,12 +257,12 @@ fn quota(view: &View<'_>, role: &Role) -> Table {
     Table {
         heads: vec![
             head("Resource", ""),
-            head("Of its limit, or of all", "bars"),
-            head("has", "num"),
+            head("Share of its limit or the cluster", "bars"),
+            head("allocated", "num"),
             head("in use", "num"),
             head("guaranteed", "num"),
             head("limit", "num"),
-            head("the cluster has", "num"),
+            head("cluster total", "num"),
         ],
         rows: kinds.into_iter().map(row).collect(),
         ..Table::default()

@@ -1,30 +1,30 @@
-//! What is wrong with this service? Instances, roll-out, versions.
+//! The service list, and the page of one service: instances, rollout and versions.
 
 use std::collections::HashMap;
 
 use serde_json::Value;
 
-use super::{Found, Shown, View, or_else, subjects};
-use crate::deeds::{Act, Deed};
+use super::{PageContent, PageResult, View, with_empty_text, workloads};
+use crate::actions::{Action, WorkloadAction};
+use crate::components::{Bar, Body, Cell, Fact, Head, Link, Row, Section, Table, TableCell};
 use crate::links;
-use crate::list::Key;
-use crate::model::{Part, SERVICE, Subject, Task};
-use crate::parts::{Bar, Body, Cell, Fact, Head, Link, Placed, Row, Section, Table};
+use crate::model::{Part, SERVICE, Task, Workload};
+use crate::pagination::Key;
+use crate::state_labels;
 use crate::text::{count, name, plain};
-use crate::words;
 
-pub(super) fn list(view: &View<'_>) -> Shown {
-    let all: Vec<&Subject> = view.model.of_kind(SERVICE).collect();
-    let mut columns = subjects::first_columns("Service");
+pub(super) fn list(view: &View<'_>) -> PageContent {
+    let all: Vec<&Workload> = view.model.of_kind(SERVICE).collect();
+    let mut columns = workloads::first_columns("Service");
     columns.extend([
-        subjects::Of::text(
+        workloads::Of::text(
             "part",
             "Ready",
             |service| Key::Number(service.number("ready") as i64),
             |service| Cell::Bar(Bar::filled(service.number("ready"), service.number("wanted"), "ready")),
         )
         .class("bars"),
-        subjects::Of::number(
+        workloads::Of::number(
             "ready",
             "of",
             |service| service.number("ready").into(),
@@ -33,24 +33,24 @@ pub(super) fn list(view: &View<'_>) -> Shown {
                 Cell::Text(format!("{}/{}", count(ready), count(wanted)))
             },
         ),
-        subjects::figure("version", "Version"),
-        subjects::figure("restarts", "Restarts"),
+        workloads::figure("version", "Version"),
+        workloads::figure("restarts", "Restarts"),
     ]);
-    columns.extend(subjects::last_columns(view));
-    let answer = subjects::headline(&all, "service");
+    columns.extend(workloads::last_columns(view));
+    let answer = workloads::headline(&all, "service");
     let number = all.len() as u64;
-    let table = subjects::table(columns, all, view.query);
+    let table = workloads::table(columns, all, view.query);
     let nothing = "No services. `proffer services --service web.yaml` starts the scheduler with one.";
-    let table = or_else(table, number, "services", nothing, view.query);
-    Shown {
+    let table = with_empty_text(table, number, "services", nothing, view.query);
+    PageContent {
         answer,
         sections: vec![Section::new("list", "", Body::Table(table))],
-        ..Shown::default()
+        ..PageContent::default()
     }
 }
 
-pub(super) fn one(view: &View<'_>, framework: &str, id: &str) -> Found {
-    let service = match subjects::find(view, SERVICE, framework, id) {
+pub(super) fn one(view: &View<'_>, framework: &str, id: &str) -> PageResult {
+    let service = match workloads::find(view, SERVICE, framework, id) {
         Ok(service) => service,
         Err(found) => return *found,
     };
@@ -58,7 +58,7 @@ pub(super) fn one(view: &View<'_>, framework: &str, id: &str) -> Found {
     let outdated = service.number("outdated");
     let rolls = service.details["rolls"].as_bool().unwrap_or_default();
     let version = match rolls {
-        true => format!("rolls out, {} to go", count(outdated)),
+        true => format!("rolling out, {} to go", count(outdated)),
         false => String::new(),
     };
     let facts = vec![
@@ -74,26 +74,26 @@ pub(super) fn one(view: &View<'_>, framework: &str, id: &str) -> Found {
     };
     sections.push(Section::new("instances", "Instances", Body::Table(instances(view, service))).note(note));
     sections.extend(versions(view));
-    sections.push(subjects::about(view, service));
-    let act = |text: &str, act| Link::new(text, Deed::act(act, service).page());
-    let actions = match view.may(&Deed::act(Act::Scale, service)) && !service.path.is_empty() {
+    sections.push(workloads::about(view, service));
+    let act = |text: &str, act| Link::new(text, Action::act(act, service).page());
+    let actions = match view.may(&Action::act(WorkloadAction::Scale, service)) && !service.path.is_empty() {
         true => vec![
-            act("Scale…", Act::Scale),
-            act("Restart…", Act::Restart),
-            act("Go back…", Act::RollBack),
-            act("Stop…", Act::Remove),
+            act("Scale…", WorkloadAction::Scale),
+            act("Restart…", WorkloadAction::Restart),
+            act("Roll back…", WorkloadAction::RollBack),
+            act("Stop…", WorkloadAction::Remove),
         ],
         false => Vec::new(),
     };
-    Shown {
-        answer: subjects::answer(view, service, Link::new("Services", "/ui/services"), actions),
+    PageContent {
+        answer: workloads::answer(view, service, Link::new("Services", "/ui/services"), actions),
         sections,
-        ..Shown::default()
+        ..PageContent::default()
     }
     .into()
 }
 
-fn instances(view: &View<'_>, service: &Subject) -> Table {
+fn instances(view: &View<'_>, service: &Workload) -> Table {
     let tasks = tasks_of(view, service);
     let rows = service.parts.iter().map(|part| {
         let task = tasks.get(part.task.as_str()).copied();
@@ -117,18 +117,18 @@ fn instances(view: &View<'_>, service: &Subject) -> Table {
             head("State", ""),
             head("Task", ""),
             head("Agent", ""),
-            head("Reached at", ""),
+            head("Endpoints", ""),
             head("Since", "num"),
-            head("What it says", ""),
+            head("Message", ""),
         ],
         rows: rows.collect(),
-        empty: vec![Cell::Quiet("It has no instance.".to_owned())],
+        empty: vec![Cell::Quiet("It has no instances.".to_owned())],
         ..Table::default()
     }
 }
 
-/// The tasks of something's parts, by their ids.
-pub(super) fn tasks_of<'a>(view: &View<'a>, subject: &'a Subject) -> HashMap<&'a str, &'a Task> {
+/// Returns the tasks of a workload's instances, by id.
+pub(super) fn tasks_of<'a>(view: &View<'a>, subject: &'a Workload) -> HashMap<&'a str, &'a Task> {
     let mut tasks: HashMap<&str, Option<&Task>> = subject.parts.iter().map(|part| (part.task.as_str(), None)).collect();
     for task in view
         .model
@@ -143,12 +143,15 @@ pub(super) fn tasks_of<'a>(view: &View<'a>, subject: &'a Subject) -> HashMap<&'a
     tasks.into_iter().filter_map(|(id, task)| Some((id, task?))).collect()
 }
 
-/// Which part it is, how it is, and where it runs.
-pub(super) fn first_cells(view: &View<'_>, subject: &Subject, part: &Part, task: Option<&Task>) -> Vec<Placed> {
+/// Returns the cells with an instance's name, state, task and agent.
+pub(super) fn first_cells(view: &View<'_>, subject: &Workload, part: &Part, task: Option<&Task>) -> Vec<TableCell> {
     let agent = task.and_then(|task| task.agent).map(|at| &view.model.agents[at]);
     vec![
         place("num", Cell::Text(name(&part.name))),
-        place("", Cell::State(words::condition(part.condition), name(&part.state))),
+        place(
+            "",
+            Cell::State(state_labels::condition(part.condition), name(&part.state)),
+        ),
         place(
             "",
             match part.task.as_str() {
@@ -163,8 +166,8 @@ pub(super) fn first_cells(view: &View<'_>, subject: &Subject, part: &Part, task:
     ]
 }
 
-pub(super) fn place(class: &'static str, cell: Cell) -> Placed {
-    Placed { class, cell }
+pub(super) fn place(class: &'static str, cell: Cell) -> TableCell {
+    TableCell { class, cell }
 }
 
 pub(super) fn head(text: &'static str, class: &'static str) -> Head {
@@ -176,14 +179,14 @@ pub(super) fn head(text: &'static str, class: &'static str) -> Head {
     }
 }
 
-/// Where the ports of a task are.
+/// Formats a task's first ports as `host:port`.
 fn endpoints(view: &View<'_>, task: &Task) -> String {
     let host = task.agent.map_or("", |at| view.model.agents[at].host.as_str());
     let ports = task.ports.iter().take(3).map(|port| format!("{host}:{port}"));
     name(&ports.collect::<Vec<_>>().join(", "))
 }
 
-/// What was wanted when, as the scheduler says it.
+/// Builds the table of the service's version history.
 fn versions(view: &View<'_>) -> Option<Section> {
     let known = match view.extras.versions.as_ref()? {
         Ok(known) => known,
@@ -198,13 +201,13 @@ fn versions(view: &View<'_>) -> Option<Section> {
         let at = version["at_ms"].as_i64().filter(|at| *at > 0);
         let is_stable = known["stable"].as_u64() == Some(number);
         let stands = match (is_present, is_stable) {
-            (true, _) => "wanted now",
-            (false, true) => "the last that worked",
+            (true, _) => "current",
+            (false, true) => "last stable",
             _ => "",
         };
         let why = match text(&version["reverts"]) {
             why if why.is_empty() => format!("{} instances", version["spec"]["instances"]),
-            why => format!("by itself: {why}"),
+            why => format!("automatic rollback: {why}"),
         };
         Row {
             key: number.to_string(),
@@ -223,9 +226,9 @@ fn versions(view: &View<'_>) -> Option<Section> {
         heads: vec![
             head("Version", "num"),
             head("", ""),
-            head("From", "num"),
+            head("Created", "num"),
             head("By", ""),
-            head("What", ""),
+            head("Description", ""),
         ],
         rows: std::iter::once(row(known, true)).chain(earlier).collect(),
         ..Table::default()

@@ -1,68 +1,68 @@
-//! Why is this job behind? Its dataflow, lag, snapshots and workers.
+//! The list of streaming jobs, and the page of one job: dataflow, lag, snapshots and workers.
 
 use serde_json::Value;
 
 use super::services::{first_cells, head, place, tasks_of};
-use super::{Found, Shown, View, or_else, subjects};
+use super::{PageContent, PageResult, View, with_empty_text, workloads};
+use crate::actions::{Action, WorkloadAction};
 use crate::chart::{Chart, Line, Unit};
-use crate::deeds::{Act, Deed};
-use crate::flow::{Flow, Step};
-use crate::model::{JOB, Millis, Subject};
-use crate::parts::{Body, Cell, Fact, Link, Row, Section, Table};
+use crate::components::{Body, Cell, Fact, Link, Row, Section, Table};
+use crate::dataflow::{Flow, Step};
+use crate::model::{JOB, Millis, Workload};
 use crate::text::{bytes, count, name, plain, span};
 
-/// A step that takes so much of the workers' time holds up those before it.
+/// A step that takes this percentage of the workers' time is a bottleneck.
 const BUSY: u64 = 80;
 
-pub(super) fn list(view: &View<'_>) -> Shown {
-    let all: Vec<&Subject> = view.model.of_kind(JOB).collect();
-    let mut columns = subjects::first_columns("Job");
+pub(super) fn list(view: &View<'_>) -> PageContent {
+    let all: Vec<&Workload> = view.model.of_kind(JOB).collect();
+    let mut columns = workloads::first_columns("Job");
     columns.extend([
-        subjects::Of::number(
+        workloads::Of::number(
             "behind",
-            "Behind",
+            "Lag",
             |job| job.number("behind").into(),
             |job| {
                 let behind = job.figures.iter().find(|figure| figure.name == "behind");
-                let told = behind.map(|behind| [Some(subjects::shown(behind)), trend(job)]);
+                let told = behind.map(|behind| [Some(workloads::shown(behind)), trend(job)]);
                 told.map_or_else(Cell::none, |told| {
                     Cell::Text(told.into_iter().flatten().collect::<Vec<_>>().join(", "))
                 })
             },
         ),
-        subjects::figure("read", "Read"),
-        subjects::figure("written", "Written"),
-        subjects::figure("snapshot-age", "Snapshot"),
-        subjects::figure("workers", "Workers"),
-        subjects::figure("restarts", "Restarts"),
+        workloads::figure("read", "Read"),
+        workloads::figure("written", "Written"),
+        workloads::figure("snapshot-age", "Snapshot"),
+        workloads::figure("workers", "Workers"),
+        workloads::figure("restarts", "Restarts"),
     ]);
-    columns.extend(subjects::last_columns(view));
-    let answer = subjects::headline(&all, "job");
+    columns.extend(workloads::last_columns(view));
+    let answer = workloads::headline(&all, "job");
     let number = all.len() as u64;
-    let table = subjects::table(columns, all, view.query);
+    let table = workloads::table(columns, all, view.query);
     let nothing =
         "No streaming jobs. `proffer streaming` starts the scheduler, and `proffer stream run clicks.sql` a job.";
-    let table = or_else(table, number, "jobs", nothing, view.query);
-    Shown {
+    let table = with_empty_text(table, number, "jobs", nothing, view.query);
+    PageContent {
         answer,
         sections: vec![Section::new("list", "", Body::Table(table))],
-        ..Shown::default()
+        ..PageContent::default()
     }
 }
 
-pub(super) fn one(view: &View<'_>, framework: &str, id: &str) -> Found {
-    let job = match subjects::find(view, JOB, framework, id) {
+pub(super) fn one(view: &View<'_>, framework: &str, id: &str) -> PageResult {
+    let job = match workloads::find(view, JOB, framework, id) {
         Ok(job) => job,
         Err(found) => return *found,
     };
     let mut sections = vec![Section::new("figures", "", Body::Facts(facts(job)))];
     let steps = job.details["steps"].as_array().map_or(&[][..], Vec::as_slice);
     if !steps.is_empty() {
-        let note = "the wider a line, the more rows";
+        let note = "line width shows the row rate";
         sections.push(Section::new("flow", "Dataflow", Body::Flow(flow(steps))).note(note));
         sections.push(Section::new("steps", "Steps", Body::Table(table(steps))));
     }
-    sections.extend(lately(view, job));
+    sections.extend(history_charts(view, job));
     let failure = job.details["last_failure"].as_str();
     if let Some(failure) = failure {
         let words = Body::Words(vec![Cell::Text(plain(failure))]);
@@ -78,38 +78,38 @@ pub(super) fn one(view: &View<'_>, framework: &str, id: &str) -> Found {
         let pairs = savepoints.iter().rev().map(pair).collect();
         sections.push(Section::new("savepoints", "Savepoints", Body::Pairs(pairs)));
     }
-    sections.push(subjects::about(view, job));
-    let act = |text: &str, act| Link::new(text, Deed::act(act, job).page());
+    sections.push(workloads::about(view, job));
+    let act = |text: &str, act| Link::new(text, Action::act(act, job).page());
     let has_ended = job.figure("behind").is_none();
     let mut actions = Vec::new();
-    if view.may(&Deed::act(Act::RestartJob, job)) && !job.path.is_empty() {
-        actions.push(act("Restart…", Act::RestartJob));
+    if view.may(&Action::act(WorkloadAction::RestartJob, job)) && !job.path.is_empty() {
+        actions.push(act("Restart…", WorkloadAction::RestartJob));
         if !has_ended {
             actions.extend([
-                act("Change workers…", Act::Rescale),
-                act("Stop…", Act::StopJob),
-                act("Cancel…", Act::CancelJob),
+                act("Rescale…", WorkloadAction::Rescale),
+                act("Stop…", WorkloadAction::StopJob),
+                act("Cancel…", WorkloadAction::CancelJob),
             ]);
         }
     }
-    Shown {
-        answer: subjects::answer(view, job, Link::new("Streaming", "/ui/streaming"), actions),
+    PageContent {
+        answer: workloads::answer(view, job, Link::new("Streaming", "/ui/streaming"), actions),
         sections,
-        ..Shown::default()
+        ..PageContent::default()
     }
     .into()
 }
 
-fn facts(job: &Subject) -> Vec<Fact> {
+fn facts(job: &Workload) -> Vec<Fact> {
     let shown = |name: &str| {
         let figure = job.figures.iter().find(|figure| figure.name == name);
-        figure.map(subjects::shown)
+        figure.map(workloads::shown)
     };
     let mut facts = Vec::new();
     let mut add = |title, figure: Option<String>, more: String| {
         facts.extend(figure.map(|figure| Fact::new(title, figure, more)));
     };
-    add("Behind", shown("behind"), trend(job).unwrap_or_default());
+    add("Lag", shown("behind"), trend(job).unwrap_or_default());
     add("Read", shown("read"), String::new());
     add("Written", shown("written"), String::new());
     let took = shown("snapshot-took").map(|took| format!("ago, took {took}"));
@@ -121,21 +121,21 @@ fn facts(job: &Subject) -> Vec<Fact> {
     );
     let attempt = job.details["attempt"].as_u64();
     add(
-        "Started again",
+        "Restarted",
         shown("restarts"),
         attempt.map_or_else(String::new, |attempt| format!("times, attempt {attempt}")),
     );
     facts
 }
 
-/// The last half hour, as its scheduler remembers it.
-fn lately(view: &View<'_>, job: &Subject) -> Vec<Section> {
+/// Builds the charts of the last 30 minutes from the scheduler's history.
+fn history_charts(view: &View<'_>, job: &Workload) -> Vec<Section> {
     let charts = [
-        ("lately-behind", "Behind", "behind_s", 1.0, Unit::Seconds),
-        ("lately-read", "Rows read a second", "read", 1.0, Unit::Number),
+        ("lately-behind", "Lag", "behind_s", 1.0, Unit::Seconds),
+        ("lately-read", "Rows read per second", "read", 1.0, Unit::Number),
         (
             "lately-snapshots",
-            "Time a snapshot takes",
+            "Snapshot duration",
             "took_ms",
             1000.0,
             Unit::Seconds,
@@ -149,8 +149,8 @@ fn lately(view: &View<'_>, job: &Subject) -> Vec<Section> {
     shown.collect()
 }
 
-/// A figure at each time that the scheduler remembers.
-fn history<'a>(job: &'a Subject, figure: &str) -> impl Iterator<Item = (Millis, f64)> + 'a {
+/// Returns the time series of a metric.
+fn history<'a>(job: &'a Workload, figure: &str) -> impl Iterator<Item = (Millis, f64)> + 'a {
     let list = |name: &str| job.details["history"][name].as_array().map_or(&[][..], Vec::as_slice);
     let times = list("at_s").iter().filter_map(Value::as_i64);
     times
@@ -158,8 +158,8 @@ fn history<'a>(job: &'a Subject, figure: &str) -> impl Iterator<Item = (Millis, 
         .zip(list(figure).iter().filter_map(Value::as_f64))
 }
 
-/// How much further a job falls back, or catches up, a minute; over the last five minutes.
-fn trend(job: &Subject) -> Option<String> {
+/// Formats the change of lag per minute, over the last five minutes.
+fn trend(job: &Workload) -> Option<String> {
     let points: Vec<(Millis, f64)> = history(job, "behind_s").collect();
     let last = points.last()?;
     let first = points.iter().find(|(at, _)| last.0 - at <= 5 * 60_000)?;
@@ -172,7 +172,7 @@ fn trend(job: &Subject) -> Option<String> {
     }
 }
 
-/// The place of each step that is read.
+/// Returns the indices of a step's inputs.
 fn inputs(steps: &[Value], step: &Value) -> Vec<usize> {
     let names = step["inputs"].as_array().into_iter().flatten();
     let place = |wanted: &Value| steps.iter().position(|step| step["name"] == *wanted);
@@ -192,7 +192,7 @@ fn flow(steps: &[Value]) -> Flow {
                 format!("{} rows/s", count(number(step, "in"))),
                 match held {
                     0 => format!("{busy} % busy"),
-                    held => format!("{busy} % busy, {held} % held back"),
+                    held => format!("{busy} % busy, {held} % blocked"),
                 },
             ],
             busy,
@@ -236,12 +236,12 @@ fn table(steps: &[Value]) -> Table {
     Table {
         heads: vec![
             head("Step", ""),
-            head("Reads", ""),
+            head("Inputs", ""),
             head("In/s", "num"),
             head("Out/s", "num"),
             head("Busy", "num"),
-            head("Held back", "num"),
-            head("Behind", "num"),
+            head("Blocked", "num"),
+            head("Lag", "num"),
             head("State", "num"),
             head("Late", "num"),
             head("Rejected", "num"),
@@ -251,7 +251,7 @@ fn table(steps: &[Value]) -> Table {
     }
 }
 
-fn workers(view: &View<'_>, job: &Subject) -> Table {
+fn workers(view: &View<'_>, job: &Workload) -> Table {
     let tasks = tasks_of(view, job);
     let row = |part: &crate::model::Part| {
         let task = tasks.get(part.task.as_str()).copied();
@@ -268,10 +268,10 @@ fn workers(view: &View<'_>, job: &Subject) -> Table {
             head("State", ""),
             head("Task", ""),
             head("Agent", ""),
-            head("Trouble", ""),
+            head("Message", ""),
         ],
         rows: job.parts.iter().map(row).collect(),
-        empty: vec![Cell::Quiet("It has no worker.".to_owned())],
+        empty: vec![Cell::Quiet("It has no workers.".to_owned())],
         ..Table::default()
     }
 }

@@ -1,27 +1,29 @@
-//! What fails? Why did this one end, or why does it not run?
+//! The task list and the page of one task.
 
 use std::collections::HashMap;
 use std::rc::Rc;
 
 use proffer_proto::v1::TaskState;
 
-use super::{Found, Shown, View, choices, find, frameworks, has, missing, or_else, taken_off};
-use crate::deeds::Deed;
+use super::{
+    PageContent, PageResult, View, choices, find, frameworks, has, missing, removable_filter, with_empty_text,
+};
+use crate::actions::Action;
+use crate::components::{self, Body, Cell, Fact, Filter, Heading, Line, Link, Section, Table};
 use crate::links;
-use crate::list::{Column, Key, List};
 use crate::model::{Millis, Status, Task, is_failed};
-use crate::parts::{self, Answer, Body, Cell, Fact, Filter, Line, Link, Section, Table};
+use crate::pagination::{Column, Key, List};
 use crate::query::Query;
+use crate::state_labels::{self, Shape};
 use crate::text::{self, clock, count, name, plain, short_clock, span, things, whole_time};
-use crate::usage::{self, InUse, Usage};
-use crate::words::{self, Shape};
+use crate::usage::{self, Usage, UsageSample};
 
-/// A filter: its name in addresses, what it says, and which states it lets through.
+/// A state filter: URL value, label and predicate.
 type Filtered = (&'static str, &'static str, fn(TaskState) -> bool);
 
 const STATES: [Filtered; 5] = [
     ("running", "Running", |state| state == TaskState::TaskRunning),
-    ("starting", "Starting or ending", |state| {
+    ("starting", "Starting or stopping", |state| {
         matches!(
             state,
             TaskState::TaskStaging | TaskState::TaskStarting | TaskState::TaskKilling
@@ -31,12 +33,12 @@ const STATES: [Filtered; 5] = [
         state == TaskState::TaskUnreachable
     }),
     ("failed", "Failed", is_failed),
-    ("ended", "Ended", |state| state.is_terminal() && !is_failed(state)),
+    ("ended", "Completed", |state| state.is_terminal() && !is_failed(state)),
 ];
 
 const HOUR: Millis = 3_600_000;
 
-pub(super) fn list(view: &View<'_>) -> Shown {
+pub(super) fn list(view: &View<'_>) -> PageContent {
     let (model, query) = (view.model, view.query);
     let state = query
         .get("state")
@@ -51,18 +53,18 @@ pub(super) fn list(view: &View<'_>) -> Shown {
             && sought.is_none_or(|wanted| has(&[&task.id, &task.name], wanted))
     };
     let rows = model.tasks.iter().filter(|task| is_wanted(task)).collect();
-    let census = model.tasks.census();
-    let failed = census.failures.iter().filter(|at| view.now - **at < HOUR).count() as u64;
+    let statistics = model.tasks.statistics();
+    let failed = statistics.failures.iter().filter(|at| view.now - **at < HOUR).count() as u64;
     let number = |is_in: fn(TaskState) -> bool| {
-        let states = census.states.iter().filter(|(state, _)| is_in(**state));
+        let states = statistics.states.iter().filter(|(state, _)| is_in(**state));
         states.map(|(_, number)| number).sum()
     };
     let kinds = STATES.map(|(key, text, is_in)| (key, text, number(is_in)));
     let all = model.tasks.len() as u64;
     let mut shown = choices(query, "state", all, &kinds);
-    shown.extend(taken_off(query, "framework", "Framework"));
-    shown.extend(taken_off(query, "agent", "Agent"));
-    shown.extend(taken_off(query, "role", "Role"));
+    shown.extend(removable_filter(query, "framework", "Framework"));
+    shown.extend(removable_filter(query, "agent", "Agent"));
+    shown.extend(removable_filter(query, "role", "Role"));
     let table = Table {
         filter: Some(Filter {
             action: query.path().to_owned(),
@@ -73,7 +75,7 @@ pub(super) fn list(view: &View<'_>) -> Shown {
         choices: shown,
         ..table(view, rows, query, Without::Nothing)
     };
-    let table = or_else(
+    let table = with_empty_text(
         table,
         all,
         "tasks",
@@ -81,27 +83,27 @@ pub(super) fn list(view: &View<'_>) -> Shown {
         query,
     );
     let title = match (model.running(), failed) {
-        (0, 0) => "No task runs".to_owned(),
-        (1, 0) => "1 task runs".to_owned(),
-        (running, 0) => format!("{} tasks run", count(running)),
+        (0, 0) => "No tasks are running".to_owned(),
+        (1, 0) => "1 task is running".to_owned(),
+        (running, 0) => format!("{} tasks are running", count(running)),
         (running, failed) => format!(
-            "{} failed in the last hour, {} run",
+            "{} failed in the last hour, {} running",
             things(failed, "task"),
             count(running)
         ),
     };
     let sections = vec![Section::new("list", "", Body::Table(table))];
-    Shown {
-        answer: Answer {
+    PageContent {
+        answer: Heading {
             title,
-            ..Answer::default()
+            ..Heading::default()
         },
         sections,
-        ..Shown::default()
+        ..PageContent::default()
     }
 }
 
-/// What a page says already, and its table of tasks need not.
+/// The column to omit, because the page already shows it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Without {
     Nothing,
@@ -110,26 +112,26 @@ pub(super) enum Without {
 }
 
 type Of<'a> = Column<'a, &'a Task>;
-/// What tasks use, by the ids of their frameworks and their own.
-type Uses<'a> = HashMap<(&'a str, &'a str), InUse>;
+/// Current usage, by framework id and task id.
+type Uses<'a> = HashMap<(&'a str, &'a str), UsageSample>;
 
-fn use_of(uses: &Uses<'_>, task: &Task) -> Option<InUse> {
+fn use_of(uses: &Uses<'_>, task: &Task) -> Option<UsageSample> {
     uses.get(&(task.framework_id.as_str(), task.id.as_str())).copied()
 }
 
-/// A table of tasks.
+/// Builds a table of tasks.
 pub(super) fn table<'a>(view: &View<'a>, rows: Vec<&'a Task>, query: &Query, without: Without) -> Table {
     let (model, now) = (view.model, view.now);
     let framework = move |task: &Task| task.framework.map_or("", |at| model.frameworks[at].name.as_str());
     let agent = move |task: &Task| task.agent.map_or("", |at| model.agents[at].host.as_str());
     let mut columns = vec![
-        // The worst first, and of those the latest.
+        // Worst first, then most recent.
         Of::text(
             "state",
             "State",
             |task| Key::Number(rank(task)),
             |task| {
-                let (shape, word) = words::task(task.state);
+                let (shape, word) = state_labels::task(task.state);
                 Cell::State(shape, word.to_owned())
             },
         ),
@@ -159,14 +161,14 @@ pub(super) fn table<'a>(view: &View<'a>, rows: Vec<&'a Task>, query: &Query, wit
             },
         ));
     }
-    // What tasks use is known where their agent was asked.
+    // Usage is known only on pages that queried the agent.
     let usage = view.extras.usage.as_ref().and_then(|usage| usage.as_ref().ok());
     let mut uses = usage.map(Usage::by_task).unwrap_or_default();
     if !uses.is_empty() && !rows.iter().any(|task| use_of(&uses, task).is_some()) {
         uses.clear();
     }
     let (is_measured, uses) = (!uses.is_empty(), Rc::new(uses));
-    let in_use = |key, what: fn(&InUse) -> u64, shown: fn(u64) -> String| {
+    let in_use = |key, what: fn(&UsageSample) -> u64, shown: fn(u64) -> String| {
         let (uses, same) = (Rc::clone(&uses), Rc::clone(&uses));
         let of = move |uses: &Uses<'_>, task: &Task| use_of(uses, task).as_ref().map(what);
         Of::number(
@@ -183,7 +185,7 @@ pub(super) fn table<'a>(view: &View<'a>, rows: Vec<&'a Task>, query: &Query, wit
         |task| Cell::Text(text::amount(task.resources.cpus)),
     ));
     if is_measured {
-        columns.push(in_use("cpus-in-use", InUse::cpus, text::amount));
+        columns.push(in_use("cpus-in-use", UsageSample::cpus, text::amount));
     }
     columns.push(Of::number(
         "memory",
@@ -192,7 +194,7 @@ pub(super) fn table<'a>(view: &View<'a>, rows: Vec<&'a Task>, query: &Query, wit
         |task| Cell::Text(text::space(task.resources.mem)),
     ));
     if is_measured {
-        columns.push(in_use("memory-in-use", InUse::mem, text::space));
+        columns.push(in_use("memory-in-use", UsageSample::mem, text::space));
     }
     columns.extend([
         Of::number(
@@ -207,7 +209,7 @@ pub(super) fn table<'a>(view: &View<'a>, rows: Vec<&'a Task>, query: &Query, wit
             |task| Key::Text(task.statuses.last().map_or("", |status| status.reason)),
             |task| match task.state {
                 TaskState::TaskRunning | TaskState::TaskFinished => Cell::Quiet(String::new()),
-                _ => Cell::Text(name(&words::reason(task))),
+                _ => Cell::Text(name(&state_labels::reason(task))),
             },
         )
         .class("long"),
@@ -215,17 +217,17 @@ pub(super) fn table<'a>(view: &View<'a>, rows: Vec<&'a Task>, query: &Query, wit
     let list = List {
         columns,
         id: |task| (&task.id, &task.framework_id),
-        // Where it is known, the greediest come first.
+        // If usage is known, sort by it.
         order: if is_measured { "-cpus-in-use" } else { "state" },
     };
     list.table(rows, query)
 }
 
 fn rank(task: &Task) -> i64 {
-    ((words::task(task.state).0 as i64) << 42) - task.changed().unwrap_or_default()
+    ((state_labels::task(task.state).0 as i64) << 42) - task.changed().unwrap_or_default()
 }
 
-pub(super) fn one(view: &View<'_>, framework: &str, id: &str) -> Found {
+pub(super) fn one(view: &View<'_>, framework: &str, id: &str) -> PageResult {
     let model = view.model;
     let own = model
         .tasks
@@ -233,26 +235,26 @@ pub(super) fn one(view: &View<'_>, framework: &str, id: &str) -> Found {
         .filter(|task| task.framework_id.starts_with(framework));
     let task = match find(own, id, |task| &task.id) {
         Ok(task) if task.id == id && task.framework_id == framework => task,
-        Ok(task) => return Found::Elsewhere(links::task(&task.framework_id, &task.id)),
+        Ok(task) => return PageResult::Redirect(links::task(&task.framework_id, &task.id)),
         Err(alike) => {
             let table = table(view, alike.clone(), view.query, Without::Nothing);
             let alike = (!alike.is_empty()).then(|| Section::new("alike", "Tasks", Body::Table(table)));
             let mut shown = missing(format!("There is no task {}", name(id)), alike.into_iter().collect());
             if let Some(known) = model.framework(framework) {
                 let owner = name(&known.name);
-                shown.answer.line = format!("It has ended and is forgotten, or {owner} has not launched it yet.");
+                shown.answer.line = format!("It completed long ago, or {owner} has not launched it yet.");
                 shown.answer.above = vec![
                     Link::new("Tasks", "/ui/tasks"),
                     Link::new(owner, links::framework(framework)),
                 ];
-                // What the framework waits for, its tasks wait for.
+                // The task may be waiting for an offer to its framework.
                 shown.sections.extend(frameworks::reasons(view));
             }
             return shown.into();
         }
     };
     let mut sections = vec![Section::new("figures", "", Body::Facts(facts(view, task)))];
-    sections.extend(lately(view, task));
+    sections.extend(history_charts(view, task));
     match &view.extras.log {
         Some(Ok(log)) if !log.text.is_empty() => {
             let output = links::file(&task.framework_id, &task.id, &log.name);
@@ -260,23 +262,23 @@ pub(super) fn one(view: &View<'_>, framework: &str, id: &str) -> Found {
             let shown = Section::new("output", "Output", Body::Log(log.clone())).note(note);
             sections.push(shown.more("All output", output));
         }
-        Some(Ok(_)) => sections.push(Section::new("output", "Output", quiet("It has written nothing yet."))),
+        Some(Ok(_)) => sections.push(Section::new("output", "Output", quiet("It has no output yet."))),
         Some(Err(why)) => sections.push(Section::new("output", "Output", quiet(&plain(why)))),
         None => {}
     }
     let life = task.statuses.iter().map(|status| line(view, status)).collect();
-    sections.push(Section::new("life", "What happened", Body::Feed(life)).wide("c5"));
-    sections.push(Section::new("about", "About it", Body::Pairs(about(view, task))).wide("c7"));
-    Shown {
+    sections.push(Section::new("life", "Status history", Body::Feed(life)).wide("c5"));
+    sections.push(Section::new("about", "Details", Body::Pairs(about(view, task))).wide("c7"));
+    PageContent {
         answer: answer(view, task),
         sections,
-        ..Shown::default()
+        ..PageContent::default()
     }
     .into()
 }
 
-/// What it used over the last half hour. One that has ended uses nothing, and of one that is away nobody knows.
-fn lately(view: &View<'_>, task: &Task) -> Vec<Section> {
+/// Builds the usage charts of a running task.
+fn history_charts(view: &View<'_>, task: &Task) -> Vec<Section> {
     let Some(Ok(usage)) = &view.extras.usage else {
         return Vec::new();
     };
@@ -291,9 +293,9 @@ fn quiet(text: &str) -> Body {
     Body::Words(vec![Cell::Quiet(text.to_owned())])
 }
 
-fn answer(view: &View<'_>, task: &Task) -> Answer {
-    let (shape, word) = words::task(task.state);
-    let (shown, reason) = (name(&task.id), words::reason(task));
+fn answer(view: &View<'_>, task: &Task) -> Heading {
+    let (shape, word) = state_labels::task(task.state);
+    let (shown, reason) = (name(&task.id), state_labels::reason(task));
     let at = task
         .changed()
         .map_or_else(String::new, |at| format!(" at {}", short_clock(at, view.now)));
@@ -303,7 +305,7 @@ fn answer(view: &View<'_>, task: &Task) -> Answer {
     let title = match task.state {
         TaskState::TaskRunning => format!("{shown} has been running{for_long}"),
         TaskState::TaskStaging | TaskState::TaskStarting => format!("{shown} is starting"),
-        TaskState::TaskKilling => format!("{shown} is ending"),
+        TaskState::TaskKilling => format!("{shown} is stopping"),
         TaskState::TaskUnreachable => format!("{shown} is unreachable{for_long}"),
         state if state.is_terminal() && !reason.is_empty() && is_failed(state) => {
             format!("{shown} {word}{at}: {reason}")
@@ -316,11 +318,11 @@ fn answer(view: &View<'_>, task: &Task) -> Answer {
         actions.extend([Link::new("Output", file("stdout")), Link::new("Files", file(""))]);
     }
     if !task.state.is_terminal() {
-        let deed = Deed::Kill {
+        let action = Action::Kill {
             framework: task.framework_id.clone(),
             task: task.id.clone(),
         };
-        actions.extend(view.button("Kill…", &deed));
+        actions.extend(view.button("Kill…", &action));
     }
     let above = match task.framework {
         Some(at) => Link::new(
@@ -329,7 +331,7 @@ fn answer(view: &View<'_>, task: &Task) -> Answer {
         ),
         None => Link::new(name(&task.framework_id), links::framework(&task.framework_id)),
     };
-    Answer {
+    Heading {
         above: vec![Link::new("Tasks", "/ui/tasks"), above],
         shape: Some(shape),
         title,
@@ -344,7 +346,7 @@ fn facts(view: &View<'_>, task: &Task) -> Vec<Fact> {
     let in_use = |amount: Option<String>| amount.map_or_else(String::new, |amount| format!("{amount} in use"));
     let mut facts = vec![
         Fact::new(
-            "Processors",
+            "CPUs",
             text::amount(task.resources.cpus),
             in_use(now.map(|now| text::amount(now.cpus()))),
         ),
@@ -382,7 +384,7 @@ fn facts(view: &View<'_>, task: &Task) -> Vec<Fact> {
         let word = if task.state.is_terminal() {
             "Ran for"
         } else {
-            "Runs for"
+            "Running for"
         };
         facts.push(Fact::new(word, span(end - began), ""));
     }
@@ -397,10 +399,10 @@ fn facts(view: &View<'_>, task: &Task) -> Vec<Fact> {
 }
 
 fn line(view: &View<'_>, status: &Status) -> Line {
-    let (shape, word) = words::task(status.state);
+    let (shape, word) = state_labels::task(status.state);
     let mut text = word.to_owned();
     let said = [
-        words::exit(status),
+        state_labels::exit(status),
         Some(plain(&status.message)).filter(|message| !message.is_empty()),
     ];
     let said: Vec<String> = said.into_iter().flatten().collect();
@@ -440,7 +442,7 @@ fn about(view: &View<'_>, task: &Task) -> Vec<(String, Cell)> {
     if !task.role.is_empty() {
         pair("Role", Cell::named(&task.role, links::role(&task.role)));
     }
-    pair("Resources", Cell::Text(parts::in_words(&task.resources)));
+    pair("Resources", Cell::Text(components::in_words(&task.resources)));
     if !task.ports.is_empty() {
         let ports: Vec<String> = task.ports.iter().map(u64::to_string).collect();
         pair("Ports", Cell::Text(ports.join(", ")));

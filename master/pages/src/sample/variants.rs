@@ -1,4 +1,4 @@
-//! Made-up clusters that are each for one question.
+//! Sample clusters for specific tests.
 
 use super::{NOW, healthy, troubled};
 use crate::Model;
@@ -6,7 +6,7 @@ use crate::model::{AgentState, FrameworkState};
 
 const HOUR: i64 = 3_600_000;
 
-/// Clusters that have every finding between them.
+/// Returns clusters that together have every finding.
 pub fn with_every_finding() -> Vec<Model> {
     let with = |change: fn(&mut Model)| {
         let mut model = healthy(40, 400);
@@ -17,7 +17,7 @@ pub fn with_every_finding() -> Vec<Model> {
         troubled(400, 4000),
         with(|model| model.leader = None),
         with(|model| model.masters[1].answers = Some(false)),
-        with(|model| model.agents[3].state = AgentState::NotBack),
+        with(|model| model.agents[3].state = AgentState::Recovered),
         with(|model| {
             model.masters.extend_from_within(1..);
             model.masters[1].answers = Some(false);
@@ -27,10 +27,10 @@ pub fn with_every_finding() -> Vec<Model> {
             let attributes = &mut model.agents[3].attributes;
             attributes.insert("default-network-failed".to_owned(), "true".to_owned());
         }),
-        with(|model| model.frameworks[1].state = FrameworkState::HeldBack),
+        with(|model| model.frameworks[1].state = FrameworkState::Throttled),
         with(|model| model.state_bytes = Some((250, 256))),
         with(|model| {
-            let research = model.roles.get_mut("research").expect("the role is there");
+            let research = model.roles.get_mut("research").expect("the sample has this role");
             research.waiting = 1;
             research.used.insert("gpus".to_owned(), 4000);
         }),
@@ -52,17 +52,17 @@ pub fn with_every_finding() -> Vec<Model> {
     clusters
 }
 
-/// One in which batch work waits for room.
+/// Returns a cluster in which a role waits at its limit.
 pub fn full() -> Model {
     let mut model = healthy(40, 400);
-    let shop = model.roles.get_mut("shop").expect("the role is there");
+    let shop = model.roles.get_mut("shop").expect("the sample has this role");
     (shop.waiting, shop.waiting_since) = (1, Some(NOW - HOUR));
     shop.limits.insert("cpus".to_owned(), 1000);
     shop.used.insert("cpus".to_owned(), 1000);
     model
 }
 
-/// One with this text wherever users give names.
+/// Returns a cluster with this text in every user-provided name.
 pub fn named(text: &str) -> Model {
     let mut model = healthy(6, 40);
     model.cluster = text.to_owned();

@@ -45,7 +45,7 @@ fn a_cluster_that_is_full_is_well() {
 fn the_map_says_how_many_are_not_as_usual() {
     let model = troubled(10_000, 20_000);
     let (_, html) = page(&model, "/ui/");
-    let silent = model.agents_that(AgentState::NoAnswer);
+    let silent = model.count_agents(AgentState::Unreachable);
     assert!(html.contains(&format!("{silent} do not answer</a>")));
     let (_, list) = page(&model, "/ui/agents?state=silent");
     assert_eq!(list.matches("<tr data-key").count() as u64, silent);

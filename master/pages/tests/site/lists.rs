@@ -78,13 +78,13 @@ fn filters_go_together_and_are_taken_off_one_by_one() {
         assert!(html.contains(&format!("href=\"{rest}\"")), "{rest} is not in {html}");
     }
     let (_, none) = page(&model, &format!("{both}&q=nothing"));
-    assert!(none.contains("None of 400 agents is like that.") && none.contains("href=\"/ui/agents\">Show all"));
+    assert!(none.contains("None of 400 agents matches.") && none.contains("href=\"/ui/agents\">Show all"));
 }
 
 fn goes_to(model: &Model, wanted: &str) -> String {
     let address = format!("/ui/find?q={}", proffer_pages::text::encoded(wanted, ""));
     match ask(model, &address, Theme::System, &Extras::default()) {
-        Reply::Elsewhere(address) => address,
+        Reply::Redirect(address) => address,
         Reply::Page(_, html) => panic!("{wanted}: {html}"),
     }
 }

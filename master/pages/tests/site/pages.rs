@@ -2,19 +2,19 @@
 
 use std::path::{Path, PathBuf};
 
-use proffer_pages::deeds::{Act, Deed};
+use proffer_pages::actions::{Action, WorkloadAction};
 use proffer_pages::model::TaskList;
-use proffer_pages::place::Place;
-use proffer_pages::reader::Reader;
+use proffer_pages::route::PageRoute;
 use proffer_pages::sample::{NOW, extras, healthy, troubled};
-use proffer_pages::site::{self, Asked, Reply, Theme};
+use proffer_pages::site::{self, RenderRequest, Reply, Theme};
+use proffer_pages::viewer::Viewer;
 use proffer_pages::{Extras, Model, assets, links};
 use proffer_proto::access::{Grant, Grants, Right};
 
 pub(crate) fn ask(model: &Model, address: &str, theme: Theme, extras: &Extras) -> Reply {
     let (path, query) = address.split_once('?').unwrap_or((address, ""));
-    let reader = Reader::default();
-    let asked = Asked {
+    let reader = Viewer::default();
+    let asked = RenderRequest {
         path,
         query,
         theme,
@@ -29,7 +29,7 @@ pub(crate) fn ask(model: &Model, address: &str, theme: Theme, extras: &Extras) -
 pub(crate) fn page(model: &Model, address: &str) -> (u16, String) {
     match ask(model, address, Theme::System, &extras(model, address)) {
         Reply::Page(status, html) => (status, html),
-        Reply::Elsewhere(other) => panic!("{address} is at {other}"),
+        Reply::Redirect(other) => panic!("{address} is at {other}"),
     }
 }
 
@@ -65,7 +65,7 @@ fn addresses(model: &Model) -> Vec<(&'static str, String)> {
             "tear-down",
             format!("/ui/do/tear-down?framework={}", model.frameworks[0].id),
         ),
-        ("scale", Deed::act(Act::Scale, &model.subjects[0]).page()),
+        ("scale", Action::act(WorkloadAction::Scale, &model.subjects[0]).page()),
     ]
 }
 
@@ -73,7 +73,7 @@ fn addresses(model: &Model) -> Vec<(&'static str, String)> {
 fn pages_without_tasks_read_none() {
     for mut model in [healthy(40, 400), troubled(40, 400)] {
         let mut addresses = addresses(&troubled(40, 400));
-        addresses.retain(|(_, address)| !Place::of(address.split('?').next().unwrap_or_default()).has_tasks());
+        addresses.retain(|(_, address)| !PageRoute::of(address.split('?').next().unwrap_or_default()).has_tasks());
         let pages = |model: &Model| -> Vec<_> {
             let written = |(_, address): &(_, String)| ask(model, address, Theme::System, &Extras::default());
             addresses.iter().map(|page| format!("{:?}", written(page))).collect()
@@ -195,7 +195,7 @@ fn a_shortened_id_leads_to_the_whole_one() {
     let model = healthy(30, 100);
     let id = &model.agents[7].id;
     let elsewhere = |address: &str| match ask(&model, address, Theme::System, &Extras::default()) {
-        Reply::Elsewhere(address) => address,
+        Reply::Redirect(address) => address,
         Reply::Page(status, _) => panic!("{address}: {status}"),
     };
     assert_eq!(
@@ -224,20 +224,20 @@ fn filters_and_orders_are_in_the_address() {
     assert_eq!(rows(&format!("/ui/agents?q={host}")), 1);
     assert_eq!(rows("/ui/agents?state=silent&q=nothing"), 0);
     let (_, html) = page(&model, "/ui/agents?state=silent&q=nothing");
-    assert!(html.contains("None of 400 agents is like that."), "{html}");
+    assert!(html.contains("None of 400 agents matches."), "{html}");
     let (_, html) = page(&model, "/ui/tasks?sort=-cpus&state=failed");
-    assert!(html.contains("aria-sort=\"descending\"") && html.contains("it used more memory than its 512 MiB"));
+    assert!(html.contains("aria-sort=\"descending\"") && html.contains("it exceeded its memory limit of 512 MiB"));
 }
 
 #[test]
 fn who_only_reads_has_no_buttons() {
     let model = healthy(6, 40);
-    let reader = Reader {
-        only_reads: true,
-        ..Reader::default()
+    let reader = Viewer {
+        read_only: true,
+        ..Viewer::default()
     };
     let path = links::agent(&model.agents[0].id);
-    let asked = Asked {
+    let asked = RenderRequest {
         path: &path,
         query: "",
         theme: Theme::Dark,
@@ -257,14 +257,14 @@ fn who_only_reads_has_no_buttons() {
 fn changes_of_services_are_requests_of_their_schedulers() {
     let model = healthy(6, 40);
     let service = &model.subjects[0];
-    let deed = Deed::act(Act::Scale, service);
-    let (_, html) = page(&model, &deed.page());
+    let action = Action::act(WorkloadAction::Scale, service);
+    let (_, html) = page(&model, &action.page());
     assert!(
         html.contains("proffer service scale checkout") && html.contains("value=\"41\""),
         "{html}"
     );
     let form = |text: &str| proffer_pages::query::Query::read("/ui/do/scale", text);
-    let call = deed.call(&model, &form("instances=7&version=41")).unwrap();
+    let call = action.call(&model, &form("instances=7&version=41")).unwrap();
     let ask = call.ask.unwrap();
     assert_eq!(
         (ask.method.as_str(), ask.path.as_str()),
@@ -272,11 +272,12 @@ fn changes_of_services_are_requests_of_their_schedulers() {
     );
     assert_eq!(ask.body(), b"{\"instances\":7}");
     assert!(
-        deed.call(&model, &form("instances=many"))
+        action
+            .call(&model, &form("instances=many"))
             .unwrap_err()
-            .contains("is no number")
+            .contains("is not a number")
     );
-    let remove = Deed::act(Act::Remove, service);
+    let remove = Action::act(WorkloadAction::Remove, service);
     assert!(
         remove
             .call(&model, &form("name=search"))
@@ -293,18 +294,22 @@ fn changes_of_services_are_requests_of_their_schedulers() {
 fn a_change_needs_its_permission_for_the_role_of_its_object() {
     let model = healthy(6, 40);
     let (service, task) = (&model.subjects[0], &model.tasks[0]);
-    let kill = Deed::Kill {
+    let kill = Action::Kill {
         framework: task.framework_id.clone(),
         task: task.id.clone(),
     };
     let changes = [
-        (Deed::act(Act::Scale, service), Right::Run, service.role.as_str()),
+        (
+            Action::act(WorkloadAction::Scale, service),
+            Right::Run,
+            service.role.as_str(),
+        ),
         (kill, Right::Manage, task.role.as_str()),
-        (Deed::Quota("ads".to_owned()), Right::Manage, "ads"),
+        (Action::Quota("ads".to_owned()), Right::Manage, "ads"),
     ];
-    let reader = |right: Right, role: &str| Reader {
+    let reader = |right: Right, role: &str| Viewer {
         name: "anna".to_owned(),
-        only_reads: false,
+        read_only: false,
         grants: Some(Grants {
             rights: vec![Grant {
                 right: right.into(),
@@ -313,14 +318,14 @@ fn a_change_needs_its_permission_for_the_role_of_its_object() {
             ..Grants::default()
         }),
     };
-    for (deed, right, role) in &changes {
-        assert_eq!(reader(*right, role).may_change(&model, deed), Ok(()), "{deed:?}");
+    for (action, right, role) in &changes {
+        assert_eq!(reader(*right, role).may_change(&model, action), Ok(()), "{action:?}");
         for other in [reader(*right, "other"), reader(Right::Read, "all")] {
-            let why = other.may_change(&model, deed).unwrap_err();
+            let why = other.may_change(&model, action).unwrap_err();
             assert!(why.contains(&format!("grant anna {} {role}", right.name())), "{why}");
         }
     }
-    let drain = Deed::Drain(model.agents[0].id.clone());
+    let drain = Action::Drain(model.agents[0].id.clone());
     assert!(reader(Right::Operate, "").may_change(&model, &drain).is_ok());
     assert!(reader(Right::Run, "all").may_change(&model, &drain).is_err());
     assert!(reader(Right::Read, &task.role).may_read(&model, task).is_ok());

@@ -1,7 +1,7 @@
 //! Pages of one thing say why it is as it is, and what one can do.
 
-use proffer_pages::deeds::{Act, Deed};
-use proffer_pages::model::Subject;
+use proffer_pages::actions::{Action, WorkloadAction};
+use proffer_pages::model::Workload;
 use proffer_pages::sample::{healthy, troubled};
 use proffer_pages::site::{Reply, Theme};
 use proffer_pages::{Extras, links};
@@ -27,7 +27,7 @@ fn agents_and_tasks_show_what_they_hold_and_what_they_use() {
         .find(|agent| agent.tasks > 1)
         .expect("an agent has tasks");
     let (_, html) = page(&model, &links::agent(&agent.id));
-    for shown in ["cpus in use", "Waits for", "disk 11 % now", "sort=cpus-in-use"] {
+    for shown in ["cpus in use", "Resource pressure", "disk 11 % now", "sort=cpus-in-use"] {
         assert!(html.contains(shown), "{shown}: {html}");
     }
     let (_, html) = page(&model, &links::role("shop"));
@@ -69,7 +69,7 @@ fn a_task_that_was_not_launched_says_what_it_waits_for() {
 #[test]
 fn a_roll_out_that_failed_says_why_and_offers_the_way_back() {
     let mut model = healthy(6, 40);
-    let service = Subject {
+    let service = Workload {
         condition: Condition::Bad,
         text: "A roll-out of checkout was reverted.".to_owned(),
         reason: "the canary failed: exit code 1".to_owned(),
@@ -81,7 +81,9 @@ fn a_roll_out_that_failed_says_why_and_offers_the_way_back() {
     assert!(
         html.contains("A roll-out of checkout was reverted</h1>") && html.contains("the canary failed: exit code 1")
     );
-    let back = Deed::act(Act::RollBack, &service).page().replace('&', "&#38;");
+    let back = Action::act(WorkloadAction::RollBack, &service)
+        .page()
+        .replace('&', "&#38;");
     assert!(html.contains(&back), "{html}");
     let (_, overview) = page(&model, "/ui/");
     assert!(overview.contains("A roll-out of checkout was reverted."));
@@ -102,7 +104,7 @@ fn the_slowest_step_is_marked_while_it_holds_up_others() {
     assert_eq!(slow(&page(&model, &address).1), None);
     let (_, html) = page(&model, &address);
     assert!(
-        html.contains("Rows read a second") && html.contains("a minute</small>"),
+        html.contains("Rows read per second") && html.contains("a minute</small>"),
         "{html}"
     );
 }
@@ -110,15 +112,15 @@ fn the_slowest_step_is_marked_while_it_holds_up_others() {
 #[test]
 fn the_question_says_what_follows_from_what_is_typed() {
     let model = healthy(6, 40);
-    let address = Deed::act(Act::Scale, &model.subjects[0]).page();
+    let address = Action::act(WorkloadAction::Scale, &model.subjects[0]).page();
     let (_, before) = page(&model, &address);
-    assert!(before.contains("It is to have 4 instances now") && before.contains("Show what follows"));
+    assert!(before.contains("It is configured for 4 instances") && before.contains("Preview"));
     let (_, html) = page(&model, &format!("{address}&instances=6"));
     assert!(
         html.contains("2 instances start now: on ") && html.contains("value=\"6\""),
         "{html}"
     );
     let agent = troubled(40, 400).agents[5].clone();
-    let (_, drain) = page(&troubled(40, 400), &Deed::Drain(agent.id).page());
-    assert!(drain.contains("elsewhere now"), "{drain}");
+    let (_, drain) = page(&troubled(40, 400), &Action::Drain(agent.id).page());
+    assert!(drain.contains("capacity for"), "{drain}");
 }

@@ -7,7 +7,7 @@ use http::StatusCode;
 use proffer_http::Refusal;
 use proffer_master_core::Answer;
 use proffer_pages::Extras;
-use proffer_pages::deeds::Deed;
+use proffer_pages::actions::Action;
 use proffer_pages::query::Query;
 
 use super::page::{self, PageRequest};
@@ -26,7 +26,7 @@ pub(super) async fn change(site: Site, request: Request) -> Response {
     let path = head.uri.path().to_owned();
     let query = Query::read(&path, &form);
     let page_request = PageRequest::at(&path, &form, &head.headers);
-    let Some(deed) = Deed::read(path.rsplit('/').next().unwrap_or_default(), &query) else {
+    let Some(deed) = Action::read(path.rsplit('/').next().unwrap_or_default(), &query) else {
         return StatusCode::BAD_REQUEST.into_response();
     };
     let model = match site.model().await {

@@ -8,8 +8,8 @@ use axum::response::{IntoResponse as _, Response};
 use futures_util::stream::unfold;
 use http::{HeaderValue, StatusCode, header};
 use proffer_http::client::{Request, Stream};
+use proffer_pages::components::Log;
 use proffer_pages::model::{AgentState, Task};
-use proffer_pages::parts::Log;
 use proffer_pages::{Extras, Model, links, text};
 use proffer_proto::access::{PassRequest, Right};
 use proffer_proto::v1::{FileInfo, TimeInfo};
@@ -67,7 +67,7 @@ impl<'a> Sandbox<'a> {
         site.reader().may_read(model, task)?;
         let agent = task.agent.map(|at| &model.agents[at]);
         let agent = agent.ok_or_else(|| "The task's agent was removed, so its files are gone.".to_owned())?;
-        if agent.state == AgentState::NoAnswer || agent.address.is_empty() {
+        if agent.state == AgentState::Unreachable || agent.address.is_empty() {
             let since = agent
                 .since
                 .map(|since| format!(" since {}", text::short_clock(since, model.at)));

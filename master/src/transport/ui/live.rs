@@ -18,12 +18,12 @@ use futures_util::{Stream, StreamExt as _};
 use http::{Extensions, HeaderName, HeaderValue, StatusCode, header};
 use proffer_http::Refusal;
 use proffer_pages::assets;
-use proffer_pages::live::{Part, Sent, event, parts};
-use proffer_pages::place::Place;
+use proffer_pages::live::{Part, SentFragments, event, parts};
 use proffer_pages::query::Query;
-use proffer_pages::reader::Reader;
+use proffer_pages::route::PageRoute;
 use proffer_pages::site::Reply;
 use proffer_pages::text::clock;
+use proffer_pages::viewer::Viewer;
 use tokio::sync::{Mutex, OnceCell, OwnedSemaphorePermit, Semaphore};
 
 use super::page::{PageRequest, extras};
@@ -68,7 +68,7 @@ pub(super) async fn stream(site: Site, request: Request) -> Response {
     let (path, behind) = page.split_once('?').unwrap_or((page, ""));
     let page_request = PageRequest::at(path, behind, request.headers());
     let authorization = StreamAuthorization::of(&site, request.extensions());
-    if let Place::File { framework, id, path } = Place::of(&page_request.path) {
+    if let PageRoute::File { framework, id, path } = PageRoute::of(&page_request.path) {
         let from = query.get("from").and_then(|from| from.parse().ok()).unwrap_or_default();
         let Ok(model) = site.model().await else {
             return StatusCode::SERVICE_UNAVAILABLE.into_response();
@@ -84,7 +84,7 @@ pub(super) async fn stream(site: Site, request: Request) -> Response {
     let reading = LivePage {
         site,
         page_request,
-        sent: Sent::default(),
+        sent: SentFragments::default(),
         last: None,
         _permit: place,
     };
@@ -97,7 +97,7 @@ pub(super) async fn stream(site: Site, request: Request) -> Response {
 /// The permissions and the credential expiry with which a stream started.
 struct StreamAuthorization {
     site: Site,
-    reader: Reader,
+    reader: Viewer,
     ends_ms: Option<i64>,
 }
 
@@ -135,7 +135,7 @@ pub(super) fn heartbeat(out: &mut String) {
 struct LivePage {
     site: Site,
     page_request: PageRequest,
-    sent: Sent,
+    sent: SentFragments,
     /// The tick of the last update.
     last: Option<Tick>,
     _permit: OwnedSemaphorePermit,
@@ -175,13 +175,13 @@ impl Site {
     }
 
     async fn write_parts(&self, page_request: &PageRequest) -> Result<Arc<Parts>, Refusal> {
-        let place = Place::of(&page_request.path);
+        let place = PageRoute::of(&page_request.path);
         let model = self.model_for(&place).await?;
         let extras = extras(self, &model, &place, &page_request.query).await;
         let (site, page_request) = (self.clone(), page_request.clone());
         let write = move || match page_request.reply(&site, &model, &extras) {
             Reply::Page(_, html) => parts(&html),
-            Reply::Elsewhere(_) => Vec::new(),
+            Reply::Redirect(_) => Vec::new(),
         };
         Ok(Arc::new(view::reader_permit().await.run(write).await?))
     }

@@ -25,8 +25,8 @@ use axum::routing::{get, post};
 use http::request::Parts;
 use http::{HeaderMap, StatusCode, Uri, header};
 use proffer_master_core::access::Permissions;
-use proffer_pages::reader::Reader;
 use proffer_pages::site::Theme;
+use proffer_pages::viewer::Viewer;
 use proffer_proto::access::Grants;
 
 use super::agents::AgentTokens;
@@ -132,15 +132,15 @@ async fn theme(uri: Uri) -> Response {
 
 impl Site {
     /// Returns the caller with its current permissions.
-    fn reader(&self) -> Reader {
+    fn reader(&self) -> Viewer {
         let caller = &self.context.caller;
-        Reader {
+        Viewer {
             name: if caller.is_unknown() {
                 String::new()
             } else {
                 caller.name().to_owned()
             },
-            only_reads: self.context.about.ui_read_only,
+            read_only: self.context.about.ui_read_only,
             grants: match Permissions::of(&self.context.handle.access(), caller) {
                 Permissions::All => None,
                 Permissions::Of(principal) => Some(principal.grants.clone()),

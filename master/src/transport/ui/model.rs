@@ -9,13 +9,13 @@ use proffer_http::Refusal;
 use proffer_master_core::Answer;
 use proffer_master_core::view::{View, Visibility};
 use proffer_pages::Model;
-use proffer_pages::deeds::{Deed, rehearsed};
-use proffer_pages::model::{Millis, SERVICE, Subject};
+use proffer_pages::actions::{Action, describe_dry_run};
+use proffer_pages::condition_tracker::ConditionTracker;
+use proffer_pages::model::{Millis, SERVICE, Workload};
+use proffer_pages::model_builder::Responses;
 use proffer_pages::query::Query;
-use proffer_pages::reader_permit::Place;
-use proffer_pages::reading::Answers;
+use proffer_pages::reader_permit::PageRoute;
 use proffer_pages::task_source::{Active, TaskSource};
-use proffer_pages::watch::Watch;
 use proffer_proto::expansion;
 use proffer_proto::masters::MastersList;
 use proffer_proto::v1::master::call::{self, Type};
@@ -63,7 +63,7 @@ impl ModelCache {
 #[derive(Debug, Default)]
 struct CacheEntry {
     model: Option<(Tick, Arc<Model>)>,
-    watch: Watch,
+    watch: ConditionTracker,
     events: Vec<get_events::Event>,
     last_event: u64,
 }
@@ -111,7 +111,7 @@ impl Site {
     }
 
     /// Returns the model for a page, and loads tasks only if the page needs them.
-    pub(super) async fn model_for(&self, page: &Place) -> Result<Arc<Model>, Refusal> {
+    pub(super) async fn model_for(&self, page: &PageRoute) -> Result<Arc<Model>, Refusal> {
         match page.has_tasks() {
             true => self.model().await,
             false => self.model_without_tasks().await,
@@ -165,7 +165,7 @@ impl Site {
         let events = latest.events.clone();
         let write = move || {
             let read = |kind| view.read(kind).unwrap_or_default();
-            let answers = Answers {
+            let answers = Responses {
                 masters,
                 master: read(Type::GetMaster).get_master.unwrap_or_default(),
                 roles: read(Type::GetRoles).get_roles.unwrap_or_default(),
@@ -201,7 +201,7 @@ impl Site {
     }
 
     /// Fetches a service's version history from its scheduler.
-    pub(super) async fn versions(&self, service: &Subject) -> Result<Value, String> {
+    pub(super) async fn versions(&self, service: &Workload) -> Result<Value, String> {
         let ask = call::Ask {
             framework_id: service.framework_id.as_str().into(),
             method: "GET".to_owned(),
@@ -224,11 +224,11 @@ impl Site {
     pub(super) async fn dry_run(
         &self,
         model: &Model,
-        deed: &Deed,
+        action: &Action,
         form: &Query,
     ) -> Option<Result<Vec<String>, String>> {
-        let versions = match deed {
-            Deed::Act { framework, subject, .. } if deed.is_rehearsed() => {
+        let versions = match action {
+            Action::WorkloadAction { framework, subject, .. } if action.has_dry_run() => {
                 match self.versions(model.subject(SERVICE, framework, subject)?).await {
                     Ok(versions) => versions,
                     Err(why) => return Some(Err(why)),
@@ -236,9 +236,9 @@ impl Site {
             }
             _ => Value::Null,
         };
-        let call = deed.rehearsal(model, form, &versions)?;
+        let call = action.rehearsal(model, form, &versions)?;
         let answer = self.answer(call).await.map_err(|refusal| refusal.text);
-        Some(answer.and_then(|answer| rehearsed(&answer)))
+        Some(answer.and_then(|answer| describe_dry_run(&answer)))
     }
 
     async fn answer(&self, call: Call) -> Result<Response, Refusal> {

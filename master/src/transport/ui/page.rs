@@ -4,11 +4,11 @@ use axum::extract::Request;
 use axum::response::{IntoResponse as _, Redirect, Response};
 use http::{HeaderMap, StatusCode, header};
 use proffer_http::Refusal;
-use proffer_pages::deeds::Deed;
+use proffer_pages::actions::Action;
 use proffer_pages::model::SERVICE;
-use proffer_pages::place::Place;
 use proffer_pages::query::Query;
-use proffer_pages::site::{self, Asked, Reply, Theme};
+use proffer_pages::route::PageRoute;
+use proffer_pages::site::{self, RenderRequest, Reply, Theme};
 use proffer_pages::usage::Usage;
 use proffer_pages::{Extras, Model};
 
@@ -61,7 +61,7 @@ impl PageRequest {
 
     /// Renders the page.
     pub(super) fn reply(&self, site: &Site, model: &Model, extras: &Extras) -> Reply {
-        let asked = Asked {
+        let asked = RenderRequest {
             path: &self.path,
             query: &self.query,
             theme: self.theme,
@@ -80,7 +80,7 @@ impl PageRequest {
                 *response.status_mut() = StatusCode::from_u16(status).unwrap_or(StatusCode::OK);
                 response
             }
-            Reply::Elsewhere(address) => Redirect::to(&address).into_response(),
+            Reply::Redirect(address) => Redirect::to(&address).into_response(),
         }
     }
 }
@@ -88,12 +88,12 @@ impl PageRequest {
 /// Handles any page.
 pub(super) async fn page(site: Site, request: Request) -> Response {
     let page_request = PageRequest::of(&request);
-    let place = Place::of(&page_request.path);
+    let place = PageRoute::of(&page_request.path);
     let model = match site.model_for(&place).await {
         Ok(model) => model,
         Err(_) => return leaderless(&site, &page_request).await,
     };
-    if let Place::File { framework, id, path } = &place
+    if let PageRoute::File { framework, id, path } = &place
         && page_request.query.split('&').any(|parameter| parameter == "download")
         // Otherwise the page reports the missing task or permission.
         && files::is_readable(&site, &model, framework, id)
@@ -121,14 +121,16 @@ pub(super) async fn write(
 }
 
 /// Fetches the data that a page needs besides the model.
-pub(super) async fn extras(site: &Site, model: &Model, place: &Place, query: &str) -> Extras {
+pub(super) async fn extras(site: &Site, model: &Model, place: &PageRoute, query: &str) -> Extras {
     let mut extras = Extras::default();
     match place {
-        Place::Framework(id) if model.framework(id).is_some() => extras.why = Some(site.explain(Some(id), None).await),
-        Place::Role(name) if model.roles.get(name).is_some_and(|role| !role.frameworks.is_empty()) => {
+        PageRoute::Framework(id) if model.framework(id).is_some() => {
+            extras.why = Some(site.explain(Some(id), None).await)
+        }
+        PageRoute::Role(name) if model.roles.get(name).is_some_and(|role| !role.frameworks.is_empty()) => {
             extras.why = Some(site.explain(None, Some(name)).await);
         }
-        Place::Service { framework, name } => {
+        PageRoute::Service { framework, name } => {
             if let Some(service) = model
                 .subject(SERVICE, framework, name)
                 .filter(|service| !service.path.is_empty())
@@ -136,30 +138,30 @@ pub(super) async fn extras(site: &Site, model: &Model, place: &Place, query: &st
                 extras.versions = Some(site.versions(service).await);
             }
         }
-        Place::Agent(id) => {
+        PageRoute::Agent(id) => {
             if let Some(agent) = model.agents.iter().find(|agent| agent.id == *id) {
                 extras.usage = usage::fetch(&site.agents, agent, None).await;
             }
         }
         // An unknown task may be waiting for an offer.
-        Place::Task { framework, id }
+        PageRoute::Task { framework, id }
             if model.framework(framework).is_some() && model.task(framework, id).is_none() =>
         {
             extras.why = Some(site.explain(Some(framework), None).await);
         }
-        Place::Task { framework, id } => {
+        PageRoute::Task { framework, id } => {
             let lines = files::last_lines(site, model, framework, id);
             (extras.log, extras.usage) = tokio::join!(lines, usage_of(site, model, framework, id));
         }
-        Place::Ask(verb) => {
+        PageRoute::Confirm(verb) => {
             let query = Query::read("", query);
-            if let Some(deed) = Deed::read(verb, &query)
-                && site.reader().may_change(model, &deed).is_ok()
+            if let Some(action) = Action::read(verb, &query)
+                && site.reader().may_change(model, &action).is_ok()
             {
-                extras.follows = site.dry_run(model, &deed, &query).await;
+                extras.follows = site.dry_run(model, &action, &query).await;
             }
         }
-        Place::File { framework, id, path } => files::load(site, model, framework, id, path, &mut extras).await,
+        PageRoute::File { framework, id, path } => files::load(site, model, framework, id, path, &mut extras).await,
         _ => {}
     }
     extras

@@ -14,7 +14,7 @@ use crate::transport::agent_tokens::AgentTokens;
 /// Fetches the usage of an agent's containers, or the full history of one task. Returns `None` if the agent is
 /// unreachable or too old to report it.
 pub(super) async fn fetch(agents: &AgentTokens, agent: &Agent, task: Option<&Task>) -> Option<Result<Usage, String>> {
-    let is_away = matches!(agent.state, AgentState::NoAnswer | AgentState::NotBack);
+    let is_away = matches!(agent.state, AgentState::Unreachable | AgentState::Recovered);
     if is_away || agent.address.is_empty() {
         return None;
     }

@@ -129,7 +129,10 @@ async fn every_master_has_to_be_there_and_only_machines_hand_out_keys() -> anyho
     cluster.local().kill_master(away);
     let refused = proffer(&addresses, &["access", "rotate-key", "--timeout=60"]).await?;
     let said = String::from_utf8_lossy(&refused.stderr);
-    let named = format!("the master at {} cannot take", cluster.local().master_addresses()[away]);
+    let named = format!(
+        "the master at {} cannot accept",
+        cluster.local().master_addresses()[away]
+    );
     ensure!(!refused.status.success() && said.contains(&named), "{said}");
     for index in 0..3 {
         let work = cluster.local().master_work_directory(index);

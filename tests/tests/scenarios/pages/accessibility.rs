@@ -69,11 +69,11 @@ async fn arrows_lead_over_the_map_and_keys_can_be_turned_off() -> anyhow::Result
     browser.until(&format!("return location.pathname === {first}")).await?;
 
     browser.open(&format!("{}/ui/keys", served.address)).await?;
-    browser.click_text("Turn the keys off").await?;
+    browser.click_text("Disable shortcuts").await?;
     browser.run("document.activeElement.blur()").await?;
     browser.press("/").await?;
     ensure!(browser.run("return document.activeElement.id").await? != "find");
-    browser.click_text("Turn the keys on").await?;
+    browser.click_text("Enable shortcuts").await?;
     browser.run("document.activeElement.blur()").await?;
     browser.press("/").await?;
     browser.until("return document.activeElement.id === 'find'").await?;

@@ -38,7 +38,7 @@ async fn an_agent_is_drained_by_the_button_or_the_command_and_by_nothing_else() 
     browser.press(ESCAPE).await?;
     browser.until(IS_CLOSED).await?;
     ask(&browser, "Drain…").await?;
-    browser.click_text("Leave it").await?;
+    browser.click_text("Close").await?;
     browser.until(IS_CLOSED).await?;
     browser.click_twice("main a[href^='/ui/do/drain']").await?;
     browser.until(IS_OPEN).await?;

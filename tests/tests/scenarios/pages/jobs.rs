@@ -25,11 +25,11 @@ async fn a_slow_step_is_marked_and_named_until_it_has_more_workers() -> anyhow::
     browser.until_text("The step ponder takes").await?;
     browser.keep("real-job-light-1440").await?;
 
-    browser.click_text("Change workers…").await?;
+    browser.click_text("Rescale…").await?;
     let field = "document.querySelector('dialog[open] input[name=workers]')";
     browser.until(&format!("return {field}")).await?;
     browser.run(&format!("{field}.value = '3'")).await?;
-    browser.click_text("Change the workers of slow").await?;
+    browser.click_text("Rescale slow").await?;
     browser
         .until(
             "const text = document.querySelector('main').innerText;

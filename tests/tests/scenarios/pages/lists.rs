@@ -85,7 +85,7 @@ async fn filters_go_together_and_the_empty_list_leads_back() -> anyhow::Result<(
     browser
         .write(".filters input[name=q]", &format!("nothing{ENTER}"))
         .await?;
-    browser.until_text("None of 60 agents is like that.").await?;
+    browser.until_text("None of 60 agents matches.").await?;
     follow(&browser, ".empty a[href='/ui/agents']").await?;
     ensure!(rows(&browser).await?.len() == 60);
     browser.stop().await

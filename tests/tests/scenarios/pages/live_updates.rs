@@ -67,8 +67,8 @@ async fn thousands_of_changes_lead_to_the_page_as_it_is() -> anyhow::Result<()> 
             let agent = &mut model.agents[place];
             agent.allocated.cpus = (change as u64 * 7919) % agent.total.cpus;
             agent.state = match change % 50 {
-                0 => AgentState::NoAnswer,
-                _ => AgentState::Works,
+                0 => AgentState::Unreachable,
+                _ => AgentState::Active,
             };
         });
         tokio::task::yield_now().await;
@@ -131,7 +131,7 @@ async fn a_page_outlives_its_own_master() -> anyhow::Result<()> {
     browser
         .run("const before = Date.now; Date.now = () => before() + 20_000")
         .await?;
-    browser.until_text("Trying again").await?;
+    browser.until_text("Reconnecting").await?;
     let others = browser
         .run("return document.querySelectorAll('#band a').length")
         .await?;

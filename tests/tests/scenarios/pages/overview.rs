@@ -57,7 +57,7 @@ async fn each_finding_appears_leads_to_its_page_and_ends_with_its_cause() -> any
 async fn the_map_has_the_numbers_of_the_table_and_its_tiles_open_their_agents() -> anyhow::Result<()> {
     require_browser!();
     let model = troubled(10_000, 20_000);
-    let silent = model.agents_that(AgentState::NoAnswer);
+    let silent = model.count_agents(AgentState::Unreachable);
     let served = SyntheticSite::serve(model).await?;
     let browser = Browser::start().await?;
     browser.open(&format!("{}/ui/", served.address)).await?;

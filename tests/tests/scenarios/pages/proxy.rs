@@ -45,7 +45,7 @@ async fn pages_change_and_take_actions_behind_nginx() -> anyhow::Result<()> {
     let mut framework = cluster.framework("behind").await?;
     let offer = framework.next_offer().await?;
     let task = framework.launch(offer, shell("sleep 1000").with_id("behind")).await?;
-    browser.until_text("1 task runs").await?;
+    browser.until_text("1 task is running").await?;
     browser
         .open(&format!(
             "http://{proxy}{}",

@@ -32,7 +32,7 @@ async fn the_way_from_the_cluster_to_live_output() -> anyhow::Result<()> {
     let line = "echo first line; while [ ! -e go ]; do sleep 0.05; done; echo second line; exec sleep 1000";
     let task = framework.launch(offer, shell(line).with_id("talk.0")).await?;
     framework.wait_for(&task, TaskState::TaskRunning).await?;
-    browser.until_text("1 task runs").await?;
+    browser.until_text("1 task is running").await?;
     ensure!(
         browser.run("return window.stays").await? == true,
         "the page was loaded again"
@@ -85,7 +85,7 @@ async fn the_way_from_the_cluster_to_live_output() -> anyhow::Result<()> {
     browser
         .until("return document.querySelector('dialog[open] form')")
         .await?;
-    browser.click_text("Leave it").await?;
+    browser.click_text("Close").await?;
     browser.until("return !document.querySelector('dialog[open]')").await?;
     browser.click_text("Kill…").await?;
     browser
@@ -112,13 +112,15 @@ async fn a_page_outlives_the_leader() -> anyhow::Result<()> {
     let follower = masters[(leader + 1) % 3].clone();
     let browser = Browser::start().await?;
     browser.enter(&mut cluster, (leader + 1) % 3, "/ui/masters").await?;
-    browser.until_text("3 masters agree; the group can lose one").await?;
+    browser
+        .until_text("3 masters are in sync; the group can lose one")
+        .await?;
     browser.until_text(&format!("served by {follower}")).await?;
     browser.until_text("Live").await?;
     browser.run("window.stays = true").await?;
     cluster.kill_leader().await?;
     browser
-        .until_text("2 of 3 masters agree; the group can lose none")
+        .until_text("2 of 3 masters are in sync; the group can lose none")
         .await?;
     browser.until_text("Live").await?;
     ensure!(
@@ -174,11 +176,11 @@ async fn a_page_waits_for_its_own_master() -> anyhow::Result<()> {
     let own = (cluster.leader().await? + 1) % 3;
     let browser = Browser::start().await?;
     browser.enter(&mut cluster, own, "/ui/masters").await?;
-    browser.until_text("3 masters agree").await?;
+    browser.until_text("3 masters are in sync").await?;
     browser.until_text("Live").await?;
     browser.run("window.stays = true").await?;
     cluster.local().kill_master(own);
-    browser.until_text("Trying again").await?;
+    browser.until_text("Reconnecting").await?;
     let others = browser.run("return [...document.querySelectorAll('#band a')].map((link) => link.host).sort()");
     let mut masters = cluster.local().master_addresses().to_vec();
     masters.remove(own);

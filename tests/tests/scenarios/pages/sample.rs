@@ -1,7 +1,7 @@
 //! Layout, accessibility and navigation of the web pages, on large and small synthetic clusters.
 
 use anyhow::ensure;
-use proffer_pages::deeds::{Act, Deed};
+use proffer_pages::actions::{Action, WorkloadAction};
 use proffer_pages::links;
 use proffer_pages::sample::{healthy, troubled};
 use proffer_pages::{Model, text};
@@ -35,7 +35,7 @@ pub(super) fn addresses(model: &Model) -> Vec<(&'static str, String)> {
         ("keys", "/ui/keys".to_owned()),
         (
             "scale",
-            Deed::act(Act::Scale, &model.subjects[0]).page() + "&instances=6",
+            Action::act(WorkloadAction::Scale, &model.subjects[0]).page() + "&instances=6",
         ),
         (
             "drain",

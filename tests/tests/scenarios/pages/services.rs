@@ -18,11 +18,11 @@ async fn a_service_is_followed_and_scaled_on_its_page() -> anyhow::Result<()> {
     let first = services.running(2).await?;
     let browser = Browser::start().await?;
     browser.enter(&mut cluster, 0, "/ui/services").await?;
-    browser.until_text("1 service is here").await?;
+    browser.until_text("1 service").await?;
     browser.keep("real-services-light-1440").await?;
     browser.click_text("web").await?;
     browser.until_text("web has 2 of 2 instances").await?;
-    browser.until_text("wanted now").await?;
+    browser.until_text("current").await?;
     browser.until_text(&first[&1]).await?;
     browser.run("window.stays = true").await?;
 
@@ -99,8 +99,8 @@ async fn a_canary_that_fails_is_shown_with_the_way_back() -> anyhow::Result<()> 
     browser.until_text("exited or lost readiness").await?;
     ensure!(services.running(2).await? == first, "nobody else noticed");
     browser.keep("real-reverted-light-1440").await?;
-    browser.click_text("Go back…").await?;
-    browser.until_text("Go back to an earlier version of web?").await?;
+    browser.click_text("Roll back…").await?;
+    browser.until_text("Roll back web?").await?;
     browser.stop().await?;
     services.stop().await?;
     cluster.stop().await

@@ -33,7 +33,7 @@ async fn pages_say_why_tasks_end_and_do_not_start() -> anyhow::Result<()> {
     let greedy = framework.launch(offer, shell(&greedy).with_id("greedy")).await?;
     framework.wait_for(&greedy, TaskState::TaskFailed).await?;
     open(&links::task(&id, "greedy")).await?;
-    browser.until_text("it used more memory than its 32 MiB").await?;
+    browser.until_text("it exceeded its memory limit of 32 MiB").await?;
     browser.until_text("reading the whole file").await?;
 
     // A running task, with its usage.
@@ -58,7 +58,7 @@ async fn pages_say_why_tasks_end_and_do_not_start() -> anyhow::Result<()> {
         let rows: serde_json::Value = serde_json::from_str(&said)?;
         Ok::<_, anyhow::Error>(rows[0]["detail"].as_str().unwrap_or_default().to_owned())
     };
-    let limit = "the limit of ads for cpus leaves no more";
+    let limit = "the limit of ads for cpus is reached";
     until("the limit to be the reason", async || Ok(said().await? == limit)).await?;
     open(&links::task(&id, "not-yet")).await?;
     browser.until_text("has not launched it yet").await?;
@@ -71,7 +71,7 @@ async fn pages_say_why_tasks_end_and_do_not_start() -> anyhow::Result<()> {
     browser
         .run("document.querySelector('input[name=guarantee]').value = 'cpus:100000'")
         .await?;
-    browser.click_text("Show what follows").await?;
+    browser.click_text("Preview").await?;
     browser.until_text("Accepted: ").await?;
     ensure!(browser.address().await?.contains("/ui/do/quota"));
     browser.stop().await?;

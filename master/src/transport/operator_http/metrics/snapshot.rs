@@ -2,7 +2,7 @@
 
 use proffer_master_core::metrics::ClusterMetrics as Cluster;
 use proffer_master_core::view::Visibility;
-use proffer_pages::reading::metric;
+use proffer_pages::model_builder::metric;
 use proffer_proto::v1::{FrameworkId, TaskState};
 use proffer_units::unix_time;
 

@@ -4,9 +4,9 @@ use std::collections::BTreeSet;
 use std::path::Path;
 
 use anyhow::{Context as _, ensure};
-use proffer_pages::deeds::Deed;
-use proffer_pages::place::Place;
+use proffer_pages::actions::Action;
 use proffer_pages::query::Query;
+use proffer_pages::route::PageRoute;
 use prost_reflect::MessageDescriptor;
 
 use super::requests::{DESCRIPTORS, grpc_method};
@@ -106,7 +106,7 @@ impl Surface {
             }
         }
         let source = sources(Path::new(PAGES))?;
-        for name in ["Place", "Deed", "Act"] {
+        for name in ["PageRoute", "Action", "WorkloadAction"] {
             keys.extend(variants(&source, name)?.map(|variant| format!("page {name}::{variant}")));
         }
         Ok(keys)
@@ -216,19 +216,22 @@ fn page_keys(method: &str, rest: &str) -> Vec<String> {
             .to_owned()
     };
     if method == "GET" && path.starts_with("/ui/") {
-        return vec![format!("page Place::{}", variant(&format!("{:?}", Place::of(path))))];
+        return vec![format!(
+            "page PageRoute::{}",
+            variant(&format!("{:?}", PageRoute::of(path)))
+        )];
     }
     let change = path
         .strip_prefix("/ui/do/")
-        .and_then(|verb| Deed::read(verb, &Query::read(path, form)));
+        .and_then(|verb| Action::read(verb, &Query::read(path, form)));
     let Some(debug) = change.map(|change| format!("{change:?}")) else {
         return Vec::new();
     };
     let act = debug
         .split_once("act: ")
-        .map(|(_, act)| format!("page Act::{}", variant(act)));
+        .map(|(_, act)| format!("page WorkloadAction::{}", variant(act)));
     act.into_iter()
-        .chain([format!("page Deed::{}", variant(&debug))])
+        .chain([format!("page Action::{}", variant(&debug))])
         .collect()
 }
 

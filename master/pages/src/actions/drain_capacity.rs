@@ -1,28 +1,28 @@
-//! How many tasks of an agent would find room on others.
+//! An estimate of how many of an agent's tasks fit on other agents, shown before a drain.
 
 use crate::model::{Agent, AgentState, Amounts, KINDS, Model, Task};
 use crate::text::{count, things};
 
-/// More are not tried one by one.
+/// The maximum number of tasks that are simulated.
 const TASKS_MAX: usize = 1000;
 
-/// How many tasks have room elsewhere as things are now; none where none run.
+/// Describes how many tasks currently fit elsewhere. Returns `None` if the agent has none.
 pub(super) fn elsewhere(model: &Model, agent: &Agent) -> Option<String> {
     let own = model.tasks.iter();
     let own = own.filter(|task| task.agent_id == agent.id && !task.state.is_terminal());
     let mut own: Vec<&Task> = own.take(TASKS_MAX).collect();
     let all = own.len() as u64;
     let others = model.agents.iter();
-    let others = others.filter(|other| other.id != agent.id && other.state == AgentState::Works);
+    let others = others.filter(|other| other.id != agent.id && other.state == AgentState::Active);
     let mut rooms: Vec<Amounts> = others.map(|other| other.total.without(&other.allocated)).collect();
-    // The largest have the fewest places.
+    // First fit, largest first.
     own.sort_by_key(|task| std::cmp::Reverse((task.resources.gpus, task.resources.mem, task.resources.cpus)));
     let mut first = 0;
     let mut placed = 0;
     let mut before = None;
     for task in own {
         let wanted = task.resources;
-        // An equal one finds nothing before the place of the last, nor where that found nothing.
+        // An identical task cannot fit before the agent that took the previous one.
         if before != Some(wanted) {
             (before, first) = (Some(wanted), 0);
         }
@@ -38,11 +38,11 @@ pub(super) fn elsewhere(model: &Model, agent: &Agent) -> Option<String> {
     }
     match (all, placed) {
         (0, _) => None,
-        (1, 0) => Some("There is no room for it elsewhere now.".to_owned()),
-        (1, _) => Some("There is room for it elsewhere now.".to_owned()),
-        (all, placed) if all == placed => Some("There is room for all of them elsewhere now.".to_owned()),
+        (1, 0) => Some("No other agent has capacity for it now.".to_owned()),
+        (1, _) => Some("Another agent has capacity for it now.".to_owned()),
+        (all, placed) if all == placed => Some("Other agents have capacity for all of them now.".to_owned()),
         (all, placed) => Some(format!(
-            "There is room elsewhere now for {} of {}.",
+            "Other agents have capacity for {} of {} now.",
             count(placed),
             things(all, "task")
         )),
@@ -73,10 +73,10 @@ mod tests {
         };
         *model.tasks = vec![task(1000), task(1000), task(1000)];
         let said = |model: &Model| elsewhere(model, &agent).unwrap();
-        assert_eq!(said(&model), "There is room for all of them elsewhere now.");
+        assert_eq!(said(&model), "Other agents have capacity for all of them now.");
         model.tasks.push(task(1000));
-        assert_eq!(said(&model), "There is room elsewhere now for 3 of 4 tasks.");
+        assert_eq!(said(&model), "Other agents have capacity for 3 of 4 tasks now.");
         *model.tasks = vec![task(3000)];
-        assert_eq!(said(&model), "There is no room for it elsewhere now.");
+        assert_eq!(said(&model), "No other agent has capacity for it now.");
     }
 }

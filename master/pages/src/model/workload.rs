@@ -1,4 +1,4 @@
-//! What schedulers say of what they run: services, streaming jobs, and whatever else frameworks tell of.
+//! Workloads that schedulers publish: services, streaming jobs and other kinds. The API calls them subjects.
 
 use proffer_proto::v1::scheduler::subject::Condition;
 use serde_json::Value;
@@ -11,74 +11,74 @@ pub const SERVICE: &str = "service";
 /// The kind of streaming jobs.
 pub const JOB: &str = "job";
 
-/// Something that a framework runs.
+/// A workload that a framework has published.
 #[derive(Debug, Clone, Default)]
-pub struct Subject {
-    /// What it is.
+pub struct Workload {
+    /// Its kind.
     pub kind: String,
-    /// Its name, which is its framework's alone.
+    /// Its name, unique within its framework.
     pub name: String,
     /// Its framework's id.
     pub framework_id: String,
     /// Its framework's name.
     pub framework: String,
-    /// The role whose resources it has.
+    /// The role that its resources are allocated to.
     pub role: String,
-    /// How it is.
+    /// Its health.
     pub condition: Condition,
-    /// The same in a word or two.
+    /// A short state label.
     pub state: String,
-    /// The same in a sentence.
+    /// A one-sentence summary.
     pub text: String,
-    /// Why it is so.
+    /// The reason for its state.
     pub reason: String,
-    /// The kind of finding that it is; nothing where it needs no look.
+    /// The kind of finding that it raises; empty if none.
     pub finding: String,
-    /// Since when.
+    /// When it entered that state.
     pub since: Option<Millis>,
-    /// Numbers about it.
+    /// Its metrics.
     pub figures: Vec<Figure>,
-    /// What it is made of.
+    /// Its instances or workers.
     pub parts: Vec<Part>,
-    /// Where requests about it are made at its scheduler; nothing where it takes none.
+    /// Its path in the scheduler's API; empty if it accepts no requests.
     pub path: String,
-    /// More about it, for pages that know its kind.
+    /// Details that are specific to its kind.
     pub details: Value,
 }
 
-/// A number about something.
+/// A metric of a workload.
 #[derive(Debug, Clone, Default)]
 pub struct Figure {
-    /// What it says.
+    /// Its name.
     pub name: String,
-    /// The number.
+    /// Its value.
     pub value: f64,
     /// Its unit.
     pub unit: String,
 }
 
-/// An instance, a worker or the like.
+/// An instance, worker or similar member of a workload.
 #[derive(Debug, Clone, Default)]
 pub struct Part {
     /// Its name.
     pub name: String,
-    /// Its task's id; nothing where it has none.
+    /// Its task's id; empty if it has none.
     pub task: String,
-    /// How it is.
+    /// Its health.
     pub condition: Condition,
-    /// The same in a word or two.
+    /// A short state label.
     pub state: String,
-    /// More about it.
+    /// The details.
     pub text: String,
 }
 
-impl Subject {
-    /// The arguments that name it in a command.
+impl Workload {
+    /// Returns the CLI arguments that select it.
     pub(crate) fn arguments(&self) -> String {
         format!("{}{}", quoted(&self.name), self.framework_flag())
     }
 
-    /// The flag that selects its scheduler, after a space; empty if the scheduler has the default name.
+    /// Returns the flag that selects its scheduler, with a leading space; empty for the default scheduler name.
     pub(crate) fn framework_flag(&self) -> String {
         match (self.kind.as_str(), self.framework.as_str()) {
             (SERVICE, "services") | (JOB, "streaming") => String::new(),
@@ -86,26 +86,26 @@ impl Subject {
         }
     }
 
-    /// A figure, if it was told.
+    /// Returns a metric, if it was published.
     pub fn figure(&self, name: &str) -> Option<f64> {
         let mut figures = self.figures.iter();
         figures.find(|figure| figure.name == name).map(|figure| figure.value)
     }
 
-    /// A figure that is a whole number; 0 if it was not told.
+    /// Returns a metric as a whole number, or 0 if it was not published.
     pub fn number(&self, name: &str) -> u64 {
         self.figure(name).unwrap_or_default().max(0.0) as u64
     }
 }
 
 impl Model {
-    /// Everything of a kind.
-    pub fn of_kind<'a>(&'a self, kind: &'a str) -> impl Iterator<Item = &'a Subject> + Clone {
+    /// Returns the workloads of a kind.
+    pub fn of_kind<'a>(&'a self, kind: &'a str) -> impl Iterator<Item = &'a Workload> + Clone {
         self.subjects.iter().filter(move |subject| subject.kind == kind)
     }
 
-    /// The one of that kind and name.
-    pub fn subject(&self, kind: &str, framework_id: &str, name: &str) -> Option<&Subject> {
+    /// Finds a workload.
+    pub fn subject(&self, kind: &str, framework_id: &str, name: &str) -> Option<&Workload> {
         let mut subjects = self.subjects.iter();
         subjects.find(|subject| subject.kind == kind && subject.framework_id == framework_id && subject.name == name)
     }

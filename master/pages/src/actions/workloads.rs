@@ -1,61 +1,61 @@
-//! What can be changed of services and jobs. Their schedulers do it, at the masters' request.
+//! Actions on services and streaming jobs, which the master proxies to their schedulers.
 
 use proffer_proto::v1::master::Call;
 use proffer_proto::v1::master::call::{self, Type};
 use serde_json::{Value, json};
 
 use super::whole;
-use crate::model::{JOB, SERVICE, Subject};
-use crate::parts::{Field, Question};
+use crate::components::{Confirmation, Field};
+use crate::model::{JOB, SERVICE, Workload};
 use crate::query::Query;
 use crate::text::{count, name, things};
 
-/// A change of a service or a job.
+/// An action on a service or a job.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Act {
-    /// Another number of instances.
+pub enum WorkloadAction {
+    /// Change the number of instances.
     Scale,
-    /// All instances anew.
+    /// Replace all instances.
     Restart,
-    /// An earlier version.
+    /// Roll back to an earlier version.
     RollBack,
-    /// A service is no more.
+    /// Remove a service.
     Remove,
-    /// Another number of workers.
+    /// Change the number of workers.
     Rescale,
-    /// New workers.
+    /// Restart a job with new workers.
     RestartJob,
-    /// A job ends with a savepoint.
+    /// Take a savepoint and stop a job.
     StopJob,
-    /// A job ends at once.
+    /// Stop a job immediately.
     CancelJob,
 }
 
-/// Each with its verb in addresses.
-const ACTS: [(Act, &str); 8] = [
-    (Act::Scale, "scale"),
-    (Act::Restart, "restart"),
-    (Act::RollBack, "roll-back"),
-    (Act::Remove, "remove-service"),
-    (Act::Rescale, "change-workers"),
-    (Act::RestartJob, "restart-job"),
-    (Act::StopJob, "stop-job"),
-    (Act::CancelJob, "cancel-job"),
+/// The URL verb of each action.
+const VERBS: [(WorkloadAction, &str); 8] = [
+    (WorkloadAction::Scale, "scale"),
+    (WorkloadAction::Restart, "restart"),
+    (WorkloadAction::RollBack, "roll-back"),
+    (WorkloadAction::Remove, "remove-service"),
+    (WorkloadAction::Rescale, "change-workers"),
+    (WorkloadAction::RestartJob, "restart-job"),
+    (WorkloadAction::StopJob, "stop-job"),
+    (WorkloadAction::CancelJob, "cancel-job"),
 ];
 
-impl Act {
-    /// By its verb.
+impl WorkloadAction {
+    /// Parses a URL verb.
     pub(super) fn read(verb: &str) -> Option<Self> {
-        let act = ACTS.iter().find(|(_, known)| *known == verb);
+        let act = VERBS.iter().find(|(_, known)| *known == verb);
         act.map(|(act, _)| *act)
     }
 
     pub(super) fn verb(self) -> &'static str {
-        let act = ACTS.iter().find(|(act, _)| *act == self);
+        let act = VERBS.iter().find(|(act, _)| *act == self);
         act.map_or("", |(_, verb)| verb)
     }
 
-    /// The kind of what it changes.
+    /// Returns the kind of workload that the action applies to.
     pub(crate) fn kind(self) -> &'static str {
         match self {
             Self::Scale | Self::Restart | Self::RollBack | Self::Remove => SERVICE,
@@ -63,9 +63,9 @@ impl Act {
         }
     }
 
-    /// The request that does it, with what the form says.
-    pub(super) fn call(self, subject: &Subject, form: &Query) -> Result<Call, String> {
-        let wanted = |field: &str| whole(form, field)?.ok_or_else(|| "nothing was changed: say how many".to_owned());
+    /// Builds the proxied request from the submitted form.
+    pub(super) fn call(self, subject: &Workload, form: &Query) -> Result<Call, String> {
+        let wanted = |field: &str| whole(form, field)?.ok_or_else(|| "nothing was changed: enter a number".to_owned());
         let (method, below, body) = match self {
             Self::Scale => ("POST", "/scale", json!({ "instances": wanted("instances")? })),
             Self::Restart => ("POST", "/restart", Value::Null),
@@ -79,7 +79,7 @@ impl Act {
             Self::StopJob => ("POST", "/stop", Value::Null),
             Self::CancelJob => ("POST", "/cancel", Value::Null),
         };
-        // Who has seen another version is told so.
+        // The scheduler rejects the request if the version has changed since the form was shown.
         let version = form
             .get("version")
             .filter(|_| self.kind() == SERVICE && method == "POST");
@@ -100,8 +100,8 @@ impl Act {
         })
     }
 
-    /// What is asked before, and how the page is headed.
-    pub(super) fn question(self, subject: &Subject, question: Question) -> (String, Question) {
+    /// Returns the title and the form of the confirmation page.
+    pub(super) fn question(self, subject: &Workload, question: Confirmation) -> (String, Confirmation) {
         let (shown, id) = (name(&subject.name), subject.arguments());
         let field = |field, label: &str, value: String, hint: &str| Field {
             name: field,
@@ -114,15 +114,16 @@ impl Act {
         let instances = things(wanted, "instance");
         let (title, verb, follows, undo, command, fields) = match self {
             Self::Scale => (
-                format!("How many instances of {shown}?"),
+                format!("Scale {shown}?"),
                 "Scale",
                 vec![
                     format!(
-                        "It is to have {} now, and {} are ready.",
+                        "It is configured for {}, and {} are ready.",
                         instances,
                         count(subject.number("ready"))
                     ),
-                    "New ones start where there is room. Of too many, some end after their grace period.".to_owned(),
+                    "New instances start where there is capacity. Surplus ones stop after their grace period."
+                        .to_owned(),
                 ],
                 "Scale it back.".to_owned(),
                 format!("proffer service scale {id} …"),
@@ -132,38 +133,38 @@ impl Act {
                 format!("Restart {shown}?"),
                 "Restart",
                 vec![
-                    format!("All {instances} are replaced, step by step."),
-                    "As many stay ready as the service says.".to_owned(),
+                    format!("All {instances} are replaced in a rolling update."),
+                    "The service's minimum of ready instances is maintained.".to_owned(),
                 ],
-                "It need not be undone.".to_owned(),
+                "Not needed.".to_owned(),
                 format!("proffer service restart {id}"),
                 Vec::new(),
             ),
             Self::RollBack => (
-                format!("Go back to an earlier version of {shown}?"),
-                "Go back with",
+                format!("Roll back {shown}?"),
+                "Roll back",
                 vec![
                     format!(
-                        "The instances of version {} are replaced, step by step.",
+                        "The instances of version {} are replaced in a rolling update.",
                         subject.number("version")
                     ),
                     "The earlier version gets a new number.".to_owned(),
                 ],
-                "Go back to the present version.".to_owned(),
+                "Roll back to the current version.".to_owned(),
                 format!("proffer service rollback {id}"),
                 vec![field(
                     "to",
                     "Version",
                     String::new(),
-                    "empty for the latest one that differs",
+                    "leave empty for the latest different version",
                 )],
             ),
             Self::Remove => (
-                format!("Stop {shown} for good?"),
+                format!("Stop and remove {shown}?"),
                 "Stop",
                 vec![
-                    format!("All {instances} end."),
-                    "The service and its versions are forgotten.".to_owned(),
+                    format!("All {instances} are stopped."),
+                    "The service and its version history are deleted.".to_owned(),
                 ],
                 "Run it again from its file.".to_owned(),
                 format!("proffer service stop {id}"),
@@ -173,39 +174,37 @@ impl Act {
                 }],
             ),
             Self::Rescale => (
-                format!("How many workers for {shown}?"),
-                "Change the workers of",
+                format!("Rescale {shown}?"),
+                "Rescale",
                 vec![format!(
-                    "It has {} now. It stops for a moment, and goes on from a savepoint.",
+                    "It has {} now. It pauses briefly and resumes from a savepoint.",
                     things(wanted, "worker")
                 )],
-                "Change the number back.".to_owned(),
+                "Rescale it to the previous number.".to_owned(),
                 format!("proffer stream rescale {id} …"),
                 vec![field("workers", "Workers", wanted.to_string(), "")],
             ),
             Self::RestartJob => (
                 format!("Restart {shown}?"),
                 "Restart",
-                vec!["It goes on from its latest snapshot with new workers.".to_owned()],
-                "It need not be undone.".to_owned(),
+                vec!["It resumes from its latest snapshot with new workers.".to_owned()],
+                "Not needed.".to_owned(),
                 format!("proffer stream restart {id}"),
                 Vec::new(),
             ),
             Self::StopJob => (
                 format!("Stop {shown}?"),
                 "Stop",
-                vec!["It writes a savepoint, and its workers end.".to_owned()],
-                "Restart it: it goes on from there.".to_owned(),
+                vec!["It takes a savepoint, and its workers stop.".to_owned()],
+                "Restart it: it resumes from the savepoint.".to_owned(),
                 format!("proffer stream stop {id}"),
                 Vec::new(),
             ),
             Self::CancelJob => (
                 format!("Cancel {shown}?"),
                 "Cancel",
-                vec![
-                    "Its workers end at once. What was not committed is computed again if it is restarted.".to_owned(),
-                ],
-                "Restart it: it goes on from its latest snapshot.".to_owned(),
+                vec!["Its workers stop immediately. Uncommitted output is recomputed if it is restarted.".to_owned()],
+                "Restart it: it resumes from its latest snapshot.".to_owned(),
                 format!("proffer stream cancel {id}"),
                 Vec::new(),
             ),
@@ -214,7 +213,7 @@ impl Act {
         if self.kind() == SERVICE {
             kept.push(("version".to_owned(), subject.number("version").to_string()));
         }
-        let question = Question {
+        let question = Confirmation {
             kept,
             follows,
             undo,

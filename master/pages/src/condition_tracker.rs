@@ -1,22 +1,22 @@
-//! Remembers since when conditions hold whose beginning no answer tells.
+//! Tracking of the start times of conditions for which the API has no timestamp.
 
 use std::collections::BTreeMap;
 
 use crate::model::{FrameworkState, Millis, Model};
 
-/// Between two looks that are farther apart, nobody knows when something began.
+/// After a longer gap between observations, start times are unknown.
 const GAP: Millis = 10_000;
 
-/// What was seen so far. A look at each model, in the order of their times, keeps it up to date.
+/// The conditions observed so far. It must see the models in time order.
 #[derive(Debug, Default)]
-pub struct Watch {
+pub struct ConditionTracker {
     last: Option<Millis>,
-    /// Since when each condition holds; none where it held at the first look.
+    /// The start time of each condition; `None` if it already held at the first observation.
     seen: BTreeMap<String, Option<Millis>>,
 }
 
-impl Watch {
-    /// Looks at a model, and fills in since when its conditions hold.
+impl ConditionTracker {
+    /// Observes a model, and fills in the start times of its conditions.
     pub fn look(&mut self, model: &mut Model) {
         let begins = self.last.filter(|last| model.at - last < GAP).map(|_| model.at);
         let before = std::mem::take(&mut self.seen);
@@ -29,7 +29,7 @@ impl Watch {
             master.away_since = since(format!("master {}", master.address));
         }
         for framework in &mut model.frameworks {
-            if framework.state == FrameworkState::HeldBack {
+            if framework.state == FrameworkState::Throttled {
                 framework.since = since(format!("framework {}", framework.id));
             }
         }
@@ -45,7 +45,7 @@ mod tests {
     use super::*;
     use crate::model::Master;
 
-    fn look(watch: &mut Watch, at: Millis, answers: bool) -> Option<Millis> {
+    fn look(watch: &mut ConditionTracker, at: Millis, answers: bool) -> Option<Millis> {
         let master = Master {
             answers: Some(answers),
             ..Master::default()
@@ -61,7 +61,7 @@ mod tests {
 
     #[test]
     fn a_beginning_is_known_if_somebody_looked_before() {
-        let mut watch = Watch::default();
+        let mut watch = ConditionTracker::default();
         assert_eq!(look(&mut watch, 0, false), None, "at the first look");
         assert_eq!(look(&mut watch, 1000, false), None);
         assert_eq!(look(&mut watch, 2000, true), None);

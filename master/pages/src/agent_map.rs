@@ -1,89 +1,90 @@
-//! All agents in one picture: a tile each, in their racks and zones, coloured by how much of them is taken.
+//! The agent map: one tile for each agent, grouped by zone and rack, and coloured by allocation.
 //!
-//! Few agents have tiles with links. Of many, all tiles of a colour are one path, which browsers draw at once; links lead to racks then.
+//! In a small cluster each tile is a link. In a large one, all tiles of a colour form one SVG path for fast rendering,
+//! and links lead to racks.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
 
 use crate::links;
 use crate::model::{Agent, AgentState, Model};
+use crate::state_labels::Shape;
 use crate::text::{count, name, percent, share, things};
-use crate::words::Shape;
 
-/// More agents have no links of their own.
+/// With more agents, tiles have no links.
 const LINKED_MAX: usize = 600;
 /// The width that all zones share, in pixels.
 const WIDTH: u32 = 1130;
-/// Between two zones.
+/// The gap between zones.
 const BETWEEN: u32 = 24;
-/// The side of a rack on narrow screens, and what is between two.
+/// The size and the gap of rack tiles on narrow screens.
 const NARROW: (u32, u32) = (21, 3);
 const NARROW_WIDTH: u32 = 333;
 
-/// The picture.
+/// The agent map.
 #[derive(Debug, Clone, Default)]
 pub struct Map {
     /// Its zones.
     pub zones: Vec<Zone>,
-    /// How many agents have marks instead of colours, and which.
-    pub marks: Vec<Mark>,
+    /// The legend entries for agents that have a state symbol instead of a colour.
+    pub marks: Vec<LegendEntry>,
 }
 
-/// A mark in the explanation of the colours.
+/// A legend entry.
 #[derive(Debug, Clone)]
-pub struct Mark {
-    /// The mark.
+pub struct LegendEntry {
+    /// The symbol.
     pub shape: Shape,
-    /// What it means, with a number.
+    /// Its meaning, with a count.
     pub text: String,
-    /// The agents that have it.
+    /// The URL of the matching agents.
     pub href: &'static str,
 }
 
 /// The agents of a zone.
 #[derive(Debug, Clone, Default)]
 pub struct Zone {
-    /// Its name; nothing where agents have no zones.
+    /// Its name; empty if agents have no zones.
     pub name: String,
     /// How many agents and racks it has.
     pub note: String,
-    /// The picture in words.
+    /// The accessible description.
     pub label: String,
     /// Its size.
     pub size: (u32, u32),
-    /// The tiles that have no links, by colour.
+    /// The tiles without links, by colour.
     pub paths: Vec<Path>,
-    /// What has a link: an agent, or a whole rack.
+    /// The linked tiles: agents, or whole racks.
     pub tiles: Vec<Tile>,
-    /// For narrow screens: its racks, where agents would be too small.
+    /// One tile for each rack, for narrow screens.
     pub racks: Vec<Path>,
-    /// The size of that.
+    /// The size of the narrow map.
     pub narrow_size: (u32, u32),
 }
 
 /// Shapes of one colour.
 #[derive(Debug, Clone)]
 pub struct Path {
-    /// The class of the colour.
+    /// The CSS class of the colour.
     pub class: &'static str,
-    /// The shapes, as SVG has them.
+    /// The SVG path.
     pub shapes: String,
 }
 
 /// A shape with a link.
 #[derive(Debug, Clone)]
 pub struct Tile {
-    /// Where it leads.
+    /// The link target.
     pub href: String,
-    /// What it is.
+    /// The tooltip.
     pub title: String,
-    /// The class of its colour.
+    /// The CSS class of its colour.
     pub class: &'static str,
-    /// The shape, as SVG has it.
+    /// The SVG path.
     pub shape: String,
 }
 
-/// How large tiles are, and how far from each other.
+/// The size and spacing of tiles.
 #[derive(Debug, Clone, Copy)]
 struct Scale {
     tile: u32,
@@ -112,17 +113,17 @@ impl Scale {
     }
 }
 
-/// Colours: nothing to all allocated.
+/// The CSS classes from empty to fully allocated.
 const LEVELS: [&str; 5] = ["l0", "l1", "l2", "l3", "l4"];
 
-/// The class of a tile.
+/// Returns the CSS class of a tile.
 fn class(agent: &Agent, kind: &str) -> &'static str {
     match agent.state {
-        AgentState::NoAnswer | AgentState::Disconnected => "lbad",
+        AgentState::Unreachable | AgentState::Disconnected => "lbad",
         AgentState::Draining | AgentState::Drained | AgentState::DiskFull => "lwarn",
         AgentState::Deactivated => "loff",
-        AgentState::NotBack => "lpale",
-        AgentState::Works => level(share(agent.allocated.get(kind), agent.total.get(kind))),
+        AgentState::Recovered => "lpale",
+        AgentState::Active => level(share(agent.allocated.get(kind), agent.total.get(kind))),
     }
 }
 
@@ -131,10 +132,10 @@ fn level(thousandths: u64) -> &'static str {
     LEVELS[index.min(LEVELS.len() - 1)]
 }
 
-/// A shape in the square at this place.
+/// Returns the SVG path of a tile at a position.
 fn shape(class: &str, (x, y): (u32, u32), size: u32) -> String {
     match class {
-        // As wide as its neighbours leave room for, so that few are seen among many.
+        // Slightly oversized, so that a few failed agents stand out among many.
         "lbad" => {
             let half = f64::from(size) / 2.0 + if size < 8 { 2.5 } else { 1.0 };
             let (x, y) = (
@@ -153,7 +154,7 @@ fn shape(class: &str, (x, y): (u32, u32), size: u32) -> String {
             format!("M{x}.5 {y}.5h{inner}v{inner}h-{inner}z")
         }
         _ if size > 10 => {
-            // With round corners, which nobody would see on small ones.
+            // Rounded corners, which are invisible on small tiles.
             let side = size - 4;
             format!(
                 "M{} {y}h{side}q2 0 2 2v{side}q0 2-2 2h-{side}q-2 0-2-2v-{side}q0-2 2-2z",
@@ -164,15 +165,15 @@ fn shape(class: &str, (x, y): (u32, u32), size: u32) -> String {
     }
 }
 
-/// The small tiles of one colour. Each is placed from the one before it, so that the text repeats itself and packs well.
+/// The small tiles of one colour. Relative coordinates make the path repetitive, so it compresses well.
 #[derive(Default)]
-struct Outline {
+struct TilePath {
     shapes: String,
-    /// Where the last square began.
+    /// The position of the previous tile.
     pen: (u32, u32),
 }
 
-impl Outline {
+impl TilePath {
     fn add(&mut self, class: &str, at: (u32, u32), size: u32) {
         if matches!(class, "lbad" | "lwarn" | "loff") {
             self.shapes += &shape(class, at, size);
@@ -180,13 +181,13 @@ impl Outline {
         }
         let from = std::mem::replace(&mut self.pen, at);
         let (right, down) = (i64::from(at.0) - i64::from(from.0), i64::from(at.1) - i64::from(from.1));
-        // Writing into a text cannot fail.
+        // Writing to a `String` cannot fail.
         let _ = write!(self.shapes, "m{right} {down}h{size}v{size}h-{size}z");
     }
 }
 
 impl Map {
-    /// The agents of a model that are wanted, coloured by one kind of resource; the others are pale.
+    /// Draws the agents, coloured by one resource. Agents that are not `wanted` are dimmed.
     pub fn of(model: &Model, kind: &str, wanted: impl Fn(&Agent) -> bool) -> Self {
         let mut zones: BTreeMap<&str, BTreeMap<&str, Vec<&Agent>>> = BTreeMap::new();
         for agent in &model.agents {
@@ -221,11 +222,11 @@ impl Map {
     }
 }
 
-fn marks(model: &Model) -> Vec<Mark> {
-    let of = |states: &[AgentState]| states.iter().map(|state| model.agents_that(*state)).sum::<u64>();
+fn marks(model: &Model) -> Vec<LegendEntry> {
+    let of = |states: &[AgentState]| states.iter().map(|state| model.count_agents(*state)).sum::<u64>();
     let marks = [
         (
-            of(&[AgentState::NoAnswer, AgentState::Disconnected]),
+            of(&[AgentState::Unreachable, AgentState::Disconnected]),
             Shape::Bad,
             ["does not answer", "do not answer"],
             "/ui/agents?state=silent",
@@ -246,7 +247,7 @@ fn marks(model: &Model) -> Vec<Mark> {
     let there = marks.into_iter().filter(|(number, ..)| *number > 0);
     let mark = |(number, shape, words, href): (u64, Shape, [&str; 2], &'static str)| {
         let words = words[usize::from(number != 1)];
-        Mark {
+        LegendEntry {
             shape,
             text: format!("{} {words}", count(number)),
             href,
@@ -270,7 +271,7 @@ impl<F: Fn(&Agent) -> bool> Drawing<'_, F> {
         let agents: usize = racks.values().map(Vec::len).sum();
         let largest = racks.values().map(Vec::len).max().unwrap_or(1);
         let fitting = (self.width + gap) / pitch;
-        // A rack is higher than wide, as they are.
+        // Draw racks taller than wide.
         let columns = match racks.len() {
             1 => fitting.min(u32::try_from(agents).unwrap_or(u32::MAX)),
             _ => ((largest as f64 * 0.625).sqrt().ceil() as u32).clamp(1, fitting),
@@ -278,7 +279,7 @@ impl<F: Fn(&Agent) -> bool> Drawing<'_, F> {
         let rows = u32::try_from(largest).unwrap_or(1).div_ceil(columns);
         let (rack_width, rack_height) = (columns * pitch - gap, rows * pitch - gap);
         let beside = ((self.width + rack_gap) / (rack_width + rack_gap)).max(1);
-        let mut paths: BTreeMap<&'static str, Outline> = BTreeMap::new();
+        let mut paths: BTreeMap<&'static str, TilePath> = BTreeMap::new();
         let mut narrow: BTreeMap<&'static str, String> = BTreeMap::new();
         let mut tiles = Vec::new();
         for (index, (rack, agents)) in (0_u32..).zip(racks) {
@@ -306,7 +307,7 @@ impl<F: Fn(&Agent) -> bool> Drawing<'_, F> {
                 let rows = u32::try_from(agents.len()).unwrap_or(1).div_ceil(columns);
                 let (width, height) = (rack_width + gap, rows * pitch);
                 let mut shape = String::new();
-                // Writing into a text cannot fail.
+                // Writing to a `String` cannot fail.
                 let _ = write!(shape, "M{left} {top}h{width}v{height}h-{width}z");
                 tiles.push(Tile {
                     href: rack_page(zone, rack),
@@ -331,10 +332,7 @@ impl<F: Fn(&Agent) -> bool> Drawing<'_, F> {
             } else {
                 format!("Zone {}", name(zone))
             },
-            label: format!(
-                "{note}, by how much of their {} is allocated",
-                crate::roles::words(self.kind)
-            ),
+            label: format!("{note}, coloured by allocated {}", crate::roles::words(self.kind)),
             note,
             size: (
                 number.min(beside) * (rack_width + rack_gap) - rack_gap,
@@ -349,7 +347,7 @@ impl<F: Fn(&Agent) -> bool> Drawing<'_, F> {
         }
     }
 
-    /// A rack as one tile.
+    /// Draws a rack as one tile.
     fn narrow_rack(&self, index: u32, agents: &[&Agent], narrow: &mut BTreeMap<&'static str, String>) {
         let (side, gap) = NARROW;
         let beside = (NARROW_WIDTH + gap) / (side + gap);
@@ -363,7 +361,7 @@ impl<F: Fn(&Agent) -> bool> Drawing<'_, F> {
         });
         let level = level(share(allocated, total));
         *narrow.entry(level).or_default() += &shape(level, at, side);
-        let mark = if is_any(AgentState::NoAnswer) || is_any(AgentState::Disconnected) {
+        let mark = if is_any(AgentState::Unreachable) || is_any(AgentState::Disconnected) {
             "lbad"
         } else if is_any(AgentState::Draining) {
             "lwarn"
@@ -376,7 +374,7 @@ impl<F: Fn(&Agent) -> bool> Drawing<'_, F> {
     fn title(&self, agent: &Agent) -> String {
         let host = name(&agent.host);
         match agent.state {
-            AgentState::Works => {
+            AgentState::Active => {
                 let taken = share(agent.allocated.get(self.kind), agent.total.get(self.kind));
                 let kind = crate::roles::words(self.kind);
                 format!(
@@ -385,21 +383,21 @@ impl<F: Fn(&Agent) -> bool> Drawing<'_, F> {
                     things(agent.tasks, "task")
                 )
             }
-            state => format!("{host}: {}", crate::words::agent(state).1),
+            state => format!("{host}: {}", crate::state_labels::agent(state).1),
         }
     }
 
     fn rack_title(&self, rack: &str, agents: &[&Agent]) -> String {
         let silent = agents
             .iter()
-            .filter(|agent| matches!(agent.state, AgentState::NoAnswer | AgentState::Disconnected))
+            .filter(|agent| matches!(agent.state, AgentState::Unreachable | AgentState::Disconnected))
             .count() as u64;
         let silent = match silent {
             0 => String::new(),
-            silent => format!(", {} of them without an answer", count(silent)),
+            silent => format!(", {} of them unresponsive", count(silent)),
         };
         let rack = if rack.is_empty() {
-            "Without a rack".to_owned()
+            "No rack".to_owned()
         } else {
             format!("Rack {}", name(rack))
         };
@@ -421,9 +419,9 @@ mod tests {
             id: format!("a{index}"),
             host: format!("host-{index}"),
             state: if index == 3 {
-                AgentState::NoAnswer
+                AgentState::Unreachable
             } else {
-                AgentState::Works
+                AgentState::Active
             },
             total: Amounts {
                 cpus: 4,
@@ -471,7 +469,7 @@ mod tests {
 
     #[test]
     fn a_small_tile_is_placed_from_the_one_before_it() {
-        let mut outline = Outline::default();
+        let mut outline = TilePath::default();
         for at in [(10, 5), (15, 5), (0, 10)] {
             outline.add("l2", at, 4);
         }

@@ -1,4 +1,4 @@
-//! What would follow from a change, as those say who would make it: schedulers of services, and the masters for quotas.
+//! Dry runs of actions: the services scheduler previews scaling and rollbacks, and the master previews quotas.
 
 use std::collections::BTreeMap;
 
@@ -7,54 +7,54 @@ use proffer_proto::v1::master::call::{self, Type};
 use proffer_proto::v1::master::{Call, Response};
 use serde_json::Value;
 
-use super::acts::Act;
-use super::{Deed, whole};
+use super::workloads::WorkloadAction;
+use super::{Action, whole};
+use crate::components::shown;
 use crate::model::Model;
-use crate::parts::shown;
 use crate::query::Query;
 use crate::roles::words;
 use crate::text::{count, name, plain, things};
 
-/// So many agents are named.
+/// The maximum number of agents that a preview names.
 const HOSTS: usize = 4;
 
-impl Deed {
-    /// Whether somebody can say what would follow from what is typed.
-    pub fn is_rehearsed(&self) -> bool {
+impl Action {
+    /// Returns true if the action supports a dry run.
+    pub fn has_dry_run(&self) -> bool {
         matches!(
             self,
             Self::Quota(_)
-                | Self::Act {
-                    act: Act::Scale | Act::RollBack,
+                | Self::WorkloadAction {
+                    act: WorkloadAction::Scale | WorkloadAction::RollBack,
                     ..
                 }
         )
     }
 
-    /// The call that asks what would follow; none before anything is typed. `versions` are those of the service.
+    /// Builds the dry-run call, or returns `None` while the form is empty. `versions` is the service's version history.
     pub fn rehearsal(&self, model: &Model, form: &Query, versions: &Value) -> Option<Call> {
         match self {
             Self::Quota(_) => {
-                // An empty field is an answer, too; a page that was just opened has none.
+                // An empty field is a value too. Only a freshly opened page has no field at all.
                 form.has("guarantee").then_some(())?;
                 let mut call = self.call(model, form).ok()?;
                 call.update_quota.as_mut()?.dry_run = Some(true);
                 Some(call)
             }
-            Self::Act {
+            Self::WorkloadAction {
                 act,
                 framework,
                 subject,
             } => {
                 let subject = model.subject(act.kind(), framework, subject)?;
                 let spec = match act {
-                    Act::Scale => {
+                    WorkloadAction::Scale => {
                         let mut spec = versions["spec"].clone();
                         spec.as_object_mut()?
                             .insert("instances".to_owned(), whole(form, "instances").ok()??.into());
                         spec
                     }
-                    Act::RollBack => {
+                    WorkloadAction::RollBack => {
                         let wanted = whole(form, "to").ok()??;
                         let mut history = versions["history"].as_array()?.iter();
                         let version = history.find(|version| version["version"] == wanted)?;
@@ -80,11 +80,11 @@ impl Deed {
     }
 }
 
-/// What the answer to such a call says, in sentences.
+/// Describes the response to a dry run, in sentences.
 ///
 /// # Errors
-/// Why nobody can say it.
-pub fn rehearsed(response: &Response) -> Result<Vec<String>, String> {
+/// The dry run failed.
+pub fn describe_dry_run(response: &Response) -> Result<Vec<String>, String> {
     if let Some(quota) = &response.update_quota {
         let violations = quota.violations.iter();
         let violations = violations.map(|violation| {
@@ -94,12 +94,12 @@ pub fn rehearsed(response: &Response) -> Result<Vec<String>, String> {
         });
         let violations: Vec<String> = violations.collect();
         return Ok(match violations.is_empty() {
-            true => vec!["The cluster can keep it. What runs goes on.".to_owned()],
+            true => vec!["The cluster can meet this quota. Running tasks are not affected.".to_owned()],
             false => violations,
         });
     }
-    let ask = response.ask.as_ref().ok_or("nobody answered")?;
-    expansion::check_json(ask.body()).map_err(|_| "the answer of the scheduler is too large")?;
+    let ask = response.ask.as_ref().ok_or("there was no response")?;
+    expansion::check_json(ask.body()).map_err(|_| "the scheduler's response is too large")?;
     let plan: Value = serde_json::from_slice(ask.body()).unwrap_or_default();
     match ask.status {
         200..300 => Ok(sentences(&plan)),
@@ -109,7 +109,7 @@ pub fn rehearsed(response: &Response) -> Result<Vec<String>, String> {
     }
 }
 
-/// A plan of the scheduler of services.
+/// Describes a plan of the services scheduler.
 fn sentences(plan: &Value) -> Vec<String> {
     let list = |field: &str| plan[field].as_array().map_or(&[][..], Vec::as_slice);
     let number = |field: &str| plan[field].as_u64().unwrap_or_default();
@@ -117,7 +117,7 @@ fn sentences(plan: &Value) -> Vec<String> {
     if number("replaces") > 0 {
         let (replaces, ready) = (things(number("replaces"), "instance"), count(number("least_ready")));
         said.push(format!(
-            "{replaces} {} replaced, step by step. {ready} stay ready meanwhile.",
+            "{replaces} {} replaced in a rolling update. {ready} stay ready meanwhile.",
             if number("replaces") == 1 { "is" } else { "are" }
         ));
     }
@@ -146,7 +146,7 @@ fn sentences(plan: &Value) -> Vec<String> {
         let verb = if number("without_place") == 1 { "finds" } else { "find" };
         let why = plan["obstacles"].as_str().map(|why| format!(": {}", plain(why)));
         said.push(format!(
-            "{} {verb} no place now{}",
+            "{} {verb} no capacity now{}",
             things(number("without_place"), "instance"),
             ended(why.unwrap_or_default())
         ));
@@ -154,7 +154,7 @@ fn sentences(plan: &Value) -> Vec<String> {
     let ends = list("ends");
     if !ends.is_empty() {
         let verb = if ends.len() == 1 { "ends" } else { "end" };
-        said.push(format!("{} {verb} for good.", things(ends.len() as u64, "instance")));
+        said.push(format!("{} {verb} permanently.", things(ends.len() as u64, "instance")));
     }
     said.extend(
         list("quota")
@@ -164,7 +164,7 @@ fn sentences(plan: &Value) -> Vec<String> {
                 let resource = quota["resource"].as_str().unwrap_or_default();
                 let amount = |field: &str| shown(resource, (quota[field].as_f64().unwrap_or_default() * 1000.0) as u64);
                 format!(
-                    "The limit of {} leaves no room for all: it has {} of {} {}, and this takes {} more.",
+                    "This exceeds the limit of {}: it uses {} of {} {}, and needs {} more.",
                     name(quota["role"].as_str().unwrap_or_default()),
                     amount("used"),
                     amount("limit"),
@@ -177,7 +177,7 @@ fn sentences(plan: &Value) -> Vec<String> {
         let tasks = recall["tasks"].as_array().map_or(0, Vec::len) as u64;
         let host = name(recall["host"].as_str().unwrap_or_default());
         format!(
-            "Lent resources are taken back on {host}, where {} may end.",
+            "Revocable resources are preempted on {host}, where {} may be killed.",
             things(tasks, "revocable task")
         )
     }));
@@ -187,7 +187,7 @@ fn sentences(plan: &Value) -> Vec<String> {
     said
 }
 
-/// With one full stop at its end.
+/// Ensures that the text ends with a full stop.
 fn ended(text: String) -> String {
     match text.ends_with('.') {
         true => text,
@@ -222,16 +222,25 @@ mod tests {
             "quota": [{ "role": "shop", "resource": "cpus", "limit": 4.0, "used": 3.5, "more": 2.0, "beyond_limit": true }],
         });
         assert_eq!(
-            rehearsed(&answered(200, &plan)).unwrap(),
+            describe_dry_run(&answered(200, &plan)).unwrap(),
             [
                 "3 instances start now: on a1 (2), b1.",
-                "1 instance finds no place now: no agent has 2 cpus free.",
-                "The limit of shop leaves no room for all: it has 3.5 of 4 cpus, and this takes 2 more.",
+                "1 instance finds no capacity now: no agent has 2 cpus free.",
+                "This exceeds the limit of shop: it uses 3.5 of 4 cpus, and needs 2 more.",
             ]
         );
         let less = json!({ "replaces": 0, "starts": [], "without_place": 0, "ends": [3] });
-        assert_eq!(rehearsed(&answered(200, &less)).unwrap(), ["1 instance ends for good."]);
-        assert_eq!(rehearsed(&answered(200, &json!({}))).unwrap(), ["Nothing changes."]);
-        assert_eq!(rehearsed(&answered(400, &json!({ "error": "no" }))).unwrap_err(), "no");
+        assert_eq!(
+            describe_dry_run(&answered(200, &less)).unwrap(),
+            ["1 instance ends for good."]
+        );
+        assert_eq!(
+            describe_dry_run(&answered(200, &json!({}))).unwrap(),
+            ["Nothing changes."]
+        );
+        assert_eq!(
+            describe_dry_run(&answered(400, &json!({ "error": "no" }))).unwrap_err(),
+            "no"
+        );
     }
 }

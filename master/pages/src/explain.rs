@@ -1,4 +1,4 @@
-//! The reasons of EXPLAIN in words, for the pages and for `proffer why`.
+//! The texts of EXPLAIN reasons, for the web UI and `proffer why`.
 
 use proffer_proto::v1::TimeInfo;
 use proffer_proto::v1::master::response::explain::reason::Kind;
@@ -6,22 +6,22 @@ use proffer_proto::v1::master::response::explain::{Holder, Reason};
 
 use crate::model::Millis;
 
-/// Seconds until a time; 0 where it has passed.
+/// Returns the seconds until `time`, or 0 if it has passed.
 pub fn seconds_until(time: TimeInfo, now: Millis) -> f64 {
     (time.nanoseconds as f64 / 1e9 - now as f64 / 1e3).max(0.0)
 }
 
-/// A reason in words.
+/// Describes a reason.
 pub fn detail(reason: &Reason, now: Millis) -> String {
     let left = reason.until.map(|time| seconds_until(time, now));
     let text = match reason.kind() {
-        Kind::Unknown => "of a reason that this version does not know",
+        Kind::Unknown => "the reason is unknown to this version",
         Kind::Suppressed => "it wants no offers (SUPPRESS)",
         Kind::FrameworkAway => "its scheduler is not connected",
         Kind::FrameworkBehind => "its scheduler has too many unread events; it gets offers again when it has caught up",
         Kind::FrameworkEnding => "it is being removed",
         Kind::RoleLeft => "the framework left the role",
-        Kind::Offered => "what is free is in offers that it has not answered",
+        Kind::Offered => "the free resources are in offers that it has not answered",
         Kind::InUse => "everything is in use",
         Kind::Held => {
             let holders: Vec<String> = reason.holders.iter().map(|holder| holds(holder, now)).collect();
@@ -44,37 +44,33 @@ pub fn detail(reason: &Reason, now: Millis) -> String {
             let names = reason.holders.iter();
             let names = names.map(|holder| format!("{} ({})", holder.framework_name, holder.role));
             let back = match left {
-                Some(seconds) => format!("taken back, there in {seconds:.0} s at the latest"),
-                None => "taken back where it is wanted".to_owned(),
+                Some(seconds) => format!("being preempted, available in {seconds:.0} s at the latest"),
+                None => "preempted on demand".to_owned(),
             };
             return format!("lent as revocable to {}; {back}", names.collect::<Vec<_>>().join(", "));
         }
         Kind::Filtered => {
             let seconds = left.unwrap_or_default();
-            return format!("it refused what is free; the first refusal ends in {seconds:.0} s");
+            return format!("it declined the free resources; the first offer filter expires in {seconds:.0} s");
         }
         Kind::Limit => {
-            return format!(
-                "the limit of {} for {} leaves no more",
-                reason.role(),
-                reason.resource()
-            );
+            return format!("the limit of {} for {} is reached", reason.role(), reason.resource());
         }
         Kind::Guarantees => "the rest is kept free for the guarantees of other roles",
-        Kind::Constraints => "its offer constraints do not accept them",
-        Kind::Region => "they are in another region, and it is not REGION_AWARE",
-        Kind::Gpus => "they have GPUs, and it does not know of GPU_RESOURCES",
-        Kind::Reserved => "what is free is reserved for others",
-        Kind::TooSmall => "what is free is too small for it",
+        Kind::Constraints => "its offer constraints exclude these agents",
+        Kind::Region => "the agents are in another region, and it is not REGION_AWARE",
+        Kind::Gpus => "the agents have GPUs, and it lacks the GPU_RESOURCES capability",
+        Kind::Reserved => "the free resources are reserved for other roles",
+        Kind::TooSmall => "the free resources are too small for it",
         Kind::Demand => "nothing that it asked for (REQUEST) fits",
         Kind::DemandMet => "all that it asked for (REQUEST) was launched",
-        Kind::AgentDraining => "they are being drained, or were",
-        Kind::AgentDeactivated => "they are deactivated, or their disks are full",
-        Kind::AgentDisconnected => "their connection is broken",
-        Kind::AgentUnreachable => "they are unreachable",
-        Kind::AgentNotBack => "they have not come back since the master was elected",
-        Kind::AgentLeaving => "they are about to leave",
-        Kind::Pending => "they are about to be offered",
+        Kind::AgentDraining => "the agents are draining or drained",
+        Kind::AgentDeactivated => "the agents are deactivated, or their disks are full",
+        Kind::AgentDisconnected => "the agents are disconnected",
+        Kind::AgentUnreachable => "the agents are unreachable",
+        Kind::AgentNotBack => "the agents have not reregistered since the election",
+        Kind::AgentLeaving => "the agents are about to leave",
+        Kind::Pending => "the agents are about to be offered",
     };
     text.to_owned()
 }
@@ -86,7 +82,7 @@ fn holds(holder: &Holder, now: Millis) -> String {
         .map(|since| (now as f64 / 1e3 - since.nanoseconds as f64 / 1e9).max(0.0));
     let since = since.map(|seconds| format!(", held for up to {seconds:.1} s"));
     let until = holder.until.map(|until| seconds_until(until, now));
-    let until = until.map(|seconds| format!(", the first until {seconds:.1} s from now"));
+    let until = until.map(|seconds| format!(", the first expires in {seconds:.1} s"));
     let (since, until) = (since.unwrap_or_default(), until.unwrap_or_default());
     format!("{name} ({role}, {offers} offers{since}{until})")
 }

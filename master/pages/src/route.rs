@@ -1,15 +1,15 @@
-//! The addresses of the pages.
+//! URL routing of the pages.
 
 use crate::text::decoded;
 
-/// Which page an address names.
+/// The page that a URL refers to.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Place {
-    /// Whether the cluster is well.
+pub enum PageRoute {
+    /// The cluster overview.
     Overview,
     /// All agents.
     Agents,
-    /// One agent, by its id or a beginning of it.
+    /// One agent, by id or id prefix.
     Agent(String),
     /// All tasks.
     Tasks,
@@ -20,7 +20,7 @@ pub enum Place {
         /// Its id.
         id: String,
     },
-    /// A file or a folder of a task's sandbox.
+    /// A file or directory in a task's sandbox.
     File {
         /// Its framework's id.
         framework: String,
@@ -61,20 +61,20 @@ pub enum Place {
     Masters,
     /// Planned maintenance.
     Maintenance,
-    /// What happened.
+    /// Recent events.
     Events,
-    /// Anything by its name.
+    /// Search.
     Find,
-    /// The keys.
+    /// Keyboard shortcuts.
     Keys,
-    /// The question before a change, by its verb.
-    Ask(String),
-    /// No page.
-    Nowhere,
+    /// The confirmation of an action, by its verb.
+    Confirm(String),
+    /// An unknown URL.
+    NotFound,
 }
 
-impl Place {
-    /// Whether the page looks at single tasks. To read those of a large cluster takes longer than all else.
+impl PageRoute {
+    /// Returns true if the page needs individual tasks, which are expensive to load in a large cluster.
     pub fn has_tasks(&self) -> bool {
         !matches!(
             self,
@@ -91,14 +91,14 @@ impl Place {
         )
     }
 
-    /// The page of a path.
+    /// Parses a path.
     pub fn of(path: &str) -> Self {
         let Some(rest) = path.strip_prefix("/ui/") else {
-            return Self::Nowhere;
+            return Self::NotFound;
         };
         let (first, rest) = rest.split_once('/').unwrap_or((rest, ""));
         let one = |page: fn(String) -> Self| match rest.contains('/') {
-            true => Self::Nowhere,
+            true => Self::NotFound,
             false => page(decoded(rest)),
         };
         match (first, rest) {
@@ -110,24 +110,24 @@ impl Place {
             ("frameworks", "") => Self::Frameworks,
             ("frameworks", _) => one(Self::Framework),
             ("roles", "") => Self::Roles,
-            // Names of roles have a `/` themselves.
+            // Role names may contain slashes.
             ("roles", name) => Self::Role(decoded(name)),
             ("services", "") => Self::Services,
-            ("services", _) => pair(rest).map_or(Self::Nowhere, |(framework, name)| Self::Service { framework, name }),
+            ("services", _) => pair(rest).map_or(Self::NotFound, |(framework, name)| Self::Service { framework, name }),
             ("streaming", "") => Self::Streaming,
-            ("streaming", _) => pair(rest).map_or(Self::Nowhere, |(framework, name)| Self::Job { framework, name }),
+            ("streaming", _) => pair(rest).map_or(Self::NotFound, |(framework, name)| Self::Job { framework, name }),
             ("offers", "") => Self::Offers,
             ("masters", "") => Self::Masters,
             ("maintenance", "") => Self::Maintenance,
             ("events", "") => Self::Events,
             ("find", "") => Self::Find,
             ("keys", "") => Self::Keys,
-            ("do", verb) if !verb.is_empty() => one(Self::Ask),
-            _ => Self::Nowhere,
+            ("do", verb) if !verb.is_empty() => one(Self::Confirm),
+            _ => Self::NotFound,
         }
     }
 
-    /// The place in the menu that it belongs to.
+    /// Returns the URL of the page's menu entry.
     pub(crate) fn menu(&self) -> &'static str {
         match self {
             Self::Overview | Self::Events => "/ui/",
@@ -140,31 +140,31 @@ impl Place {
             Self::Offers => "/ui/offers",
             Self::Masters => "/ui/masters",
             Self::Maintenance => "/ui/maintenance",
-            Self::Find | Self::Keys | Self::Ask(_) | Self::Nowhere => "",
+            Self::Find | Self::Keys | Self::Confirm(_) | Self::NotFound => "",
         }
     }
 }
 
-/// The id of a framework, and the name of something that it runs.
+/// Parses a framework id and a workload name.
 fn pair(rest: &str) -> Option<(String, String)> {
     let (framework, name) = rest.split_once('/')?;
     (!name.is_empty() && !name.contains('/')).then(|| (decoded(framework), decoded(name)))
 }
 
-fn task(rest: &str) -> Place {
+fn task(rest: &str) -> PageRoute {
     let mut parts = rest.splitn(3, '/');
     let (framework, id, below) = (parts.next(), parts.next(), parts.next());
     let (Some(framework), Some(id)) = (framework.map(decoded), id.map(decoded)) else {
-        return Place::Nowhere;
+        return PageRoute::NotFound;
     };
     match below.map(|below| below.split_once('/').unwrap_or((below, ""))) {
-        None | Some(("", "")) if !id.is_empty() => Place::Task { framework, id },
-        Some(("files", path)) => Place::File {
+        None | Some(("", "")) if !id.is_empty() => PageRoute::Task { framework, id },
+        Some(("files", path)) => PageRoute::File {
             framework,
             id,
             path: decoded(path),
         },
-        _ => Place::Nowhere,
+        _ => PageRoute::NotFound,
     }
 }
 
@@ -176,30 +176,36 @@ mod tests {
     #[test]
     fn every_link_leads_to_its_page() {
         let id = "a/b c%?#";
-        assert_eq!(Place::of(&links::agent(id)), Place::Agent(id.into()));
-        assert_eq!(Place::of(&links::framework(id)), Place::Framework(id.into()));
-        assert_eq!(Place::of(&links::role("ads/etl")), Place::Role("ads/etl".into()));
+        assert_eq!(PageRoute::of(&links::agent(id)), PageRoute::Agent(id.into()));
+        assert_eq!(PageRoute::of(&links::framework(id)), PageRoute::Framework(id.into()));
+        assert_eq!(
+            PageRoute::of(&links::role("ads/etl")),
+            PageRoute::Role("ads/etl".into())
+        );
         let (framework, id) = ("f/1".to_owned(), "t 2".to_owned());
         assert_eq!(
-            Place::of(&links::task(&framework, &id)),
-            Place::Task {
+            PageRoute::of(&links::task(&framework, &id)),
+            PageRoute::Task {
                 framework: framework.clone(),
                 id: id.clone()
             }
         );
         let (of, name) = (framework.clone(), "web 1".to_owned());
         assert_eq!(
-            Place::of(&links::service(&of, &name)),
-            Place::Service {
+            PageRoute::of(&links::service(&of, &name)),
+            PageRoute::Service {
                 framework: of.clone(),
                 name: name.clone()
             }
         );
-        assert_eq!(Place::of(&links::job(&of, &name)), Place::Job { framework: of, name });
+        assert_eq!(
+            PageRoute::of(&links::job(&of, &name)),
+            PageRoute::Job { framework: of, name }
+        );
         let path = "logs/a b.txt".to_owned();
         assert_eq!(
-            Place::of(&links::file(&framework, &id, &path)),
-            Place::File { framework, id, path }
+            PageRoute::of(&links::file(&framework, &id, &path)),
+            PageRoute::File { framework, id, path }
         );
     }
 
@@ -217,7 +223,7 @@ mod tests {
             "/ui/streaming/f/j/other",
             "/ui/do/",
         ] {
-            assert_eq!(Place::of(path), Place::Nowhere, "{path}");
+            assert_eq!(PageRoute::of(path), PageRoute::NotFound, "{path}");
         }
     }
 }

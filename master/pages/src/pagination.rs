@@ -1,18 +1,18 @@
-//! Lists that are sorted and cut on the server, a hundred rows at a time.
+//! Server-side sorting and pagination of tables.
 //!
-//! The next rows begin after the last one by its value and id, not at a number. So none is shown twice and none is skipped while rows
-//! come and go.
+//! Pagination is by keyset: a page starts after the previous page's last sort key and id. So no row is repeated or
+//! skipped while rows are added and removed.
 
 use std::cmp::Ordering;
 
-use crate::parts::{Cell, Head, Placed, Row, Table};
+use crate::components::{Cell, Head, Row, Table, TableCell};
 use crate::query::Query;
 use crate::text::{count, encoded};
 
-/// So many rows a page has.
+/// The page size.
 pub(crate) const ROWS: usize = 100;
 
-/// By what rows are sorted.
+/// A sort key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Key<'a> {
     /// A number.
@@ -44,7 +44,7 @@ impl From<u64> for Key<'_> {
     }
 }
 
-/// A column: how its cells look, and how rows are sorted by it.
+/// A column, with its cell renderer and sort key.
 pub(crate) struct Column<'a, T> {
     key: &'static str,
     title: &'static str,
@@ -54,7 +54,7 @@ pub(crate) struct Column<'a, T> {
 }
 
 impl<'a, T> Column<'a, T> {
-    /// A column with text, sorted from its beginning.
+    /// Creates a text column, which sorts ascending first.
     pub(crate) fn text(
         key: &'static str,
         title: &'static str,
@@ -70,7 +70,7 @@ impl<'a, T> Column<'a, T> {
         }
     }
 
-    /// A column with numbers, the largest first.
+    /// Creates a numeric column, which sorts descending first.
     pub(crate) fn number(
         key: &'static str,
         title: &'static str,
@@ -83,27 +83,27 @@ impl<'a, T> Column<'a, T> {
         }
     }
 
-    /// With another class.
+    /// Sets the CSS class.
     pub(crate) fn class(mut self, class: &'static str) -> Self {
         self.class = class;
         self
     }
 }
 
-/// What tells a row from all others, by which equal ones are sorted.
+/// A row's unique id, which also breaks ties.
 type Id<'a> = (&'a str, &'a str);
 
-/// A list of things of one kind.
+/// The definition of a table.
 pub(crate) struct List<'a, T> {
     /// Its columns.
     pub columns: Vec<Column<'a, T>>,
     /// The id of a row.
     pub id: fn(&T) -> Id<'a>,
-    /// The order unless told otherwise: a column, with `-` for the largest first.
+    /// The default sort order: a column key, with a leading `-` for descending.
     pub order: &'static str,
 }
 
-/// The order of two rows by their values. Those with equal ones have that of their ids.
+/// Compares two sort keys in the given direction.
 fn compare(falls: bool, key: &Key<'_>, other: &Key<'_>) -> Ordering {
     let by_key = key.cmp(other);
     if falls { by_key.reverse() } else { by_key }
@@ -114,8 +114,8 @@ struct Sorted<'a, T> {
     row: T,
 }
 
-/// The first [`ROWS`] of an order, not sorted, and how many rows there were. Few rows are kept meanwhile, so they stay in the
-/// processor's cache, and most others take one comparison.
+/// Selects the first [`ROWS`] rows, unsorted, and returns them with the total count. It keeps few candidates, so they
+/// stay in the CPU cache and most rows take one comparison.
 fn first<R>(rows: impl Iterator<Item = R>, order: impl Fn(&R, &R) -> Ordering) -> (Vec<R>, usize) {
     const KEPT_MAX: usize = 8 * ROWS;
     let cut = |kept: &mut Vec<R>| {
@@ -141,7 +141,7 @@ fn first<R>(rows: impl Iterator<Item = R>, order: impl Fn(&R, &R) -> Ordering) -
 }
 
 impl<'a, T> List<'a, T> {
-    /// The rows that the address asks for.
+    /// Builds the page that the query asks for.
     pub(crate) fn table(&self, rows: Vec<T>, query: &Query) -> Table {
         let order = query.get("sort").unwrap_or(self.order);
         let asked = order.trim_start_matches('-');
@@ -218,7 +218,7 @@ impl<'a, T> List<'a, T> {
     }
 
     fn row(&self, row: &Sorted<'a, T>) -> Row {
-        let place = |column: &Column<'a, T>| Placed {
+        let place = |column: &Column<'a, T>| TableCell {
             class: column.class,
             cell: (column.cell)(&row.row),
         };
@@ -307,7 +307,7 @@ mod tests {
             for key in keys {
                 assert!(seen.insert(key.clone()), "{key} twice");
             }
-            // The first rows go, and new ones come before and after.
+            // Remove the first rows, and add new ones before and after.
             all.remove(1200 - seen.len().min(1100));
             (last, address) = (address, table.next);
         }

@@ -1,4 +1,4 @@
-//! Makes a [`Model`] of the answers of the operator API, so that pages and `proffer status` know the same.
+//! Builds a [`Model`] from the operator API's responses, for both the web UI and `proffer status`.
 
 use std::collections::{BTreeMap, HashMap};
 
@@ -17,19 +17,19 @@ use proffer_proto::v1::{self, DrainState, MachineId, Metric, TimeInfo, scheduler
 
 use crate::model::{
     Agent, AgentState, Amounts, Event, Figure, Framework, FrameworkState, Machine, Master, Millis, Model, Offer,
-    Part as Piece, Status, Subject, Task, TaskList,
+    Part as Piece, Status, Task, TaskList, Workload,
 };
 use crate::roles;
 use crate::task_source::{Active, TaskSource, role_of};
 
-/// The masters cache their metrics for a second, and an answer takes some time.
+/// The master caches its metrics for a second, and the response takes some more time.
 const METRICS_AGE_MAX: Millis = 2_000;
 
 type Metrics<'a> = HashMap<&'a str, Millis>;
 
-/// What a master says beside GET_STATE.
+/// The responses that a model needs besides GET_STATE.
 #[derive(Debug, Clone, Default)]
-pub struct Answers {
+pub struct Responses {
     /// The group of masters, as the leader knows it.
     pub masters: MastersList,
     /// GET_MASTER.
@@ -44,39 +44,39 @@ pub struct Answers {
     pub maintenance: ClusterStatus,
     /// GET_SUBJECTS.
     pub subjects: Vec<Published>,
-    /// GET_EVENTS, the latest last.
+    /// GET_EVENTS, oldest first.
     pub events: Vec<get_events::Event>,
     /// GET_METRICS.
     pub metrics: Vec<Metric>,
-    /// Whether the caller may not list some roles, so that fair shares cannot be computed.
+    /// True if the caller cannot list all roles, so that fair shares cannot be computed.
     pub hides_roles: bool,
 }
 
-/// The metrics by which a leader says what no other answer has.
+/// The names of the metrics that carry data which no other response has.
 pub mod metric {
-    /// How many bytes frameworks keep in the masters.
+    /// The size of framework state.
     pub const STATE_BYTES: &str = "proffer/state_bytes";
-    /// The most that they may keep.
+    /// The limit on that size.
     pub const STATE_BYTES_MAX: &str = "proffer/state_bytes_max";
 
-    /// When the metrics were taken, in milliseconds since 1970 by the leader's clock; 0 on other masters.
+    /// When the metrics were taken, in Unix milliseconds by the leader's clock; 0 on other masters.
     pub const TIME: &str = "proffer/time_ms";
 
     const SILENT_SINCE: (&str, &str) = ("proffer/agents/", "/silent_since_ms");
     const WAITING: (&str, &str) = ("proffer/roles/", "/waiting");
     const HELD_BACK: (&str, &str) = ("proffer/frameworks/", "/held_back");
 
-    /// How many frameworks of a role want offers and have none.
+    /// Returns the metric that counts a role's frameworks that want offers and have none.
     pub fn waiting(role: &str) -> String {
         format!("{}{role}{}", WAITING.0, WAITING.1)
     }
 
-    /// 1 for a framework that is offered less because it held offers that others waited for, or reads too slowly.
+    /// Returns the metric that is 1 for a throttled framework.
     pub fn held_back(framework_id: &str) -> String {
         format!("{}{framework_id}{}", HELD_BACK.0, HELD_BACK.1)
     }
 
-    /// Since when an agent that is not yet unreachable does not answer.
+    /// Returns the metric with the time since which an agent has been unresponsive.
     pub fn silent_since(agent_id: &str) -> String {
         format!("{}{agent_id}{}", SILENT_SINCE.0, SILENT_SINCE.1)
     }
@@ -95,7 +95,7 @@ pub mod metric {
 }
 
 impl Model {
-    /// What the masters are without a leader: the pages of a follower have nothing else then.
+    /// Builds a model with only the masters, for a cluster without a leader.
     pub fn of_masters(now: Millis, masters: &MastersList) -> Self {
         let leader = masters.masters.iter().find(|master| master.leads);
         Self {
@@ -108,14 +108,14 @@ impl Model {
         }
     }
 
-    /// What a leader answered at that time. The tasks of `state` are not looked at.
-    pub fn read(now: Millis, state: &GetState, tasks: impl TaskSource, answers: &Answers) -> Self {
+    /// Builds a model from the leader's responses. Tasks come from `tasks`, not from `state`.
+    pub fn read(now: Millis, state: &GetState, tasks: impl TaskSource, answers: &Responses) -> Self {
         let metrics: Metrics<'_> = answers
             .metrics
             .iter()
             .map(|metric| (metric.name.as_str(), metric.value.unwrap_or_default() as Millis))
             .collect();
-        // All times in the answers are by the leader's clock, from which the reader's may differ.
+        // All times in the responses are by the leader's clock, which may differ from the local one.
         let taken = metrics.get(metric::TIME).copied().filter(|taken| *taken > 0);
         let now = taken.map_or(now, |taken| now.clamp(taken, taken + METRICS_AGE_MAX));
         let elected = answers.master.elected_time.map(of_seconds);
@@ -169,7 +169,7 @@ fn length(ranges: &Ranges) -> u64 {
 }
 
 impl Amounts {
-    /// The sum of a list of resources, whoever they are reserved for.
+    /// Sums a list of resources, ignoring reservations.
     pub fn of(resources: &[v1::Resource]) -> Self {
         let mut sum = Self::default();
         for resource in resources {
@@ -224,33 +224,33 @@ fn read_agents(model: &mut Model, state: &GetState) {
     model
         .agents
         .extend(known.unreachable_agents.iter().map(|unreachable| Agent {
-            state: AgentState::NoAnswer,
+            state: AgentState::Unreachable,
             since: unreachable.unreachable_time.as_ref().map(of_time),
             ..agent(unreachable)
         }));
     model.agents.extend(known.recovered_agents.iter().map(|info| Agent {
-        state: AgentState::NotBack,
+        state: AgentState::Recovered,
         since: model.elected,
         ..described(info)
     }));
 }
 
-/// Adds what only the metrics have. `taken` is their time, which older masters do not give.
+/// Adds agent health from the metrics. `taken` is their timestamp, which older masters omit.
 fn read_health(agents: &mut [Agent], metrics: &Metrics<'_>, taken: Option<Millis>) {
-    for agent in agents.iter_mut().filter(|agent| agent.state != AgentState::NoAnswer) {
+    for agent in agents.iter_mut().filter(|agent| agent.state != AgentState::Unreachable) {
         let silent_since = metrics.get(&*metric::silent_since(&agent.id)).copied();
-        if agent.state == AgentState::NotBack {
+        if agent.state == AgentState::Recovered {
             agent.since = silent_since.or(agent.since);
         } else if agent.state == AgentState::Disconnected || silent_since.is_some() {
             (agent.state, agent.since) = (AgentState::Disconnected, silent_since.or(taken));
             agent.disk_full = false;
-        } else if agent.disk_full && agent.state == AgentState::Works {
+        } else if agent.disk_full && agent.state == AgentState::Active {
             agent.state = AgentState::DiskFull;
         }
     }
 }
 
-/// What an agent says of itself.
+/// Converts an `AgentInfo`.
 fn described(info: &v1::AgentInfo) -> Agent {
     let mut attributes: BTreeMap<String, String> = info.attributes.iter().map(attribute).collect();
     if let Some(place) = info.domain.as_ref().and_then(|domain| domain.fault_domain.as_ref()) {
@@ -276,7 +276,7 @@ fn agent(agent: &get_agents::Agent) -> Agent {
         Some(DrainState::Drained) => AgentState::Drained,
         Some(_) => AgentState::Draining,
         None if agent.deactivated() => AgentState::Deactivated,
-        None if agent.active => AgentState::Works,
+        None if agent.active => AgentState::Active,
         None => AgentState::Disconnected,
     };
     let mut reserved: BTreeMap<String, Vec<v1::Resource>> = BTreeMap::new();
@@ -295,7 +295,7 @@ fn agent(agent: &get_agents::Agent) -> Agent {
         .as_deref()
         .map(|pid| pid.rsplit_once('@').map_or(pid, |(_, address)| address));
     Agent {
-        // The connection comes from a port of the kernel's choice; the agent serves at its own.
+        // The connection has an ephemeral source port, so use the agent's own port.
         address: match address.and_then(|address| address.rsplit_once(':')) {
             Some((host, _)) => format!("{host}:{port}"),
             None => format!("{}:{port}", agent.agent_info.hostname),
@@ -351,9 +351,12 @@ fn read_frameworks(model: &mut Model, state: &GetState, metrics: &[Metric]) {
     for known in known {
         let mut framework = framework(known);
         if known.connected && held_back.contains(&framework.id.as_str()) {
-            framework.state = FrameworkState::HeldBack;
+            framework.state = FrameworkState::Throttled;
         }
-        if matches!(framework.state, FrameworkState::Away | FrameworkState::NotBack) {
+        if matches!(
+            framework.state,
+            FrameworkState::Disconnected | FrameworkState::Recovered
+        ) {
             let latest = model.events.iter().rfind(|event| {
                 event.kind.starts_with("framework-") && event.framework_id.as_ref() == Some(&framework.id)
             });
@@ -400,10 +403,10 @@ fn framework(framework: &get_frameworks::Framework) -> Framework {
         host: info.hostname().to_owned(),
         page: info.webui_url().to_owned(),
         state: match framework {
-            framework if framework.recovered => FrameworkState::NotBack,
-            framework if !framework.connected => FrameworkState::Away,
-            framework if !framework.active => FrameworkState::Ending,
-            _ => FrameworkState::Works,
+            framework if framework.recovered => FrameworkState::Recovered,
+            framework if !framework.connected => FrameworkState::Disconnected,
+            framework if !framework.active => FrameworkState::Removing,
+            _ => FrameworkState::Active,
         },
         since: None,
         failover_timeout: of_seconds(info.failover_timeout()),
@@ -419,7 +422,7 @@ fn framework(framework: &get_frameworks::Framework) -> Framework {
     }
 }
 
-/// Counts the tasks now, and reads them when somebody looks.
+/// Counts the tasks now, and defers loading them.
 fn read_tasks(model: &mut Model, source: impl TaskSource) {
     let agents: HashMap<String, usize> = model.agents.iter().map(|agent| agent.id.clone()).zip(0..).collect();
     let frameworks = model.frameworks.iter().map(|framework| framework.id.clone());
@@ -479,7 +482,7 @@ fn task(task: &v1::Task) -> Task {
         role: role_of(task).to_owned(),
         state: task.state(),
         resources: Amounts::of(&task.resources),
-        // A task has a handful of ports; one that took a whole range needs no list of them.
+        // Limit the list, in case a task took a whole port range.
         ports: ranges.flat_map(|range| range.begin..=range.end).take(16).collect(),
         executor: task
             .executor_id
@@ -517,7 +520,7 @@ fn status(status: &v1::TaskStatus) -> Status {
     }
 }
 
-/// The message of a status, with the output of its check. The masters send that only to callers with `read`.
+/// Returns a status message with the output of its check, which the master sends only to callers with `read`.
 fn message(status: &v1::TaskStatus) -> String {
     let is_check = matches!(
         status.reason(),
@@ -529,12 +532,12 @@ fn message(status: &v1::TaskStatus) -> String {
     parts.join(": ")
 }
 
-fn read_roles(model: &mut Model, answers: &Answers) {
+fn read_roles(model: &mut Model, answers: &Responses) {
     for role in &answers.roles.roles {
         let known = model.roles.entry(role.name.clone()).or_default();
         known.weight = (role.weight * 1000.0) as u64;
         known.frameworks = role.frameworks.iter().map(|id| id.value.clone()).collect();
-        // With what is offered, which is subtracted below.
+        // This includes offered resources, which are subtracted below.
         known.allocated = Amounts::of(&role.resources);
     }
     for offer in &model.offers {
@@ -570,7 +573,7 @@ fn read_roles(model: &mut Model, answers: &Answers) {
     }
 }
 
-/// What agents say that each role uses.
+/// Adds each role's usage, as the agents report it.
 fn read_use(model: &mut Model, state: &GetState) {
     let agents = state.get_agents.iter().flat_map(|known| &known.agents);
     for resource in agents.flat_map(|agent| &agent.resources_in_use) {
@@ -581,7 +584,7 @@ fn read_use(model: &mut Model, state: &GetState) {
     }
 }
 
-fn read_machines(model: &mut Model, answers: &Answers) {
+fn read_machines(model: &mut Model, answers: &Responses) {
     let name = |machine: &MachineId| match machine {
         MachineId {
             hostname: Some(name), ..
@@ -627,7 +630,7 @@ fn read_machines(model: &mut Model, answers: &Answers) {
     }
 }
 
-fn subject(published: &Published) -> Subject {
+fn subject(published: &Published) -> Workload {
     let subject = &published.subject;
     let figure = |figure: &scheduler::subject::Figure| Figure {
         name: figure.name.clone(),
@@ -641,7 +644,7 @@ fn subject(published: &Published) -> Subject {
         state: part.state().to_owned(),
         text: part.text().to_owned(),
     };
-    Subject {
+    Workload {
         kind: subject.kind.clone(),
         name: subject.name.clone(),
         framework_id: published.framework_id.value.clone(),
@@ -656,7 +659,7 @@ fn subject(published: &Published) -> Subject {
         figures: subject.figures.iter().map(figure).collect(),
         parts: subject.parts.iter().map(part).collect(),
         path: subject.path().to_owned(),
-        // What is no JSON is of no use to any page.
+        // Invalid JSON is ignored.
         details: serde_json::from_str(subject.details()).unwrap_or_default(),
     }
 }
@@ -704,9 +707,9 @@ mod tests {
             name,
             value: Some(value),
         };
-        let answers = Answers {
+        let answers = Responses {
             metrics: metrics.map(metric).into(),
-            ..Answers::default()
+            ..Responses::default()
         };
         for readers_time in [0, 500_100, 900_000] {
             let mut model = Model::read(
@@ -750,11 +753,11 @@ mod tests {
             name: name.to_owned(),
             ..v1::Role::default()
         };
-        let answers = Answers {
+        let answers = Responses {
             roles: GetRoles {
                 roles: vec![role("ads/etl"), role("shop")],
             },
-            ..Answers::default()
+            ..Responses::default()
         };
         let model = Model::read(0, &state, v1::master::response::GetTasks::default(), &answers);
         let in_use: Vec<(&str, u64)> = model

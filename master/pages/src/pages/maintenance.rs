@@ -1,15 +1,15 @@
-//! What goes down when, and who has agreed?
+//! The maintenance page: scheduled machines, and the responses of frameworks.
 
-use super::{Shown, View, or_else};
-use crate::list::{Column, Key, List};
+use super::{PageContent, View, with_empty_text};
+use crate::components::{Body, Cell, Heading, Section};
 use crate::model::Machine;
-use crate::parts::{Answer, Body, Cell, Section};
+use crate::pagination::{Column, Key, List};
+use crate::state_labels::Shape;
 use crate::text::{count, name, short_clock, span, things};
-use crate::words::Shape;
 
 type Of<'a> = Column<'a, &'a Machine>;
 
-pub(super) fn list(view: &View<'_>) -> Shown {
+pub(super) fn list(view: &View<'_>) -> PageContent {
     let (model, now) = (view.model, view.now);
     let columns = vec![
         Of::text(
@@ -29,25 +29,25 @@ pub(super) fn list(view: &View<'_>) -> Shown {
         ),
         Of::text(
             "from",
-            "From",
+            "Start",
             |machine| Key::Number(machine.from.unwrap_or_default()),
             move |machine| Cell::time(machine.from, now),
         ),
         Of::number(
             "lasts",
-            "For",
+            "Duration",
             |machine| Key::Number(machine.lasts.unwrap_or_default()),
             |machine| machine.lasts.map_or_else(Cell::none, |lasts| Cell::Text(span(lasts))),
         ),
         Of::number(
             "running",
-            "Still runs",
+            "Still running",
             |machine| machine.running.into(),
             |machine| Cell::Text(count(machine.running)),
         ),
         Of::text(
             "accepted",
-            "Will leave",
+            "Accepted",
             |machine| Key::Number(machine.accepted.len() as i64),
             |machine| Cell::Text(name(&machine.accepted.join(", "))),
         ),
@@ -69,7 +69,7 @@ pub(super) fn list(view: &View<'_>) -> Shown {
     let all = model.machines.len() as u64;
     let table = list.table(model.machines.iter().collect(), view.query);
     let nothing = "No maintenance is planned. `proffer maintenance schedule` plans one.";
-    let table = or_else(table, all, "machines", nothing, view.query);
+    let table = with_empty_text(table, all, "machines", nothing, view.query);
     let planned = || model.machines.iter().filter(|machine| !machine.down);
     let next = planned().filter_map(|machine| machine.from).min();
     let title = match (next, planned().count() as u64) {
@@ -93,12 +93,12 @@ pub(super) fn list(view: &View<'_>) -> Shown {
         _ => "No maintenance is planned".to_owned(),
     };
     let sections = vec![Section::new("list", "", Body::Table(table))];
-    Shown {
-        answer: Answer {
+    PageContent {
+        answer: Heading {
             title,
-            ..Answer::default()
+            ..Heading::default()
         },
         sections,
-        ..Shown::default()
+        ..PageContent::default()
     }
 }

@@ -1,8 +1,8 @@
-//! What can be changed from the pages: the question that is asked before, the call that does it, and the command that does the same.
+//! The actions of the web UI. Each has a confirmation page, an operator call and an equivalent CLI command.
 
-mod acts;
-mod rehearsal;
-mod room;
+mod drain_capacity;
+mod dry_run;
+mod workloads;
 
 use std::collections::BTreeMap;
 
@@ -12,41 +12,41 @@ use proffer_proto::v1::master::call::{self, Type};
 use proffer_proto::v1::quota::QuotaConfig;
 use proffer_proto::v1::value::Scalar;
 
-pub use acts::Act;
-pub use rehearsal::rehearsed;
+pub use dry_run::describe_dry_run;
+pub use workloads::WorkloadAction;
 
+use crate::components::{Confirmation, Field};
 use crate::links;
-use crate::model::{Agent, Model, SERVICE, Subject};
-use crate::parts::{Field, Question};
+use crate::model::{Agent, Model, SERVICE, Workload};
 use crate::query::Query;
 use crate::text::{count, encoded, name, quoted, things};
 
-/// A change that somebody wants.
+/// An action that changes the cluster.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Deed {
-    /// End a task.
+pub enum Action {
+    /// Kill a task.
     Kill {
         /// Its framework's id.
         framework: String,
         /// Its id.
         task: String,
     },
-    /// End all tasks of an agent, and offer it no more.
+    /// Stop all tasks of an agent, and deactivate it.
     Drain(String),
-    /// Offer an agent no more.
+    /// Stop offering an agent's resources.
     Deactivate(String),
-    /// Offer an agent again.
+    /// Resume offering an agent's resources.
     Reactivate(String),
-    /// Give an agent up for good.
+    /// Mark an agent as permanently gone.
     Gone(String),
     /// Remove a framework with its tasks.
     TearDown(String),
-    /// Set what a role may have.
+    /// Set a role's quota.
     Quota(String),
     /// Change a service or a job.
-    Act {
+    WorkloadAction {
         /// The change.
-        act: Act,
+        act: WorkloadAction,
         /// Its framework's id.
         framework: String,
         /// Its name.
@@ -54,7 +54,7 @@ pub enum Deed {
     },
 }
 
-/// The verbs in addresses.
+/// The verbs in URLs.
 const KILL: &str = "kill";
 const DRAIN: &str = "drain";
 const DEACTIVATE: &str = "deactivate";
@@ -63,8 +63,8 @@ const GONE: &str = "gone";
 const TEAR_DOWN: &str = "tear-down";
 const QUOTA: &str = "quota";
 
-impl Deed {
-    /// Reads the address or the form of a change.
+impl Action {
+    /// Parses an action from its URL verb and its query or form.
     pub fn read(verb: &str, query: &Query) -> Option<Self> {
         let text = |name: &str| query.get(name).map(str::to_owned);
         Some(match verb {
@@ -78,24 +78,24 @@ impl Deed {
             GONE => Self::Gone(text("agent")?),
             TEAR_DOWN => Self::TearDown(text("framework")?),
             QUOTA => Self::Quota(text("role")?),
-            verb => Self::Act {
-                act: Act::read(verb)?,
+            verb => Self::WorkloadAction {
+                act: WorkloadAction::read(verb)?,
                 framework: text("framework")?,
                 subject: text("subject")?,
             },
         })
     }
 
-    /// A change of a service or a job.
-    pub fn act(act: Act, subject: &Subject) -> Self {
-        Self::Act {
+    /// Creates an action on a service or a job.
+    pub fn act(act: WorkloadAction, subject: &Workload) -> Self {
+        Self::WorkloadAction {
             act,
             framework: subject.framework_id.clone(),
             subject: subject.name.clone(),
         }
     }
 
-    /// The page that asks before it is done.
+    /// Returns the URL of the confirmation page.
     pub fn page(&self) -> String {
         let pairs: Vec<String> = self
             .pairs()
@@ -114,7 +114,7 @@ impl Deed {
             Self::Gone(_) => GONE,
             Self::TearDown(_) => TEAR_DOWN,
             Self::Quota(_) => QUOTA,
-            Self::Act { act, .. } => act.verb(),
+            Self::WorkloadAction { act, .. } => act.verb(),
         };
         format!("/ui/do/{verb}")
     }
@@ -126,11 +126,13 @@ impl Deed {
             Self::Drain(id) | Self::Deactivate(id) | Self::Reactivate(id) | Self::Gone(id) => vec![pair("agent", id)],
             Self::TearDown(id) => vec![pair("framework", id)],
             Self::Quota(role) => vec![pair("role", role)],
-            Self::Act { framework, subject, .. } => vec![pair("framework", framework), pair("subject", subject)],
+            Self::WorkloadAction { framework, subject, .. } => {
+                vec![pair("framework", framework), pair("subject", subject)]
+            }
         }
     }
 
-    /// The page of what it changes.
+    /// Returns the URL to show after the action.
     pub fn subject_page(&self) -> String {
         match self {
             Self::Kill { framework, task } => links::task(framework, task),
@@ -138,8 +140,11 @@ impl Deed {
             Self::Gone(_) => "/ui/agents".to_owned(),
             Self::TearDown(_) => "/ui/frameworks".to_owned(),
             Self::Quota(role) => links::role(role),
-            Self::Act { act: Act::Remove, .. } => "/ui/services".to_owned(),
-            Self::Act {
+            Self::WorkloadAction {
+                act: WorkloadAction::Remove,
+                ..
+            } => "/ui/services".to_owned(),
+            Self::WorkloadAction {
                 act,
                 framework,
                 subject,
@@ -150,13 +155,13 @@ impl Deed {
         }
     }
 
-    /// What has to be typed before it is done.
+    /// Returns the name that the user must type to confirm a destructive action.
     fn must_be_typed(&self, model: &Model) -> Option<String> {
         match self {
             Self::Gone(id) => Some(agent(model, id)?.host.clone()),
             Self::TearDown(id) => Some(model.framework(id)?.name.clone()),
-            Self::Act {
-                act: Act::Remove,
+            Self::WorkloadAction {
+                act: WorkloadAction::Remove,
                 subject,
                 ..
             } => Some(subject.clone()),
@@ -164,10 +169,10 @@ impl Deed {
         }
     }
 
-    /// The call that does it, with what the form says.
+    /// Builds the operator call from the submitted form.
     ///
     /// # Errors
-    /// What is wrong in the form.
+    /// The form is invalid.
     pub fn call(&self, model: &Model, form: &Query) -> Result<Call, String> {
         if let Some(wanted) = self.must_be_typed(model)
             && form.get("name") != Some(wanted.as_str())
@@ -179,13 +184,14 @@ impl Deed {
             ..Call::default()
         };
         Ok(match self {
-            Self::Act {
+            Self::WorkloadAction {
                 act,
                 framework,
                 subject,
             } => {
                 let subject = model.subject(act.kind(), framework, subject);
-                let subject = subject.ok_or_else(|| "nothing was changed: it is not there any more".to_owned())?;
+                let subject =
+                    subject.ok_or_else(|| "nothing was changed: the service or job no longer exists".to_owned())?;
                 act.call(subject, form)?
             }
             Self::Kill { framework, task } => Call {
@@ -200,7 +206,7 @@ impl Deed {
                 let grace = form.get("grace").map(|text| text.trim().parse::<u32>());
                 let grace = grace
                     .transpose()
-                    .map_err(|_| "the grace period is no number of seconds".to_owned())?;
+                    .map_err(|_| "the grace period must be a whole number of seconds".to_owned())?;
                 let grace = grace.map(|seconds| prost_types::Duration {
                     seconds: seconds.into(),
                     nanos: 0,
@@ -258,14 +264,14 @@ impl Deed {
         })
     }
 
-    /// What is asked before, and how the page is headed. None where there is nothing of that name.
-    pub fn question(&self, model: &Model) -> Option<(String, Question)> {
-        let question = Question {
+    /// Returns the title and the form of the confirmation page, or `None` if the object does not exist.
+    pub fn question(&self, model: &Model) -> Option<(String, Confirmation)> {
+        let question = Confirmation {
             action: self.path(),
             kept: self.pairs(),
             back: self.subject_page(),
-            is_rehearsed: self.is_rehearsed(),
-            ..Question::default()
+            has_dry_run: self.has_dry_run(),
+            ..Confirmation::default()
         };
         let fields = self.must_be_typed(model).map(|wanted| Field {
             name: "name",
@@ -276,7 +282,7 @@ impl Deed {
         });
         let fields: Vec<Field> = fields.into_iter().collect();
         Some(match self {
-            Self::Act {
+            Self::WorkloadAction {
                 act,
                 framework,
                 subject,
@@ -287,15 +293,15 @@ impl Deed {
                     .framework(framework)
                     .map_or(framework.as_str(), |framework| &framework.name);
                 let shown = name(&known.id);
-                let question = Question {
+                let question = Confirmation {
                     follows: vec![
-                        "The task gets TERM, and KILL when its grace period is over.".to_owned(),
+                        "The task gets SIGTERM, then SIGKILL after its grace period.".to_owned(),
                         format!(
-                            "{} hears that the task was killed. It decides whether another one starts.",
+                            "{} is notified, and decides whether to start a replacement.",
                             name(owner)
                         ),
                     ],
-                    undo: "A task that was killed does not come back.".to_owned(),
+                    undo: "This cannot be undone.".to_owned(),
                     command: format!("proffer kill {}", quoted(&known.id)),
                     button: format!("Kill {shown}"),
                     ..question
@@ -306,18 +312,18 @@ impl Deed {
                 let agent = agent(model, id)?;
                 let host = name(&agent.host);
                 let mut follows = ends(model, agent);
-                follows.extend(room::elsewhere(model, agent));
-                follows.push("Nothing of the agent is offered any more.".to_owned());
+                follows.extend(drain_capacity::elsewhere(model, agent));
+                follows.push("The agent's resources are no longer offered.".to_owned());
                 let grace = Field {
                     name: "grace",
-                    label: "Longest grace period, in seconds".to_owned(),
+                    label: "Maximum grace period, in seconds".to_owned(),
                     value: String::new(),
-                    hint: "empty for the tasks' own".to_owned(),
+                    hint: "leave empty to use each task's own".to_owned(),
                     must_be: String::new(),
                 };
-                let question = Question {
+                let question = Confirmation {
                     follows,
-                    undo: "Reactivate the agent. Its tasks do not come back by that.".to_owned(),
+                    undo: "Reactivate the agent. This does not restart its tasks.".to_owned(),
                     command: format!("proffer agents drain {}", quoted(&agent.host)),
                     fields: vec![grace],
                     button: format!("Drain {host}"),
@@ -328,10 +334,10 @@ impl Deed {
             Self::Deactivate(id) => {
                 let agent = agent(model, id)?;
                 let host = name(&agent.host);
-                let question = Question {
+                let question = Confirmation {
                     follows: vec![
-                        "Nothing of the agent is offered any more.".to_owned(),
-                        format!("What runs there goes on: {}.", things(agent.tasks, "task")),
+                        "The agent's resources are no longer offered.".to_owned(),
+                        format!("Its tasks keep running: {}.", things(agent.tasks, "task")),
                     ],
                     undo: "Reactivate the agent.".to_owned(),
                     command: format!("proffer agents deactivate {}", quoted(&agent.host)),
@@ -343,8 +349,8 @@ impl Deed {
             Self::Reactivate(id) => {
                 let agent = agent(model, id)?;
                 let host = name(&agent.host);
-                let question = Question {
-                    follows: vec!["The resources of the agent are offered again.".to_owned()],
+                let question = Confirmation {
+                    follows: vec!["The agent's resources are offered again.".to_owned()],
                     undo: "Deactivate or drain the agent.".to_owned(),
                     command: format!("proffer agents reactivate {}", quoted(&agent.host)),
                     button: format!("Reactivate {host}"),
@@ -356,10 +362,10 @@ impl Deed {
                 let agent = agent(model, id)?;
                 let host = name(&agent.host);
                 let mut follows = ends(model, agent);
-                follows.push("The agent cannot come back under its id.".to_owned());
-                let question = Question {
+                follows.push("The agent cannot register again with its id.".to_owned());
+                let question = Confirmation {
                     follows,
-                    undo: "Nothing brings it back.".to_owned(),
+                    undo: "This cannot be undone.".to_owned(),
                     command: format!("proffer agents gone {}", quoted(&agent.host)),
                     fields,
                     button: format!("Mark {host} as gone"),
@@ -371,15 +377,15 @@ impl Deed {
             Self::TearDown(id) => {
                 let framework = model.framework(id)?;
                 let shown = name(&framework.name);
-                let question = Question {
+                let question = Confirmation {
                     follows: vec![
                         match framework.tasks {
-                            1 => "1 task ends.".to_owned(),
-                            tasks => format!("{} end.", things(tasks, "task")),
+                            1 => "1 task is killed.".to_owned(),
+                            tasks => format!("{} are killed.", things(tasks, "task")),
                         },
-                        "The framework cannot come back under its id.".to_owned(),
+                        "The framework cannot subscribe again with its id.".to_owned(),
                     ],
-                    undo: "Nothing brings it back.".to_owned(),
+                    undo: "This cannot be undone.".to_owned(),
                     command: format!("proffer frameworks rm {}", quoted(&framework.name)),
                     fields,
                     button: format!("Tear down {shown}"),
@@ -394,14 +400,14 @@ impl Deed {
                     name: field,
                     label: label.to_owned(),
                     value: written(amounts),
-                    hint: "such as cpus:40;mem:65536, empty for none".to_owned(),
+                    hint: "for example cpus:40;mem:65536; leave empty for none".to_owned(),
                     must_be: String::new(),
                 };
                 let shown = name(role);
-                let question = Question {
+                let question = Confirmation {
                     follows: vec![
-                        "No offer goes beyond the limit from then on. What runs goes on.".to_owned(),
-                        "Nothing is changed if the cluster cannot keep a guarantee.".to_owned(),
+                        "New offers stay within the limit. Running tasks are not affected.".to_owned(),
+                        "The change is rejected if the cluster cannot meet a guarantee.".to_owned(),
                     ],
                     undo: "Set the old values again.".to_owned(),
                     command: format!("proffer quota set {} --guarantee … --limit …", quoted(role)),
@@ -412,7 +418,7 @@ impl Deed {
                     button: format!("Set the quota of {shown}"),
                     ..question
                 };
-                (format!("What may {shown} have?"), question)
+                (format!("Set the quota of {shown}?"), question)
             }
         })
     }
@@ -422,7 +428,7 @@ fn agent<'a>(model: &'a Model, id: &str) -> Option<&'a Agent> {
     model.agents.iter().find(|agent| agent.id == id)
 }
 
-/// Whose tasks end with an agent.
+/// Describes the tasks that stop with an agent, by framework.
 fn ends(model: &Model, agent: &Agent) -> Vec<String> {
     let mut owners: BTreeMap<&str, u64> = BTreeMap::new();
     let tasks = model
@@ -437,7 +443,7 @@ fn ends(model: &Model, agent: &Agent) -> Vec<String> {
     }
     let all: u64 = owners.values().sum();
     if all == 0 {
-        return vec!["No task runs there.".to_owned()];
+        return vec!["It has no running tasks.".to_owned()];
     }
     let parts: Vec<String> = owners
         .iter()
@@ -447,14 +453,14 @@ fn ends(model: &Model, agent: &Agent) -> Vec<String> {
     vec![format!("{} {verb}: {}.", things(all, "task"), parts.join(", "))]
 }
 
-/// The whole number in a field of a form; none where the field is empty.
+/// Parses a form field as a whole number. Returns `None` if it is empty.
 fn whole(form: &Query, field: &str) -> Result<Option<u32>, String> {
     let text = form.get(field).map(str::trim).filter(|text| !text.is_empty());
-    let number = text.map(|text| text.parse().map_err(|_| format!("`{}` is no number", name(text))));
+    let number = text.map(|text| text.parse().map_err(|_| format!("`{}` is not a number", name(text))));
     number.transpose()
 }
 
-/// Amounts as operators write them.
+/// Formats amounts in the resource syntax, such as `cpus:4;mem:1024`.
 fn written(amounts: &BTreeMap<String, u64>) -> String {
     let parts = amounts
         .iter()

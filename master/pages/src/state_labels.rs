@@ -1,4 +1,4 @@
-//! States are told by a shape, a colour and a word: always one of these.
+//! The symbols and labels of agent, framework and task states.
 
 use proffer_proto::v1::TaskState;
 use proffer_proto::v1::scheduler::subject::Condition;
@@ -6,7 +6,7 @@ use proffer_proto::v1::scheduler::subject::Condition;
 use crate::model::{AgentState, FrameworkState, Status, Task, is_failed};
 use crate::text;
 
-/// A state is told by a shape, a colour and a word.
+/// A state symbol. Each has its own shape and colour, and is always shown with a label.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Shape {
     /// A diamond.
@@ -22,7 +22,7 @@ pub enum Shape {
 }
 
 impl Shape {
-    /// Its class in the style sheet.
+    /// Returns the CSS class.
     pub fn class(self) -> &'static str {
         match self {
             Self::Bad => "st bad",
@@ -34,7 +34,7 @@ impl Shape {
     }
 }
 
-/// How something is that a framework runs.
+/// Returns the symbol of a workload's health.
 pub(crate) fn condition(condition: Condition) -> Shape {
     match condition {
         Condition::Good => Shape::Good,
@@ -45,37 +45,37 @@ pub(crate) fn condition(condition: Condition) -> Shape {
     }
 }
 
-/// Where an agent stands.
+/// Returns the symbol and label of an agent's state.
 pub(crate) fn agent(state: AgentState) -> (Shape, &'static str) {
     match state {
-        AgentState::NoAnswer => (Shape::Bad, "no answer"),
+        AgentState::Unreachable => (Shape::Bad, "unreachable"),
         AgentState::Draining => (Shape::Busy, "draining"),
         AgentState::Disconnected => (Shape::Bad, "disconnected"),
         AgentState::DiskFull => (Shape::Bad, "out of disk space"),
-        AgentState::NotBack => (Shape::Away, "not back yet"),
+        AgentState::Recovered => (Shape::Away, "not reregistered"),
         AgentState::Drained => (Shape::Away, "drained"),
         AgentState::Deactivated => (Shape::Away, "deactivated"),
-        AgentState::Works => (Shape::Good, "works"),
+        AgentState::Active => (Shape::Good, "active"),
     }
 }
 
-/// Where a framework stands.
+/// Returns the symbol and label of a framework's state.
 pub(crate) fn framework(state: FrameworkState) -> (Shape, &'static str) {
     match state {
-        FrameworkState::Away => (Shape::Bad, "away"),
-        FrameworkState::HeldBack => (Shape::Warn, "served last"),
-        FrameworkState::NotBack => (Shape::Away, "not back yet"),
-        FrameworkState::Ending => (Shape::Busy, "ending"),
-        FrameworkState::Works => (Shape::Good, "works"),
+        FrameworkState::Disconnected => (Shape::Bad, "disconnected"),
+        FrameworkState::Throttled => (Shape::Warn, "throttled"),
+        FrameworkState::Recovered => (Shape::Away, "not resubscribed"),
+        FrameworkState::Removing => (Shape::Busy, "removing"),
+        FrameworkState::Active => (Shape::Good, "active"),
     }
 }
 
-/// Where a task stands. Only what ended by a fault has failed.
+/// Returns the symbol and label of a task's state. Only failures get the `Bad` symbol.
 pub(crate) fn task(state: TaskState) -> (Shape, &'static str) {
     match state {
         TaskState::TaskStaging | TaskState::TaskStarting => (Shape::Busy, "starting"),
         TaskState::TaskRunning => (Shape::Good, "running"),
-        TaskState::TaskKilling => (Shape::Busy, "ending"),
+        TaskState::TaskKilling => (Shape::Busy, "stopping"),
         TaskState::TaskFinished => (Shape::Away, "finished"),
         TaskState::TaskKilled => (Shape::Away, "killed"),
         TaskState::TaskFailed => (Shape::Bad, "failed"),
@@ -87,19 +87,19 @@ pub(crate) fn task(state: TaskState) -> (Shape, &'static str) {
     }
 }
 
-/// Why a task is as it is, such as `it used more memory than its 512 MiB`; nothing where there is nothing to say.
+/// Explains a task's state, such as `it exceeded its memory limit of 512 MiB`. Empty if there is no reason.
 pub(crate) fn reason(task: &Task) -> String {
     let Some(status) = task.statuses.last() else {
         return String::new();
     };
     match status.reason {
         "CONTAINER_LIMITATION_MEMORY" => {
-            return format!("it used more memory than its {}", text::space(task.resources.mem));
+            return format!("it exceeded its memory limit of {}", text::space(task.resources.mem));
         }
         "CONTAINER_LIMITATION_DISK" => {
-            return format!("it used more disk than its {}", text::space(task.resources.disk));
+            return format!("it exceeded its disk limit of {}", text::space(task.resources.disk));
         }
-        "MAX_COMPLETION_TIME_REACHED" => return "it ran for longer than it may".to_owned(),
+        "MAX_COMPLETION_TIME_REACHED" => return "it exceeded its maximum completion time".to_owned(),
         _ => {}
     }
     match exit(status) {
@@ -108,13 +108,13 @@ pub(crate) fn reason(task: &Task) -> String {
     }
 }
 
-/// How the program of a task ended, in words.
+/// Describes how a task's process exited.
 pub(crate) fn exit(status: &Status) -> Option<String> {
     let waited = status.exit?;
     let (code, signal) = (waited >> 8 & 0xff, waited & 0x7f);
     Some(match signal {
-        0 => format!("its command ended with exit code {code}"),
+        0 => format!("its command exited with code {code}"),
         9 => "it was killed (signal 9)".to_owned(),
-        signal => format!("it was ended by signal {signal}"),
+        signal => format!("it was terminated by signal {signal}"),
     })
 }

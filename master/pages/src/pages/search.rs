@@ -1,40 +1,40 @@
-//! Anything by the beginning or a part of its name.
+//! The search page, and the list of keyboard shortcuts.
 
-use super::{Found, Shown, View};
+use super::{PageContent, PageResult, View};
+use crate::components::{Body, Cell, Head, Heading, Link, Row, Section, Table, TableCell};
 use crate::links;
-use crate::parts::{Answer, Body, Cell, Head, Link, Placed, Row, Section, Table};
+use crate::state_labels::{self, Shape};
 use crate::text::{count, name, plain};
-use crate::words::{self, Shape};
 
-/// So many of each kind are shown.
+/// The maximum number of results of each kind.
 const EACH: usize = 8;
 
-/// What one can do and look at, and where.
+/// The searchable commands and pages, with their URLs.
 static COMMANDS: [(&str, &str); 14] = [
     ("Drain an agent", "/ui/agents"),
     ("Deactivate an agent", "/ui/agents"),
     ("Kill a task", "/ui/tasks?state=running"),
     ("Scale a service", "/ui/services"),
     ("Restart a service", "/ui/services"),
-    ("Go back to an earlier version of a service", "/ui/services"),
+    ("Roll back a service", "/ui/services"),
     ("Stop a streaming job", "/ui/streaming"),
-    ("Change the workers of a streaming job", "/ui/streaming"),
+    ("Rescale a streaming job", "/ui/streaming"),
     ("Tear down a framework", "/ui/frameworks"),
     ("Set the quota of a role", "/ui/roles"),
     ("Failed tasks", "/ui/tasks?state=failed"),
     ("Planned maintenance", "/ui/maintenance"),
     ("The group of masters", "/ui/masters"),
-    ("What changed lately", "/ui/events"),
+    ("Recent events", "/ui/events"),
 ];
 
-/// What was found.
+/// A search result.
 struct Hit {
     link: Link,
     state: Option<(Shape, &'static str)>,
     more: String,
 }
 
-/// How well a name fits: as a whole, by its beginning, or by a part.
+/// Ranks a match: exact, prefix or substring. Lower is better.
 fn fit(text: &str, wanted: &str) -> Option<u8> {
     let text = text.to_lowercase();
     match text.find(wanted)? {
@@ -44,7 +44,7 @@ fn fit(text: &str, wanted: &str) -> Option<u8> {
     }
 }
 
-/// The best of a kind, and how many there are.
+/// Returns the best matches and the total count.
 fn best<'a, T>(
     things: impl Iterator<Item = &'a T>,
     names: impl Fn(&'a T) -> Vec<&'a str>,
@@ -57,17 +57,17 @@ fn best<'a, T>(
     (hits.into_iter().take(EACH).map(|(_, thing)| thing).collect(), all)
 }
 
-pub(super) fn show(view: &View<'_>) -> Found {
+pub(super) fn show(view: &View<'_>) -> PageResult {
     let (model, asked) = (view.model, view.query.get("q").unwrap_or_default().trim());
     if asked.is_empty() {
-        let answer = Answer {
-            title: "What are you looking for?".to_owned(),
-            line: "Any part of the name or id of an agent, a task, a framework or a role will do.".to_owned(),
-            ..Answer::default()
+        let answer = Heading {
+            title: "Search".to_owned(),
+            line: "Enter any part of the name or id of an agent, task, framework or role.".to_owned(),
+            ..Heading::default()
         };
-        return Shown {
+        return PageContent {
             answer,
-            ..Shown::default()
+            ..PageContent::default()
         }
         .into();
     }
@@ -92,7 +92,7 @@ pub(super) fn show(view: &View<'_>) -> Found {
     );
     let hit = |agent: &&crate::model::Agent| Hit {
         link: Link::new(name(&agent.host), links::agent(&agent.id)),
-        state: Some(words::agent(agent.state)),
+        state: Some(state_labels::agent(agent.state)),
         more: name(&agent.id),
     };
     add("agents", "Agents", agents.iter().map(hit).collect(), all);
@@ -103,14 +103,14 @@ pub(super) fn show(view: &View<'_>) -> Found {
     );
     let hit = |framework: &&crate::model::Framework| Hit {
         link: Link::new(name(&framework.name), links::framework(&framework.id)),
-        state: Some(words::framework(framework.state)),
+        state: Some(state_labels::framework(framework.state)),
         more: name(&framework.id),
     };
     add("frameworks", "Frameworks", frameworks.iter().map(hit).collect(), all);
     let (subjects, all) = best(model.subjects.iter(), |subject| vec![subject.name.as_str()], &wanted);
-    let hit = |subject: &&crate::model::Subject| Hit {
+    let hit = |subject: &&crate::model::Workload| Hit {
         link: Link::new(name(&subject.name), links::subject(subject)),
-        state: Some((words::condition(subject.condition), "")),
+        state: Some((state_labels::condition(subject.condition), "")),
         more: plain(&subject.text),
     };
     add("subjects", "Services and jobs", subjects.iter().map(hit).collect(), all);
@@ -129,7 +129,7 @@ pub(super) fn show(view: &View<'_>) -> Found {
     );
     let hit = |task: &&crate::model::Task| Hit {
         link: Link::new(name(&task.id), links::task(&task.framework_id, &task.id)),
-        state: Some(words::task(task.state)),
+        state: Some(state_labels::task(task.state)),
         more: task
             .framework
             .map_or_else(String::new, |at| name(&model.frameworks[at].name)),
@@ -148,36 +148,36 @@ pub(super) fn show(view: &View<'_>) -> Found {
         all,
     );
     let title = match found {
-        0 => format!("Nothing is named {}", name(asked)),
-        1 => format!("One thing is named {}", name(asked)),
-        found => format!("{} things are named {}", count(found as u64), name(asked)),
+        0 => format!("No results for {}", name(asked)),
+        1 => format!("1 result for {}", name(asked)),
+        found => format!("{} results for {}", count(found as u64), name(asked)),
     };
     let line = match found {
-        0 => "Tasks that ended long ago are forgotten.".to_owned(),
+        0 => "Tasks that completed long ago are no longer listed.".to_owned(),
         _ => String::new(),
     };
-    // Who presses Enter wants to go there.
+    // Redirect straight to a single result.
     let only = sections.iter().find_map(|section| match &section.body {
         Body::Table(table) if found == 1 => table.rows.first(),
         _ => None,
     });
     if let Some(Cell::Link(link)) = only.and_then(|row| row.cells.get(1)).map(|placed| &placed.cell) {
-        return Found::Elsewhere(link.href.clone());
+        return PageResult::Redirect(link.href.clone());
     }
-    Shown {
-        answer: Answer {
+    PageContent {
+        answer: Heading {
             title,
             line,
-            ..Answer::default()
+            ..Heading::default()
         },
         sections,
-        ..Shown::default()
+        ..PageContent::default()
     }
     .into()
 }
 
 fn table(hits: Vec<Hit>) -> Table {
-    let place = |class, cell| Placed { class, cell };
+    let place = |class, cell| TableCell { class, cell };
     let head = |text| Head {
         text,
         class: "",
@@ -197,18 +197,18 @@ fn table(hits: Vec<Hit>) -> Table {
         ],
     };
     Table {
-        heads: vec![head("State"), head("Name"), head("More")],
+        heads: vec![head("State"), head("Name"), head("Details")],
         rows: hits.into_iter().map(row).collect(),
         ..Table::default()
     }
 }
 
-/// What keys do.
-pub(super) fn keys() -> Shown {
+/// Builds the list of keyboard shortcuts.
+pub(super) fn keys() -> PageContent {
     let keys = [
-        ("/", "find anything by its name"),
+        ("/", "search by name"),
         ("?", "this list"),
-        ("Esc", "close what is open"),
+        ("Esc", "close a dialog or leave a field"),
         (
             "g then c, a, t, s, j, f, r, o",
             "go to the cluster, agents, tasks, services, streaming jobs, frameworks, roles, offers",
@@ -216,15 +216,15 @@ pub(super) fn keys() -> Shown {
     ];
     let pair = |(key, what): (&str, &str)| (key.to_owned(), Cell::Text(what.to_owned()));
     let pairs = Body::Pairs(keys.map(pair).into());
-    let line = "They are off while you type, and with Ctrl, Alt or Meta.".to_owned();
-    let answer = Answer {
-        title: "Keys".to_owned(),
+    let line = "Shortcuts are disabled while you type, and with Ctrl, Alt or Meta.".to_owned();
+    let answer = Heading {
+        title: "Keyboard shortcuts".to_owned(),
         line,
-        ..Answer::default()
+        ..Heading::default()
     };
-    Shown {
+    PageContent {
         answer,
         sections: vec![Section::new("keys", "", pairs)],
-        ..Shown::default()
+        ..PageContent::default()
     }
 }

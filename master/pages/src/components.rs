@@ -1,23 +1,23 @@
-//! The parts that all pages are made of. Templates write them; pages only say what is in them.
+//! The UI components that pages are built from. Templates render them.
 
+use crate::agent_map::Map;
 use crate::chart::Chart;
-use crate::flow::Flow;
-use crate::map::Map;
+use crate::dataflow::Flow;
 use crate::model::{Amounts, KINDS, Millis};
+use crate::state_labels::Shape;
 use crate::text;
-use crate::words::Shape;
 
-/// A link within the pages, or to a framework's own page.
+/// A link.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Link {
-    /// What it says.
+    /// The link text.
     pub text: String,
-    /// Where it leads.
+    /// The URL.
     pub href: String,
 }
 
 impl Link {
-    /// A link.
+    /// Creates a link.
     pub fn new(text: impl Into<String>, href: impl Into<String>) -> Self {
         Self {
             text: text.into(),
@@ -26,36 +26,36 @@ impl Link {
     }
 }
 
-/// One of several ways to see the same.
+/// A filter chip or view option.
 #[derive(Debug, Clone)]
 pub struct Choice {
-    /// What it says.
+    /// The label.
     pub text: String,
-    /// How many there are, where that is told.
+    /// The number of matching rows; may be empty.
     pub count: String,
-    /// Where it leads.
+    /// The URL.
     pub href: String,
-    /// Whether the page is seen so.
+    /// True if it is selected.
     pub on: bool,
 }
 
-/// A bar: how much of something is taken.
+/// A utilization bar. All values are percentages of the total.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Bar {
-    /// Each in percent of the whole.
+    /// The allocated part.
     pub taken: String,
-    /// What is in use, within what is taken; nothing where nobody knows.
+    /// The part in use, if known.
     pub used: Option<String>,
-    /// What is offered, behind what is taken.
+    /// The offered part, drawn after the allocated one.
     pub offered: String,
-    /// A mark, such as the fair share.
+    /// A marker, such as the fair share.
     pub mark: Option<String>,
-    /// The same in words.
+    /// The accessible description.
     pub label: String,
 }
 
 impl Bar {
-    /// What is taken and what is offered of a whole.
+    /// Creates a bar from allocated, offered and total amounts.
     pub fn of(taken: u64, offered: u64, whole: u64) -> Self {
         let (taken, offered) = (
             text::share(taken, whole).min(1000),
@@ -74,7 +74,7 @@ impl Bar {
         }
     }
 
-    /// With what is in use of the whole.
+    /// Adds the amount in use.
     pub fn used(mut self, used: u64, whole: u64) -> Self {
         if used > 0 {
             let used = text::percent(text::share(used, whole).min(1000));
@@ -84,7 +84,7 @@ impl Bar {
         self
     }
 
-    /// So many of those that there should be.
+    /// Creates a progress bar, such as of ready instances.
     pub fn filled(part: u64, whole: u64, word: &str) -> Self {
         let share = text::share(part, whole).min(1000);
         Self {
@@ -96,135 +96,135 @@ impl Bar {
         }
     }
 
-    /// With a mark at so many thousandths.
+    /// Adds the fair share marker, in thousandths.
     pub fn marked(mut self, at: u64) -> Self {
         self.mark = Some(text::percent(at.min(995)));
         self.label += &format!(", fair share {} %", text::percent(at));
         self
     }
 
-    /// Whether anything is offered.
+    /// Returns true if anything is offered.
     pub fn has_offers(&self) -> bool {
         self.offered != "0.0"
     }
 }
 
-/// What is in a cell of a table, or beside a name.
+/// The content of a table cell or a detail value.
 #[derive(Debug, Clone)]
 pub enum Cell {
     /// Text or a number.
     Text(String),
-    /// Text that matters less.
+    /// Secondary text.
     Quiet(String),
-    /// Text for machines.
+    /// Monospaced text.
     Mono(String),
     /// A link.
     Link(Link),
-    /// Several.
+    /// Several links.
     Links(Vec<Link>),
-    /// A state with its word.
+    /// A state symbol with its label.
     State(Shape, String),
-    /// A time, and the whole of it.
+    /// A short time, and the full timestamp for its tooltip.
     Time(String, String),
     /// A bar.
     Bar(Bar),
 }
 
 impl Cell {
-    /// Nothing.
+    /// Returns a dash for a missing value.
     pub fn none() -> Self {
         Self::Quiet("–".to_owned())
     }
 
-    /// A time, if there is one.
+    /// Returns a time cell, or a dash.
     pub fn time(at: Option<Millis>, now: Millis) -> Self {
         at.map_or_else(Self::none, |at| Self::Time(text::clock(at, now), text::whole_time(at)))
     }
 
-    /// A name of a user's with its page.
+    /// Returns a link with a user-provided name.
     pub fn named(name: &str, href: String) -> Self {
         Self::Link(Link::new(text::name(name), href))
     }
 }
 
-/// A cell in its column.
+/// A table cell with its column's style.
 #[derive(Debug, Clone)]
-pub struct Placed {
-    /// The class of its column.
+pub struct TableCell {
+    /// The CSS class of its column.
     pub class: &'static str,
-    /// What is in it.
+    /// The content.
     pub cell: Cell,
 }
 
-/// The heading of a column.
+/// A column heading.
 #[derive(Debug, Clone)]
 pub struct Head {
-    /// What it says.
+    /// The label.
     pub text: &'static str,
-    /// The class of its column.
+    /// The CSS class of its column.
     pub class: &'static str,
-    /// Where one sorts by it; nothing where one cannot.
+    /// The URL that sorts by this column; empty if it is not sortable.
     pub href: String,
-    /// `ascending` or `descending`, where the table is sorted by it.
+    /// `ascending` or `descending` if the table is sorted by this column.
     pub sorted: &'static str,
 }
 
 /// A row.
 #[derive(Debug, Clone)]
 pub struct Row {
-    /// What tells it from all others, also when it has changed.
+    /// A stable key that identifies the row across live updates.
     pub key: String,
     /// Its cells.
-    pub cells: Vec<Placed>,
+    pub cells: Vec<TableCell>,
 }
 
-/// A field that looks for text, and the parameters that stay.
+/// A table's search field.
 #[derive(Debug, Clone, Default)]
 pub struct Filter {
     /// The page's path.
     pub action: String,
-    /// What it says when it is empty.
+    /// The placeholder.
     pub hint: &'static str,
-    /// The text that is looked for.
+    /// The current search text.
     pub text: String,
-    /// Other parameters.
+    /// The other query parameters, as hidden fields.
     pub kept: Vec<(String, String)>,
 }
 
 /// A table.
 #[derive(Debug, Clone, Default)]
 pub struct Table {
-    /// Looks for text, where there is much.
+    /// The search field, if any.
     pub filter: Option<Filter>,
-    /// Kinds of rows.
+    /// The filter chips.
     pub choices: Vec<Choice>,
     /// The headings.
     pub heads: Vec<Head>,
     /// The rows.
     pub rows: Vec<Row>,
-    /// What is said where there are none, and what to do then.
+    /// The content shown if there are no rows.
     pub empty: Vec<Cell>,
-    /// Which of how many they are; nothing where they are all there.
+    /// The range of rows shown; empty if all fit on one page.
     pub place: String,
-    /// Where the ones before are.
+    /// The URL of the previous page.
     pub before: String,
-    /// Where the next ones are.
+    /// The URL of the next page.
     pub next: String,
 }
 
-/// A figure of one thing.
+/// A key metric at the top of a page.
 #[derive(Debug, Clone)]
 pub struct Fact {
-    /// What it is.
+    /// The label.
     pub name: &'static str,
-    /// The figure.
+    /// The value.
     pub figure: String,
-    /// Its unit, or what belongs to it.
+    /// The unit or a remark.
     pub more: String,
 }
 
 impl Fact {
-    /// A figure.
+    /// Creates a key metric.
     pub fn new(name: &'static str, figure: impl Into<String>, more: impl Into<String>) -> Self {
         Self {
             name,
@@ -234,22 +234,22 @@ impl Fact {
     }
 }
 
-/// How much there is of one resource.
+/// The capacity of one resource.
 #[derive(Debug, Clone)]
 pub struct Resource {
     /// Its name.
     pub name: &'static str,
-    /// How much of it is taken.
+    /// Its utilization.
     pub bar: Bar,
-    /// How much is free.
+    /// The free amount.
     pub free: String,
-    /// Of how much.
+    /// The total amount.
     pub whole: String,
-    /// What else is to be said.
+    /// A remark.
     pub more: String,
 }
 
-/// The resources of a cluster or of an agent. Those that it does not have are left out.
+/// Returns the capacity rows of a cluster or an agent. Resources with a total of zero are omitted.
 pub fn resources(
     total: &Amounts,
     allocated: &Amounts,
@@ -263,7 +263,7 @@ pub fn resources(
         Resource {
             name,
             bar: Bar::of(taken, offers, whole).used(used.get(kind), whole),
-            // What is offered is taken by nobody yet.
+            // Offered resources count as free.
             free: shown(kind, whole.saturating_sub(taken)),
             whole: shown(kind, whole),
             more: more(kind),
@@ -272,7 +272,7 @@ pub fn resources(
     there.map(resource).collect()
 }
 
-/// An amount of a kind of resource with its unit.
+/// Formats an amount of a resource with its unit.
 pub fn shown(kind: &str, amount: u64) -> String {
     match kind {
         "mem" | "disk" => text::space(amount),
@@ -281,7 +281,7 @@ pub fn shown(kind: &str, amount: u64) -> String {
     }
 }
 
-/// Amounts in one line, such as `8 cpus, 16 GiB memory`.
+/// Formats amounts in one line, such as `8 cpus, 16 GiB memory`.
 pub fn in_words(amounts: &Amounts) -> String {
     let there = KINDS
         .iter()
@@ -298,141 +298,141 @@ pub fn in_words(amounts: &Amounts) -> String {
     }
 }
 
-/// Something that happened, or was said.
+/// An entry of an event feed.
 #[derive(Debug, Clone)]
 pub struct Line {
-    /// When, in short and as a whole.
+    /// The short time and the full timestamp.
     pub at: (String, String),
-    /// How bad it was, where that matters.
+    /// The severity symbol, if any.
     pub shape: Option<Shape>,
-    /// To whom.
+    /// The affected object.
     pub subject: Option<Link>,
-    /// What.
+    /// The description.
     pub text: String,
 }
 
-/// A finding on a page.
+/// A finding, ready for display.
 #[derive(Debug, Clone)]
-pub struct Find {
-    /// How much it matters.
+pub struct FindingRow {
+    /// The severity symbol.
     pub shape: Shape,
-    /// What is the matter.
+    /// The description.
     pub sentence: String,
-    /// Why.
+    /// The cause or consequence.
     pub reason: String,
-    /// Where to look.
+    /// The link to details.
     pub link: Link,
 }
 
-/// The output of a task, or another file of its.
+/// The tail of a task's output or another sandbox file.
 #[derive(Debug, Clone, Default)]
 pub struct Log {
-    /// The name of the file.
+    /// The file's name.
     pub name: String,
-    /// The text, from some place on.
+    /// The text.
     pub text: String,
-    /// Where it ends in the file, in bytes.
+    /// The file offset of the text's end.
     pub end: u64,
-    /// How much is before it.
+    /// A note on the omitted beginning; may be empty.
     pub before: String,
-    /// Where the whole file can be had.
+    /// The download URL.
     pub download: String,
-    /// Whether more can come.
+    /// True if the file may still grow.
     pub grows: bool,
 }
 
-/// A field of a question.
+/// A field of a confirmation form.
 #[derive(Debug, Clone)]
 pub struct Field {
     /// Its name in the form.
     pub name: &'static str,
-    /// What it is for.
+    /// The label.
     pub label: String,
-    /// What is in it.
+    /// The initial value.
     pub value: String,
-    /// More about it.
+    /// The help text.
     pub hint: String,
-    /// What must be typed before the button works; nothing where anything will do.
+    /// The value that must be typed to enable the button; empty if any is allowed.
     pub must_be: String,
 }
 
-/// A question before something is changed.
+/// The confirmation form of an action.
 #[derive(Debug, Clone, Default)]
-pub struct Question {
-    /// Where the form goes.
+pub struct Confirmation {
+    /// The form's target URL.
     pub action: String,
-    /// What the form knows already.
+    /// The hidden fields.
     pub kept: Vec<(String, String)>,
-    /// What follows.
+    /// The consequences of the action.
     pub follows: Vec<String>,
     /// How to undo it.
     pub undo: String,
-    /// The command that does the same.
+    /// The equivalent CLI command.
     pub command: String,
-    /// What else is asked.
+    /// The input fields.
     pub fields: Vec<Field>,
-    /// The button, with verb and name.
+    /// The label of the submit button.
     pub button: String,
-    /// Whether the masters or a scheduler can say what would follow from what is typed.
-    pub is_rehearsed: bool,
-    /// Whether nothing brings back what it ends.
+    /// True if the action supports a dry run.
+    pub has_dry_run: bool,
+    /// True if the action is irreversible.
     pub is_final: bool,
-    /// Back to where one was.
+    /// The URL of the cancel button.
     pub back: String,
-    /// Why it was refused, if it was.
+    /// The reason for a rejection; empty if there was none.
     pub refusal: String,
 }
 
-/// What is in a section.
+/// The content of a section.
 #[derive(Debug, Clone)]
 pub enum Body {
-    /// What is worth a look.
-    Finds(Vec<Find>),
-    /// How much there is of each resource.
+    /// Findings.
+    Findings(Vec<FindingRow>),
+    /// The capacity of each resource.
     Resources(Vec<Resource>),
-    /// All agents in one picture.
+    /// The agent map.
     Map(Map),
     /// A table.
     Table(Table),
-    /// Figures.
+    /// Key metrics.
     Facts(Vec<Fact>),
-    /// Names with what belongs to them.
+    /// Labels with values.
     Pairs(Vec<(String, Cell)>),
-    /// What happened.
+    /// An event feed.
     Feed(Vec<Line>),
-    /// Values over time.
+    /// A time series chart.
     Chart(Chart),
-    /// The steps of a streaming job.
+    /// A dataflow graph.
     Flow(Flow),
     /// A file.
     Log(Log),
-    /// A question.
-    Question(Question),
-    /// A sentence.
+    /// A confirmation form.
+    Confirmation(Confirmation),
+    /// A paragraph.
     Words(Vec<Cell>),
 }
 
-/// A part of a page.
+/// A section of a page.
 #[derive(Debug, Clone)]
 pub struct Section {
-    /// Its name in the page, which is unique there.
+    /// Its element id, unique within the page.
     pub id: &'static str,
-    /// How wide it is, as a class.
+    /// The CSS class of its width.
     pub wide: &'static str,
-    /// Its heading; figures and findings need none.
+    /// Its heading; may be empty.
     pub title: String,
-    /// What belongs to the heading.
+    /// A remark next to the heading.
     pub note: String,
-    /// Ways to see it.
+    /// The view options.
     pub choices: Vec<Choice>,
-    /// Where there is more.
+    /// A link to the full list.
     pub more: Option<Link>,
-    /// What is in it.
+    /// The content.
     pub body: Body,
 }
 
 impl Section {
-    /// A section over the whole width.
+    /// Creates a full-width section.
     pub fn new(id: &'static str, title: impl Into<String>, body: Body) -> Self {
         let title = title.into();
         Self {
@@ -446,64 +446,64 @@ impl Section {
         }
     }
 
-    /// Whether it stands on a ground of its own.
+    /// Returns true if it is drawn as a panel.
     pub fn is_panel(&self) -> bool {
-        !matches!(self.body, Body::Finds(_) | Body::Facts(_))
+        !matches!(self.body, Body::Findings(_) | Body::Facts(_))
     }
 
-    /// Whether its colours need an explanation.
+    /// Returns true if it needs a colour legend.
     pub fn has_key(&self) -> bool {
         matches!(self.body, Body::Resources(_))
     }
 
-    /// What it is, for those who do not see it.
+    /// Returns the accessible label.
     pub fn label(&self) -> &str {
         match (&*self.title, &self.body) {
-            ("", Body::Finds(_)) => "What to look at",
-            ("", Body::Facts(_)) => "Figures",
+            ("", Body::Findings(_)) => "Findings",
+            ("", Body::Facts(_)) => "Metrics",
             ("", Body::Log(_)) => "Output",
-            ("", Body::Question(_)) => "What follows",
+            ("", Body::Confirmation(_)) => "Confirmation",
             ("", _) => "List",
             (title, _) => title,
         }
     }
 
-    /// With something beside the heading.
+    /// Sets the remark next to the heading.
     pub fn note(mut self, note: impl Into<String>) -> Self {
         self.note = note.into();
         self
     }
 
-    /// With a link to more.
+    /// Sets the link to the full list.
     pub fn more(mut self, text: impl Into<String>, href: impl Into<String>) -> Self {
         self.more = Some(Link::new(text, href));
         self
     }
 
-    /// With another width: a class of the style sheet.
+    /// Sets the CSS class of the width.
     pub fn wide(mut self, wide: &'static str) -> Self {
         self.wide = wide;
         self
     }
 
-    /// With ways to see it.
+    /// Sets the view options.
     pub fn choices(mut self, choices: Vec<Choice>) -> Self {
         self.choices = choices;
         self
     }
 }
 
-/// What a page says first.
+/// The heading of a page.
 #[derive(Debug, Clone, Default)]
-pub struct Answer {
-    /// The pages above it.
+pub struct Heading {
+    /// The breadcrumbs.
     pub above: Vec<Link>,
-    /// The state of what it is about.
+    /// The state symbol of the page's object.
     pub shape: Option<Shape>,
-    /// The answer.
+    /// The title, which summarizes the state.
     pub title: String,
-    /// The reason, or the numbers behind it.
+    /// The subtitle.
     pub line: String,
-    /// What one can do here.
+    /// The action buttons.
     pub actions: Vec<Link>,
 }

@@ -1,26 +1,26 @@
-//! The person who reads a page, and that person's permissions. Pages check them before they show a button or a task's output.
+//! The viewer of a page and their permissions, which pages check before showing a button or a task's output.
 //!
-//! The model holds only what the reader may list, and the masters authorize every change and every file again.
+//! The model contains only what the viewer may list, and the master authorizes every action and file again.
 
 use proffer_proto::access::{Grants, Right};
 use proffer_proto::permissions::{ALL, refusal};
 
-use crate::deeds::Deed;
+use crate::actions::Action;
 use crate::model::{Framework, Model, Task};
 
-/// A person at a browser.
+/// A user of the web UI.
 #[derive(Debug, Clone, Default, PartialEq)]
-pub struct Reader {
-    /// The name; nothing where nobody logs in.
+pub struct Viewer {
+    /// The user's name; empty if unauthenticated.
     pub name: String,
-    /// Whether pages only show.
-    pub only_reads: bool,
-    /// The permissions; `None` for the administrator, and without a credential in an open cluster.
+    /// True if the UI is read-only.
+    pub read_only: bool,
+    /// The permissions. `None` for the administrator, and for an unauthenticated user where authentication is optional.
     pub grants: Option<Grants>,
 }
 
-impl Reader {
-    /// Checks whether the reader may read a task's output and files.
+impl Viewer {
+    /// Checks that the viewer may read a task's output and files.
     ///
     /// # Errors
     /// The missing permission, with the command that grants it.
@@ -31,24 +31,26 @@ impl Reader {
         }
     }
 
-    /// Checks whether the reader may make a change. One whose object is not in the model passes if the reader may change any
-    /// such object, so that a hidden object is answered like a missing one.
+    /// Checks that the viewer may perform an action. If its object is not in the model, permission for any such object
+    /// suffices, so that hidden and missing objects look the same.
     ///
     /// # Errors
     /// The missing permission, with the command that grants it.
-    pub fn may_change(&self, model: &Model, deed: &Deed) -> Result<(), String> {
-        if self.only_reads {
-            return Err("These pages are read-only.".to_owned());
+    pub fn may_change(&self, model: &Model, action: &Action) -> Result<(), String> {
+        if self.read_only {
+            return Err("The web UI is read-only.".to_owned());
         }
         let Some(grants) = &self.grants else { return Ok(()) };
         let anywhere = |right| match grants.has(right) || grants.has(Right::Run) && right != Right::Operate {
             true => Ok(()),
             false => Err(refusal(&self.name, right, None)),
         };
-        match deed {
-            Deed::Drain(_) | Deed::Deactivate(_) | Deed::Reactivate(_) | Deed::Gone(_) => anywhere(Right::Operate),
-            Deed::Quota(role) => self.require(Right::Manage, role),
-            Deed::Kill { framework, task } => {
+        match action {
+            Action::Drain(_) | Action::Deactivate(_) | Action::Reactivate(_) | Action::Gone(_) => {
+                anywhere(Right::Operate)
+            }
+            Action::Quota(role) => self.require(Right::Manage, role),
+            Action::Kill { framework, task } => {
                 let Some(task) = model.task(framework, task) else {
                     return anywhere(Right::Manage);
                 };
@@ -59,10 +61,10 @@ impl Reader {
                     false => self.require(Right::Manage, &task.role),
                 }
             }
-            Deed::TearDown(id) => match model.framework(id) {
+            Action::TearDown(id) => match model.framework(id) {
                 None => anywhere(Right::Manage),
                 Some(framework) if framework.principal == self.name && grants.has(Right::Run) => Ok(()),
-                // It may have roles that the reader does not see.
+                // It may have roles that the viewer cannot see.
                 Some(framework) if framework.is_shared || framework.roles.is_empty() => {
                     self.require(Right::Manage, ALL)
                 }
@@ -71,7 +73,7 @@ impl Reader {
                     .iter()
                     .try_for_each(|role| self.require(Right::Manage, role)),
             },
-            Deed::Act {
+            Action::WorkloadAction {
                 act,
                 framework,
                 subject,

@@ -1,25 +1,25 @@
-//! What frameworks say that they run, where pages of services, of jobs and of others have it in common.
+//! Helpers that the pages of services, jobs and other workloads share.
 
-use super::{Found, View, missing};
+use super::{PageResult, View, missing};
+use crate::components::{Body, Cell, Filter, Heading, Link, Section, Table};
 use crate::links;
-use crate::list::{Column, Key, List};
-use crate::model::{Figure, FrameworkState, JOB, Subject};
-use crate::parts::{Answer, Body, Cell, Filter, Link, Section, Table};
+use crate::model::{Figure, FrameworkState, JOB, Workload};
+use crate::pagination::{Column, Key, List};
 use crate::query::Query;
+use crate::state_labels::{self, Shape};
 use crate::text::{bytes, clock, count, name, plain, span, things};
-use crate::words::{self, Shape};
 
-pub(super) type Of<'a> = Column<'a, &'a Subject>;
+pub(super) type Of<'a> = Column<'a, &'a Workload>;
 
-/// The columns with which every table begins.
+/// Returns the leading columns of a workload table.
 pub(super) fn first_columns<'a>(title: &'static str) -> Vec<Of<'a>> {
     vec![
-        // The worst first.
+        // Worst first.
         Of::text(
             "state",
             "State",
-            |subject| Key::Number(words::condition(subject.condition) as i64),
-            |subject| Cell::State(words::condition(subject.condition), name(&subject.state)),
+            |subject| Key::Number(state_labels::condition(subject.condition) as i64),
+            |subject| Cell::State(state_labels::condition(subject.condition), name(&subject.state)),
         ),
         Of::text(
             "name",
@@ -30,7 +30,7 @@ pub(super) fn first_columns<'a>(title: &'static str) -> Vec<Of<'a>> {
     ]
 }
 
-/// The columns with which every table ends.
+/// Returns the trailing columns of a workload table.
 pub(super) fn last_columns<'a>(view: &View<'a>) -> Vec<Of<'a>> {
     let now = view.now;
     vec![
@@ -49,7 +49,7 @@ pub(super) fn last_columns<'a>(view: &View<'a>) -> Vec<Of<'a>> {
     ]
 }
 
-/// A column with a figure.
+/// Returns a column for a metric.
 pub(super) fn figure<'a>(key: &'static str, title: &'static str) -> Of<'a> {
     Of::number(
         key,
@@ -62,7 +62,7 @@ pub(super) fn figure<'a>(key: &'static str, title: &'static str) -> Of<'a> {
     )
 }
 
-/// A number with its unit.
+/// Formats a metric with its unit.
 pub(super) fn shown(figure: &Figure) -> String {
     let whole = figure.value.max(0.0) as u64;
     match figure.unit.as_str() {
@@ -75,10 +75,10 @@ pub(super) fn shown(figure: &Figure) -> String {
     }
 }
 
-/// A table of those of which the name has what is looked for.
-pub(super) fn table<'a>(columns: Vec<Of<'a>>, rows: Vec<&'a Subject>, query: &Query) -> Table {
+/// Builds a workload table with a name filter.
+pub(super) fn table<'a>(columns: Vec<Of<'a>>, rows: Vec<&'a Workload>, query: &Query) -> Table {
     let wanted = query.get("q").unwrap_or_default().to_lowercase();
-    let is_wanted = |subject: &&Subject| subject.name.to_lowercase().contains(&wanted);
+    let is_wanted = |subject: &&Workload| subject.name.to_lowercase().contains(&wanted);
     let list = List {
         columns,
         id: |subject| (&subject.name, &subject.framework_id),
@@ -95,27 +95,32 @@ pub(super) fn table<'a>(columns: Vec<Of<'a>>, rows: Vec<&'a Subject>, query: &Qu
     }
 }
 
-/// What a list of them says first.
-pub(super) fn headline(all: &[&Subject], one: &str) -> Answer {
+/// Returns the heading of a workload list.
+pub(super) fn headline(all: &[&Workload], one: &str) -> Heading {
     let troubled = all
         .iter()
-        .filter(|subject| words::condition(subject.condition) <= Shape::Warn);
+        .filter(|subject| state_labels::condition(subject.condition) <= Shape::Warn);
     let title = match (all.len() as u64, troubled.count()) {
-        (0, _) => format!("No {one} is here"),
-        (1, 0) => format!("1 {one} is here"),
-        (all, 0) => format!("{} are here", things(all, one)),
-        (all, 1) => format!("1 of {} needs a look", things(all, one)),
-        (all, troubled) => format!("{troubled} of {} need a look", things(all, one)),
+        (0, _) => format!("No {one}s"),
+        (1, 0) => format!("1 {one}"),
+        (all, 0) => things(all, one),
+        (all, 1) => format!("1 of {} needs attention", things(all, one)),
+        (all, troubled) => format!("{troubled} of {} need attention", things(all, one)),
     };
-    Answer {
+    Heading {
         title,
-        ..Answer::default()
+        ..Heading::default()
     }
 }
 
-/// The one of a kind whose framework has this id, or one that begins so, or this name.
-pub(super) fn find<'a>(view: &View<'a>, kind: &'a str, framework: &str, id: &str) -> Result<&'a Subject, Box<Found>> {
-    let of_framework = |subject: &&Subject| {
+/// Finds a workload by name. Its framework may be given by id, id prefix or name.
+pub(super) fn find<'a>(
+    view: &View<'a>,
+    kind: &'a str,
+    framework: &str,
+    id: &str,
+) -> Result<&'a Workload, Box<PageResult>> {
+    let of_framework = |subject: &&Workload| {
         subject.framework_id == framework
             || !framework.is_empty() && subject.framework_id.starts_with(framework)
             || subject.framework == framework
@@ -123,7 +128,7 @@ pub(super) fn find<'a>(view: &View<'a>, kind: &'a str, framework: &str, id: &str
     let mut named = view.model.of_kind(kind).filter(|subject| subject.name == id);
     match named.find(of_framework) {
         Some(subject) if subject.framework_id == framework => Ok(subject),
-        Some(subject) => Err(Box::new(Found::Elsewhere(links::subject(subject)))),
+        Some(subject) => Err(Box::new(PageResult::Redirect(links::subject(subject)))),
         None => {
             let what = if kind == JOB { "job" } else { "service" };
             Err(Box::new(
@@ -133,25 +138,25 @@ pub(super) fn find<'a>(view: &View<'a>, kind: &'a str, framework: &str, id: &str
     }
 }
 
-/// What the page of one says first.
-pub(super) fn answer(view: &View<'_>, subject: &Subject, above: Link, actions: Vec<Link>) -> Answer {
+/// Returns the heading of a workload's page.
+pub(super) fn answer(view: &View<'_>, subject: &Workload, above: Link, actions: Vec<Link>) -> Heading {
     let framework = view.model.framework(&subject.framework_id);
-    let is_away = framework.is_some_and(|framework| framework.state != FrameworkState::Works);
+    let is_away = framework.is_some_and(|framework| framework.state != FrameworkState::Active);
     let line = match is_away {
-        true => "Its scheduler is away: this is what it said last.".to_owned(),
+        true => "Its scheduler is disconnected; this is the last reported state.".to_owned(),
         false => plain(&subject.reason),
     };
-    Answer {
+    Heading {
         above: vec![above],
-        shape: Some(words::condition(subject.condition)),
+        shape: Some(state_labels::condition(subject.condition)),
         title: plain(subject.text.trim_end_matches('.')),
         line,
         actions,
     }
 }
 
-/// Where it belongs.
-pub(super) fn about(view: &View<'_>, subject: &Subject) -> Section {
+/// Builds the details section.
+pub(super) fn about(view: &View<'_>, subject: &Workload) -> Section {
     let pairs = vec![
         (
             "Framework".to_owned(),
@@ -162,19 +167,19 @@ pub(super) fn about(view: &View<'_>, subject: &Subject) -> Section {
             Cell::named(&subject.role, links::role(&subject.role)),
         ),
         (
-            "Like this since".to_owned(),
+            "In this state since".to_owned(),
             subject.since.map_or_else(Cell::none, |since| {
                 Cell::Time(clock(since, view.now), crate::text::whole_time(since))
             }),
         ),
     ];
-    Section::new("about", "About it", Body::Pairs(pairs))
+    Section::new("about", "Details", Body::Pairs(pairs))
 }
 
-/// What a framework runs that has no page of its own, and where its services and jobs are.
+/// Builds the table of all workloads of a framework.
 pub(super) fn of_framework<'a>(view: &View<'a>, framework_id: &'a str) -> Option<Section> {
     let own = view.model.subjects.iter();
-    let own: Vec<&Subject> = own.filter(|subject| subject.framework_id == framework_id).collect();
+    let own: Vec<&Workload> = own.filter(|subject| subject.framework_id == framework_id).collect();
     if own.is_empty() {
         return None;
     }
@@ -189,14 +194,14 @@ pub(super) fn of_framework<'a>(view: &View<'a>, framework_id: &'a str) -> Option
         ),
         Of::text(
             "text",
-            "How it is",
+            "Summary",
             |subject| Key::Text(&subject.text),
             |subject| Cell::Text(plain(&subject.text)),
         )
         .class("long"),
         Of::text(
             "figures",
-            "Figures",
+            "Metrics",
             |subject| Key::Text(&subject.name),
             |subject| {
                 let figures = subject.figures.iter().take(4);
@@ -213,5 +218,5 @@ pub(super) fn of_framework<'a>(view: &View<'a>, framework_id: &'a str) -> Option
         order: "state",
     };
     let table = list.table(own, view.query);
-    Some(Section::new("runs", "What it runs", Body::Table(table)).note(number))
+    Some(Section::new("runs", "Workloads", Body::Table(table)).note(number))
 }

@@ -1,33 +1,33 @@
-//! Links to pages of other programs, such as dashboards and stores of logs, that an operator adds.
+//! Operator-configured links to external tools, such as dashboards and log stores.
 
 use std::str::FromStr;
 
+use crate::components::Link;
 use crate::links::is_web;
 use crate::model::{Millis, Model};
-use crate::parts::Link;
-use crate::place::Place;
+use crate::route::PageRoute;
 use crate::text::encoded;
 
-/// What a link may name.
+/// The supported placeholders.
 const NAMES: [&str; 8] = ["agent", "host", "framework", "task", "service", "job", "from", "to"];
-/// Dashboards begin so long ago where a page has no beginning of its own.
+/// The default time range, for pages whose object has no start time.
 const HOUR: Millis = 60 * 60 * 1000;
 
-/// A link with names in braces, which the page fills in.
+/// A link template with placeholders in braces.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PageLink {
     text: String,
     address: String,
 }
 
-/// Several links.
+/// A list of link templates.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct PageLinks(pub Vec<PageLink>);
 
 impl FromStr for PageLinks {
     type Err = String;
 
-    /// Reads links like `Grafana=https://g.example/d/x?var-task={task}&from={from}`, with spaces between them.
+    /// Parses space-separated links like `Grafana=https://g.example/d/x?var-task={task}&from={from}`.
     fn from_str(text: &str) -> Result<Self, String> {
         text.split_whitespace()
             .map(PageLink::read)
@@ -38,12 +38,12 @@ impl FromStr for PageLinks {
 
 impl PageLink {
     fn read(text: &str) -> Result<Self, String> {
-        let wanted = "accepted: NAME=URL, with an http or https address";
+        let wanted = "accepted: NAME=URL, with an http or https URL";
         let (name, address) = text
             .split_once('=')
-            .ok_or_else(|| format!("`{text}` is no link; {wanted}"))?;
+            .ok_or_else(|| format!("`{text}` is not a valid link; {wanted}"))?;
         if name.is_empty() || !is_web(address) {
-            return Err(format!("`{text}` is no link; {wanted}"));
+            return Err(format!("`{text}` is not a valid link; {wanted}"));
         }
         let link = Self {
             text: name.to_owned(),
@@ -52,7 +52,7 @@ impl PageLink {
         let foreign = link.names().find(|name| !NAMES.contains(name));
         if let Some(name) = foreign {
             return Err(format!(
-                "`{{{name}}}` is not known on any page; accepted: {}",
+                "unknown placeholder `{{{name}}}`; accepted: {}",
                 NAMES.map(|name| format!("{{{name}}}")).join(", ")
             ));
         }
@@ -66,7 +66,7 @@ impl PageLink {
             .filter_map(|rest| rest.split_once('}').map(|(name, _)| name))
     }
 
-    /// The link with these values; none where one that it names is not known.
+    /// Fills in the placeholders. Returns `None` if one has no value.
     fn fill(&self, values: &[(&str, String)]) -> Option<Link> {
         let mut address = self.address.clone();
         for name in self.names() {
@@ -77,16 +77,16 @@ impl PageLink {
     }
 }
 
-/// The links that belong on a page: those that name what it is about.
-pub(crate) fn on(links: &[PageLink], model: &Model, now: Millis, place: &Place) -> Vec<Link> {
+/// Returns the links whose placeholders a page can fill in.
+pub(crate) fn on(links: &[PageLink], model: &Model, now: Millis, place: &PageRoute) -> Vec<Link> {
     let mut from = now - HOUR;
     let mut values: Vec<(&str, String)> = match place {
-        Place::Agent(id) => {
+        PageRoute::Agent(id) => {
             let agent = model.agents.iter().find(|agent| agent.id == *id);
             let host = agent.map(|agent| ("host", agent.host.clone()));
             host.into_iter().chain([("agent", id.clone())]).collect()
         }
-        Place::Task { framework, id } => {
+        PageRoute::Task { framework, id } => {
             let mut tasks = model.tasks.iter();
             let task = tasks.find(|task| task.id == *id && task.framework_id == *framework);
             from = task.and_then(|task| task.began()).unwrap_or(from);
@@ -95,11 +95,11 @@ pub(crate) fn on(links: &[PageLink], model: &Model, now: Millis, place: &Place) 
             let own = [("framework", framework.clone()), ("task", id.clone())];
             own.into_iter().chain(agent.into_iter().flatten()).collect()
         }
-        Place::Service { framework, name } => vec![("framework", framework.clone()), ("service", name.clone())],
-        Place::Job { framework, name } => vec![("framework", framework.clone()), ("job", name.clone())],
+        PageRoute::Service { framework, name } => vec![("framework", framework.clone()), ("service", name.clone())],
+        PageRoute::Job { framework, name } => vec![("framework", framework.clone()), ("job", name.clone())],
         _ => return Vec::new(),
     };
-    // A link that names nothing but the time would be on every page.
+    // Skip links with only time placeholders, which would match every page.
     let is_about = |link: &&PageLink| link.names().any(|name| name != "from" && name != "to");
     values.extend([("from", from.to_string()), ("to", now.to_string())]);
     links
@@ -119,22 +119,22 @@ mod tests {
         let text = "Grafana=https://g.example/d/x?var-task={task}&from={from} Node=http://n.example/{host}";
         let links: PageLinks = text.parse().unwrap();
         let model = healthy(3, 10);
-        let shown = |place: &Place| {
+        let shown = |place: &PageRoute| {
             let links = on(&links.0, &model, NOW, place).into_iter();
             links.map(|link| link.text).collect::<Vec<_>>()
         };
-        assert_eq!(shown(&Place::Agent(model.agents[0].id.clone())), ["Node"]);
+        assert_eq!(shown(&PageRoute::Agent(model.agents[0].id.clone())), ["Node"]);
         let task = &model.tasks[0];
-        let place = Place::Task {
+        let place = PageRoute::Task {
             framework: task.framework_id.clone(),
             id: task.id.clone(),
         };
         assert_eq!(shown(&place), ["Grafana", "Node"]);
-        assert_eq!(shown(&Place::Agents), [""; 0]);
+        assert_eq!(shown(&PageRoute::Agents), [""; 0]);
         for (wrong, says) in [
-            ("Grafana", "is no link"),
-            ("G=javascript:alert(1)", "is no link"),
-            ("G=https://g.example/{pod}", "`{pod}` is not known"),
+            ("Grafana", "is not a valid link"),
+            ("G=javascript:alert(1)", "is not a valid link"),
+            ("G=https://g.example/{pod}", "unknown placeholder `{pod}`"),
         ] {
             assert!(wrong.parse::<PageLinks>().unwrap_err().contains(says), "{wrong}");
         }

@@ -1,7 +1,8 @@
-//! The picture of a dataflow: steps in columns, each behind those that it reads from.
+//! Layout of a streaming job's dataflow graph, from left to right.
 //!
-//! The layers are those of Sugiyama, Tagawa and Toda (1981): the longest path gives the column of a step; an edge that passes a column has a
-//! place of its own there; the order within a column follows the mean of the neighbours. The same steps always give the same picture.
+//! It uses the layered method of Sugiyama, Tagawa and Toda (1981): the longest path determines a step's column, an edge
+//! gets a dummy node in each column that it crosses, and nodes are ordered by the barycenter of their neighbours. The
+//! layout is deterministic.
 
 use std::collections::HashMap;
 
@@ -9,55 +10,55 @@ use std::collections::HashMap;
 const WIDTH: usize = 168;
 const HEIGHT: usize = 66;
 const GAP: (usize, usize) = (44, 14);
-/// So many letters of a name have room.
-const LETTERS: usize = 20;
-/// A step that waits for so much of the time, in percent, has rows that nobody takes.
+/// The maximum length of a label.
+const LABEL_CHARS_MAX: usize = 20;
+/// A step that is blocked for this percentage of the time is shown as backpressured.
 const HELD: u64 = 50;
-/// How often each column is ordered by its neighbours.
+/// The number of ordering passes.
 const SWEEPS: usize = 4;
 
-/// A step of a dataflow before it has a place.
+/// A step of a dataflow, before layout.
 #[derive(Debug, Clone, Default)]
 pub struct Step {
     /// Its name.
     pub name: String,
-    /// The steps whose rows it reads, by their places in the list.
+    /// The indices of its input steps.
     pub inputs: Vec<usize>,
-    /// How many rows a second it gives on.
+    /// Its output rows per second.
     pub rows_out: u64,
-    /// Lines about it, above and below its bar.
+    /// The text above and below its bar.
     pub lines: [String; 2],
     /// How busy it is, in percent.
     pub busy: u64,
-    /// How much of the time it waits for later steps to take its rows, in percent.
+    /// How much of the time it is backpressured, in percent.
     pub held: u64,
-    /// Whether it holds up the others.
+    /// True if it is the bottleneck.
     pub is_slowest: bool,
 }
 
-/// A step in its place.
+/// A step with its position.
 #[derive(Debug, Clone)]
-pub struct Placed {
+pub struct PositionedStep {
     /// The step.
     pub step: Step,
-    /// As much of its name as there is room for.
+    /// Its name, truncated to fit.
     pub label: String,
-    /// Where its left upper corner is.
+    /// Its top left corner.
     pub at: (usize, usize),
-    /// How wide the part of its bar is that tells how busy it is.
+    /// The width of the busy part of its bar.
     pub busy: usize,
-    /// Where the part begins that tells how long later steps hold it back, and how wide that is.
+    /// The offset and width of the backpressured part of its bar.
     pub held: Option<(usize, usize)>,
 }
 
-/// A line between two steps, or a part of one.
+/// An edge, or a segment of one.
 #[derive(Debug, Clone)]
 pub struct Edge {
-    /// The line, as SVG has it.
+    /// The SVG path.
     pub path: String,
-    /// The more rows, the wider; in tenths of a pixel.
+    /// The stroke width in tenths of a pixel, which grows with the row rate.
     pub width: u64,
-    /// Whether the rows wait for the step that reads them.
+    /// True if the edge is backpressured.
     pub is_held: bool,
 }
 
@@ -68,32 +69,32 @@ impl Edge {
     }
 }
 
-/// A picture.
+/// A dataflow graph with its layout.
 #[derive(Debug, Clone, Default)]
 pub struct Flow {
-    /// How large it is.
+    /// The size in pixels.
     pub size: (usize, usize),
     /// The steps.
-    pub steps: Vec<Placed>,
-    /// The lines between them.
+    pub steps: Vec<PositionedStep>,
+    /// The edges.
     pub lines: Vec<Edge>,
 }
 
-/// What is in a column: a step, or an edge that passes.
+/// A node in a column: a step, or the dummy node of a crossing edge.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 enum Node {
     Step(usize),
-    /// The edge from one step to another, in this column.
-    Pass(usize, usize, usize),
+    /// The source step, the target step and the column.
+    Dummy(usize, usize, usize),
 }
 
 impl Flow {
-    /// Gives steps their places. Inputs that are not in the list are left out.
+    /// Lays out the steps. Inputs with an invalid index are ignored.
     pub fn of(steps: Vec<Step>) -> Self {
         let column = columns(&steps);
         let count = column.iter().max().map_or(0, |last| last + 1);
         let mut layers: Vec<Vec<Node>> = vec![Vec::new(); count];
-        // Pairs of neighbours: each in the column before that of the other.
+        // The edges between adjacent columns.
         let mut links: Vec<(Node, Node)> = Vec::new();
         for (to, step) in steps.iter().enumerate() {
             layers[column[to]].push(Node::Step(to));
@@ -104,7 +105,7 @@ impl Flow {
             {
                 let mut before = Node::Step(from);
                 for (at, layer) in layers.iter_mut().enumerate().take(column[to]).skip(column[from] + 1) {
-                    let pass = Node::Pass(from, to, at);
+                    let pass = Node::Dummy(from, to, at);
                     layer.push(pass);
                     links.push((before, pass));
                     before = pass;
@@ -116,7 +117,7 @@ impl Flow {
         let rows = layers.iter().map(Vec::len).max().unwrap_or_default();
         let mut places: HashMap<Node, (usize, usize)> = HashMap::new();
         for (at, layer) in layers.iter().enumerate() {
-            // Short columns stand in the middle.
+            // Center short columns vertically.
             let top = (rows - layer.len()) * (HEIGHT + GAP.1) / 2;
             for (row, node) in layer.iter().enumerate() {
                 places.insert(*node, (at * (WIDTH + GAP.0), top + row * (HEIGHT + GAP.1)));
@@ -124,7 +125,7 @@ impl Flow {
         }
         let most = steps.iter().map(|step| step.rows_out).max().unwrap_or_default().max(1);
         let lines = links.iter().map(|(from, to)| {
-            let (Node::Step(source) | Node::Pass(source, ..)) = *from;
+            let (Node::Step(source) | Node::Dummy(source, ..)) = *from;
             let step = &steps[source];
             Edge {
                 path: line(places[from], places[to], to),
@@ -134,9 +135,9 @@ impl Flow {
         });
         let lines = lines.collect();
         let wide = |percent: u64| (WIDTH - 16) * percent as usize / 100;
-        let placed = steps.into_iter().enumerate().map(|(index, step)| Placed {
+        let placed = steps.into_iter().enumerate().map(|(index, step)| PositionedStep {
             at: places[&Node::Step(index)],
-            label: match step.name.char_indices().nth(LETTERS) {
+            label: match step.name.char_indices().nth(LABEL_CHARS_MAX) {
                 Some((end, _)) => format!("{}…", &step.name[..end]),
                 None => step.name.clone(),
             },
@@ -157,8 +158,8 @@ impl Flow {
     }
 }
 
-/// The column of each step: the longest path to it. Steps stand behind what they read, so a cycle has no end; there is none in a dataflow,
-/// and one that is told all the same is cut.
+/// Assigns each step the length of its longest input path. The iteration is bounded, in case a scheduler reports a
+/// cycle.
 fn columns(steps: &[Step]) -> Vec<usize> {
     let mut column = vec![0; steps.len()];
     for _ in 0..steps.len() {
@@ -176,7 +177,7 @@ fn columns(steps: &[Step]) -> Vec<usize> {
     column
 }
 
-/// Puts what belongs together side by side.
+/// Orders each column by barycenter, to reduce edge crossings.
 fn order(layers: &mut [Vec<Node>], links: &[(Node, Node)]) {
     for sweep in 0..SWEEPS {
         let forth = sweep % 2 == 0;
@@ -195,7 +196,7 @@ fn order(layers: &mut [Vec<Node>], links: &[(Node, Node)]) {
                     (sum.0, sum.1) = (sum.0 + row, sum.1 + 1);
                 }
             }
-            // In thousandths; who has no neighbour stays about where he is.
+            // In thousandths. A node without neighbours keeps its row.
             let mean = |(row, node): (usize, Node)| {
                 let mean = sums.get(&node).map_or(row * 1000, |(sum, count)| sum * 1000 / count);
                 (mean, row, node)
@@ -207,13 +208,13 @@ fn order(layers: &mut [Vec<Node>], links: &[(Node, Node)]) {
     }
 }
 
-/// A line between two columns, which bends in the space between them and goes on to the end of a column that it passes.
+/// Returns the SVG path between two columns, extended across the column of a dummy node.
 fn line(from: (usize, usize), to: (usize, usize), node: &Node) -> String {
     let (x, y) = (from.0 + WIDTH, from.1 + HEIGHT / 2);
     let (end, down) = (to.0, to.1 + HEIGHT / 2);
     let middle = (x + end) / 2;
     let passes = match node {
-        Node::Pass(..) => format!("H{}", end + WIDTH),
+        Node::Dummy(..) => format!("H{}", end + WIDTH),
         Node::Step(_) => String::new(),
     };
     format!("M{x} {y}C{middle} {y} {middle} {down} {end} {down}{passes}")
@@ -238,12 +239,12 @@ mod tests {
 
     #[test]
     fn a_step_stands_behind_all_that_it_reads() {
-        // A diamond, of which one side is longer.
+        // A diamond with one longer side.
         let diamond = steps(&[&[], &[0], &[0], &[2], &[1, 3]]);
         let flow = Flow::of(diamond.clone());
         let columns: Vec<usize> = places(&flow).iter().map(|at| at.0 / (WIDTH + GAP.0)).collect();
         assert_eq!(columns, [0, 1, 1, 2, 3]);
-        // The edge from 1 to 4 passes the column of 3 beside it.
+        // The edge from 1 to 4 crosses the column of 3.
         assert_eq!(flow.lines.len(), 6);
         assert_eq!(flow.size.1, 2 * HEIGHT + GAP.1);
         assert_eq!(places(&Flow::of(diamond)), places(&flow), "always the same");
@@ -252,7 +253,7 @@ mod tests {
 
     #[test]
     fn no_two_steps_share_a_place_and_no_line_begins_before_its_step() {
-        // Each step reads some of those before it, chosen by a fixed rule.
+        // Each step reads earlier ones, chosen by a fixed rule.
         for count in [1, 2, 10, 200] {
             let inputs: Vec<Vec<usize>> = (0..count)
                 .map(|to: usize| (0..to).filter(|from| (from * 7 + to * 3).is_multiple_of(11)).collect())
