@@ -173,7 +173,7 @@ mod tests {
         };
         let registry = wire::Registry {
             agents: vec![agent("a1"), agent("a2")],
-            gone_agents: vec![wire::SendError {
+            gone_agents: vec![wire::Gone {
                 agent_id: "a3".into(),
                 at_ms: 3,
             }],

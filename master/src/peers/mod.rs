@@ -29,7 +29,6 @@ use tokio::task::JoinHandle;
 use addresses::AddressBook;
 use send_queue::{Queue, QueueLimits};
 
-pub(crate) use backoff::Backoff;
 pub use dial::Dial;
 pub(crate) use dial::reason_of;
 pub use incoming::Incoming;

@@ -7,9 +7,9 @@
 use std::sync::Arc;
 
 use proffer_master_core::ConnectionId;
-use proffer_proto::agent_link::agent_message::Body;
-use proffer_proto::agent_link::{AgentMessage, MasterMessage};
 use proffer_proto::api::agent_link_server::AgentLink;
+use proffer_proto::link::agent_message::Body;
+use proffer_proto::link::{AgentMessage, MasterMessage};
 use tokio::sync::{Semaphore, oneshot};
 use tonic::{Request, Response, Status, Streaming};
 

@@ -8,8 +8,8 @@ use std::io;
 use std::sync::Arc;
 
 use proffer_master_core::view::{Entry, View};
-use proffer_proto::compiled::Compiled;
 use proffer_proto::v1::master::response::get_agents::Agent;
+use prost::Message;
 use serde::{Serialize, Serializer};
 
 use super::plan::{EntryEncoder, ResponsePlan};
@@ -87,7 +87,7 @@ impl Serialize for LazyList<'_> {
 }
 
 /// Returns an encoder that decodes each entry's message and passes it to `show`.
-pub fn entry_encoder<M: Compiled>(show: impl Fn(&M, &mut Vec<u8>) + Send + Sync + 'static) -> EntryEncoder {
+pub fn entry_encoder<M: Message + Default>(show: impl Fn(&M, &mut Vec<u8>) + Send + Sync + 'static) -> EntryEncoder {
     each(move |view, entry, out| show(&decode_entry(view, entry), out))
 }
 
@@ -108,8 +108,8 @@ fn each(write: impl Fn(&View, Entry, &mut Vec<u8>) + Send + Sync + 'static) -> E
 }
 
 /// Returns the message of an entry.
-pub fn decode_entry<M: Compiled>(view: &View, entry: Entry) -> M {
+pub fn decode_entry<M: Message + Default>(view: &View, entry: Entry) -> M {
     let mut encoded = Vec::with_capacity(512);
     view.write(entry, &mut encoded);
-    M::decode_from(&encoded).unwrap_or_default()
+    M::decode(encoded.as_slice()).unwrap_or_default()
 }

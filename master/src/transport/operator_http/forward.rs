@@ -16,7 +16,7 @@ use proffer_proto::metadata::CLUSTER;
 
 use super::Context;
 use crate::peers::Dial;
-use crate::transport::caller::Caller as Peer;
+use crate::transport::client_certificate::Caller as Peer;
 use crate::transport::error_responses;
 
 /// The header that names the forwarding master.

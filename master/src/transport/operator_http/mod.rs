@@ -34,7 +34,7 @@ use axum::middleware::from_fn_with_state;
 use proffer_master_core::Caller;
 use routes::Route;
 
-use super::{MasterDescription, pages};
+use super::{MasterDescription, error_responses};
 use crate::driver::Handle;
 use crate::peers::LocalMember;
 use crate::view::Readers;
@@ -77,7 +77,9 @@ pub(super) fn router(context: Context, forwarding: forward::Forwarding) -> Route
     let forwarded = routes::forwarded().into_iter().fold(Router::new(), join);
     let forwarded = forwarded.route_layer(from_fn_with_state(forwarding, forward::to_leader));
     let own = routes::local().into_iter().fold(Router::new(), join);
-    let routes = forwarded.merge(own).method_not_allowed_fallback(pages::wrong_method);
+    let routes = forwarded
+        .merge(own)
+        .method_not_allowed_fallback(error_responses::wrong_method);
     let routes = routes.with_state(context);
     Router::new().merge(routes.clone()).nest("/master", routes)
 }

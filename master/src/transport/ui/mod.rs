@@ -29,10 +29,10 @@ use proffer_pages::site::Theme;
 use proffer_pages::viewer::Viewer;
 use proffer_proto::access::Grants;
 
-use super::agents::AgentTokens;
+use super::agent_tokens::AgentTokens;
 use super::operator_http::Context;
 use super::operator_http::forward::{FORWARDED_BY, Forwarding};
-use super::{authentication, pages};
+use super::{authentication, error_responses};
 
 /// The state that all UI handlers share.
 #[derive(Debug, Clone)]
@@ -75,7 +75,9 @@ pub(super) fn router(context: Context, forwarding: Forwarding, agents: AgentToke
         .route("/ui", get(|| async { Redirect::permanent("/ui/") }))
         .route("/ui/static/{hash}/{name}", get(headers::asset))
         .route("/ui/theme/{name}", get(theme));
-    let all = of_cluster.merge(own).method_not_allowed_fallback(pages::wrong_method);
+    let all = of_cluster
+        .merge(own)
+        .method_not_allowed_fallback(error_responses::wrong_method);
     all.layer(from_fn(headers::secure))
         .route("/", get(root))
         .with_state(site)
@@ -86,7 +88,7 @@ async fn root(uri: Uri, headers: HeaderMap) -> Response {
     let accept = headers.get(header::ACCEPT).and_then(|accept| accept.to_str().ok());
     match accept.is_some_and(|accept| accept.contains("text/html")) {
         true => Redirect::to("/ui/").into_response(),
-        false => pages::unknown(uri, headers).await,
+        false => error_responses::unknown(uri, headers).await,
     }
 }
 

@@ -14,7 +14,7 @@ use proffer_pages::condition_tracker::ConditionTracker;
 use proffer_pages::model::{Millis, SERVICE, Workload};
 use proffer_pages::model_builder::Responses;
 use proffer_pages::query::Query;
-use proffer_pages::reader_permit::PageRoute;
+use proffer_pages::route::PageRoute;
 use proffer_pages::task_source::{Active, TaskSource};
 use proffer_proto::expansion;
 use proffer_proto::masters::MastersList;

@@ -112,9 +112,9 @@ pub(super) async fn write(
     extras: Extras,
 ) -> Response {
     let own = site.clone();
-    let written = view::place()
+    let written = view::reader_permit()
         .await
-        .work(move || page_request.answer(&own, &model, &extras));
+        .run(move || page_request.answer(&own, &model, &extras));
     written
         .await
         .unwrap_or_else(|Refusal { status, text }| (status, text).into_response())

@@ -20,7 +20,7 @@ use proffer_proto::access::Right;
 use proffer_proto::v1::Metric;
 use tokio::sync::{Mutex, oneshot};
 
-use super::{Context, ask, query, rendering};
+use super::{Context, core_requests, query, responses};
 use crate::driver::{MasterMetrics, Request};
 use crate::view::reader_permit;
 
@@ -39,7 +39,7 @@ impl Context {
             return Ok(master_metrics.clone());
         }
         let (reply, answered) = oneshot::channel();
-        let master_metrics = ask::send(&self.handle, Request::Metrics { reply }, answered).await?;
+        let master_metrics = core_requests::send(&self.handle, Request::Metrics { reply }, answered).await?;
         let master_metrics = Arc::new(reader_permit().await.run(|| master_metrics.count()).await?);
         *latest = Some((Instant::now(), master_metrics.clone()));
         Ok(master_metrics)
@@ -69,7 +69,7 @@ pub(super) async fn page(context: Context) -> Response {
     let master_metrics = context.master_metrics().await;
     query::or_error_response(master_metrics.map(|master_metrics| {
         let page: String = prometheus::page(&context, &master_metrics, &context.metrics_visibility()).into();
-        rendering::answer(metrics::CONTENT_TYPE, page)
+        responses::answer(metrics::CONTENT_TYPE, page)
     }))
 }
 
