@@ -372,7 +372,7 @@ fn masters_that_left_are_forgotten_as_the_core_forgets_them() {
 
 #[test]
 fn a_panic_of_sled_is_an_error() {
-    let result = guarded::<()>(|| panic!("as the test wants"));
+    let result = catch_panic::<()>(|| panic!("as the test wants"));
     assert!(matches!(result, Err(Error::Panicked)), "{result:?}");
 }
 

@@ -60,7 +60,7 @@ pub(super) async fn at_addresses(shared: Arc<Shared>, addresses: Vec<String>) {
             for address in &addresses {
                 match ask(&shared, address).await {
                     Ok(peer) if peer.member != shared.me.member => {
-                        drop(shared.book.record_address(peer.member, address))
+                        shared.book.record_address(peer.member, address);
                     }
                     Ok(_) => {}
                     Err(reason) => tracing::debug!(address, reason, "no member of the group found at this address"),

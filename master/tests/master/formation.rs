@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use proffer_master::config::Bootstrap;
-use proffer_master::work_directory::{Standing, Way, WorkDirectory};
+use proffer_master::work_directory::{BootstrapMethod, Membership, WorkDirectory};
 use proffer_master::{Config, Server};
 use proffer_proto::api::agent_link_client::AgentLinkClient;
 use proffer_proto::api::masters_client::MastersClient;
@@ -344,7 +344,7 @@ async fn a_founder_that_stopped_before_it_told_anyone_goes_on() -> anyhow::Resul
     for place in &group.0 {
         let mut directory = WorkDirectory::open(&place.work_dir())?;
         members.push(Member {
-            id: directory.member(Way::Peers)?,
+            id: directory.member(BootstrapMethod::Peers)?,
             address: place.address.to_string(),
             level: 2,
             version: "test".to_owned(),
@@ -428,8 +428,8 @@ async fn a_master_that_waits_says_so_and_stops_at_once() -> anyhow::Result<()> {
     group.0[0].start(pair).await?;
     group.0[1].waits_for("was started with --peers").await?;
     group.0[0].waits_for("was started with --peers").await?;
-    let id = |place: &Place| match WorkDirectory::open(&place.work_dir()).map(|open| open.standing().cloned()) {
-        Ok(Some(Standing::Apart(apart))) => Ok(apart.member),
+    let id = |place: &Place| match WorkDirectory::open(&place.work_dir()).map(|open| open.membership().cloned()) {
+        Ok(Some(Membership::Unformed(apart))) => Ok(apart.member),
         other => Err(anyhow::anyhow!("{other:?}")),
     };
     group.0[0].stop().await?;
