@@ -22,7 +22,7 @@ use proffer_proto::roles;
 use proffer_proto::v1::{ContainerId, TaskStatus};
 use proffer_sdk::offers::Constraint;
 use proffer_sdk::operator::AgentTokens;
-use proffer_sdk::{Driver, Framework, Masters, Options, RunError, Sender, Task, wishes};
+use proffer_sdk::{Driver, Framework, Masters, Options, RunError, Sender, Task, offer_constraints};
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 
