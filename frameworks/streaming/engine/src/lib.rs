@@ -9,7 +9,7 @@
 //! | [`plan`] | logical plans |
 //! | [`expr`] | expressions over batches |
 //! | [`connect`], [`format`] | sources and sinks, and their record formats |
-//! | [`operator`] | the operator trait: deterministic, driven by batches and watermarks, with snapshot state |
+//! | [`operators`] | the operator trait and all operators: deterministic, driven by batches and watermarks, with snapshot state |
 //! | [`state`] | snapshot storage, commit and restore |
 //! | [`job_id`] | ids that are unique across schedulers and clusters |
 
@@ -29,7 +29,6 @@ pub mod format;
 #[cfg(test)]
 #[path = "../../../../tests/imports.rs"]
 mod imports;
-mod intake;
 pub mod job_id;
 pub mod key;
 #[cfg(test)]
@@ -37,12 +36,18 @@ mod layering_tests;
 pub mod local;
 mod lower;
 mod modes;
-pub mod operator;
 pub mod operators;
 mod options;
 pub mod peek;
 pub mod plan;
 mod planner;
+mod read_result;
 pub mod sql;
 pub mod state;
 pub mod typed;
+
+/// The former home of the operator trait.
+#[deprecated(note = "moved to `operators`")]
+pub mod operator {
+    pub use crate::operators::{Combiner, Operator, OperatorError as Fault, Output};
+}

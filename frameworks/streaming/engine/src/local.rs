@@ -19,7 +19,7 @@ use crate::dataflow::{
 use crate::key;
 use crate::modes::PRIVATE;
 use crate::sql::{self, PlannerVersion};
-use crate::state::manifest::{Gathering, Manifest, Report};
+use crate::state::manifest::{Manifest, Report, SnapshotCollector};
 use crate::state::store::{Store, StoreError};
 
 /// The error of a local run.
@@ -215,7 +215,7 @@ impl Local {
         let restored = begun.as_ref().map_or(0, |manifest| manifest.epoch);
         let (sender, receiver) = mpsc::channel();
         let running = self.start(watched, &settings, restores, handle, &sender);
-        let gathering = Gathering::new(&*self.job, settings.attempt, self.workers, restored);
+        let gathering = SnapshotCollector::new(&*self.job, settings.attempt, self.workers, restored);
         let outcome = self.coordinate(handle, gathering, &receiver, &sender, &settings);
         handle.stop();
         running
@@ -328,7 +328,7 @@ impl Local {
     fn coordinate(
         &self,
         handle: &Handle,
-        mut gathering: Gathering,
+        mut gathering: SnapshotCollector,
         receiver: &mpsc::Receiver<Message>,
         sender: &mpsc::Sender<Message>,
         settings: &Settings,

@@ -14,12 +14,12 @@ use crate::connect::{self, OptionError};
 use crate::dataflow::{Body, Edge, EventTimes, Graph, Route, Vertex, rejected_schema};
 use crate::expr::Expr;
 use crate::format::Columns;
-use crate::operator::Operator;
+use crate::operators::Operator;
 use crate::operators::aggregate::{LATE, WindowAggregate};
 use crate::operators::join::Shape;
-use crate::operators::join::stream::{Near, StreamJoin};
-use crate::operators::join::table::TableJoin;
-use crate::operators::join::versions::VersionJoin;
+use crate::operators::join::lookup::LookupJoin;
+use crate::operators::join::stream::{StreamJoin, TimeBounds};
+use crate::operators::join::temporal::TemporalJoin;
 use crate::operators::join::window::{WindowJoin, route};
 use crate::operators::over::Over;
 use crate::operators::session::SessionAggregate;
@@ -275,7 +275,7 @@ impl Lowering<'_> {
                 condition,
             } => {
                 let shape = shape(left_keys, right_keys, *outer, condition);
-                let near = Near {
+                let near = TimeBounds {
                     times: [*left_time, *right_time],
                     lower_ms: *lower_ms,
                     upper_ms: *upper_ms,
@@ -314,7 +314,7 @@ impl Lowering<'_> {
                 condition,
             } => {
                 let shape = shape(left_keys, right_keys, *outer, condition);
-                (Box::new(TableJoin::new(&shape)), shape.keys)
+                (Box::new(LookupJoin::new(&shape)), shape.keys)
             }
             Kind::VersionJoin {
                 left_keys,
@@ -325,7 +325,7 @@ impl Lowering<'_> {
                 condition,
             } => {
                 let shape = shape(left_keys, right_keys, *outer, condition);
-                let join = VersionJoin::new(&shape, [*left_time, *right_time]);
+                let join = TemporalJoin::new(&shape, [*left_time, *right_time]);
                 (Box::new(join), shape.keys)
             }
             _ => unreachable!("the caller matched a join"),

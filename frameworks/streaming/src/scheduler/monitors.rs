@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use proffer_sdk::Sender;
 use proffer_sdk::state::{Change, Entry, State};
-use proffer_stream_engine::state::place::Place;
+use proffer_stream_engine::state::location::StoreLocation;
 use tokio::net::TcpStream;
 use tokio::task::{JoinHandle, JoinSet};
 
@@ -142,10 +142,12 @@ pub(super) fn hosts(name: String, attempt: u64, addresses: Vec<String>, sender: 
 pub(super) fn snapshot(name: String, attempt: u64, store: &str, id: &str, sender: Sender<Message>) -> Monitor {
     // The path is built here, because one from a worker could point anywhere.
     let of_attempt = format!("{id}/attempt-{attempt}");
-    let place: Result<Place, _> = store.parse();
+    let place: Result<StoreLocation, _> = store.parse();
     Monitor(tokio::spawn(async move {
         // A bucket is visible from every host.
-        let Ok(Place::Directory(directory)) = place else { return };
+        let Ok(StoreLocation::Directory(directory)) = place else {
+            return;
+        };
         let path = directory.join(of_attempt);
         let begun = Instant::now();
         while let Ok(false) = tokio::fs::try_exists(&path).await {

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use proffer_sdk::proto::Rejection;
 use proffer_sdk::yaml::{self, YamlError};
-use proffer_stream_engine::state::place::Place;
+use proffer_stream_engine::state::location::StoreLocation;
 use serde::{Deserialize, Serialize};
 
 /// How many workers a job may have.
@@ -356,8 +356,8 @@ impl Artifact {
 
 /// Whether something may be the place of snapshots.
 pub(super) fn validate_store(store: &str) -> Result<(), Rejection> {
-    let known = store.parse::<Place>().is_ok();
-    check(known, "store", format_args!("{store:?}"), Place::ACCEPTED)
+    let known = store.parse::<StoreLocation>().is_ok();
+    check(known, "store", format_args!("{store:?}"), StoreLocation::ACCEPTED)
 }
 
 fn check(holds: bool, field: &str, found: impl std::fmt::Display, accepted: &str) -> Result<(), Rejection> {

@@ -11,7 +11,7 @@ use proffer_sdk::proto::v1::{
     environment, resource, value, volume,
 };
 use proffer_sdk::{CREDENTIAL_VARIABLE, Task};
-use proffer_stream_engine::state::place::Place;
+use proffer_stream_engine::state::location::StoreLocation;
 use serde::de::DeserializeOwned;
 
 use super::Config;
@@ -116,7 +116,7 @@ pub(super) fn task(
 fn volumes(spec: &JobSpec, store: &str) -> Vec<Volume> {
     let mut paths = spec.volumes.clone();
     if spec.image.is_some()
-        && let Ok(Place::Directory(store)) = store.parse()
+        && let Ok(StoreLocation::Directory(store)) = store.parse()
         && !paths.iter().any(|path| store.starts_with(path))
     {
         paths.push(store.display().to_string());

@@ -6,7 +6,7 @@
 //! ordered to end; and it hears of orders and commits in the order in which they are returned here.
 
 use proffer_stream_engine::dataflow::LAST;
-use proffer_stream_engine::state::manifest::{Gathering, Manifest, Report};
+use proffer_stream_engine::state::manifest::{Manifest, Report, SnapshotCollector};
 
 use super::control_messages::Down;
 use crate::assignment::{Assignment, Ended};
@@ -30,7 +30,7 @@ pub(super) enum Effect {
 /// Worker 0's view of all workers.
 #[derive(Debug)]
 pub(super) struct Crew {
-    gathering: Gathering,
+    gathering: SnapshotCollector,
     epochs_in_flight_max: u64,
     committed: u64,
     /// The newest epoch that all were ordered to end.
@@ -49,7 +49,7 @@ impl Crew {
         let workers = assignment.peers.len();
         let begun = assignment.begin.epoch;
         Crew {
-            gathering: Gathering::new(&*assignment.job, assignment.attempt, workers, begun),
+            gathering: SnapshotCollector::new(&*assignment.job, assignment.attempt, workers, begun),
             epochs_in_flight_max: assignment.tuning.epochs_in_flight_max,
             // A job that had finished begins anew, and has nothing to do but to show what its sinks had staged.
             committed: if begun == LAST { 0 } else { begun },

@@ -7,8 +7,8 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use proffer_stream_engine::plan::{Kind, Plan};
+use proffer_stream_engine::state::location::StoreLocation;
 use proffer_stream_engine::state::manifest::Manifest;
-use proffer_stream_engine::state::place::Place;
 
 use crate::assignment::Assignment;
 
@@ -88,7 +88,7 @@ fn check_is_outside(store: &Path, sandbox: &Path) -> Result<(), String> {
             "snapshots in {} would end with the task that writes them, whose sandbox this is (each task has a /tmp of its own); \
              accepted: {}",
             store.display(),
-            Place::ACCEPTED
+            StoreLocation::ACCEPTED
         )),
     }
 }
@@ -137,7 +137,7 @@ impl Witness {
                         peer(part.worker),
                         part.path,
                         peer(0),
-                        Place::ACCEPTED
+                        StoreLocation::ACCEPTED
                     ));
                 }
                 std::thread::sleep(LOOK_EVERY);
@@ -150,8 +150,8 @@ impl Witness {
 
 fn directory(store: &str) -> Option<PathBuf> {
     match store.parse() {
-        Ok(Place::Directory(path)) => Some(path),
-        Ok(Place::Bucket { .. }) | Err(_) => None,
+        Ok(StoreLocation::Directory(path)) => Some(path),
+        Ok(StoreLocation::Bucket { .. }) | Err(_) => None,
     }
 }
 

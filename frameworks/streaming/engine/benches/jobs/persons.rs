@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use arrow_array::{ArrayRef, Int64Array, RecordBatch, TimestampMillisecondArray};
 use proffer_stream_engine::batch::{DataType, EVENT_TIME, SchemaRef};
-use proffer_stream_engine::connect::{ConnectError, Discovered, Intake, Progress, Source, Split};
+use proffer_stream_engine::connect::{ConnectError, Discovered, Progress, ReadResult, Source, Split};
 use proffer_stream_engine::dataflow::{Body, Edge, EventTimes, Graph, Vertex, rejected_schema};
 use proffer_stream_engine::key::hash_number;
 use proffer_stream_engine::operators::aggregate::WindowAggregate;
@@ -50,7 +50,7 @@ struct Rows {
 }
 
 impl Split for Rows {
-    fn read(&mut self, rows_max: usize, intake: &mut Intake) -> Result<Progress, ConnectError> {
+    fn read(&mut self, rows_max: usize, intake: &mut ReadResult) -> Result<Progress, ConnectError> {
         let Table {
             persons,
             events,

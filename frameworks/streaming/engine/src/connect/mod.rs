@@ -28,8 +28,8 @@ pub use self::sink::{Sink, SinkContext};
 pub use self::source::{Discovered, Outlook, Progress, Source, SourceContext, Split, Waker};
 pub use crate::capabilities::{Accepts, accepts, asks_for_changes, has_end};
 pub use crate::changes::DELETES;
-pub use crate::intake::{Intake, Rejected};
 pub use crate::options::{OptionError, Options};
+pub use crate::read_result::{ReadResult, Rejected};
 
 /// An error of a source or sink, classified by how to handle it.
 #[derive(Debug, thiserror::Error)]
@@ -99,3 +99,7 @@ impl ConnectError {
         }
     }
 }
+
+/// The former name of [`ReadResult`].
+#[deprecated(note = "renamed to `ReadResult`")]
+pub type Intake = ReadResult;

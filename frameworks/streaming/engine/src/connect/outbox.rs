@@ -1,8 +1,9 @@
 //! A bounded queue from a sink to its background sender, which tracks delivery.
 
 use std::io;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
+use parking_lot::Mutex;
 use tokio::sync::mpsc;
 
 use super::ConnectError;
@@ -48,14 +49,14 @@ impl<T> Outbox<T> {
         let Ok(place) = self.queue.try_reserve() else {
             return Err(self.pending_error());
         };
-        self.state.lock().unwrap_or_else(PoisonError::into_inner).queued += 1;
+        self.state.lock().queued += 1;
         place.send(make());
         Ok(())
     }
 
     /// Fails unless everything was delivered.
     pub(super) fn check_delivered(&self) -> Result<(), ConnectError> {
-        let state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
+        let state = self.state.lock();
         let settled = state.delivered == state.queued;
         drop(state);
         if settled { Ok(()) } else { Err(self.pending_error()) }
@@ -63,7 +64,7 @@ impl<T> Outbox<T> {
 
     /// The reason why delivery is pending: the last error, or backpressure.
     fn pending_error(&self) -> ConnectError {
-        match &self.state.lock().unwrap_or_else(PoisonError::into_inner).error {
+        match &self.state.lock().error {
             Some((what, why)) => ConnectError::again(what.clone(), io::Error::other(why.clone())),
             None => ConnectError::Busy,
         }
@@ -78,14 +79,14 @@ impl<T> Outgoing<T> {
 
     /// Marks the current item as delivered.
     pub(super) fn delivered(&self) {
-        let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut state = self.state.lock();
         state.delivered += 1;
         state.error = None;
     }
 
     /// Records an error for the current item, which will be retried.
     pub(super) fn record_error(&self, what: String, why: &dyn std::fmt::Display) {
-        let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut state = self.state.lock();
         state.error = Some((what, why.to_string()));
     }
 }

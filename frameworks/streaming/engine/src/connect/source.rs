@@ -5,7 +5,7 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Instant;
 
-use super::{ConnectError, Intake};
+use super::{ConnectError, ReadResult};
 
 /// Wakes the worker of a source from any thread, when data may be available.
 #[derive(Clone)]
@@ -120,7 +120,7 @@ pub enum Outlook {
 /// The reader of one split.
 pub trait Split: fmt::Debug + Send {
     /// Reads up to about `rows_max` available rows, in batches no larger than that.
-    fn read(&mut self, rows_max: usize, intake: &mut Intake) -> Result<Progress, ConnectError>;
+    fn read(&mut self, rows_max: usize, intake: &mut ReadResult) -> Result<Progress, ConnectError>;
 
     /// The position after the last row read. A split that is opened there continues with the next row.
     fn position(&self) -> Vec<u8>;

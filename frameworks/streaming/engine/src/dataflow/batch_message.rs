@@ -13,10 +13,11 @@ use std::cell::OnceCell;
 use std::collections::HashMap;
 use std::fmt;
 use std::io::Write;
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::Arc;
 
 use arrow_buffer::Buffer;
 use arrow_ipc::writer::{DictionaryTracker, EncodedData, IpcDataGenerator, IpcWriteContext, IpcWriteOptions};
+use parking_lot::RwLock;
 use timely::Accountable;
 use timely::bytes::arc::Bytes;
 use timely::dataflow::channels::ContainerBytes;
@@ -29,14 +30,14 @@ static SCHEMAS: RwLock<Option<HashMap<u64, SchemaRef>>> = RwLock::new(None);
 
 /// Registers a schema for decoding.
 pub(super) fn register(schema: &SchemaRef) {
-    let mut schemas = SCHEMAS.write().unwrap_or_else(PoisonError::into_inner);
+    let mut schemas = SCHEMAS.write();
     schemas
         .get_or_insert_default()
         .insert(fingerprint(schema), Arc::clone(schema));
 }
 
 fn known(fingerprint: u64) -> Option<SchemaRef> {
-    let schemas = SCHEMAS.read().unwrap_or_else(PoisonError::into_inner);
+    let schemas = SCHEMAS.read();
     schemas.as_ref()?.get(&fingerprint).cloned()
 }
 

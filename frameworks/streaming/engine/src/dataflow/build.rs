@@ -3,9 +3,9 @@
 use std::cell::{OnceCell, RefCell};
 use std::collections::HashSet;
 use std::rc::Rc;
-use std::sync::Mutex;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use proffer_errors::with_causes;
 use timely::container::CapacityContainerBuilder;
 use timely::dataflow::channels::pact::{DistributorPact, Exchange, Pipeline};
@@ -31,7 +31,7 @@ use super::stage::{Emitter, Stage};
 use super::timestamp::Time;
 use crate::batch::RecordBatch;
 use crate::connect::{SinkContext, SourceContext, Waker};
-use crate::operator::Operator;
+use crate::operators::Operator;
 
 /// Wakes a source.
 pub(super) type Activate = Box<dyn Fn()>;
@@ -276,9 +276,7 @@ fn waker(scope: Scope<'_, Time>, builder: &OperatorBuilder<'_, Time>) -> Waker {
     // The activator is not `Sync`.
     let activator = Mutex::new(activator);
     Waker::new(move || {
-        if let Ok(activator) = activator.lock() {
-            let _ = activator.activate();
-        }
+        let _ = activator.lock().activate();
     })
 }
 
@@ -389,7 +387,7 @@ fn add_stage<'scope>(
             let mut sessions: Vec<_> = ends.iter_mut().map(|end| end.activate()).collect();
             let mut send = Emitter {
                 capabilities: &mut capabilities,
-                give: &mut |capability, port, batch| sessions[port].give(capability, &mut BatchMessage::new(batch)),
+                emit: &mut |capability, port, batch| sessions[port].give(capability, &mut BatchMessage::new(batch)),
             };
             stage.clock(&mut send);
             for (port, pull) in pulls.iter_mut().enumerate() {

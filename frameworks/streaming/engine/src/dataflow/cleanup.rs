@@ -1,8 +1,9 @@
 //! Cleanup after a cancelled or failed job: the sink recovery that a next attempt would run before reading.
 
 use std::collections::BTreeSet;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
+use parking_lot::Mutex;
 use proffer_errors::with_causes;
 
 use super::graph::{Body, Graph, OpenSink};
@@ -90,7 +91,7 @@ impl OpenedSinks {
             let names = Arc::clone(&self.0);
             *open = Box::new(move |context| {
                 let sink = inner(context)?;
-                let mut names = names.lock().unwrap_or_else(PoisonError::into_inner);
+                let mut names = names.lock();
                 names.extend(sink.needs_cleanup().then(|| context.sink.clone()));
                 Ok(sink)
             });
@@ -100,7 +101,7 @@ impl OpenedSinks {
 
     /// Returns the name of each registered sink, with a graph that contains only that sink.
     pub(crate) fn graphs(&self, graph: impl FnOnce() -> Graph) -> Vec<(String, Graph)> {
-        let names = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let names = self.0.lock();
         let vertices = if names.is_empty() { Vec::new() } else { graph().vertices };
         let sinks = vertices.into_iter().filter(|vertex| names.contains(&vertex.name));
         let alone = |vertex| Graph {

@@ -23,7 +23,7 @@ impl Loss {
     /// The reason for rows that belong to no window, because their event time is NULL.
     pub const TIMELESS: &str = "no event time";
     /// The reason for table rows in which NULL replaced a value that the source omitted.
-    pub const UNKNOWN_VALUE: &str = crate::operator::UNKNOWN_VALUE;
+    pub const UNKNOWN_VALUE: &str = crate::operators::UNKNOWN_VALUE;
 }
 
 /// Accumulates [`Loss`] counters.

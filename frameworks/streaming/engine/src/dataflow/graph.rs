@@ -7,7 +7,7 @@ use std::time::Duration;
 use super::watermark::Trigger;
 use crate::batch::{RecordBatch, SchemaRef};
 use crate::connect::{ConnectError, Sink, SinkContext, Source, SourceContext};
-use crate::operator::{Fault, Operator, Output};
+use crate::operators::{Operator, OperatorError, Output};
 
 /// The partitioning of an edge.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -181,9 +181,13 @@ impl Graph {
 }
 
 /// Passes a batch through a chain of stateless operators.
-pub(super) fn pass(operators: &mut [Box<dyn Operator>], batch: RecordBatch, output: &mut Output) -> Result<(), Fault> {
+pub(super) fn pass(
+    operators: &mut [Box<dyn Operator>],
+    batch: RecordBatch,
+    output: &mut Output,
+) -> Result<(), OperatorError> {
     let Some((first, rest)) = operators.split_first_mut() else {
-        output.give(batch);
+        output.emit(batch);
         return Ok(());
     };
     let mut between = Output::default();
@@ -192,7 +196,7 @@ pub(super) fn pass(operators: &mut [Box<dyn Operator>], batch: RecordBatch, outp
         if port == 0 {
             pass(rest, batch, output)?;
         } else {
-            output.give_at(port, batch);
+            output.emit_to(port, batch);
         }
     }
     Ok(())

@@ -13,7 +13,7 @@ use proffer_errors::with_causes;
 use super::context::{PendingCommits, WorkerContext};
 use crate::batch::{END, EventTime, RecordBatch};
 use crate::connect::ConnectError;
-use crate::operator::{Fault, Operator, Output};
+use crate::operators::{Operator, OperatorError, Output};
 use crate::state::codec::{Reader, put_bytes};
 use crate::state::{Part, Restore, Writer};
 
@@ -50,13 +50,13 @@ impl SinkOperator {
     }
 
     /// Classifies the result of a sink call. A retriable error is reported, and yields `None`.
-    fn done<T>(&mut self, done: Result<T, ConnectError>) -> Result<Option<T>, Fault> {
+    fn done<T>(&mut self, done: Result<T, ConnectError>) -> Result<Option<T>, OperatorError> {
         let (done, trouble) = match done {
             Ok(done) => (Some(done), None),
             Err(ConnectError::Busy) => return Ok(None),
             Err(error @ ConnectError::Again { .. }) => (None, Some(with_causes(&error))),
             Err(error @ (ConnectError::Lost { .. } | ConnectError::Hopeless { .. })) => {
-                return Err(Fault(with_causes(&error)));
+                return Err(OperatorError(with_causes(&error)));
             }
         };
         if self.is_failing != trouble.is_some() {
@@ -68,12 +68,12 @@ impl SinkOperator {
 }
 
 impl Operator for SinkOperator {
-    fn batch(&mut self, _: usize, batch: RecordBatch, _: &mut Output) -> Result<(), Fault> {
+    fn batch(&mut self, _: usize, batch: RecordBatch, _: &mut Output) -> Result<(), OperatorError> {
         self.waiting.push_back(batch);
         self.is_ready().map(drop)
     }
 
-    fn is_ready(&mut self) -> Result<bool, Fault> {
+    fn is_ready(&mut self) -> Result<bool, OperatorError> {
         while let Some(batch) = self.waiting.front() {
             let written = self.pending.borrow_mut().sink.write(batch);
             if self.done(written)?.is_none() {
@@ -84,7 +84,7 @@ impl Operator for SinkOperator {
         Ok(true)
     }
 
-    fn settle(&mut self, epoch: u64) -> Result<bool, Fault> {
+    fn settle(&mut self, epoch: u64) -> Result<bool, OperatorError> {
         if !self.is_ready()? {
             return Ok(false);
         }
@@ -95,7 +95,7 @@ impl Operator for SinkOperator {
         Ok(self.prepared.is_some())
     }
 
-    fn watermark(&mut self, watermark: EventTime, _: &mut Output) -> Result<(), Fault> {
+    fn watermark(&mut self, watermark: EventTime, _: &mut Output) -> Result<(), OperatorError> {
         if watermark == END {
             self.pending.borrow_mut().sink.end();
         }
@@ -107,7 +107,7 @@ impl Operator for SinkOperator {
     }
 
     /// Writes all uncommitted handles, including those of earlier epochs.
-    fn snapshot(&mut self, writer: &mut Writer) -> Result<(), Fault> {
+    fn snapshot(&mut self, writer: &mut Writer) -> Result<(), OperatorError> {
         let handle = self.prepared.take().flatten();
         let pending = &mut *self.pending.borrow_mut();
         let epoch = writer.epoch();

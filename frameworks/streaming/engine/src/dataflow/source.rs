@@ -20,9 +20,9 @@ use super::split::{RETRY_BACKOFF, ReadExtent, SplitCheckpoint, SplitReader};
 use super::timestamp::Time;
 use super::watermark::{STALL_PREFIX, Watermark};
 use crate::batch::{BEGINNING, END, EventTime, rejected_schema, row_text};
-use crate::connect::{ConnectError, Intake, Progress, Rejected, Source};
+use crate::connect::{ConnectError, Progress, ReadResult, Rejected, Source};
 use crate::key;
-use crate::operator::{Operator, Output};
+use crate::operators::{Operator, Output};
 use crate::state::codec::Reader;
 use crate::state::{LAST, Writer};
 
@@ -272,7 +272,7 @@ impl SourceVertex {
                 && split.is_readable(now)
                 && let Some(error) = split.open(&mut *self.source, self.draining).err()
             {
-                split.schedule_retry(&Intake::default());
+                split.schedule_retry(&ReadResult::default());
                 self.trouble(&error);
             }
         }
@@ -450,7 +450,7 @@ impl SourceVertex {
     }
 
     fn read(&mut self, place: usize, output: &mut Output) -> ReadOutcome {
-        let mut intake = Intake::default();
+        let mut intake = ReadResult::default();
         let mut is_waiting = false;
         match self.splits[place].read(&mut *self.source, self.draining, &mut intake) {
             Ok(progress) => {
@@ -472,7 +472,7 @@ impl SourceVertex {
         }
     }
 
-    fn take(&mut self, place: usize, intake: Intake, output: &mut Output) -> bool {
+    fn take(&mut self, place: usize, intake: ReadResult, output: &mut Output) -> bool {
         let some = !intake.batches.is_empty() || !intake.rejected.is_empty();
         if some {
             self.last_active = Instant::now();
@@ -488,7 +488,7 @@ impl SourceVertex {
             for Rejected { reason, place, .. } in &intake.rejected {
                 losses.add(&self.name, reason, 1, || place.clone());
             }
-            output.give_at(1, rejected_batch(&self.name, &intake.rejected, now_ms()));
+            output.emit_to(1, rejected_batch(&self.name, &intake.rejected, now_ms()));
         }
         let mut headed = Output::default();
         for batch in intake.batches {
@@ -498,7 +498,7 @@ impl SourceVertex {
         }
         for (port, batch) in headed.drain() {
             if port > 0 {
-                output.give_at(port, batch);
+                output.emit_to(port, batch);
                 continue;
             }
             if let Some(watermark) = &mut self.event_time {

@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 
 use crate::batch::{BEGINNING, EventTime, ROWS_MAX};
-use crate::connect::{ConnectError, Intake, Outlook, Progress, Source, Split};
+use crate::connect::{ConnectError, Outlook, Progress, ReadResult, Source, Split};
 use crate::state::codec::{Reader, put_bytes};
 
 pub(super) const RETRY_BACKOFF: Duration = Duration::from_millis(100);
@@ -151,12 +151,12 @@ impl SplitReader {
         &mut self,
         source: &mut dyn Source,
         draining: bool,
-        intake: &mut Intake,
+        intake: &mut ReadResult,
     ) -> Result<Progress, ConnectError> {
         self.open(source, draining)?.read(ROWS_MAX, intake)
     }
 
-    pub(super) fn record_progress(&mut self, progress: Progress, intake: &Intake) {
+    pub(super) fn record_progress(&mut self, progress: Progress, intake: &ReadResult) {
         let some = !intake.batches.is_empty() || !intake.rejected.is_empty();
         self.retry_backoff = RETRY_BACKOFF;
         self.moved |= some;
@@ -181,7 +181,7 @@ impl SplitReader {
     }
 
     /// Schedules a retry after a failed read, which may have returned rows too.
-    pub(super) fn schedule_retry(&mut self, intake: &Intake) {
+    pub(super) fn schedule_retry(&mut self, intake: &ReadResult) {
         self.moved |= !intake.batches.is_empty() || !intake.rejected.is_empty();
         self.retry_at = Some(Instant::now() + self.retry_backoff);
         self.retry_backoff = (self.retry_backoff * 2).min(RETRY_BACKOFF_MAX);

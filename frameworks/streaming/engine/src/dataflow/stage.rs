@@ -25,7 +25,7 @@ use super::source::now_ms;
 use super::timestamp::{Time, least};
 use crate::batch::{BEGINNING, END, EventTime, ROWS_MAX, RecordBatch, row_text};
 use crate::key;
-use crate::operator::{Fault, Operator, Output, Warning};
+use crate::operators::{Operator, OperatorError, Output, Warning};
 use crate::state::LAST;
 
 /// The number of pairs that a join may produce before it yields to downstream operators.
@@ -122,7 +122,7 @@ impl Stage {
         self.is_blocked
     }
 
-    fn record_readiness(&mut self, ready: Result<bool, Fault>) -> bool {
+    fn record_readiness(&mut self, ready: Result<bool, OperatorError>) -> bool {
         let ready = ready.unwrap_or_else(|fault| {
             self.shared.fail(&self.name, fault);
             false
@@ -305,14 +305,18 @@ impl Stage {
         }
     }
 
-    fn work(&mut self, send: &mut Emitter<'_>, work: impl FnOnce(&mut Stage, &mut Output) -> Result<(), Fault>) {
+    fn work(
+        &mut self,
+        send: &mut Emitter<'_>,
+        work: impl FnOnce(&mut Stage, &mut Output) -> Result<(), OperatorError>,
+    ) {
         let begun = Instant::now();
         let mut output = std::mem::take(&mut self.output);
         let mut done = work(self, &mut output);
         let mut passed = Output::default();
         for (port, batch) in output.drain() {
             if port > 0 || self.rest.is_empty() {
-                passed.give_at(port, batch);
+                passed.emit_to(port, batch);
             } else if let Err(fault) = pass(&mut self.rest, batch, &mut passed) {
                 done = Err(fault);
             }
@@ -335,7 +339,7 @@ impl Stage {
                 let mut losses = self.shared.losses.borrow_mut();
                 losses.add(&self.name, Loss::LATE, rows, || self.describe_late(&batch));
             }
-            send.give(port, batch);
+            send.emit(port, batch);
         }
         if let Err(fault) = done {
             self.shared.fail(&self.name, fault);
@@ -347,13 +351,13 @@ impl Stage {
 /// Emits an operator's output under the capabilities of its vertex.
 pub(super) struct Emitter<'a> {
     pub(super) capabilities: &'a mut Vec<Capability<Time>>,
-    pub(super) give: &'a mut dyn FnMut(&Capability<Time>, usize, RecordBatch),
+    pub(super) emit: &'a mut dyn FnMut(&Capability<Time>, usize, RecordBatch),
 }
 
 impl Emitter<'_> {
-    fn give(&mut self, port: usize, batch: RecordBatch) {
+    fn emit(&mut self, port: usize, batch: RecordBatch) {
         if let Some(capability) = self.capabilities.get(port) {
-            (self.give)(capability, port, batch);
+            (self.emit)(capability, port, batch);
         }
     }
 

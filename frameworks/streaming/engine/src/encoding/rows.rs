@@ -14,8 +14,8 @@ use super::text::{self, Timestamps};
 use crate::batch::type_name;
 use crate::batch::{DataType, Field, RecordBatch, SchemaRef, TIME, TimeUnit};
 use crate::calendar::{DAY, TimePattern};
-use crate::intake::Unfit;
 use crate::options::OptionError;
+use crate::read_result::DecodeError;
 
 /// The values of a column.
 #[derive(Debug)]
@@ -125,7 +125,7 @@ impl Rows {
 
     /// Ends the present row. Columns without a value are NULL, if they may be.
     #[inline]
-    pub(crate) fn end(&mut self) -> Result<(), Unfit> {
+    pub(crate) fn end(&mut self) -> Result<(), DecodeError> {
         if self.filled < self.columns.len() {
             self.fill()?;
         }
@@ -135,7 +135,7 @@ impl Rows {
     }
 
     #[cold]
-    fn fill(&mut self) -> Result<(), Unfit> {
+    fn fill(&mut self) -> Result<(), DecodeError> {
         for place in 0..self.columns.len() {
             if self.columns[place].length == self.rows && !self.column(place).null() {
                 return Err(self.missing(place));
@@ -154,19 +154,15 @@ impl Rows {
     }
 
     /// What is wrong with a row that lacks a value.
-    pub(crate) fn missing(&self, column: usize) -> Unfit {
+    pub(crate) fn missing(&self, column: usize) -> DecodeError {
         let name = self.schema.field(column).name();
-        Unfit::new(format!("{name}: no value, but the column is NOT NULL"))
+        DecodeError::new(format!("{name}: no value, but the column is NOT NULL"))
     }
 
     /// What is wrong with a value that is not of the column's type.
-    pub(crate) fn mistyped(&self, column: usize) -> Unfit {
+    pub(crate) fn mistyped(&self, column: usize) -> DecodeError {
         let field = self.schema.field(column);
-        Unfit::new(format!(
-            "{}: not a value of {}",
-            field.name(),
-            type_name(field.data_type())
-        ))
+        DecodeError::mistyped(field.name(), type_name(field.data_type()))
     }
 
     /// Takes the rows that are whole.

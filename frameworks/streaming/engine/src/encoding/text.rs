@@ -4,8 +4,8 @@ use base64::Engine as _;
 use base64::engine::general_purpose::{STANDARD, STANDARD_NO_PAD, URL_SAFE_NO_PAD};
 
 use crate::calendar::Date;
-use crate::intake::Unfit;
 use crate::options::{OptionError, Options};
+use crate::read_result::DecodeError;
 
 /// How event times and other timestamps are written, and what their numbers mean. Text of ISO 8601 is always read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -62,8 +62,8 @@ impl Timestamps {
 const DAY_MS: i64 = 86_400_000;
 
 /// The text of a record.
-pub(crate) fn utf8(record: &[u8]) -> Result<&str, Unfit> {
-    std::str::from_utf8(record).map_err(|_| Unfit::new("not UTF-8"))
+pub(crate) fn utf8(record: &[u8]) -> Result<&str, DecodeError> {
+    std::str::from_utf8(record).map_err(|_| DecodeError::not_utf8())
 }
 
 /// A whole number, without white space or a plus sign.

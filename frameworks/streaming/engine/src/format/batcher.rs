@@ -3,9 +3,9 @@
 use std::borrow::Cow;
 
 use super::charset::Charset;
-use super::{Decoder, Decoding, Piece, Unfit};
+use super::{DecodeError, Decoder, Decoding, Piece};
 use crate::batch::ROWS_MAX;
-use crate::intake::{Intake, Rejected};
+use crate::read_result::{ReadResult, Rejected};
 
 /// The total record size at which a batch is closed. Also the upper limit for one record.
 pub const BATCH_BYTES_MAX: usize = 64 << 20;
@@ -70,7 +70,7 @@ impl Batcher {
 
     /// Decodes a record. `place` returns its position, and is called only if it is rejected.
     #[inline]
-    pub fn record(&mut self, record: &[u8], place: impl FnOnce() -> String, intake: &mut Intake) {
+    pub fn record(&mut self, record: &[u8], place: impl FnOnce() -> String, intake: &mut ReadResult) {
         if record.len() > self.record_bytes_max {
             return self.too_long(record, place, intake);
         }
@@ -79,15 +79,15 @@ impl Batcher {
             None => self.decoder.record(record),
             Some(charset) => charset.utf8(record).and_then(|record| self.decoder.record(&record)),
         };
-        if let Err(unfit) = taken {
-            intake.rejected.push(Rejected::new(&unfit, place(), record));
+        if let Err(decode_error) = taken {
+            intake.rejected.push(Rejected::new(&decode_error, place(), record));
             return;
         }
         self.count(record.len(), intake);
     }
 
     /// Processes a tombstone, a record with a key but no value. See [`Decoder::tombstone`].
-    pub fn tombstone(&mut self, key: &[u8], intake: &mut Intake) {
+    pub fn tombstone(&mut self, key: &[u8], intake: &mut ReadResult) {
         if key.len() <= self.record_bytes_max {
             self.decoder.tombstone(key);
             self.count(key.len(), intake);
@@ -96,7 +96,7 @@ impl Batcher {
 
     /// Accounts for a record of `bytes`, and closes the batch if it is full.
     #[inline]
-    fn count(&mut self, bytes: usize, intake: &mut Intake) {
+    fn count(&mut self, bytes: usize, intake: &mut ReadResult) {
         self.bytes += bytes;
         if self.decoder.rows() >= ROWS_MAX || self.bytes >= BATCH_BYTES_MAX {
             self.finish(intake);
@@ -105,7 +105,7 @@ impl Batcher {
 
     /// Decodes a line of a file or stream. Skips blank lines, depending on the format.
     #[inline]
-    pub fn line(&mut self, piece: Piece<'_>, place: impl FnOnce() -> String, intake: &mut Intake) {
+    pub fn line(&mut self, piece: Piece<'_>, place: impl FnOnce() -> String, intake: &mut ReadResult) {
         match piece {
             Piece::Line(line) if self.blank.is(line) => {}
             Piece::Line(line) => self.record(line, place, intake),
@@ -118,7 +118,7 @@ impl Batcher {
     ///
     /// # Errors
     /// If the header names none of the declared columns.
-    pub fn header(&mut self, piece: Piece<'_>) -> Result<bool, Unfit> {
+    pub fn header(&mut self, piece: Piece<'_>) -> Result<bool, DecodeError> {
         match piece {
             Piece::Line(line) if strip_bom(line).trim_ascii().is_empty() => Ok(false),
             Piece::Line(line) => {
@@ -128,15 +128,15 @@ impl Batcher {
                 };
                 self.decoder.header(&line).map(|()| true)
             }
-            Piece::TooLong(_) => Err(Unfit::new(format!("longer than {} bytes", self.record_bytes_max))),
+            Piece::TooLong(_) => Err(DecodeError::too_long(self.record_bytes_max)),
         }
     }
 
     /// Rejects an oversized record, of which only `beginning` was kept.
     #[cold]
-    pub fn too_long(&mut self, beginning: &[u8], place: impl FnOnce() -> String, intake: &mut Intake) {
-        let unfit = Unfit::new(format!("longer than {} bytes", self.record_bytes_max));
-        intake.rejected.push(Rejected::new(&unfit, place(), beginning));
+    pub fn too_long(&mut self, beginning: &[u8], place: impl FnOnce() -> String, intake: &mut ReadResult) {
+        let decode_error = DecodeError::too_long(self.record_bytes_max);
+        intake.rejected.push(Rejected::new(&decode_error, place(), beginning));
     }
 
     /// The number of buffered rows.
@@ -145,7 +145,7 @@ impl Batcher {
     }
 
     /// Flushes the buffered rows as a batch. Call it before a read returns.
-    pub fn finish(&mut self, intake: &mut Intake) {
+    pub fn finish(&mut self, intake: &mut ReadResult) {
         self.bytes = 0;
         if self.decoder.rows() > 0 {
             intake.batches.push(self.decoder.take());
@@ -170,7 +170,7 @@ mod tests {
         let schema = Arc::new(Schema::new(fields.collect::<Vec<_>>()));
         let options = || Options::new([("format".to_owned(), format.to_owned())]);
         let mut batcher = Batcher::new(&Decoding::parse(&Columns::all(&schema), &mut options()).unwrap());
-        let (mut intake, mut written) = (Intake::default(), Records::default());
+        let (mut intake, mut written) = (ReadResult::default(), Records::default());
         for record in records {
             batcher.record(record, String::new, &mut intake);
         }

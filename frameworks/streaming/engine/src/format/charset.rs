@@ -4,7 +4,7 @@ use std::borrow::Cow;
 
 use encoding_rs::Encoding;
 
-use super::Unfit;
+use super::DecodeError;
 use crate::options::{OptionError, Options};
 
 /// An ASCII-compatible encoding, so that newlines, quotes and delimiters can be found before decoding.
@@ -25,11 +25,11 @@ impl Charset {
     }
 
     /// Converts a record to UTF-8.
-    pub(super) fn utf8(self, record: &[u8]) -> Result<Cow<'_, [u8]>, Unfit> {
+    pub(super) fn utf8(self, record: &[u8]) -> Result<Cow<'_, [u8]>, DecodeError> {
         match self.0.decode_without_bom_handling_and_without_replacement(record) {
             Some(Cow::Borrowed(text)) => Ok(Cow::Borrowed(text.as_bytes())),
             Some(Cow::Owned(text)) => Ok(Cow::Owned(text.into_bytes())),
-            None => Err(Unfit::new(format!("not {}", self.0.name()))),
+            None => Err(DecodeError::new(format!("not {}", self.0.name()))),
         }
     }
 }

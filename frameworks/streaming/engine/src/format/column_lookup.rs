@@ -3,7 +3,7 @@
 
 use std::collections::{HashMap, HashSet};
 
-use super::{Columns, Unfit};
+use super::{Columns, DecodeError};
 
 /// The maximum number of names listed in an error.
 const LISTED_MAX: usize = 20;
@@ -90,13 +90,13 @@ impl Columns {
     ///
     /// # Errors
     /// If `found` contains none of the declared columns.
-    pub fn places<'a>(&self, found: impl IntoIterator<Item = &'a str>) -> Result<Vec<Option<usize>>, Unfit> {
+    pub fn places<'a>(&self, found: impl IntoIterator<Item = &'a str>) -> Result<Vec<Option<usize>>, DecodeError> {
         let found: Vec<_> = found.into_iter().collect();
         let names = ColumnLookup::new(self);
         let meanings: Vec<_> = found.iter().map(|name| names.find(name.as_bytes())).collect();
         if meanings.iter().all(|meaning| *meaning == NameMatch::Unknown) && !names.0.is_empty() {
             let declared = self.declared().fields().iter().map(|field| field.name().as_str());
-            return Err(Unfit::new(format!(
+            return Err(DecodeError::new(format!(
                 "expected the columns {}, found {}",
                 list(declared),
                 list(found.into_iter())

@@ -3,7 +3,7 @@
 use std::ops::Range;
 
 use super::batcher::{BYTE_ORDER_MARK, BlankLines, strip_bom};
-use super::{Columns, Decoder, Encoder, Records, Unfit};
+use super::{Columns, DecodeError, Decoder, Encoder, Records};
 use crate::batch::{RecordBatch, SchemaRef};
 use crate::calendar::TimePattern;
 use crate::encoding::cells::{Cell, cells};
@@ -111,7 +111,7 @@ enum FieldRange {
 
 impl Fields {
     /// Splits a record into fields.
-    fn split(&mut self, record: &[u8], settings: &Dialect) -> Result<(), Unfit> {
+    fn split(&mut self, record: &[u8], settings: &Dialect) -> Result<(), DecodeError> {
         self.unquoted.clear();
         self.places.clear();
         let mut at = 0;
@@ -135,11 +135,11 @@ impl Fields {
     }
 
     /// Reads a quoted field from after its opening quote. Returns the position of the next delimiter.
-    fn quoted(&mut self, record: &[u8], mut at: usize, settings: &Dialect) -> Result<usize, Unfit> {
+    fn quoted(&mut self, record: &[u8], mut at: usize, settings: &Dialect) -> Result<usize, DecodeError> {
         let quote = settings.quote.unwrap_or_default();
         let begin = self.unquoted.len();
         loop {
-            let end = memchr::memchr(quote, &record[at..]).ok_or(Unfit::new("invalid CSV: unclosed quote"))?;
+            let end = memchr::memchr(quote, &record[at..]).ok_or(DecodeError::new("invalid CSV: unclosed quote"))?;
             self.unquoted.extend_from_slice(&record[at..at + end]);
             at += end + 1;
             match record.get(at) {
@@ -149,7 +149,7 @@ impl Fields {
                     at += 1;
                 }
                 Some(next) if *next != settings.delimiter => {
-                    return Err(Unfit::new("invalid CSV: text after a closing quote"));
+                    return Err(DecodeError::new("invalid CSV: text after a closing quote"));
                 }
                 _ => {
                     self.places.push(FieldRange::Unquoted(begin..self.unquoted.len()));
@@ -206,7 +206,7 @@ impl CsvDecoder {
         })
     }
 
-    fn row(&mut self, record: &[u8]) -> Result<(), Unfit> {
+    fn row(&mut self, record: &[u8]) -> Result<(), DecodeError> {
         text::utf8(record)?;
         self.fields.split(record, &self.settings)?;
         let count = self.fields.places.len();
@@ -217,7 +217,7 @@ impl CsvDecoder {
             } else {
                 ""
             };
-            return Err(Unfit::new(format!("fewer than {} fields{none}", self.count)));
+            return Err(DecodeError::new(format!("fewer than {} fields{none}", self.count)));
         }
         for (column, place) in self.places.iter().enumerate() {
             let Some((text, quoted)) = place.and_then(|place| self.fields.get(record, place)) else {
@@ -247,12 +247,12 @@ impl CsvDecoder {
 }
 
 impl Decoder for CsvDecoder {
-    fn record(&mut self, record: &[u8]) -> Result<(), Unfit> {
+    fn record(&mut self, record: &[u8]) -> Result<(), DecodeError> {
         self.row(record).inspect_err(|_| self.rows.forget())
     }
 
-    fn header(&mut self, record: &[u8]) -> Result<(), Unfit> {
-        text::utf8(record).map_err(|_| Unfit::new("not UTF-8: set the option `encoding`"))?;
+    fn header(&mut self, record: &[u8]) -> Result<(), DecodeError> {
+        text::utf8(record).map_err(|_| DecodeError::new("not UTF-8: set the option `encoding`"))?;
         if self.header_decides_spaces {
             self.settings.skip_initial_space = Some(self.settings.is_spaced(record));
         }
@@ -515,7 +515,9 @@ mod tests {
         let schema = Arc::new(Schema::new(fields.collect::<Vec<_>>()));
         let mut decoder = CsvDecoder::new(&Columns::all(&schema), &settings(pairs)).unwrap();
         let read = records.iter().map(|record| {
-            decoder.record(record.as_bytes()).map_err(|unfit| unfit.to_string())?;
+            decoder
+                .record(record.as_bytes())
+                .map_err(|decode_error| decode_error.to_string())?;
             let batch = decoder.take();
             Ok(batch
                 .columns()

@@ -1,7 +1,7 @@
 //! Decoding of a line-based file or stream into batches, with title and header lines.
 
-use super::{Batcher, Decoding, Lines, Mark, Unfit};
-use crate::intake::Intake;
+use super::{Batcher, DecodeError, Decoding, LinePosition, Lines};
+use crate::read_result::ReadResult;
 
 /// Decodes lines into rows.
 #[derive(Debug)]
@@ -40,9 +40,9 @@ impl LineReader {
     pub fn take(
         &mut self,
         lines_max: usize,
-        place: impl Fn(Mark) -> String,
-        intake: &mut Intake,
-    ) -> Result<usize, Unfit> {
+        place: impl Fn(LinePosition) -> String,
+        intake: &mut ReadResult,
+    ) -> Result<usize, DecodeError> {
         let mut taken = 0;
         while taken < lines_max {
             let begin = self.lines.mark();
@@ -60,7 +60,7 @@ impl LineReader {
     }
 
     /// Flushes the buffered rows as a batch. Call it before a read returns.
-    pub fn finish(&mut self, intake: &mut Intake) {
+    pub fn finish(&mut self, intake: &mut ReadResult) {
         self.batcher.finish(intake);
     }
 
@@ -71,24 +71,24 @@ impl LineReader {
     pub fn read(
         &mut self,
         lines_max: usize,
-        place: impl Fn(Mark) -> String,
-        intake: &mut Intake,
-    ) -> Result<bool, Unfit> {
+        place: impl Fn(LinePosition) -> String,
+        intake: &mut ReadResult,
+    ) -> Result<bool, DecodeError> {
         let taken = self.take(lines_max, place, intake);
         self.finish(intake);
         Ok(taken? == lines_max)
     }
 
     /// Returns an error if `skip_rows` exceeded the lines of a stream that has ended.
-    pub(crate) fn skipped_everything(&self) -> Option<Unfit> {
+    pub(crate) fn skipped_everything(&self) -> Option<DecodeError> {
         let lines = self.lines.mark().newlines?;
         let is_short = lines > 0 && lines < self.skipped + u64::from(self.skipped > 0 && self.header);
-        is_short.then(|| Unfit::new(format!("skip_rows = {} skips all lines", self.skipped)))
+        is_short.then(|| DecodeError::new(format!("skip_rows = {} skips all lines", self.skipped)))
     }
 
     /// Rewinds to the start of the stream.
     pub fn restart(&mut self, decoding: &Decoding) {
-        self.lines.seek(Mark::BEGINNING);
+        self.lines.seek(LinePosition::BEGINNING);
         self.header = decoding.has_header();
     }
 }

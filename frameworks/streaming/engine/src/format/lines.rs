@@ -24,7 +24,7 @@ pub enum Piece<'a> {
 
 /// A position from which a stream can be resumed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Mark {
+pub struct LinePosition {
     /// The byte offset from the start of the stream.
     pub offset: u64,
     /// True inside an oversized line, whose rest is skipped.
@@ -33,9 +33,9 @@ pub struct Mark {
     pub newlines: Option<u64>,
 }
 
-impl Mark {
+impl LinePosition {
     /// The start of the stream.
-    pub const BEGINNING: Mark = Mark {
+    pub const BEGINNING: LinePosition = LinePosition {
         offset: 0,
         skipping: false,
         newlines: Some(0),
@@ -43,7 +43,7 @@ impl Mark {
 }
 
 /// Shows the offset and the 1-based line number.
-impl fmt::Display for Mark {
+impl fmt::Display for LinePosition {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}", self.offset)?;
         self.newlines
@@ -102,8 +102,8 @@ impl Lines {
 
     /// The start of the next line or, inside an oversized line, the current position.
     #[inline]
-    pub fn mark(&self) -> Mark {
-        Mark {
+    pub fn mark(&self) -> LinePosition {
+        LinePosition {
             offset: self.offset,
             skipping: self.skipping,
             newlines: self.counted.then_some(self.newlines),
@@ -111,7 +111,7 @@ impl Lines {
     }
 
     /// Moves to another position, and discards the buffer.
-    pub fn seek(&mut self, to: Mark) {
+    pub fn seek(&mut self, to: LinePosition) {
         (self.begin, self.looked, self.end) = (0, 0, 0);
         (self.quoted, self.ended) = (QuoteState::default(), false);
         (self.offset, self.skipping) = (to.offset, to.skipping);

@@ -1,7 +1,7 @@
 //! Record formats (JSON, CSV, raw and Debezium): decoding bytes into rows, and encoding rows into bytes.
 //!
 //! A [`Decoder`] produces rows of a schema that is fixed at planning time. It ignores extra fields, and reads missing
-//! ones as NULL. An invalid record is rejected with an [`Unfit`], and never fails the job. An [`Encoder`] writes rows
+//! ones as NULL. An invalid record is rejected with an [`DecodeError`], and never fails the job. An [`Encoder`] writes rows
 //! that the decoder of the same format reads back unchanged.
 
 mod batcher;
@@ -23,21 +23,21 @@ pub use self::batcher::{BATCH_BYTES_MAX, Batcher};
 use self::charset::Charset;
 pub use self::json::ArrayLines;
 pub use self::line_reader::LineReader;
-pub use self::lines::{Lines, Mark, Piece};
+pub use self::lines::{LinePosition, Lines, Piece};
 use crate::batch::{DataType, Field, RecordBatch, SchemaRef};
 pub use crate::encoding::json_path::Step;
 use crate::encoding::patterns::Patterns;
 use crate::encoding::text::Timestamps;
-pub use crate::intake::Unfit;
 use crate::options::{OptionError, Options};
+pub use crate::read_result::DecodeError;
 
 /// Decodes complete records into rows.
 pub trait Decoder: fmt::Debug + Send {
     /// Decodes a record. On failure, nothing of it is kept.
-    fn record(&mut self, record: &[u8]) -> Result<(), Unfit>;
+    fn record(&mut self, record: &[u8]) -> Result<(), DecodeError>;
 
     /// Reads the column names from the header of a file. Fails if it names none of the declared columns.
-    fn header(&mut self, record: &[u8]) -> Result<(), Unfit> {
+    fn header(&mut self, record: &[u8]) -> Result<(), DecodeError> {
         let _ = record;
         Ok(())
     }
@@ -378,3 +378,11 @@ impl Encoding {
         })
     }
 }
+
+/// The former name of [`DecodeError`].
+#[deprecated(note = "renamed to `DecodeError`")]
+pub type Unfit = DecodeError;
+
+/// The former name of [`LinePosition`].
+#[deprecated(note = "renamed to `LinePosition`")]
+pub type Mark = LinePosition;

@@ -1,6 +1,6 @@
 //! The raw format: each record is the value of a single VARCHAR or BYTES column.
 
-use super::{Columns, Decoder, Encoder, Records, Unfit};
+use super::{Columns, DecodeError, Decoder, Encoder, Records};
 use crate::batch::{DataType, RecordBatch, SchemaRef};
 use crate::encoding::cells::{Cell, cells};
 use crate::encoding::patterns::Patterns;
@@ -40,7 +40,7 @@ impl RawDecoder {
 }
 
 impl Decoder for RawDecoder {
-    fn record(&mut self, record: &[u8]) -> Result<(), Unfit> {
+    fn record(&mut self, record: &[u8]) -> Result<(), DecodeError> {
         if self.is_text {
             text::utf8(record)?;
         }

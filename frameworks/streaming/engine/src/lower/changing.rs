@@ -9,15 +9,15 @@ use crate::connect::{self, Accepts};
 use crate::dataflow::Route;
 use crate::expr::Expr;
 use crate::key;
-use crate::operator::Operator;
+use crate::operators::Operator;
 use crate::operators::aggregate::updating::UpdatingAggregate;
-use crate::operators::deliver::{Gathered, InOrder};
-use crate::operators::first::FirstRows;
+use crate::operators::consolidate::{AdjacentConsolidator, BufferedConsolidator};
+use crate::operators::deduplicate::FirstRows;
+use crate::operators::final_rows::FinalRows;
 use crate::operators::join::Shape;
 use crate::operators::join::stream::StreamJoin;
 use crate::operators::join::updating::UpdatingJoin;
-use crate::operators::settle::Settle;
-use crate::operators::top::updating::{UpdatingTop, Which};
+use crate::operators::top::updating::{TopSelection, UpdatingTop};
 use crate::operators::upsert::UpsertMaterializer;
 use crate::plan::{Changing, JoinKind, Kind, Node, Step};
 
@@ -63,7 +63,7 @@ impl Lowering<'_> {
                 n,
                 number,
             } => {
-                let which = Which::First(*n);
+                let which = TopSelection::First(*n);
                 let top = UpdatingTop::new(&input[0], schema, partition, order, which, *number, ttl_ms);
                 (Box::new(top), partition.clone())
             }
@@ -103,7 +103,7 @@ impl Lowering<'_> {
             Step::Deliver {
                 keys: Some(keys),
                 in_order: true,
-            } => return self.stateless(place, node, Box::new(InOrder::new(&schema, keys))),
+            } => return self.stateless(place, node, Box::new(AdjacentConsolidator::new(&schema, keys))),
             Step::Deliver { keys, .. } => {
                 let route = keys.clone().unwrap_or_else(|| whole_row(&schema));
                 let needs_no_key = self.plan.nodes.iter().any(|user| match &user.kind {
@@ -113,13 +113,13 @@ impl Lowering<'_> {
                     _ => false,
                 });
                 (
-                    Box::new(Gathered::new(&schema, keys.as_deref()).allowing_duplicates(needs_no_key)),
+                    Box::new(BufferedConsolidator::new(&schema, keys.as_deref()).allowing_duplicates(needs_no_key)),
                     route,
                 )
             }
             Step::Settle => {
                 let route = whole_row(&schema);
-                (Box::new(Settle::new(schema, route.clone())), route)
+                (Box::new(FinalRows::new(schema, route.clone())), route)
             }
             Step::Deletions => return self.deletions(place, node),
         };

@@ -8,7 +8,7 @@ use crate::changes::{BEFORE, DELETES};
 use crate::dataflow::{Body, Edge, Vertex};
 use crate::expr::{Comparison, Expr, Value};
 use crate::format::Columns;
-use crate::operator::Operator;
+use crate::operators::Operator;
 use crate::operators::stateless::{Deletions, Filter, Project};
 use crate::operators::upsert::KeyChanges;
 use crate::plan::{DEBEZIUM, Kind, Node, SourceSpec, Step};

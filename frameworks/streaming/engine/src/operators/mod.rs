@@ -1,16 +1,17 @@
 //! The [`Operator`] trait, and the operators that execute a plan.
 
 pub mod aggregate;
-pub mod deliver;
-pub mod first;
+pub mod consolidate;
+pub mod deduplicate;
+pub mod final_rows;
 pub(crate) mod groups;
 pub mod join;
+mod operator;
 pub mod over;
 pub(crate) mod restore;
 pub(crate) mod row_buffer;
 pub(crate) mod row_codec;
 pub mod session;
-pub mod settle;
 pub mod stateless;
 #[cfg(test)]
 pub(crate) mod testing;
@@ -20,6 +21,9 @@ pub mod unnest;
 #[cfg(test)]
 mod updating_tests;
 pub(crate) mod upsert;
+
+pub use self::operator::{Combiner, Operator, OperatorError, Output};
+pub(crate) use self::operator::{UNKNOWN_VALUE, Warning};
 
 /// Formats the rows of a batch, for tests.
 #[cfg(test)]
@@ -48,4 +52,22 @@ pub(crate) fn rows_of(batch: &crate::batch::RecordBatch) -> Vec<String> {
             values.join(" ")
         })
         .collect()
+}
+
+/// The former name of [`consolidate`].
+#[deprecated(note = "renamed to `consolidate`")]
+pub mod deliver {
+    pub use super::consolidate::{AdjacentConsolidator as InOrder, BufferedConsolidator as Gathered};
+}
+
+/// The former name of [`deduplicate`].
+#[deprecated(note = "renamed to `deduplicate`")]
+pub mod first {
+    pub use super::deduplicate::FirstRows;
+}
+
+/// The former name of [`final_rows`].
+#[deprecated(note = "renamed to `final_rows`")]
+pub mod settle {
+    pub use super::final_rows::FinalRows as Settle;
 }

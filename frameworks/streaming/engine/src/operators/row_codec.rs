@@ -8,7 +8,7 @@ use super::aggregate::pane::sort_by_group;
 use super::groups::RowFormat;
 use crate::batch::{ROWS_MAX, SchemaRef};
 use crate::key;
-use crate::operator::Fault;
+use crate::operators::OperatorError;
 use crate::state::Writer;
 use crate::state::codec::put_bytes;
 
@@ -53,10 +53,10 @@ impl RowCodec {
     }
 
     /// Decodes rows that were read with [`crate::state::codec::Reader::bytes`].
-    pub(crate) fn batches(&self, rows: &[&[u8]]) -> Result<Vec<RecordBatch>, Fault> {
+    pub(crate) fn batches(&self, rows: &[&[u8]]) -> Result<Vec<RecordBatch>, OperatorError> {
         let batch = |rows: &[&[u8]]| {
             let columns = self.format.columns(rows.iter().copied());
-            RecordBatch::try_new(Arc::clone(&self.schema), columns).map_err(|error| Fault(error.to_string()))
+            RecordBatch::try_new(Arc::clone(&self.schema), columns).map_err(OperatorError::arrow)
         };
         rows.chunks(ROWS_MAX).map(batch).collect()
     }

@@ -12,26 +12,26 @@ use super::aggregate::slices::Slices;
 use crate::batch::SchemaRef;
 use crate::changes;
 use crate::expr::Expr;
-use crate::operator::{Fault, Operator, Output};
+use crate::operators::{Operator, OperatorError, Output};
 
 /// Keeps the rows for which an expression is TRUE. Fails if a row violates an assertion among its conjuncts.
 #[derive(Debug)]
 pub struct Filter(pub Expr);
 
 impl Operator for Filter {
-    fn batch(&mut self, _: usize, batch: RecordBatch, output: &mut Output) -> Result<(), Fault> {
+    fn batch(&mut self, _: usize, batch: RecordBatch, output: &mut Output) -> Result<(), OperatorError> {
         let chosen = self.0.evaluate(&batch);
         let chosen = chosen
             .as_boolean_opt()
-            .ok_or_else(|| Fault(format!("filter {} is not BOOLEAN", self.0)))?;
+            .ok_or_else(|| OperatorError(format!("filter {} is not BOOLEAN", self.0)))?;
         // A NULL is not TRUE; the kernel drops its row.
         if chosen.true_count() == batch.num_rows() {
-            output.give(batch);
+            output.emit(batch);
         } else {
             if let Some(message) = self.0.failed_assertion(&batch) {
-                return Err(Fault(message.to_owned()));
+                return Err(OperatorError(message.to_owned()));
             }
-            output.give(filter_record_batch(&batch, chosen).map_err(defect)?);
+            output.emit(filter_record_batch(&batch, chosen).map_err(OperatorError::arrow)?);
         }
         Ok(())
     }
@@ -52,9 +52,9 @@ impl Project {
 }
 
 impl Operator for Project {
-    fn batch(&mut self, _: usize, batch: RecordBatch, output: &mut Output) -> Result<(), Fault> {
+    fn batch(&mut self, _: usize, batch: RecordBatch, output: &mut Output) -> Result<(), OperatorError> {
         let columns = self.exprs.iter().map(|expr| expr.evaluate(&batch)).collect();
-        output.give(build_batch(&self.schema, columns, batch.num_rows())?);
+        output.emit(build_batch(&self.schema, columns, batch.num_rows())?);
         Ok(())
     }
 }
@@ -83,13 +83,13 @@ impl Compute {
 }
 
 impl Operator for Compute {
-    fn batch(&mut self, _: usize, mut batch: RecordBatch, output: &mut Output) -> Result<(), Fault> {
+    fn batch(&mut self, _: usize, mut batch: RecordBatch, output: &mut Output) -> Result<(), OperatorError> {
         for (expr, schema) in self.exprs.iter().zip(&self.schemas) {
             let mut columns = batch.columns().to_vec();
             columns.push(expr.evaluate(&batch));
             batch = build_batch(schema, columns, batch.num_rows())?;
         }
-        output.give(batch);
+        output.emit(batch);
         Ok(())
     }
 }
@@ -117,7 +117,7 @@ impl Assign {
 }
 
 impl Operator for Assign {
-    fn batch(&mut self, _: usize, batch: RecordBatch, output: &mut Output) -> Result<(), Fault> {
+    fn batch(&mut self, _: usize, batch: RecordBatch, output: &mut Output) -> Result<(), OperatorError> {
         let (mut rows, mut starts) = (Vec::new(), Vec::new());
         let times = batch.column(self.time).as_primitive::<TimestampMillisecondType>();
         for (row, time) in times.iter().enumerate() {
@@ -129,12 +129,12 @@ impl Operator for Assign {
         }
         let ends: Vec<i64> = starts.iter().map(|&start| self.slices.end_of_window(start)).collect();
         let count = rows.len();
-        let batch = take_record_batch(&batch, &UInt32Array::from(rows)).map_err(defect)?;
+        let batch = take_record_batch(&batch, &UInt32Array::from(rows)).map_err(OperatorError::arrow)?;
         let mut columns = batch.columns().to_vec();
         for bounds in [starts, ends] {
             columns.push(Arc::new(TimestampMillisecondArray::from(bounds)));
         }
-        output.give(build_batch(&self.schema, columns, count)?);
+        output.emit(build_batch(&self.schema, columns, count)?);
         Ok(())
     }
 }
@@ -145,13 +145,13 @@ impl Operator for Assign {
 pub struct Union(pub SchemaRef);
 
 impl Operator for Union {
-    fn batch(&mut self, _: usize, batch: RecordBatch, output: &mut Output) -> Result<(), Fault> {
+    fn batch(&mut self, _: usize, batch: RecordBatch, output: &mut Output) -> Result<(), OperatorError> {
         let rows = batch.num_rows();
         let mut columns = batch.columns().to_vec();
         if columns.len() < self.0.fields().len() && changes::are_in(&self.0) {
             columns.push(Arc::new(Int8Array::from(vec![changes::INSERT; rows])));
         }
-        output.give(build_batch(&self.0, columns, rows)?);
+        output.emit(build_batch(&self.0, columns, rows)?);
         Ok(())
     }
 }
@@ -171,25 +171,21 @@ impl Deletions {
 }
 
 impl Operator for Deletions {
-    fn batch(&mut self, _: usize, mut batch: RecordBatch, output: &mut Output) -> Result<(), Fault> {
+    fn batch(&mut self, _: usize, mut batch: RecordBatch, output: &mut Output) -> Result<(), OperatorError> {
         let flags = batch.remove_column(self.column);
         let flags = flags
             .as_boolean_opt()
-            .ok_or_else(|| Fault("the deletion column of the table is not BOOLEAN".to_owned()))?;
+            .ok_or_else(|| OperatorError("the deletion column of the table is not BOOLEAN".to_owned()))?;
         let operation = |deletes: bool| if deletes { changes::DELETE } else { changes::INSERT };
         let operations = flags.values().iter().map(operation).collect();
-        output.give(changes::batch(&self.schema, batch.columns().to_vec(), operations).map_err(defect)?);
+        output.emit(changes::batch(&self.schema, batch.columns().to_vec(), operations).map_err(OperatorError::arrow)?);
         Ok(())
     }
 }
 
-fn build_batch(schema: &SchemaRef, columns: Vec<ArrayRef>, rows: usize) -> Result<RecordBatch, Fault> {
+fn build_batch(schema: &SchemaRef, columns: Vec<ArrayRef>, rows: usize) -> Result<RecordBatch, OperatorError> {
     let options = RecordBatchOptions::new().with_row_count(Some(rows));
-    RecordBatch::try_new_with_options(Arc::clone(schema), columns, &options).map_err(defect)
-}
-
-fn defect(error: arrow_schema::ArrowError) -> Fault {
-    Fault(error.to_string())
+    RecordBatch::try_new_with_options(Arc::clone(schema), columns, &options).map_err(OperatorError::arrow)
 }
 
 #[cfg(test)]

@@ -7,8 +7,8 @@ use proptest::prelude::*;
 use crate::batch::{EventTime, RecordBatch};
 use crate::changes;
 use crate::key::{self, KeyGroup};
-use crate::operator::{Operator, Output};
 use crate::operators::rows_of;
+use crate::operators::{Operator, Output};
 use crate::state::{Part, Writer, is_needed};
 
 /// Whether it is a base, the key groups that it is_needed, and its bytes.

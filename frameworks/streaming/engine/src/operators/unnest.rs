@@ -8,7 +8,7 @@ use arrow_schema::ArrowError;
 use arrow_select::take::take;
 
 use crate::batch::{ROWS_MAX, SchemaRef};
-use crate::operator::{Fault, Operator, Output};
+use crate::operators::{Operator, OperatorError, Output};
 
 /// Expands an array column into rows.
 #[derive(Debug)]
@@ -60,7 +60,7 @@ impl Unnest {
 }
 
 impl Operator for Unnest {
-    fn batch(&mut self, _: usize, batch: RecordBatch, output: &mut Output) -> Result<(), Fault> {
+    fn batch(&mut self, _: usize, batch: RecordBatch, output: &mut Output) -> Result<(), OperatorError> {
         let lists = batch.column(self.column).as_list::<i32>();
         let offsets = lists.value_offsets();
         let mut elements = Vec::new();
@@ -79,7 +79,7 @@ impl Operator for Unnest {
         }
         for elements in elements.chunks(ROWS_MAX) {
             let rows = self.rows(&batch, elements);
-            output.give(rows.map_err(|error| Fault(error.to_string()))?);
+            output.emit(rows.map_err(OperatorError::arrow)?);
         }
         Ok(())
     }

@@ -11,16 +11,16 @@ use proptest::prelude::*;
 use crate::batch::{DataType, END, Field, Schema, SchemaRef};
 use crate::changes::{self, DELETE, INSERT};
 use crate::expr::{Comparison, Expr};
-use crate::operator::Operator;
+use crate::operators::Operator;
 use crate::operators::aggregate::WindowAggregate;
 use crate::operators::aggregate::updating::UpdatingAggregate;
-use crate::operators::first::FirstRows;
+use crate::operators::deduplicate::FirstRows;
+use crate::operators::final_rows::FinalRows;
 use crate::operators::join::Shape;
 use crate::operators::join::updating::UpdatingJoin;
-use crate::operators::settle::Settle;
 use crate::operators::testing::{Instances, Written};
 use crate::operators::top::TopN;
-use crate::operators::top::updating::{UpdatingTop, Which};
+use crate::operators::top::updating::{TopSelection, UpdatingTop};
 use crate::plan::{Aggregate, Descending, Function, JoinKind, Window};
 
 /// A key and a value.
@@ -193,7 +193,7 @@ fn by_key(rows: &[Row]) -> BTreeMap<Option<i64>, Vec<Option<i64>>> {
 
 fn top(changes: bool, n: usize, number: bool) -> Box<dyn Operator> {
     let schema = schema(if number { &["k", "v", "place"] } else { &["k", "v"] }, true);
-    let (order, which) = ([(1, Descending(true))], Which::First(n));
+    let (order, which) = ([(1, Descending(true))], TopSelection::First(n));
     Box::new(UpdatingTop::new(
         &input(changes),
         schema,
@@ -406,7 +406,7 @@ fn the_last_row_of_each_key_replaces_the_one_before_and_may_be_deleted() {
             schema,
             &[0],
             &[],
-            Which::Last,
+            TopSelection::Last,
             false,
             None,
         ))
@@ -435,7 +435,7 @@ fn the_last_row_of_each_key_replaces_the_one_before_and_may_be_deleted() {
 
 #[test]
 fn rows_that_are_left_come_at_the_end() {
-    let make = || -> Box<dyn Operator> { Box::new(Settle::new(input(false), vec![0])) };
+    let make = || -> Box<dyn Operator> { Box::new(FinalRows::new(input(false), vec![0])) };
     let mut instances = Instances::new(make, vec![vec![0]], 2);
     let row = |value: i64, operation: i8| ((Some(1), Some(value)), operation);
     instances.batch(
@@ -568,7 +568,7 @@ fn state_that_was_recorded_is_read() {
         ),
         (
             "settled-1",
-            Box::new(|| Box::new(Settle::new(input(false), vec![0]))),
+            Box::new(|| Box::new(FinalRows::new(input(false), vec![0]))),
             [true; 2],
             vec!["1 1".into(), "1 3".into(), "2 6".into()],
         ),

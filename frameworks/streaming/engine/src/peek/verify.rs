@@ -9,9 +9,10 @@ use proffer_errors::with_causes;
 
 use super::{Declaration, InferredColumn, PeekError, name_of, statement};
 use crate::batch::{EVENT_TIME, ROWS_MAX, RecordBatch};
-use crate::connect::{ConnectError, Intake, Progress, SourceContext, Waker, open_source};
+use crate::connect::{ConnectError, Progress, ReadResult, SourceContext, Waker, open_source};
 use crate::format::BATCH_BYTES_MAX;
 use crate::plan::{Kind, SourceSpec};
+use crate::read_result::RejectionKind;
 use crate::sql;
 
 /// The maximum number of bytes to read.
@@ -63,7 +64,8 @@ pub(super) fn correct(path: &Path, found: &mut Declaration) -> Result<(), PeekEr
 fn correct_one(found: &mut Declaration, reason: &str, place: &str) -> bool {
     let has = |key: &str, value: &str| found.options.contains(&(key, value.to_owned()));
     let (is_parquet, is_csv) = (has("format", "parquet"), has("format", "csv"));
-    let is_wrong = |column: &&mut InferredColumn| reason.starts_with(&format!("{}: not a value of ", column.name));
+    let kind = RejectionKind::of(reason);
+    let is_wrong = |column: &&mut InferredColumn| kind == Some(RejectionKind::Mistyped { column: &column.name });
     if let Some(column) = found.columns.iter_mut().find(is_wrong) {
         let wider = match column.data_type.as_str() {
             "VARCHAR" if is_parquet => "BYTES",
@@ -78,9 +80,9 @@ fn correct_one(found: &mut Declaration, reason: &str, place: &str) -> bool {
         };
         return true;
     }
-    let option = match reason {
-        "not UTF-8" if is_csv && !found.has_unicode => ("encoding", "windows-1252".to_owned()),
-        _ if reason.starts_with("longer than ") => ("record_bytes_max", BATCH_BYTES_MAX.to_string()),
+    let option = match kind {
+        Some(RejectionKind::NotUtf8) if is_csv && !found.has_unicode => ("encoding", "windows-1252".to_owned()),
+        Some(RejectionKind::TooLong) => ("record_bytes_max", BATCH_BYTES_MAX.to_string()),
         _ => return false,
     };
     let is_new = found.options.iter().all(|(key, _)| *key != option.0);
@@ -116,7 +118,7 @@ impl Trial {
             let mut split = source.open(&name, None)?;
             let mut progress = Progress::More;
             while progress == Progress::More && bytes < BYTES_MAX {
-                let mut intake = Intake::default();
+                let mut intake = ReadResult::default();
                 progress = split.read(ROWS_MAX, &mut intake)?;
                 bytes += intake.bytes;
                 intake.batches.iter().for_each(|batch| self.observe(batch));

@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 use std::ops::Range;
 
-use super::manifest::{Manifest, PartPlace};
+use super::manifest::{Manifest, PartLocation};
 use super::{LAST, Restore, is_needed};
 use crate::key;
 
@@ -14,7 +14,7 @@ const RANGE_BYTES: u64 = 32 << 20;
 #[derive(Debug)]
 pub struct Download {
     restore: Restore,
-    missing: VecDeque<PartPlace>,
+    missing: VecDeque<PartLocation>,
     /// The bytes received so far of the first missing part.
     partial: Vec<u8>,
     received_bytes: u64,
@@ -26,7 +26,7 @@ impl Download {
     pub fn new(manifest: &Manifest, index: usize, peers: usize) -> Download {
         let owned = key::owned(index, peers);
         let needed = manifest.parts.iter().filter(|part| is_needed(part.groups, &owned));
-        let missing: VecDeque<PartPlace> = needed.cloned().collect();
+        let missing: VecDeque<PartLocation> = needed.cloned().collect();
         Download {
             restore: match manifest.epoch {
                 LAST => Restore::finished(owned),

@@ -8,7 +8,7 @@ use crate::key::KeyGroup;
 
 /// The location and origin of a snapshot part.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct PartPlace {
+pub struct PartLocation {
     /// The participant that wrote it: an operator, a source or a sink.
     pub participant: String,
     /// The index of the worker that wrote it.
@@ -35,7 +35,7 @@ pub struct Report {
     /// The epoch, or `u64::MAX` if the worker has finished.
     pub epoch: u64,
     /// The new parts, in the order of writing.
-    pub parts: Vec<PartPlace>,
+    pub parts: Vec<PartLocation>,
 }
 
 /// The index of a complete snapshot: all parts that a job needs to resume.
@@ -50,7 +50,7 @@ pub struct Manifest {
     /// The number of workers that wrote it.
     pub workers: usize,
     /// Its parts. Those of one participant and worker are in restore order.
-    pub parts: Vec<PartPlace>,
+    pub parts: Vec<PartLocation>,
 }
 
 impl Manifest {
@@ -78,26 +78,26 @@ pub fn attempt_of(path: &str) -> Option<u64> {
 
 /// Collects the reports of an attempt's workers, and detects complete snapshots.
 #[derive(Debug)]
-pub struct Gathering {
+pub struct SnapshotCollector {
     job: String,
     attempt: u64,
     /// For each worker, the parts of incomplete epochs.
-    waiting: Vec<VecDeque<PartPlace>>,
+    waiting: Vec<VecDeque<PartLocation>>,
     /// For each worker, the newest reported epoch.
     reported: Vec<u64>,
-    chains: BTreeMap<(String, usize), Vec<PartPlace>>,
+    chains: BTreeMap<(String, usize), Vec<PartLocation>>,
     complete: u64,
     /// True if the restored job had already read all input.
     finished: bool,
 }
 
-impl Gathering {
+impl SnapshotCollector {
     /// Creates the collector for an attempt that resumed after the epoch `restored`. If the job had finished, epochs
     /// restart at zero, and only the final one completes a snapshot.
-    pub fn new(job: impl Into<String>, attempt: u64, workers: usize, restored: u64) -> Gathering {
+    pub fn new(job: impl Into<String>, attempt: u64, workers: usize, restored: u64) -> SnapshotCollector {
         let finished = restored == u64::MAX;
         let restored = if finished { 0 } else { restored };
-        Gathering {
+        SnapshotCollector {
             job: job.into(),
             attempt,
             waiting: vec![VecDeque::new(); workers],
@@ -146,12 +146,20 @@ impl Gathering {
     }
 }
 
+/// The former name of [`PartLocation`].
+#[deprecated(note = "renamed to `PartLocation`")]
+pub type PartPlace = PartLocation;
+
+/// The former name of [`SnapshotCollector`].
+#[deprecated(note = "renamed to `SnapshotCollector`")]
+pub type Gathering = SnapshotCollector;
+
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn part(worker: usize, epoch: u64, base: bool) -> PartPlace {
-        PartPlace {
+    fn part(worker: usize, epoch: u64, base: bool) -> PartLocation {
+        PartLocation {
             participant: "count".to_owned(),
             worker,
             epoch,
@@ -173,7 +181,7 @@ mod tests {
 
     #[test]
     fn a_snapshot_is_complete_when_all_workers_have_reported_it() {
-        let mut gathering = Gathering::new("job", 1, 2, 0);
+        let mut gathering = SnapshotCollector::new("job", 1, 2, 0);
         assert_eq!(gathering.report(report(0, 1, true)), None);
         assert_eq!(gathering.report(report(0, 2, false)), None);
         let manifest = gathering.report(report(1, 1, true)).unwrap();
@@ -191,7 +199,7 @@ mod tests {
 
     #[test]
     fn of_a_worker_that_is_ahead_only_what_it_had_at_the_epoch_is_in_the_snapshot() {
-        let mut gathering = Gathering::new("job", 1, 2, 0);
+        let mut gathering = SnapshotCollector::new("job", 1, 2, 0);
         gathering.report(report(0, 1, true));
         gathering.report(report(1, 1, true));
         // Worker 0 had no changes between epochs 2 and 3, and worker 1 is slower.
@@ -206,12 +214,12 @@ mod tests {
 
     #[test]
     fn what_was_reported_before_or_by_nobody_known_changes_nothing() {
-        let mut gathering = Gathering::new("job", 1, 1, 5);
+        let mut gathering = SnapshotCollector::new("job", 1, 1, 5);
         assert_eq!(gathering.report(report(0, 5, true)), None);
         assert_eq!(gathering.report(report(7, 6, true)), None);
         assert!(gathering.report(report(0, 6, true)).is_some());
         assert_eq!(gathering.report(report(0, 6, true)), None);
-        let mut gathering = Gathering::new("job", 2, 1, u64::MAX);
+        let mut gathering = SnapshotCollector::new("job", 2, 1, u64::MAX);
         assert_eq!(gathering.report(report(0, 1, true)), None);
         assert!(gathering.report(report(0, u64::MAX, true)).is_some());
     }

@@ -11,10 +11,10 @@
 
 pub mod codec;
 mod download;
+pub mod location;
 pub mod manifest;
 mod manifest_file;
 mod permissions;
-pub mod place;
 mod restore;
 #[cfg(feature = "s3")]
 mod s3_client;
@@ -179,6 +179,12 @@ impl<'a> Part<'a> {
         }
         Ok(part)
     }
+}
+
+/// The former name of [`location`].
+#[deprecated(note = "renamed to `location`")]
+pub mod place {
+    pub use super::location::StoreLocation as Place;
 }
 
 #[cfg(test)]

@@ -17,8 +17,8 @@ use object_store::{GetOptions, ObjectStore, ObjectStoreExt as _, PutPayload, Wri
 use serde::de::DeserializeOwned;
 use tokio::runtime::Runtime;
 
-use super::manifest::{Manifest, PartPlace, Report, attempt_of};
-use super::place::Place;
+use super::location::StoreLocation;
+use super::manifest::{Manifest, PartLocation, Report, attempt_of};
 use super::{Download, Restore, WrittenEpoch, manifest_file, permissions};
 use crate::expr::compat::PlannerVersion;
 use crate::modes::PRIVATE;
@@ -27,7 +27,7 @@ use crate::modes::PRIVATE;
 #[derive(Debug, thiserror::Error)]
 pub enum StoreError {
     /// The location has an invalid syntax.
-    #[error("invalid snapshot store {place:?}: expected {accepted}", accepted = Place::ACCEPTED)]
+    #[error("invalid snapshot store {place:?}: expected {accepted}", accepted = StoreLocation::ACCEPTED)]
     Place {
         /// The location as given.
         place: String,
@@ -98,19 +98,19 @@ impl fmt::Debug for Store {
 }
 
 impl Store {
-    /// Opens the store at a [`Place`].
+    /// Opens the store at a [`StoreLocation`].
     ///
     /// # Errors
     /// If the location is invalid or inaccessible.
     pub fn open(place: &str) -> Result<Store, StoreError> {
-        let place: Place = place.parse()?;
+        let place: StoreLocation = place.parse()?;
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
         Ok(Store {
             runtime: runtime.map_err(StoreError::Runtime)?,
             objects: place.open()?,
             directory: match place {
-                Place::Directory(path) => Some(path),
-                Place::Bucket { .. } => None,
+                StoreLocation::Directory(path) => Some(path),
+                StoreLocation::Bucket { .. } => None,
             },
         })
     }
@@ -134,7 +134,7 @@ impl Store {
         let (mut offset, mut parts) = (0, Vec::new());
         for part in &written.parts {
             let length = part.bytes.len() as u64;
-            parts.push(PartPlace {
+            parts.push(PartLocation {
                 participant: part.participant.clone(),
                 worker,
                 epoch: written.epoch,
@@ -394,7 +394,7 @@ mod tests {
     use super::*;
     use crate::dataflow::WrittenPart;
     use crate::key;
-    use crate::state::manifest::Gathering;
+    use crate::state::manifest::SnapshotCollector;
 
     fn written(epoch: u64, base: bool, group: u16) -> WrittenEpoch {
         let mut writer = crate::state::Writer::new(base, epoch, 0..key::KEY_GROUPS);
@@ -416,7 +416,7 @@ mod tests {
     fn another_number_of_workers_reads_what_was_written() {
         let dir = tempfile::tempdir().unwrap();
         let store = Store::open(dir.path().to_str().unwrap()).unwrap();
-        let mut gathering = Gathering::new("job", 1, 2, 0);
+        let mut gathering = SnapshotCollector::new("job", 1, 2, 0);
         let mut manifest = None;
         for epoch in 1..=2 {
             for (worker, group) in [(0, 10), (1, 4_000)] {
@@ -465,7 +465,7 @@ mod tests {
         let write = |job, attempt, epoch| store.write(job, attempt, 0, &written(epoch, true, 1)).unwrap();
         let manifest = |attempt, epoch| {
             let report = write("job", attempt, epoch);
-            Gathering::new("job", attempt, 1, 0).report(report).unwrap()
+            SnapshotCollector::new("job", attempt, 1, 0).report(report).unwrap()
         };
         let savepoint = manifest(1, 9);
         store.write_manifest(&savepoint).unwrap();

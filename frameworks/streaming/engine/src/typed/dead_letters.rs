@@ -5,7 +5,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use super::nodes::DEAD_LETTER_PORT;
 use super::record::Rows;
 use super::{Record, Timestamp};
-use crate::operator::Output;
+use crate::operators::Output;
 
 /// A record that could not be decoded, or a row that a step rejected.
 #[derive(Debug, Clone, PartialEq, Eq, Record)]
@@ -52,6 +52,6 @@ impl DeadLetters {
         self.rows
             .take()
             .into_iter()
-            .for_each(|batch| output.give_at(DEAD_LETTER_PORT, batch));
+            .for_each(|batch| output.emit_to(DEAD_LETTER_PORT, batch));
     }
 }

@@ -12,10 +12,10 @@ use super::stateless::{Prepare, SelectColumns};
 use super::timestamp::millis;
 use super::{Key, Record, Stream, Timed, Timestamp};
 use crate::batch::SchemaRef;
-use crate::operator::Operator;
+use crate::operators::Operator;
 use crate::operators::join::Shape;
-use crate::operators::join::stream::{Near, StreamJoin};
-use crate::operators::join::table::TableJoin;
+use crate::operators::join::lookup::LookupJoin;
+use crate::operators::join::stream::{StreamJoin, TimeBounds};
 use crate::plan::JoinKind;
 
 /// A record, prefixed with its key and its event time.
@@ -67,7 +67,7 @@ impl<K: Key, T: Timed, F: FnMut(&T) -> K + 'static> Keyed<K, T, F> {
     ) -> Stream<P> {
         let (left, right) = (self.ready(), other.ready());
         let keys: Vec<usize> = (0..K::WIDTH).collect();
-        let near = Near {
+        let near = TimeBounds {
             times: [K::WIDTH; 2],
             lower_ms: -millis(before),
             upper_ms: millis(after),
@@ -116,7 +116,7 @@ impl<K: Key, T: Record, F: FnMut(&T) -> K + 'static> Keyed<K, T, F> {
             condition: None,
         };
         let joined = shape.schema.clone();
-        let join = move || Box::new(TableJoin::new(&shape)) as Box<dyn Operator>;
+        let join = move || Box::new(LookupJoin::new(&shape)) as Box<dyn Operator>;
         let columns = [(K::WIDTH, T::WIDTH), (K::WIDTH, R::WIDTH)];
         pairs::<K, _>(
             &left.nodes,

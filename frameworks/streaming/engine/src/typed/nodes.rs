@@ -16,7 +16,7 @@ use super::query::PlannedQuery;
 use super::side_output::Sides;
 use crate::batch::SchemaRef;
 use crate::dataflow::{Body, Edge, EventTimes, Graph, OpenSink, OpenSource, Route, Vertex, rejected_schema};
-use crate::operator::Operator;
+use crate::operators::Operator;
 use crate::operators::stateless::Union;
 
 /// The output port for dead letters, on sources and on all operators except windows.

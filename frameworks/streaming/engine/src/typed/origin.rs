@@ -10,7 +10,7 @@ use super::record::{Rows, batches, schema};
 use super::timestamp::millis;
 use super::{JobError, Record, State};
 use crate::batch::RecordBatch;
-use crate::connect::{self, ConnectError, Discovered, Intake, OptionError, Progress, Source, SourceContext, Split};
+use crate::connect::{self, ConnectError, Discovered, OptionError, Progress, ReadResult, Source, SourceContext, Split};
 use crate::dataflow::OpenSource;
 
 /// A source of records, with its bound on out-of-orderness.
@@ -169,7 +169,7 @@ pub trait Records<T, P> {
     }
 
     /// Reads up to about `rows_max` records. Returns the position after them, or `None` at the end.
-    fn read(&mut self, rows_max: usize, intake: &mut Intake) -> Option<P>;
+    fn read(&mut self, rows_max: usize, intake: &mut ReadResult) -> Option<P>;
 }
 
 impl<T: Record, P, I: Iterator<Item = (T, P)>> Records<T, P> for I {
@@ -177,7 +177,7 @@ impl<T: Record, P, I: Iterator<Item = (T, P)>> Records<T, P> for I {
         self.size_hint().0 == usize::MAX
     }
 
-    fn read(&mut self, rows_max: usize, intake: &mut Intake) -> Option<P> {
+    fn read(&mut self, rows_max: usize, intake: &mut ReadResult) -> Option<P> {
         let (mut rows, mut position) = (Rows::new(), None);
         for (record, behind) in self.take(rows_max) {
             rows.push(&record);
@@ -197,7 +197,7 @@ struct Batches<I>(I);
 impl<T, I: Iterator<Item = (RecordBatch, u64)>> Records<T, u64> for Batches<I> {
     const WHOLE: bool = true;
 
-    fn read(&mut self, _: usize, intake: &mut Intake) -> Option<u64> {
+    fn read(&mut self, _: usize, intake: &mut ReadResult) -> Option<u64> {
         let (batch, behind) = self.0.next()?;
         intake.batches.push(batch);
         Some(behind)
@@ -260,7 +260,7 @@ impl<I, O> fmt::Debug for Reading<I, O> {
 }
 
 impl<T, P: State, I: Records<T, P> + Send> Split for Reading<I, fn() -> (T, P)> {
-    fn read(&mut self, rows_max: usize, intake: &mut Intake) -> Result<Progress, ConnectError> {
+    fn read(&mut self, rows_max: usize, intake: &mut ReadResult) -> Result<Progress, ConnectError> {
         if self.drained {
             return Ok(Progress::End);
         }

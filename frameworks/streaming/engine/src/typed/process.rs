@@ -8,7 +8,7 @@ use super::record::Rows;
 use super::side_output::Sides;
 use super::{Record, Side, State, Timestamp};
 use crate::batch::{END, EventTime};
-use crate::operator::Output;
+use crate::operators::Output;
 
 /// A keyed process function, for logic that no built-in step covers.
 ///
@@ -137,7 +137,7 @@ impl<K, O: Record> Context<'_, K, O> {
                 .rows
                 .take()
                 .into_iter()
-                .for_each(|batch| self.output.give(batch));
+                .for_each(|batch| self.output.emit(batch));
         }
     }
 

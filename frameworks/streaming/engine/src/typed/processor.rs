@@ -22,8 +22,8 @@ use super::timestamp::millis;
 use super::{Key, Record, State, Timestamp};
 use crate::batch::{BEGINNING, END, EventTime, RecordBatch, row_text};
 use crate::key;
-use crate::operator::{Fault, Operator, Output};
 use crate::operators::aggregate::restored_watermarks::RestoredWatermarks;
+use crate::operators::{Operator, OperatorError, Output};
 use crate::state::codec::{Reader, put_bytes};
 use crate::state::{Part, Writer};
 
@@ -288,7 +288,7 @@ impl<K: Key, T: Record, P: Process<K, T>> Processor<K, T, P> {
             .rows
             .take()
             .into_iter()
-            .for_each(|batch| output.give(batch));
+            .for_each(|batch| output.emit(batch));
         self.effects.sides.flush(output);
         self.effects.letters.flush(output);
     }
@@ -296,7 +296,7 @@ impl<K: Key, T: Record, P: Process<K, T>> Processor<K, T, P> {
 
 impl<K: Key, T: Record, P: Process<K, T>> Operator for Processor<K, T, P> {
     /// The batch has the key columns, then the record's.
-    fn batch(&mut self, _: usize, batch: RecordBatch, output: &mut Output) -> Result<(), Fault> {
+    fn batch(&mut self, _: usize, batch: RecordBatch, output: &mut Output) -> Result<(), OperatorError> {
         let mut hashes = std::mem::take(&mut self.hashes);
         key::hashes(&batch, &(0..K::WIDTH).collect::<Vec<_>>(), &mut hashes);
         for_each(batch.columns(), batch.num_rows(), |row, (key, record): &(K, T)| {
@@ -313,7 +313,7 @@ impl<K: Key, T: Record, P: Process<K, T>> Operator for Processor<K, T, P> {
         Ok(())
     }
 
-    fn watermark(&mut self, watermark: EventTime, output: &mut Output) -> Result<(), Fault> {
+    fn watermark(&mut self, watermark: EventTime, output: &mut Output) -> Result<(), OperatorError> {
         self.watermark = watermark;
         if self.floors.as_ref().is_some_and(|floors| floors.highest() <= watermark) {
             self.floors = None;
@@ -328,14 +328,14 @@ impl<K: Key, T: Record, P: Process<K, T>> Operator for Processor<K, T, P> {
             if watermark == END && fired > set + TIMERS_AFTER_END_MAX {
                 let fault = "timers keep setting new timers after the end of the input; check Context::is_end before \
                      setting one";
-                return Err(Fault(fault.to_owned()));
+                return Err(OperatorError(fault.to_owned()));
             }
         }
         self.flush(output);
         Ok(())
     }
 
-    fn clock(&mut self, now_ms: i64, output: &mut Output) -> Result<Option<i64>, Fault> {
+    fn clock(&mut self, now_ms: i64, output: &mut Output) -> Result<Option<i64>, OperatorError> {
         self.now_ms = self.now_ms.max(now_ms);
         let now = Timestamp::from_millis(self.now_ms);
         // Timers that are set during this call fire at the next one.
@@ -374,7 +374,7 @@ impl<K: Key, T: Record, P: Process<K, T>> Operator for Processor<K, T, P> {
         true
     }
 
-    fn snapshot(&mut self, writer: &mut Writer) -> Result<(), Fault> {
+    fn snapshot(&mut self, writer: &mut Writer) -> Result<(), OperatorError> {
         let (watermark, owned) = (self.watermark, writer.owned());
         writer.for_owners(|bytes| RestoredWatermarks::put(self.floors.as_ref(), owned, watermark, bytes));
         let changed = std::mem::take(&mut self.entries.changed);
@@ -418,12 +418,12 @@ impl<K: Key, T: Record, P: Process<K, T>> Operator for Processor<K, T, P> {
             self.base_bytes = written;
         }
         wrong.map_or(Ok(()), |error| {
-            Err(Fault(format!("failed to serialize state: {error}")))
+            Err(OperatorError(format!("failed to serialize state: {error}")))
         })
     }
 
-    fn restore(&mut self, part: &Part<'_>) -> Result<(), Fault> {
-        let broken = |what: String| Fault(format!("failed to restore state from the snapshot: {what}"));
+    fn restore(&mut self, part: &Part<'_>) -> Result<(), OperatorError> {
+        let broken = |what: String| OperatorError(format!("failed to restore state from the snapshot: {what}"));
         let floors = self.floors.get_or_insert_with(RestoredWatermarks::new);
         for block in &part.common {
             floors

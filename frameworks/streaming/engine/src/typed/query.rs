@@ -10,7 +10,7 @@ use super::{JobError, Record};
 use crate::batch::{Schema, SchemaRef, row_text};
 use crate::dataflow::{Edge, Graph, Vertex};
 use crate::expr::type_name;
-use crate::operator::{Fault, Operator, Output};
+use crate::operators::{Operator, OperatorError, Output};
 use crate::plan::{Kind, Node, SinkSpec};
 use crate::sql;
 
@@ -130,7 +130,7 @@ impl std::fmt::Debug for MapColumns {
 }
 
 impl MapColumns {
-    fn reject(&mut self, batch: &RecordBatch) -> Result<RecordBatch, Fault> {
+    fn reject(&mut self, batch: &RecordBatch) -> Result<RecordBatch, OperatorError> {
         let mut good = BooleanBuffer::new_set(batch.num_rows());
         for &column in &self.fit.needed {
             let Some(valid) = batch.column(column).nulls() else {
@@ -144,12 +144,12 @@ impl MapColumns {
             }
             good = &good & valid.inner();
         }
-        filter_record_batch(batch, &BooleanArray::new(good, None)).map_err(|error| Fault(error.to_string()))
+        filter_record_batch(batch, &BooleanArray::new(good, None)).map_err(|error| OperatorError(error.to_string()))
     }
 }
 
 impl Operator for MapColumns {
-    fn batch(&mut self, _: usize, mut batch: RecordBatch, output: &mut Output) -> Result<(), Fault> {
+    fn batch(&mut self, _: usize, mut batch: RecordBatch, output: &mut Output) -> Result<(), OperatorError> {
         if self
             .fit
             .needed
@@ -160,7 +160,7 @@ impl Operator for MapColumns {
             self.letters.flush(output);
         }
         let columns = self.fit.columns.iter().map(|&column| batch.column(column).clone());
-        output.give(assembled(&self.fit.schema, columns.collect(), batch.num_rows()));
+        output.emit(assembled(&self.fit.schema, columns.collect(), batch.num_rows()));
         Ok(())
     }
 }

@@ -9,7 +9,7 @@ use super::Record;
 use super::record::Rows;
 use crate::batch::{RecordBatch, SchemaRef};
 use crate::dataflow::rejected_schema;
-use crate::operator::Output;
+use crate::operators::Output;
 use crate::operators::aggregate::LATE;
 
 /// A side output of a step. [`Context::emit_to`](super::Context::emit_to) and [`Windowed::late`](super::Windowed::late)
@@ -162,7 +162,7 @@ impl Sides {
                 if rows.is_full() {
                     rows.take()
                         .into_iter()
-                        .for_each(|batch| output.give_at(2 + place, batch));
+                        .for_each(|batch| output.emit_to(2 + place, batch));
                 }
             }
         }
@@ -176,7 +176,7 @@ impl Sides {
                 .rows
                 .take()
                 .into_iter()
-                .for_each(|batch| output.give_at(2 + place, batch));
+                .for_each(|batch| output.emit_to(2 + place, batch));
         }
     }
 }

@@ -11,7 +11,7 @@ use super::Record;
 use super::dead_letters::DeadLetters;
 use super::record::{Rows, assembled};
 use crate::batch::{RecordBatch, SchemaRef, row_text};
-use crate::operator::{Fault, Operator, Output};
+use crate::operators::{Operator, OperatorError, Output};
 
 /// Calls `each` with every row and its index, reusing the memory of the previous row.
 #[inline]
@@ -35,16 +35,16 @@ pub(super) struct Filter<T, F> {
 }
 
 impl<T: Record, F: FnMut(&T) -> bool> Operator for Filter<T, F> {
-    fn batch(&mut self, _: usize, batch: RecordBatch, output: &mut Output) -> Result<(), Fault> {
+    fn batch(&mut self, _: usize, batch: RecordBatch, output: &mut Output) -> Result<(), OperatorError> {
         let mut kept = Vec::with_capacity(batch.num_rows());
         for_each(batch.columns(), batch.num_rows(), |_, row: &T| {
             kept.push((self.keep)(row))
         });
         let kept = BooleanArray::from(kept);
         if kept.true_count() == batch.num_rows() {
-            output.give(batch);
+            output.emit(batch);
         } else {
-            output.give(filter_record_batch(&batch, &kept).map_err(|error| Fault(error.to_string()))?);
+            output.emit(filter_record_batch(&batch, &kept).map_err(|error| OperatorError(error.to_string()))?);
         }
         Ok(())
     }
@@ -76,13 +76,13 @@ impl<T: Record, U: Record, F> Operator for Each<T, U, F>
 where
     F: FnMut(&T, &mut Rows<U>, &mut Output) -> Result<(), String>,
 {
-    fn batch(&mut self, _: usize, batch: RecordBatch, output: &mut Output) -> Result<(), Fault> {
+    fn batch(&mut self, _: usize, batch: RecordBatch, output: &mut Output) -> Result<(), OperatorError> {
         for_each(batch.columns(), batch.num_rows(), |place, row: &T| {
             if let Err(reason) = (self.make)(row, &mut self.rows, output) {
                 self.letters.reject(reason, row_text(&batch, 0..T::WIDTH, place));
             }
         });
-        self.rows.take().into_iter().for_each(|batch| output.give(batch));
+        self.rows.take().into_iter().for_each(|batch| output.emit(batch));
         self.letters.flush(output);
         Ok(())
     }
@@ -109,7 +109,7 @@ impl<T: Record, U: Record, F: FnMut(&T) -> U> Prepare<T, U, F> {
 }
 
 impl<T: Record, U: Record, F: FnMut(&T) -> U> Operator for Prepare<T, U, F> {
-    fn batch(&mut self, _: usize, batch: RecordBatch, output: &mut Output) -> Result<(), Fault> {
+    fn batch(&mut self, _: usize, batch: RecordBatch, output: &mut Output) -> Result<(), OperatorError> {
         for_each(batch.columns(), batch.num_rows(), |_, row: &T| {
             self.rows.push(&(self.make)(row))
         });
@@ -117,7 +117,7 @@ impl<T: Record, U: Record, F: FnMut(&T) -> U> Operator for Prepare<T, U, F> {
         if self.schema.fields().len() > U::WIDTH {
             columns.extend_from_slice(batch.columns());
         }
-        output.give(assembled(&self.schema, columns, batch.num_rows()));
+        output.emit(assembled(&self.schema, columns, batch.num_rows()));
         Ok(())
     }
 }
@@ -130,13 +130,13 @@ pub(super) struct SelectColumns {
 }
 
 impl Operator for SelectColumns {
-    fn batch(&mut self, _: usize, batch: RecordBatch, output: &mut Output) -> Result<(), Fault> {
+    fn batch(&mut self, _: usize, batch: RecordBatch, output: &mut Output) -> Result<(), OperatorError> {
         let columns = self
             .columns
             .iter()
             .map(|&column| batch.column(column).clone())
             .collect();
-        output.give(assembled(&self.schema, columns, batch.num_rows()));
+        output.emit(assembled(&self.schema, columns, batch.num_rows()));
         Ok(())
     }
 }
@@ -146,9 +146,9 @@ impl Operator for SelectColumns {
 pub(super) struct CheckSchema(pub(super) SchemaRef);
 
 impl Operator for CheckSchema {
-    fn batch(&mut self, _: usize, batch: RecordBatch, output: &mut Output) -> Result<(), Fault> {
+    fn batch(&mut self, _: usize, batch: RecordBatch, output: &mut Output) -> Result<(), OperatorError> {
         if std::sync::Arc::ptr_eq(batch.schema_ref(), &self.0) {
-            output.give(batch);
+            output.emit(batch);
             return Ok(());
         }
         let rows = batch.num_rows();
@@ -157,8 +157,8 @@ impl Operator for CheckSchema {
             batch.columns().to_vec(),
             &arrow_array::RecordBatchOptions::new().with_row_count(Some(rows)),
         );
-        output.give(remade.map_err(|error| {
-            Fault(format!(
+        output.emit(remade.map_err(|error| {
+            OperatorError(format!(
                 "the source returned a batch that does not match its record type: {error}"
             ))
         })?);

@@ -11,7 +11,7 @@ use super::record::{Rows, schema};
 use super::stateless::{Each, Filter, SelectColumns};
 use super::{JobError, Record, Side};
 use crate::dataflow::Route;
-use crate::operator::{Operator, Output};
+use crate::operators::{Operator, Output};
 
 /// A stream of records, on all workers of a job.
 ///
@@ -177,7 +177,7 @@ fn push_all<U: Record>(made: impl IntoIterator<Item = U>, rows: &mut Rows<U>, ou
     for row in made {
         rows.push(&row);
         if rows.is_full() {
-            rows.take().into_iter().for_each(|batch| output.give(batch));
+            rows.take().into_iter().for_each(|batch| output.emit(batch));
         }
     }
 }

@@ -246,7 +246,7 @@ fn operator<K: Record>(
     output: SchemaRef,
     aggregates: Vec<plan::Aggregate>,
     lateness_ms: i64,
-) -> Box<dyn crate::operator::Operator> {
+) -> Box<dyn crate::operators::Operator> {
     let (keys, time) = ((0..K::WIDTH).collect::<Vec<_>>(), K::WIDTH);
     let window = match window.0 {
         Kind::Session { gap_ms } => {

@@ -10,7 +10,7 @@ use arrow_array::cast::AsArray;
 use arrow_array::types::{Int64Type, TimestampMillisecondType};
 use proffer_stream_engine::batch::{DataType, EVENT_TIME, Field, RecordBatch, Schema, SchemaRef};
 use proffer_stream_engine::changes;
-use proffer_stream_engine::connect::{self, Intake, Progress, SourceContext, Waker};
+use proffer_stream_engine::connect::{self, Progress, ReadResult, SourceContext, Waker};
 use proffer_stream_engine::dataflow::{Body, Edge, Graph, Vertex};
 use proffer_stream_engine::local::{Handle, Local, Outcome};
 use proffer_stream_engine::plan::{Kind, Plan};
@@ -141,7 +141,7 @@ pub(crate) fn generated(columns: &[(&str, DataType)], options: &[(&str, &str)]) 
         waker: Waker::none(),
     };
     let mut source = connect::open_source(&schema, &options.collect(), &context).unwrap();
-    let mut intake = Intake::default();
+    let mut intake = ReadResult::default();
     for split in source.discover().unwrap().splits {
         let mut split = source.open(&split, None).unwrap();
         while split.read(4_096, &mut intake).unwrap() != Progress::End {}

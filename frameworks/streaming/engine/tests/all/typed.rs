@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use proffer_stream_engine::connect::{self, ConnectError, Discovered, Intake, Progress, Source, Split};
+use proffer_stream_engine::connect::{self, ConnectError, Discovered, Progress, ReadResult, Source, Split};
 use proffer_stream_engine::key::mix;
 use proffer_stream_engine::local::{Handle, Local, Outcome};
 use proffer_stream_engine::typed::{
@@ -354,7 +354,7 @@ impl Source for OneAfterTheOther {
 }
 
 impl Split for OneAfterTheOther {
-    fn read(&mut self, _: usize, intake: &mut Intake) -> Result<Progress, ConnectError> {
+    fn read(&mut self, _: usize, intake: &mut ReadResult) -> Result<Progress, ConnectError> {
         match self.left.first() {
             None => Ok(Progress::End),
             Some((results, _)) if self.heard.sorted().len() < *results => Ok(Progress::Waiting),

@@ -15,8 +15,8 @@ use super::copytruncate::find_copy;
 use super::fingerprint::Fingerprint;
 use super::source_file::SourceFile;
 use crate::batch::ROWS_MAX;
-use crate::connect::{ConnectError, Intake, Progress, Rejected, Split};
-use crate::format::{ArrayLines, Decoding, LineReader, Mark, Unfit};
+use crate::connect::{ConnectError, Progress, ReadResult, Rejected, Split};
+use crate::format::{ArrayLines, DecodeError, Decoding, LinePosition, LineReader};
 
 /// The number of bytes to read before yielding, however few rows they contain.
 const BYTES_PER_READ: u64 = 4 << 20;
@@ -32,7 +32,7 @@ const UNCOUNTED: u64 = u64::MAX;
 
 /// Encodes a position: the offset, the skipping flag and the line count, all in decompressed terms, and the fingerprint
 /// of a followed file.
-fn write_position(mark: Mark, fingerprint: Option<Fingerprint>) -> Vec<u8> {
+fn write_position(mark: LinePosition, fingerprint: Option<Fingerprint>) -> Vec<u8> {
     let mut bytes = mark.offset.to_le_bytes().to_vec();
     bytes.push(u8::from(mark.skipping));
     let newlines = mark.newlines.or(fingerprint.map(|_| UNCOUNTED));
@@ -41,7 +41,7 @@ fn write_position(mark: Mark, fingerprint: Option<Fingerprint>) -> Vec<u8> {
     bytes
 }
 
-fn read_position(bytes: &[u8]) -> Option<(Mark, Option<Fingerprint>)> {
+fn read_position(bytes: &[u8]) -> Option<(LinePosition, Option<Fingerprint>)> {
     let (offset, rest) = bytes.split_first_chunk()?;
     let (skipping, rest) = rest.split_first()?;
     // Older positions lack the line count or the fingerprint.
@@ -56,7 +56,7 @@ fn read_position(bytes: &[u8]) -> Option<(Mark, Option<Fingerprint>)> {
             (Some(u64::from_le_bytes(*newlines)), fingerprint)
         }
     };
-    let mark = Mark {
+    let mark = LinePosition {
         offset: u64::from_le_bytes(*offset),
         skipping: *skipping == 1,
         newlines: newlines.filter(|newlines| *newlines != UNCOUNTED),
@@ -168,7 +168,7 @@ impl FileLines {
         position: Option<&[u8]>,
     ) -> Result<FileLines, ConnectError> {
         let (begin, fingerprint) = match position {
-            None => (Mark::BEGINNING, None),
+            None => (LinePosition::BEGINNING, None),
             Some(position) => read_position(position).ok_or_else(|| {
                 ConnectError::gone("failed to restore a file source: its stored position is truncated")
             })?,
@@ -192,10 +192,10 @@ impl FileLines {
     }
 
     /// Reports an unusable header, and rewinds, so that the file is read again if it is repaired.
-    fn wrong_header(&mut self, unfit: Unfit) -> ConnectError {
+    fn wrong_header(&mut self, decode_error: DecodeError) -> ConnectError {
         self.input = None;
-        self.reader.lines.seek(Mark::BEGINNING);
-        self.source_file.mismatch("invalid header", unfit, self.bounded)
+        self.reader.lines.seek(LinePosition::BEGINNING);
+        self.source_file.mismatch("invalid header", decode_error, self.bounded)
     }
 
     fn unreadable(&self, error: io::Error) -> ConnectError {
@@ -298,8 +298,8 @@ impl FileLines {
     }
 
     /// Reads the header and detects the line ending, for a file that is resumed at `mark`.
-    fn read_head(&mut self, input: &mut Input, mark: Mark) -> Result<(), ConnectError> {
-        self.reader.lines.seek(Mark::BEGINNING);
+    fn read_head(&mut self, input: &mut Input, mark: LinePosition) -> Result<(), ConnectError> {
+        self.reader.lines.seek(LinePosition::BEGINNING);
         let read = self.read_first_lines(input);
         self.reader.lines.seek(mark);
         read
@@ -308,10 +308,10 @@ impl FileLines {
     fn read_first_lines(&mut self, input: &mut Input) -> Result<(), ConnectError> {
         while self.reader.wants_header() || self.reader.lines.mark().offset == 0 {
             let read = match self.reader.wants_header() {
-                true => self.reader.read(1, |_| String::new(), &mut Intake::default()),
+                true => self.reader.read(1, |_| String::new(), &mut ReadResult::default()),
                 false => Ok(self.reader.lines.next().is_some()),
             };
-            if !read.map_err(|unfit| self.source_file.mismatch("invalid header", unfit, self.bounded))? {
+            if !read.map_err(|decode_error| self.source_file.mismatch("invalid header", decode_error, self.bounded))? {
                 let filled = self.reader.lines.fill(input.reader());
                 if filled.map_err(|error| self.unreadable(error))? == 0 {
                     break;
@@ -321,7 +321,7 @@ impl FileLines {
         Ok(())
     }
 
-    fn read_rows(&mut self, rows_max: usize, intake: &mut Intake) -> Result<Progress, ConnectError> {
+    fn read_rows(&mut self, rows_max: usize, intake: &mut ReadResult) -> Result<Progress, ConnectError> {
         if let Some(Input::Empty(file)) = &self.input
             && file.metadata().is_ok_and(|metadata| metadata.len() > 0)
         {
@@ -333,7 +333,7 @@ impl FileLines {
             let place = |mark| format!("{}:{mark}", path.display());
             let taken = match self.reader.take(left, place, intake) {
                 Ok(taken) => taken,
-                Err(unfit) => return Err(self.wrong_header(unfit)),
+                Err(decode_error) => return Err(self.wrong_header(decode_error)),
             };
             left -= taken;
             if left == 0 || intake.bytes >= BYTES_PER_READ {
@@ -368,7 +368,7 @@ impl FileLines {
         Ok(read)
     }
 
-    fn at_end(&mut self, intake: &mut Intake) -> Result<Progress, ConnectError> {
+    fn at_end(&mut self, intake: &mut ReadResult) -> Result<Progress, ConnectError> {
         let Some(Input::Plain(file) | Input::Empty(file)) = &mut self.input else {
             return self.end(intake);
         };
@@ -398,7 +398,7 @@ impl FileLines {
 
     /// Handles a truncation: finishes reading in the copy if there is one, and then restarts the file. Unread data
     /// without a copy is lost.
-    fn restart(&mut self, intake: &mut Intake) -> Result<(), ConnectError> {
+    fn restart(&mut self, intake: &mut ReadResult) -> Result<(), ConnectError> {
         let copy = self.fingerprint.filter(|_| !self.in_copy);
         if let Some((path, file)) = copy.and_then(|fingerprint| find_copy(&self.source_file.path, fingerprint)) {
             tracing::info!(path = %path.display(), "log was copied and truncated; reading the rest from the copy");
@@ -410,8 +410,10 @@ impl FileLines {
         }
         if !lines.partial().is_empty() {
             let place = format!("{}:{}", self.source_file.path.display(), lines.mark());
-            let unfit = Unfit::new("incomplete line: the file was truncated");
-            intake.rejected.push(Rejected::new(&unfit, place, lines.partial()));
+            let decode_error = DecodeError::new("incomplete line: the file was truncated");
+            intake
+                .rejected
+                .push(Rejected::new(&decode_error, place, lines.partial()));
         }
         self.reader.restart(&self.decoding);
         (self.input, self.fingerprint, self.in_copy) = (None, None, false);
@@ -429,7 +431,7 @@ impl FileLines {
         Ok(())
     }
 
-    fn end(&mut self, intake: &mut Intake) -> Result<Progress, ConnectError> {
+    fn end(&mut self, intake: &mut ReadResult) -> Result<Progress, ConnectError> {
         self.reader.lines.end();
         let path = &self.source_file.path;
         let place = |mark| format!("{}:{mark}", path.display());
@@ -438,13 +440,13 @@ impl FileLines {
             match self.reader.read(ROWS_MAX, place, intake) {
                 Ok(true) => {}
                 Ok(false) => break,
-                Err(unfit) => return Err(self.wrong_header(unfit)),
+                Err(decode_error) => return Err(self.wrong_header(decode_error)),
             }
         }
-        if let Some(unfit) = self.reader.skipped_everything() {
+        if let Some(decode_error) = self.reader.skipped_everything() {
             intake
                 .rejected
-                .push(Rejected::new(&unfit, path.display().to_string(), b""));
+                .push(Rejected::new(&decode_error, path.display().to_string(), b""));
         }
         self.reader.lines.rest();
         self.input = None;
@@ -467,7 +469,7 @@ impl FileLines {
 }
 
 impl Split for FileLines {
-    fn read(&mut self, rows_max: usize, intake: &mut Intake) -> Result<Progress, ConnectError> {
+    fn read(&mut self, rows_max: usize, intake: &mut ReadResult) -> Result<Progress, ConnectError> {
         if self.ended {
             return Ok(Progress::End);
         }

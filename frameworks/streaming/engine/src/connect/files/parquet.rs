@@ -23,8 +23,8 @@ use super::parquet_pages::Pages;
 use super::parquet_types::{convert, sql_type};
 use super::source_file::SourceFile;
 use crate::batch::{DataType, Field, ROWS_MAX, RecordBatch, Schema, SchemaRef, TimeUnit, type_name};
-use crate::connect::{ConnectError, Intake, OptionError, Progress, Rejected, Split};
-use crate::format::{Columns, Unfit, check_types};
+use crate::connect::{ConnectError, OptionError, Progress, ReadResult, Rejected, Split};
+use crate::format::{Columns, DecodeError, check_types};
 
 /// The columns of a file, with the SQL types that hold their values.
 pub(crate) fn parquet_fields(file: &File) -> Result<Fields, Failure> {
@@ -153,10 +153,11 @@ impl ParquetRows {
             let sources = roots.iter().map(|root| root.map(source)).collect();
             Ok((reader(file, &footer, &chosen, rows)?, sources))
         });
-        let (reader, sources) = begun.map_err(|error| match error.downcast::<Unfit>() {
-            Ok(unfit) => self
-                .source_file
-                .mismatch("the columns do not match the declaration", *unfit, self.bounded),
+        let (reader, sources) = begun.map_err(|error| match error.downcast::<DecodeError>() {
+            Ok(decode_error) => {
+                self.source_file
+                    .mismatch("the columns do not match the declaration", *decode_error, self.bounded)
+            }
             Err(error) => match error.downcast_ref() {
                 Some(ParquetError::EOF(why)) => self.source_file.incomplete(why.clone(), self.bounded),
                 _ => self.source_file.damaged(error, self.bounded),
@@ -168,8 +169,8 @@ impl ParquetRows {
 
     /// Converts a batch to the declared types. Rejects rows with a value that does not fit, or with NULL in a NOT NULL
     /// column.
-    fn rows_of(&self, found: &RecordBatch, intake: &mut Intake) -> Result<RecordBatch, Failure> {
-        let mut reasons: BTreeMap<usize, Unfit> = BTreeMap::new();
+    fn rows_of(&self, found: &RecordBatch, intake: &mut ReadResult) -> Result<RecordBatch, Failure> {
+        let mut reasons: BTreeMap<usize, DecodeError> = BTreeMap::new();
         let mut columns = Vec::new();
         for (field, source) in self.columns.wanted().fields().iter().zip(&self.sources) {
             let (name, mut failed) = (field.name(), Vec::new());
@@ -181,7 +182,7 @@ impl ParquetRows {
                 reasons.entry(row).or_insert_with(|| mistyped(field));
             }
             if !field.is_nullable() && column.null_count() > 0 {
-                let missing = || Unfit::new(format!("{name}: no value, but the column is NOT NULL"));
+                let missing = || DecodeError::new(format!("{name}: no value, but the column is NOT NULL"));
                 for row in (0..column.len()).filter(|row| column.is_null(*row)) {
                     reasons.entry(row).or_insert_with(missing);
                 }
@@ -210,20 +211,16 @@ impl ParquetRows {
     }
 }
 
-fn mistyped(field: &Field) -> Unfit {
+fn mistyped(field: &Field) -> DecodeError {
     let hint = match field.data_type() {
         DataType::Utf8 => ": not UTF-8; declare it as BYTES",
         _ => "",
     };
-    Unfit::new(format!(
-        "{}: not a value of {}{hint}",
-        field.name(),
-        type_name(field.data_type())
-    ))
+    DecodeError::mistyped(field.name(), type_name(field.data_type()) + hint)
 }
 
 /// Rejects a column that cannot be converted to its declared type.
-fn check_column(declared: &Field, found: &Field) -> Result<(), Unfit> {
+fn check_column(declared: &Field, found: &Field) -> Result<(), DecodeError> {
     let converted = convert(
         &new_empty_array(found.data_type()),
         found,
@@ -231,7 +228,7 @@ fn check_column(declared: &Field, found: &Field) -> Result<(), Unfit> {
         &mut Vec::new(),
     );
     converted.map(drop).map_err(|_| {
-        Unfit::new(format!(
+        DecodeError::new(format!(
             "column {} is {}, which cannot be read as {}",
             found.name(),
             type_name(&sql_type(found, &DataType::Binary)),
@@ -241,11 +238,11 @@ fn check_column(declared: &Field, found: &Field) -> Result<(), Unfit> {
 }
 
 /// Rejects columns with an unsupported compression codec.
-fn check_compression(metadata: &ParquetMetaData, mask: &ProjectionMask) -> Result<(), Unfit> {
+fn check_compression(metadata: &ParquetMetaData, mask: &ProjectionMask) -> Result<(), DecodeError> {
     for group in metadata.row_groups() {
         for (leaf, column) in group.columns().iter().enumerate() {
             if mask.leaf_included(leaf) && column.compression() == Compression::LZO {
-                return Err(Unfit::new(format!(
+                return Err(DecodeError::new(format!(
                     "column {} is compressed with LZO, which is not supported",
                     column.column_path()
                 )));
@@ -256,7 +253,7 @@ fn check_compression(metadata: &ParquetMetaData, mask: &ProjectionMask) -> Resul
 }
 
 impl Split for ParquetRows {
-    fn read(&mut self, _rows_max: usize, intake: &mut Intake) -> Result<Progress, ConnectError> {
+    fn read(&mut self, _rows_max: usize, intake: &mut ReadResult) -> Result<Progress, ConnectError> {
         if self.ended {
             return Ok(Progress::End);
         }
@@ -394,7 +391,7 @@ mod tests {
         let options = options.map(|(key, value)| (key.to_owned(), value.to_owned()));
         let mut source = open_source(schema, &options.into(), &context)?;
         let split = source.discover()?.splits.remove(0);
-        let mut intake = Intake::default();
+        let mut intake = ReadResult::default();
         source.open(&split, None)?.read(10, &mut intake)?;
         Ok(intake.batches.remove(0))
     }

@@ -7,8 +7,10 @@ use std::collections::{BTreeMap, HashMap, HashSet};
 use std::fs;
 use std::io;
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime};
+
+use parking_lot::{Mutex, MutexGuard};
 
 use super::arrivals::ArrivalTracker;
 use super::compressed::{Classification, CompressedLogs, is_gzip};
@@ -18,7 +20,7 @@ use super::glob::{GlobMatches, Pattern};
 use super::lines::{FileLines, fingerprint_of};
 use super::parquet::{self, ParquetRows};
 use super::source_file::SourceFile;
-use crate::connect::{ConnectError, Discovered, Intake, OptionError, Options, Outlook, Progress, Source, Split};
+use crate::connect::{ConnectError, Discovered, OptionError, Options, Outlook, Progress, ReadResult, Source, Split};
 use crate::format::{Columns, Decoding};
 
 /// The pause after a listing, as a multiple of its duration. Listing thus takes at most 2 % of the time.
@@ -86,7 +88,7 @@ struct Listing {
 
 impl SharedListing {
     fn lock(&self) -> MutexGuard<'_, Listing> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     /// The current path of a split, if the pattern matches it.
@@ -196,7 +198,7 @@ impl Source for FileSource {
 struct SkippedCopy;
 
 impl Split for SkippedCopy {
-    fn read(&mut self, _: usize, _: &mut Intake) -> Result<Progress, ConnectError> {
+    fn read(&mut self, _: usize, _: &mut ReadResult) -> Result<Progress, ConnectError> {
         Ok(Progress::End)
     }
 

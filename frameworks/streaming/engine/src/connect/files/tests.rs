@@ -15,7 +15,7 @@ use rustix::mount::{MountFlags, UnmountFlags};
 
 use crate::batch::{DataType, Field, RecordBatch, Schema, SchemaRef};
 use crate::connect::{
-    ConnectError, Intake, Progress, Sink, SinkContext, Source, SourceContext, Split, Waker, open_sink, open_source,
+    ConnectError, Progress, ReadResult, Sink, SinkContext, Source, SourceContext, Split, Waker, open_sink, open_source,
 };
 
 fn schema() -> SchemaRef {
@@ -76,7 +76,7 @@ impl Reader {
         }
         for (name, reading) in &mut self.splits {
             while let Some(split) = reading {
-                let mut intake = Intake::default();
+                let mut intake = ReadResult::default();
                 let progress = split.read(3, &mut intake)?;
                 for batch in &intake.batches {
                     self.numbers
@@ -286,7 +286,7 @@ fn a_compressed_file_with_a_header_goes_on_where_it_was_left() {
     let mut whole = Reader::new(&pairs, BTreeMap::new());
     let name = whole.source.discover().unwrap().splits.remove(0);
     let mut split = whole.source.open(&name, None).unwrap();
-    let mut intake = Intake::default();
+    let mut intake = ReadResult::default();
     assert_eq!(split.read(11, &mut intake).unwrap(), Progress::More);
     assert_eq!(intake.rejected[0].reason, "n: not a value of BIGINT");
     assert_eq!(intake.batches[0].num_rows(), 9);
@@ -510,7 +510,7 @@ fn parquet_is_read_as_it_was_written_and_what_is_none_is_a_trouble() {
     let mut whole = Reader::new(&pairs, BTreeMap::new());
     let name = whole.source.discover().unwrap().splits.remove(0);
     let mut split = whole.source.open(&name, None).unwrap();
-    let mut intake = Intake::default();
+    let mut intake = ReadResult::default();
     split.read(10, &mut intake).unwrap();
     let read = intake.batches[0].num_rows();
     assert_eq!(intake.batches[0], batch(&(0..read as i64).collect::<Vec<_>>()));

@@ -2,7 +2,7 @@
 
 use super::source_file::SourceFile;
 use crate::batch::{RecordBatch, SchemaRef};
-use crate::connect::{ConnectError, Intake, OptionError, Progress, Split};
+use crate::connect::{ConnectError, OptionError, Progress, ReadResult, Split};
 use crate::format::Columns;
 
 pub(super) fn columns(_: &Columns) -> Result<Columns, OptionError> {
@@ -28,7 +28,7 @@ impl ParquetRows {
 }
 
 impl Split for ParquetRows {
-    fn read(&mut self, _: usize, _: &mut Intake) -> Result<Progress, ConnectError> {
+    fn read(&mut self, _: usize, _: &mut ReadResult) -> Result<Progress, ConnectError> {
         match *self {}
     }
 

@@ -14,7 +14,7 @@ use std::sync::Arc;
 
 use self::numbers::RowNumbers;
 use self::rate_limit::{RateLimiter, Ticker};
-use super::{ConnectError, Discovered, Intake, OptionError, Options, Progress, Source, SourceContext, Split};
+use super::{ConnectError, Discovered, OptionError, Options, Progress, ReadResult, Source, SourceContext, Split};
 use crate::batch::{RecordBatch, SchemaRef};
 
 /// Generates the columns for a range of row numbers.
@@ -124,7 +124,7 @@ struct GeneratorSplit {
 }
 
 impl Split for GeneratorSplit {
-    fn read(&mut self, rows_max: usize, intake: &mut Intake) -> Result<Progress, ConnectError> {
+    fn read(&mut self, rows_max: usize, intake: &mut ReadResult) -> Result<Progress, ConnectError> {
         if self.next >= self.end {
             return Ok(Progress::End);
         }

@@ -32,7 +32,7 @@ fn open(schema: &SchemaRef, pairs: &[(&str, &str)], waker: Waker) -> Box<dyn Sou
 
 fn read_split(source: &mut dyn Source, split: &str, position: Option<&[u8]>) -> Vec<RecordBatch> {
     let mut split = source.open(split, position).unwrap();
-    let mut intake = Intake::default();
+    let mut intake = ReadResult::default();
     while split.read(ROWS_MAX, &mut intake).unwrap() == Progress::More {}
     assert_eq!(split.read(ROWS_MAX, &mut intake).unwrap(), Progress::End);
     intake.batches
@@ -92,7 +92,7 @@ fn a_split_goes_on_behind_its_position() {
     let mut source = open(&bids(), &pairs, Waker::none());
     let whole = numbers(&read_split(source.as_mut(), "1", None), "auction");
     let mut first = source.open("1", None).unwrap();
-    let mut intake = Intake::default();
+    let mut intake = ReadResult::default();
     first.read(77, &mut intake).unwrap();
     let mut parts = numbers(&intake.batches, "auction");
     parts.extend(numbers(
@@ -118,7 +118,7 @@ fn a_rate_holds_rows_back_and_wakes_for_more() {
     let start = Instant::now();
     let mut source = open(&schema, &[("kind", "bids"), ("rows", "200"), ("rate", "2000")], waker);
     let mut split = source.open("0", None).unwrap();
-    let mut intake = Intake::default();
+    let mut intake = ReadResult::default();
     while split.read(ROWS_MAX, &mut intake).unwrap() != Progress::End {
         woken.recv_timeout(Duration::from_secs(10)).unwrap();
     }
@@ -282,7 +282,7 @@ fn cost_of_bids() {
     for schema in [bids(), schema(&[("auction", DataType::Int64), ("ts", EVENT_TIME)])] {
         let mut source = open(&schema, &[("kind", "bids"), ("rows", &text)], Waker::none());
         let mut split = source.open("0", None).unwrap();
-        let mut intake = Intake::default();
+        let mut intake = ReadResult::default();
         let start = cpu_seconds();
         while split.read(ROWS_MAX, &mut intake).unwrap() != Progress::End {
             intake.batches.clear();

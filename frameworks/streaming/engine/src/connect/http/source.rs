@@ -8,7 +8,7 @@ use std::borrow::Cow;
 use std::collections::VecDeque;
 use std::convert::Infallible;
 use std::io::{self, Read};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -19,14 +19,15 @@ use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper::{Method, Request, Response, StatusCode};
 use hyper_util::rt::{TokioIo, TokioTimer};
+use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 use tokio::time::timeout;
 
 use crate::connect::network::{Address, Background, Listener};
 use crate::connect::{
-    ConnectError, Discovered, Intake, OptionError, Options, Progress, Rejected, Source, SourceContext, Split, Waker,
+    ConnectError, Discovered, OptionError, Options, Progress, ReadResult, Rejected, Source, SourceContext, Split, Waker,
 };
-use crate::format::{ArrayLines, Columns, Decoding, LineReader, Mark};
+use crate::format::{ArrayLines, Columns, Decoding, LinePosition, LineReader};
 
 const SPLIT: &str = "http";
 const CONNECTIONS_MAX: usize = 1_024;
@@ -169,7 +170,7 @@ impl Server {
     }
 
     fn set_listen_error(&self, listen_error: Option<io::Error>) {
-        *self.listen_error.lock().unwrap_or_else(PoisonError::into_inner) = listen_error;
+        *self.listen_error.lock() = listen_error;
         self.waker.wake();
     }
 
@@ -285,7 +286,7 @@ struct Requests {
 
 impl Requests {
     /// Returns the partly read request, or starts the next one.
-    fn next(&mut self, intake: &mut Intake) -> Option<OpenRequest> {
+    fn next(&mut self, intake: &mut ReadResult) -> Option<OpenRequest> {
         if let Some(reading) = self.reading.take() {
             return Some(reading);
         }
@@ -294,9 +295,9 @@ impl Requests {
         let mut reader = LineReader::new(&self.config.decoding);
         match self.config.decoding.is_array(&body) {
             true => {
-                reader.lines.seek(Mark {
+                reader.lines.seek(LinePosition {
                     newlines: None,
-                    ..Mark::BEGINNING
+                    ..LinePosition::BEGINNING
                 });
                 reader.lines.put(&array_lines(&body));
             }
@@ -332,10 +333,10 @@ fn array_lines(body: &Bytes) -> Cow<'_, [u8]> {
 }
 
 impl Split for Requests {
-    fn read(&mut self, rows_max: usize, intake: &mut Intake) -> Result<Progress, ConnectError> {
+    fn read(&mut self, rows_max: usize, intake: &mut ReadResult) -> Result<Progress, ConnectError> {
         let before = (intake.batches.len(), intake.rejected.len());
         let Some(mut reading) = self.next(intake) else {
-            return match &*self.listen_error.lock().unwrap_or_else(PoisonError::into_inner) {
+            return match &*self.listen_error.lock() {
                 None => Ok(Progress::Waiting),
                 Some(error) => {
                     let error = io::Error::new(error.kind(), error.to_string());
@@ -348,15 +349,18 @@ impl Split for Requests {
         };
         let number = self.read + 1;
         let place = |mark| format!("request {number}:{mark}");
-        let more = reading.reader.read(rows_max, place, intake).unwrap_or_else(|unfit| {
-            // Without a valid header, the whole request is rejected.
-            intake.rejected.push(Rejected::new(
-                &unfit,
-                place(Mark::BEGINNING),
-                reading.reader.lines.partial(),
-            ));
-            false
-        });
+        let more = reading
+            .reader
+            .read(rows_max, place, intake)
+            .unwrap_or_else(|decode_error| {
+                // Without a valid header, the whole request is rejected.
+                intake.rejected.push(Rejected::new(
+                    &decode_error,
+                    place(LinePosition::BEGINNING),
+                    reading.reader.lines.partial(),
+                ));
+                false
+            });
         reading.some |= before != (intake.batches.len(), intake.rejected.len());
         if more && !reading.reader.lines.partial().is_empty() {
             self.reading = Some(reading);

@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use arrow_array::{ArrayRef, Int64Array};
 
 use crate::batch::{DataType, Field, RecordBatch, Schema, SchemaRef};
-use crate::connect::{Intake, Sink, SinkContext, SourceContext, Split, Waker, open_sink, open_source};
+use crate::connect::{ReadResult, Sink, SinkContext, SourceContext, Split, Waker, open_sink, open_source};
 
 const DEADLINE: Duration = Duration::from_secs(20);
 
@@ -68,7 +68,7 @@ fn read(split: &mut dyn Split, count: usize) -> usize {
     let begun = Instant::now();
     while rows + rejected < count {
         assert!(begun.elapsed() < DEADLINE, "{rows} {rejected}");
-        let mut intake = Intake::default();
+        let mut intake = ReadResult::default();
         split.read(2, &mut intake).unwrap();
         rows += intake.batches.iter().map(RecordBatch::num_rows).sum::<usize>();
         rejected += intake.rejected.len();

@@ -10,7 +10,7 @@ use krafka::ConsumerRecord;
 
 use crate::batch::{DataType, EVENT_TIME, Field, RecordBatch, Schema, SchemaRef};
 use crate::connect::{DELETES, OptionError};
-use crate::format::{Columns, Unfit};
+use crate::format::{Columns, DecodeError};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum MetadataColumn {
@@ -143,18 +143,20 @@ impl Layout {
     }
 
     /// Checks that a record's metadata fits the column types.
-    pub(super) fn check(&self, record: &ConsumerRecord) -> Result<(), Unfit> {
+    pub(super) fn check(&self, record: &ConsumerRecord) -> Result<(), DecodeError> {
         let needed = |place: usize| !self.schema.field(place).is_nullable();
         if record.timestamp == NO_TIMESTAMP && self.place(MetadataColumn::Timestamp).is_some_and(needed) {
-            return Err(Unfit::new("kafka_timestamp: no value, but the column is NOT NULL"));
+            return Err(DecodeError::new(
+                "kafka_timestamp: no value, but the column is NOT NULL",
+            ));
         }
         let Some(place) = self.place(MetadataColumn::Key) else {
             return Ok(());
         };
         match &record.key {
             Some(_) if *self.schema.field(place).data_type() == DataType::Binary => Ok(()),
-            Some(key) if std::str::from_utf8(key).is_err() => Err(Unfit::new("kafka_key: not UTF-8")),
-            None if needed(place) => Err(Unfit::new("kafka_key: no value, but the column is NOT NULL")),
+            Some(key) if std::str::from_utf8(key).is_err() => Err(DecodeError::new("kafka_key: not UTF-8")),
+            None if needed(place) => Err(DecodeError::new("kafka_key: no value, but the column is NOT NULL")),
             _ => Ok(()),
         }
     }

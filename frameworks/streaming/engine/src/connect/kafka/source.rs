@@ -12,9 +12,9 @@ use super::metadata_columns::Layout;
 use super::position::Position;
 use super::reader::{Next, QueueHandle, ReaderHandle, Settings, Start, Topics, parse_split};
 use crate::connect::{
-    ConnectError, Discovered, Intake, OptionError, Options, Progress, Rejected, Source, SourceContext, Split,
+    ConnectError, Discovered, OptionError, Options, Progress, ReadResult, Rejected, Source, SourceContext, Split,
 };
-use crate::format::{Batcher, Columns, Decoding, Unfit};
+use crate::format::{Batcher, Columns, DecodeError, Decoding};
 
 const BUFFER_BYTES: usize = 32 << 20;
 const DISCOVERY_INTERVAL: Duration = Duration::from_secs(10);
@@ -182,8 +182,8 @@ struct KafkaSplit {
 }
 
 impl Split for KafkaSplit {
-    fn read(&mut self, rows_max: usize, intake: &mut Intake) -> Result<Progress, ConnectError> {
-        let mut decoded = Intake::default();
+    fn read(&mut self, rows_max: usize, intake: &mut ReadResult) -> Result<Progress, ConnectError> {
+        let mut decoded = ReadResult::default();
         let (mut kept, mut deletions) = (Vec::new(), Vec::new());
         let mut progress = Progress::More;
         let mut count = 0;
@@ -252,7 +252,7 @@ impl Split for KafkaSplit {
 
 impl KafkaSplit {
     /// Flushes the decoded rows, combined with their metadata columns.
-    fn flush_rows(&mut self, decoded: &mut Intake, kept: &mut Vec<ConsumerRecord>, intake: &mut Intake) {
+    fn flush_rows(&mut self, decoded: &mut ReadResult, kept: &mut Vec<ConsumerRecord>, intake: &mut ReadResult) {
         self.batcher.finish(decoded);
         if self.layout.is_plain() {
             return intake.batches.append(&mut decoded.batches);
@@ -267,12 +267,12 @@ impl KafkaSplit {
     }
 
     /// Decodes a record. Returns true if it produced a row.
-    fn record(&mut self, record: &ConsumerRecord, decoded: &mut Intake) -> bool {
+    fn record(&mut self, record: &ConsumerRecord, decoded: &mut ReadResult) -> bool {
         let place = || format!("{} offset {}", self.split, record.offset);
         let key_bytes = record.key.as_ref().map_or(0, |key| key.len());
         let value = record.value.as_deref();
         decoded.bytes += (key_bytes + value.map_or(0, <[u8]>::len)) as u64;
-        let known = |batcher: &Batcher, decoded: &Intake| (batcher.rows(), decoded.batches.len());
+        let known = |batcher: &Batcher, decoded: &ReadResult| (batcher.rows(), decoded.batches.len());
         let before = known(&self.batcher, decoded);
         match (self.layout.check(record), value) {
             (Ok(()), Some(value)) => self.batcher.record(value, place, decoded),
@@ -282,10 +282,10 @@ impl KafkaSplit {
                 }
             }
             (checked, _) => {
-                let unfit = checked.err().unwrap_or_else(|| Unfit::new("no value"));
+                let decode_error = checked.err().unwrap_or_else(|| DecodeError::new("no value"));
                 decoded
                     .rejected
-                    .push(Rejected::new(&unfit, place(), value.unwrap_or_default()));
+                    .push(Rejected::new(&decode_error, place(), value.unwrap_or_default()));
             }
         }
         known(&self.batcher, decoded) != before

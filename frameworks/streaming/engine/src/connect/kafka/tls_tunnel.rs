@@ -6,10 +6,11 @@
 
 use std::io;
 use std::net::{Ipv4Addr, Ipv6Addr};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use krafka::ProxyConfig;
+use parking_lot::Mutex;
 use proffer_identity::sha256;
 use rustls::ClientConfig;
 use rustls::pki_types::ServerName;
@@ -63,7 +64,7 @@ impl Tunnel {
 
     /// The error of the last failed broker connection, which SOCKS cannot pass to the library.
     pub(super) fn take_failure(&self) -> Option<io::Error> {
-        self.failure.lock().unwrap_or_else(PoisonError::into_inner).take()
+        self.failure.lock().take()
     }
 }
 
@@ -104,7 +105,7 @@ impl Relay {
             }
             Err(error) => {
                 tracing::warn!(host, port, %error, "failed to open a TLS connection to a Kafka broker");
-                *self.failure.lock().unwrap_or_else(PoisonError::into_inner) = Some(error);
+                *self.failure.lock() = Some(error);
                 client.write_all(&reply(1)).await
             }
         }

@@ -5,16 +5,17 @@
 
 use std::collections::HashMap;
 use std::io;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::io::AsyncReadExt;
 use tokio::sync::{Semaphore, mpsc};
 
 use crate::batch::ROWS_MAX;
 use crate::connect::network::{Address, Background, Stream};
 use crate::connect::{
-    ConnectError, Discovered, Intake, OptionError, Options, Progress, Rejected, Source, SourceContext, Split, Waker,
+    ConnectError, Discovered, OptionError, Options, Progress, ReadResult, Rejected, Source, SourceContext, Split, Waker,
 };
 use crate::format::{Columns, Decoding, LineReader};
 
@@ -97,11 +98,11 @@ struct LastError(Arc<Mutex<Option<(String, io::Error)>>>);
 
 impl LastError {
     fn set(&self, last_error: Option<(String, io::Error)>) {
-        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = last_error;
+        *self.0.lock() = last_error;
     }
 
     fn check(&self) -> Result<(), ConnectError> {
-        match &*self.0.lock().unwrap_or_else(PoisonError::into_inner) {
+        match &*self.0.lock() {
             Some((what, error)) => Err(ConnectError::again(
                 what.clone(),
                 io::Error::new(error.kind(), error.to_string()),
@@ -223,7 +224,7 @@ struct Connections {
 
 impl Connections {
     /// Decodes lines of a connection. Returns true if more may be buffered.
-    fn read_lines(&mut self, number: u64, lines_max: usize, intake: &mut Intake) -> bool {
+    fn read_lines(&mut self, number: u64, lines_max: usize, intake: &mut ReadResult) -> bool {
         let Some(connection) = self.open.get_mut(&number) else {
             return false;
         };
@@ -233,16 +234,16 @@ impl Connections {
             .read(lines_max, |mark| format!("{peer}:{mark}"), intake)
         {
             Ok(more) => more,
-            Err(unfit) => {
+            Err(decode_error) => {
                 // Without a valid header, the connection's lines cannot be decoded.
-                intake.rejected.push(Rejected::new(&unfit, peer.clone(), b""));
+                intake.rejected.push(Rejected::new(&decode_error, peer.clone(), b""));
                 self.open.remove(&number);
                 false
             }
         }
     }
 
-    fn take(&mut self, event: Event, intake: &mut Intake) {
+    fn take(&mut self, event: Event, intake: &mut ReadResult) {
         match event {
             Event::Opened(number, peer) => {
                 let reader = LineReader::new(&self.decoding);
@@ -267,7 +268,7 @@ impl Connections {
 }
 
 impl Split for Connections {
-    fn read(&mut self, rows_max: usize, intake: &mut Intake) -> Result<Progress, ConnectError> {
+    fn read(&mut self, rows_max: usize, intake: &mut ReadResult) -> Result<Progress, ConnectError> {
         loop {
             if let Some(number) = self.behind
                 && self.read_lines(number, rows_max, intake)

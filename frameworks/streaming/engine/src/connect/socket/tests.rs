@@ -11,7 +11,7 @@ use arrow_array::{ArrayRef, Int64Array};
 
 use crate::batch::{DataType, Field, RecordBatch, Schema, SchemaRef};
 use crate::connect::{
-    ConnectError, Intake, Progress, Sink, SinkContext, SourceContext, Split, Waker, open_sink, open_source,
+    ConnectError, Progress, ReadResult, Sink, SinkContext, SourceContext, Split, Waker, open_sink, open_source,
 };
 
 const DEADLINE: Duration = Duration::from_secs(20);
@@ -44,7 +44,7 @@ fn read(split: &mut dyn Split, count: usize) -> (Vec<i64>, Vec<String>) {
     let begun = Instant::now();
     while numbers.len() < count {
         assert!(begun.elapsed() < DEADLINE, "{numbers:?} {rejected:?}");
-        let mut intake = Intake::default();
+        let mut intake = ReadResult::default();
         let progress = split.read(7, &mut intake);
         for batch in &intake.batches {
             numbers.extend(batch.column(0).as_primitive::<Int64Type>().values());
@@ -96,7 +96,7 @@ fn a_bounded_source_ends_with_its_connection_and_tells_why_there_is_none() {
     let mut split = split(&path, &[("bounded", "true"), ("format", "csv"), ("header", "true")]);
     let begun = Instant::now();
     let error = loop {
-        match split.read(1, &mut Intake::default()) {
+        match split.read(1, &mut ReadResult::default()) {
             Err(error) => break error,
             Ok(progress) => assert!(progress == Progress::Waiting && begun.elapsed() < DEADLINE),
         }

@@ -7,7 +7,7 @@ use crate::encoding::patterns::Patterns;
 use crate::encoding::rows::{Column, Rows, Values, put};
 use crate::encoding::text::{self, Timestamps};
 use crate::format::column_lookup::{ColumnLookup, NameMatch};
-use crate::format::{Columns, Decoder, Unfit};
+use crate::format::{Columns, DecodeError, Decoder};
 use crate::options::OptionError;
 
 /// Decodes JSON objects.
@@ -45,7 +45,7 @@ enum RecordError {
     /// The column cannot hold the value.
     Mistyped(usize),
     Null(usize),
-    Missing(Unfit),
+    Missing(DecodeError),
 }
 
 impl From<Malformed> for RecordError {
@@ -228,21 +228,21 @@ impl JsonDecoder {
     }
 
     #[cold]
-    fn reject(&mut self, fault: &RecordError, record: &[u8]) -> Unfit {
+    fn reject(&mut self, fault: &RecordError, record: &[u8]) -> DecodeError {
         self.rows.forget();
         let json = unframed(record);
         if json.len() < record.len() && json.trim_ascii_start().first() != Some(&b'{') {
             return not_json(record);
         }
-        if let Err(unfit) = text::utf8(json) {
-            return unfit;
+        if let Err(decode_error) = text::utf8(json) {
+            return decode_error;
         }
         match fault {
-            RecordError::Malformed | RecordError::NotText => Unfit::new("not JSON"),
-            RecordError::NotObject => Unfit::new("not a JSON object"),
+            RecordError::Malformed | RecordError::NotText => DecodeError::new("not JSON"),
+            RecordError::NotObject => DecodeError::new("not a JSON object"),
             RecordError::Mistyped(column) => self.rows.mistyped(*column),
             RecordError::Null(column) => self.rows.missing(*column),
-            RecordError::Missing(unfit) => unfit.clone(),
+            RecordError::Missing(decode_error) => decode_error.clone(),
         }
     }
 }
@@ -274,7 +274,7 @@ fn put_number(column: &mut Column, number: &Number<'_>, timestamps: Timestamps) 
 }
 
 impl Decoder for JsonDecoder {
-    fn record(&mut self, record: &[u8]) -> Result<(), Unfit> {
+    fn record(&mut self, record: &[u8]) -> Result<(), DecodeError> {
         let read = self.object(&mut Scanner::new(unframed(record)));
         read.map_err(|fault| self.reject(&fault, record))
     }

@@ -12,7 +12,7 @@ pub(super) use self::array::is_array;
 pub(super) use self::debezium::{DebeziumDecoder, DebeziumOptions};
 pub(super) use self::decode::JsonDecoder;
 pub(super) use self::encode::JsonEncoder;
-use super::Unfit;
+use super::DecodeError;
 
 /// Strips the prefix of Confluent's Schema Registry: a zero byte, which cannot start JSON, and a four-byte schema id.
 #[inline]
@@ -23,9 +23,9 @@ fn unframed(record: &[u8]) -> &[u8] {
     }
 }
 
-fn not_json(record: &[u8]) -> Unfit {
+fn not_json(record: &[u8]) -> DecodeError {
     match unframed(record).len() < record.len() {
-        true => Unfit::new("not JSON after the schema registry prefix: Avro and Protobuf are not supported"),
-        false => Unfit::new("not JSON"),
+        true => DecodeError::new("not JSON after the schema registry prefix: Avro and Protobuf are not supported"),
+        false => DecodeError::new("not JSON"),
     }
 }

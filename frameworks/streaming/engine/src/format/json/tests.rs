@@ -189,8 +189,11 @@ fn check(record: &[u8]) {
                 assert!(same(&found, value, json), "{text}: {found:?} is not {value:?}");
             }
         }
-        (Err(unfit), Err(())) => {
-            assert!(unfit.to_string().contains(": not a value of "), "{text}: {unfit}");
+        (Err(decode_error), Err(())) => {
+            assert!(
+                decode_error.to_string().contains(": not a value of "),
+                "{text}: {decode_error}"
+            );
             assert_eq!(batch.num_rows(), 2);
         }
         // Of members with the same name the last one counts, but each must fit.
@@ -303,8 +306,8 @@ fn what_is_missing_or_of_another_type_is_told_by_column() {
         (b"", "not JSON"),
         (b"{\"at\":1,\"other\":\"\xff\"}", "not UTF-8"),
     ] {
-        let unfit = decoder.record(record).unwrap_err();
-        assert_eq!(unfit.to_string(), reason, "{}", String::from_utf8_lossy(record));
+        let decode_error = decoder.record(record).unwrap_err();
+        assert_eq!(decode_error.to_string(), reason, "{}", String::from_utf8_lossy(record));
     }
     decoder
         .record(br#"{"day":"2025-03-01","new":[{}],"price":"12.345","at":"2025-03-01T00:00:00Z"}"#)

@@ -14,7 +14,7 @@ use super::pane::{Input, Pane, Shape};
 use super::slices::Slices;
 use crate::batch::{BEGINNING, DataType, END, EVENT_TIME, EventTime, Field, ROWS_MAX, Schema, SchemaRef};
 use crate::key;
-use crate::operator::{Combiner, Fault, Operator, Output};
+use crate::operators::{Combiner, Operator, OperatorError, Output};
 use crate::plan::{Aggregate, Function};
 
 /// The output port of partial aggregates.
@@ -123,7 +123,7 @@ impl Combine {
 
     fn add_rows(&mut self, slice: i64, batch: RecordBatch, output: &mut Output) {
         let Some(end) = self.first_end(slice).filter(|end| *end > self.watermark) else {
-            return output.give(batch);
+            return output.emit(batch);
         };
         self.due = self.due.min(end);
         key::hashes(&batch, &self.shape.keys, &mut self.hashes);
@@ -153,7 +153,7 @@ impl Combine {
         for (slice, collected) in all {
             let end = self.first_end(slice).unwrap_or(BEGINNING);
             if end <= watermark {
-                self.give(slice, collected, output);
+                self.emit(slice, collected, output);
             } else {
                 self.due = self.due.min(end);
                 self.panes.insert(slice, collected);
@@ -161,7 +161,7 @@ impl Combine {
         }
     }
 
-    fn give(&mut self, slice: i64, collected: PartialSlice, output: &mut Output) {
+    fn emit(&mut self, slice: i64, collected: PartialSlice, output: &mut Output) {
         let PartialSlice { mut pane, rows } = collected;
         let (slots, entries) = (pane.touched(), pane.touched_entries());
         for slots in slots.chunks(ROWS_MAX) {
@@ -169,7 +169,7 @@ impl Combine {
             let slices = TimestampMillisecondArray::from(vec![slice; slots.len()]);
             columns.extend([Arc::new(slices) as ArrayRef, Arc::new(pane.combined(slots))]);
             let batch = RecordBatch::try_new(Arc::clone(&self.schema), columns);
-            output.give_at(GROUPS, batch.expect("the columns match the schema"));
+            output.emit_to(GROUPS, batch.expect("the columns match the schema"));
         }
         if slots.len() * 2 > pane.groups.len() {
             pane.clear_accumulators();
@@ -197,17 +197,17 @@ impl Combine {
 }
 
 impl Operator for Combine {
-    fn batch(&mut self, _: usize, batch: RecordBatch, output: &mut Output) -> Result<(), Fault> {
+    fn batch(&mut self, _: usize, batch: RecordBatch, output: &mut Output) -> Result<(), OperatorError> {
         match self.slicing {
             _ if self.bypass_rows > 0 || batch.num_rows() == 0 => {
                 self.bypass_rows = self.bypass_rows.saturating_sub(batch.num_rows() as u64);
-                output.give(batch);
+                output.emit(batch);
             }
             Some((time, slices)) => {
                 for (slice, part) in slices.split(batch, time) {
                     match slice {
                         Some(slice) => self.add_rows(slice, part, output),
-                        None => output.give(part),
+                        None => output.emit(part),
                     }
                 }
             }
@@ -216,7 +216,7 @@ impl Operator for Combine {
         Ok(())
     }
 
-    fn watermark(&mut self, watermark: EventTime, output: &mut Output) -> Result<(), Fault> {
+    fn watermark(&mut self, watermark: EventTime, output: &mut Output) -> Result<(), OperatorError> {
         if watermark >= self.due {
             self.flush(watermark, output);
         }
@@ -224,7 +224,7 @@ impl Operator for Combine {
         Ok(())
     }
 
-    fn end_epoch(&mut self, output: &mut Output) -> Result<(), Fault> {
+    fn end_epoch(&mut self, output: &mut Output) -> Result<(), OperatorError> {
         self.flush(END, output);
         Ok(())
     }

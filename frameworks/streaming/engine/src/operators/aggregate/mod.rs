@@ -43,9 +43,9 @@ use self::slices::Slices;
 use crate::batch::{BEGINNING, END, EventTime, ROWS_MAX, SchemaRef};
 use crate::changes::{self, DELETE, INSERT};
 use crate::key;
-use crate::operator::{Combiner, Fault, Operator, Output};
 use crate::operators::groups::NO_SLOT;
 use crate::operators::restore;
+use crate::operators::{Combiner, Operator, OperatorError, Output};
 use crate::plan::{Aggregate, Window};
 use crate::state::{Part, Writer};
 
@@ -67,8 +67,8 @@ pub const LATE: usize = 1;
 const COMBINED: usize = 1;
 
 /// The error for state that cannot be deserialized.
-fn corrupt_state() -> Fault {
-    Fault("failed to decode operator state: it is corrupt or from an incompatible version".to_owned())
+fn corrupt_state() -> OperatorError {
+    OperatorError("failed to decode operator state: it is corrupt or from an incompatible version".to_owned())
 }
 
 /// Aggregates by key and fixed-size window, or by key alone.
@@ -175,7 +175,7 @@ impl WindowAggregate {
             return;
         };
         if closes <= self.watermark {
-            return output.give_at(LATE, batch);
+            return output.emit_to(LATE, batch);
         }
         key::hashes(&batch, &self.shape.keys, &mut self.hashes);
         let keys = std::mem::take(&mut self.shape.keys);
@@ -211,7 +211,7 @@ impl WindowAggregate {
             return None;
         }
         let split = |chosen: &BooleanArray| filter_record_batch(batch, chosen).expect("the mask has one value per row");
-        output.give_at(LATE, split(&late));
+        output.emit_to(LATE, split(&late));
         let rest = split(&late.iter().map(|late| late.map(|late| !late)).collect());
         key::hashes(&rest, keys, &mut self.hashes);
         Some(rest)
@@ -256,7 +256,7 @@ impl WindowAggregate {
         if self.shape.aggregates.is_empty() {
             let pane = &self.panes[&0];
             let new: Vec<u32> = (before as u32..pane.groups.len() as u32).collect();
-            self.give(pane, &new, None, output);
+            self.emit(pane, &new, None, output);
         }
     }
 
@@ -304,7 +304,7 @@ impl WindowAggregate {
         let floor = self
             .restored_watermarks
             .as_ref()
-            .map_or(BEGINNING, |restored_watermarks| restored_watermarks.of(hash));
+            .map_or(BEGINNING, |restored| restored.of(hash));
         self.watermark.max(floor)
     }
 
@@ -334,10 +334,10 @@ impl WindowAggregate {
                 .filter(|&slot| restored_watermarks.of(pane.groups.hash(slot as usize)) < last)
                 .collect(),
         };
-        self.give(pane, &slots, Some((slices, window)), output);
+        self.emit(pane, &slots, Some((slices, window)), output);
     }
 
-    fn give(&self, pane: &Pane, slots: &[u32], window: Option<(Slices, i64)>, output: &mut Output) {
+    fn emit(&self, pane: &Pane, slots: &[u32], window: Option<(Slices, i64)>, output: &mut Output) {
         self.emit_as(INSERT, pane, slots, window, output);
     }
 
@@ -356,7 +356,7 @@ impl WindowAggregate {
             // DISTINCT of constants has no columns.
             let rows = arrow_array::RecordBatchOptions::new().with_row_count(Some(slots.len()));
             let batch = RecordBatch::try_new_with_options(Arc::clone(&self.schema), columns, &rows);
-            output.give(batch.expect("the columns match the planned schema"));
+            output.emit(batch.expect("the columns match the planned schema"));
         }
     }
 
@@ -423,13 +423,14 @@ impl Operator for WindowAggregate {
         self.owns_all = groups.contains(&usize::from(key::group(0)));
     }
 
-    fn batch(&mut self, port: usize, batch: RecordBatch, output: &mut Output) -> Result<(), Fault> {
+    fn batch(&mut self, port: usize, batch: RecordBatch, output: &mut Output) -> Result<(), OperatorError> {
         if batch.num_rows() == 0 {
             return Ok(());
         }
         if port == COMBINED {
             let taken = self.merge_combined(batch, output);
-            return taken.ok_or_else(|| Fault("failed to decode partial aggregates from another worker".to_owned()));
+            return taken
+                .ok_or_else(|| OperatorError("failed to decode partial aggregates from another worker".to_owned()));
         }
         match self.slicing {
             Slicing::Event { time, slices } => {
@@ -437,7 +438,7 @@ impl Operator for WindowAggregate {
                     match slice {
                         Some(slice) => self.take(slice, part, output),
                         // A row with a NULL event time belongs to no window.
-                        None => output.give_at(LATE, part),
+                        None => output.emit_to(LATE, part),
                     }
                 }
             }
@@ -447,7 +448,7 @@ impl Operator for WindowAggregate {
         Ok(())
     }
 
-    fn watermark(&mut self, watermark: EventTime, output: &mut Output) -> Result<(), Fault> {
+    fn watermark(&mut self, watermark: EventTime, output: &mut Output) -> Result<(), OperatorError> {
         match self.slicing {
             Slicing::Event { slices, .. } if watermark >= self.due => self.advance(slices, watermark, output),
             Slicing::Event { .. } => self.watermark = watermark,
@@ -464,23 +465,18 @@ impl Operator for WindowAggregate {
                     let slots: Vec<u32> = (0..pane.groups.len() as u32)
                         .filter(|slot| effective_watermark(slot) < END)
                         .collect();
-                    self.give(&pane, &slots, None, output);
+                    self.emit(&pane, &slots, None, output);
                 }
                 self.watermark = END;
             }
             Slicing::Clock { .. } | Slicing::Unwindowed => {}
         }
-        if self
-            .restored_watermarks
-            .as_ref()
-            .is_some_and(|restored_watermarks| restored_watermarks.highest() <= watermark)
-        {
-            self.restored_watermarks = None;
-        }
+        self.restored_watermarks
+            .take_if(|restored| restored.highest() <= watermark);
         Ok(())
     }
 
-    fn clock(&mut self, now_ms: i64, output: &mut Output) -> Result<Option<i64>, Fault> {
+    fn clock(&mut self, now_ms: i64, output: &mut Output) -> Result<Option<i64>, OperatorError> {
         let Slicing::Clock { slices } = self.slicing else {
             return Ok(None);
         };
@@ -507,7 +503,7 @@ impl Operator for WindowAggregate {
         true
     }
 
-    fn snapshot(&mut self, writer: &mut Writer) -> Result<(), Fault> {
+    fn snapshot(&mut self, writer: &mut Writer) -> Result<(), OperatorError> {
         let (watermark, owned) = (self.watermark, writer.owned());
         writer.for_owners(|bytes| RestoredWatermarks::put(self.restored_watermarks.as_ref(), owned, watermark, bytes));
         let all = writer.is_base();
@@ -523,7 +519,7 @@ impl Operator for WindowAggregate {
         Ok(())
     }
 
-    fn restore(&mut self, part: &Part<'_>) -> Result<(), Fault> {
+    fn restore(&mut self, part: &Part<'_>) -> Result<(), OperatorError> {
         RestoredWatermarks::restore(&mut self.restored_watermarks, part)?;
         restore::blocks(part, |reader| {
             let pane = self.panes.entry(reader.i64()?);

@@ -4,7 +4,7 @@ use std::ops::Range;
 
 use crate::batch::{BEGINNING, EventTime};
 use crate::key::{self, KEY_GROUPS};
-use crate::operator::Fault;
+use crate::operators::OperatorError;
 use crate::operators::restore::corrupt_state;
 use crate::state::Part;
 use crate::state::codec::Reader;
@@ -37,11 +37,7 @@ impl RestoredWatermarks {
     ) {
         let effective_watermark: Vec<EventTime> = owned
             .clone()
-            .map(|group| {
-                restored_watermarks.map_or(watermark, |restored_watermarks| {
-                    restored_watermarks.0[group].max(watermark)
-                })
-            })
+            .map(|group| restored_watermarks.map_or(watermark, |restored| restored.0[group].max(watermark)))
             .collect();
         let mut start = owned.start;
         for run in effective_watermark.chunk_by(|one, other| one == other) {
@@ -53,7 +49,10 @@ impl RestoredWatermarks {
     }
 
     /// Restores the watermarks from a part whose common blocks contain nothing else.
-    pub(crate) fn restore(restored_watermarks: &mut Option<RestoredWatermarks>, part: &Part<'_>) -> Result<(), Fault> {
+    pub(crate) fn restore(
+        restored_watermarks: &mut Option<RestoredWatermarks>,
+        part: &Part<'_>,
+    ) -> Result<(), OperatorError> {
         let restored_watermarks = restored_watermarks.get_or_insert_with(RestoredWatermarks::new);
         let mut blocks = part.common.iter();
         blocks

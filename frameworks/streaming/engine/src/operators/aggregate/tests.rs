@@ -196,7 +196,7 @@ impl<F: FnMut() -> Box<dyn Operator>> Combined<F> {
         }
     }
 
-    fn first(&mut self, index: usize, work: impl FnOnce(&mut dyn Operator, &mut Output) -> Result<(), Fault>) {
+    fn first(&mut self, index: usize, work: impl FnOnce(&mut dyn Operator, &mut Output) -> Result<(), OperatorError>) {
         let mut output = Output::default();
         work(&mut *self.first[index], &mut output).unwrap();
         for (port, batch) in output.drain() {
@@ -274,11 +274,11 @@ fn rows_go_on_as_they_are_where_keys_hardly_repeat() {
         let given = output.drain();
         given.map(|(port, batch)| (port, batch.num_rows())).collect::<Vec<_>>()
     };
-    assert_eq!(give(0..200_000), []);
-    let all = give(200_000..300_000);
+    assert_eq!(emit(0..200_000), []);
+    let all = emit(200_000..300_000);
     assert!(all.iter().all(|(port, _)| *port == COMBINED), "{all:?}");
     assert_eq!(all.iter().map(|(_, rows)| rows).sum::<usize>(), 300_000);
-    assert_eq!(give(0..10), [(0, 10)]);
+    assert_eq!(emit(0..10), [(0, 10)]);
 }
 
 /// Only the owner of a key knows whether its window is out, so what may be late reaches it as it came.

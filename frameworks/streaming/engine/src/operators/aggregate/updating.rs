@@ -22,8 +22,8 @@ use crate::batch::{DataType, ROWS_MAX, SchemaRef};
 use crate::changes::{self, DELETE, INSERT};
 use crate::compare::distinct;
 use crate::key;
-use crate::operator::{Combiner, Fault, Operator, Output};
 use crate::operators::ttl::{DELETED, Expiry, UNKNOWN};
+use crate::operators::{Combiner, Operator, OperatorError, Output};
 use crate::plan::{Aggregate, Function};
 use crate::state::codec::Reader;
 use crate::state::{Part, Writer};
@@ -181,7 +181,7 @@ impl UpdatingAggregate {
     }
 
     /// Emits the changelog rows for `previous_results`.
-    fn give(&mut self, previous_results: &ChangedGroups, output: &mut Output) -> Result<(), Fault> {
+    fn emit(&mut self, previous_results: &ChangedGroups, output: &mut Output) -> Result<(), OperatorError> {
         let slots = &previous_results.slots;
         let after: Vec<ArrayRef> = self.pane.results(slots).collect();
         let is_there = self.non_empty(&after, slots.len());
@@ -230,9 +230,9 @@ impl UpdatingAggregate {
                     None => interleave(&[&**now], &places),
                     Some(before) => interleave(&[&**now, &*before[place]], &places),
                 };
-                columns.push(column.map_err(defect)?);
+                columns.push(column.map_err(OperatorError::arrow)?);
             }
-            output.give(changes::batch(&self.schema, columns, operations).map_err(defect)?);
+            output.emit(changes::batch(&self.schema, columns, operations).map_err(OperatorError::arrow)?);
         }
         self.gone += gone.len();
         if self.operation.is_some() {
@@ -299,10 +299,10 @@ impl UpdatingAggregate {
 }
 
 /// Returns, for each row, whether it differs between two sets of columns.
-fn differing(one: &[ArrayRef], other: &[ArrayRef], rows: usize) -> Result<Vec<bool>, Fault> {
+fn differing(one: &[ArrayRef], other: &[ArrayRef], rows: usize) -> Result<Vec<bool>, OperatorError> {
     let mut differs = vec![false; rows];
     for (one, other) in one.iter().zip(other) {
-        let found = distinct(one, other).map_err(defect)?;
+        let found = distinct(one, other).map_err(OperatorError::arrow)?;
         for (differs, found) in differs.iter_mut().zip(found.values()) {
             *differs |= found;
         }
@@ -310,16 +310,12 @@ fn differing(one: &[ArrayRef], other: &[ArrayRef], rows: usize) -> Result<Vec<bo
     Ok(differs)
 }
 
-fn defect(error: arrow_schema::ArrowError) -> Fault {
-    Fault(error.to_string())
-}
-
 impl Operator for UpdatingAggregate {
     fn owns(&mut self, groups: Range<usize>) {
         self.owns_all = groups.contains(&usize::from(key::group(0)));
     }
 
-    fn batch(&mut self, port: usize, batch: RecordBatch, _: &mut Output) -> Result<(), Fault> {
+    fn batch(&mut self, port: usize, batch: RecordBatch, _: &mut Output) -> Result<(), OperatorError> {
         if batch.num_rows() == 0 {
             return Ok(());
         }
@@ -354,11 +350,11 @@ impl Operator for UpdatingAggregate {
         Ok(())
     }
 
-    fn clock(&mut self, now_ms: i64, _: &mut Output) -> Result<Option<i64>, Fault> {
+    fn clock(&mut self, now_ms: i64, _: &mut Output) -> Result<Option<i64>, OperatorError> {
         Ok(self.expiry.as_mut().map(|expiry| expiry.clock(now_ms)))
     }
 
-    fn end_epoch(&mut self, output: &mut Output) -> Result<(), Fault> {
+    fn end_epoch(&mut self, output: &mut Output) -> Result<(), OperatorError> {
         if self.is_all && self.owns_all && self.pane.groups.len() == 0 {
             self.pane.find(&[], &[0]);
             self.save_previous(0);
@@ -377,7 +373,7 @@ impl Operator for UpdatingAggregate {
             && let Some(previous_results) = self.previous_results.pop()
         {
             given += previous_results.slots.len();
-            self.give(&previous_results, output)?;
+            self.emit(&previous_results, output)?;
         }
         Ok(())
     }
@@ -397,7 +393,7 @@ impl Operator for UpdatingAggregate {
         true
     }
 
-    fn snapshot(&mut self, writer: &mut Writer) -> Result<(), Fault> {
+    fn snapshot(&mut self, writer: &mut Writer) -> Result<(), OperatorError> {
         let slots = self.pane.take_changed(writer.is_base());
         if slots.is_empty() && !writer.is_base() {
             return Ok(());
@@ -420,12 +416,10 @@ impl Operator for UpdatingAggregate {
         Ok(())
     }
 
-    fn restore(&mut self, part: &Part<'_>) -> Result<(), Fault> {
+    fn restore(&mut self, part: &Part<'_>) -> Result<(), OperatorError> {
         let is_old = part.common.iter().any(|block| block.len() != 1);
         if part.common.iter().any(|block| block.len() == 1 && block[0] != FORMAT) {
-            return Err(Fault(
-                "failed to restore state: the snapshot was written by a newer version".to_owned(),
-            ));
+            return Err(crate::operators::restore::newer_version());
         }
         self.has_unemitted |= is_old;
         for (_, block) in &part.blocks {

@@ -9,7 +9,7 @@ use std::collections::BinaryHeap;
 use arrow_array::{ArrayRef, RecordBatch};
 
 use crate::batch::{EventTime, ROWS_MAX};
-use crate::operator::Fault;
+use crate::operators::OperatorError;
 use crate::operators::row_buffer::RowBuffer;
 
 /// The end of a chain. Row numbers start after it.
@@ -136,7 +136,7 @@ impl JoinBuffer {
     }
 
     /// Reserves capacity for `more` rows.
-    pub(super) fn reserve(&mut self, more: usize) -> Result<(), Fault> {
+    pub(super) fn reserve(&mut self, more: usize) -> Result<(), OperatorError> {
         if u32::try_from(more)
             .ok()
             .and_then(|more| self.rows.end().checked_add(more))
@@ -149,7 +149,7 @@ impl JoinBuffer {
             return Ok(());
         }
         if u32::try_from(slots).is_err() {
-            return Err(Fault(
+            return Err(OperatorError(
                 "a join side exceeds the limit of 2 billion rows per worker".to_owned(),
             ));
         }
@@ -179,7 +179,12 @@ impl JoinBuffer {
     }
 
     /// Appends rows with their hashes and optional event times. Returns the number of the first.
-    pub(super) fn push(&mut self, batch: RecordBatch, hashes: &[u64], times: Option<&[i64]>) -> Result<u32, Fault> {
+    pub(super) fn push(
+        &mut self,
+        batch: RecordBatch,
+        hashes: &[u64],
+        times: Option<&[i64]>,
+    ) -> Result<u32, OperatorError> {
         self.reserve(batch.num_rows())?;
         let first = self.rows.end();
         let (chunk, from) = self.rows.push(batch);
@@ -242,7 +247,7 @@ impl JoinBuffer {
     }
 
     /// Evicts the expired rows at the front of the buffer. Compacts the buffer if most remaining rows have expired too.
-    pub(super) fn forget(&mut self, watermark: EventTime) -> Result<(), Fault> {
+    pub(super) fn forget(&mut self, watermark: EventTime) -> Result<(), OperatorError> {
         let before = self.begin;
         while self.begin < self.rows.end() && self.is_expired(self.link(self.begin).time, watermark) {
             self.begin += 1;
@@ -263,7 +268,7 @@ impl JoinBuffer {
     }
 
     /// Retains the rows for which `stays(hash, expiry time)` is true, and renumbers them.
-    pub(super) fn compact(&mut self, stays: impl Fn(u64, EventTime) -> bool) -> Result<(), Fault> {
+    pub(super) fn compact(&mut self, stays: impl Fn(u64, EventTime) -> bool) -> Result<(), OperatorError> {
         let mut new = JoinBuffer::new(self.retention_ms, self.outer);
         let stays = |link: &Link| stays(link.hash, self.end_of(link.time));
         let rows: Vec<u32> = self.rows().filter(|&row| stays(self.link(row))).collect();

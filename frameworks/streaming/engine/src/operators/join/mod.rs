@@ -5,13 +5,13 @@
 
 mod buffer;
 mod changelog_side;
+pub mod lookup;
 mod probe;
 pub mod stream;
-pub mod table;
+pub mod temporal;
 #[cfg(test)]
 mod tests;
 pub mod updating;
-pub mod versions;
 pub mod window;
 
 use crate::batch::SchemaRef;
@@ -44,4 +44,16 @@ impl Shape {
     fn is_outer(&self, side: usize) -> bool {
         self.outer.is_outer(side)
     }
+}
+
+/// The former name of [`lookup`].
+#[deprecated(note = "renamed to `lookup`")]
+pub mod table {
+    pub use super::lookup::LookupJoin as TableJoin;
+}
+
+/// The former name of [`temporal`].
+#[deprecated(note = "renamed to `temporal`")]
+pub mod versions {
+    pub use super::temporal::TemporalJoin as VersionJoin;
 }

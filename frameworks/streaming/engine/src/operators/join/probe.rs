@@ -15,7 +15,7 @@ use crate::batch::{DataType, EventTime, ROWS_MAX, SchemaRef};
 use crate::compare;
 use crate::expr::Expr;
 use crate::key;
-use crate::operator::{Fault, Output};
+use crate::operators::{OperatorError, Output};
 
 /// The index of the left side.
 pub(super) const LEFT: usize = 0;
@@ -81,7 +81,7 @@ impl Matcher {
         others: &mut JoinBuffer,
         matched: &mut [bool],
         output: &mut Output,
-    ) -> Result<(), Fault> {
+    ) -> Result<(), OperatorError> {
         let newest = probe.hashes.iter().map(|&hash| others.newest(hash));
         let mut candidates = std::mem::take(&mut self.candidates);
         candidates.clear();
@@ -107,27 +107,27 @@ impl Matcher {
                 others.has(*row)
             });
             if self.found.len() >= ROWS_MAX {
-                self.give(probe, others, matched, output)?;
+                self.emit(probe, others, matched, output)?;
             }
         }
         self.candidates = candidates;
-        self.give(probe, others, matched, output)
+        self.emit(probe, others, matched, output)
     }
 
     /// Emits the candidate pairs that satisfy the join condition.
-    fn give(
+    fn emit(
         &mut self,
         probe: &ProbeBatch<'_>,
         others: &mut JoinBuffer,
         matched: &mut [bool],
         output: &mut Output,
-    ) -> Result<(), Fault> {
+    ) -> Result<(), OperatorError> {
         if self.found.is_empty() {
             return Ok(());
         }
         let rows = UInt32Array::from_iter_values(self.found.iter().map(|(probe_row, _)| *probe_row));
         let mine = probe.batch.columns().iter().map(|column| take(column, &rows, None));
-        let mut columns = mine.collect::<Result<Vec<_>, _>>().map_err(defect)?;
+        let mut columns = mine.collect::<Result<Vec<_>, _>>().map_err(OperatorError::arrow)?;
         let theirs = others.columns(self.found.iter().map(|(_, row)| *row));
         if probe.side == LEFT {
             columns.extend(theirs);
@@ -144,20 +144,20 @@ impl Matcher {
                 }
             }
         }
-        output.give(match chosen {
-            Some(chosen) => filter_record_batch(&batch, &chosen).map_err(defect)?,
+        output.emit(match chosen {
+            Some(chosen) => filter_record_batch(&batch, &chosen).map_err(OperatorError::arrow)?,
             None => batch,
         });
         Ok(())
     }
 
-    pub(super) fn batch(&self, columns: Vec<ArrayRef>, rows: usize) -> Result<RecordBatch, Fault> {
+    pub(super) fn batch(&self, columns: Vec<ArrayRef>, rows: usize) -> Result<RecordBatch, OperatorError> {
         let options = RecordBatchOptions::new().with_row_count(Some(rows));
-        RecordBatch::try_new_with_options(Arc::clone(&self.schema), columns, &options).map_err(defect)
+        RecordBatch::try_new_with_options(Arc::clone(&self.schema), columns, &options).map_err(OperatorError::arrow)
     }
 
     /// Evaluates key equality and the condition. Returns `None` if all pairs pass.
-    pub(super) fn chosen(&self, pairs: &RecordBatch) -> Result<Option<BooleanArray>, Fault> {
+    pub(super) fn chosen(&self, pairs: &RecordBatch) -> Result<Option<BooleanArray>, OperatorError> {
         let mut chosen: Option<BooleanArray> = None;
         for &(one, other) in &self.keys_to_compare {
             let equal = equal(pairs.column(one), pairs.column(other))?;
@@ -170,7 +170,7 @@ impl Matcher {
             let holds = condition.evaluate(pairs);
             let holds = holds
                 .as_boolean_opt()
-                .ok_or_else(|| Fault(format!("join condition {condition} is not BOOLEAN")))?;
+                .ok_or_else(|| OperatorError(format!("join condition {condition} is not BOOLEAN")))?;
             let holds = match holds.null_count() {
                 0 => holds.clone(),
                 _ => prep_null_mask_filter(holds),
@@ -190,7 +190,7 @@ impl Matcher {
         columns: Vec<ArrayRef>,
         rows: usize,
         output: &mut Output,
-    ) -> Result<(), Fault> {
+    ) -> Result<(), OperatorError> {
         let fields = self.schema.fields();
         let nulls = |fields: &[Arc<crate::batch::Field>]| -> Vec<ArrayRef> {
             let column = |field: &Arc<crate::batch::Field>| new_null_array(field.data_type(), rows);
@@ -200,7 +200,7 @@ impl Matcher {
             LEFT => [columns, nulls(&fields[self.left..])].concat(),
             _ => [nulls(&fields[..self.left]), columns].concat(),
         };
-        output.give(self.batch(columns, rows)?);
+        output.emit(self.batch(columns, rows)?);
         Ok(())
     }
 }
@@ -226,7 +226,7 @@ fn both(one: &BooleanArray, other: &BooleanArray) -> BooleanArray {
 }
 
 /// Compares arrays without NULL, consistently with their hashes.
-fn equal(one: &ArrayRef, other: &ArrayRef) -> Result<BooleanArray, Fault> {
+fn equal(one: &ArrayRef, other: &ArrayRef) -> Result<BooleanArray, OperatorError> {
     if let (Some(one), Some(other)) = (
         one.as_primitive_opt::<Float64Type>(),
         other.as_primitive_opt::<Float64Type>(),
@@ -237,11 +237,14 @@ fn equal(one: &ArrayRef, other: &ArrayRef) -> Result<BooleanArray, Fault> {
         };
         return Ok(BooleanBuffer::collect_bool(one.len(), equal).into());
     }
-    compare::equal(one, other).map_err(defect)
+    compare::equal(one, other).map_err(OperatorError::arrow)
 }
 
 /// Splits a batch into the rows without and with NULL in `columns`.
-pub(super) fn split_nulls(batch: RecordBatch, columns: &[usize]) -> Result<(RecordBatch, Option<RecordBatch>), Fault> {
+pub(super) fn split_nulls(
+    batch: RecordBatch,
+    columns: &[usize],
+) -> Result<(RecordBatch, Option<RecordBatch>), OperatorError> {
     let nulls = columns.iter().fold(None, |nulls: Option<NullBuffer>, &column| {
         NullBuffer::union(nulls.as_ref(), batch.column(column).nulls())
     });
@@ -253,12 +256,8 @@ pub(super) fn split_nulls(batch: RecordBatch, columns: &[usize]) -> Result<(Reco
 }
 
 /// Splits a batch into the chosen rows and the others.
-pub(super) fn split(batch: &RecordBatch, chosen: &BooleanArray) -> Result<(RecordBatch, RecordBatch), Fault> {
+pub(super) fn split(batch: &RecordBatch, chosen: &BooleanArray) -> Result<(RecordBatch, RecordBatch), OperatorError> {
     let others = BooleanArray::new(!chosen.values(), None);
-    let part = |chosen: &BooleanArray| filter_record_batch(batch, chosen).map_err(defect);
+    let part = |chosen: &BooleanArray| filter_record_batch(batch, chosen).map_err(OperatorError::arrow);
     Ok((part(chosen)?, part(&others)?))
-}
-
-pub(super) fn defect(error: arrow_schema::ArrowError) -> Fault {
-    Fault(error.to_string())
 }

@@ -19,16 +19,16 @@ use super::buffer::JoinBuffer;
 use super::probe::{LEFT, Matcher, ProbeBatch, has_only_hash, split, split_nulls};
 use crate::batch::{BEGINNING, END, EventTime, ROWS_MAX};
 use crate::key::{self, KeyGroup};
-use crate::operator::{Fault, Operator, Output};
 use crate::operators::aggregate::restored_watermarks::RestoredWatermarks;
 use crate::operators::restore::corrupt_state;
 use crate::operators::row_codec::RowCodec;
+use crate::operators::{Operator, OperatorError, Output};
 use crate::state::codec::Reader;
 use crate::state::{Part, Writer};
 
 /// The time bounds of an interval join.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Near {
+pub struct TimeBounds {
     /// The left and right event-time columns.
     pub times: [usize; 2],
     /// The minimum of the right time minus the left time, in milliseconds.
@@ -71,7 +71,7 @@ struct Side {
 const MATCHED: u8 = 2;
 
 impl Side {
-    fn new(shape: &Shape, side: usize, near: Option<Near>) -> Side {
+    fn new(shape: &Shape, side: usize, near: Option<TimeBounds>) -> Side {
         let near = near.map(|near| match side {
             LEFT => (near.times[0], near.lower_ms, near.upper_ms),
             _ => (
@@ -118,7 +118,7 @@ impl Side {
     }
 
     /// Restores the rows of one snapshot part.
-    fn restore(&mut self, read: &RestoredRows<'_>, hashes: &mut Vec<u64>) -> Result<(), Fault> {
+    fn restore(&mut self, read: &RestoredRows<'_>, hashes: &mut Vec<u64>) -> Result<(), OperatorError> {
         let mut numbers = read.numbers.iter();
         for batch in self.codec.batches(&read.rows)? {
             key::hashes(&batch, &self.keys, hashes);
@@ -140,7 +140,7 @@ impl Side {
 
 impl StreamJoin {
     /// Creates the operator. Its output may lag the watermark by `delay_ms`.
-    pub fn new(shape: &Shape, near: Option<Near>, delay_ms: i64) -> StreamJoin {
+    pub fn new(shape: &Shape, near: Option<TimeBounds>, delay_ms: i64) -> StreamJoin {
         StreamJoin {
             pairs: shape.pairs(),
             sides: [Side::new(shape, 0, near), Side::new(shape, 1, near)],
@@ -162,7 +162,7 @@ impl StreamJoin {
     }
 
     /// Emits the unmatched rows of an outer side that expire at `watermark`.
-    fn emit_expired(&mut self, port: usize, watermark: EventTime, output: &mut Output) -> Result<(), Fault> {
+    fn emit_expired(&mut self, port: usize, watermark: EventTime, output: &mut Output) -> Result<(), OperatorError> {
         let buffer = &mut self.sides[port].buffer;
         for rows in buffer.take_unmatched(watermark).chunks(ROWS_MAX) {
             let columns = buffer.columns(rows.iter().copied());
@@ -172,7 +172,7 @@ impl StreamJoin {
     }
 
     /// After a restore, drops the rows that had expired before the snapshot.
-    fn finish_restore(&mut self) -> Result<(), Fault> {
+    fn finish_restore(&mut self) -> Result<(), OperatorError> {
         if !std::mem::take(&mut self.restored) {
             return Ok(());
         }
@@ -193,7 +193,7 @@ impl StreamJoin {
         mut batch: RecordBatch,
         mut matched: Vec<bool>,
         output: &mut Output,
-    ) -> Result<(), Fault> {
+    ) -> Result<(), OperatorError> {
         let expired = self.expired(port, &batch);
         if expired.contains(&true) {
             let unmatched = expired
@@ -228,14 +228,14 @@ impl StreamJoin {
             let floor = self
                 .restored_watermarks
                 .as_ref()
-                .map_or(BEGINNING, |restored_watermarks| restored_watermarks.of(*hash));
+                .map_or(BEGINNING, |restored| restored.of(*hash));
             let time = times.map_or(0, |times| times[row]);
             side.buffer.is_expired(time, self.watermark.max(floor))
         };
         self.hashes.iter().enumerate().map(is_expired).collect()
     }
 
-    fn emit_unmatched(&self, port: usize, rows: &RecordBatch, output: &mut Output) -> Result<(), Fault> {
+    fn emit_unmatched(&self, port: usize, rows: &RecordBatch, output: &mut Output) -> Result<(), OperatorError> {
         self.pairs
             .emit_unmatched(port, rows.columns().to_vec(), rows.num_rows(), output)
     }
@@ -253,7 +253,7 @@ fn times(near: Option<(usize, i64, i64)>, batch: &RecordBatch) -> Option<&[i64]>
 }
 
 impl Operator for StreamJoin {
-    fn batch(&mut self, port: usize, batch: RecordBatch, output: &mut Output) -> Result<(), Fault> {
+    fn batch(&mut self, port: usize, batch: RecordBatch, output: &mut Output) -> Result<(), OperatorError> {
         self.finish_restore()?;
         let (batch, unmatched) = split_nulls(batch, &self.sides[port].not_null)?;
         if let Some(unmatched) = unmatched.filter(|_| self.sides[port].outer) {
@@ -279,20 +279,15 @@ impl Operator for StreamJoin {
         self.store(port, batch, matched, output)
     }
 
-    fn watermark(&mut self, watermark: EventTime, output: &mut Output) -> Result<(), Fault> {
+    fn watermark(&mut self, watermark: EventTime, output: &mut Output) -> Result<(), OperatorError> {
         self.finish_restore()?;
         self.watermark = watermark;
         for port in [0, 1] {
             self.emit_expired(port, watermark, output)?;
             self.sides[port].buffer.forget(watermark)?;
         }
-        if self
-            .restored_watermarks
-            .as_ref()
-            .is_some_and(|restored_watermarks| restored_watermarks.highest() <= watermark)
-        {
-            self.restored_watermarks = None;
-        }
+        self.restored_watermarks
+            .take_if(|restored| restored.highest() <= watermark);
         Ok(())
     }
 
@@ -309,7 +304,7 @@ impl Operator for StreamJoin {
         (0..2).filter(|port| self.bounded[*port]).collect()
     }
 
-    fn end_input(&mut self, port: usize, output: &mut Output) -> Result<(), Fault> {
+    fn end_input(&mut self, port: usize, output: &mut Output) -> Result<(), OperatorError> {
         self.finish_restore()?;
         self.emit_expired(1 - port, END, output)?;
         self.sides[1 - port].buffer.close();
@@ -325,7 +320,7 @@ impl Operator for StreamJoin {
         true
     }
 
-    fn snapshot(&mut self, writer: &mut Writer) -> Result<(), Fault> {
+    fn snapshot(&mut self, writer: &mut Writer) -> Result<(), OperatorError> {
         self.finish_restore()?;
         if self.sides.iter().any(|side| side.buffer.is_renumbered()) {
             writer.replace();
@@ -338,7 +333,7 @@ impl Operator for StreamJoin {
         Ok(())
     }
 
-    fn restore(&mut self, part: &Part<'_>) -> Result<(), Fault> {
+    fn restore(&mut self, part: &Part<'_>) -> Result<(), OperatorError> {
         self.restored = true;
         RestoredWatermarks::restore(&mut self.restored_watermarks, part)?;
         let mut read = [RestoredRows::default(), RestoredRows::default()];
@@ -386,3 +381,7 @@ impl<'a> RestoredRows<'a> {
         Some(())
     }
 }
+
+/// The former name of [`TimeBounds`].
+#[deprecated(note = "renamed to `TimeBounds`")]
+pub type Near = TimeBounds;

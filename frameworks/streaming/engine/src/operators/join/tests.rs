@@ -3,15 +3,15 @@ use std::sync::Arc;
 use arrow_array::{BooleanArray, Int64Array, RecordBatch, StringArray, TimestampMillisecondArray};
 use proptest::prelude::*;
 
-use super::stream::{Near, StreamJoin};
-use super::table::TableJoin;
-use super::versions::VersionJoin;
+use super::lookup::LookupJoin;
+use super::stream::{StreamJoin, TimeBounds};
+use super::temporal::TemporalJoin;
 use super::window::{self, WindowJoin};
 use super::*;
 use crate::batch::{DataType, END, EVENT_TIME, Field, Schema};
 use crate::changes;
-use crate::operator::{Operator, Output};
 use crate::operators::testing::{Instances, Written, between};
+use crate::operators::{Operator, Output};
 
 /// A row of either side, in the window of 10 ms that its time is in.
 #[derive(Debug, Clone, Copy)]
@@ -173,7 +173,7 @@ proptest! {
         steps in steps(),
     ) {
         let shape = shape(&keys, outer, condition);
-        let near = Near { times: [0, 0], lower_ms: lower, upper_ms: lower + width };
+        let near = TimeBounds { times: [0, 0], lower_ms: lower, upper_ms: lower + width };
         let make = || -> Box<dyn Operator> { Box::new(StreamJoin::new(&shape, Some(near), 0)) };
         let mut instances = Instances::new(make, vec![keys.clone(), keys], 2);
         let sides = drive(&mut instances, steps);
@@ -223,7 +223,7 @@ proptest! {
     ) {
         let shape = shape(&keys, if left { JoinKind::Left } else { JoinKind::Inner }, condition);
         let make = || -> Box<dyn Operator> {
-            let join = TableJoin::new(&shape);
+            let join = LookupJoin::new(&shape);
             Box::new(if deletes { join.with_deletes(COLUMNS) } else { join })
         };
         let mut instances = Instances::new(make, vec![keys.clone(), keys.clone()], 2);
@@ -271,7 +271,7 @@ fn with_deletes(batch: &RecordBatch, rows: &[Row]) -> RecordBatch {
 
 #[test]
 fn a_table_forgets_the_keys_that_were_deleted() {
-    let mut operator = TableJoin::new(&shape(&[1], JoinKind::Inner, false)).with_deletes(COLUMNS);
+    let mut operator = LookupJoin::new(&shape(&[1], JoinKind::Inner, false)).with_deletes(COLUMNS);
     for round in 0..200 {
         let row = |key: i64, ok: bool| Row {
             time: 0,
@@ -293,7 +293,7 @@ fn a_table_forgets_the_keys_that_were_deleted() {
 
 #[test]
 fn a_table_forgets_the_rows_that_were_replaced() {
-    let mut operator = TableJoin::new(&shape(&[1], JoinKind::Inner, false));
+    let mut operator = LookupJoin::new(&shape(&[1], JoinKind::Inner, false));
     let mut output = Output::default();
     for round in 0..100 {
         let table: Vec<(i64, i64)> = (0..1_000).map(|key| (round, key)).collect();
@@ -334,7 +334,7 @@ fn times<F: FnMut() -> Box<dyn Operator>>(instances: &Instances<F>) -> Vec<Strin
 /// A right row comes up to 10 ms after its left one.
 fn ten_later(outer: JoinKind) -> Instances<impl FnMut() -> Box<dyn Operator>> {
     let shape = shape(&[1], outer, false);
-    let near = Near {
+    let near = TimeBounds {
         times: [0, 0],
         lower_ms: 0,
         upper_ms: 10,
@@ -391,7 +391,7 @@ fn a_row_for_a_window_that_is_over_is_dropped() {
 #[test]
 fn rows_that_are_over_are_forgotten_even_behind_one_that_is_not() {
     let shape = shape(&[1], JoinKind::Inner, false);
-    let near = Near {
+    let near = TimeBounds {
         times: [0, 0],
         lower_ms: 0,
         upper_ms: 10,
@@ -417,7 +417,7 @@ fn rows_that_are_over_are_forgotten_even_behind_one_that_is_not() {
 fn versioned_state_that_was_recorded_is_read() {
     let mut shape = shape(&[1], JoinKind::Left, false);
     shape.inputs[1] = changes::with(&shape.inputs[1]);
-    let make = || Box::new(VersionJoin::new(&shape, [0, 0])) as Box<dyn Operator>;
+    let make = || Box::new(TemporalJoin::new(&shape, [0, 0])) as Box<dyn Operator>;
     let row = |time: i64| Row {
         time,
         key: Some(1),
@@ -457,7 +457,7 @@ proptest! {
     ) {
         let shape = shape(&[1], outer, condition);
         let made = shape.clone();
-        let make = move || Box::new(VersionJoin::new(&made, [0, 0])) as Box<dyn Operator>;
+        let make = move || Box::new(TemporalJoin::new(&made, [0, 0])) as Box<dyn Operator>;
         let mut instances = Instances::new(make, vec![vec![1], vec![1]], 2);
         let (mut sides, mut now, mut id) = ([Vec::new(), Vec::new()], 100, 0);
         for (right, rows, forward, between) in steps {

@@ -20,15 +20,15 @@ use arrow_select::take::take_record_batch;
 
 use super::Shape;
 use super::changelog_side::Rows;
-use super::probe::{LEFT, Matcher, defect, has_only_hash, split_nulls};
+use super::probe::{LEFT, Matcher, has_only_hash, split_nulls};
 use crate::batch::{BEGINNING, DataType, ROWS_MAX, SchemaRef};
 use crate::changes;
 use crate::key;
-use crate::operator::{Fault, Operator, Output};
 use crate::operators::aggregate::restored_watermarks::RestoredWatermarks;
 use crate::operators::groups::{Groups, RowFormat};
 use crate::operators::restore::corrupt_state;
 use crate::operators::ttl::{Expiry, UNKNOWN};
+use crate::operators::{Operator, OperatorError, Output};
 use crate::state::codec::{Reader, put_bytes};
 use crate::state::{Part, Writer};
 
@@ -112,13 +112,13 @@ impl UpdatingJoin {
     }
 
     /// Emits insertions and retractions.
-    fn give(&self, batch: RecordBatch, signs: Vec<i8>, output: &mut Output) -> Result<(), Fault> {
+    fn emit(&self, batch: RecordBatch, signs: Vec<i8>, output: &mut Output) -> Result<(), OperatorError> {
         if !changes::are_in(&self.schema) {
-            output.give(batch);
+            output.emit(batch);
             return Ok(());
         }
         let columns = batch.columns().to_vec();
-        output.give(changes::batch(&self.schema, columns, signs).map_err(defect)?);
+        output.emit(changes::batch(&self.schema, columns, signs).map_err(OperatorError::arrow)?);
         Ok(())
     }
 
@@ -129,11 +129,11 @@ impl UpdatingJoin {
         columns: Vec<ArrayRef>,
         signs: Vec<i8>,
         output: &mut Output,
-    ) -> Result<(), Fault> {
+    ) -> Result<(), OperatorError> {
         let mut unmatched = Output::default();
         self.pairs.emit_unmatched(side, columns, signs.len(), &mut unmatched)?;
         for (_, batch) in unmatched.drain() {
-            self.give(batch, signs.clone(), output)?;
+            self.emit(batch, signs.clone(), output)?;
         }
         Ok(())
     }
@@ -142,8 +142,8 @@ impl UpdatingJoin {
     fn each_pair(
         &self,
         incoming: &Incoming<'_>,
-        mut each: impl FnMut(&RecordBatch, &[(u32, u32)]) -> Result<(), Fault>,
-    ) -> Result<(), Fault> {
+        mut each: impl FnMut(&RecordBatch, &[(u32, u32)]) -> Result<(), OperatorError>,
+    ) -> Result<(), OperatorError> {
         let others = &self.sides[1 - incoming.side];
         let mut found: Vec<(u32, u32)> = Vec::new();
         for (place, &slot) in (0..).zip(incoming.slots) {
@@ -161,14 +161,14 @@ impl UpdatingJoin {
         &self,
         incoming: &Incoming<'_>,
         found: &mut Vec<(u32, u32)>,
-        each: &mut impl FnMut(&RecordBatch, &[(u32, u32)]) -> Result<(), Fault>,
-    ) -> Result<(), Fault> {
+        each: &mut impl FnMut(&RecordBatch, &[(u32, u32)]) -> Result<(), OperatorError>,
+    ) -> Result<(), OperatorError> {
         if found.is_empty() {
             return Ok(());
         }
         let others = &self.sides[1 - incoming.side];
         let places = UInt32Array::from_iter_values(found.iter().map(|(place, _)| *place));
-        let mine = take_record_batch(incoming.batch, &places).map_err(defect)?;
+        let mine = take_record_batch(incoming.batch, &places).map_err(OperatorError::arrow)?;
         let theirs = found.iter().map(|(_, number)| &*others.rows.row(*number).bytes);
         let theirs = others.format.columns(theirs);
         let columns = match incoming.side {
@@ -185,7 +185,7 @@ impl UpdatingJoin {
                     .map(|(place, _)| place)
                     .collect();
                 let left: Vec<(u32, u32)> = places.iter().map(|place| found[*place as usize]).collect();
-                let batch = take_record_batch(&batch, &UInt32Array::from(places)).map_err(defect)?;
+                let batch = take_record_batch(&batch, &UInt32Array::from(places)).map_err(OperatorError::arrow)?;
                 each(&batch, &left)?;
             }
         }
@@ -195,7 +195,12 @@ impl UpdatingJoin {
 
     /// Applies changes: emits their pairs, and updates the NULL-padded rows of both sides. `numbers` is set if the
     /// changes are expired rows, which are then removed.
-    fn change(&mut self, incoming: &Incoming<'_>, numbers: Option<&[u32]>, output: &mut Output) -> Result<(), Fault> {
+    fn change(
+        &mut self,
+        incoming: &Incoming<'_>,
+        numbers: Option<&[u32]>,
+        output: &mut Output,
+    ) -> Result<(), OperatorError> {
         let side = incoming.side;
         let (mine_outer, other_outer) = (self.sides[side].outer, self.sides[1 - side].outer);
         let mut partners = vec![0_i64; if mine_outer { incoming.slots.len() } else { 0 }];
@@ -220,9 +225,9 @@ impl UpdatingJoin {
             let is_plain = places.len() == pairs.len() && (0..).zip(&places).all(|(at, place)| at == *place);
             let batch = match is_plain {
                 true => batch.clone(),
-                false => take_record_batch(batch, &UInt32Array::from(places)).map_err(defect)?,
+                false => take_record_batch(batch, &UInt32Array::from(places)).map_err(OperatorError::arrow)?,
             };
-            self.give(batch, signs, output)
+            self.emit(batch, signs, output)
         })?;
         self.update_match_counts(1 - side, found_by_others, output)?;
         if mine_outer {
@@ -232,7 +237,8 @@ impl UpdatingJoin {
                 signs.push(incoming.signs[place as usize]);
             }
             if !places.is_empty() {
-                let unmatched = take_record_batch(incoming.batch, &UInt32Array::from(places)).map_err(defect)?;
+                let unmatched =
+                    take_record_batch(incoming.batch, &UInt32Array::from(places)).map_err(OperatorError::arrow)?;
                 self.emit_unmatched(side, unmatched.columns().to_vec(), signs, output)?;
             }
         }
@@ -247,7 +253,12 @@ impl UpdatingJoin {
 
     /// Updates the match counts of an outer side. Retracts the NULL-padded rows that now match, and inserts those that
     /// no longer do.
-    fn update_match_counts(&mut self, side: usize, found: HashMap<u32, i64>, output: &mut Output) -> Result<(), Fault> {
+    fn update_match_counts(
+        &mut self,
+        side: usize,
+        found: HashMap<u32, i64>,
+        output: &mut Output,
+    ) -> Result<(), OperatorError> {
         let mut found: Vec<(u32, i64)> = found.into_iter().filter(|(_, more)| *more != 0).collect();
         found.sort_unstable();
         let (mut unmatched, mut signs) = (Vec::new(), Vec::new());
@@ -288,7 +299,7 @@ impl UpdatingJoin {
     }
 
     /// Removes the rows of a side whose TTL has passed.
-    fn expire(&mut self, side: usize, output: &mut Output) -> Result<(), Fault> {
+    fn expire(&mut self, side: usize, output: &mut Output) -> Result<(), OperatorError> {
         let of_side = &mut self.sides[side];
         let Some(expiry) = &mut of_side.expiry else {
             return Ok(());
@@ -315,7 +326,7 @@ impl UpdatingJoin {
             let of_side = &self.sides[side];
             let bytes = numbers.iter().map(|number| &*of_side.rows.row(*number).bytes);
             let columns = of_side.format.columns(bytes);
-            let batch = RecordBatch::try_new(Arc::clone(&of_side.schema), columns).map_err(defect)?;
+            let batch = RecordBatch::try_new(Arc::clone(&of_side.schema), columns).map_err(OperatorError::arrow)?;
             let slots: Vec<u32> = numbers.iter().map(|number| of_side.rows.row(*number).slot).collect();
             let incoming = Incoming {
                 side,
@@ -330,7 +341,7 @@ impl UpdatingJoin {
 
     /// After a restore, drops the rows that had expired before the snapshot, and recomputes the match counts of outer
     /// sides.
-    fn finish_restore(&mut self) -> Result<(), Fault> {
+    fn finish_restore(&mut self) -> Result<(), OperatorError> {
         if !std::mem::take(&mut self.restored) {
             return Ok(());
         }
@@ -339,9 +350,9 @@ impl UpdatingJoin {
             let all: Vec<u32> = side.rows.all().collect();
             for number in all {
                 let row = side.rows.row(number);
-                let floor = restored_watermarks.as_ref().map_or(BEGINNING, |restored_watermarks| {
-                    restored_watermarks.of(self.groups.hash(row.slot as usize))
-                });
+                let floor = restored_watermarks
+                    .as_ref()
+                    .map_or(BEGINNING, |restored| restored.of(self.groups.hash(row.slot as usize)));
                 if row.since > UNKNOWN && i64::from(row.since) <= floor {
                     side.rows.remove(number);
                 }
@@ -355,13 +366,13 @@ impl UpdatingJoin {
         Ok(())
     }
 
-    fn count_partners(&mut self, side: usize) -> Result<(), Fault> {
+    fn count_partners(&mut self, side: usize) -> Result<(), OperatorError> {
         let all: Vec<u32> = self.sides[side].rows.all().collect();
         for numbers in all.chunks(ROWS_MAX) {
             let of_side = &self.sides[side];
             let bytes = numbers.iter().map(|number| &*of_side.rows.row(*number).bytes);
             let columns = of_side.format.columns(bytes);
-            let batch = RecordBatch::try_new(Arc::clone(&of_side.schema), columns).map_err(defect)?;
+            let batch = RecordBatch::try_new(Arc::clone(&of_side.schema), columns).map_err(OperatorError::arrow)?;
             let slots: Vec<u32> = numbers.iter().map(|number| of_side.rows.row(*number).slot).collect();
             let incoming = Incoming {
                 side,
@@ -393,7 +404,7 @@ impl UpdatingJoin {
         self.sides.iter_mut().for_each(|side| side.rows.resize(slots));
     }
 
-    fn read(&mut self, block: &[u8]) -> Result<(), Fault> {
+    fn read(&mut self, block: &[u8]) -> Result<(), OperatorError> {
         let (tag, block) = block.split_first().ok_or_else(corrupt_state)?;
         let (side, is_whole) = (usize::from(tag & 1), tag & ABSOLUTE_COUNT != 0);
         let mut reader = Reader(block);
@@ -405,7 +416,8 @@ impl UpdatingJoin {
         }
         for read in read.chunks(ROWS_MAX) {
             let columns = self.sides[side].format.columns(read.iter().map(|(row, ..)| *row));
-            let batch = RecordBatch::try_new(Arc::clone(&self.sides[side].schema), columns).map_err(defect)?;
+            let batch =
+                RecordBatch::try_new(Arc::clone(&self.sides[side].schema), columns).map_err(OperatorError::arrow)?;
             self.find(side, &batch);
             let of_side = &mut self.sides[side];
             for (&slot, &(row, count, since)) in self.slots.iter().zip(read) {
@@ -489,7 +501,7 @@ fn signs(operations: Option<Int8Array>, rows: usize) -> Vec<i8> {
 }
 
 impl Operator for UpdatingJoin {
-    fn batch(&mut self, port: usize, batch: RecordBatch, output: &mut Output) -> Result<(), Fault> {
+    fn batch(&mut self, port: usize, batch: RecordBatch, output: &mut Output) -> Result<(), OperatorError> {
         self.finish_restore()?;
         // A key that contains NULL matches nothing.
         let (batch, unmatched) = split_nulls(batch, &self.sides[port].keys)?;
@@ -522,12 +534,12 @@ impl Operator for UpdatingJoin {
         }
     }
 
-    fn clock(&mut self, now_ms: i64, _: &mut Output) -> Result<Option<i64>, Fault> {
+    fn clock(&mut self, now_ms: i64, _: &mut Output) -> Result<Option<i64>, OperatorError> {
         let expiries = self.sides.iter_mut().filter_map(|side| side.expiry.as_mut());
         Ok(expiries.map(|expiry| expiry.clock(now_ms)).max())
     }
 
-    fn end_epoch(&mut self, output: &mut Output) -> Result<(), Fault> {
+    fn end_epoch(&mut self, output: &mut Output) -> Result<(), OperatorError> {
         self.finish_restore()?;
         self.expire(0, output)?;
         self.expire(1, output)
@@ -542,7 +554,7 @@ impl Operator for UpdatingJoin {
         true
     }
 
-    fn snapshot(&mut self, writer: &mut Writer) -> Result<(), Fault> {
+    fn snapshot(&mut self, writer: &mut Writer) -> Result<(), OperatorError> {
         self.finish_restore()?;
         let is_new = self.sides.iter().any(|side| !side.unwritten.is_empty());
         let expires = self.sides.iter().any(|side| side.expiry.is_some());
@@ -560,16 +572,14 @@ impl Operator for UpdatingJoin {
         Ok(())
     }
 
-    fn restore(&mut self, part: &Part<'_>) -> Result<(), Fault> {
+    fn restore(&mut self, part: &Part<'_>) -> Result<(), OperatorError> {
         self.restored = true;
         let restored_watermarks = self.restored_watermarks.get_or_insert_with(RestoredWatermarks::new);
         for block in &part.common {
             match block.split_first() {
                 Some((&FORMAT, floor)) => restored_watermarks.get(floor).ok_or_else(corrupt_state)?,
                 _ => {
-                    return Err(Fault(
-                        "failed to restore state: the snapshot was written by a newer version".to_owned(),
-                    ));
+                    return Err(crate::operators::restore::newer_version());
                 }
             }
         }

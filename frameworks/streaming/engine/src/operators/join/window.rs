@@ -12,15 +12,15 @@ use arrow_select::take::take_record_batch;
 
 use super::Shape;
 use super::buffer::JoinBuffer;
-use super::probe::{Matcher, ProbeBatch, defect, split, split_nulls};
+use super::probe::{Matcher, ProbeBatch, split, split_nulls};
 use crate::batch::{BEGINNING, EventTime, ROWS_MAX};
 use crate::key;
-use crate::operator::{Fault, Operator, Output};
 use crate::operators::aggregate::LATE;
 use crate::operators::aggregate::restored_watermarks::RestoredWatermarks;
 use crate::operators::restore::corrupt_state;
 use crate::operators::row_buffer::RowBuffer;
 use crate::operators::row_codec::RowCodec;
+use crate::operators::{Operator, OperatorError, Output};
 use crate::state::codec::Reader;
 use crate::state::{Part, Writer};
 
@@ -90,10 +90,16 @@ impl WindowJoin {
     }
 
     /// Buffers rows that all belong to `window`.
-    fn take(&mut self, side: usize, window: Window, batch: RecordBatch, output: &mut Output) -> Result<(), Fault> {
+    fn take(
+        &mut self,
+        side: usize,
+        window: Window,
+        batch: RecordBatch,
+        output: &mut Output,
+    ) -> Result<(), OperatorError> {
         let last = window.0.saturating_sub(1);
         if last <= self.watermark {
-            output.give_at(LATE, batch);
+            output.emit_to(LATE, batch);
             return Ok(());
         }
         let batch = self.drop_late(side, last, batch)?;
@@ -105,7 +111,7 @@ impl WindowJoin {
     }
 
     /// Drops the rows whose window fired before the restore.
-    fn drop_late(&mut self, side: usize, last: EventTime, batch: RecordBatch) -> Result<RecordBatch, Fault> {
+    fn drop_late(&mut self, side: usize, last: EventTime, batch: RecordBatch) -> Result<RecordBatch, OperatorError> {
         let Some(restored_watermarks) = &self.restored_watermarks else {
             return Ok(batch);
         };
@@ -122,7 +128,7 @@ impl WindowJoin {
     }
 
     /// Splits a batch by window. The window columns contain no NULL.
-    fn by_window(&mut self, side: usize, batch: RecordBatch, output: &mut Output) -> Result<(), Fault> {
+    fn by_window(&mut self, side: usize, batch: RecordBatch, output: &mut Output) -> Result<(), OperatorError> {
         let (start, end) = self.sides[side].window;
         let timestamps = |column: usize| batch.column(column).as_primitive::<TimestampMillisecondType>().values();
         let (starts, ends) = (timestamps(start), timestamps(end));
@@ -137,14 +143,14 @@ impl WindowJoin {
             rows.entry(window).or_default().push(row as u32);
         }
         for (window, rows) in rows {
-            let part = take_record_batch(&batch, &UInt32Array::from(rows)).map_err(defect)?;
+            let part = take_record_batch(&batch, &UInt32Array::from(rows)).map_err(OperatorError::arrow)?;
             self.take(side, window, part, output)?;
         }
         Ok(())
     }
 
     /// Joins and emits a window.
-    fn fire(&mut self, window: Window, rows: &[Rows; 2], output: &mut Output) -> Result<(), Fault> {
+    fn fire(&mut self, window: Window, rows: &[Rows; 2], output: &mut Output) -> Result<(), OperatorError> {
         let last = window.0.saturating_sub(1);
         let count = |side: usize| rows[side].pile.end() as usize;
         let (fewer, more) = if count(0) <= count(1) { (0, 1) } else { (1, 0) };
@@ -186,7 +192,7 @@ impl WindowJoin {
         Ok(())
     }
 
-    fn emit_unmatched(&self, side: usize, rows: &RecordBatch, output: &mut Output) -> Result<(), Fault> {
+    fn emit_unmatched(&self, side: usize, rows: &RecordBatch, output: &mut Output) -> Result<(), OperatorError> {
         self.pairs
             .emit_unmatched(side, rows.columns().to_vec(), rows.num_rows(), output)
     }
@@ -202,7 +208,7 @@ pub fn route(keys: &[usize], (start, end): (usize, usize)) -> Vec<usize> {
 }
 
 impl Operator for WindowJoin {
-    fn batch(&mut self, port: usize, batch: RecordBatch, output: &mut Output) -> Result<(), Fault> {
+    fn batch(&mut self, port: usize, batch: RecordBatch, output: &mut Output) -> Result<(), OperatorError> {
         let (batch, unmatched) = split_nulls(batch, &self.sides[port].not_null)?;
         if let Some(unmatched) = unmatched.filter(|_| self.sides[port].outer) {
             self.emit_unmatched(port, &unmatched, output)?;
@@ -210,7 +216,7 @@ impl Operator for WindowJoin {
         self.by_window(port, batch, output)
     }
 
-    fn watermark(&mut self, watermark: EventTime, output: &mut Output) -> Result<(), Fault> {
+    fn watermark(&mut self, watermark: EventTime, output: &mut Output) -> Result<(), OperatorError> {
         self.watermark = watermark;
         while let Some(entry) = self.windows.first_entry() {
             if entry.key().0.saturating_sub(1) > watermark {
@@ -219,13 +225,8 @@ impl Operator for WindowJoin {
             let (window, rows) = entry.remove_entry();
             self.fire(window, &rows, output)?;
         }
-        if self
-            .restored_watermarks
-            .as_ref()
-            .is_some_and(|restored_watermarks| restored_watermarks.highest() <= watermark)
-        {
-            self.restored_watermarks = None;
-        }
+        self.restored_watermarks
+            .take_if(|restored| restored.highest() <= watermark);
         Ok(())
     }
 
@@ -233,7 +234,7 @@ impl Operator for WindowJoin {
         true
     }
 
-    fn snapshot(&mut self, writer: &mut Writer) -> Result<(), Fault> {
+    fn snapshot(&mut self, writer: &mut Writer) -> Result<(), OperatorError> {
         let (watermark, owned) = (self.watermark, writer.owned());
         writer.for_owners(|bytes| RestoredWatermarks::put(self.restored_watermarks.as_ref(), owned, watermark, bytes));
         for rows in self.windows.values_mut() {
@@ -249,7 +250,7 @@ impl Operator for WindowJoin {
         Ok(())
     }
 
-    fn restore(&mut self, part: &Part<'_>) -> Result<(), Fault> {
+    fn restore(&mut self, part: &Part<'_>) -> Result<(), OperatorError> {
         let mut rows = [Vec::new(), Vec::new()];
         for (_, block) in &part.blocks {
             let mut reader = Reader(block);

@@ -25,12 +25,12 @@ use self::functions::{WindowFunction, ranks};
 use self::pane::Pane;
 use crate::batch::{BEGINNING, DataType, END, EventTime, ROWS_MAX, SchemaRef};
 use crate::key;
-use crate::operator::{Fault, Operator, Output};
 use crate::operators::aggregate::LATE;
 use crate::operators::aggregate::pane::sort_by_group;
 use crate::operators::aggregate::restored_watermarks::RestoredWatermarks;
 use crate::operators::groups::{RowFormat, canonical_doubles};
 use crate::operators::restore;
+use crate::operators::{Operator, OperatorError, Output};
 use crate::plan::{Descending, Due, OverCall};
 use crate::state::{Part as StatePart, Writer};
 
@@ -140,9 +140,7 @@ impl Over {
         let restored_watermarks = self.restored_watermarks.as_ref();
         let effective_watermark = |row: usize| {
             restored_watermarks
-                .map_or(BEGINNING, |restored_watermarks| {
-                    restored_watermarks.of(self.hashes[row])
-                })
+                .map_or(BEGINNING, |restored| restored.of(self.hashes[row]))
                 .max(self.watermark)
         };
         let is_late = |row: &usize| times[*row] <= effective_watermark(*row);
@@ -154,7 +152,7 @@ impl Over {
             let rows = UInt32Array::from_iter_values(rows.iter().map(|row| *row as u32));
             take_record_batch(&batch, &rows).expect("the indices are within the batch")
         };
-        output.give_at(LATE, part(&late));
+        output.emit_to(LATE, part(&late));
         let times = rest.iter().map(|row| times[*row]).collect();
         (part(&rest), times)
     }
@@ -168,7 +166,7 @@ impl Over {
         until: EventTime,
         ended: bool,
         output: &mut Output,
-    ) -> Result<(), Fault> {
+    ) -> Result<(), OperatorError> {
         let (mut runs, mut count) = (Vec::new(), 0);
         for (place, &slot) in slots.iter().enumerate() {
             let part = &mut pane.parts[slot as usize];
@@ -183,8 +181,8 @@ impl Over {
                 count = end;
             }
             if count >= ROWS_MAX || count > 0 && place + 1 == slots.len() {
-                let emitted = self.give(pane, std::mem::take(&mut runs), (!ended).then_some(until), output);
-                emitted.map_err(|error| Fault(error.to_string()))?;
+                let emitted = self.emit(pane, std::mem::take(&mut runs), (!ended).then_some(until), output);
+                emitted.map_err(OperatorError::arrow)?;
                 count = 0;
             }
         }
@@ -203,7 +201,7 @@ impl Over {
     }
 
     /// Emits the open rows whose frames are complete at `watermark`, or all of them if it is `None`.
-    fn give(
+    fn emit(
         &self,
         pane: &mut Pane,
         mut runs: Vec<PartitionRows>,
@@ -249,7 +247,7 @@ impl Over {
         }
         let batch = RecordBatch::try_new(Arc::clone(&self.schema), columns)?;
         for begin in (0..places.len()).step_by(ROWS_MAX) {
-            output.give(batch.slice(begin, ROWS_MAX.min(places.len() - begin)));
+            output.emit(batch.slice(begin, ROWS_MAX.min(places.len() - begin)));
         }
         for run in &runs {
             let needed = self
@@ -264,7 +262,7 @@ impl Over {
     }
 
     /// Emits the rows that `watermark` releases.
-    fn advance(&mut self, watermark: EventTime, output: &mut Output) -> Result<(), Fault> {
+    fn advance(&mut self, watermark: EventTime, output: &mut Output) -> Result<(), OperatorError> {
         match self.due {
             Due::Window(_) => {
                 while let Some(entry) = self.panes.first_entry()
@@ -295,7 +293,7 @@ impl Over {
 }
 
 impl Operator for Over {
-    fn batch(&mut self, _: usize, batch: RecordBatch, output: &mut Output) -> Result<(), Fault> {
+    fn batch(&mut self, _: usize, batch: RecordBatch, output: &mut Output) -> Result<(), OperatorError> {
         let rows = batch.num_rows();
         match self.due {
             _ if rows == 0 => {}
@@ -312,11 +310,7 @@ impl Operator for Over {
                 for (last, rows) in windows {
                     let count = rows.len();
                     let part = take_record_batch(&batch, &UInt32Array::from(rows));
-                    self.take(
-                        last,
-                        &part.map_err(|error| Fault(error.to_string()))?,
-                        &vec![last; count],
-                    );
+                    self.take(last, &part.map_err(OperatorError::arrow)?, &vec![last; count]);
                 }
             }
             Due::End => self.take(END, &batch, &vec![END; rows]),
@@ -329,18 +323,13 @@ impl Operator for Over {
         Ok(())
     }
 
-    fn watermark(&mut self, watermark: EventTime, output: &mut Output) -> Result<(), Fault> {
+    fn watermark(&mut self, watermark: EventTime, output: &mut Output) -> Result<(), OperatorError> {
         if self.due != Due::End || watermark == END {
             self.advance(watermark, output)?;
         }
         self.watermark = watermark;
-        if self
-            .restored_watermarks
-            .as_ref()
-            .is_some_and(|restored_watermarks| restored_watermarks.highest() <= watermark)
-        {
-            self.restored_watermarks = None;
-        }
+        self.restored_watermarks
+            .take_if(|restored| restored.highest() <= watermark);
         Ok(())
     }
 
@@ -357,7 +346,7 @@ impl Operator for Over {
         true
     }
 
-    fn snapshot(&mut self, writer: &mut Writer) -> Result<(), Fault> {
+    fn snapshot(&mut self, writer: &mut Writer) -> Result<(), OperatorError> {
         let (watermark, owned) = (self.watermark, writer.owned());
         writer.for_owners(|bytes| RestoredWatermarks::put(self.restored_watermarks.as_ref(), owned, watermark, bytes));
         let all = writer.is_base();
@@ -378,7 +367,7 @@ impl Operator for Over {
         Ok(())
     }
 
-    fn restore(&mut self, part: &StatePart<'_>) -> Result<(), Fault> {
+    fn restore(&mut self, part: &StatePart<'_>) -> Result<(), OperatorError> {
         RestoredWatermarks::restore(&mut self.restored_watermarks, part)?;
         restore::blocks(part, |reader| {
             let last = reader.i64()?;

@@ -21,13 +21,13 @@ use arrow_select::take::take_record_batch;
 use self::open_sessions::OpenSessions;
 use crate::batch::{BEGINNING, DataType, END, EventTime, ROWS_MAX, SchemaRef};
 use crate::key;
-use crate::operator::{Fault, Operator, Output};
 use crate::operators::aggregate::LATE;
 use crate::operators::aggregate::accumulator::{self, Accumulator, Rows};
 use crate::operators::aggregate::pane::sort_by_group;
 use crate::operators::aggregate::restored_watermarks::RestoredWatermarks;
 use crate::operators::groups::Groups;
 use crate::operators::restore;
+use crate::operators::{Operator, OperatorError, Output};
 use crate::plan::Aggregate;
 use crate::state::codec::Reader;
 use crate::state::{Part, Writer};
@@ -102,7 +102,7 @@ impl SessionAggregate {
         let floor = self
             .restored_watermarks
             .as_ref()
-            .map_or(BEGINNING, |restored_watermarks| restored_watermarks.of(hash));
+            .map_or(BEGINNING, |restored| restored.of(hash));
         self.watermark.max(floor)
     }
 
@@ -159,7 +159,7 @@ impl SessionAggregate {
         self.open.free(slot);
     }
 
-    fn give(&self, slots: &[u32], output: &mut Output) {
+    fn emit(&self, slots: &[u32], output: &mut Output) {
         for slots in slots.chunks(ROWS_MAX) {
             let keys: Vec<u32> = slots.iter().map(|&slot| self.open.key_of(slot)).collect();
             let mut columns = self.groups.columns(&keys);
@@ -168,7 +168,7 @@ impl SessionAggregate {
             columns.extend([starts, ends].map(|bound| Arc::new(TimestampMillisecondArray::from(bound)) as ArrayRef));
             columns.extend(self.accumulators.iter().map(|accumulator| accumulator.finish(slots)));
             let batch = RecordBatch::try_new(Arc::clone(&self.schema), columns);
-            output.give(batch.expect("the columns match the planned schema"));
+            output.emit(batch.expect("the columns match the planned schema"));
         }
     }
 
@@ -226,7 +226,7 @@ fn rows_of(batch: &RecordBatch, rows: Vec<u32>) -> RecordBatch {
 }
 
 impl Operator for SessionAggregate {
-    fn batch(&mut self, _: usize, batch: RecordBatch, output: &mut Output) -> Result<(), Fault> {
+    fn batch(&mut self, _: usize, batch: RecordBatch, output: &mut Output) -> Result<(), OperatorError> {
         if batch.num_rows() == 0 {
             return Ok(());
         }
@@ -241,12 +241,12 @@ impl Operator for SessionAggregate {
             let mut rest = (0..batch.num_rows() as u32).collect::<Vec<_>>();
             rest.retain(|row| late.binary_search(row).is_err());
             self.update(&rows_of(&batch, rest), &slots);
-            output.give_at(LATE, rows_of(&batch, late));
+            output.emit_to(LATE, rows_of(&batch, late));
         }
         Ok(())
     }
 
-    fn watermark(&mut self, watermark: EventTime, output: &mut Output) -> Result<(), Fault> {
+    fn watermark(&mut self, watermark: EventTime, output: &mut Output) -> Result<(), OperatorError> {
         let watermark = firing_threshold(watermark);
         self.watermark = watermark;
         let over = self.open.take_due(watermark);
@@ -258,20 +258,15 @@ impl Operator for SessionAggregate {
                     restored_watermarks.of(hash) < self.open.last_millisecond(slot)
                 });
             }
-            self.give(&given, output);
+            self.emit(&given, output);
             for slot in over {
                 self.open.close(slot);
                 self.clear(slot);
             }
             self.compact();
         }
-        if self
-            .restored_watermarks
-            .as_ref()
-            .is_some_and(|restored_watermarks| restored_watermarks.highest() <= watermark)
-        {
-            self.restored_watermarks = None;
-        }
+        self.restored_watermarks
+            .take_if(|restored| restored.highest() <= watermark);
         Ok(())
     }
 
@@ -283,7 +278,7 @@ impl Operator for SessionAggregate {
         true
     }
 
-    fn snapshot(&mut self, writer: &mut Writer) -> Result<(), Fault> {
+    fn snapshot(&mut self, writer: &mut Writer) -> Result<(), OperatorError> {
         let (watermark, owned) = (self.watermark, writer.owned());
         writer.for_owners(|bytes| RestoredWatermarks::put(self.restored_watermarks.as_ref(), owned, watermark, bytes));
         let keys = self.open.keys_to_write(writer.is_base());
@@ -298,7 +293,7 @@ impl Operator for SessionAggregate {
         Ok(())
     }
 
-    fn restore(&mut self, part: &Part<'_>) -> Result<(), Fault> {
+    fn restore(&mut self, part: &Part<'_>) -> Result<(), OperatorError> {
         RestoredWatermarks::restore(&mut self.restored_watermarks, part)?;
         restore::blocks(part, |reader| {
             while !reader.is_empty() {

@@ -18,13 +18,13 @@ use arrow_select::take::take_record_batch;
 
 use crate::batch::{BEGINNING, DataType, END, EventTime, ROWS_MAX, SchemaRef};
 use crate::key;
-use crate::operator::{Fault, Operator, Output};
 use crate::operators::aggregate::LATE;
 use crate::operators::aggregate::pane::sort_by_group;
 use crate::operators::aggregate::restored_watermarks::RestoredWatermarks;
 use crate::operators::groups::{Groups, RowFormat};
 use crate::operators::restore;
 use crate::operators::upsert::UpsertMaterializer;
+use crate::operators::{Operator, OperatorError, Output};
 use crate::plan::Descending;
 use crate::state::codec::{Reader, put_bytes};
 use crate::state::{Part, Writer};
@@ -167,7 +167,7 @@ impl TopN {
     /// Processes rows that all belong to `window`.
     fn take(&mut self, window: Window, batch: &RecordBatch, output: &mut Output) {
         if window.0 <= self.watermark {
-            return output.give_at(LATE, batch.clone());
+            return output.emit_to(LATE, batch.clone());
         }
         if self.n == 0 {
             return;
@@ -191,7 +191,7 @@ impl TopN {
         (start, end): (usize, usize),
         batch: &RecordBatch,
         output: &mut Output,
-    ) -> Result<(), Fault> {
+    ) -> Result<(), OperatorError> {
         let timestamps = |column: usize| batch.column(column).as_primitive::<TimestampMillisecondType>();
         let mut rows: BTreeMap<Window, Vec<u32>> = BTreeMap::new();
         for (row, (start, end)) in timestamps(start).iter().zip(timestamps(end).iter()).enumerate() {
@@ -204,17 +204,16 @@ impl TopN {
                 continue;
             }
             let part = take_record_batch(batch, &UInt32Array::from(rows));
-            self.take(window, &part.map_err(|error| Fault(error.to_string()))?, output);
+            self.take(window, &part.map_err(OperatorError::arrow)?, output);
         }
         Ok(())
     }
 
     /// Emits a window, except for the partitions that were emitted before a restore.
-    fn give(&self, window: Window, pane: &Pane, output: &mut Output) -> Result<(), Fault> {
+    fn emit(&self, window: Window, pane: &Pane, output: &mut Output) -> Result<(), OperatorError> {
         let is_due = |slot: usize| {
             let restored_watermarks = self.restored_watermarks.as_ref();
-            restored_watermarks
-                .is_none_or(|restored_watermarks| restored_watermarks.of(pane.groups.hash(slot)) < window.0)
+            restored_watermarks.is_none_or(|restored| restored.of(pane.groups.hash(slot)) < window.0)
         };
         let slots = (0..pane.rows.len()).filter(|&slot| is_due(slot));
         let rows: Vec<(i64, &[u8])> = slots
@@ -234,7 +233,7 @@ impl TopN {
                 columns.push(Arc::new(Int64Array::from_iter_values(numbers)));
             }
             let batch = RecordBatch::try_new(Arc::clone(&self.schema), columns);
-            output.give(batch.map_err(|error| Fault(error.to_string()))?);
+            output.emit(batch.map_err(OperatorError::arrow)?);
         }
         Ok(())
     }
@@ -254,7 +253,7 @@ impl TopN {
 }
 
 impl Operator for TopN {
-    fn batch(&mut self, _: usize, batch: RecordBatch, output: &mut Output) -> Result<(), Fault> {
+    fn batch(&mut self, _: usize, batch: RecordBatch, output: &mut Output) -> Result<(), OperatorError> {
         if let Some(latest) = &mut self.latest {
             return latest.batch(0, batch, output);
         }
@@ -268,7 +267,7 @@ impl Operator for TopN {
         }
     }
 
-    fn watermark(&mut self, watermark: EventTime, output: &mut Output) -> Result<(), Fault> {
+    fn watermark(&mut self, watermark: EventTime, output: &mut Output) -> Result<(), OperatorError> {
         if let Some(latest) = &mut self.latest {
             return latest.watermark(watermark, output);
         }
@@ -281,15 +280,10 @@ impl Operator for TopN {
             if self.n == usize::MAX {
                 pane.rows.iter_mut().for_each(|rows| rows.sort_unstable());
             }
-            self.give(window, &pane, output)?;
+            self.emit(window, &pane, output)?;
         }
-        if self
-            .restored_watermarks
-            .as_ref()
-            .is_some_and(|restored_watermarks| restored_watermarks.highest() <= watermark)
-        {
-            self.restored_watermarks = None;
-        }
+        self.restored_watermarks
+            .take_if(|restored| restored.highest() <= watermark);
         Ok(())
     }
 
@@ -301,7 +295,7 @@ impl Operator for TopN {
         true
     }
 
-    fn snapshot(&mut self, writer: &mut Writer) -> Result<(), Fault> {
+    fn snapshot(&mut self, writer: &mut Writer) -> Result<(), OperatorError> {
         if let Some(latest) = &mut self.latest {
             return latest.snapshot(writer);
         }
@@ -331,7 +325,7 @@ impl Operator for TopN {
         Ok(())
     }
 
-    fn restore(&mut self, part: &Part<'_>) -> Result<(), Fault> {
+    fn restore(&mut self, part: &Part<'_>) -> Result<(), OperatorError> {
         if let Some(latest) = &mut self.latest {
             return latest.restore(part);
         }

@@ -18,12 +18,12 @@ use super::partitions::SortedPartitions;
 use crate::batch::{DataType, ROWS_MAX, SchemaRef};
 use crate::changes::{self, DELETE, INSERT};
 use crate::key;
-use crate::operator::{Fault, Operator, Output};
 use crate::operators::aggregate::pane::sort_by_group;
 use crate::operators::groups::{Groups, RowFormat};
 use crate::operators::restore::corrupt_state;
 use crate::operators::ttl::{DELETED, Expiry, UNKNOWN};
 use crate::operators::upsert::UpsertMaterializer;
+use crate::operators::{Operator, OperatorError, Output};
 use crate::plan::Descending;
 use crate::state::codec::{Reader, put_bytes};
 use crate::state::{Part, Writer};
@@ -35,7 +35,7 @@ const ROWS_PER_CALL: usize = 32 * ROWS_MAX;
 
 /// The rows of a partition that a top-N keeps.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Which {
+pub enum TopSelection {
     /// The first N rows in sort order.
     First(usize),
     /// The last row that arrived. Any retraction deletes it, regardless of its columns.
@@ -48,7 +48,7 @@ pub struct UpdatingTop {
     schema: SchemaRef,
     partition: Vec<usize>,
     most: usize,
-    /// The delegate for [`Which::Last`].
+    /// The delegate for [`TopSelection::Last`].
     upserts: Option<Box<UpsertMaterializer>>,
     number: bool,
     /// The operation column, if the input is a changelog.
@@ -80,7 +80,7 @@ impl UpdatingTop {
         schema: SchemaRef,
         partition: &[usize],
         order: &[(usize, Descending)],
-        which: Which,
+        which: TopSelection,
         number: bool,
         ttl_ms: Option<i64>,
     ) -> UpdatingTop {
@@ -100,8 +100,8 @@ impl UpdatingTop {
         let format = RowFormat::new(types);
         let key_types: Vec<DataType> = partition.iter().map(|&column| data_type(column)).collect();
         let (most, upserts) = match which {
-            Which::First(most) => (most, None),
-            Which::Last => (
+            TopSelection::First(most) => (most, None),
+            TopSelection::Last => (
                 1,
                 Some(Box::new(UpsertMaterializer::new(Arc::clone(&schema), partition))),
             ),
@@ -184,7 +184,7 @@ impl UpdatingTop {
     }
 
     /// Emits (row, row number, operation) triples.
-    fn give(&self, rows: &[(&[u8], i64, i8)], output: &mut Output) -> Result<(), Fault> {
+    fn emit(&self, rows: &[(&[u8], i64, i8)], output: &mut Output) -> Result<(), OperatorError> {
         let values = self.format.columns(rows.iter().map(|(row, ..)| *row));
         let mut columns: Vec<(usize, ArrayRef)> = self.columns.iter().copied().zip(values).collect();
         columns.sort_by_key(|(column, _)| *column);
@@ -194,12 +194,12 @@ impl UpdatingTop {
             columns.push(Arc::new(Int64Array::from_iter_values(numbers)));
         }
         let operations = rows.iter().map(|(.., operation)| *operation).collect();
-        output.give(changes::batch(&self.schema, columns, operations).map_err(defect)?);
+        output.emit(changes::batch(&self.schema, columns, operations).map_err(OperatorError::arrow)?);
         Ok(())
     }
 
     /// Looks up the partition of each encoded row.
-    fn slots_of(&mut self, rows: &[&[u8]]) -> Result<Vec<u32>, Fault> {
+    fn slots_of(&mut self, rows: &[&[u8]]) -> Result<Vec<u32>, OperatorError> {
         let columns = self.format.columns(rows.iter().copied());
         let place = |column: &usize| self.columns.iter().position(|known| known == column);
         let keys: Vec<ArrayRef> = self
@@ -264,7 +264,7 @@ impl UpdatingTop {
         }
     }
 
-    fn read_all_rows(&mut self, block: &[u8]) -> Result<(), Fault> {
+    fn read_all_rows(&mut self, block: &[u8]) -> Result<(), OperatorError> {
         let mut reader = Reader(block);
         let mut read = Vec::new();
         while !reader.is_empty() {
@@ -282,10 +282,6 @@ impl UpdatingTop {
         }
         Ok(())
     }
-}
-
-fn defect(error: arrow_schema::ArrowError) -> Fault {
-    Fault(error.to_string())
 }
 
 /// Computes the changelog between two results of a partition. With row numbers, a row that moves is retracted and
@@ -323,7 +319,7 @@ fn changes_of<'a>(before: &'a [Box<[u8]>], after: &[&'a [u8]], number: bool, int
 }
 
 impl Operator for UpdatingTop {
-    fn batch(&mut self, _: usize, batch: RecordBatch, output: &mut Output) -> Result<(), Fault> {
+    fn batch(&mut self, _: usize, batch: RecordBatch, output: &mut Output) -> Result<(), OperatorError> {
         if let Some(upserts) = &mut self.upserts {
             return upserts.batch(0, batch, output);
         }
@@ -353,11 +349,11 @@ impl Operator for UpdatingTop {
         Ok(())
     }
 
-    fn clock(&mut self, now_ms: i64, _: &mut Output) -> Result<Option<i64>, Fault> {
+    fn clock(&mut self, now_ms: i64, _: &mut Output) -> Result<Option<i64>, OperatorError> {
         Ok(self.expiry.as_mut().map(|expiry| expiry.clock(now_ms)))
     }
 
-    fn end_epoch(&mut self, output: &mut Output) -> Result<(), Fault> {
+    fn end_epoch(&mut self, output: &mut Output) -> Result<(), OperatorError> {
         if let Some(upserts) = &mut self.upserts {
             return upserts.end_epoch(output);
         }
@@ -376,7 +372,7 @@ impl Operator for UpdatingTop {
             }
             given += rows.len().max(previous_results.len());
             if !rows.is_empty() {
-                self.give(&rows, output)?;
+                self.emit(&rows, output)?;
             }
         }
         Ok(())
@@ -390,7 +386,7 @@ impl Operator for UpdatingTop {
         true
     }
 
-    fn snapshot(&mut self, writer: &mut Writer) -> Result<(), Fault> {
+    fn snapshot(&mut self, writer: &mut Writer) -> Result<(), OperatorError> {
         if let Some(upserts) = &mut self.upserts {
             return upserts.snapshot(writer);
         }
@@ -424,15 +420,13 @@ impl Operator for UpdatingTop {
         Ok(())
     }
 
-    fn restore(&mut self, part: &Part<'_>) -> Result<(), Fault> {
+    fn restore(&mut self, part: &Part<'_>) -> Result<(), OperatorError> {
         if let Some(upserts) = &mut self.upserts {
             return upserts.restore(part);
         }
         let is_old = part.common.iter().any(|block| block.len() != 1);
         if part.common.iter().any(|block| block.len() == 1 && block[0] != FORMAT) {
-            return Err(Fault(
-                "failed to restore state: the snapshot was written by a newer version".to_owned(),
-            ));
+            return Err(crate::operators::restore::newer_version());
         }
         self.has_unemitted |= is_old;
         for (_, block) in &part.blocks {
@@ -457,3 +451,6 @@ impl Operator for UpdatingTop {
         upserts + self.groups.bytes() + self.kept.bytes() + self.changed.capacity() + self.touched.capacity() * 4
     }
 }
+
+#[deprecated(note = "renamed to `TopSelection`")]
+pub use self::TopSelection as Which;

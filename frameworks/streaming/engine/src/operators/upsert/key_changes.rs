@@ -7,8 +7,8 @@ use arrow_array::{Array, ArrayRef, BooleanArray, RecordBatch};
 use arrow_schema::ArrowError;
 use arrow_select::interleave::interleave;
 
-use crate::operator::{Fault, Operator, Output};
 use crate::operators::groups::RowFormat;
+use crate::operators::{Operator, OperatorError, Output};
 
 /// Inserts a deletion of the old key before each update that changes the key.
 ///
@@ -54,8 +54,8 @@ impl KeyChanges {
 }
 
 impl Operator for KeyChanges {
-    fn batch(&mut self, _: usize, batch: RecordBatch, output: &mut Output) -> Result<(), Fault> {
-        output.give(self.split(&batch).map_err(|error| Fault(error.to_string()))?);
+    fn batch(&mut self, _: usize, batch: RecordBatch, output: &mut Output) -> Result<(), OperatorError> {
+        output.emit(self.split(&batch).map_err(OperatorError::arrow)?);
         Ok(())
     }
 }

@@ -7,10 +7,10 @@ use arrow_array::{ArrayRef, RecordBatch};
 use super::{RowStore, Upserts};
 use crate::batch::{DataType, ROWS_MAX, SchemaRef};
 use crate::key::{self, KeyGroup};
-use crate::operator::{Fault, Output};
 use crate::operators::aggregate::pane::sort_by_group;
 use crate::operators::groups::{Groups, NO_SLOT};
 use crate::operators::row_buffer::RowBuffer;
+use crate::operators::{OperatorError, Output};
 use crate::state::codec::Reader;
 
 /// The last row of each key. Slots and record numbers are valid until the next [`LastRows::compact`].
@@ -74,7 +74,7 @@ impl LastRows {
         mut records: Upserts,
         output: &mut Output,
         mut before: impl FnMut(u32, Option<u32>),
-    ) -> Result<(), Fault> {
+    ) -> Result<(), OperatorError> {
         if records.rows.num_rows() == 0 {
             return Ok(());
         }
@@ -145,7 +145,7 @@ impl LastRows {
     }
 
     /// Frees replaced records and deleted keys, once they outnumber the rest.
-    pub(crate) fn compact(&mut self) -> Result<(), Fault> {
+    pub(crate) fn compact(&mut self) -> Result<(), OperatorError> {
         if self.records.end() as usize <= 2 * (self.entries.len() - self.forgettable) + 4 * ROWS_MAX {
             return Ok(());
         }
@@ -195,8 +195,8 @@ impl LastRows {
     }
 
     /// The last records of `slots`: rows, or unsaved deletions.
-    pub(crate) fn batch(&self, slots: &[u32]) -> Result<RecordBatch, Fault> {
-        RecordBatch::try_new(Arc::clone(&self.schema), self.newest(slots)).map_err(|error| Fault(error.to_string()))
+    pub(crate) fn batch(&self, slots: &[u32]) -> Result<RecordBatch, OperatorError> {
+        RecordBatch::try_new(Arc::clone(&self.schema), self.newest(slots)).map_err(OperatorError::arrow)
     }
 
     /// The keys that a snapshot must write, ordered by key group.

@@ -25,11 +25,11 @@ pub(crate) use self::last_rows::LastRows;
 pub(crate) use self::upserts::{RowStore, Upserts};
 use crate::batch::{END, EventTime, ROWS_MAX, SchemaRef};
 use crate::changes::{self, DELETE, INSERT};
-use crate::operator::{Fault, Operator, Output};
 use crate::operators::aggregate::restored_watermarks::RestoredWatermarks;
 use crate::operators::groups::RowFormat;
 use crate::operators::restore::corrupt_state;
 use crate::operators::ttl::UNKNOWN;
+use crate::operators::{Operator, OperatorError, Output};
 use crate::state::codec::{Reader, put_bytes};
 use crate::state::{Part, Writer};
 
@@ -51,10 +51,6 @@ pub(crate) struct UpsertMaterializer {
     is_unsent: bool,
     /// True once the final rows are emitted. The next snapshot then drops them.
     is_emitted: bool,
-}
-
-fn defect(error: arrow_schema::ArrowError) -> Fault {
-    Fault(error.to_string())
 }
 
 impl UpsertMaterializer {
@@ -85,7 +81,7 @@ impl UpsertMaterializer {
     }
 
     /// Emits the retraction and the new row of each key next to each other, unless they are equal.
-    fn emit_changes(&self, keys: &[(u32, Option<u32>)], output: &mut Output) -> Result<(), Fault> {
+    fn emit_changes(&self, keys: &[(u32, Option<u32>)], output: &mut Output) -> Result<(), OperatorError> {
         let (mut records, mut operations, mut updates) = (Vec::new(), Vec::new(), Vec::new());
         for &(slot, old) in keys {
             let new = self.rows.row_of(slot);
@@ -104,8 +100,8 @@ impl UpsertMaterializer {
                 differs[old..old + 2].fill(bytes.row(old) != bytes.row(old + 1));
             }
         }
-        let batch = changes::batch(&self.schema, columns, operations).map_err(defect)?;
-        output.give(filter_record_batch(&batch, &differs.into()).map_err(defect)?);
+        let batch = changes::batch(&self.schema, columns, operations).map_err(OperatorError::arrow)?;
+        output.emit(filter_record_batch(&batch, &differs.into()).map_err(OperatorError::arrow)?);
         Ok(())
     }
 
@@ -126,12 +122,10 @@ impl UpsertMaterializer {
     }
 
     /// Removes the rows that an earlier release emitted at the end of the input, but kept in its state.
-    fn forget_emitted(&mut self, part: &Part<'_>) -> Result<(), Fault> {
+    fn forget_emitted(&mut self, part: &Part<'_>) -> Result<(), OperatorError> {
         let mut restored_watermarks = None;
         RestoredWatermarks::restore(&mut restored_watermarks, part)?;
-        if let Some(restored_watermarks) =
-            restored_watermarks.filter(|restored_watermarks| restored_watermarks.highest() == END)
-        {
+        if let Some(restored_watermarks) = restored_watermarks.filter(|restored| restored.highest() == END) {
             for slot in self.rows.all_slots() {
                 if restored_watermarks.of(self.rows.keys().hash(slot as usize)) == END {
                     self.rows.forget(slot);
@@ -143,7 +137,7 @@ impl UpsertMaterializer {
 }
 
 impl Operator for UpsertMaterializer {
-    fn batch(&mut self, _: usize, batch: RecordBatch, output: &mut Output) -> Result<(), Fault> {
+    fn batch(&mut self, _: usize, batch: RecordBatch, output: &mut Output) -> Result<(), OperatorError> {
         if !self.retracts() {
             self.rows.apply(Upserts::new(batch), output, |_, _| {})?;
             return self.rows.compact();
@@ -158,20 +152,20 @@ impl Operator for UpsertMaterializer {
         })
     }
 
-    fn watermark(&mut self, watermark: EventTime, output: &mut Output) -> Result<(), Fault> {
+    fn watermark(&mut self, watermark: EventTime, output: &mut Output) -> Result<(), OperatorError> {
         if watermark < END || self.retracts() {
             return Ok(());
         }
         let slots: Vec<u32> = self.rows.all_slots().filter(|slot| self.rows.has_row(*slot)).collect();
         for slots in slots.chunks(ROWS_MAX) {
-            output.give(self.rows.batch(slots)?);
+            output.emit(self.rows.batch(slots)?);
         }
         self.rows.clear();
         self.is_emitted = true;
         Ok(())
     }
 
-    fn end_epoch(&mut self, output: &mut Output) -> Result<(), Fault> {
+    fn end_epoch(&mut self, output: &mut Output) -> Result<(), OperatorError> {
         self.queue_unsent();
         let from = self.pending.len().saturating_sub(BATCHES_PER_CALL * ROWS_MAX / 2);
         let keys = self.pending.split_off(from);
@@ -200,7 +194,7 @@ impl Operator for UpsertMaterializer {
         true
     }
 
-    fn snapshot(&mut self, writer: &mut Writer) -> Result<(), Fault> {
+    fn snapshot(&mut self, writer: &mut Writer) -> Result<(), OperatorError> {
         if std::mem::take(&mut self.is_emitted) {
             writer.replace();
         }
@@ -230,19 +224,17 @@ impl Operator for UpsertMaterializer {
         Ok(())
     }
 
-    fn restore(&mut self, part: &Part<'_>) -> Result<(), Fault> {
+    fn restore(&mut self, part: &Part<'_>) -> Result<(), OperatorError> {
         let is_top_n_format = part.common.iter().any(|block| block.len() != 1);
         if !is_top_n_format && part.common.iter().any(|block| **block != [FORMAT]) {
-            return Err(Fault(
-                "failed to restore state: the snapshot was written by a newer version".to_owned(),
-            ));
+            return Err(crate::operators::restore::newer_version());
         }
         for (_, block) in &part.blocks {
             let rows = self.read_block(block, is_top_n_format).ok_or_else(corrupt_state)?;
             for rows in rows.chunks(ROWS_MAX) {
                 let columns = self.format.columns(rows.iter().copied());
                 let rows = RecordBatch::try_new(changes::without(&self.schema), columns);
-                self.rows.restore(rows.map_err(defect)?, false);
+                self.rows.restore(rows.map_err(OperatorError::arrow)?, false);
             }
         }
         if is_top_n_format && self.retracts() {

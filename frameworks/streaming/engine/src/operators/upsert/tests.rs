@@ -9,10 +9,10 @@ use proptest::prelude::*;
 use super::*;
 use crate::batch::{DataType, Field, Schema};
 use crate::format::toast_placeholder::PLACEHOLDER;
-use crate::operators::settle::Settle;
+use crate::operators::final_rows::FinalRows;
 use crate::operators::testing::{Between, Instances, between};
 use crate::operators::top::TopN;
-use crate::operators::top::updating::{UpdatingTop, Which};
+use crate::operators::top::updating::{TopSelection, UpdatingTop};
 
 /// A key and its text, or None for a deletion.
 type Record = (i64, Option<&'static str>);
@@ -139,7 +139,7 @@ fn the_state_of_earlier_releases_is_read() {
             schema,
             &[0],
             &[],
-            Which::First(1),
+            TopSelection::First(1),
             false,
             None,
         ))
@@ -177,7 +177,7 @@ fn the_state_of_earlier_releases_is_read() {
 
 #[test]
 fn settled_rows_do_not_come_again_after_a_restart() {
-    let make = || Box::new(Settle::new(plain(true), vec![0])) as Box<dyn Operator>;
+    let make = || Box::new(FinalRows::new(plain(true), vec![0])) as Box<dyn Operator>;
     let mut instances = Instances::new(make, vec![vec![0]], 1);
     instances.batch(0, &batch(&[(1, Some("a"))]));
     instances.snapshot(true);

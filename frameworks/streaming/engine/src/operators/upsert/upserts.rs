@@ -12,7 +12,7 @@ use arrow_select::interleave::interleave;
 use crate::batch::row_text;
 use crate::changes;
 use crate::format::toast_placeholder;
-use crate::operator::{Fault, Output, UNKNOWN_VALUE};
+use crate::operators::{OperatorError, Output, UNKNOWN_VALUE};
 
 /// Access to the rows that an operator has stored, by key slot.
 pub(crate) trait RowStore {
@@ -56,7 +56,7 @@ impl Upserts {
         slots: &[u32],
         stored: &impl RowStore,
         output: &mut Output,
-    ) -> Result<(), Fault> {
+    ) -> Result<(), OperatorError> {
         if self.operations.is_none() {
             return Ok(());
         }
@@ -96,22 +96,22 @@ impl Upserts {
             let null = new_null_array(columns[column].data_type(), 1);
             let mut arrays: Vec<&dyn Array> = vec![&columns[column], &null];
             arrays.extend(previous.iter().map(|previous| &*previous[column]));
-            columns[column] = interleave(&arrays, &picks).map_err(|error| Fault(error.to_string()))?;
+            columns[column] = interleave(&arrays, &picks).map_err(OperatorError::arrow)?;
         }
         if let Some(&first) = unknown.first() {
-            let key = self.rows.project(keys).map_err(|error| Fault(error.to_string()))?;
+            let key = self.rows.project(keys).map_err(OperatorError::arrow)?;
             let key = row_text(&key, 0..keys.len(), first);
             // A NOT NULL column cannot show that its value is unknown.
             let mut fields = self.rows.schema_ref().fields().iter().zip(&columns);
             if let Some((field, _)) = fields.find(|(field, values)| !field.is_nullable() && values.null_count() > 0) {
-                return Err(Fault(format!(
+                return Err(OperatorError(format!(
                     "column {} of {key} is NOT NULL, but {UNKNOWN_VALUE}",
                     field.name()
                 )));
             }
             output.warn(UNKNOWN_VALUE, unknown.len() as u64, key);
         }
-        self.rows = RecordBatch::try_new(self.rows.schema(), columns).map_err(|error| Fault(error.to_string()))?;
+        self.rows = RecordBatch::try_new(self.rows.schema(), columns).map_err(OperatorError::arrow)?;
         Ok(())
     }
 }

@@ -7,7 +7,7 @@ use krafka::Record;
 use krafka::testing::{ApiKey, Control};
 use proffer_stream_engine::batch::{DataType, EVENT_TIME, Field, RecordBatch, Schema};
 use proffer_stream_engine::connect::{
-    ConnectError, Intake, Progress, Rejected, Source, SourceContext, Split, Waker, open_source,
+    ConnectError, Progress, ReadResult, Rejected, Source, SourceContext, Split, Waker, open_source,
 };
 use proffer_stream_engine::format::Columns;
 use proffer_stream_engine::local::{Handle, Local};
@@ -42,7 +42,7 @@ pub(super) fn open_with(options: &BTreeMap<String, String>) -> Result<Box<dyn So
 
 /// Reads until nothing more comes that was waited for.
 fn read(split: &mut dyn Split, rows: usize) -> (Vec<String>, Vec<Rejected>) {
-    let mut intake = Intake::default();
+    let mut intake = ReadResult::default();
     wait_for("a record", || {
         split.read(3, &mut intake).unwrap();
         let count: usize = intake.batches.iter().map(RecordBatch::num_rows).sum();
@@ -98,7 +98,7 @@ fn new_partitions_are_found_and_those_that_vanish_are_missed() {
         .into();
     for split in splits.values_mut() {
         wait_for("the end of a partition", || {
-            assert_eq!(split.read(10, &mut Intake::default()).unwrap(), Progress::Waiting);
+            assert_eq!(split.read(10, &mut ReadResult::default()).unwrap(), Progress::Waiting);
             (!split.position().is_empty()).then_some(())
         });
     }
@@ -120,7 +120,7 @@ fn new_partitions_are_found_and_those_that_vanish_are_missed() {
     kafka.broker.delete_topic("a1");
     let missed = |split: &mut dyn Split, text: &str| {
         wait_for("trouble", || {
-            let error = split.read(10, &mut Intake::default()).err()?;
+            let error = split.read(10, &mut ReadResult::default()).err()?;
             (matches!(error, ConnectError::Lost { .. }) && error.to_string().contains(text)).then_some(())
         });
     };
@@ -163,7 +163,7 @@ fn a_source_begins_and_ends_where_it_is_told_and_a_group_follows() {
     let (rows, _) = read(&mut *split, 1);
     assert!(rows[0].starts_with("3 "), "{rows:?}");
     kafka.write([number("t", 0, 5)]);
-    let mut intake = Intake::default();
+    let mut intake = ReadResult::default();
     wait_for("the end", || {
         (split.read(10, &mut intake).unwrap() == Progress::End).then_some(())
     });
@@ -181,7 +181,7 @@ fn a_partition_that_is_drained_gives_what_is_there_and_ends() {
     let mut source = open(&kafka, &[("topic", "t")]).unwrap();
     let mut split = source.open("t/0", None).unwrap();
     split.drain();
-    let mut intake = Intake::default();
+    let mut intake = ReadResult::default();
     let end = wait_for("the end", || {
         let progress = split.read(7, &mut intake).unwrap();
         (progress != Progress::More).then_some(progress)
@@ -218,7 +218,7 @@ fn an_outage_is_reported_with_its_cause_and_ends() {
     let mut split = source.open("t/0", None).unwrap();
     read(&mut *split, 1);
     kafka.broker.crash(0);
-    let error = wait_for("a trouble", || split.read(1, &mut Intake::default()).err());
+    let error = wait_for("a trouble", || split.read(1, &mut ReadResult::default()).err());
     assert!(matches!(error, ConnectError::Again { .. }), "{error}");
     assert!(
         error
@@ -227,7 +227,7 @@ fn an_outage_is_reported_with_its_cause_and_ends() {
         "{error}"
     );
     kafka.broker.restart(0);
-    wait_for("its end", || split.read(1, &mut Intake::default()).ok());
+    wait_for("its end", || split.read(1, &mut ReadResult::default()).ok());
     kafka.write([number("t", 0, 2)]);
     assert_eq!(read(&mut *split, 1).0, ["2 t 0 1 5 NULL {}"]);
 }
@@ -240,7 +240,7 @@ fn fetches_that_take_longer_than_the_request_timeout_get_through() {
         .broker
         .on(ApiKey::Fetch, |_| Control::Delay(Duration::from_millis(10_500)));
     let mut source = open(&kafka, &[("topic", "t")]).unwrap();
-    let (mut split, mut intake) = (source.open("t/0", None).unwrap(), Intake::default());
+    let (mut split, mut intake) = (source.open("t/0", None).unwrap(), ReadResult::default());
     wait_for("the record", || {
         split.read(1, &mut intake).ok().filter(|_| !intake.batches.is_empty())
     });

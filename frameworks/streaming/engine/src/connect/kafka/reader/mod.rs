@@ -7,7 +7,7 @@ mod health;
 mod queues;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, mpsc};
+use std::sync::{Arc, mpsc};
 use std::thread;
 use std::time::Duration;
 
@@ -18,6 +18,7 @@ use krafka::admin::{
 };
 use krafka::consumer::{AutoOffsetReset, Consumer, IsolationLevel, TimestampType, TopicPartition};
 use krafka::{ConsumerRecord, KrafkaError};
+use parking_lot::Mutex;
 use proffer_errors::with_causes;
 use regex::Regex;
 use tokio::sync::Notify;

@@ -18,7 +18,7 @@ use crate::batch::RecordBatch;
 use crate::changes::DELETES;
 use crate::encoding::json_scan::{Malformed, Scanner};
 use crate::encoding::text::Timestamps;
-use crate::format::{Columns, Decoder, Patterns, Unfit};
+use crate::format::{Columns, DecodeError, Decoder, Patterns};
 use crate::options::OptionError;
 
 /// Decodes change records. It also fills the columns [`DELETES`] and [`crate::changes::BEFORE`] if they are used.
@@ -81,13 +81,13 @@ impl DebeziumDecoder {
         Ok(found)
     }
 
-    fn read(&mut self, parts: &[(RowPart, &[u8])]) -> Result<(), Unfit> {
+    fn read(&mut self, parts: &[(RowPart, &[u8])]) -> Result<(), DecodeError> {
         self.rows.record(self.writer.write(parts)?)
     }
 }
 
 impl Decoder for DebeziumDecoder {
-    fn record(&mut self, record: &[u8]) -> Result<(), Unfit> {
+    fn record(&mut self, record: &[u8]) -> Result<(), DecodeError> {
         let malformed = |_| not_json(record);
         let mut found = self.envelope(unframed(record)).map_err(malformed)?;
         let schema = found.schema;
@@ -95,7 +95,7 @@ impl Decoder for DebeziumDecoder {
             found = self.envelope(payload).map_err(malformed)?;
         }
         self.has_deleted = found.operation == Some(b"\"d\"");
-        let no_row = || Unfit::new("the change record has no row in `before` or `after`");
+        let no_row = || DecodeError::new("the change record has no row in `before` or `after`");
         match found.operation.unwrap_or_default() {
             b"\"c\"" | b"\"r\"" | b"\"u\"" => {
                 self.writer.select(schema);
@@ -117,13 +117,13 @@ impl Decoder for DebeziumDecoder {
             }
             // `m` is a message that an application wrote into the database's log.
             b"\"d\"" | b"\"m\"" => Ok(()),
-            b"\"t\"" => Err(Unfit::new(
+            b"\"t\"" => Err(DecodeError::new(
                 "the table was truncated in its database, but its rows remain in this job: rerun the job from \
                  a new Debezium snapshot",
             )),
             b"" if found.is_tombstone => Ok(()),
-            b"" => Err(Unfit::new("not a Debezium record: `op` is missing")),
-            _ => Err(Unfit::new("unknown `op`: expected c, r, u, d, t or m")),
+            b"" => Err(DecodeError::new("not a Debezium record: `op` is missing")),
+            _ => Err(DecodeError::new("unknown `op`: expected c, r, u, d, t or m")),
         }
     }
 

@@ -10,7 +10,7 @@ use crate::encoding::json_nested::Node;
 use crate::encoding::json_write::put_text;
 use crate::encoding::text;
 use crate::format::column_lookup::{ColumnLookup, NameMatch};
-use crate::format::{Columns, Unfit};
+use crate::format::{Columns, DecodeError};
 use crate::options::OptionError;
 
 /// The size of the schema cache. Tables may share a topic, and keys have their own schema.
@@ -125,7 +125,7 @@ impl RowWriter {
     }
 
     /// Merges `parts` into one JSON object.
-    pub(super) fn write(&mut self, parts: &[(RowPart, &[u8])]) -> Result<&[u8], Unfit> {
+    pub(super) fn write(&mut self, parts: &[(RowPart, &[u8])]) -> Result<&[u8], DecodeError> {
         self.values.json.clear();
         self.values.json.push(b'{');
         let mut deletes = false;
@@ -133,7 +133,7 @@ impl RowWriter {
             let keys = self.write_part(part, object)?;
             deletes = matches!(part, RowPart::DeletedRow | RowPart::DeletedKey);
             if deletes && keys < self.columns.iter().filter(|column| column.before.is_some()).count() {
-                return Err(Unfit::new(
+                return Err(DecodeError::new(
                     "a deletion lacks the primary key: declare the database's key, or set REPLICA IDENTITY FULL there",
                 ));
             }
@@ -143,8 +143,8 @@ impl RowWriter {
     }
 
     /// Appends members, each followed by a comma. Returns the number of non-NULL primary key columns.
-    fn write_part(&mut self, part: RowPart, object: &[u8]) -> Result<usize, Unfit> {
-        let malformed = |_| Unfit::new("the row is not a JSON object");
+    fn write_part(&mut self, part: RowPart, object: &[u8]) -> Result<usize, DecodeError> {
+        let malformed = |_| DecodeError::new("the row is not a JSON object");
         let mut members = Members::new(object).map_err(malformed)?;
         let (mut expected, mut keys) = (0, 0);
         while let Some(name) = members.next_name(&mut self.unescaped).map_err(malformed)? {
@@ -170,7 +170,7 @@ impl RowWriter {
     }
 
     /// Finds a member in the current layout, or adds it. Members usually arrive in the same order.
-    fn member(&mut self, quoted: &[u8], expected: usize) -> Result<usize, Unfit> {
+    fn member(&mut self, quoted: &[u8], expected: usize) -> Result<usize, DecodeError> {
         let Layout { encoding, members, .. } = &mut self.layouts[0];
         let mut indexes = (expected..members.len()).chain(0..expected.min(members.len()));
         if let Some(index) = indexes.find(|index| *members[*index].name == *quoted) {

@@ -53,9 +53,9 @@ fn insert(mut schema: Value, value: &str) -> String {
 
 /// The value of `v` as JSON, or the reason why the record is rejected.
 fn read(decoder: &mut DebeziumDecoder, record: &str) -> String {
-    if let Err(unfit) = decoder.record(record.as_bytes()) {
+    if let Err(decode_error) = decoder.record(record.as_bytes()) {
         assert_eq!(decoder.rows(), 0);
-        return unfit.to_string();
+        return decode_error.to_string();
     }
     let (batch, mut records) = (decoder.take().project(&[1]).unwrap(), Records::default());
     let mut encoder = JsonEncoder::new(batch.schema_ref(), Timestamps::Iso, &Patterns::default()).unwrap();

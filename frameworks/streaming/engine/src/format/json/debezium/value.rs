@@ -8,7 +8,7 @@ use crate::calendar::DAY;
 use crate::encoding::json_nested::{Kind, Node};
 use crate::encoding::json_write::put_text;
 use crate::encoding::text::{self, Timestamps};
-use crate::format::{Unfit, toast_placeholder};
+use crate::format::{DecodeError, toast_placeholder};
 
 /// 0001-01-01 and 9999-12-31, which stand for `-infinity` and `infinity`.
 const FIRST_DAY: i64 = -719_162;
@@ -55,7 +55,7 @@ impl ValueWriter {
     }
 
     /// Appends the value of a column.
-    pub(super) fn column(&mut self, value: &[u8], encoding: &Encoding, field: &Field) -> Result<(), Unfit> {
+    pub(super) fn column(&mut self, value: &[u8], encoding: &Encoding, field: &Field) -> Result<(), DecodeError> {
         let target = field.data_type();
         let written = if toast_placeholder::is_in_json(value) {
             toast_placeholder::write_json(target, &mut self.json).ok_or(ValueError::Unavailable)
@@ -323,11 +323,11 @@ fn bits(base64: &str, length: usize, target: &DataType) -> Option<String> {
 }
 
 impl ValueError {
-    fn reason(self, field: &Field) -> Unfit {
+    fn reason(self, field: &Field) -> DecodeError {
         let name = field.name();
         let remedy = |what: &str| format!("enable schemas in the converter, or set 'type.{name}' to {what}");
         let reason = match self {
-            ValueError::Mistyped => format!("not a value of {}", type_name(field.data_type())),
+            ValueError::Mistyped => return DecodeError::mistyped(name, type_name(field.data_type())),
             ValueError::TimestampUnit => format!(
                 "the number is implausible in the unit of `timestamps`: {}",
                 remedy("Timestamp, MicroTimestamp or NanoTimestamp")
@@ -346,6 +346,6 @@ impl ValueError {
                 type_name(field.data_type())
             ),
         };
-        Unfit::new(format!("{name}: {reason}"))
+        DecodeError::new(format!("{name}: {reason}"))
     }
 }

@@ -1,6 +1,6 @@
 //! Codecs, keys, and topics that change under a source.
 
-use proffer_stream_engine::connect::{ConnectError, Intake, Source, Split};
+use proffer_stream_engine::connect::{ConnectError, ReadResult, Source, Split};
 use proffer_test_kafka::{Kafka, Record, wait_for};
 
 use super::{committed, copy, numbered, options};
@@ -36,7 +36,7 @@ fn open(kafka: &Kafka, others: &[(&str, &str)]) -> Box<dyn Source> {
 
 /// Reads at least `count` rows, and returns their `n`. Errors may be retriable.
 fn read(split: &mut dyn Split, count: usize) -> Result<Vec<i64>, ConnectError> {
-    let mut intake = Intake::default();
+    let mut intake = ReadResult::default();
     wait_for("rows", || {
         if let Err(error @ ConnectError::Lost { .. }) = split.read(1_000, &mut intake) {
             return Some(Err(error));

@@ -15,9 +15,9 @@ use arrow_array::{RecordBatch, RecordBatchOptions};
 use crate::batch::{END, EventTime, ROWS_MAX, SchemaRef};
 use crate::changes;
 use crate::key::{self, KeyGroup};
-use crate::operator::{Fault, Operator, Output};
 use crate::operators::groups::RowFormat;
 use crate::operators::restore::corrupt_state;
+use crate::operators::{Operator, OperatorError, Output};
 use crate::state::codec::{Reader, put_bytes};
 use crate::state::{Part, Writer};
 
@@ -34,7 +34,7 @@ struct RowState {
 
 /// Turns a bounded changelog into its final, append-only result.
 #[derive(Debug)]
-pub struct Settle {
+pub struct FinalRows {
     schema: SchemaRef,
     /// The columns by which the input is partitioned.
     route: Vec<usize>,
@@ -46,11 +46,11 @@ pub struct Settle {
     hashes: Vec<u64>,
 }
 
-impl Settle {
+impl FinalRows {
     /// Creates the operator. It emits rows of `schema`, and its input is partitioned by the columns `route`.
-    pub fn new(schema: SchemaRef, route: Vec<usize>) -> Settle {
+    pub fn new(schema: SchemaRef, route: Vec<usize>) -> FinalRows {
         let types = schema.fields().iter().map(|field| (field.data_type().clone(), false));
-        Settle {
+        FinalRows {
             format: RowFormat::new(types),
             schema,
             route,
@@ -92,8 +92,8 @@ impl Settle {
     }
 }
 
-impl Operator for Settle {
-    fn batch(&mut self, _: usize, batch: RecordBatch, _: &mut Output) -> Result<(), Fault> {
+impl Operator for FinalRows {
+    fn batch(&mut self, _: usize, batch: RecordBatch, _: &mut Output) -> Result<(), OperatorError> {
         key::hashes(&batch, &self.route, &mut self.hashes);
         let (batch, operations) = changes::split(batch);
         let rows = self.format.rows(batch.columns());
@@ -106,7 +106,7 @@ impl Operator for Settle {
         Ok(())
     }
 
-    fn watermark(&mut self, watermark: EventTime, output: &mut Output) -> Result<(), Fault> {
+    fn watermark(&mut self, watermark: EventTime, output: &mut Output) -> Result<(), OperatorError> {
         if watermark < END {
             return Ok(());
         }
@@ -122,7 +122,7 @@ impl Operator for Settle {
             let options = RecordBatchOptions::new().with_row_count(Some(rows.len()));
             let columns = self.format.columns(rows.iter().copied());
             let batch = RecordBatch::try_new_with_options(Arc::clone(&self.schema), columns, &options);
-            output.give(batch.map_err(|error| Fault(error.to_string()))?);
+            output.emit(batch.map_err(OperatorError::arrow)?);
         }
         Ok(())
     }
@@ -136,7 +136,7 @@ impl Operator for Settle {
         true
     }
 
-    fn snapshot(&mut self, writer: &mut Writer) -> Result<(), Fault> {
+    fn snapshot(&mut self, writer: &mut Writer) -> Result<(), OperatorError> {
         if std::mem::take(&mut self.is_emitted) {
             writer.replace();
         }
@@ -167,11 +167,9 @@ impl Operator for Settle {
         Ok(())
     }
 
-    fn restore(&mut self, part: &Part<'_>) -> Result<(), Fault> {
+    fn restore(&mut self, part: &Part<'_>) -> Result<(), OperatorError> {
         if part.common.iter().any(|block| **block != [FORMAT]) {
-            return Err(Fault(
-                "failed to restore state: the snapshot was written by a newer version".to_owned(),
-            ));
+            return Err(crate::operators::restore::newer_version());
         }
         for (group, block) in &part.blocks {
             self.get(*group, block).ok_or_else(corrupt_state)?;

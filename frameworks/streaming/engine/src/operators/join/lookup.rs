@@ -13,21 +13,21 @@ use arrow_select::filter::filter_record_batch;
 use arrow_select::take::take;
 
 use super::Shape;
-use super::probe::{LEFT, Matcher, defect, split_nulls};
+use super::probe::{LEFT, Matcher, split_nulls};
 use crate::batch::ROWS_MAX;
 use crate::changes::{self, DELETE, INSERT};
 use crate::key;
-use crate::operator::{Fault, Operator, Output};
 use crate::operators::groups::NO_SLOT;
 use crate::operators::restore::corrupt_state;
 use crate::operators::row_codec::RowCodec;
 use crate::operators::upsert::{LastRows, RowStore, Upserts};
+use crate::operators::{Operator, OperatorError, Output};
 use crate::state::codec::Reader;
 use crate::state::{Part, Writer};
 
 /// Joins a stream (left) with the current state of a table (right).
 #[derive(Debug)]
-pub struct TableJoin {
+pub struct LookupJoin {
     pairs: Matcher,
     keys: [Vec<usize>; 2],
     outer: bool,
@@ -43,12 +43,12 @@ pub struct TableJoin {
 const PRESENT: u8 = 0;
 const DELETED: u8 = 1;
 
-impl TableJoin {
+impl LookupJoin {
     /// Creates the operator. The right key is the table's primary key, and only the left side can be outer. If the
     /// table's records end with [`changes::OPERATION`], a retraction deletes the row of its key.
-    pub fn new(shape: &Shape) -> TableJoin {
+    pub fn new(shape: &Shape) -> LookupJoin {
         let (left, right) = (&shape.inputs[0], &changes::without(&shape.inputs[1]));
-        TableJoin {
+        LookupJoin {
             // The lookup already guarantees equal keys.
             pairs: Matcher::new(
                 [left, right],
@@ -67,30 +67,32 @@ impl TableJoin {
     }
 
     /// Declares an extra column of the table's records, which is TRUE for deletions.
-    pub fn with_deletes(self, column: usize) -> TableJoin {
-        TableJoin {
+    pub fn with_deletes(self, column: usize) -> LookupJoin {
+        LookupJoin {
             deletes: Some(column),
             ..self
         }
     }
 
-    fn update(&mut self, mut batch: RecordBatch, output: &mut Output) -> Result<(), Fault> {
+    fn update(&mut self, mut batch: RecordBatch, output: &mut Output) -> Result<(), OperatorError> {
         if let Some(column) = self.deletes {
             let flags = batch.remove_column(column);
             let flags = flags.as_boolean_opt();
-            let flags = flags.ok_or_else(|| Fault("the deletion column of the table is not BOOLEAN".to_owned()))?;
+            let flags =
+                flags.ok_or_else(|| OperatorError("the deletion column of the table is not BOOLEAN".to_owned()))?;
             let operations = flags
                 .iter()
                 .map(|flag| if flag == Some(true) { DELETE } else { INSERT });
             let schema = changes::with(batch.schema_ref());
-            batch = changes::batch(&schema, batch.columns().to_vec(), operations.collect()).map_err(defect)?;
+            batch = changes::batch(&schema, batch.columns().to_vec(), operations.collect())
+                .map_err(OperatorError::arrow)?;
         }
         let (batch, _) = split_nulls(batch, &self.keys[1])?;
         self.table.apply(Upserts::new(batch), output, |_, _| {})?;
         self.table.compact()
     }
 
-    fn look_up(&mut self, batch: &RecordBatch, output: &mut Output) -> Result<(), Fault> {
+    fn look_up(&mut self, batch: &RecordBatch, output: &mut Output) -> Result<(), OperatorError> {
         key::hashes(batch, &self.keys[0], &mut self.hashes);
         let keys = columns_of(batch, &self.keys[0]);
         self.table.find(&keys, &self.hashes, &mut self.slots);
@@ -113,7 +115,7 @@ impl TableJoin {
         let pairs = self.pairs.batch([mine, theirs.clone()].concat(), rows.len())?;
         let chosen = self.pairs.chosen(&pairs)?;
         if rows.len() == batch.num_rows() && chosen.is_none() {
-            output.give(pairs);
+            output.emit(pairs);
         } else if self.outer {
             // Keep the row order, and pad unmatched rows with NULL.
             let mut places = vec![None; batch.num_rows()];
@@ -123,10 +125,10 @@ impl TableJoin {
             }
             let theirs = taken(&theirs, &UInt32Array::from(places))?;
             let columns = [batch.columns().to_vec(), theirs].concat();
-            output.give(self.pairs.batch(columns, batch.num_rows())?);
+            output.emit(self.pairs.batch(columns, batch.num_rows())?);
         } else {
-            output.give(match chosen {
-                Some(chosen) => filter_record_batch(&pairs, &chosen).map_err(defect)?,
+            output.emit(match chosen {
+                Some(chosen) => filter_record_batch(&pairs, &chosen).map_err(OperatorError::arrow)?,
                 None => pairs,
             });
         }
@@ -138,13 +140,13 @@ fn columns_of(batch: &RecordBatch, columns: &[usize]) -> Vec<ArrayRef> {
     columns.iter().map(|&column| Arc::clone(batch.column(column))).collect()
 }
 
-fn taken(columns: &[ArrayRef], rows: &UInt32Array) -> Result<Vec<ArrayRef>, Fault> {
+fn taken(columns: &[ArrayRef], rows: &UInt32Array) -> Result<Vec<ArrayRef>, OperatorError> {
     let columns = columns.iter().map(|column| take(column, rows, None));
-    columns.collect::<Result<_, _>>().map_err(defect)
+    columns.collect::<Result<_, _>>().map_err(OperatorError::arrow)
 }
 
-impl Operator for TableJoin {
-    fn batch(&mut self, port: usize, batch: RecordBatch, output: &mut Output) -> Result<(), Fault> {
+impl Operator for LookupJoin {
+    fn batch(&mut self, port: usize, batch: RecordBatch, output: &mut Output) -> Result<(), OperatorError> {
         match port {
             LEFT if batch.num_rows() > 0 => self.look_up(&batch, output),
             LEFT => Ok(()),
@@ -156,7 +158,7 @@ impl Operator for TableJoin {
         true
     }
 
-    fn snapshot(&mut self, writer: &mut Writer) -> Result<(), Fault> {
+    fn snapshot(&mut self, writer: &mut Writer) -> Result<(), OperatorError> {
         let table = &self.table;
         let slots = table.unsaved(writer.is_base()).into_iter().map(|(_, slot)| slot);
         let (there, deleted): (Vec<u32>, Vec<u32>) = slots.partition(|slot| table.has_row(*slot));
@@ -170,7 +172,7 @@ impl Operator for TableJoin {
         Ok(())
     }
 
-    fn restore(&mut self, part: &Part<'_>) -> Result<(), Fault> {
+    fn restore(&mut self, part: &Part<'_>) -> Result<(), OperatorError> {
         let (mut there, mut deleted) = (Vec::new(), Vec::new());
         for (_, block) in &part.blocks {
             let mut reader = Reader(block);

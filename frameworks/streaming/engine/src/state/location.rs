@@ -12,7 +12,7 @@ use super::store::StoreError;
 
 /// The location of a snapshot store.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Place {
+pub enum StoreLocation {
     /// A directory, which is created if it is missing.
     Directory(PathBuf),
     /// A prefix in an S3 bucket.
@@ -24,14 +24,14 @@ pub enum Place {
     },
 }
 
-impl Place {
+impl StoreLocation {
     /// Describes the accepted syntax, for error messages.
     pub const ACCEPTED: &str = "an absolute path that all agents share, or s3://BUCKET/PREFIX";
 
     /// Opens the location. Buckets are configured by the usual `AWS_*` environment variables.
     pub(super) fn open(&self) -> Result<Arc<dyn ObjectStore>, StoreError> {
         match self {
-            Place::Directory(path) => {
+            StoreLocation::Directory(path) => {
                 super::permissions::create_store(path).map_err(|source| StoreError::Directory {
                     path: path.clone(),
                     source,
@@ -40,14 +40,14 @@ impl Place {
                 // Committed snapshots must survive a power failure.
                 Ok(Arc::new(objects.with_automatic_cleanup(true).with_fsync(true)))
             }
-            Place::Bucket { name, prefix } => bucket(name, prefix).map_err(|source| self.open_error(source)),
+            StoreLocation::Bucket { name, prefix } => bucket(name, prefix).map_err(|source| self.open_error(source)),
         }
     }
 
     fn open_error(&self, source: object_store::Error) -> StoreError {
         let path = match self {
-            Place::Directory(path) => path.display().to_string(),
-            Place::Bucket { name, prefix } => format!("s3://{name}/{prefix}"),
+            StoreLocation::Directory(path) => path.display().to_string(),
+            StoreLocation::Bucket { name, prefix } => format!("s3://{name}/{prefix}"),
         };
         StoreError::Object {
             what: "open",
@@ -89,10 +89,10 @@ fn bucket(_: &str, _: &Path) -> Result<Arc<dyn ObjectStore>, object_store::Error
     })
 }
 
-impl FromStr for Place {
+impl FromStr for StoreLocation {
     type Err = StoreError;
 
-    fn from_str(place: &str) -> Result<Place, StoreError> {
+    fn from_str(place: &str) -> Result<StoreLocation, StoreError> {
         let refused = || StoreError::Place {
             place: place.to_owned(),
         };
@@ -102,14 +102,14 @@ impl FromStr for Place {
             if name.is_empty() || !name.bytes().all(allowed) {
                 return Err(refused());
             }
-            return Ok(Place::Bucket {
+            return Ok(StoreLocation::Bucket {
                 name: name.to_owned(),
                 prefix: Path::parse(prefix.trim_end_matches('/')).map_err(|_| refused())?,
             });
         }
         let path = place.strip_prefix("file://").unwrap_or(place);
         match path.starts_with('/') {
-            true => Ok(Place::Directory(path.into())),
+            true => Ok(StoreLocation::Directory(path.into())),
             false => Err(refused()),
         }
     }
@@ -121,15 +121,21 @@ mod tests {
 
     #[test]
     fn paths_and_buckets_are_places_and_nothing_else_is() {
-        let bucket = |name: &str, prefix: &str| Place::Bucket {
+        let bucket = |name: &str, prefix: &str| StoreLocation::Bucket {
             name: name.to_owned(),
             prefix: prefix.into(),
         };
-        assert_eq!("/a/b".parse::<Place>().unwrap(), Place::Directory("/a/b".into()));
-        assert_eq!("file:///a".parse::<Place>().unwrap(), Place::Directory("/a".into()));
-        assert_eq!("s3://data".parse::<Place>().unwrap(), bucket("data", ""));
         assert_eq!(
-            "s3://data/jobs/eu/".parse::<Place>().unwrap(),
+            "/a/b".parse::<StoreLocation>().unwrap(),
+            StoreLocation::Directory("/a/b".into())
+        );
+        assert_eq!(
+            "file:///a".parse::<StoreLocation>().unwrap(),
+            StoreLocation::Directory("/a".into())
+        );
+        assert_eq!("s3://data".parse::<StoreLocation>().unwrap(), bucket("data", ""));
+        assert_eq!(
+            "s3://data/jobs/eu/".parse::<StoreLocation>().unwrap(),
             bucket("data", "jobs/eu")
         );
         for wrong in [
@@ -141,8 +147,8 @@ mod tests {
             "s3://a b/c",
             "s3://a/b//c",
         ] {
-            let error = wrong.parse::<Place>().unwrap_err().to_string();
-            assert!(error.contains(Place::ACCEPTED), "{wrong}: {error}");
+            let error = wrong.parse::<StoreLocation>().unwrap_err().to_string();
+            assert!(error.contains(StoreLocation::ACCEPTED), "{wrong}: {error}");
         }
     }
 }

@@ -12,7 +12,14 @@ use crate::state::{Part, Writer};
 /// A fatal error of an operator.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
-pub struct Fault(pub String);
+pub struct OperatorError(pub String);
+
+impl OperatorError {
+    /// Wraps an error of an Arrow kernel.
+    pub(crate) fn arrow(error: arrow_schema::ArrowError) -> OperatorError {
+        OperatorError(error.to_string())
+    }
+}
 
 /// The warning for rows in which NULL replaces a value that the source omitted.
 pub(crate) const UNKNOWN_VALUE: &str =
@@ -36,15 +43,27 @@ pub struct Output {
 
 impl Output {
     /// Emits a batch to the main output, port 0.
-    pub fn give(&mut self, batch: RecordBatch) {
-        self.give_at(0, batch);
+    pub fn emit(&mut self, batch: RecordBatch) {
+        self.emit_to(0, batch);
     }
 
     /// Emits a batch to an output port. Empty batches are dropped.
-    pub fn give_at(&mut self, port: usize, batch: RecordBatch) {
+    pub fn emit_to(&mut self, port: usize, batch: RecordBatch) {
         if batch.num_rows() > 0 {
             self.batches.push((port, batch));
         }
+    }
+
+    /// The former name of [`Output::emit`].
+    #[deprecated(note = "renamed to `emit`")]
+    pub fn give(&mut self, batch: RecordBatch) {
+        self.emit(batch);
+    }
+
+    /// The former name of [`Output::emit_to`].
+    #[deprecated(note = "renamed to `emit_to`")]
+    pub fn give_at(&mut self, port: usize, batch: RecordBatch) {
+        self.emit_to(port, batch);
     }
 
     pub(crate) fn warn(&mut self, reason: &'static str, rows: u64, first: String) {
@@ -83,18 +102,18 @@ pub trait Operator: fmt::Debug {
     }
 
     /// Processes a batch from input `port`.
-    fn batch(&mut self, port: usize, batch: RecordBatch, output: &mut Output) -> Result<(), Fault>;
+    fn batch(&mut self, port: usize, batch: RecordBatch, output: &mut Output) -> Result<(), OperatorError>;
 
     /// Advances the watermark: all further rows are newer, or late. The values increase strictly. [`crate::batch::END`]
     /// follows the last row.
-    fn watermark(&mut self, watermark: EventTime, output: &mut Output) -> Result<(), Fault> {
+    fn watermark(&mut self, watermark: EventTime, output: &mut Output) -> Result<(), OperatorError> {
         let _ = (watermark, output);
         Ok(())
     }
 
     /// Advances processing time, in milliseconds since the Unix epoch. Returns the time of the next call that the
     /// operator needs.
-    fn clock(&mut self, now_ms: i64, output: &mut Output) -> Result<Option<i64>, Fault> {
+    fn clock(&mut self, now_ms: i64, output: &mut Output) -> Result<Option<i64>, OperatorError> {
         let _ = (now_ms, output);
         Ok(None)
     }
@@ -107,19 +126,19 @@ pub trait Operator: fmt::Debug {
 
     /// Returns true if the operator accepts batches now. Sinks return false to apply backpressure: the worker then
     /// neither reads nor computes, and polls again after a few milliseconds.
-    fn is_ready(&mut self) -> Result<bool, Fault> {
+    fn is_ready(&mut self) -> Result<bool, OperatorError> {
         Ok(true)
     }
 
     /// Returns true once all external writes up to the end of `epoch` are flushed. Called before each snapshot, and
     /// polled like [`Operator::is_ready`].
-    fn settle(&mut self, epoch: u64) -> Result<bool, Fault> {
+    fn settle(&mut self, epoch: u64) -> Result<bool, OperatorError> {
         let _ = epoch;
         Ok(true)
     }
 
     /// Emits buffered output after the last row of an epoch.
-    fn end_epoch(&mut self, output: &mut Output) -> Result<(), Fault> {
+    fn end_epoch(&mut self, output: &mut Output) -> Result<(), OperatorError> {
         let _ = output;
         Ok(())
     }
@@ -143,7 +162,7 @@ pub trait Operator: fmt::Debug {
     }
 
     /// Signals the end of one of the [`Operator::bounded_inputs`].
-    fn end_input(&mut self, port: usize, output: &mut Output) -> Result<(), Fault> {
+    fn end_input(&mut self, port: usize, output: &mut Output) -> Result<(), OperatorError> {
         let _ = (port, output);
         Ok(())
     }
@@ -170,14 +189,14 @@ pub trait Operator: fmt::Debug {
     }
 
     /// Writes the state: all of it if `writer` asks for a base snapshot, otherwise the changes since the last call.
-    fn snapshot(&mut self, writer: &mut Writer) -> Result<(), Fault> {
+    fn snapshot(&mut self, writer: &mut Writer) -> Result<(), OperatorError> {
         let _ = writer;
         Ok(())
     }
 
     /// Restores one part of a snapshot. Parts arrive in the order of writing, each base before its deltas, and contain
     /// only this worker's key groups.
-    fn restore(&mut self, part: &Part<'_>) -> Result<(), Fault> {
+    fn restore(&mut self, part: &Part<'_>) -> Result<(), OperatorError> {
         let _ = part;
         Ok(())
     }

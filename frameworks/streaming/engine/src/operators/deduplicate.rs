@@ -14,11 +14,11 @@ use arrow_select::filter::filter_record_batch;
 
 use crate::batch::{DataType, SchemaRef};
 use crate::key;
-use crate::operator::{Fault, Operator, Output};
 use crate::operators::aggregate::pane::sort_by_group;
 use crate::operators::groups::Groups;
 use crate::operators::restore;
 use crate::operators::ttl::{DELETED, Expiry, UNKNOWN};
+use crate::operators::{Operator, OperatorError, Output};
 use crate::state::codec::Reader;
 use crate::state::{Part, Writer};
 
@@ -112,7 +112,7 @@ impl FirstRows {
 }
 
 impl Operator for FirstRows {
-    fn batch(&mut self, _: usize, batch: RecordBatch, output: &mut Output) -> Result<(), Fault> {
+    fn batch(&mut self, _: usize, batch: RecordBatch, output: &mut Output) -> Result<(), OperatorError> {
         if batch.num_rows() == 0 {
             return Ok(());
         }
@@ -132,9 +132,8 @@ impl Operator for FirstRows {
                 self.gone -= usize::from((slot as usize) < known);
             }
         }
-        let defect = |error: arrow_schema::ArrowError| Fault(error.to_string());
         let first = match is_first.contains(&false) {
-            true => filter_record_batch(&batch, &BooleanArray::from(is_first)).map_err(defect)?,
+            true => filter_record_batch(&batch, &BooleanArray::from(is_first)).map_err(OperatorError::arrow)?,
             false => batch,
         };
         let mut columns: Vec<ArrayRef> = self
@@ -145,15 +144,15 @@ impl Operator for FirstRows {
         if self.number {
             columns.push(Arc::new(Int64Array::from(vec![1; first.num_rows()])));
         }
-        output.give(RecordBatch::try_new(Arc::clone(&self.schema), columns).map_err(defect)?);
+        output.emit(RecordBatch::try_new(Arc::clone(&self.schema), columns).map_err(OperatorError::arrow)?);
         Ok(())
     }
 
-    fn clock(&mut self, now_ms: i64, _: &mut Output) -> Result<Option<i64>, Fault> {
+    fn clock(&mut self, now_ms: i64, _: &mut Output) -> Result<Option<i64>, OperatorError> {
         Ok(self.expiry.as_mut().map(|expiry| expiry.clock(now_ms)))
     }
 
-    fn end_epoch(&mut self, _: &mut Output) -> Result<(), Fault> {
+    fn end_epoch(&mut self, _: &mut Output) -> Result<(), OperatorError> {
         self.expire();
         Ok(())
     }
@@ -162,7 +161,7 @@ impl Operator for FirstRows {
         true
     }
 
-    fn snapshot(&mut self, writer: &mut Writer) -> Result<(), Fault> {
+    fn snapshot(&mut self, writer: &mut Writer) -> Result<(), OperatorError> {
         let changed = std::mem::take(&mut self.changed);
         let slots = match writer.is_base() {
             true => (0..self.since.len() as u32).collect(),
@@ -185,11 +184,9 @@ impl Operator for FirstRows {
         Ok(())
     }
 
-    fn restore(&mut self, part: &Part<'_>) -> Result<(), Fault> {
+    fn restore(&mut self, part: &Part<'_>) -> Result<(), OperatorError> {
         if part.common.iter().any(|block| **block != [FORMAT]) {
-            return Err(Fault(
-                "failed to restore state: the snapshot was written by a newer version".to_owned(),
-            ));
+            return Err(crate::operators::restore::newer_version());
         }
         restore::blocks(part, |reader| {
             while !reader.is_empty() {

@@ -1,7 +1,7 @@
 //! Changelog consolidation in front of a sink. An insertion and a deletion of the same row within an epoch cancel out.
 //! A deletion and an insertion with the same key become an update.
 //!
-//! [`InOrder`] needs the changes of a key to be adjacent, and does not buffer. [`Gathered`] buffers until the end of
+//! [`AdjacentConsolidator`] needs the changes of a key to be adjacent, and does not buffer. [`BufferedConsolidator`] buffers until the end of
 //! the epoch. Neither has state between epochs.
 
 use std::sync::Arc;
@@ -13,15 +13,11 @@ use arrow_select::take::take_record_batch;
 
 use crate::batch::{ROWS_MAX, SchemaRef};
 use crate::changes::{self, DELETE, INSERT, UPDATE_AFTER, UPDATE_BEFORE};
-use crate::operator::{Fault, Operator, Output};
 use crate::operators::groups::RowFormat;
+use crate::operators::{Operator, OperatorError, Output};
 
 /// The number of rows to emit before yielding to other operators.
 const ROWS_PER_CALL: usize = 32 * ROWS_MAX;
-
-fn defect(error: arrow_schema::ArrowError) -> Fault {
-    Fault(error.to_string())
-}
 
 /// Encodes rows in the row format, with the key as a prefix.
 #[derive(Debug)]
@@ -80,21 +76,21 @@ impl KeyedRowFormat {
 /// Consolidates a changelog in which the changes of a key are adjacent within a batch: the old row, the new row, or
 /// both.
 #[derive(Debug)]
-pub struct InOrder(KeyedRowFormat);
+pub struct AdjacentConsolidator(KeyedRowFormat);
 
-impl InOrder {
+impl AdjacentConsolidator {
     /// Creates the operator. `schema` ends with the operation column.
-    pub fn new(schema: &SchemaRef, keys: &[usize]) -> InOrder {
-        InOrder(KeyedRowFormat::new(schema, Some(keys)))
+    pub fn new(schema: &SchemaRef, keys: &[usize]) -> AdjacentConsolidator {
+        AdjacentConsolidator(KeyedRowFormat::new(schema, Some(keys)))
     }
 }
 
-impl Operator for InOrder {
-    fn batch(&mut self, _: usize, batch: RecordBatch, output: &mut Output) -> Result<(), Fault> {
+impl Operator for AdjacentConsolidator {
+    fn batch(&mut self, _: usize, batch: RecordBatch, output: &mut Output) -> Result<(), OperatorError> {
         let last = batch.num_columns() - 1;
         let operations = batch.column(last).as_primitive::<Int8Type>().values().clone();
         if operations.iter().all(|operation| *operation == INSERT) {
-            output.give(batch);
+            output.emit(batch);
             return Ok(());
         }
         let (rows, keys) = self.0.rows(&batch);
@@ -119,11 +115,11 @@ impl Operator for InOrder {
         }
         let batch = match chosen.len() == operations.len() {
             true => batch,
-            false => take_record_batch(&batch, &UInt32Array::from(chosen)).map_err(defect)?,
+            false => take_record_batch(&batch, &UInt32Array::from(chosen)).map_err(OperatorError::arrow)?,
         };
         let mut columns = batch.columns().to_vec();
         columns[last] = Arc::new(Int8Array::from(outgoing));
-        output.give(RecordBatch::try_new(batch.schema(), columns).map_err(defect)?);
+        output.emit(RecordBatch::try_new(batch.schema(), columns).map_err(OperatorError::arrow)?);
         Ok(())
     }
 }
@@ -139,7 +135,7 @@ struct Change {
 
 /// Consolidates a changelog in any order, by buffering it until the end of the epoch.
 #[derive(Debug)]
-pub struct Gathered {
+pub struct BufferedConsolidator {
     schema: SchemaRef,
     rows: KeyedRowFormat,
     /// True if each key has at most one row.
@@ -152,11 +148,11 @@ pub struct Gathered {
     outgoing: Vec<(Change, i8)>,
 }
 
-impl Gathered {
+impl BufferedConsolidator {
     /// Creates the operator. `schema` ends with the operation column. `keys`, if given, must be unique at the end of
     /// each epoch.
-    pub fn new(schema: &SchemaRef, keys: Option<&[usize]>) -> Gathered {
-        Gathered {
+    pub fn new(schema: &SchemaRef, keys: Option<&[usize]>) -> BufferedConsolidator {
+        BufferedConsolidator {
             rows: KeyedRowFormat::new(schema, keys),
             schema: Arc::clone(schema),
             is_unique: keys.is_some(),
@@ -168,8 +164,8 @@ impl Gathered {
     }
 
     /// For a sink that needs no key. In a FULL JOIN, unmatched rows of both sides share a key if it is NULL.
-    pub(crate) fn allowing_duplicates(self, allows_duplicates: bool) -> Gathered {
-        Gathered {
+    pub(crate) fn allowing_duplicates(self, allows_duplicates: bool) -> BufferedConsolidator {
+        BufferedConsolidator {
             allows_duplicates,
             ..self
         }
@@ -184,7 +180,7 @@ impl Gathered {
     }
 
     /// Computes the net changes of the epoch.
-    fn consolidate(&mut self) -> Result<(), Fault> {
+    fn consolidate(&mut self) -> Result<(), OperatorError> {
         let mut gathered = std::mem::take(&mut self.gathered);
         gathered.sort_unstable_by(|one, other| self.row(one).cmp(self.row(other)));
         // The net count of each distinct row.
@@ -204,7 +200,7 @@ impl Gathered {
                 come.clone().map(|(_, count)| count).sum(),
             ];
             if self.is_unique && counts[1] > 1 && !self.allows_duplicates {
-                return Err(Fault(
+                return Err(OperatorError(
                     "two rows have the same key, but the sink requires a unique key".to_owned(),
                 ));
             }
@@ -226,15 +222,15 @@ impl Gathered {
     }
 }
 
-impl Operator for Gathered {
-    fn batch(&mut self, _: usize, batch: RecordBatch, _: &mut Output) -> Result<(), Fault> {
+impl Operator for BufferedConsolidator {
+    fn batch(&mut self, _: usize, batch: RecordBatch, _: &mut Output) -> Result<(), OperatorError> {
         let operations = batch.column(batch.num_columns() - 1).as_primitive::<Int8Type>();
         let (rows, keys) = self.rows.rows(&batch);
         for (place, row) in rows.iter().enumerate() {
             let row = row.as_ref();
             let key = keys.as_ref().map_or(0, |keys| keys.row(place).as_ref().len());
             let length = |bytes: usize| {
-                u32::try_from(bytes).map_err(|_| Fault("a row exceeds the size limit of 4 GiB".to_owned()))
+                u32::try_from(bytes).map_err(|_| OperatorError("a row exceeds the size limit of 4 GiB".to_owned()))
             };
             self.gathered.push(Change {
                 begin: self.bytes.len(),
@@ -247,7 +243,7 @@ impl Operator for Gathered {
         Ok(())
     }
 
-    fn end_epoch(&mut self, output: &mut Output) -> Result<(), Fault> {
+    fn end_epoch(&mut self, output: &mut Output) -> Result<(), OperatorError> {
         if self.outgoing.is_empty() && !self.gathered.is_empty() {
             self.consolidate()?;
         }
@@ -259,7 +255,7 @@ impl Operator for Gathered {
             given += outgoing.len();
             let columns = self.rows.columns(outgoing.iter().map(|(change, _)| self.row(change)));
             let operations = outgoing.iter().map(|(_, operation)| *operation).collect();
-            output.give(changes::batch(&self.schema, columns, operations).map_err(defect)?);
+            output.emit(changes::batch(&self.schema, columns, operations).map_err(OperatorError::arrow)?);
         }
         if self.outgoing.is_empty() {
             self.bytes.clear();
@@ -292,7 +288,7 @@ mod tests {
     }
 
     /// Returns the consolidated changes for one batch or epoch.
-    fn outgoing(operator: &mut dyn Operator, rows: &[(&str, i64, i8)]) -> Result<Vec<String>, Fault> {
+    fn outgoing(operator: &mut dyn Operator, rows: &[(&str, i64, i8)]) -> Result<Vec<String>, OperatorError> {
         let columns: Vec<ArrayRef> = vec![
             Arc::new(StringArray::from_iter_values(rows.iter().map(|(name, ..)| *name))),
             Arc::new(Int64Array::from_iter_values(rows.iter().map(|(_, n, _)| *n))),
@@ -318,8 +314,11 @@ mod tests {
 
     #[test]
     fn a_sink_is_told_of_updates_and_not_of_what_stays() {
-        assert_eq!(outgoing(&mut InOrder::new(&schema(), &[0]), &ROWS).unwrap(), EXPECTED);
-        let mut gathered = Gathered::new(&schema(), Some(&[0]));
+        assert_eq!(
+            outgoing(&mut AdjacentConsolidator::new(&schema(), &[0]), &ROWS).unwrap(),
+            EXPECTED
+        );
+        let mut gathered = BufferedConsolidator::new(&schema(), Some(&[0]));
         assert_eq!(outgoing(&mut gathered, &ROWS).unwrap(), EXPECTED);
         let mut turned = ROWS;
         turned.reverse();
@@ -329,14 +328,14 @@ mod tests {
 
     #[test]
     fn rows_without_a_key_come_and_go_as_often_as_they_are_there() {
-        let mut gathered = Gathered::new(&schema(), None);
+        let mut gathered = BufferedConsolidator::new(&schema(), None);
         let rows = [("a", 1, 1), ("a", 1, 1), ("b", 1, -1), ("b", 1, 1), ("a", 2, -1)];
         assert_eq!(outgoing(&mut gathered, &rows).unwrap(), ["a 1 1", "a 1 1", "a 2 -1"]);
     }
 
     #[test]
     fn two_rows_of_one_key_are_a_defect_and_not_written() {
-        let mut gathered = Gathered::new(&schema(), Some(&[0]));
+        let mut gathered = BufferedConsolidator::new(&schema(), Some(&[0]));
         assert!(outgoing(&mut gathered, &[("a", 1, 1), ("a", 2, 1)]).is_err());
     }
 }

@@ -19,17 +19,17 @@ use arrow_select::filter::filter_record_batch;
 use arrow_select::take::take;
 
 use super::Shape;
-use super::probe::{LEFT, Matcher, defect};
+use super::probe::{LEFT, Matcher};
 use crate::batch::{BEGINNING, DataType, EventTime, ROWS_MAX, SchemaRef};
 use crate::changes;
 use crate::key;
-use crate::operator::{Fault, Operator, Output};
 use crate::operators::aggregate::LATE;
 use crate::operators::aggregate::pane::sort_by_group;
 use crate::operators::aggregate::restored_watermarks::RestoredWatermarks;
 use crate::operators::groups::{Groups, NO_SLOT, RowFormat};
 use crate::operators::restore;
 use crate::operators::upsert::{RowStore, Upserts};
+use crate::operators::{Operator, OperatorError, Output};
 use crate::state::codec::{Reader, put_bytes};
 use crate::state::{Part, Writer};
 
@@ -41,7 +41,7 @@ type Row = Box<[u8]>;
 
 /// Joins a stream (left) with a versioned table (right).
 #[derive(Debug)]
-pub struct VersionJoin {
+pub struct TemporalJoin {
     pairs: Matcher,
     stream: SchemaRef,
     formats: [RowFormat; 2],
@@ -72,14 +72,14 @@ fn times(batch: &RecordBatch, column: usize) -> Vec<Option<EventTime>> {
         .collect()
 }
 
-impl VersionJoin {
+impl TemporalJoin {
     /// Creates the operator. The right key is the table's primary key. `times` are the stream's event-time column and
     /// the table's valid-from column.
-    pub fn new(shape: &Shape, times: [usize; 2]) -> VersionJoin {
+    pub fn new(shape: &Shape, times: [usize; 2]) -> TemporalJoin {
         let (left, right) = (&shape.inputs[0], &changes::without(&shape.inputs[1]));
         let key = |&key: &usize| right.field(key).data_type().clone();
         let types: Vec<DataType> = shape.keys[1].iter().map(key).collect();
-        VersionJoin {
+        TemporalJoin {
             pairs: Matcher::new(
                 [left, right],
                 Arc::clone(&shape.schema),
@@ -109,7 +109,7 @@ impl VersionJoin {
             .collect()
     }
 
-    fn update(&mut self, mut records: Upserts, output: &mut Output) -> Result<(), Fault> {
+    fn update(&mut self, mut records: Upserts, output: &mut Output) -> Result<(), OperatorError> {
         key::hashes(&records.rows, &self.keys[1], &mut self.hashes);
         let keys = self.key_columns(1, &records.rows);
         self.groups.slots(&keys, &self.hashes, &mut self.slots);
@@ -146,7 +146,7 @@ impl VersionJoin {
         Ok(())
     }
 
-    fn wait(&mut self, batch: &RecordBatch, output: &mut Output) -> Result<(), Fault> {
+    fn wait(&mut self, batch: &RecordBatch, output: &mut Output) -> Result<(), OperatorError> {
         key::hashes(batch, &self.keys[LEFT], &mut self.hashes);
         let rows = self.formats[LEFT].rows(batch.columns());
         let mut late = Vec::new();
@@ -162,7 +162,7 @@ impl VersionJoin {
         }
         if !late.is_empty() {
             let late = arrow_select::take::take_record_batch(batch, &UInt32Array::from(late));
-            output.give_at(LATE, late.map_err(defect)?);
+            output.emit_to(LATE, late.map_err(OperatorError::arrow)?);
         }
         Ok(())
     }
@@ -172,14 +172,14 @@ impl VersionJoin {
         let floor = self
             .restored_watermarks
             .as_ref()
-            .map_or(BEGINNING, |restored_watermarks| restored_watermarks.of(hash));
+            .map_or(BEGINNING, |restored| restored.of(hash));
         self.watermark.max(floor)
     }
 
     /// Joins and emits rows that the watermark has passed.
-    fn give(&mut self, rows: &[Row], output: &mut Output) -> Result<(), Fault> {
+    fn emit(&mut self, rows: &[Row], output: &mut Output) -> Result<(), OperatorError> {
         let columns = self.formats[LEFT].columns(rows.iter().map(AsRef::as_ref));
-        let batch = RecordBatch::try_new(Arc::clone(&self.stream), columns).map_err(defect)?;
+        let batch = RecordBatch::try_new(Arc::clone(&self.stream), columns).map_err(OperatorError::arrow)?;
         key::hashes(&batch, &self.keys[LEFT], &mut self.hashes);
         let keys = self.key_columns(LEFT, &batch);
         self.groups.find(&keys, &self.hashes, &mut self.slots);
@@ -203,7 +203,7 @@ impl VersionJoin {
         let joined = |places: Vec<Option<u32>>| {
             let places = UInt32Array::from(places);
             let theirs = theirs.iter().map(|column| take(column, &places, None));
-            let theirs = theirs.collect::<Result<Vec<_>, _>>().map_err(defect)?;
+            let theirs = theirs.collect::<Result<Vec<_>, _>>().map_err(OperatorError::arrow)?;
             self.pairs
                 .batch([batch.columns().to_vec(), theirs].concat(), batch.num_rows())
         };
@@ -213,10 +213,10 @@ impl VersionJoin {
         let is_pair = |row: usize| places[row].is_some() && chosen.as_ref().is_none_or(|chosen| chosen.value(row));
         if self.outer {
             let places = (0..places.len()).map(|row| places[row].filter(|_| is_pair(row)));
-            output.give(joined(places.collect())?);
+            output.emit(joined(places.collect())?);
         } else {
             let pairs_only = (0..places.len()).map(|row| Some(is_pair(row))).collect();
-            output.give(filter_record_batch(&pairs, &pairs_only).map_err(defect)?);
+            output.emit(filter_record_batch(&pairs, &pairs_only).map_err(OperatorError::arrow)?);
         }
         Ok(())
     }
@@ -236,7 +236,7 @@ impl VersionJoin {
     }
 }
 
-impl RowStore for VersionJoin {
+impl RowStore for TemporalJoin {
     fn has_row(&self, slot: u32) -> bool {
         self.versions[slot as usize]
             .last()
@@ -249,8 +249,8 @@ impl RowStore for VersionJoin {
     }
 }
 
-impl Operator for VersionJoin {
-    fn batch(&mut self, port: usize, batch: RecordBatch, output: &mut Output) -> Result<(), Fault> {
+impl Operator for TemporalJoin {
+    fn batch(&mut self, port: usize, batch: RecordBatch, output: &mut Output) -> Result<(), OperatorError> {
         match port {
             _ if batch.num_rows() == 0 => Ok(()),
             LEFT => self.wait(&batch, output),
@@ -258,7 +258,7 @@ impl Operator for VersionJoin {
         }
     }
 
-    fn watermark(&mut self, watermark: EventTime, output: &mut Output) -> Result<(), Fault> {
+    fn watermark(&mut self, watermark: EventTime, output: &mut Output) -> Result<(), OperatorError> {
         let mut due = Vec::new();
         while let Some(entry) = self.waiting.first_entry()
             && *entry.key() <= watermark
@@ -266,25 +266,20 @@ impl Operator for VersionJoin {
             let (time, rows) = entry.remove_entry();
             // Skip rows that were emitted before the restore.
             let restored_watermarks = self.restored_watermarks.as_ref();
-            let rows = rows.into_iter().filter(|(hash, ..)| {
-                restored_watermarks.is_none_or(|restored_watermarks| restored_watermarks.of(*hash) < time)
-            });
+            let rows = rows
+                .into_iter()
+                .filter(|(hash, ..)| restored_watermarks.is_none_or(|restored| restored.of(*hash) < time));
             due.extend(rows.map(|(_, row, _)| row));
             if due.len() >= ROWS_MAX {
-                self.give(&std::mem::take(&mut due), output)?;
+                self.emit(&std::mem::take(&mut due), output)?;
             }
         }
         if !due.is_empty() {
-            self.give(&due, output)?;
+            self.emit(&due, output)?;
         }
         self.watermark = watermark;
-        if self
-            .restored_watermarks
-            .as_ref()
-            .is_some_and(|restored_watermarks| restored_watermarks.highest() <= watermark)
-        {
-            self.restored_watermarks = None;
-        }
+        self.restored_watermarks
+            .take_if(|restored| restored.highest() <= watermark);
         Ok(())
     }
 
@@ -292,7 +287,7 @@ impl Operator for VersionJoin {
         true
     }
 
-    fn snapshot(&mut self, writer: &mut Writer) -> Result<(), Fault> {
+    fn snapshot(&mut self, writer: &mut Writer) -> Result<(), OperatorError> {
         let (watermark, owned) = (self.watermark, writer.owned());
         writer.for_owners(|bytes| RestoredWatermarks::put(self.restored_watermarks.as_ref(), owned, watermark, bytes));
         let all = writer.is_base();
@@ -329,7 +324,7 @@ impl Operator for VersionJoin {
         Ok(())
     }
 
-    fn restore(&mut self, part: &Part<'_>) -> Result<(), Fault> {
+    fn restore(&mut self, part: &Part<'_>) -> Result<(), OperatorError> {
         RestoredWatermarks::restore(&mut self.restored_watermarks, part)?;
         restore::blocks(part, |reader| {
             let tag = reader.u8()?;

@@ -1,0 +1,89 @@
+//! The result of reading from a source: decoded rows and rejected records.
+
+use std::borrow::Cow;
+
+use crate::batch::{ROW_TEXT_BYTES_MAX, RecordBatch};
+
+/// The result of one read from a split.
+#[derive(Debug, Default)]
+pub struct ReadResult {
+    /// The decoded rows, in order.
+    pub batches: Vec<RecordBatch>,
+    /// The records that failed to decode.
+    pub rejected: Vec<Rejected>,
+    /// The number of bytes read.
+    pub bytes: u64,
+}
+
+/// A record that failed to decode, and becomes a dead letter.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Rejected {
+    /// The error. All errors of one kind have the same text, so they can be counted by it.
+    pub reason: String,
+    /// The split and the position in it.
+    pub place: String,
+    /// The raw record, truncated to [`Rejected::RECORD_BYTES_MAX`].
+    pub record: Vec<u8>,
+}
+
+impl Rejected {
+    /// The length to which a rejected record is truncated.
+    pub const RECORD_BYTES_MAX: usize = ROW_TEXT_BYTES_MAX;
+
+    /// Builds the rejection of a record that failed to decode.
+    pub fn new(unfit: &DecodeError, place: String, record: &[u8]) -> Rejected {
+        Rejected {
+            reason: unfit.to_string(),
+            place,
+            record: record[..record.len().min(Rejected::RECORD_BYTES_MAX)].to_vec(),
+        }
+    }
+}
+
+/// The reason why a record failed to decode. All errors of one kind have the same text.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("{0}")]
+pub struct DecodeError(Cow<'static, str>);
+
+impl DecodeError {
+    /// Creates an error with this message.
+    pub fn new(reason: impl Into<Cow<'static, str>>) -> DecodeError {
+        DecodeError(reason.into())
+    }
+
+    /// A value that is not of its column's type.
+    pub(crate) fn mistyped(column: &str, data_type: impl std::fmt::Display) -> DecodeError {
+        DecodeError::new(format!("{column}{MISTYPED}{data_type}"))
+    }
+
+    pub(crate) fn not_utf8() -> DecodeError {
+        DecodeError::new(NOT_UTF8)
+    }
+
+    pub(crate) fn too_long(bytes_max: usize) -> DecodeError {
+        DecodeError::new(format!("{TOO_LONG}{bytes_max} bytes"))
+    }
+}
+
+const MISTYPED: &str = ": not a value of ";
+const NOT_UTF8: &str = "not UTF-8";
+const TOO_LONG: &str = "longer than ";
+
+/// The kinds of [`DecodeError`] that schema inference can correct.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum RejectionKind<'a> {
+    Mistyped { column: &'a str },
+    NotUtf8,
+    TooLong,
+}
+
+impl RejectionKind<'_> {
+    /// Recovers the kind from [`Rejected::reason`]. That struct is public and exhaustive, so it cannot carry the kind.
+    pub(crate) fn of(reason: &str) -> Option<RejectionKind<'_>> {
+        match reason.rsplit_once(MISTYPED) {
+            Some((column, _)) => Some(RejectionKind::Mistyped { column }),
+            None if reason == NOT_UTF8 => Some(RejectionKind::NotUtf8),
+            None => reason.starts_with(TOO_LONG).then_some(RejectionKind::TooLong),
+        }
+    }
+}
