@@ -15,6 +15,7 @@ use crate::{Kafka, wait_for};
 pub struct Record {
     /// The partition. Without one, the Java producer chooses.
     pub partition: Option<i32>,
+    /// The key.
     pub key: Option<String>,
     /// The value, or `None` for a tombstone.
     pub value: Option<String>,
