@@ -1,13 +1,22 @@
-//! What the dataflow costs: CPU seconds per million rows of simple jobs, whole, with a generator as source and no sink.
+//! A benchmark of the dataflow: CPU seconds per million rows for simple jobs with a generator source and no sink.
 //!
 //! ```sh
 //! cargo bench -p proffer-stream-engine --bench jobs -- [--rows=N] [--workers=N] [--keys=N] [--bytes] [JOB...]
 //! ```
-//! Jobs: `scan` (source alone), `exchange` (rows to the owners of their keys), `window` (count by key and 10 s), `updating` (count by
-//! key, told whenever it changes), `q5` (count by key and 10 s, every 2 s), `q7` (greatest price of every 10 s), `q8` (persons with the auctions that they began in the same
-//! 10 s), `session` (count by key and session), and in Rust `typed-map` (a number of each row is multiplied), `typed-window` (the
-//! same as `window`) and `typed-fold` (by a closure). With `--bytes`, what one worker sends to another is written to bytes as
-//! between processes. Snapshots are on, every second.
+//! The jobs are:
+//!
+//! - `scan`: only the source
+//! - `exchange`: a hash exchange
+//! - `window`: a count by key and 10 s window
+//! - `updating`: a count by key, as a changelog
+//! - `q5`: a count by key over 10 s windows that hop by 2 s
+//! - `q7`: the highest price in each 10 s window
+//! - `q8`: persons joined with the auctions that they opened in the same 10 s window
+//! - `session`: a count by key and session
+//! - `typed-map`, `typed-window`, `typed-fold`: in the Rust API, a multiplication, `window`, and a fold with a closure
+//!
+//! With `--bytes`, batches between workers are serialized as they are between processes. A snapshot is taken every
+//! second.
 
 #![allow(clippy::print_stdout, reason = "what a benchmark prints is its result")]
 
@@ -100,7 +109,7 @@ fn source(args: &Args) -> Node {
     }
 }
 
-/// What a job makes of the bids, in SQL; nothing where it only moves them.
+/// The SQL query of a job, or `None` if the job only moves rows.
 fn query(job: &str) -> Option<&'static str> {
     Some(match job {
         "window" => {
@@ -140,7 +149,7 @@ fn graph(job: &str, args: &Args) -> Graph {
     if let Some(query) = query(job) {
         let mut plan = sql::plan(&script(query, args)).unwrap_or_else(|error| panic!("{error}"));
         for node in &mut plan.nodes {
-            // Planned for a sink that is told every change, and then dropped.
+            // Plan for a changelog sink, which is then dropped.
             if let Kind::Sink(sink) = &mut node.kind {
                 sink.options = BTreeMap::from([("connector".to_owned(), "blackhole".to_owned())]);
             }

@@ -1,5 +1,5 @@
-//! The rows and the graph of `q8`: of every four events one is a new person, and three are auctions by one of the last thousand
-//! persons. Both are made distinct within 10 s, and paired where the person is the seller.
+//! The input and graph of `q8`. Of every four events, one is a new person, and three are auctions by one of the last
+//! thousand persons. Both are deduplicated within 10 s windows, and joined on the seller.
 
 use std::sync::Arc;
 
@@ -15,10 +15,10 @@ use proffer_stream_engine::plan::{JoinKind, Window};
 
 use super::schema;
 
-/// Events for each millisecond.
+/// Events per millisecond.
 const RATE: u64 = 100;
 
-/// Persons, or auctions by their seller.
+/// A source of persons, or of auctions with their seller.
 #[derive(Debug, Clone)]
 struct Table {
     persons: bool,
@@ -42,7 +42,7 @@ impl Source for Table {
     }
 }
 
-/// Every so many groups of four events, from one on.
+/// A split: every nth group of four events.
 #[derive(Debug)]
 struct Rows {
     table: Table,
@@ -91,7 +91,7 @@ fn rows() -> SchemaRef {
     schema(&[("id", DataType::Int64), ("ts", EVENT_TIME)])
 }
 
-/// The graph, and the vertex whose rows are the result.
+/// Returns the graph and its result vertex.
 pub(super) fn graph(events: u64, splits: u64) -> (Graph, usize) {
     let mut graph = Graph::new();
     let distinct = schema(&[

@@ -4,9 +4,9 @@
 //! Both sides have the schema from the plan, and look it up by fingerprint.
 //!
 //! ```text
-//! 0                  an empty parcel: 0 u64
-//! fingerprint u64 · weight u64 · origin u32 · length of the message u32 · message · padding to 8 · body · padding to 8
-//!                                                                                                 little-endian
+//! empty:     0 u64
+//! otherwise: fingerprint u64 · weight u64 · origin u32 · IPC header length u32 · IPC header · body
+//!            (little-endian; the header and the body are each padded to 8 bytes)
 //! ```
 
 use std::cell::OnceCell;

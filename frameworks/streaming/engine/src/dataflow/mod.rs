@@ -5,7 +5,7 @@
 //!    │                                                  │                                             │
 //!    └── positions ──────────────────────────────▶ tracker ◀── state of the epoch ────── staged files ─┘
 //!                                                       │
-//!                                                    Event::Snapshot ──▶ whoever knows all workers ──▶ Order::Committed
+//!                                                    Event::Snapshot ──▶ coordinator ──▶ Order::Committed
 //! ```
 //!
 //! Snapshots use a two-phase commit. Epoch boundaries act as checkpoint barriers. When an epoch ends:

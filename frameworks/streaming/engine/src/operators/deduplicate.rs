@@ -3,8 +3,8 @@
 //! The stored state is:
 //!
 //! ```text
-//! common block: format version u8 (1)
-//! block of a key group:   key · since u32    for each key; `since` is 0 for an expired key
+//! common block:    format version u8 (1)
+//! key group block: for each key, key · first seen u32 (0 if expired)
 //! ```
 
 use std::sync::Arc;

@@ -3,8 +3,8 @@
 //! The stored state is:
 //!
 //! ```text
-//! common block of a part: 1 u8
-//! block of a key group:   row · how often i64    for each row; 0 for one that has gone
+//! common block:    format version u8 (1)
+//! key group block: for each row, row · count i64 (0 if deleted)
 //! ```
 
 use std::collections::HashMap;

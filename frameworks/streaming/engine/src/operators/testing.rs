@@ -1,4 +1,5 @@
-//! Drives operators without a dataflow: several of one kind, each with its key groups, that are stopped and restored at will.
+//! A test harness that drives several instances of an operator without a dataflow, with snapshots, restarts and
+//! rescaling.
 
 use std::collections::BTreeMap;
 
@@ -11,19 +12,19 @@ use crate::operators::rows_of;
 use crate::operators::{Operator, Output};
 use crate::state::{Part, Writer, is_needed};
 
-/// Whether it is a base, the key groups that it is_needed, and its bytes.
+/// A snapshot part: its base flag, key groups and bytes.
 pub(crate) type Written = (bool, Option<(KeyGroup, KeyGroup)>, Vec<u8>);
 
-/// What happens between two batches.
+/// An action between two batches.
 #[derive(Debug, Clone)]
 pub(crate) enum Between {
-    /// All hear of the watermark.
+    /// All instances get the watermark.
     Nothing,
-    /// One worker's watermark is ahead of the others'.
+    /// Only one instance gets the watermark.
     Ahead(usize),
-    /// A base, or what changed, is written down.
+    /// A base or delta snapshot.
     Snapshot(bool),
-    /// All end and are restored as so many.
+    /// A restart with this many instances.
     Restart(usize),
 }
 
@@ -36,18 +37,18 @@ pub(crate) fn between() -> impl Strategy<Value = Between> {
     ]
 }
 
-/// Several instances of an operator, as its workers have them.
+/// The instances of an operator, one for each worker.
 pub(crate) struct Instances<F> {
     make: F,
     keys: Vec<Vec<usize>>,
     operators: Vec<Box<dyn Operator>>,
-    /// What each worker wrote down since its base.
+    /// Each worker's parts since its last base.
     chains: Vec<Vec<Written>>,
     output: Vec<(usize, RecordBatch)>,
 }
 
 impl<F: FnMut() -> Box<dyn Operator>> Instances<F> {
-    /// Instances that take rows of several inputs, each with the columns of its key.
+    /// Creates `count` instances. `keys` has the key columns of each input.
     pub(crate) fn new(make: F, keys: Vec<Vec<usize>>, count: usize) -> Instances<F> {
         let mut instances = Instances {
             make,
@@ -95,14 +96,14 @@ impl<F: FnMut() -> Box<dyn Operator>> Instances<F> {
         }
     }
 
-    /// Tells one worker a watermark, which the others do not know yet.
+    /// Advances the watermark of one instance only.
     pub(crate) fn watermark_of(&mut self, index: usize, watermark: EventTime) {
         let mut output = Output::default();
         self.operators[index].watermark(watermark, &mut output).unwrap();
         self.collect(&mut output);
     }
 
-    /// Ends an epoch for all.
+    /// Ends the epoch on all instances.
     pub(crate) fn end_epoch(&mut self) {
         for index in 0..self.operators.len() {
             let mut output = Output::default();
@@ -114,21 +115,21 @@ impl<F: FnMut() -> Box<dyn Operator>> Instances<F> {
         }
     }
 
-    /// Tells all the time of the wall clock.
+    /// Advances processing time on all instances.
     pub(crate) fn clock(&mut self, now_ms: i64) {
         for operator in &mut self.operators {
             operator.clock(now_ms, &mut Output::default()).unwrap();
         }
     }
 
-    /// Writes the state of all down: a base, or what changed.
+    /// Takes a base or delta snapshot of all instances.
     pub(crate) fn snapshot(&mut self, base: bool) {
         let count = self.operators.len();
         for (index, (operator, chain)) in self.operators.iter_mut().zip(&mut self.chains).enumerate() {
             let base = base || chain.is_empty();
             let mut writer = Writer::new(base, 1, key::owned(index, count));
             operator.snapshot(&mut writer).unwrap();
-            // It may have written a base though none was asked for.
+            // The operator may have turned a delta into a base.
             let base = writer.is_base();
             if base {
                 chain.clear();
@@ -138,7 +139,7 @@ impl<F: FnMut() -> Box<dyn Operator>> Instances<F> {
         }
     }
 
-    /// Ends all instances, and restores what they wrote down into so many new ones.
+    /// Snapshots all instances, and restores the state into `count` new ones.
     pub(crate) fn restart(&mut self, count: usize) {
         self.make_all(count);
         for (index, operator) in self.operators.iter_mut().enumerate() {
@@ -151,7 +152,7 @@ impl<F: FnMut() -> Box<dyn Operator>> Instances<F> {
         self.chains = vec![Vec::new(); count];
     }
 
-    /// Lets something happen, with a watermark that all rows so far allow.
+    /// Performs an action, with a watermark that makes no row late.
     pub(crate) fn between(&mut self, between: &Between, watermark: EventTime) {
         match *between {
             Between::Nothing => self.watermark(watermark),
@@ -164,12 +165,12 @@ impl<F: FnMut() -> Box<dyn Operator>> Instances<F> {
         }
     }
 
-    /// What is left of the rows given out so far, as texts, sorted: whether one comes or goes is its last value, where that is said.
+    /// The materialized output so far, as sorted strings. In a changelog, the last value of a row is its operation.
     pub(crate) fn left(&self) -> Vec<String> {
         self.left_after(&[])
     }
 
-    /// The same, where some rows had been given out before.
+    /// Like `left`, starting from the rows `before`.
     pub(crate) fn left_after(&self, before: &[&str]) -> Vec<String> {
         let mut counts: BTreeMap<String, i64> = BTreeMap::new();
         for row in before {
@@ -191,17 +192,17 @@ impl<F: FnMut() -> Box<dyn Operator>> Instances<F> {
         counts.into_iter().flat_map(left).collect()
     }
 
-    /// Forgets what was given out.
+    /// Clears the collected output.
     pub(crate) fn forget_output(&mut self) {
         self.output.clear();
     }
 
-    /// What each worker wrote down since its base, as one list.
+    /// The parts of all workers since their last base.
     pub(crate) fn written(&self) -> Vec<Written> {
         self.chains.iter().flatten().cloned().collect()
     }
 
-    /// Begins anew with what some workers wrote down.
+    /// Restores `written` into `count` new instances.
     pub(crate) fn restore(&mut self, written: &[Written], count: usize) {
         self.chains = vec![written.to_vec()];
         self.restart(count);
@@ -211,7 +212,7 @@ impl<F: FnMut() -> Box<dyn Operator>> Instances<F> {
         self.operators.len()
     }
 
-    /// Everything given out so far at a port, as texts, sorted.
+    /// All rows emitted to a port so far, as sorted strings.
     pub(crate) fn rows(&self, port: usize) -> Vec<String> {
         let batches = self.output.iter().filter(|(at, _)| *at == port);
         let mut rows: Vec<_> = batches.flat_map(|(_, batch)| rows_of(batch)).collect();

@@ -1,4 +1,4 @@
-//! Steps that give changes, against the same computed over the rows that are there at the end of each epoch.
+//! Tests of the changelog operators against a batch computation over the live rows at the end of each epoch.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -56,8 +56,7 @@ fn show(value: Option<i64>) -> String {
     value.map_or("NULL".to_owned(), |value| value.to_string())
 }
 
-/// What happens in an epoch: rows that come, for each whether it goes within the epoch, and which of those before go; and what
-/// happens then.
+/// A random epoch: new rows (some retracted within the epoch), retractions of earlier rows, and a following action.
 #[derive(Debug, Clone)]
 struct Epoch {
     side: usize,
@@ -87,7 +86,7 @@ fn epochs() -> impl Strategy<Value = Vec<Epoch>> {
     prop::collection::vec(epoch, 1..12)
 }
 
-/// Drives an operator through epochs, and compares what is left of its output with what is expected of the rows that are there.
+/// Drives an operator through epochs, and compares its materialized output with the reference result.
 fn check<F: FnMut() -> Box<dyn Operator>>(
     make: F,
     keys: &[Vec<usize>],
@@ -110,7 +109,7 @@ fn check<F: FnMut() -> Box<dyn Operator>>(
         }
         for (row, goes) in epoch.rows {
             if changes[side] && goes {
-                // It is taken back before it was there.
+                // The retraction arrives before its insertion.
                 told.push((row, DELETE));
             } else {
                 rows.push(row);
@@ -205,7 +204,7 @@ fn top(changes: bool, n: usize, number: bool) -> Box<dyn Operator> {
     ))
 }
 
-/// A join by the key, with a condition or without.
+/// A join on the key, with or without a condition.
 fn shape(outer: JoinKind, changes: [bool; 2], condition: bool) -> Shape {
     let schema = schema(&["k", "v", "k2", "v2"], true);
     let less = Expr::compare(
@@ -270,7 +269,7 @@ proptest! {
     ) {
         check(|| top(changes, n, number), &[vec![0]], [changes; 2], epochs, |[rows, _]| {
             let first = |(key, mut values): (Option<i64>, Vec<Option<i64>>)| {
-                // NULL comes first, and then the greatest.
+                // NULL first, then descending.
                 values.sort_by_key(|value| (value.is_some(), value.map(|value| -value)));
                 let line = move |(place, value): (usize, Option<i64>)| match number {
                     true => format!("{} {} {place}", show(key), show(value)),
@@ -460,7 +459,7 @@ fn rows_that_are_left_come_at_the_end() {
     assert_eq!(instances.rows(0), ["1 5", "1 5", "1 8"]);
 }
 
-/// A job that answered at the end of its input goes on with what it had: first all of it is given, and then what changes.
+/// State from a version that emitted only at the end of the input is first emitted in full, and then as changes.
 #[test]
 fn state_of_steps_that_answered_at_the_end_is_taken_over() {
     let names: Vec<&str> = RESULTS.to_vec();
@@ -516,8 +515,8 @@ fn state_of_steps_that_answered_at_the_end_is_taken_over() {
     );
 }
 
-/// What the first version of each state wrote is read by all later ones. With `RECORD_STATE=1` in the environment it is written where
-/// it is missing; what is there is never made again.
+/// Every later version must read the recorded state. `RECORD_STATE=1` records missing fixtures, and never overwrites
+/// one.
 #[test]
 fn state_that_was_recorded_is_read() {
     type Make = Box<dyn Fn() -> Box<dyn Operator>>;
@@ -624,7 +623,7 @@ fn state_that_was_recorded_is_read() {
         }
         instances.end_epoch();
         instances.watermark(END);
-        // Of what was given before, nothing is known here: it is what the recorded steps had given out.
+        // The rows that the operators had emitted when the fixtures were recorded.
         let before: &[&str] = match name {
             "group-1" => &["1 2 2 8 3 5 2", "2 1 1 6 6 6 1"],
             "group-changes-1" => &["1 1 1 3 3 3 1", "2 1 1 6 6 6 1"],

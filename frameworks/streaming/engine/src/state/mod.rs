@@ -5,7 +5,7 @@
 //! participant.
 //!
 //! ```text
-//! part:  block ...  · crc32c of all before u32
+//! part:  block ...  · CRC-32C of the blocks u32
 //! block: key group u16 (4096: common) · length u32 · bytes        all little-endian
 //! ```
 

@@ -1,8 +1,8 @@
 //! File permissions in a snapshot store that is a directory.
 //!
 //! ```text
-//! <store>              1733   every user can add a job, and nobody can list, replace or remove those of others
-//! <store>/<job id>/    0700   and its attempts
+//! <store>              1733   any user can add a job, but cannot list, replace or remove other users' jobs
+//! <store>/<job id>/    0700   also for its attempt directories
 //! <store>/<job id>/**  0600
 //! ```
 //! Workers with images share their user ids across teams, so permissions do not separate them. But they cannot list the

@@ -1,4 +1,4 @@
-//! How far event time comes while sources pause, and which rows are late.
+//! Tests of watermarks and late rows while sources are idle.
 
 use std::fmt::Write as _;
 use std::fs;
@@ -50,7 +50,7 @@ fn append(path: &Path, times: impl IntoIterator<Item = u64>) {
     log.write_all(lines(times).as_bytes()).unwrap();
 }
 
-/// The rows of one minute: six, the last of which closes the window before.
+/// Six rows in one minute, the last of which closes the previous window.
 fn minute(number: u64) -> impl Iterator<Item = u64> {
     (0..6).map(move |row| number * MINUTE + row * 10_000)
 }
@@ -62,7 +62,7 @@ fn a_log_that_pauses_for_longer_than_it_may_loses_no_row() {
     fs::write(&path, lines([1_000, 2_000])).unwrap();
     let running = start(&counts(path.to_str().unwrap(), ", idle_ms = 10"), 2, None);
     running.wait_for("t", 2);
-    // It is the pause that is tried.
+    // The pause itself is under test.
     let since = Instant::now();
     running.wait("the end of the pause", |_| {
         since.elapsed() >= Duration::from_millis(100)
@@ -178,12 +178,12 @@ fn a_source_that_rests_holds_back_no_other() {
     }
 }
 
-/// Which rows are late may depend on the rows alone: people try their scripts with files.
+/// Lateness must depend only on the data, because users test their scripts with files.
 #[test]
 fn the_same_file_has_the_same_late_rows_in_every_run() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("t.json");
-    // A row each 20 ms for ten minutes, and one that is five minutes late.
+    // One row every 20 ms for ten minutes, and one that is five minutes late.
     let times = (0..30_000).map(|row| row * 20);
     let (before, behind) = (times.clone().take(20_000), times.skip(20_000));
     fs::write(&path, lines(before.chain([100_000]).chain(behind))).unwrap();

@@ -1,4 +1,4 @@
-//! Files in, files out: what can be seen at the end is what one computation over all lines gives, whatever was stopped.
+//! Exactly-once tests from files to files: despite restarts, the output equals a batch computation.
 
 use std::collections::BTreeMap;
 use std::fmt::Write;
@@ -17,7 +17,7 @@ use proffer_stream_engine::sql;
 use crate::restarts::{Dice, schema};
 
 const FILES: u64 = 7;
-/// A busy machine may get nowhere between two stops.
+/// On a busy machine, the job may make no progress between two stops.
 const STOPS_MAX: u32 = 10;
 
 struct Order {
@@ -35,7 +35,7 @@ fn order(n: u64) -> Order {
     }
 }
 
-/// Lines in the order of their time, shared among files, with some that are no rows.
+/// Writes lines in time order across several files, including some invalid ones.
 fn write_input(directory: &Path, orders: u64) {
     for file in 0..FILES {
         let mut lines = String::new();
@@ -73,7 +73,7 @@ fn sink(input: usize, name: &str, schema: &SchemaRef, pairs: &[(&str, &str)]) ->
     }
 }
 
-/// Copies the orders, and sums them up by shop and 100 ms.
+/// Copies the orders, and sums them by shop and 100 ms window.
 fn plan(directory: &Path) -> Plan {
     let declared = schema(&[
         ("at", EVENT_TIME),
@@ -166,7 +166,7 @@ fn expected(orders: u64) -> (Vec<String>, Vec<String>) {
     (copies, totals)
 }
 
-/// The sorted lines of all files in a directory. None of them is hidden.
+/// The sorted lines of all files in a directory. Asserts that none is hidden.
 fn lines(directory: &Path) -> Vec<String> {
     let mut lines = Vec::new();
     for entry in fs::read_dir(directory).unwrap() {
@@ -181,7 +181,7 @@ fn lines(directory: &Path) -> Vec<String> {
     lines
 }
 
-/// Stops the job some times at random moments, and lets it go on with a random number of workers, until it has finished.
+/// Stops the job at random times, and resumes it with a random number of workers, until it finishes.
 fn torment(seed: u64, orders: u64) -> u32 {
     let mut dice = Dice(seed);
     let dir = tempfile::tempdir().unwrap();
@@ -198,7 +198,7 @@ fn torment(seed: u64, orders: u64) -> u32 {
         let handle = Handle::default();
         let (stopped, at) = (handle.clone(), Duration::from_millis(20 + dice.roll(400)));
         let stop = thread::spawn(move || {
-            // Not to wait for something: the moment of the stop is what is random.
+            // This wait only randomizes the time of the stop.
             if stops < STOPS_MAX {
                 thread::park_timeout(at);
                 stopped.stop();
@@ -237,7 +237,7 @@ fn a_sink_that_cannot_write_holds_the_job_back_until_it_can() {
     let dir = tempfile::tempdir().unwrap();
     fs::create_dir(dir.path().join("in")).unwrap();
     write_input(&dir.path().join("in"), ORDERS);
-    // Where a directory is to be made there is something else.
+    // A file blocks the creation of the output directory.
     fs::write(dir.path().join("copies"), "").unwrap();
     let mut local = Local::new("orders", 2);
     local.settings.epoch = Duration::from_millis(10);
@@ -245,7 +245,7 @@ fn a_sink_that_cannot_write_holds_the_job_back_until_it_can() {
     let (plan, told) = (plan(dir.path()), handle.clone());
     let job = thread::spawn(move || local.run(move || plan.graph().unwrap(), &told));
     let deadline = Instant::now() + Duration::from_secs(60);
-    let trouble = |text: &Option<String>| text.as_ref().is_some_and(|text| text.contains("cannot create"));
+    let trouble = |text: &Option<String>| text.as_ref().is_some_and(|text| text.contains("failed to create"));
     while !handle
         .troubles()
         .iter()
@@ -322,7 +322,7 @@ fn what_is_missing_or_cannot_be_made_is_told_before_the_first_row_comes() {
         thread::spawn(move || copy(&input, "", &output, &handle))
     };
     let deadline = Instant::now() + Duration::from_secs(60);
-    for (name, why) in [("a", "there is no file"), ("b", "cannot create")] {
+    for (name, why) in [("a", "there is no file"), ("b", "failed to create")] {
         let told = |(place, trouble): &(String, Option<String>)| {
             place == name && trouble.as_ref().is_some_and(|trouble| trouble.contains(why))
         };

@@ -1,4 +1,4 @@
-//! Whole jobs in one process, against the same computed over all rows at once.
+//! End-to-end tests of in-process jobs against batch computations.
 
 mod aggregates;
 mod event_time;

@@ -1,4 +1,4 @@
-//! A sink that keeps what it is given as files are kept: staged first, and seen when it is committed.
+//! An in-memory sink with a two-phase commit like that of the file sink.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
@@ -13,7 +13,7 @@ struct Files {
     committed: BTreeMap<(u64, String), Vec<String>>,
 }
 
-/// What all workers and attempts of a job have written.
+/// The output of all workers and attempts of a job.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Memory(Arc<Mutex<Files>>);
 
@@ -27,7 +27,7 @@ impl Memory {
         })
     }
 
-    /// The rows that can be seen, sorted.
+    /// The committed rows, sorted.
     pub(crate) fn rows(&self) -> Vec<String> {
         let files = self.0.lock().unwrap();
         let mut rows: Vec<_> = files.committed.values().flatten().cloned().collect();
@@ -35,7 +35,7 @@ impl Memory {
         rows
     }
 
-    /// How many files are neither seen nor removed.
+    /// The number of staged files that are neither committed nor removed.
     pub(crate) fn left(&self) -> usize {
         self.0.lock().unwrap().staged.len()
     }
@@ -95,7 +95,7 @@ impl Sink for MemorySink {
     }
 }
 
-/// The rows of a batch, each with a space between its values.
+/// The rows of a batch, as space-separated values.
 pub(crate) fn texts(batch: &RecordBatch) -> Vec<String> {
     let plain = |column: &arrow_array::ArrayRef| match column.data_type() {
         DataType::Timestamp(..) => arrow_cast::cast(column, &DataType::Int64).unwrap(),

@@ -1,4 +1,4 @@
-//! Parquet files of other writers: logical types, values that do not fit, and flaws in the footer.
+//! Tests with Parquet files from other writers: logical types, mistyped values and malformed footers.
 
 use std::fs::{self, File};
 use std::path::Path;

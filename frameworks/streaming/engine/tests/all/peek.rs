@@ -1,4 +1,4 @@
-//! Everything that `stream peek` prints runs, and reads the rows of its file.
+//! Tests that every declaration from `stream peek` runs, and reads the rows of its file.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;

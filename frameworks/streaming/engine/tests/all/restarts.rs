@@ -1,4 +1,4 @@
-//! Jobs that are stopped in the middle, again and again, and go on with another number of workers.
+//! Tests of jobs that are repeatedly stopped and rescaled.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -16,11 +16,11 @@ use crate::memory::Memory;
 /// A job whose output is known.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Job {
-    /// The plan for so many rows, and so many a second.
+    /// Builds the plan for a row count and a rate.
     pub(crate) plan: fn(u64, Option<u64>) -> Plan,
     /// The node whose rows are the output.
     pub(crate) last: &'static str,
-    /// The output, computed over all rows at once.
+    /// The reference result, computed over all rows at once.
     pub(crate) expected: fn(u64) -> Vec<String>,
 }
 
@@ -37,7 +37,7 @@ pub(crate) fn schema(columns: &[(&str, DataType)]) -> SchemaRef {
     Arc::new(Schema::new(fields.collect::<Vec<_>>()))
 }
 
-/// Reads bids for one of so many auctions: auction, price and time.
+/// A source of bids for `keys` auctions: auction, price and time.
 pub(crate) fn bids(name: &str, keys: u64, rows: u64, rate: Option<u64>) -> Node {
     let bids = schema(&[
         ("auction", DataType::Int64),
@@ -128,7 +128,7 @@ fn graph(plan: &Plan, last: &str, memory: &Memory) -> Graph {
     graph
 }
 
-/// All bids for one of so many auctions, from their definition: auction, price and time.
+/// The same bids, computed from their definition.
 pub(crate) fn all_bids(keys: u64, rows: u64) -> impl Iterator<Item = (u64, u64, u64)> {
     const SPLITS: u64 = 5;
     (0..rows).map(move |n| {
@@ -180,7 +180,7 @@ pub(crate) fn on_any_number_of_workers(job: &Job, rows: u64) {
     }
 }
 
-/// A random number that the seed decides.
+/// A seeded random number generator.
 pub(crate) struct Dice(pub(crate) u64);
 
 impl Dice {
@@ -190,7 +190,7 @@ impl Dice {
     }
 }
 
-/// Stops the job at random moments, and lets it go on with a random number of workers, until it has finished.
+/// Stops the job at random times, and resumes it with a random number of workers, until it finishes.
 pub(crate) fn torment(job: &Job, seed: u64, rows: u64, rate: u64) -> u32 {
     let mut dice = Dice(seed);
     let dir = tempfile::tempdir().unwrap();
@@ -204,11 +204,11 @@ pub(crate) fn torment(job: &Job, seed: u64, rows: u64, rate: u64) -> u32 {
         let handle = Handle::default();
         let (plan, last, into) = ((job.plan)(rows, Some(rate)), job.last, memory.clone());
         let stop = {
-            // Later and later: a machine that has much else to do must come to the end, too.
+            // Stop later each time, so that the job also finishes on a busy machine.
             let at = (5 + dice.roll(120)) * u64::from(1 + stops / 4);
             let (handle, at) = (handle.clone(), Duration::from_millis(at));
             thread::spawn(move || {
-                // Not to wait for something: the moment of the stop is what is random.
+                // This wait only randomizes the time of the stop.
                 thread::park_timeout(at);
                 handle.stop();
             })
@@ -240,7 +240,7 @@ fn a_thousand_stops_lose_and_double_nothing() {
     }
 }
 
-/// Runs a job without end until `enough` rows were read, then lets `end` end it.
+/// Runs an unbounded job until `enough` rows were read, then stops it with `end`.
 fn run_until(
     local: Local,
     plan: Plan,
@@ -282,7 +282,7 @@ fn a_job_that_is_stopped_with_a_savepoint_goes_on_behind_its_last_row() {
             Handle::stop_with_savepoint,
         );
         assert_eq!(outcome, Outcome::Stopped);
-        // Everything that was staged belongs to an epoch that counts.
+        // All staged output belongs to a committed epoch.
         assert_eq!(memory.left(), 0);
     }
     let mut local = local(4, true);
@@ -310,7 +310,7 @@ fn a_drained_job_shows_all_that_it_has_read_and_is_finished() {
         .map(|row| row.split(' ').nth(3).unwrap().parse::<u64>().unwrap())
         .sum();
     assert!(counted >= 10_000, "{counted}");
-    // Whoever starts it again finds nothing to do.
+    // A restart finds nothing to do.
     let (plan, into) = (plan(u64::MAX, None), memory.clone());
     assert_eq!(
         again

@@ -728,7 +728,7 @@ fn a_program_that_is_no_job_is_refused_with_what_is_wrong() {
         |build: fn(&proffer_stream_engine::typed::Flow)| Job::new("job", build).graph().unwrap_err().to_string();
     assert_eq!(
         refused(|flow| drop(flow.source("bids", Origin::<Bid>::connector("generator").with("splits", 0)))),
-        "bids: splits: expected a whole number from 1 to 4096"
+        "bids: splits: expected an integer from 1 to 4096"
     );
     assert_eq!(
         refused(|flow| drop(flow.source("bids", Origin::rows([1_i64]).with("rate", 5)))),

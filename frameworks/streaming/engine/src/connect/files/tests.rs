@@ -30,7 +30,7 @@ fn options(pairs: &[(&str, &str)]) -> BTreeMap<String, String> {
     pairs.iter().map(owned).collect()
 }
 
-/// A worker that reads files, as the dataflow does.
+/// Reads a file source the way the dataflow does.
 struct Reader {
     source: Box<dyn Source>,
     splits: BTreeMap<String, Option<Box<dyn Split>>>,
@@ -66,7 +66,7 @@ impl Reader {
         }
     }
 
-    /// Reads all that is there now.
+    /// Reads all available rows.
     fn read(&mut self) -> Result<&[i64], ConnectError> {
         for name in self.source.discover()?.splits {
             if !self.splits.contains_key(&name) {
@@ -124,7 +124,7 @@ fn a_rotated_log_is_read_on_by_a_later_attempt_though_its_name_no_longer_matches
     append(&now, &line(5));
     let mut later = Reader::new(&[("path", &path)], reader.positions.clone());
     assert_eq!(later.read().unwrap(), [3, 4, 5]);
-    // The one that had it open reads the same, and the new file as soon as it looks.
+    // A reader that had the log open reads the same rows, and the new file after its next listing.
     assert_eq!(reader.read().unwrap()[..4], [1, 2, 3, 4]);
 }
 
@@ -171,7 +171,7 @@ fn a_truncated_log_is_read_from_its_start_again() {
     );
 }
 
-/// As logrotate does it with `copytruncate`.
+/// Rotates a log like logrotate's `copytruncate`.
 fn copy_and_truncate(log: &Path, copy: &Path) {
     fs::copy(log, copy).unwrap();
     File::options().write(true).truncate(true).open(log).unwrap();
@@ -185,7 +185,7 @@ fn a_log_that_is_copied_and_truncated_is_read_once() {
     append(&log, &(line(1) + &line(2)));
     let mut reader = Reader::new(&[("path", &pattern)], BTreeMap::new());
     assert_eq!(reader.read().unwrap(), [1, 2]);
-    // What nobody had read yet is in the copy alone.
+    // The unread line exists only in the copy.
     append(&log, &line(3));
     copy_and_truncate(&log, &copy);
     append(&log, &line(4));
@@ -193,7 +193,7 @@ fn a_log_that_is_copied_and_truncated_is_read_once() {
     append(&dir.path().join("a.log.x"), &line(5));
     read_until(&mut reader, &[1, 2, 3, 4, 5]);
 
-    // The same while the job is stopped, and the log is longer again than it was.
+    // The same while the job is stopped, with the log growing past its old length.
     let positions = reader.positions.clone();
     append(&log, &line(6));
     fs::rename(&copy, dir.path().join("a.log.2")).unwrap();
@@ -204,7 +204,7 @@ fn a_log_that_is_copied_and_truncated_is_read_once() {
     later.splits.extend(ended.map(|(name, _)| (name.clone(), None)));
     read_until(&mut later, &(6..20).collect::<Vec<_>>());
     assert_eq!(later.rejected, [""; 0]);
-    // Another job has read nothing of them.
+    // A new job has read neither file.
     let mut other = Reader::new(&[("path", &pattern)], BTreeMap::new());
     assert_eq!(other.read().unwrap(), (1..20).collect::<Vec<_>>());
 }
@@ -369,7 +369,7 @@ fn batch(numbers: &[i64]) -> RecordBatch {
     RecordBatch::try_new(schema(), columns).unwrap()
 }
 
-/// What can be seen, and how many files are hidden.
+/// The visible rows, and the number of hidden files.
 fn seen(directory: &Path) -> (Vec<String>, usize) {
     let (mut lines, mut hidden) = (Vec::new(), 0);
     for entry in fs::read_dir(directory).into_iter().flatten().flatten() {
@@ -430,7 +430,7 @@ fn a_file_that_goes_on_over_epochs_ends_where_the_last_snapshot_has_its_end() {
     second.commit(&one).unwrap();
     second.commit(&two).unwrap();
     second.sweep().unwrap();
-    // A worker that was stopped when it was replaced wakes up.
+    // A replaced worker resumes after a pause.
     first.write(&batch(&[5])).unwrap();
     assert_eq!(seen(dir.path()), (vec!["1,".into(), "2,even".into(), "3,".into()], 0));
     second.write(&batch(&[5])).unwrap();
@@ -440,7 +440,7 @@ fn a_file_that_goes_on_over_epochs_ends_where_the_last_snapshot_has_its_end() {
     assert_eq!(seen(dir.path()).0.len(), 4);
 }
 
-/// A small disk of one's own.
+/// A small private file system.
 struct Disk(tempfile::TempDir);
 
 impl Disk {
@@ -525,12 +525,12 @@ fn parquet_is_read_as_it_was_written_and_what_is_none_is_a_trouble() {
         broken[at] ^= 0x55;
         broken.truncate(bytes.len() - usize::from(damage % 4 == 0) * (at / 2));
         fs::write(&written, broken).unwrap();
-        // Whatever it says, it says it without a panic.
+        // The result does not matter, but it must not panic.
         let _ = Reader::new(&pairs, BTreeMap::new()).read().map(<[i64]>::len);
     }
 }
 
-/// What a source gives of one file, as JSON, and what it rejects; or why it cannot read it.
+/// Returns the rows of one file as JSON, and its rejections.
 fn rows_of(path: &Path, pairs: &[(&str, &str)]) -> Result<(Vec<String>, Vec<String>), ConnectError> {
     let mut all = vec![("path", path.to_str().unwrap()), ("bounded", "true")];
     all.extend(pairs);
@@ -660,7 +660,7 @@ fn a_file_that_is_not_what_the_job_takes_it_for_ends_the_job_unless_others_may_c
     assert!(matches!(error, ConnectError::Hopeless { .. }), "{error}");
 }
 
-/// Reads until there are these numbers: files are not looked for at each read.
+/// Reads until `expected` has arrived, because not every read lists the files.
 fn read_until(reader: &mut Reader, expected: &[i64]) {
     let deadline = Instant::now() + Duration::from_secs(60);
     while reader.read().unwrap() != expected {
@@ -702,10 +702,10 @@ fn a_log_that_is_compressed_after_it_was_read_is_not_read_again() {
             .unwrap();
     };
     pack(&at("a.log.1"), &at("a.log.1.gz"));
-    // The other file says when it was looked.
+    // The other file shows when a listing has happened.
     append(&at("a.log.a"), &line(4));
     read_until(&mut reader, &[1, 2, 3, 4]);
-    // Another rotation comes before anybody looks.
+    // Rotate again before the next listing.
     fs::remove_file(at("a.log.1")).unwrap();
     fs::rename(at("a.log.1.gz"), at("a.log.2.gz")).unwrap();
     append(&at("other"), &line(5));
@@ -713,7 +713,7 @@ fn a_log_that_is_compressed_after_it_was_read_is_not_read_again() {
     read_until(&mut reader, &[1, 2, 3, 4, 5]);
 }
 
-/// What was written down before lines were counted.
+/// The position format from before line counts were stored.
 #[test]
 fn a_position_of_nine_bytes_is_still_good() {
     let dir = tempfile::tempdir().unwrap();
@@ -775,7 +775,7 @@ fn parquet_is_read_however_it_is_compressed() {
 #[test]
 fn a_file_that_came_just_before_the_end_is_found() {
     let dir = tempfile::tempdir().unwrap();
-    // The more files there are, the more seldom the source looks.
+    // More files make listings less frequent.
     for n in 0..1_000 {
         File::create(dir.path().join(format!("{n}.json"))).unwrap();
     }

@@ -1,4 +1,4 @@
-//! What the generator gives.
+//! Tests of the generator source.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -273,7 +273,7 @@ fn options_that_are_wrong_are_refused_with_what_would_be_right() {
     }
 }
 
-/// Prints what a million rows cost: run it in a release build with `--ignored --nocapture`.
+/// Prints the cost of a million rows. Run it in a release build with `--ignored --nocapture`.
 #[test]
 #[ignore = "a measurement"]
 fn cost_of_bids() {

@@ -37,7 +37,7 @@ fn split(path: &Path, pairs: &[(&str, &str)]) -> Box<dyn Split> {
     source.open(&splits[0], None).unwrap()
 }
 
-/// Posts on a connection of its own, and returns the status.
+/// Posts on a new connection, and returns the status.
 fn post(path: &Path, request: &str) -> thread::JoinHandle<String> {
     let begun = Instant::now();
     let mut stream = loop {
@@ -62,7 +62,7 @@ fn records(body: &str) -> String {
     )
 }
 
-/// Reads until there are so many rows and rejected records.
+/// Reads until `count` rows and rejected records have arrived.
 fn read(split: &mut dyn Split, count: usize) -> usize {
     let (mut rows, mut rejected) = (0, 0);
     let begun = Instant::now();
@@ -112,7 +112,7 @@ fn where_it_is_asked_for_the_answer_waits_for_a_snapshot_and_who_finds_no_room_i
         ("wait_ms", "10"),
     ];
     let mut split = split(&path, &pairs);
-    // There is room for one of them until it is read.
+    // The queue holds only one of them until it is read.
     let mut posts = [1, 2].map(|n| post(&path, &records(&format!("{{\"n\":{n}}}\n"))));
     let begun = Instant::now();
     while posts.iter().all(|post| !post.is_finished()) {
@@ -134,7 +134,7 @@ fn where_it_is_asked_for_the_answer_waits_for_a_snapshot_and_who_finds_no_room_i
     assert_eq!(second.join().unwrap(), "200");
 }
 
-/// Answers one request with a status, and returns its headers and body.
+/// Serves one request with `status`, and returns its headers and body.
 fn serve(stream: &mut BufReader<std::net::TcpStream>, status: &str) -> (Vec<String>, String) {
     let mut headers = Vec::new();
     loop {
@@ -195,7 +195,7 @@ fn a_batch_is_posted_until_it_is_taken_and_says_to_which_epoch_it_belongs() {
         assert!(begun.elapsed() < DEADLINE, "{error}");
         thread::yield_now();
     }
-    // The connection is kept.
+    // The connection is reused.
     sink.write(&batch).unwrap();
     let (headers, _) = serve(&mut stream, "200 OK");
     assert!(headers.iter().any(|line| line == "proffer-epoch: 10"), "{headers:?}");

@@ -38,7 +38,7 @@ fn split(path: &Path, pairs: &[(&str, &str)]) -> Box<dyn Split> {
     source.open(&splits[0], None).unwrap()
 }
 
-/// Reads until there are so many rows, or the end.
+/// Reads until `count` rows have arrived, or the split ends.
 fn read(split: &mut dyn Split, count: usize) -> (Vec<i64>, Vec<String>) {
     let (mut numbers, mut rejected) = (Vec::new(), Vec::new());
     let begun = Instant::now();
@@ -101,7 +101,7 @@ fn a_bounded_source_ends_with_its_connection_and_tells_why_there_is_none() {
             Ok(progress) => assert!(progress == Progress::Waiting && begun.elapsed() < DEADLINE),
         }
     };
-    assert!(matches!(&error, ConnectError::Again { what, .. } if what.contains("cannot connect to unix:///")));
+    assert!(matches!(&error, ConnectError::Again { what, .. } if what.contains("failed to connect to unix:///")));
     let listener = UnixListener::bind(&path).unwrap();
     let (mut stream, _) = listener.accept().unwrap();
     let lines: String = (0..100).map(|n| format!("x,{n}\n")).collect();
@@ -115,7 +115,7 @@ fn batch(n: i64) -> RecordBatch {
     RecordBatch::try_new(schema(), vec![column]).unwrap()
 }
 
-/// Does what a worker does with a sink that is busy.
+/// Retries a busy sink, as a worker does.
 fn until_done<T>(mut what: impl FnMut() -> Result<T, ConnectError>) -> T {
     let begun = Instant::now();
     loop {
@@ -140,7 +140,7 @@ fn a_sink_waits_for_whoever_reads_and_goes_on_with_another_connection() {
         restored: 0,
     };
     let mut sink: Box<dyn Sink> = open_sink(&schema(), &options(&path, &[]), &context).unwrap();
-    // There is room for some, and nobody who takes them.
+    // The queue accepts a few batches, but there is no listener.
     let refused = (0..1_000).find(|n| sink.write(&batch(*n)).is_err()).unwrap();
     assert!(refused > 0 && sink.prepare(1).is_err());
     let listener = UnixListener::bind(&path).unwrap();

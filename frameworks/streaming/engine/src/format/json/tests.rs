@@ -1,4 +1,4 @@
-//! JSON is what `serde_json` takes for it, and its values are those that it reads.
+//! Differential tests of the JSON decoder against `serde_json`.
 
 use std::sync::Arc;
 
@@ -37,7 +37,7 @@ fn bare(text: &str) -> &str {
     std::str::from_utf8(text::bare(text.as_bytes())).unwrap()
 }
 
-/// What a column is to hold for a value.
+/// The expected column value for a JSON value.
 fn expected(json: Option<&Json>, data_type: &DataType) -> Result<Value, ()> {
     Ok(match (json, data_type) {
         (None | Some(Json::Null), _) => Value::Null,
@@ -57,13 +57,13 @@ fn expected(json: Option<&Json>, data_type: &DataType) -> Result<Value, ()> {
             Value::Boolean(text::boolean(bare(text).as_bytes()).ok_or(())?)
         }
         (Some(Json::Bool(value)), DataType::Boolean) => Value::Boolean(*value),
-        // As it stands there, which serde_json does not keep.
+        // The raw text, which serde_json does not preserve.
         (Some(_), DataType::Utf8) => Value::Null,
         _ => return Err(()),
     })
 }
 
-/// Texts without what serde_json writes differently from how it stood there: numbers with exponents in a VARCHAR.
+/// Numbers that serde_json does not reformat, which would show in a VARCHAR.
 fn number() -> impl Strategy<Value = String> {
     prop_oneof![
         any::<i64>().prop_map(|number| number.to_string()),
@@ -126,7 +126,7 @@ fn record() -> impl Strategy<Value = String> {
     (prop::collection::vec((name, value()), 0..8), space).prop_map(|(members, space)| object(&members, space))
 }
 
-/// Cuts, doubles or changes a piece of a text.
+/// Truncates, duplicates or alters part of a record.
 fn broken() -> impl Strategy<Value = Vec<u8>> {
     (record(), any::<prop::sample::Index>(), any::<u8>(), 0..4).prop_map(|(record, at, byte, how)| {
         let mut bytes = record.into_bytes();
@@ -142,7 +142,7 @@ fn broken() -> impl Strategy<Value = Vec<u8>> {
 }
 
 fn check(record: &[u8]) {
-    // serde_json makes a DOUBLE of it, which no BIGINT is.
+    // serde_json reads `-0` as a float, which is not a BIGINT.
     if record.windows(2).any(|bytes| bytes == b"-0") {
         return;
     }
@@ -154,7 +154,7 @@ fn check(record: &[u8]) {
     let text = String::from_utf8_lossy(record);
     let Ok(json) = judged else {
         let error = judged.unwrap_err();
-        // A number that no DOUBLE holds may stand where nobody wants a DOUBLE.
+        // A number out of the DOUBLE range is valid unless a DOUBLE column reads it.
         assert!(
             read.is_err() || error.to_string().contains("out of range"),
             "{text}: {error}"
@@ -166,7 +166,7 @@ fn check(record: &[u8]) {
         assert_eq!(read.unwrap_err().to_string(), "not a JSON object", "{text}");
         return;
     };
-    // Whether its fraction was zeros, a DOUBLE does not tell.
+    // A DOUBLE does not show whether its fraction was all zeros.
     if ["id", "é\n"]
         .iter()
         .any(|name| members.get(*name).is_some_and(Json::is_f64))
@@ -196,7 +196,7 @@ fn check(record: &[u8]) {
             );
             assert_eq!(batch.num_rows(), 2);
         }
-        // Of members with the same name the last one counts, but each must fit.
+        // Of duplicate members the last one wins, but each must have the right type.
         (Err(_), Ok(_)) => assert!(
             text.matches("\":").count() > members.len() || text.contains(' '),
             "{text}"
@@ -211,7 +211,7 @@ fn check(record: &[u8]) {
 fn same(found: &Value, expected: &Value, json: Option<&Json>) -> bool {
     match (found, expected) {
         (Value::Text(found), Value::Null) => serde_json::from_str::<Json>(found).ok().as_ref() == json,
-        // serde_json is one off at times.
+        // serde_json is sometimes off by one ULP.
         (Value::Double(found), Value::Double(expected)) => found.to_bits().abs_diff(expected.to_bits()) <= 1,
         _ => found == expected,
     }
@@ -220,7 +220,7 @@ fn same(found: &Value, expected: &Value, json: Option<&Json>) -> bool {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(20))]
 
-    /// The shape of records is learnt from those before, again and again.
+    /// The decoder repeatedly relearns the shape from earlier records.
     #[test]
     fn a_record_is_read_as_if_no_other_had_been_there(records in prop::collection::vec(record(), 1..5), order in prop::collection::vec(0_usize..5, 0..200)) {
         let mut all = decoder(&nullable());
@@ -382,7 +382,7 @@ fn the_case_of_names_does_not_matter_unless_two_columns_differ_by_nothing_else()
         (r#"{"ID":1,"id":4,"a":3}"#, [Some(4), None, Some(3)]),
         (r#"{"id":4,"ID":1,"a":3}"#, [Some(4), None, Some(3)]),
     ] {
-        // Once to learn the shape, and once by it.
+        // Once to learn the shape, and once on the fast path.
         for _ in 0..2 {
             decoder.record(record.as_bytes()).unwrap();
             let batch = decoder.take();
@@ -405,7 +405,7 @@ fn brackets_without_end_are_refused_before_the_stack_is() {
     }
 }
 
-/// Prints what a million lines cost: run it in a release build with `--ignored --nocapture`.
+/// Prints the cost of a million lines. Run it in a release build with `--ignored --nocapture`.
 #[test]
 #[ignore = "a measurement"]
 fn cost_of_lines() {

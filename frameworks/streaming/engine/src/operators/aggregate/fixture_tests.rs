@@ -1,4 +1,4 @@
-//! The recorded state of the accumulators that planner version 2 added.
+//! Compatibility tests for the recorded state of the accumulators that planner version 2 added.
 
 use std::fs;
 use std::path::PathBuf;
@@ -20,7 +20,7 @@ fn state_that_was_recorded_is_read() {
     let times: ArrayRef = Arc::new(TimestampMillisecondArray::from(vec![40, 10, 20, 30]));
     let timed = StructArray::try_from(vec![("time", times), ("value", Arc::clone(&values))]);
     let timed: ArrayRef = Arc::new(timed.unwrap());
-    // Each with whether it is of distinct values, whether it retracts, and its result.
+    // Each case has the function, the DISTINCT and retraction flags, and the result.
     let cases = [
         (Function::Statistic(Statistic::Mean), false, false, 3.0),
         (Function::Statistic(Statistic::VarianceSample), false, true, 6.0),

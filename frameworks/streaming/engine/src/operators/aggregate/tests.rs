@@ -91,7 +91,7 @@ fn slices_of(window: Window) -> Slices {
     }
 }
 
-/// What comes out, computed over all rows at once.
+/// The reference result, computed over all rows at once.
 fn expected(rows: &[Row], window: Window, text: bool) -> Vec<String> {
     let slices = slices_of(window);
     let mut groups: BTreeMap<(i64, Option<i64>), Vec<Option<i64>>> = BTreeMap::new();
@@ -151,7 +151,7 @@ fn row() -> impl Strategy<Value = (i64, Option<i64>, Option<i64>)> {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(300))]
 
-    /// Rows come at most 10 ms out of order, and the watermark is that far behind: none is late.
+    /// Rows are at most 10 ms out of order, and the watermark lags by as much, so none is late.
     #[test]
     fn windows_have_what_all_rows_at_once_have_whatever_happens_meanwhile(
         window in window(),
@@ -176,7 +176,7 @@ proptest! {
     }
 }
 
-/// The owners of the keys, with what takes the rows before them on the workers where they come.
+/// The main operators, with a combiner on each worker in front of them.
 struct Combined<F> {
     first: Vec<Box<dyn Operator>>,
     owners: Instances<F>,
@@ -216,7 +216,7 @@ impl<F: FnMut() -> Box<dyn Operator>> Combined<F> {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(300))]
 
-    /// As above, but the owners of the keys get most rows put together.
+    /// Like the test above, but most rows are pre-aggregated.
     #[test]
     fn groups_that_were_put_together_first_are_the_same(
         window in window(),
@@ -281,7 +281,7 @@ fn rows_go_on_as_they_are_where_keys_hardly_repeat() {
     assert_eq!(emit(0..10), [(0, 10)]);
 }
 
-/// Only the owner of a key knows whether its window is out, so what may be late reaches it as it came.
+/// Only the owner of a key knows whether its window has fired, so possibly late rows must reach it unchanged.
 #[test]
 fn late_rows_are_told_as_they_came_though_others_were_put_together() {
     let mut combined = Combined::new(|| operator(TEN, false, 0), 1);
@@ -376,7 +376,7 @@ fn a_hopping_window_whose_lateness_is_over_is_not_given_again() {
     assert_eq!(instances.rows(0), ["1 10 30 2 2 6 2 4 2"]);
 }
 
-/// Whoever takes over a group has a lower watermark at first than the one who gave its windows out.
+/// A restored operator starts with a lower watermark than the one that fired the windows.
 #[test]
 fn what_was_given_out_before_a_restart_is_not_given_out_again() {
     let mut instances = Instances::new(|| operator(TEN, false, 0), vec![vec![1]], 2);

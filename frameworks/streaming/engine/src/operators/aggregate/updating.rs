@@ -4,8 +4,10 @@
 //! The stored state is:
 //!
 //! ```text
-//! common block: format version u8 (1)                                   a part of a version that answered at the end has another length
-//! block of a key group:   key · touched u32 · what is computed   for each group; touched is 0 for one that has gone, without more
+//! common block:    format version u8 (1)
+//!                  (any other length: an older format, from when results were emitted only at the end)
+//! key group block: for each group, key · update time u32 · accumulators
+//!                  (a deleted group has the update time 0 and no accumulators)
 //! ```
 
 use std::ops::Range;

@@ -13,7 +13,7 @@ use crate::changes;
 use crate::operators::testing::{Instances, Written, between};
 use crate::operators::{Operator, Output};
 
-/// A row of either side, in the window of 10 ms that its time is in.
+/// A row of either side, assigned to a 10 ms window.
 #[derive(Debug, Clone, Copy)]
 struct Row {
     time: i64,
@@ -67,7 +67,7 @@ fn text(row: Option<&Row>) -> String {
     format!("{} {key} {} {ok} {start} {}", row.time, row.id, start + 10)
 }
 
-/// A join over keys of these columns, where the right row must be `ok` if there is a condition.
+/// A join on `keys`. With `condition`, the right row must also be `ok`.
 fn shape(keys: &[usize], outer: JoinKind, condition: bool) -> Shape {
     let fields = [schema().fields().to_vec(), schema().fields().to_vec()].concat();
     let schema_of_pairs = Arc::new(Schema::new(fields));
@@ -80,7 +80,7 @@ fn shape(keys: &[usize], outer: JoinKind, condition: bool) -> Shape {
     }
 }
 
-/// What comes out, computed over all rows at once.
+/// The reference result, computed over all rows at once.
 fn expected(sides: &[Vec<Row>; 2], shape: &Shape, near: impl Fn(&Row, &Row) -> bool) -> Vec<String> {
     let [left, right] = sides;
     let mut lines = Vec::new();
@@ -128,7 +128,7 @@ type Step = (
     crate::operators::testing::Between,
 );
 
-/// Rows of one side that come at most 10 ms out of order, how far time goes, and what happens then.
+/// Random steps: rows of one side at most 10 ms out of order, a time advance, and an action.
 fn steps() -> impl Strategy<Value = Vec<Step>> {
     let row = (
         -5_i64..=5,
@@ -139,7 +139,7 @@ fn steps() -> impl Strategy<Value = Vec<Step>> {
     prop::collection::vec(step, 1..30)
 }
 
-/// Drives the operator through the steps, with a watermark that no row is behind, and returns the rows of both sides.
+/// Drives the operator through the steps, without late rows, and returns the input rows of both sides.
 fn drive<F: FnMut() -> Box<dyn Operator>>(instances: &mut Instances<F>, steps: Vec<Step>) -> [Vec<Row>; 2] {
     let mut sides = [Vec::new(), Vec::new()];
     let mut now = 100;
@@ -212,7 +212,7 @@ proptest! {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(100))]
 
-    /// Each row finds what a map of the table's rows by key has at that moment.
+    /// The reference is a map of the table's current rows by key.
     #[test]
     fn rows_of_a_stream_are_given_what_the_table_has_whatever_happens_meanwhile(
         keys in keys(),
@@ -260,7 +260,7 @@ proptest! {
     }
 }
 
-/// Rows that delete where they are not `ok`.
+/// Adds a deletion flag to the rows that are not `ok`.
 fn with_deletes(batch: &RecordBatch, rows: &[Row]) -> RecordBatch {
     let deletes: BooleanArray = rows.iter().map(|row| Some(row.ok == Some(false))).collect();
     let mut fields = batch.schema().fields().to_vec();
@@ -322,7 +322,7 @@ fn rows(times: &[(i64, i64)]) -> RecordBatch {
     batch(&times.iter().map(row).collect::<Vec<_>>())
 }
 
-/// The times of left and right rows.
+/// The left and right times of the emitted pairs.
 fn times<F: FnMut() -> Box<dyn Operator>>(instances: &Instances<F>) -> Vec<String> {
     let both = |line: String| {
         let words: Vec<&str> = line.split(' ').collect();
@@ -331,7 +331,7 @@ fn times<F: FnMut() -> Box<dyn Operator>>(instances: &Instances<F>) -> Vec<Strin
     instances.rows(0).into_iter().map(both).collect()
 }
 
-/// A right row comes up to 10 ms after its left one.
+/// An interval join in which the right row is up to 10 ms after the left one.
 fn ten_later(outer: JoinKind) -> Instances<impl FnMut() -> Box<dyn Operator>> {
     let shape = shape(&[1], outer, false);
     let near = TimeBounds {
@@ -349,10 +349,10 @@ fn a_late_row_finds_the_partners_that_are_still_kept() {
     instances.batch(0, &rows(&[(0, 1), (5, 1)]));
     instances.watermark(12);
     assert_eq!(times(&instances), ["0 NULL"]);
-    // The first left row is over, the second is not; neither is any of these kept.
+    // The first left row has expired, the second has not. None of these right rows is buffered.
     instances.batch(1, &rows(&[(7, 1), (3, 1), (6, 2)]));
     assert_eq!(times(&instances), ["0 NULL", "5 7", "NULL 3", "NULL 6"]);
-    // A late left row is kept as long as a partner may come that is not late.
+    // A late left row is buffered while it can match a row that is not late.
     instances.batch(0, &rows(&[(4, 3), (2, 3)]));
     instances.batch(1, &rows(&[(13, 3)]));
     instances.watermark(END);
@@ -474,7 +474,7 @@ proptest! {
         let [left, right] = sides;
         let mut expected = Vec::new();
         for row in &left {
-            // Of those with the same time the last that came.
+            // Of versions with the same time, the last arrival wins.
             let versions = right.iter().filter(|version| version.key == row.key && version.time <= row.time);
             let version = versions.max_by_key(|version| (version.time, version.id));
             let version = version.filter(|version| !condition || version.ok == Some(true));

@@ -7,9 +7,9 @@
 //! The stored state is:
 //!
 //! ```text
-//! common block of a part: 1 u8 · up to when rows were forgotten, by key group
-//! block of a key group:   tag u8 · row · count i32 · since u32    for each row. The tag is the side, with 2 if the count is all
-//!                                                                 that there is of the row, and not one more of equal ones
+//! common block:    format version u8 (1) · TTL cutoffs by key group
+//! key group block: tag u8 · for each row, row · count i32 · arrival time u32
+//!                  (the tag is the side, plus 2 if counts are absolute instead of increments)
 //! ```
 
 use std::collections::HashMap;

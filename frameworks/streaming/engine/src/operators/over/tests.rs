@@ -70,7 +70,7 @@ fn operator(due: Due, lead: bool) -> Box<dyn Operator> {
     Box::new(Over::new(&input_schema(), schema, &[1], &order, due, &calls))
 }
 
-/// What comes out, computed over all rows at once.
+/// The reference result, computed over all rows at once.
 fn expected(rows: &[Row], lead: bool) -> Vec<String> {
     let mut partitions: BTreeMap<i64, Vec<Row>> = BTreeMap::new();
     rows.iter()
@@ -163,7 +163,7 @@ fn expected_in_frames(all: &[Row], start: Bound, end: Bound) -> Vec<String> {
             let times: BTreeSet<i64> = rows().map(|other| other.time).collect();
             times.range(..of.time).count() as i64
         };
-        // How far another row lies behind a bound.
+        // The distance of another row past a bound.
         let behind = |other: &Row, bound| match bound {
             Bound::Rows(distance) => number(other) - number(row) - distance,
             Bound::Groups(distance) => group(other) - group(row) - distance,

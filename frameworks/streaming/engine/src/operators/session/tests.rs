@@ -98,7 +98,7 @@ fn session_line(key: Option<i64>, rows: &[&Row], gap: i64) -> String {
     )
 }
 
-/// What comes out, computed over all rows at once.
+/// The reference result, computed over all rows at once.
 fn expected(rows: &[Row], gap: i64) -> Vec<String> {
     let mut keys: BTreeMap<Option<i64>, Vec<&Row>> = BTreeMap::new();
     for row in rows {
@@ -126,7 +126,7 @@ fn row() -> impl Strategy<Value = (i64, Option<i64>, Option<i64>)> {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(300))]
 
-    /// Rows come at most 30 ms out of order, and the watermark is that far behind: none is late.
+    /// Rows are at most 30 ms out of order, and the watermark lags by as much, so none is late.
     #[test]
     fn sessions_have_what_all_rows_at_once_have_whatever_happens_meanwhile(
         gap in 1_i64..60,
@@ -200,14 +200,14 @@ fn what_was_given_out_before_a_restart_is_not_given_out_again() {
 fn rows_that_are_one_gap_apart_are_one_session_however_far_the_watermark_is_between_them() {
     let mut instances = instances(10, 1);
     instances.batch(0, &rows(&[(0, 1, 1)]));
-    // The next row is not late: all that the watermark says is that none comes up to 9.
+    // The next row is not late: the watermark only rules out times up to 9.
     instances.watermark(9);
     instances.batch(0, &rows(&[(10, 1, 2), (21, 1, 4)]));
     instances.watermark(END);
     assert_eq!(instances.rows(0), ["k1 0 20 2 3 2 2", "k1 21 31 1 4 4 1"]);
 }
 
-/// A snapshot of a version that took such rows for two sessions.
+/// Restores a snapshot from a version that treated such rows as two sessions.
 #[test]
 fn sessions_that_were_written_down_apart_are_read_and_prolonged() {
     let mut instances = Instances::new(

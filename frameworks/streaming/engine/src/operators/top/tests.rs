@@ -37,7 +37,7 @@ fn batch(rows: &[Row]) -> RecordBatch {
     RecordBatch::try_new(input_schema(), columns).unwrap()
 }
 
-/// The first rows by key: by value, NULL last, and then by name from the last.
+/// A top-N by key, ordered by value with NULL last, then by name descending.
 fn operator(n: usize, windows: bool) -> Box<dyn Operator> {
     let mut fields = input_schema().fields().to_vec();
     fields.push(Arc::new(Field::new("number", DataType::Int64, false)));
@@ -53,7 +53,7 @@ fn operator(n: usize, windows: bool) -> Box<dyn Operator> {
     ))
 }
 
-/// What comes out, computed over all rows at once.
+/// The reference result, computed over all rows at once.
 fn expected(rows: &[Row], n: usize, windows: bool) -> Vec<String> {
     let mut partitions: BTreeMap<(i64, Option<i64>), Vec<&Row>> = BTreeMap::new();
     for row in rows {
@@ -106,7 +106,7 @@ proptest! {
             let rows: Vec<Row> = rows.into_iter().map(row).collect();
             instances.batch(0, &batch(&rows));
             all.extend(rows);
-            // The last millisecond before the windows in which rows may come.
+            // The last millisecond before the windows that can still get rows.
             instances.between(&between, now - 1);
         }
         instances.watermark(END);

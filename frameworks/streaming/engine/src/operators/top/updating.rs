@@ -3,9 +3,11 @@
 //! The stored state is:
 //!
 //! ```text
-//! common block of a part: 1 u8                                     a part of a version that answered at the end has another length
-//! block, the first rows:  key · touched u32 · count u32 · rows     for each partition; one without rows has gone
-//! block, all rows:        row · how often i32                      for each row; its partition is in it
+//! common block:    format version u8 (1)
+//!                  (any other length: an older format, from when results were emitted only at the end)
+//! key group block: with append-only input, for each partition, key · update time u32 · count u32 · rows
+//!                  (a deleted partition has no rows)
+//!                  with changelog input, for each row, row · count i32
 //! ```
 
 use std::sync::Arc;

@@ -6,8 +6,8 @@
 //! The stored state is:
 //!
 //! ```text
-//! common block of a part: 1 u8
-//! block of a key group:   key · unused u32 · count u32 · row     for each key; count is 0 for a deleted one
+//! common block:    format version u8 (1)
+//! key group block: for each key, key · unused u32 · count u32 · row (count 0 and no row if deleted)
 //! ```
 //! A part with another common block is in the format of [`super::top::TopN`], which earlier releases wrote for bounded tables.
 

@@ -1,4 +1,4 @@
-//! The last rows against a map, through snapshots and restarts.
+//! Tests of upsert materialization against a map, across snapshots and restarts.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -127,7 +127,7 @@ fn an_unknown_value_is_a_warning_or_fails_a_not_null_column() {
     assert_eq!(warnings, [(1, "{\"id\":2}")]);
 }
 
-/// Earlier releases kept last rows in the formats of the two operators for first rows.
+/// Earlier releases stored last rows in the formats of the two top-N operators.
 #[test]
 fn the_state_of_earlier_releases_is_read() {
     let rows = changes::split(batch(&[(1, Some("a")), (2, Some("b"))])).0;

@@ -1,4 +1,4 @@
-//! A broker, and what the tests do to it.
+//! An in-process broker with test helpers.
 
 use std::collections::BTreeMap;
 use std::thread;
@@ -8,14 +8,14 @@ use krafka::testing::FakeBroker;
 use krafka::{ConsumerRecord, Record};
 use tokio::runtime::Runtime;
 
-/// A Kafka of one broker.
+/// A single-broker cluster.
 pub(super) struct Kafka {
     pub(super) broker: FakeBroker,
     pub(super) runtime: Runtime,
 }
 
 impl Kafka {
-    /// With topics, each of so many partitions.
+    /// Starts it with (topic, partition count) pairs.
     pub(super) fn start(topics: &[(&str, i32)]) -> Kafka {
         let runtime = tokio::runtime::Builder::new_multi_thread()
             .worker_threads(1)
@@ -29,12 +29,12 @@ impl Kafka {
         Kafka { broker, runtime }
     }
 
-    /// The options of a source or a sink here, and others.
+    /// Connector options for this broker, plus `others`.
     pub(super) fn options(&self, others: &[(&str, &str)]) -> BTreeMap<String, String> {
         options_at(self.broker.bootstrap_servers(), others)
     }
 
-    /// Writes records, and waits until they are there. The broker may be away meanwhile.
+    /// Writes records, and waits until they are stored. Tolerates broker outages.
     pub(super) fn write(&self, records: impl IntoIterator<Item = Record>) {
         let connected = || self.runtime.block_on(self.broker.kafka().connect()).ok();
         let kafka = wait_for("a connection", connected);
@@ -47,12 +47,12 @@ impl Kafka {
         });
     }
 
-    /// What a reader of committed records sees of a topic.
+    /// The records that a `read_committed` consumer sees.
     pub(super) fn committed(&self, topic: &str) -> Vec<ConsumerRecord> {
         self.broker.committed_records(topic).unwrap()
     }
 
-    /// Whether a transaction is open that holds back the readers of a topic.
+    /// Returns true if an open transaction blocks the consumers of a topic.
     pub(super) fn is_held_back(&self, topic: &str) -> bool {
         let held_back = |partition| {
             let end = self.broker.next_offset(topic, partition)?;
@@ -62,7 +62,7 @@ impl Kafka {
     }
 }
 
-/// The options of a source or a sink at some brokers, and others.
+/// Connector options for `brokers`, plus `others`.
 pub(super) fn options_at(brokers: String, others: &[(&str, &str)]) -> BTreeMap<String, String> {
     let owned = |(key, value): &(&str, &str)| ((*key).to_owned(), (*value).to_owned());
     let mut options: BTreeMap<_, _> = others.iter().map(owned).collect();
@@ -71,7 +71,7 @@ pub(super) fn options_at(brokers: String, others: &[(&str, &str)]) -> BTreeMap<S
     options
 }
 
-/// Waits until something is there.
+/// Polls until `look` returns a value.
 pub(super) fn wait_for<T>(what: &str, mut look: impl FnMut() -> Option<T>) -> T {
     let deadline = Instant::now() + Duration::from_secs(120);
     loop {

@@ -1,4 +1,4 @@
-//! Whole jobs from topic to topic that are stopped again and again, while connections break and the broker goes away.
+//! Exactly-once tests from topic to topic, with repeated stops, broken connections and broker outages.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -30,11 +30,11 @@ fn record(number: u64, (auction, price, time): (u64, u64, u64)) -> Record {
     Record::new("bids", text).partition((number % PARTITIONS) as i32)
 }
 
-/// Writes bids little by little, and then one to each partition that closes all windows before it.
+/// Writes bids gradually, and then one to each partition that closes all earlier windows.
 fn write_bids(kafka: &Kafka, count: u64) {
     for first in (0..count).step_by(500) {
         kafka.write((first..count.min(first + 500)).map(|number| record(number, bid(number))));
-        // Not to wait for something: the job is to have something to do for a while.
+        // This wait only paces the input, to keep the job busy.
         thread::park_timeout(Duration::from_millis(30));
     }
     kafka.write((0..PARTITIONS).map(|partition| record(partition, (0, 0, count))));
@@ -102,7 +102,7 @@ fn plan(kafka: &Kafka) -> Plan {
     }
 }
 
-/// The same of all windows that are closed, computed over all bids at once.
+/// The reference result for all closed windows.
 fn expected(count: u64) -> Vec<String> {
     let mut windows: BTreeMap<(u64, u64), (u64, u64)> = BTreeMap::new();
     for (auction, price, time) in (0..count).map(bid) {
@@ -119,7 +119,7 @@ fn expected(count: u64) -> Vec<String> {
     rows
 }
 
-/// Breaks something, and mends it after a while.
+/// Injects a fault, and clears it after a while.
 fn break_something(kafka: &Kafka, dice: &mut Dice) {
     let lost = || Control::ApplyThen(Box::new(Control::Disconnect));
     match dice.roll(6) {
@@ -128,7 +128,7 @@ fn break_something(kafka: &Kafka, dice: &mut Dice) {
         2 => kafka.broker.on_once(ApiKey::Fetch, |_| Control::Disconnect),
         3 => {
             kafka.broker.crash(0);
-            // Not to wait for something: how long the broker is away is what is random.
+            // This wait only randomizes the length of the outage.
             thread::park_timeout(Duration::from_millis(dice.roll(30)));
             kafka.broker.restart(0);
         }
@@ -136,7 +136,7 @@ fn break_something(kafka: &Kafka, dice: &mut Dice) {
     }
 }
 
-/// Stops the job at random moments, and lets it go on with a random number of workers, until all results are seen.
+/// Stops the job at random times, and resumes it with a random number of workers, until all results are committed.
 fn torment(seed: u64, count: u64, transaction_version: i16) -> u32 {
     let mut dice = Dice(seed);
     let kafka = Arc::new(Kafka::start(&[("bids", PARTITIONS as i32), ("counts", 3)]));
@@ -165,7 +165,7 @@ fn torment(seed: u64, count: u64, transaction_version: i16) -> u32 {
             let mut dice = Dice(dice.roll(u64::MAX));
             thread::spawn(move || {
                 let pause = |ms| thread::park_timeout(Duration::from_millis(ms));
-                // Sometimes while it begins, and else when it has committed something.
+                // Stop sometimes during start-up, and otherwise after some commits.
                 let commits = if dice.roll(5) == 0 { 0 } else { 1 + dice.roll(10) };
                 for _ in 0..commits {
                     let last = handle.committed();
@@ -174,13 +174,13 @@ fn torment(seed: u64, count: u64, transaction_version: i16) -> u32 {
                     }
                 }
                 break_something(&kafka, &mut dice);
-                // Not to wait for something: the moment of the stop is what is random.
+                // This wait only randomizes the time of the stop.
                 pause(dice.roll(20));
                 handle.kill();
             })
         };
         let plan = plan(&kafka);
-        // A broker that is away while a job begins ends the attempt, as a stop does.
+        // A broker outage during start-up ends the attempt, like a stop.
         let _ = local.run(move || plan.graph().unwrap(), &handle);
         ended.store(true, Ordering::Relaxed);
         stop.join().unwrap();

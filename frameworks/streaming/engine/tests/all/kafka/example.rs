@@ -1,4 +1,4 @@
-//! The example of the reference, with brokers of this process.
+//! Runs the Kafka example from the docs against an in-process broker.
 
 use std::thread;
 use std::time::Duration;

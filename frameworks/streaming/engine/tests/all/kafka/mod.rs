@@ -1,5 +1,5 @@
-//! Kafka sources and sinks. All modules but `apache` use the client library's in-process broker, which needs no Java and can drop or
-//! delay single answers.
+//! Tests of Kafka sources and sinks. All modules except `apache` use the client library's in-process broker, which
+//! needs no Java and can drop or delay single responses.
 
 mod apache;
 mod broker;

@@ -1,4 +1,4 @@
-//! Brokers that want TLS, a certificate and a login.
+//! Tests with brokers that require TLS, client certificates and SASL.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -24,8 +24,8 @@ fn broker() -> Kafka {
     kafka
 }
 
-/// Puts a port before the broker that speaks TLS and wants a certificate, and lets the broker name that as its own. Writes `ca` and `client`.
-/// The port shows the certificate and key `own`, or else a certificate issued by `ca`.
+/// Puts a mutual-TLS proxy in front of the broker, and advertises it as the broker's address. Writes `ca` and `client`.
+/// The proxy presents the certificate and key `own`, or else a certificate issued by `ca`.
 fn behind_tls(kafka: &Kafka, directory: &Path, own: Option<String>) -> String {
     let authority = Authority::generate();
     let client = authority.issue_credential(&Machine::new_agent(authority.pin()));
@@ -59,7 +59,7 @@ fn behind_tls(kafka: &Kafka, directory: &Path, own: Option<String>) -> String {
     address.to_string()
 }
 
-/// A job with these options reads `in`, and writes `out` in a transaction.
+/// Checks that a job with these options reads `in`, and writes `out` in a transaction.
 fn check_copied(kafka: &Kafka, options: &[(&str, &str)]) {
     let options = kafka.options(options).into_iter();
     let with: String = options.map(|(name, value)| format!("'{name}' = '{value}', ")).collect();
@@ -75,7 +75,7 @@ fn check_copied(kafka: &Kafka, options: &[(&str, &str)]) {
     assert_eq!(values, [Some(&br#"{"n":7}"#[..])]);
 }
 
-/// Why a source with these options is not opened.
+/// The error from opening a source with these options.
 fn refusal(kafka: &Kafka, options: &[(&str, &str)]) -> String {
     let opened = open(kafka, &[options, &[("topic", "in")]].concat());
     with_causes(&opened.expect_err("it is refused"))

@@ -1,4 +1,4 @@
-//! The sink by itself.
+//! Tests of the Kafka sink in isolation.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -40,7 +40,7 @@ pub(super) fn open_as(
     open_sink(&schema(), options, &context)
 }
 
-/// What the dataflow does with a sink that is busy: it asks again.
+/// Retries a busy sink, as the dataflow does.
 fn patiently<T>(mut ask: impl FnMut() -> Result<T, ConnectError>) -> Result<T, ConnectError> {
     wait_for("an answer", || match ask() {
         Err(ConnectError::Busy) => None,
@@ -107,7 +107,7 @@ fn an_epoch_is_seen_when_it_is_committed_by_whomever_and_again() {
     }
 }
 
-/// Answers that come late, or never: the worker writes its next snapshot before it knows that the transaction was committed.
+/// With late or lost responses, the worker writes its next snapshot before it learns of the commit.
 #[test]
 fn what_a_snapshot_names_can_be_committed_again_and_nothing_else_is_with_it() {
     let late = || Control::Delay(Duration::from_millis(200));
@@ -132,7 +132,7 @@ fn what_a_snapshot_names_can_be_committed_again_and_nothing_else_is_with_it() {
         assert!(prepare(&mut *first, 3).unwrap().is_some());
         drop(first);
 
-        // The snapshot behind 2 names both, and the one behind 3 does not count.
+        // The snapshot of epoch 2 lists both transactions, and that of epoch 3 is not committed.
         let mut second = open(&kafka, 2, &[("topic", "t")]).unwrap();
         second.commit(&one).unwrap();
         second.commit(&two).unwrap();
@@ -195,7 +195,7 @@ fn brokers_without_transactions_are_told_at_the_start_and_written_at_least_once(
     assert_eq!(seen(&kafka), [r#"{"n":0,"name":null} {"n":0,"name":null}"#]);
     let error = open(&kafka, 1, &[("topic", "u"), ("guarantee", "at-least-once")]).unwrap_err();
     assert!(
-        error.to_string().starts_with("cannot write to topic u in Kafka at"),
+        error.to_string().starts_with("failed to write to topic u in Kafka at"),
         "{error}"
     );
 }

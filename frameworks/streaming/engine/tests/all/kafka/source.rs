@@ -1,4 +1,4 @@
-//! The source by itself.
+//! Tests of the Kafka source in isolation.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -40,7 +40,7 @@ pub(super) fn open_with(options: &BTreeMap<String, String>) -> Result<Box<dyn So
     open_source(&columns, options, &context)
 }
 
-/// Reads until nothing more comes that was waited for.
+/// Reads until the expected number of rows has arrived.
 fn read(split: &mut dyn Split, rows: usize) -> (Vec<String>, Vec<Rejected>) {
     let mut intake = ReadResult::default();
     wait_for("a record", || {
@@ -102,7 +102,7 @@ fn new_partitions_are_found_and_those_that_vanish_are_missed() {
             (!split.position().is_empty()).then_some(())
         });
     }
-    // What is in a partition that came later is read from its beginning.
+    // A partition that is added later is read from its beginning.
     kafka.broker.add_partitions("a1", 2);
     kafka.broker.create_topic("a3", 1);
     kafka.write([number("a1", 1, 3), number("a3", 0, 4), number("a2", 0, 5)]);
@@ -133,7 +133,7 @@ fn new_partitions_are_found_and_those_that_vanish_are_missed() {
         ["6 a2 0 2 5 NULL {}"]
     );
 
-    // Whoever goes on later misses it, too; and its positions mean nothing in a new topic of that name.
+    // A restored source reports it as missing too, and its positions are invalid in a recreated topic.
     let mut later = open(&kafka, &options).unwrap();
     later.begun(&["a1/0", "b1/0"]);
     assert_eq!(later.discover().unwrap().splits, ["a1/0", "a2/0", "a3/0"]);

@@ -1,4 +1,4 @@
-//! Tables whose rows come from a topic, and go when their key has no value any more.
+//! Tests of tables that are read from a topic, with tombstones as deletions.
 
 use krafka::Record;
 
@@ -47,7 +47,7 @@ fn a_record_without_a_value_deletes_the_row_of_its_key() {
         let found = rows(&script(&kafka, ", end = 'latest'", joined), workers);
         assert_eq!(found, ["1 Ada", "2 NULL", "3 Cleo", "4 NULL"]);
     }
-    // Who reads the table as a stream sees its rows as they were written.
+    // Reading the table as a stream yields its rows as they were written.
     let both = format!("{joined} UNION ALL SELECT 0 AS id, name FROM users");
     let found = rows(&script(&kafka, ", end = 'latest'", &both), 1);
     let stream = ["0 Ada", "0 Bob", "0 Cleo", "0 Cyd"];

@@ -1,4 +1,4 @@
-//! The times of records, and event time while the brokers are away.
+//! Tests of record timestamps, and of event time during a broker outage.
 
 use std::time::{Duration, Instant};
 
@@ -30,7 +30,7 @@ fn an_outage_makes_no_row_late() {
     let running = start(&(source(&kafka, ", idle_ms = 20") + COUNTS), 1, None);
     running.wait_for("t", 1);
     kafka.broker.crash(0);
-    // It is the outage that is tried.
+    // The outage itself is under test.
     let since = Instant::now();
     running.wait("the end of the outage", |_| {
         since.elapsed() >= Duration::from_millis(200)
@@ -53,7 +53,7 @@ fn a_record_without_a_time_has_none() {
 fn times_of_the_brokers_are_asked_of_them() {
     let kafka = Kafka::start(&[("t", 1)]);
     kafka.write([record(5), record(9)]);
-    // What a broker does to a batch in such a topic.
+    // Simulate a broker with `LogAppendTime`.
     let asked = || {
         kafka.broker.with_state(|state| {
             let lookups = &state.list_offsets_lookups;

@@ -1,4 +1,4 @@
-//! Changes into a topic that has the last record of each key.
+//! Tests of changelogs that are written to a compacted topic.
 
 use std::collections::BTreeMap;
 use std::thread;
@@ -30,7 +30,7 @@ fn a_topic_has_the_last_row_of_each_key_and_none_of_those_that_went() {
         thread::spawn(move || local.run(move || plan.graph().unwrap(), &handle).unwrap())
     };
     let sale = |shop: &str, amount: i64| Record::new("sales", format!(r#"{{"shop":"{shop}","amount":{amount}}}"#));
-    // What a reader has who keeps the last record of each key.
+    // The table that a consumer builds from the last record of each key.
     let table = || {
         let mut rows = BTreeMap::new();
         for record in kafka.committed("totals") {

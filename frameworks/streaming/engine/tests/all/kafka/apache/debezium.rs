@@ -65,7 +65,7 @@ const LARGE: [(&str, &str); 8] = [
     ("date[]", "array_fill(date '2025-03-01', '{900}')"),
 ];
 
-/// What a job must be told about records without a schema.
+/// The type options that records without a schema need.
 const TYPE_OPTIONS: [(&str, &str); 8] = [
     ("numeric(20)", "Decimal"),
     ("money", "Decimal"),
@@ -79,7 +79,7 @@ const TYPE_OPTIONS: [(&str, &str); 8] = [
 
 /// The table `full_identity` has REPLICA IDENTITY FULL.
 const TABLES: [&str; 2] = ["default_identity", "full_identity"];
-/// How many rows [`inserts`] adds: some with values, and one of NULLs.
+/// The number of rows that [`inserts`] adds: several with values, and one of NULLs.
 const ROWS: usize = 5;
 /// The last change inserts a row with this `code`.
 const LAST: &str = "last change";
@@ -150,7 +150,7 @@ fn a_job_computes_the_table_of_the_database() {
     assert_eq!(computed("*", "id", source(&topics[0])), default_identity, "bounded");
 
     assert!(!kafka.consume(&topics[2]).iter().any(|record| has(record, "payload")));
-    // Left out are the columns whose types change, and a bit string, whose length only the schema has.
+    // Omit the columns whose types change, and a bit string, whose length is only in the schema.
     let others = ["timestamp(3)", "numeric(12, 2)", "bit(10)"];
     let columns = COLUMNS.iter().filter(|(kind, ..)| !others.contains(kind));
     let columns = columns.fold("id".to_owned(), |columns, (kind, ..)| columns + ", " + &name(kind));
@@ -178,7 +178,7 @@ fn a_job_computes_the_table_of_the_database() {
     assert_eq!(computed("*", "id", source("compacted")), default_identity, "compacted");
 }
 
-/// The name of the column that has a type.
+/// The name of the column of a type.
 fn name(kind: &str) -> String {
     let index = COLUMNS.iter().position(|(known, ..)| *known == kind);
     format!("c{}", index.unwrap())

@@ -1,4 +1,5 @@
-//! Against Apache Kafka and its Java clients (`tests/kafka`). A broker takes seconds to start, so each test has many checks.
+//! Tests against Apache Kafka and its Java clients (`tests/kafka`). A broker takes seconds to start, so each test has
+//! many checks.
 
 mod debezium;
 mod postgres;
@@ -47,7 +48,7 @@ fn options(kafka: &Kafka, others: &[(&str, &str)]) -> BTreeMap<String, String> {
     options_at(kafka.bootstrap(), others)
 }
 
-/// The same as the text of a `WITH` clause.
+/// The options as the text of a `WITH` clause.
 fn with(kafka: &Kafka, others: &[(&str, &str)]) -> String {
     let options = options(kafka, others).into_iter();
     let options: Vec<_> = options.map(|(name, value)| format!("'{name}' = '{value}'")).collect();

@@ -1,4 +1,4 @@
-//! Codecs, keys, and topics that change under a source.
+//! Tests of codecs, keys, and topics that change while a source reads them.
 
 use proffer_stream_engine::connect::{ConnectError, ReadResult, Source, Split};
 use proffer_test_kafka::{Kafka, Record, wait_for};
@@ -64,7 +64,8 @@ pub(super) fn a_source_follows_a_topic(kafka: &Kafka) {
         split.committed(&split.position());
         (kafka.group_offsets("lag").get("follow/0") == Some(&8)).then_some(())
     });
-    // The broker leaves an idle partition out of its answers. It must still count as read to its end, or it holds back event time.
+    // The broker omits an idle partition from its responses. It must still count as fully read, or it holds back event
+    // time.
     let idle_since = std::time::Instant::now();
     kafka.set_partitions("follow", 2);
     let second = |record| Record {
@@ -103,7 +104,7 @@ pub(super) fn removed_offsets_are_reported_or_skipped(kafka: &Kafka) {
     assert_eq!(read(&mut *split, 2).unwrap(), [8, 9]);
 }
 
-/// The sources do not look for topics meanwhile, and the new topic has the old offsets.
+/// No discovery runs in between, and the new topic reaches the old offsets.
 pub(super) fn a_recreated_topic_is_reported_or_read_once(kafka: &Kafka) {
     kafka.create_topic("twice", 1);
     kafka.produce("twice", numbered(0..3));

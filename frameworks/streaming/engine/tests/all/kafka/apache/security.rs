@@ -86,7 +86,7 @@ pub(super) fn tls_and_logins_work(kafka: &Kafka, certificates: &Certificates) {
         &[&tls(&root), &[("tls.certificate", &client), ("tls.key", &client)]],
     )
     .unwrap();
-    // The manual explains these symptoms.
+    // The docs explain these symptoms.
     for (listener, options, symptom) in [
         ("mutual", &tls(&root)[..], "failed to connect to Kafka"),
         ("mutual", &[], "exceeds maximum"),

@@ -11,7 +11,7 @@ use proffer_test_kafka::{Kafka, wait_for};
 use super::{committed, options, run, with};
 use crate::kafka::sink::{open_as, rows};
 
-/// Asks until the sink has an answer that a retry does not change.
+/// Retries until the sink returns a final result.
 fn settled<T>(mut ask: impl FnMut() -> Result<T, ConnectError>) -> Result<T, ConnectError> {
     wait_for("the sink", || match ask() {
         Err(ConnectError::Busy | ConnectError::Again { .. }) => None,
@@ -44,7 +44,7 @@ pub(super) fn a_later_attempt_commits_what_was_prepared(kafka: &Kafka, name: &st
     stage(&mut *first, &[100]);
     assert!(kafka.consume(name).len() <= 6);
 
-    // The second of these finds both committed.
+    // The second attempt finds both already committed.
     for attempt in [2, 3] {
         let mut later = open(kafka, name, attempt, &[]);
         for handle in &named {
