@@ -177,7 +177,7 @@ impl<R: Read> Reader<R> {
         let unsigned: i64 = bytes.iter().map(|byte| i64::from(*byte)).sum();
         let signed: i64 = bytes.iter().map(|byte| i64::from(*byte as i8)).sum();
         if !header.cksum().is_ok_and(|sum| [unsigned, signed].contains(&sum.into())) {
-            return Err(io::Error::other("not a tar archive, or corrupt"));
+            return Err(io::Error::other("the tar archive is damaged, or has another format"));
         }
         Ok(Some(header))
     }

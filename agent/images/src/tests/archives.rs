@@ -10,8 +10,8 @@ fn write(path: &Path, bytes: impl AsRef<[u8]>) {
     std::fs::write(path, bytes).unwrap();
 }
 
-fn place() -> Place {
-    Place::with(|settings| settings.local = Some(settings.directory.with_extension("images")))
+fn test() -> TestStore {
+    TestStore::with(|settings| settings.local = Some(settings.directory.with_extension("images")))
 }
 
 #[test]
@@ -19,7 +19,7 @@ fn an_archive_of_docker_save_is_found_by_its_name() {
     if !is_root() {
         return;
     }
-    let place = place();
+    let test = test();
     let layer = tar(&[file("a", "from an archive")]);
     let digest = checksum::of(&layer);
     let config = format!(
@@ -35,13 +35,13 @@ fn an_archive_of_docker_save_is_found_by_its_name() {
         file("c.json", &config),
         file("manifest.json", saved),
     ]);
-    let path = place.settings.local.clone().unwrap().join("team/app:1.tar");
+    let path = test.settings.local.clone().unwrap().join("team/app:1.tar");
     write(&path, &archive);
-    let pulled = place.get("team/app:1").unwrap();
+    let pulled = test.get("team/app:1").unwrap();
     assert_eq!(Mounted::new(&pulled.image).read("a"), "from an archive");
-    assert_eq!(place.get("team/app:1").unwrap().image.id(), pulled.image.id());
+    assert_eq!(test.get("team/app:1").unwrap().image.id(), pulled.image.id());
     write(&path, gzip(&archive));
-    let error = place.get("team/app:1").unwrap_err();
+    let error = test.get("team/app:1").unwrap_err();
     assert!(
         error.contains("compressed archives are not supported") && error.contains("app:1.tar"),
         "{error}"
@@ -53,8 +53,8 @@ fn a_layout_may_hold_several_images() {
     if !is_root() {
         return;
     }
-    let place = place();
-    let layout = place.settings.local.clone().unwrap().join("team/app");
+    let test = test();
+    let layout = test.settings.local.clone().unwrap().join("team/app");
     let mut content = Content::default();
     let one = content.image("one", &[tar(&[file("a", "1")])], "{}");
     let two = content.image("two", &[tar(&[file("a", "2")])], "{}");
@@ -69,12 +69,11 @@ fn a_layout_may_hold_several_images() {
     let index = format!(r#"{{"manifests": [{}, {}]}}"#, entry(&one, "one"), entry(&two, "two"));
     write(&layout.join("index.json"), index);
     for (tag, text) in [("one", "1"), ("two", "2")] {
-        let pulled = place.get(&format!("team/app:{tag}")).unwrap();
+        let pulled = test.get(&format!("team/app:{tag}")).unwrap();
         assert_eq!(Mounted::new(&pulled.image).read("a"), text);
     }
     assert!(
-        place
-            .get("team/app:three")
+        test.get("team/app:three")
             .unwrap_err()
             .contains("none with the tag three")
     );
@@ -85,8 +84,8 @@ fn an_application_container_image_lies_on_its_dependencies() {
     if !is_root() {
         return;
     }
-    let place = place();
-    let directory = place.settings.local.clone().unwrap();
+    let test = test();
+    let directory = test.settings.local.clone().unwrap();
     let aci = |manifest: &str, entries: &[Entry]| {
         let mut all = vec![file("manifest", manifest), super::fixture::directory("rootfs", 0o755)];
         all.extend_from_slice(entries);
@@ -114,7 +113,7 @@ fn an_application_container_image_lies_on_its_dependencies() {
             source: Source::Appc(name.into(), None),
             ..order("x")
         };
-        place.store.get(&order, &|| true, &mut |_| {})
+        test.store.get(&order, &|| true, &mut |_| {})
     };
     let server = Server::start(Content::default(), move |_, _, _| reply("200 OK", &app));
     for name in [

@@ -51,8 +51,8 @@ impl Disk {
         self.directory.path().join("root")
     }
 
-    fn store(&self, boot: &str) -> Place {
-        Place::with(|settings| (settings.directory, settings.boot_id) = (self.root().join("store"), boot.into()))
+    fn store(&self, boot: &str) -> TestStore {
+        TestStore::with(|settings| (settings.directory, settings.boot_id) = (self.root().join("store"), boot.into()))
     }
 
     /// What is left when the power fails: the journal has all names, and what files hold may be lost.
@@ -90,12 +90,12 @@ fn a_pull_that_fills_the_disk_fails_and_leaves_the_room_to_others() {
     let mut content = Content::default();
     image(&mut content, "large", 2 * DISK_BYTES);
     image(&mut content, "half", DISK_BYTES / 2);
-    let (server, place) = (Server::of(content), disk.store("boot"));
-    let error = place.get(&format!("{}/test:large", server.address)).unwrap_err();
+    let (server, test) = (Server::of(content), disk.store("boot"));
+    let error = test.get(&format!("{}/test:large", server.address)).unwrap_err();
     assert!(error.contains("No space left"), "{error}");
     // The file system gives blocks out again when their removal is in its journal.
     rustix::fs::syncfs(std::fs::File::open(disk.root()).unwrap()).unwrap();
-    let half = place.get(&format!("{}/test:half", server.address)).unwrap();
+    let half = test.get(&format!("{}/test:half", server.address)).unwrap();
     assert_eq!(Mounted::new(&half.image).read("data").len() as u64, DISK_BYTES / 2);
 }
 
@@ -120,38 +120,38 @@ fn unused_images_and_then_other_data_yield_to_a_pull() {
         content.image_of(tag, &[(base.clone(), base.clone()), (own.clone(), own)], "{}");
     }
     image(&mut content, "compressed", 10_000_000);
-    let (server, place) = (Server::of(content), disk.store("boot"));
+    let (server, test) = (Server::of(content), disk.store("boot"));
     let name = |tag: &str| format!("{}/test:{tag}", server.address);
     let ballast = disk.root().join("ballast");
     std::fs::write(&ballast, vec![1; 3_000_000]).unwrap();
-    place.store.reclaim_from(Box::new(Ballast(ballast.clone())));
+    test.store.reclaim_from(Box::new(Ballast(ballast.clone())));
     let kept = || {
         let names = std::cell::RefCell::new(Vec::new());
         let list = |_, own: &[&str]| {
             names.borrow_mut().push(own[0].rsplit(':').next().unwrap().to_owned());
             true
         };
-        place.store.sweep(&list).unwrap();
+        test.store.sweep(&list).unwrap();
         let mut names = names.into_inner();
         names.sort();
         names
     };
 
-    let used = place.get(&name("1")).unwrap();
+    let used = test.get(&name("1")).unwrap();
     for (tag, hours) in [("2", 1), ("3", 2)] {
-        let id = place.get(&name(tag)).unwrap().image.id().to_owned();
+        let id = test.get(&name(tag)).unwrap().image.id().to_owned();
         let note = std::fs::File::open(disk.root().join(format!("store/images/{id}.json"))).unwrap();
         let last_use = std::time::SystemTime::now() - std::time::Duration::from_secs(3600 * hours);
         note.set_modified(last_use).unwrap();
     }
-    assert!(place.get(&name("huge")).unwrap_err().contains("needs 17.1 MiB"));
+    assert!(test.get(&name("huge")).unwrap_err().contains("needs 17.1 MiB"));
     assert_eq!(kept(), ["2", "3"], "nothing is evicted in vain");
-    place.get(&name("4")).unwrap();
+    test.get(&name("4")).unwrap();
     assert_eq!(kept(), ["2", "4"], "the least recently used one is evicted");
     assert!(ballast.exists());
     assert_eq!(Mounted::new(&used.image).read("1").len(), 2_000_000);
     drop(used);
-    place.get(&name("5")).unwrap();
+    test.get(&name("5")).unwrap();
     assert_eq!(
         server.count(&crate::checksum::of(&base).to_string()),
         1,
@@ -159,7 +159,7 @@ fn unused_images_and_then_other_data_yield_to_a_pull() {
     );
     // This one passes the estimate, and fills the disk while it is unpacked.
     std::fs::write(&ballast, vec![1; 5_000_000]).unwrap();
-    place.get(&name("compressed")).unwrap();
+    test.get(&name("compressed")).unwrap();
     assert_eq!((kept(), ballast.exists()), (vec!["compressed".to_owned()], false));
 }
 
@@ -168,9 +168,9 @@ fn no_file_of_an_image_is_empty_after_a_power_cut() {
     let Some(disk) = Disk::new() else { return };
     let mut content = Content::default();
     image(&mut content, "1", 1 << 20);
-    let (server, place) = (Server::of(content), disk.store("boot"));
+    let (server, test) = (Server::of(content), disk.store("boot"));
     let name = format!("{}/test:1", server.address);
-    place.get(&name).unwrap();
+    test.get(&name).unwrap();
     let disk = disk.after_power_cut();
     let pulled = disk.store("the next boot").get(&name).unwrap();
     let files = Mounted::new(&pulled.image);

@@ -45,8 +45,8 @@ fn a_pull_goes_on_where_a_connection_broke() {
             reply.cut = (nth < 3).then_some(300_000 * (nth + 1));
             reply
         });
-        let place = Place::new();
-        let pulled = place.get(&format!("{}/test:1", server.address)).unwrap();
+        let test = TestStore::new();
+        let pulled = test.get(&format!("{}/test:1", server.address)).unwrap();
         assert_eq!(
             Mounted::new(&pulled.image).path("big").metadata().unwrap().len(),
             1_600_000
@@ -76,21 +76,21 @@ fn a_layer_that_is_not_what_it_should_be_is_tried_twice_and_named() {
             }
             reply
         });
-        let place = Place::new();
-        let error = place.get(&format!("{}/test:1", server.address)).unwrap_err();
+        let test = TestStore::new();
+        let error = test.get(&format!("{}/test:1", server.address)).unwrap_err();
         assert!(error.contains("layer 1 of 1") && error.contains(says), "{error}");
-        assert_eq!(place.layers(), [""; 0]);
+        assert_eq!(test.layers(), [""; 0]);
     }
     // Of the archive within, the configuration says what it is.
     let mut content = Content::default();
     content.image_of("1", &[(gzip(&tar(&[file("a", "a")])), tar(&[]))], "{}");
-    let (server, place) = (Server::of(content), Place::new());
-    let error = place.get(&format!("{}/test:1", server.address)).unwrap_err();
+    let (server, test) = (Server::of(content), TestStore::new());
+    let error = test.get(&format!("{}/test:1", server.address)).unwrap_err();
     assert!(
         error.contains("does not match the digest in the image configuration"),
         "{error}"
     );
-    assert_eq!(place.layers(), [""; 0]);
+    assert_eq!(test.layers(), [""; 0]);
 }
 
 #[test]
@@ -105,10 +105,10 @@ fn a_layer_that_grows_without_end_is_stopped() {
     let mut content = Content::default();
     content.image("1", &[tar(&[big])], "{}");
     let server = Server::of(content);
-    let place = Place::with(|settings| settings.bytes_max = 1 << 20);
-    let error = place.get(&format!("{}/test:1", server.address)).unwrap_err();
+    let test = TestStore::with(|settings| settings.bytes_max = 1 << 20);
+    let error = test.get(&format!("{}/test:1", server.address)).unwrap_err();
     assert!(error.contains("--image-bytes-max"), "{error}");
-    assert_eq!(place.layers(), [""; 0]);
+    assert_eq!(test.layers(), [""; 0]);
 }
 
 #[test]
@@ -130,13 +130,13 @@ fn a_busy_registry_is_waited_for_as_long_as_it_says() {
                 _ => usual,
             }
         });
-        Place::new().get(&format!("{}/test:1", server.address)).unwrap();
+        TestStore::new().get(&format!("{}/test:1", server.address)).unwrap();
     }
     for seconds in [340, u64::MAX] {
         let server = Server::start(Content::default(), move |_, _, _| {
             reply(&format!("429 Too Many Requests\r\nRetry-After: {seconds}"), b"")
         });
-        let error = Place::new().get(&format!("{}/test:1", server.address)).unwrap_err();
+        let error = TestStore::new().get(&format!("{}/test:1", server.address)).unwrap_err();
         let expected = format!(
             "{} is rate-limiting pulls (429, retry after {seconds} s)",
             server.address
@@ -162,7 +162,7 @@ fn mirrors_are_asked_first_and_believed_only_by_digest() {
         .unwrap()
         .local_addr()
         .unwrap();
-    let place = Place::with(|settings| {
+    let test = TestStore::with(|settings| {
         let hosts = settings.directory.with_extension("toml");
         let text = format!(
             "[\"{}\"]\nmirrors = [\"http://{dead}\", \"{}\", \"{}\"]\n",
@@ -171,7 +171,7 @@ fn mirrors_are_asked_first_and_believed_only_by_digest() {
         std::fs::write(&hosts, text).unwrap();
         settings.registries = Some(hosts);
     });
-    place.get(&format!("{}/test:1", real.address)).unwrap();
+    test.get(&format!("{}/test:1", real.address)).unwrap();
     assert!(empty.count("/manifests/1") > 0 && lying.count("/manifests/1") > 0);
     assert_eq!(
         (real.count("/manifests/"), real.count("/blobs/")),
@@ -189,13 +189,13 @@ fn a_mirror_may_have_its_path_before_or_after_v2() {
         let moved = small("a").0.into_iter();
         let moved = moved.map(|(path, body)| (format!("{served}/test/{path}"), body));
         let (origin, mirror) = (Server::of(Content::default()), Server::of(Content(moved.collect())));
-        let place = Place::with(|settings| {
+        let test = TestStore::with(|settings| {
             let hosts = settings.directory.with_extension("toml");
             let text = format!("['{}']\nmirrors = ['{}/{path}']", origin.address, mirror.address);
             std::fs::write(&hosts, text).unwrap();
             settings.registries = Some(hosts);
         });
-        let (pulled, log) = place.get_with_log(&order(&format!("{}/test:1", origin.address)));
+        let (pulled, log) = test.get_with_log(&order(&format!("{}/test:1", origin.address)));
         assert!(pulled.is_ok() && !log.contains("skipping"), "{path}: {log}");
         assert_eq!(origin.heads(), [""; 0]);
     }
@@ -216,7 +216,9 @@ fn what_is_no_image_for_this_machine_is_named() {
         ("long", "larger than"),
         ("absent", "has no such tag"),
     ] {
-        let error = Place::new().get(&format!("{}/test:{tag}", server.address)).unwrap_err();
+        let error = TestStore::new()
+            .get(&format!("{}/test:{tag}", server.address))
+            .unwrap_err();
         assert!(error.contains(says), "{tag}: {error}");
     }
 }
@@ -228,7 +230,7 @@ fn a_silent_registry_is_not_waited_for_for_ever() {
         cut: Some(0),
         ..reply
     });
-    let place = Place::with(|settings| settings.transport.stall = Duration::from_millis(50));
-    let error = place.get(&format!("{}/test:1", server.address)).unwrap_err();
+    let test = TestStore::with(|settings| settings.transport.stall = Duration::from_millis(50));
+    let error = test.get(&format!("{}/test:1", server.address)).unwrap_err();
     assert!(error.contains("no such") || error.contains("is unreachable"), "{error}");
 }

@@ -326,15 +326,15 @@ fn read_head(stream: &mut TcpStream) -> Option<String> {
 }
 
 /// A store in a directory of its own.
-pub(super) struct Place {
+pub(super) struct TestStore {
     _directory: tempfile::TempDir,
     pub(super) settings: Settings,
     pub(super) store: Arc<Store>,
 }
 
-impl Place {
+impl TestStore {
     pub(super) fn new() -> Self {
-        Place::with(|_| {})
+        TestStore::with(|_| {})
     }
 
     pub(super) fn with(change: impl FnOnce(&mut Settings)) -> Self {
@@ -357,7 +357,7 @@ impl Place {
             boot_id: "boot".into(),
         };
         change(&mut settings);
-        Place {
+        TestStore {
             store: Store::open(settings.clone()).unwrap(),
             settings,
             _directory: directory,

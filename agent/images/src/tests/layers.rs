@@ -9,13 +9,13 @@ use ruzstd::encoding::{CompressionLevel, compress_to_vec};
 use super::fixture::*;
 
 /// Pulls an image of these archives.
-fn pulled(archives: &[Vec<u8>]) -> (Place, crate::Pulled) {
+fn pulled(archives: &[Vec<u8>]) -> (TestStore, crate::Pulled) {
     let mut content = Content::default();
     content.image("1", archives, "{}");
     let server = Server::of(content);
-    let place = Place::new();
-    let pulled = place.get(&format!("{}/test:1", server.address)).unwrap();
-    (place, pulled)
+    let test = TestStore::new();
+    let pulled = test.get(&format!("{}/test:1", server.address)).unwrap();
+    (test, pulled)
 }
 
 #[test]
@@ -79,7 +79,7 @@ fn a_directory_that_a_layer_does_not_list_stays_as_it_was() {
         link("var/spool/twice", EntryType::Link, "var/spool/same"),
         file("new/deep/file", "x"),
     ];
-    let (place, pulled) = pulled(&[tar(&below), tar(&above)]);
+    let (test, pulled) = pulled(&[tar(&below), tar(&above)]);
     let image = Mounted::new(&pulled.image);
     let spool = image.path("var/spool").metadata().unwrap();
     let (uid, gid) = (IDS.first + 8, IDS.first + 12);
@@ -87,7 +87,7 @@ fn a_directory_that_a_layer_does_not_list_stays_as_it_was() {
     assert_eq!(image.read("var/spool/same"), "of below");
     assert_eq!(image.read("var/spool/twice"), "of below");
     assert_eq!(image.path("new/deep").metadata().unwrap().mode() & 0o7777, 0o755);
-    let chained = place.layers().into_iter().filter(|name| name.starts_with("chain-"));
+    let chained = test.layers().into_iter().filter(|name| name.starts_with("chain-"));
     assert_eq!(chained.count(), 1, "it is for images with the same layers below only");
 }
 
@@ -276,8 +276,8 @@ fn layers_are_decompressed_by_what_they_are() {
     let blobs: Vec<_> = blobs.into_iter().zip(archives).collect();
     let mut content = Content::default();
     content.image_of("1", &blobs, "{}");
-    let (server, place) = (Server::of(content), Place::new());
-    let pulled = place.get(&format!("{}/test:1", server.address)).unwrap();
+    let (server, test) = (Server::of(content), TestStore::new());
+    let pulled = test.get(&format!("{}/test:1", server.address)).unwrap();
     let image = Mounted::new(&pulled.image);
     for name in ["plain", "gzip", "members", "zstd"] {
         assert_eq!(image.read(name), name.repeat(1000));
@@ -294,11 +294,11 @@ fn many_layers_and_the_same_one_twice() {
         .collect();
     archives.push(archives[0].clone());
     archives.push(tar(&[file(".wh.f1", "")]));
-    let (place, pulled) = pulled(&archives);
+    let (test, pulled) = pulled(&archives);
     let image = Mounted::new(&pulled.image);
     assert_eq!((image.read("f0"), image.read("f119")), ("0".into(), "119".into()));
     assert_eq!(image.names("").len(), 119);
-    assert_eq!(place.layers().len(), 121);
+    assert_eq!(test.layers().len(), 121);
 }
 
 #[test]
@@ -333,10 +333,10 @@ fn nothing_leaves_the_directory_of_a_layer() {
     ] {
         let mut content = Content::default();
         content.image("1", &[tar(&entries)], "{}");
-        let (server, place) = (Server::of(content), Place::new());
-        let error = place.get(&format!("{}/test:1", server.address)).unwrap_err();
+        let (server, test) = (Server::of(content), TestStore::new());
+        let error = test.get(&format!("{}/test:1", server.address)).unwrap_err();
         assert!(error.contains(says) && error.contains("layer 1 of 1"), "{error}");
-        assert_eq!(place.layers(), [""; 0]);
+        assert_eq!(test.layers(), [""; 0]);
     }
     assert_eq!(std::fs::read_dir(outside.path()).unwrap().count(), 0);
 }

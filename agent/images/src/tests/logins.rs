@@ -41,12 +41,12 @@ fn a_token_that_expires_between_layers_is_asked_for_anew() {
         return;
     }
     let server = guarded(3);
-    let place = Place::with(|settings| {
+    let test = TestStore::with(|settings| {
         let path = settings.directory.with_extension("json");
         std::fs::write(&path, credentials(&server, "ada:secret")).unwrap();
         settings.docker_config = Some(path);
     });
-    place.get(&format!("{}/test:1", server.address)).unwrap();
+    test.get(&format!("{}/test:1", server.address)).unwrap();
     assert!(server.count("/token") > 1);
 }
 
@@ -55,25 +55,25 @@ fn what_was_pulled_with_a_tasks_own_credentials_is_nobody_elses() {
     if !is_root() {
         return;
     }
-    let (server, place) = (guarded(100), Place::new());
+    let (server, test) = (guarded(100), TestStore::new());
     let name = format!("{}/test:1", server.address);
     let ask = |login: &str| {
         let order = ImageRequest {
             credentials: Some(credentials(&server, login)),
             ..order(&name)
         };
-        place.store.get(&order, &|| true, &mut |_| {})
+        test.store.get(&order, &|| true, &mut |_| {})
     };
     let pulled = ask("ada:secret").unwrap();
     let before = server.count("/blobs/");
     assert_eq!(ask("ada:secret").unwrap().image.id(), pulled.image.id());
     assert_eq!(server.count("/blobs/"), before, "it is here");
-    let error = place.get(&name).unwrap_err();
+    let error = test.get(&name).unwrap_err();
     assert!(error.contains("has no such repository, or it needs a login"), "{error}");
     let error = ask("ada:wrong").unwrap_err();
     assert!(error.contains("denies access to user \"ada\""), "{error}");
-    assert_eq!(place.layers(), [""; 0]);
-    assert!(place.store.find(pulled.image.id()).is_some());
+    assert_eq!(test.layers(), [""; 0]);
+    assert!(test.store.find(pulled.image.id()).is_some());
 }
 
 #[test]
@@ -101,7 +101,7 @@ fn credentials_go_to_no_other_host() {
         credentials: Some(credentials(&server, "ada:secret")),
         ..order(&format!("{}/test:1", server.address))
     };
-    Place::new().store.get(&order, &|| true, &mut |_| {}).unwrap();
+    TestStore::new().store.get(&order, &|| true, &mut |_| {}).unwrap();
     let heads = storage.heads();
     assert_eq!(heads.len(), 2);
     assert!(heads.iter().all(|head| !head.contains("authorization")), "{heads:?}");
@@ -119,7 +119,7 @@ fn a_challenge_of_a_blob_store_is_not_answered() {
         credentials: Some(credentials(&server, "ada:secret")),
         ..order(&format!("{}/test:1", server.address))
     };
-    let error = Place::new().get_with_log(&order).0.unwrap_err();
+    let error = TestStore::new().get_with_log(&order).0.unwrap_err();
     assert!(
         error.contains(&storage.address) && error.contains("login is not sent"),
         "{error}"
@@ -145,7 +145,7 @@ fn an_identity_token_is_exchanged_and_follows_no_redirect() {
             None => challenge(request),
         }
     });
-    let place = Place::new();
+    let test = TestStore::new();
     let pull = |token: &str| {
         let config = format!(
             r#"{{"auths": {{"{}": {{"identitytoken": "{token}"}}}}}}"#,
@@ -155,7 +155,7 @@ fn an_identity_token_is_exchanged_and_follows_no_redirect() {
             credentials: Some(config.into_bytes()),
             ..order(&format!("{}/test:1", server.address))
         };
-        place.get_with_log(&order).0
+        test.get_with_log(&order).0
     };
     pull("a+b").unwrap();
     assert!(
@@ -173,20 +173,20 @@ fn a_mirror_gets_no_login_of_the_registry_and_a_malformed_file_shows_none() {
         return;
     }
     let (server, mirror) = (guarded(100), guarded(100));
-    let place = Place::with(|settings| settings.registries = Some(settings.directory.with_extension("toml")));
+    let test = TestStore::with(|settings| settings.registries = Some(settings.directory.with_extension("toml")));
     let write = |table: String| {
         let text = format!("['{}']\n{table}", server.address);
-        std::fs::write(place.settings.registries.as_ref().unwrap(), text).unwrap();
+        std::fs::write(test.settings.registries.as_ref().unwrap(), text).unwrap();
     };
     let order = ImageRequest {
         credentials: Some(credentials(&server, "ada:secret")),
         ..order(&format!("{}/test:1", server.address))
     };
     write("proxy = http://ada:secret@proxy:1".into());
-    let error = place.get_with_log(&order).0.unwrap_err();
+    let error = test.get_with_log(&order).0.unwrap_err();
     assert!(error.contains("line 2") && !error.contains("secret"), "{error}");
     write(format!("mirrors = ['{}']", mirror.address));
-    let (pulled, log) = place.get_with_log(&order);
+    let (pulled, log) = test.get_with_log(&order);
     assert!(
         pulled.is_ok() && log.contains(&format!("skipping a mirror: {}", mirror.address)),
         "{log}"

@@ -70,7 +70,7 @@ fn every_request_of_a_first_pull_is_retried_with_a_fresh_token() {
         for failure in busy.iter().cloned().chain([broken_body()]) {
             let registry = Flaky::start();
             registry.fail(part, 2, failure);
-            let (pulled, log) = Place::new().get_with_log(&order(&registry.name()));
+            let (pulled, log) = TestStore::new().get_with_log(&order(&registry.name()));
             assert!(pulled.is_ok() && log.contains("; retrying"), "{part}: {pulled:?} {log}");
         }
     }
@@ -82,8 +82,8 @@ fn the_image_on_disk_is_used_unless_the_registry_itself_refuses_it() {
         return;
     }
     let registry = Flaky::start();
-    let mut place = Place::with(|settings| settings.retry_timeout = std::time::Duration::from_secs(3600));
-    let digest = place.get(&registry.name()).unwrap().digest;
+    let mut test = TestStore::with(|settings| settings.retry_timeout = std::time::Duration::from_secs(3600));
+    let digest = test.get(&registry.name()).unwrap().digest;
     for (part, failure, is_used) in [
         ("/token", reply("503 Unavailable", b""), true),
         ("/token", reply("200 OK", b"<html>maintenance</html>"), true),
@@ -94,7 +94,7 @@ fn the_image_on_disk_is_used_unless_the_registry_itself_refuses_it() {
         ("/token", reply("401 Unauthorized", b""), false),
     ] {
         registry.fail(part, usize::MAX, failure);
-        let (pulled, log) = place.get_with_log(&newest(&registry.name()));
+        let (pulled, log) = test.get_with_log(&newest(&registry.name()));
         assert_eq!(
             pulled.ok().map(|pulled| pulled.digest),
             is_used.then(|| digest.clone()),
@@ -103,11 +103,11 @@ fn the_image_on_disk_is_used_unless_the_registry_itself_refuses_it() {
         assert_eq!(log.contains("using the cached image"), is_used, "{log}");
     }
     registry.fail("", 0, Reply::default());
-    let config = place.settings.directory.with_extension("json");
+    let config = test.settings.directory.with_extension("json");
     std::fs::write(&config, r#"{"credsStore": "not-installed"}"#).unwrap();
-    place.settings.docker_config = Some(config);
-    place.restart();
-    let (pulled, log) = place.get_with_log(&newest(&registry.name()));
+    test.settings.docker_config = Some(config);
+    test.restart();
+    let (pulled, log) = test.get_with_log(&newest(&registry.name()));
     assert!(
         pulled.is_ok() && log.contains("docker-credential-not-installed"),
         "{log}"
@@ -128,17 +128,16 @@ fn a_digest_on_disk_needs_no_registry_after_its_tag_has_moved() {
             false => usual,
         }
     });
-    let (place, repository) = (Place::new(), format!("{}/test", server.address));
+    let (test, repository) = (TestStore::new(), format!("{}/test", server.address));
     let name = format!("{repository}:1");
-    let old = place.get(&name).unwrap().digest;
-    assert_eq!(place.get_with_log(&newest(&name)).0.unwrap().digest, new);
+    let old = test.get(&name).unwrap().digest;
+    assert_eq!(test.get_with_log(&newest(&name)).0.unwrap().digest, new);
     drop(server);
     for (name, text) in [(format!("{name}@{old}"), "old"), (format!("{repository}@{new}"), "new")] {
-        assert_eq!(Mounted::new(&place.get(&name).unwrap().image).read("a"), text);
+        assert_eq!(Mounted::new(&test.get(&name).unwrap().image).read("a"), text);
     }
     assert!(
-        place
-            .store
+        test.store
             .present(&order(&format!("{repository}-other@{new}")))
             .is_none()
     );

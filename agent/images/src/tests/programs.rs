@@ -88,14 +88,14 @@ fn an_image_of_umoci_comes_from_a_self_signed_registry_through_a_proxy_with_a_lo
     // 127.0.0.1 is exempt from proxies. A connection to 0.0.0.0 also arrives on loopback.
     let proxied = |daemon: &Daemon| daemon.address.replace("127.0.0.1", "0.0.0.0");
     let pull = |host: &str, table: &str| {
-        let place = Place::with(|settings| {
+        let test = TestStore::with(|settings| {
             let logins = format!(r#"{{"auths": {{"{host}/team": {{"username": "ada", "password": "secret"}}}}}}"#);
             std::fs::write(directory.join("config.json"), logins).unwrap();
             std::fs::write(directory.join("hosts.toml"), format!("['{host}']\n{table}")).unwrap();
             settings.docker_config = Some(directory.join("config.json"));
             settings.registries = Some(directory.join("hosts.toml"));
         });
-        let (pulled, log) = place.get_with_log(&order(&format!("{host}/team/app:1")));
+        let (pulled, log) = test.get_with_log(&order(&format!("{host}/team/app:1")));
         assert!(pulled.is_err() || log.contains("beyond --image-uids"), "{log}");
         pulled.map_or_else(|error| error, |pulled| Mounted::new(&pulled.image).read("z"))
     };

@@ -11,20 +11,20 @@ fn those_who_want_an_image_at_once_share_one_pull() {
     if !is_root() {
         return;
     }
-    let (server, place) = (Server::of(small("a")), Place::new());
+    let (server, test) = (Server::of(small("a")), TestStore::new());
     let name = format!("{}/test:1", server.address);
     std::thread::scope(|scope| {
         for nth in 0..20 {
-            let (place, name) = (&place, &name);
+            let (test, name) = (&test, &name);
             scope.spawn(move || {
                 // Half of them lose interest.
-                let got = place.store.get(&order(name), &|| nth % 2 == 0, &mut |_| {});
+                let got = test.store.get(&order(name), &|| nth % 2 == 0, &mut |_| {});
                 assert!(got.is_ok() || nth % 2 == 1);
             });
         }
     });
     assert_eq!((server.count("/manifests/"), server.count("/blobs/")), (1, 2));
-    assert_eq!(place.store.figures().images, 1);
+    assert_eq!(test.store.figures().images, 1);
 }
 
 #[test]
@@ -37,20 +37,20 @@ fn a_pull_that_nobody_waits_for_ends_at_once() {
         cut: path.contains("/blobs/").then_some(10),
         ..reply
     });
-    let (place, wanted) = (Place::new(), AtomicBool::new(true));
+    let (test, wanted) = (TestStore::new(), AtomicBool::new(true));
     let name = order(&format!("{}/test:1", server.address));
     std::thread::scope(|scope| {
-        let waiting = scope.spawn(|| place.store.get(&name, &|| wanted.load(Ordering::Relaxed), &mut |_| {}));
+        let waiting = scope.spawn(|| test.store.get(&name, &|| wanted.load(Ordering::Relaxed), &mut |_| {}));
         while server.count("/blobs/") == 0 {
             std::thread::yield_now();
         }
         wanted.store(false, Ordering::Relaxed);
         assert!(waiting.join().unwrap().unwrap_err().contains("cancelled"));
     });
-    while place.store.figures().failed == 0 {
+    while test.store.figures().failed == 0 {
         std::thread::yield_now();
     }
-    assert_eq!(place.layers(), [""; 0]);
+    assert_eq!(test.layers(), [""; 0]);
 }
 
 #[test]
@@ -58,18 +58,18 @@ fn a_tag_that_moved_is_noticed_when_asked_for() {
     if !is_root() {
         return;
     }
-    let (old, mut place) = (Server::of(small("old")), Place::new());
+    let (old, mut test) = (Server::of(small("old")), TestStore::new());
     let name = format!("{}/test:1", old.address);
     let read = |pulled: crate::Pulled| Mounted::new(&pulled.image).read("a");
     let newest = ImageRequest {
         cached: false,
         ..order(&name)
     };
-    let first = place.get(&name).unwrap();
+    let first = test.get(&name).unwrap();
     assert_eq!(first.image.config().command, ["/a"]);
     assert_eq!(first.image.config().user, "33");
-    assert!(place.store.present(&order(&name)).is_some() && place.store.present(&newest).is_none());
-    let again = place.store.get(&newest, &|| true, &mut |_| {}).unwrap();
+    assert!(test.store.present(&order(&name)).is_some() && test.store.present(&newest).is_none());
+    let again = test.store.get(&newest, &|| true, &mut |_| {}).unwrap();
     let heads = old.heads().len();
     assert_eq!(
         (again.digest, old.count("get /v2/test/manifests/")),
@@ -78,7 +78,7 @@ fn a_tag_that_moved_is_noticed_when_asked_for() {
     );
     drop(first.image);
     drop(again.image);
-    let pinned = place.get(&format!("{name}@{}", first.digest)).unwrap();
+    let pinned = test.get(&format!("{name}@{}", first.digest)).unwrap();
     assert_eq!(
         (pinned.digest, old.heads().len()),
         (first.digest, heads),
@@ -88,33 +88,33 @@ fn a_tag_that_moved_is_noticed_when_asked_for() {
     drop(old);
     // Nobody answers: what is here will do.
     let mut said = String::new();
-    let kept = place
+    let kept = test
         .store
         .get(&newest, &|| true, &mut |text| said.push_str(text))
         .unwrap();
     assert!(said.contains("using the cached image"), "{said}");
     assert_eq!(read(kept), "old");
-    place.restart();
-    assert_eq!(read(place.get(&name).unwrap()), "old");
+    test.restart();
+    assert_eq!(read(test.get(&name).unwrap()), "old");
     let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     drop(listener);
     let moved = Server::of(small("new"));
-    let renamed = std::fs::read_to_string(place.settings.directory.join("names.json")).unwrap();
+    let renamed = std::fs::read_to_string(test.settings.directory.join("names.json")).unwrap();
     let address = name.split('/').next().unwrap();
     std::fs::write(
-        place.settings.directory.join("names.json"),
+        test.settings.directory.join("names.json"),
         renamed.replace(address, &moved.address),
     )
     .unwrap();
-    place.restart();
+    test.restart();
     let name = format!("{}/test:1", moved.address);
-    assert_eq!(read(place.get(&name).unwrap()), "old");
+    assert_eq!(read(test.get(&name).unwrap()), "old");
     let newest = ImageRequest {
         cached: false,
         ..order(&name)
     };
-    assert_eq!(read(place.store.get(&newest, &|| true, &mut |_| {}).unwrap()), "new");
-    assert_eq!(read(place.get(&name).unwrap()), "new");
+    assert_eq!(read(test.store.get(&newest, &|| true, &mut |_| {}).unwrap()), "new");
+    assert_eq!(read(test.get(&name).unwrap()), "new");
 }
 
 #[test]
@@ -126,33 +126,31 @@ fn only_what_nobody_uses_is_removed() {
     let shared = tar(&[file("shared", "x")]);
     content.image("1", &[shared.clone(), tar(&[file("a", "1")])], "{}");
     content.image("2", &[shared, tar(&[file("a", "2")])], "{}");
-    let (server, place) = (Server::of(content), Place::new());
+    let (server, test) = (Server::of(content), TestStore::new());
     let name = |tag: u32| format!("{}/test:{tag}", server.address);
-    let used = place.get(&name(1)).unwrap();
-    drop(place.get(&name(2)).unwrap());
-    assert_eq!(place.layers().len(), 3);
+    let used = test.get(&name(1)).unwrap();
+    drop(test.get(&name(2)).unwrap());
+    assert_eq!(test.layers().len(), 3);
     assert_eq!(
-        place
-            .store
+        test.store
             .sweep(&|unused, _| unused < Duration::from_secs(3600))
             .unwrap(),
         0
     );
     let excluded = name(2);
     assert_eq!(
-        place
-            .store
+        test.store
             .sweep(&|_, names| names.contains(&excluded.as_str()))
             .unwrap(),
         0
     );
-    assert_eq!(place.store.sweep(&|_, _| false).unwrap(), 1);
-    assert_eq!(place.layers().len(), 2);
+    assert_eq!(test.store.sweep(&|_, _| false).unwrap(), 1);
+    assert_eq!(test.layers().len(), 2);
     assert_eq!(Mounted::new(&used.image).read("a"), "1");
     drop(used);
-    assert_eq!(place.store.sweep(&|_, _| false).unwrap(), 1);
-    assert_eq!((place.layers().len(), place.store.figures().images), (0, 0));
-    assert!(place.get(&name(2)).is_ok());
+    assert_eq!(test.store.sweep(&|_, _| false).unwrap(), 1);
+    assert_eq!((test.layers().len(), test.store.figures().images), (0, 0));
+    assert!(test.get(&name(2)).is_ok());
 }
 
 #[test]
@@ -160,11 +158,11 @@ fn a_restart_keeps_what_is_whole() {
     if !is_root() {
         return;
     }
-    let (server, mut place) = (Server::of(small("a")), Place::new());
+    let (server, mut test) = (Server::of(small("a")), TestStore::new());
     let name = format!("{}/test:1", server.address);
-    let id = place.get(&name).unwrap().image.id().to_owned();
-    let layers = place.settings.directory.join("layers");
-    let written = layers.join(format!("{}.written", place.layers()[0]));
+    let id = test.get(&name).unwrap().image.id().to_owned();
+    let layers = test.settings.directory.join("layers");
+    let written = layers.join(format!("{}.written", test.layers()[0]));
     while !written.exists() {
         std::thread::yield_now();
     }
@@ -172,16 +170,16 @@ fn a_restart_keeps_what_is_whole() {
         std::fs::create_dir(layers.join(left)).unwrap();
     }
     // After a boot only what is known to be on the disk counts.
-    place.settings.boot_id = "another".into();
-    place.restart();
-    assert_eq!(place.layers().len(), 1);
-    assert!(place.store.find(&id).is_some());
+    test.settings.boot_id = "another".into();
+    test.restart();
+    assert_eq!(test.layers().len(), 1);
+    assert!(test.store.find(&id).is_some());
     std::fs::remove_file(written).unwrap();
-    place.settings.boot_id = "a third".into();
-    place.restart();
-    assert_eq!((place.layers().len(), place.store.figures().images), (0, 0));
-    assert_eq!(place.store.find(&id).map(|image| image.id().to_owned()), None);
-    place.get(&name).unwrap();
+    test.settings.boot_id = "a third".into();
+    test.restart();
+    assert_eq!((test.layers().len(), test.store.figures().images), (0, 0));
+    assert_eq!(test.store.find(&id).map(|image| image.id().to_owned()), None);
+    test.get(&name).unwrap();
 }
 
 #[test]
@@ -191,14 +189,14 @@ fn a_container_makes_only_the_places_that_its_image_hides() {
     }
     let mut content = Content::default();
     content.image("1", &[tar(&[file("a", "a")]), tar(&[file(".wh.tmp", "")])], "{}");
-    let (server, place) = (Server::of(content), Place::new());
-    let image = place.get(&format!("{}/test:1", server.address)).unwrap().image;
+    let (server, test) = (Server::of(content), TestStore::new());
+    let image = test.get(&format!("{}/test:1", server.address)).unwrap().image;
     let (directory, layers) = image.layers();
     let layers = layers
         .chain([image.mount_point_layer()])
         .map(|name| directory.join(name));
-    let own = place.settings.directory.with_file_name("own");
-    let upper = crate::WritableLayer::new(&own, layers, place.settings.ids);
+    let own = test.settings.directory.with_file_name("own");
+    let upper = crate::WritableLayer::new(&own, layers, test.settings.ids);
     upper.make().unwrap();
     upper.create_mount_points("/".as_ref()).unwrap();
     let made = std::fs::read_dir(own.join("upper")).unwrap();

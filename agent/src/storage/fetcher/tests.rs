@@ -332,7 +332,7 @@ fn there_is_an_end_to_patience_redirects_and_sizes() {
     place.fetch("s", &uri(&server.url("here"))).unwrap();
     assert_eq!(place.read("s/here"), "found");
     for (path, says) in [
-        ("loop", "redirected more than"),
+        ("loop", "more than 10 redirects"),
         ("away", "Location"),
         ("large", "larger than"),
         ("endless", "larger than"),

@@ -6,7 +6,7 @@ use proffer_proto::v1::{FrameworkId, master};
 use proffer_sdk::axum::Router;
 use proffer_sdk::axum::http::{StatusCode, Uri};
 use proffer_sdk::program::{Config, Error, LeadershipTerm, Program, Start, listen};
-use proffer_sdk::{Caller, Driver, Framework, Scheduler};
+use proffer_sdk::{Driver, Framework, Scheduler};
 use proffer_tests::{Caller, Cluster, DEADLINE, Teams, require_isolation, until};
 use serde_json::{Value, json};
 
@@ -36,9 +36,9 @@ impl Program for EchoScheduler {
                 ..Subject::default()
             });
         }
-        let answer = async |asker: Caller, uri: Uri| match uri.path() {
+        let answer = async |caller: proffer_sdk::Caller, uri: Uri| match uri.path() {
             "/missing" => (StatusCode::NOT_FOUND, MARKER.to_owned()),
-            _ => (StatusCode::OK, format!("{asker:?}")),
+            _ => (StatusCode::OK, format!("{caller:?}")),
         };
         turn.answer(Router::new().fallback(answer));
         Ok((driver, ()))
