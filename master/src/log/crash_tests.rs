@@ -461,7 +461,7 @@ fn a_lost_sector_in_the_middle_is_refused() {
         .unwrap_err()
         .to_string();
     assert!(
-        refusal.contains("damaged") && refusal.contains("work directory"),
+        refusal.contains("corrupt") && refusal.contains("work directory"),
         "{refusal}"
     );
 }

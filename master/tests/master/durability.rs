@@ -170,7 +170,7 @@ async fn a_damaged_log_is_refused_and_the_refusal_says_what_to_do() -> anyhow::R
     bytes[300] ^= 1;
     std::fs::write(&log, bytes)?;
     let refusal = format!("{:#}", master(directory.path()).await.unwrap_err());
-    anyhow::ensure!(refusal.contains("damaged") && refusal.contains("backup"), "{refusal}");
+    anyhow::ensure!(refusal.contains("corrupt") && refusal.contains("backup"), "{refusal}");
     Ok(())
 }
 

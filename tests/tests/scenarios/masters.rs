@@ -363,7 +363,7 @@ async fn a_torn_log_is_cut_and_a_damaged_one_is_refused() -> anyhow::Result<()> 
     let said = master.log_tail();
     ensure!(!status.success(), "{said}");
     ensure!(
-        said.contains("damaged") && said.contains("backup") && said.contains("rejoin as a new member"),
+        said.contains("corrupt") && said.contains("backup") && said.contains("rejoin as a new member"),
         "{said}"
     );
     // The others continue, and it rejoins once its log is repaired.
@@ -373,7 +373,7 @@ async fn a_torn_log_is_cut_and_a_damaged_one_is_refused() -> anyhow::Result<()> 
     }
     cluster.local().restart_master(follower).await?;
     cluster.caught_up().await?;
-    cluster.expect_error("damaged");
+    cluster.expect_error("corrupt");
     cluster.stop().await
 }
 

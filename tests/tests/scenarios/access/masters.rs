@@ -101,7 +101,7 @@ async fn masters_form_a_group_only_with_the_same_key() -> anyhow::Result<()> {
     let said = masters[2].log_tail();
     ensure!(
         status.is_some_and(|status| !status.success())
-            && said.contains("there is no ")
+            && said.contains("cluster.key is missing")
             && said.contains("`(umask 077; proffer access key > cluster.key)`"),
         "{status:?}: {said}"
     );
