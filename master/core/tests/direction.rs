@@ -1,4 +1,4 @@
-//! Imports between the folders of the core run in one direction: each folder knows only itself and those below it.
+//! Checks the layering of the core: each folder imports only itself and lower layers.
 
 #![allow(clippy::disallowed_methods, clippy::disallowed_types)]
 
@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use std::fs;
 use std::path::Path;
 
-/// From the lowest to the highest. What lies beside the folders (`master.rs`) stands above all.
+/// From the lowest layer to the highest. Top-level files such as `master.rs` are above all.
 const FOLDERS: [&str; 4] = ["state", "allocation", "cluster", "calls"];
 
 #[test]
@@ -58,7 +58,7 @@ fn imports_are_found_wherever_they_stand() {
     assert_eq!(found, expected);
 }
 
-/// All sources below a folder, by their names from `src` on.
+/// Collects the sources under a folder, with their paths relative to `src`.
 fn list(folder: &Path, name: &str, files: &mut Vec<(String, String)>) {
     for entry in fs::read_dir(folder).expect("the folder is there") {
         let path = entry.expect("it can be read").path();
@@ -71,12 +71,12 @@ fn list(folder: &Path, name: &str, files: &mut Vec<(String, String)>) {
     }
 }
 
-/// The paths of this crate that a file names, up to two segments from the root on.
+/// Returns the crate paths that a file names, truncated to two segments.
 fn imports(name: &str, text: &str) -> BTreeSet<Vec<String>> {
     let tokens = tokens(text);
     let file = name.trim_end_matches(".rs").trim_end_matches("/mod");
     let mut module: Vec<String> = file.split('/').map(str::to_owned).collect();
-    // Modules that are written out within the file, by the depths of their braces.
+    // The brace depths of inline modules.
     let (mut depth, mut inner) = (0, Vec::new());
     let mut found = BTreeSet::new();
     for (at, token) in tokens.iter().enumerate() {
@@ -104,7 +104,7 @@ fn imports(name: &str, text: &str) -> BTreeSet<Vec<String>> {
     found
 }
 
-/// Follows a path from one of its segments on, into each branch where it is a group.
+/// Follows a path from one segment on, into every branch of a group.
 fn follow(tokens: &[String], at: usize, mut module: Vec<String>, found: &mut BTreeSet<Vec<String>>) {
     match tokens[at].as_str() {
         "{" => {
@@ -137,7 +137,7 @@ fn follow(tokens: &[String], at: usize, mut module: Vec<String>, found: &mut BTr
     found.insert(module);
 }
 
-/// The words and signs of a source, without comments and texts.
+/// Splits a source into tokens, without comments and string literals.
 fn tokens(text: &str) -> Vec<String> {
     let mut tokens = Vec::new();
     let mut rest = text;
@@ -170,7 +170,7 @@ fn tokens(text: &str) -> Vec<String> {
     tokens
 }
 
-/// The length of a text such as `r#"…"#`, where one begins.
+/// Returns the length of the raw string literal at the start, if there is one.
 fn raw_text(rest: &str) -> Option<usize> {
     let marks = rest.strip_prefix('r')?;
     let hashes = marks.len() - marks.trim_start_matches('#').len();
@@ -192,7 +192,7 @@ fn quoted(rest: &str, quote: char) -> usize {
     rest.len()
 }
 
-/// Tells a character from a lifetime.
+/// Distinguishes a character literal from a lifetime.
 fn is_character(rest: &str) -> bool {
     let mut characters = rest.chars().skip(1);
     characters.next() == Some('\\') || characters.next() == Some('\'')

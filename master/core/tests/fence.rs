@@ -1,4 +1,4 @@
-//! The core's dependency tree holds nothing that could make it anything but a function of its inputs.
+//! Checks that the core has no dependency that could make it nondeterministic.
 
 #![allow(clippy::disallowed_methods, clippy::disallowed_types)]
 
@@ -38,7 +38,7 @@ const FORBIDDEN: &[&str] = &[
     "windows-sys",
 ];
 
-// Build scripts run before there is a core, so the tree of what is linked is the one that counts.
+// Build dependencies are irrelevant: only linked crates count.
 #[test]
 fn nothing_with_a_clock_or_a_socket_is_linked_into_the_core() {
     let cargo = std::env::var("CARGO").unwrap_or_else(|_| "cargo".to_owned());

@@ -1,4 +1,4 @@
-//! ACCEPT: launching tasks, and what is left over.
+//! ACCEPT: launching tasks, and declining the unused resources.
 
 use super::check;
 

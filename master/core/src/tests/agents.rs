@@ -1,4 +1,4 @@
-//! Registration, return, disconnection and removal of agents.
+//! Registration, reregistration, disconnection and removal of agents.
 
 use super::check;
 

@@ -1,4 +1,4 @@
-//! Who is offered what, and when again.
+//! Offers, fair sharing and offer filters.
 
 use super::check;
 

@@ -1,6 +1,6 @@
-//! Who may make which call, and what he sees.
+//! Authorization of calls, and visibility of responses.
 //!
-//! `as anna` says who makes the calls from then on; `as nobody` and `as admin` are a caller without a credential and the
+//! `as anna` sets the caller of the following calls. `as nobody` is an unauthenticated caller, and `as admin` the
 //! administrator. `access add anna list=web run=all` adds a principal.
 
 use std::sync::Arc;
@@ -32,7 +32,7 @@ pub(super) fn caller(who: &str) -> Caller {
     }
 }
 
-/// Somebody without a credential whom the master has seen.
+/// Builds an unauthenticated caller that the master has seen.
 fn seen(name: String) -> wire::UnknownCaller {
     wire::UnknownCaller {
         name,
@@ -123,18 +123,18 @@ impl World {
         }
     }
 
-    /// Of the first agent.
+    /// Returns the id of the first agent.
     fn agent_id(&self) -> String {
         let mut known = self.master.registry.agents.iter();
         known.next().map_or_else(String::new, |(id, _)| id.value.clone())
     }
 
-    /// Of the framework `f1`.
+    /// Returns the id of the framework `f1`.
     pub(super) fn framework_id(&self) -> FrameworkId {
         self.id("f1").into()
     }
 
-    /// What the last call was answered with.
+    /// Runs a line and returns the response to its call.
     pub(super) fn answer(&mut self, line: &str) -> Answer {
         self.last.clear();
         self.line(line);
@@ -293,7 +293,7 @@ fn closing_names_those_who_would_be_refused() {
     };
     assert!(why.contains("framework f1, Operator/Submit"), "{why}");
     assert!(!world.master.access().is_closed());
-    // After a day only those count who are still there.
+    // After a day, only callers that are still connected count.
     let refused = world.answer("86500000ms access close");
     let Answer::Refused(why) = &refused else {
         panic!("{refused:?}")
@@ -513,7 +513,7 @@ fn passes_are_for_what_a_caller_may_do() {
             );
         }
     }
-    // Without a leader nobody knows the tasks, but rights for every role need none.
+    // A follower knows no tasks, but a permission for all roles needs none.
     world.line("5ms loses");
     for (who, pass, may) in [
         ("services", "read task=t1", false),

@@ -1,4 +1,4 @@
-//! Agents that are drained, deactivated and reactivated.
+//! Draining, deactivation and reactivation of agents.
 
 use super::check;
 

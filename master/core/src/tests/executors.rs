@@ -1,4 +1,4 @@
-//! Custom executors and task groups: what they hold, and who is launched on them.
+//! Custom executors and task groups: launching and resource accounting.
 
 use proffer_proto::v1::executor_info::Type;
 use proffer_proto::v1::offer::{Operation, operation};
@@ -146,7 +146,7 @@ fn what_an_executor_holds_outlives_its_framework() {
           f2 <- offers o5 a1 cpus:3;mem:992");
 }
 
-/// The field that the TASK_ERROR of every task of a group names; of a group of one task and its twin.
+/// Returns the field that the TASK_ERROR of each task names, for an invalid group of two tasks.
 fn group_refused(change: impl FnOnce(&mut ExecutorInfo, &mut TaskInfo)) -> String {
     let mut world = world();
     let mut executor = ExecutorInfo {

@@ -1,4 +1,4 @@
-//! EXPLAIN: each reason, caused.
+//! EXPLAIN: a scenario for each reason.
 
 use super::check;
 

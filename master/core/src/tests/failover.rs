@@ -1,4 +1,5 @@
-//! What a new leader does: it serves the registry at once, and learns the rest from whoever comes back.
+//! Master failover: a new leader serves the registry immediately, and learns the rest from reconnecting agents and
+//! schedulers.
 
 use super::check;
 

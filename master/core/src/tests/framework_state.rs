@@ -1,4 +1,4 @@
-//! The frameworks' replicated state, as scripts.
+//! Transcript tests of the framework state store.
 
 use bytes::Bytes;
 use proffer_proto::registry as log;
@@ -9,7 +9,7 @@ use super::{Words, World, check};
 use crate::{Config, Effects, Input, Master, StreamId, Timestamp};
 
 impl World {
-    /// What the driver proposes: `member 2 joins|leaves`, `level 2`.
+    /// Parses the changes that the driver proposes: `member 2 joins|leaves`, `level 2`.
     pub(super) fn of_driver(&mut self, line: &str) -> Input {
         let words: Vec<&str> = line.split(' ').collect();
         let number = |at: usize| words[at].parse().expect("a number");
@@ -46,7 +46,7 @@ impl World {
         }
     }
 
-    /// The version of a key; 0 if it is not there.
+    /// Returns the version of a key, or 0 if it does not exist.
     pub(crate) fn version(&self, namespace: &str, key: &str) -> u64 {
         let entry = self.master.registry.state.get(&self.namespace(namespace), key);
         entry.map_or(0, |entry| entry.version)

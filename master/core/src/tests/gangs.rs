@@ -1,4 +1,4 @@
-//! ACCEPT with a gang: launched whole or not at all, what is held meanwhile, and what is lent.
+//! Gangs: atomic launches, held resources and backfill.
 
 use proffer_proto::v1;
 use proffer_proto::v1::scheduler::call::{Accept, accept};
@@ -7,7 +7,8 @@ use super::{Words, World, check, command, nanoseconds, resources};
 use crate::Config;
 
 impl World {
-    /// The gang `g1 t1:cpus,1;mem,32 t2:cpus,2@a1`: a member without agent goes anywhere, `ports,2` are any two.
+    /// Parses the gang `g1 t1:cpus,1;mem,32 t2:cpus,2@a1`. A member without an agent can go anywhere, and `ports,2`
+    /// means any two ports.
     pub(super) fn gang(&self, words: &Words<'_>) -> Accept {
         let (id, members) = words.words.split_first().expect("an id and members");
         let option = |key: &str| words.options.get(key).copied();

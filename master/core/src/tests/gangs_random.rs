@@ -1,4 +1,4 @@
-//! Whatever happens, no gang is launched in part: small clusters under churn, many seeds.
+//! Randomized test that no gang is launched partially: small clusters under churn, with many seeds.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,7 +8,7 @@ use proffer_proto::v1::{TaskState, TaskStatus};
 use super::World;
 use crate::{Answer, Config, Effect};
 
-/// How many seeds are tried with every run of the tests; all of them with `-- --ignored gang`.
+/// The number of seeds in a normal test run. `-- --ignored gang` runs all of them.
 const SEEDS: u64 = 150;
 const SEEDS_ALL: u64 = 10_000;
 const STEPS: usize = 60;
@@ -30,22 +30,22 @@ impl Chance {
     }
 }
 
-/// What an observer knows of a gang.
+/// The observed state of a gang.
 struct Seen {
     name: String,
     framework: String,
     minimum: usize,
-    /// Those of which nothing was heard.
+    /// The members without an outcome yet.
     open: BTreeSet<String>,
     is_launched: bool,
 }
 
-/// What came of all seeds.
+/// Counts of outcomes over all seeds.
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
 struct Outcome {
     gangs: usize,
     launched: usize,
-    /// Of these, after they had waited.
+    /// The launched gangs that had to wait first.
     later: usize,
     ended: usize,
     surplus: usize,
@@ -72,9 +72,9 @@ struct Run {
     now: u64,
     made: u64,
     gangs: Vec<Seen>,
-    /// Tasks that agents were told to kill.
+    /// Tasks for which a kill was sent.
     kills: BTreeSet<String>,
-    /// A gang is being sent.
+    /// True while a gang is being submitted.
     is_arriving: bool,
     /// The last call was rejected.
     is_rejected: bool,
@@ -106,7 +106,7 @@ impl Run {
         run
     }
 
-    /// One input; what it makes the registry commit is committed, each change as an input of its own.
+    /// Runs one input, then commits each resulting proposal as a separate input.
     fn line(&mut self, text: &str) {
         self.is_rejected = false;
         self.world.line(&format!("{}ms {text}", self.now));
@@ -144,7 +144,7 @@ impl Run {
         self.line(&format!("{agent} registers cpus:4;mem:1024{tasks}"));
     }
 
-    /// Says what the last step did that a gang must not.
+    /// Checks the last step's effects against the rules for gangs.
     fn look(&mut self) {
         let effects = std::mem::take(&mut self.world.last);
         let mut launched: BTreeSet<String> = BTreeSet::new();
@@ -230,7 +230,7 @@ impl Run {
         }
     }
 
-    /// The framework cannot be told: what waited has ended.
+    /// Ends the waiting gangs of a framework that cannot be notified.
     fn forget(&mut self, framework: &str) {
         for gang in self.gangs.iter_mut().filter(|gang| gang.framework == framework) {
             self.outcome.ended += usize::from(!gang.open.is_empty());
@@ -278,7 +278,7 @@ impl Run {
         ));
         self.is_arriving = false;
         if self.is_rejected {
-            // It is among what another gang lends, or is on an agent that is gone.
+            // The gang named a backfill offer, or an agent that is gone.
             self.gangs.pop();
             self.outcome.gangs -= 1;
         }
@@ -291,7 +291,7 @@ impl Run {
         match self.chance.below(20) {
             0..=3 if connected && framework != "f3" => self.gang(&framework),
             0..=7 if connected => {
-                // Somebody else's tasks.
+                // Tasks outside any gang.
                 let Some((offer, on)) = self.world.open_offers(&framework).into_iter().next() else {
                     return;
                 };
@@ -309,7 +309,7 @@ impl Run {
                 }
             }
             9..=13 => {
-                // Half of what runs somewhere ends.
+                // Half of the tasks on one agent terminate.
                 for task in self.world.tasks_on(&agent) {
                     if self.world.is_attached(&agent) && self.kills.remove(&task) {
                         self.line(&format!("{agent} updates {task} KILLED #1"));
@@ -372,7 +372,7 @@ impl Run {
                 self.fail_over();
             }
         }
-        // No gang waits for longer than it may.
+        // No gang waits beyond its deadline.
         self.now += 60_000;
         self.line("tick");
         if let Some(gang) = self.gangs.iter().find(|gang| !gang.open.is_empty()) {
@@ -385,7 +385,7 @@ impl Run {
     }
 }
 
-/// Nothing follows for a task that waited.
+/// Returns true for the final status of a waiting member.
 fn is_end(status: &TaskStatus) -> bool {
     status.state().is_terminal() && status.uuid.is_none()
 }
@@ -402,7 +402,7 @@ fn try_seeds(seeds: std::ops::Range<u64>) -> Outcome {
 #[test]
 fn no_gang_is_launched_in_part() {
     let sum = try_seeds(0..SEEDS);
-    // The seeds are worth something.
+    // Check that the seeds cover every outcome.
     let reached = [sum.launched, sum.ended, sum.surplus, sum.lent, sum.preempted];
     assert!(reached.iter().all(|count| *count > 0), "{sum:?}");
 }

@@ -1,4 +1,4 @@
-//! What operators are told of what happened.
+//! The cluster's event history.
 
 use super::check;
 

@@ -1,10 +1,10 @@
-//! Offers that are held too long: what is rescinded, for whom, and what it costs the others.
+//! Offer hoarding: which offers are rescinded, and what a hoarder costs other frameworks.
 
 use super::workload_simulation::{City, Habit};
 use super::{World, check};
 use crate::Config;
 
-/// Tasks that a worker has finished in a cluster beside others.
+/// Returns the number of tasks that a responsive framework finishes alongside `others`.
 fn finished(seed: u64, agents: usize, cpus: usize, seconds: u64, others: &[Habit], weight: u32) -> usize {
     let mut city = City::new(seed, agents, cpus);
     for (index, habit) in others.iter().enumerate() {
@@ -18,7 +18,7 @@ fn finished(seed: u64, agents: usize, cpus: usize, seconds: u64, others: &[Habit
     city.finished("a")
 }
 
-/// What of its work a worker gets done beside these, in thousandths.
+/// Returns the throughput that a responsive framework keeps alongside `others`, in thousandths.
 fn kept(agents: usize, cpus: usize, seconds: u64, others: &[Habit], weight: u32) -> usize {
     let seeds = 1..=2;
     let alone: usize = seeds
@@ -53,7 +53,7 @@ fn a_larger_weight_does_not_help_who_sits() {
 
 #[test]
 fn ten_that_sit_slow_another_by_no_more_than_one_does_and_their_first_offers() {
-    // Each holds what it is offered first for the patience of a second, all agents: ten seconds.
+    // Each hoarder holds its first offers of all agents for the one-second timeout: ten seconds in total.
     for (agents, cpus) in [(1, 1), (4, 1)] {
         let kept = kept(agents, cpus, 400, &[Habit::Sits(30_000); 10], 1);
         assert!(
@@ -76,7 +76,7 @@ fn who_answers_in_time_shares_as_if_nobody_looked() {
 
 #[test]
 fn who_decides_slowly_gets_something_done_all_the_same() {
-    // Thirty seconds for every decision, where another takes whatever it can have.
+    // One framework takes 30 seconds per decision, while another takes everything that it can.
     let mut city = City::new(3, 2, 1);
     city.join("a", Habit::Works);
     city.join("b", Habit::WorksSlowly(20_000));
@@ -91,7 +91,7 @@ fn two_that_sit_do_not_play_ping_pong() {
     city.join("a", Habit::Sits(30_000));
     city.join("b", Habit::Sits(30_000));
     city.run(600);
-    // The first loses all once; from then on trials of one agent pass, each longer than the one before.
+    // The first loses all its offers once. After that, each trial of one agent is longer than the last.
     let rescinded = city.rescinded("a") + city.rescinded("b");
     assert!((10..60).contains(&rescinded), "{rescinded} offers were rescinded");
 }

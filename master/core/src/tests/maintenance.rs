@@ -1,4 +1,4 @@
-//! Windows of maintenance, and the inverse offers that go with them.
+//! Maintenance windows and their inverse offers.
 
 use super::check;
 

@@ -1,4 +1,4 @@
-//! Calls that are wrong: each gets a rejection that names the field, and changes nothing.
+//! Invalid calls: each is rejected with the name of the field, and changes nothing.
 
 use proffer_proto::v1::offer::{Operation, operation};
 use proffer_proto::v1::scheduler::{Call, call};
@@ -19,7 +19,7 @@ pub(super) fn world() -> World {
     world
 }
 
-/// The field that the answer to a call of `f1` names.
+/// Returns the field that the rejection of a call of `f1` names.
 fn rejected(world: &mut World, call: Call) -> String {
     let before = world.master.registry();
     let request = world.request();
@@ -219,7 +219,7 @@ fn accepts_that_are_malformed_use_no_offer() {
     );
 }
 
-/// A task that could be launched on `o1`.
+/// Builds a valid task for `o1`.
 pub(super) fn task(world: &World) -> TaskInfo {
     TaskInfo {
         name: "task".to_owned(),
@@ -234,7 +234,7 @@ pub(super) fn task(world: &World) -> TaskInfo {
     }
 }
 
-/// The field that the TASK_ERROR of a task names.
+/// Returns the field that a task's TASK_ERROR names.
 fn turned_away(change: impl FnOnce(&mut TaskInfo)) -> String {
     let mut world = world();
     let mut info = task(&world);
@@ -477,7 +477,7 @@ fn resources_that_are_wrong_name_their_field() {
     assert_eq!(limit("mem", f64::NEG_INFINITY), "limits[\"mem\"].value");
 }
 
-/// The field that the answer to a SUBSCRIBE names.
+/// Returns the field that the rejection of a SUBSCRIBE names.
 fn not_subscribed(change: impl FnOnce(&mut Call, &mut FrameworkInfo)) -> String {
     let mut world = world();
     let mut info = FrameworkInfo {
@@ -676,7 +676,7 @@ fn registrations_that_are_wrong_are_refused() {
     );
     let field = register(&|register| register.agent.resources.push(scalar("mem", f64::NAN)));
     assert!(field.starts_with("register.agent.resources[1]"), "{field}");
-    // A message on a stream that never registered goes nowhere.
+    // A message on an unregistered stream is ignored.
     let effects = world().step(Input::AgentMessage {
         connection: ConnectionId(999),
         message: Box::default(),

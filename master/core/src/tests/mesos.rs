@@ -1,4 +1,4 @@
-//! Schedulers that were written for Mesos: what they may do that is refused to others.
+//! The Mesos dialect: calls that are accepted from Mesos schedulers but rejected from others.
 
 use super::check;
 

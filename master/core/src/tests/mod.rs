@@ -1,9 +1,9 @@
-//! Scripts of inputs and transcripts of their effects, as one text: lines that begin with `>` are what happens, the lines
-//! below each are what the master does about it.
+//! The transcript test harness. In a transcript, a line that begins with `>` is an input, and the lines below it are
+//! the master's effects.
 //!
-//! Only this file touches the API of the core; its language is explained at [`World::input`]. Agents, frameworks and tasks
-//! are called by short names (`a1`, `f1`, `t1`), offers by their numbers (`o1`). Registry changes are committed at once,
-//! and reads answered, unless a script begins with `> manual`; wakes are shown after `> wakes`.
+//! Only this file touches the core's API. [`World::input`] documents the script language. Agents, frameworks and tasks
+//! have short names (`a1`, `f1`, `t1`), and offers have numbers (`o1`). Registry changes are committed and reads
+//! confirmed immediately, unless a script begins with `> manual`. Timer wake-ups are shown after `> wakes`.
 
 mod accept;
 mod agents;
@@ -59,7 +59,7 @@ use crate::{
     Timestamp,
 };
 
-/// Runs the inputs of a transcript and compares what comes out with it.
+/// Runs the inputs of a transcript, and compares the effects with it.
 #[track_caller]
 pub(crate) fn check(transcript: &str) {
     let expected: Vec<&str> = transcript
@@ -82,7 +82,7 @@ fn run(inputs: &[&str]) -> String {
     world.out
 }
 
-/// The names of what a script speaks of, and what it is that they name.
+/// A master under test, and the mapping between script names and ids.
 pub(crate) struct World {
     pub(crate) master: Master,
     pub(crate) out: String,
@@ -91,15 +91,15 @@ pub(crate) struct World {
     manual: bool,
     wakes: bool,
     pending: VecDeque<(ProposalId, wire::Change)>,
-    /// Reads that the group has not answered.
+    /// Reads that wait for a leadership check.
     reads: VecDeque<ReadId>,
-    /// The effects of all steps that nobody has looked at.
+    /// The effects that the test has not inspected yet.
     pub(crate) last: Vec<Effect>,
     /// Every request that was made.
     pub(crate) requests: Vec<RequestId>,
-    /// Those about the frameworks' state.
+    /// The framework state calls among them.
     pub(crate) calls: BTreeMap<RequestId, proffer_proto::state::Call>,
-    /// Every watch that was asked for.
+    /// Every requested watch.
     pub(crate) watches: BTreeMap<StreamId, proffer_proto::state::Watch>,
     /// Every change that was committed, in order.
     pub(crate) committed: Vec<wire::Change>,
@@ -110,10 +110,10 @@ pub(crate) struct World {
     agents: BTreeMap<String, (Option<ConnectionId>, String)>,
     streams: BTreeMap<StreamId, String>,
     frameworks: BTreeMap<String, Option<StreamId>>,
-    /// Wire ids by names, and the other way round.
+    /// Wire ids by name, and the reverse.
     ids: BTreeMap<String, String>,
     names: BTreeMap<String, String>,
-    /// Who makes the calls from now on: set by `as anna`.
+    /// The caller of the following calls, set by `as anna`.
     caller: Caller,
 }
 
@@ -142,7 +142,7 @@ fn uuid(number: &str) -> Vec<u8> {
     vec![number.parse().expect("a number"); 16]
 }
 
-/// What an agent says of a task beside its state, complete.
+/// Builds a task status with check results and all other details.
 fn checked(healthy: &str) -> v1::TaskStatus {
     v1::TaskStatus {
         healthy: Some(healthy == "healthy"),
@@ -160,14 +160,14 @@ fn uuid_text(uuid: Option<&Vec<u8>>) -> String {
 use script_resources::resources;
 
 fn resources_text(list: &[v1::Resource]) -> String {
-    // The role of everybody goes without saying.
+    // The default role is omitted.
     Resources::from_wire(list)
         .expect("resources")
         .to_string()
         .replace("{allocated to *}", "")
 }
 
-/// `key=value` words are options; the rest is what the verb is about.
+/// A parsed script line: `key=value` words are options, and the others are arguments.
 struct Words<'a> {
     words: Vec<&'a str>,
     options: BTreeMap<&'a str, &'a str>,
@@ -236,7 +236,7 @@ impl World {
         world
     }
 
-    /// `5ms a1 registers cpus:4;mem:1024`: a time, who, what.
+    /// Runs a line such as `5ms a1 registers cpus:4;mem:1024`: a time, a subject and a verb.
     pub(crate) fn line(&mut self, line: &str) {
         writeln!(self.out, "> {line}").expect("a string");
         match line {
@@ -303,7 +303,7 @@ impl World {
         self.frameworks.get(framework).copied().flatten()
     }
 
-    /// Whether the master leads.
+    /// Returns true if the master is the leader.
     pub(crate) fn leads(&self) -> bool {
         self.master.leader.is_some()
     }
@@ -349,7 +349,7 @@ impl World {
         volumes.find_map(|entry| Some((entry.key().volume_id()?.to_owned(), entry.thousandths() / 1000)))
     }
 
-    /// The tasks of a framework and what is left of them, with their agents.
+    /// The tasks and orphans of a framework, with their agents.
     pub(crate) fn tasks(&self, framework: &str) -> Vec<(String, String)> {
         let Some(leading) = &self.master.leader else {
             return Vec::new();
@@ -374,7 +374,7 @@ impl World {
             .collect()
     }
 
-    /// The tasks on an agent and what is left there, with their frameworks.
+    /// The tasks and orphans on an agent, with their frameworks.
     pub(crate) fn tasks_on(&self, agent: &str) -> Vec<String> {
         let Some(leading) = &self.master.leader else {
             return Vec::new();
@@ -395,12 +395,12 @@ impl World {
             .collect()
     }
 
-    /// How many changes wait to be committed.
+    /// The number of uncommitted proposals.
     pub(crate) fn proposals(&self) -> usize {
         self.pending.len()
     }
 
-    /// How many reads wait to be answered.
+    /// The number of pending reads.
     pub(crate) fn reads_waiting(&self) -> usize {
         self.reads.len()
     }
@@ -412,7 +412,7 @@ impl World {
         connection
     }
 
-    /// The wire id of a name; a name that stands for none is its own id.
+    /// Returns the wire id of a name. An unknown name is its own id.
     pub(crate) fn id(&self, name: &str) -> String {
         self.ids.get(name).cloned().unwrap_or_else(|| name.to_owned())
     }
@@ -445,7 +445,7 @@ impl World {
             .map_or(id.value.clone(), |number| format!("o{number}"))
     }
 
-    /// Understands one line without its time:
+    /// Parses one line without its time:
     /// - `tick`, `clock` (it was set), `commit`, `drop`, `commit-dropped` (the oldest proposal), `leads m2`, `loses`, `restarts as m2` (from a snapshot)
     /// - `a1 registers cpus:4 [tasks=f1/t1:RUNNING:cpus,1;mem,32+f1/t2:...] [executors=f1/e1:cpus,1] [old=yes]`,
     ///   `a1 disconnects|leaves|pongs`, `a1 applies [fail=web/v1+...]` (the layout that it was sent last),
@@ -463,7 +463,7 @@ impl World {
     ///   [`World::gang`]; `max=5000` of `launch=` is the longest time of the tasks, in ms
     /// - `member 2 joins|leaves`, `level 2`: changes that the driver proposes
     /// - `state gets|deletes|puts|lists ...`, `w1 watches ...`, `w1 ends`: see [`World::state`] and [`World::watch`]
-    /// - `readable`, `unreadable`: the group answers the oldest read
+    /// - `readable`, `unreadable`: the result of the oldest leadership check
     /// - `operator drains a1 [gone] [grace=5]`, `operator deactivates|reactivates a1`
     /// - `operator schedules a1 a2 [from=1000]`, `operator takes-down|brings-up a1`, `f1 yields|keeps i1 [refuse=5]`
     /// - `operator quotas a=cpus,1/cpus,2;ports,3 a/b=/ [force=yes] [dry-run=yes]` (guarantees, then limits), `operator weights a=2`
@@ -1184,7 +1184,7 @@ impl World {
         }
     }
 
-    /// Steps, checks the invariants, and writes the effects down.
+    /// Steps the master, checks the invariants, and records the effects.
     pub(crate) fn step(&mut self, input: Input) -> Vec<Effect> {
         let mut effects = std::mem::take(&mut self.effects);
         self.master.step(Timestamp(self.now), input, &mut effects);
@@ -1332,7 +1332,7 @@ fn quota_config((role, text): (&str, &str)) -> v1::quota::QuotaConfig {
     }
 }
 
-/// Of so many milliseconds.
+/// Converts milliseconds.
 fn nanoseconds(millis: &str) -> v1::DurationInfo {
     let millis: i64 = millis.parse().expect("milliseconds");
     v1::DurationInfo {

@@ -1,4 +1,4 @@
-//! Reservations, volumes, and what frameworks hear of their operations.
+//! Reservations, volumes and operation feedback.
 
 use super::check;
 

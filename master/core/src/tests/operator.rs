@@ -1,4 +1,4 @@
-//! What operators are told.
+//! Operator queries.
 
 use super::check;
 

@@ -1,4 +1,4 @@
-//! Optimistic offers: who sees what, who has it, and what who lost hears.
+//! Optimistic offers: copies, conflicts and their status updates.
 
 use super::check;
 use super::workload_simulation::{City, Habit};

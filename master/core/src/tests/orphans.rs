@@ -1,3 +1,5 @@
+//! Orphaned tasks: the resources of tasks that belong to no framework on their agent.
+
 use super::check;
 
 #[test]

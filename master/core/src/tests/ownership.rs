@@ -1,4 +1,4 @@
-//! Calls that name a framework, a task or a secret of another team.
+//! Authorization of calls that name another team's framework, task or secret.
 
 use std::sync::Arc;
 
@@ -35,7 +35,7 @@ impl World {
     }
 }
 
-/// A closed cluster with the teams of anna (role `a`) and bert (role `b`).
+/// A cluster that requires authentication, with the teams of anna (role `a`) and bert (role `b`).
 fn teams(lines: &[&str]) -> World {
     let mut world = world(&[
         "as admin",

@@ -1,4 +1,5 @@
-//! Any sequence of inputs keeps the invariants, answers every request once, and speaks only to who is there.
+//! Property test: any sequence of inputs keeps the invariants, gets one response per request, and sends only on open
+//! streams.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -14,7 +15,7 @@ use crate::{Answer, Config, ConnectionId, Effect, RequestId, StreamId};
 /// Room for about ten entries.
 const STATE_BYTES_MAX: u64 = 1200;
 
-/// What an observer of all effects knows.
+/// Checks the stream of effects.
 #[derive(Default)]
 struct Observer {
     answered: BTreeSet<RequestId>,
@@ -66,7 +67,7 @@ impl Observer {
     }
 }
 
-/// One line of a script from three random numbers. What exists is named more often than what does not.
+/// Generates a script line from three random numbers. Existing objects are named more often than missing ones.
 fn line(world: &World, now: u64, (verb, who, what): (u8, u8, u16)) -> String {
     let agent = format!("a{}", who % 3 + 1);
     let framework = format!("f{}", who / 3 % 3 + 1);
@@ -202,7 +203,7 @@ fn operation_line(
     task: &str,
     what: u16,
 ) -> String {
-    // Most are about offers that are open.
+    // Most lines name outstanding offers.
     let of = |framework: &'static str| {
         let offers = world.open_offers(framework).into_iter();
         offers.map(move |(offer, on)| (framework, format!("{offer} on={on}")))
@@ -268,7 +269,7 @@ fn operation_line(
     }
 }
 
-/// A line about the frameworks' state.
+/// A line about the framework state.
 fn state_line(world: &World, verb: u8, who: u8, what: u16) -> String {
     let namespaces = ["app", "apq", "framework/f1", "framework/f2"];
     let namespace = namespaces[usize::from(who % 4)];
@@ -297,7 +298,7 @@ fn state_line(world: &World, verb: u8, who: u8, what: u16) -> String {
     }
 }
 
-/// What is about revocable resources.
+/// A line about revocable resources.
 fn lending_line(framework: &str, offer: &str, verb: u8, what: u16) -> String {
     let new = format!("r{}", what % 50);
     match verb {
@@ -324,7 +325,7 @@ fn lending_line(framework: &str, offer: &str, verb: u8, what: u16) -> String {
     }
 }
 
-/// A start in which `f2` has borrowed what `f1` waits for. Random steps alone almost never get there.
+/// A start in which `f2` has borrowed resources that `f1` waits for. Random steps alone almost never get there.
 const LOAN: [&str; 5] = [
     "0ms f2 subscribes can=REVOCABLE_RESOURCES",
     "0ms operator quotas a=cpus,2/ force=yes",
@@ -361,7 +362,7 @@ fn run(start: &[&str], steps: &[(u8, u8, u16)]) -> String {
         now += u64::from(step.2 % 13) * [1, 1, 10, 10, 100, 3000][usize::from(step.1 / 9 % 6)];
         let line = line(&world, now, *step);
         if line.contains("ms leads ") {
-            // A new leader cannot know the ids of tasks that ended before, so a framework could use one again.
+            // A new leader does not know the ids of completed tasks, so a framework may reuse one.
             observer.launched.clear();
         }
         if let Some((_, watch)) = line.strip_suffix(" ends").and_then(|line| line.split_once(' '))
@@ -392,12 +393,12 @@ fn look(world: &mut World, observer: &mut Observer, twin: &mut Twin) {
     let effects = std::mem::take(&mut world.last);
     effects.iter().for_each(|effect| observer.see(effect));
     twin.follow(world, &effects);
-    // Nobody's write is taken for dropped and committed all the same here, so the limit holds exactly.
+    // No dropped write is committed later in this test, so the limit holds exactly.
     assert!(world.master.registry.state.bytes() <= STATE_BYTES_MAX);
 }
 
 proptest! {
-    // More with PROPTEST_CASES.
+    // Set PROPTEST_CASES for more cases.
     #![proptest_config(ProptestConfig { failure_persistence: None, ..ProptestConfig::default() })]
 
     #[test]
@@ -419,7 +420,7 @@ fn an_answer_is_given_once() {
     assert!(std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| observer.see(&effect))).is_err());
 }
 
-/// The random scripts are worth something: together they reach every kind of event.
+/// Checks the coverage of the random scripts: together they reach every kind of event.
 #[test]
 fn random_inputs_reach_what_they_should() {
     let mut state = 1u64;
@@ -431,7 +432,7 @@ fn random_inputs_reach_what_they_should() {
         (state >> 33) as u32
     };
     let mut out = String::new();
-    // Without operations, with them, with all else, and after a loan.
+    // Without operations, with them, with everything else, and after lending.
     let kinds: [(&[&str], _, _, _); 4] = [
         (&[], 90, 200, 80),
         (&[], 40, 260, 106),

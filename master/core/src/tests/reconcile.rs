@@ -1,4 +1,4 @@
-//! RECONCILE, by its table.
+//! RECONCILE: every row of its table, and batching.
 
 use super::check;
 
@@ -110,7 +110,7 @@ fn implicit_reconciliation_tells_of_all_that_have_not_ended() {
     );
 }
 
-/// Five tasks of which two are told at once.
+/// Five tasks, with two statuses per batch.
 const FIVE: &str = "> config told_at_once=2
          > 0ms f1 subscribes can=PARTITION_AWARE timeout=100
            propose put f1

@@ -1,4 +1,4 @@
-//! The registry by itself: what is replicated, on leaders and followers alike.
+//! Replication of the registry to followers and snapshots.
 
 use super::World;
 use crate::{Config, Effects, Input, Master, Timestamp};
@@ -53,7 +53,7 @@ fn followers_and_snapshots_agree_with_the_leader() {
             change: change.clone(),
         };
         follower.step(Timestamp(0), input.clone(), &mut effects);
-        // A change that comes twice is applied once.
+        // A duplicate change is applied once.
         follower.step(Timestamp(0), input, &mut effects);
     }
     assert!(effects.is_empty(), "a follower has no effects");

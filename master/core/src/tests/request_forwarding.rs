@@ -1,4 +1,4 @@
-//! What schedulers publish of what they run, and the requests that masters hand on to them.
+//! Published workloads, and requests that the master forwards to schedulers.
 
 use super::check;
 

@@ -1,4 +1,4 @@
-//! Lending: what is idle is lent as revocable, and taken back when it is wanted.
+//! Revocable resources and preemption.
 
 use super::check;
 

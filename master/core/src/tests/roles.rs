@@ -1,4 +1,4 @@
-//! Quotas and weights: what operators may set, and what it is good for.
+//! Setting quotas and weights, and their effect on offers.
 
 use super::check;
 

@@ -1,6 +1,7 @@
-//! How long steps take with 1,000 agents and 100 frameworks, after an election with 10,000 agents and 100,000 tasks, and with
-//! many calls about the frameworks' state:
-//! `cargo test --release -p proffer-master-core scale -- --ignored --nocapture --test-threads 1`.
+//! Step durations with 1,000 agents and 100 frameworks, after an election with 10,000 agents and 100,000 tasks, and
+//! with many framework state calls.
+//!
+//! Run `cargo test --release -p proffer-master-core scale -- --ignored --nocapture --test-threads 1`.
 
 #![allow(clippy::print_stdout, clippy::disallowed_methods, clippy::disallowed_types)]
 
@@ -22,14 +23,14 @@ const AGENTS: u64 = 1000;
 const FRAMEWORKS: u64 = 100;
 const TOTAL: &str = "cpus:16;mem:65536;disk:500000;ports:[31000-32000]";
 
-/// Commits at once what the core proposes.
+/// A master whose proposals are committed immediately.
 struct Timed {
     master: Master,
     effects: Effects,
     now: u64,
     index: u64,
     requests: u64,
-    /// How many changes were proposed.
+    /// The number of proposals.
     proposed: u64,
 }
 
@@ -45,7 +46,7 @@ impl Timed {
         }
     }
 
-    /// How long the input takes, with the changes that it proposes, and what was sent to schedulers and agents.
+    /// Runs an input and commits its proposals. Returns the duration and the messages to schedulers and agents.
     fn step(&mut self, input: Input) -> (Duration, Vec<Effect>) {
         let mut done = Vec::new();
         let mut inputs = VecDeque::from([input]);
@@ -77,7 +78,7 @@ impl Timed {
         self.subscribe_as(number, None)
     }
 
-    /// A framework of another master.
+    /// Resubscribes a framework after a failover.
     fn resubscribe(&mut self, number: u64) -> (Duration, Vec<Effect>) {
         self.subscribe_as(number, Some(format!("m1-F{number:04}").into()))
     }
@@ -242,7 +243,7 @@ fn steps_of_a_thousand_agents_and_a_hundred_frameworks() {
     let mut open = offers(&effects);
     println!("the first framework is offered {} agents: {spent:?}", open.len());
 
-    // One task, so that something can end later.
+    // Launch one task, so that one can terminate later.
     let task_on = open.remove(0).1;
     let (spent, _) = timed.call(1, launch(&task_on, "t0"));
     println!("one launch: {spent:?}");
@@ -301,19 +302,19 @@ fn steps_of_a_thousand_agents_and_a_hundred_frameworks() {
     );
 }
 
-/// How long this thread has been on a processor: other threads make steps look long.
+/// Returns this thread's CPU time, which other threads do not inflate.
 fn on_processor() -> Duration {
     let text = std::fs::read_to_string("/proc/thread-self/schedstat").unwrap_or_default();
     let nanoseconds = text.split(' ').next().and_then(|first| first.parse().ok());
     Duration::from_nanos(nanoseconds.unwrap_or_default())
 }
 
-/// The number of the framework whose task it is: each has as many.
+/// Returns the framework of a task. Tasks are spread evenly.
 fn owner(task: u64, frameworks: u64) -> u64 {
     task % frameworks + 1
 }
 
-/// An agent as it registers at a new leader, with what it runs.
+/// Builds an agent's reregistration, with its tasks.
 fn registration(known: &v1::AgentInfo, number: u64, tasks: u64, frameworks: u64) -> Input {
     let agent_id = known.id.clone().expect("an id");
     let task = |task: u64| v1::Task {
@@ -342,7 +343,7 @@ fn registration(known: &v1::AgentInfo, number: u64, tasks: u64, frameworks: u64)
     }
 }
 
-/// A master with so many agents and frameworks, and no task.
+/// Builds a master with agents and frameworks but no tasks.
 fn idle(agents: u64, frameworks: u64) -> Timed {
     let mut timed = Timed::new(Master::new(Config::default()));
     let incarnation = "m1".to_owned();
@@ -356,7 +357,7 @@ fn idle(agents: u64, frameworks: u64) -> Timed {
     timed
 }
 
-/// A new leader takes over a cluster: every agent comes back with its tasks, and nothing has to be written for it.
+/// Simulates a failover: every agent reregisters with its tasks, without a registry write.
 fn take_over(agents: u64, tasks: u64, frameworks: u64) -> Timed {
     let old = idle(agents, frameworks);
     let mut timed = Timed::new(Master::new(Config::default()));
@@ -406,7 +407,7 @@ fn ten_thousand_agents_come_back_to_a_new_leader() {
     }
 }
 
-/// What this process has of the machine's memory, MiB.
+/// Returns this process's resident memory in MiB.
 fn resident_mib() -> f64 {
     let text = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
     let line = text.lines().find_map(|line| line.strip_prefix("VmRSS:"));
@@ -414,12 +415,12 @@ fn resident_mib() -> f64 {
     kib.unwrap_or_default() / 1024.0
 }
 
-/// Every task runs, and has told so.
+/// Every task has reported that it is running.
 #[test]
 #[ignore = "a measurement"]
 fn memory_of_a_large_cluster() {
     let (agents, tasks, frameworks) = (10_000, 10, 1000);
-    // It stays where it is, so that its memory is not counted as free for the new one.
+    // Keep the old master alive, so that the new one cannot reuse its memory.
     let old = idle(agents, frameworks);
     let registry = old.master.registry();
     let before = resident_mib();

@@ -1,7 +1,8 @@
-//! Reserved resources, volumes and operations as scripts write them.
+//! The script syntax for reserved resources, volumes and operations.
 //!
-//! `disk(web!):100` is reserved dynamically for `web`, `disk(web):100` by the agent, `disk(a!a/b!):100` for `a` and then within
-//! that for `a/b`; `disk(web!)#v1:100` is the volume `v1` there; `cpus~:2` may be taken back. `reserve@op1:disk(web!),100` is an operation with an id.
+//! `disk(web!):100` is reserved dynamically for `web`, and `disk(web):100` statically. `disk(a!a/b!):100` is reserved
+//! for `a` and refined for `a/b`. `disk(web!)#v1:100` is the volume `v1`. `cpus~:2` is revocable.
+//! `reserve@op1:disk(web!),100` is an operation with an id.
 
 use proffer_proto::resources::{Reservation, Resources, Scalar};
 use proffer_proto::v1::offer::{Operation, operation};
@@ -10,7 +11,7 @@ use proffer_proto::v1::{self, scheduler::call, volume};
 
 use super::{World, command};
 
-/// Reads resources.
+/// Parses resources.
 pub(super) fn resources(text: &str) -> Vec<v1::Resource> {
     if !text.contains(['!', '#', '~']) {
         return Resources::parse(text).expect("resources").to_wire();
@@ -139,7 +140,7 @@ impl World {
         operation
     }
 
-    /// The call of an operator who has an operation done.
+    /// Builds the operator call for an operation.
     pub(super) fn ordered(&self, agent: &str, text: &str) -> v1::master::Call {
         use v1::master::call::{self, Type};
         let agent_id: v1::AgentId = self.id(agent).into();
@@ -188,7 +189,7 @@ impl World {
         call
     }
 
-    /// What an agent answers that has applied its layout, all but the volumes of `fail=web/v1+...`.
+    /// Builds an agent's report that it applied its layout, except the volumes in `fail=web/v1+...`.
     pub(super) fn applied(&self, agent: &str, failed: &[String]) -> proffer_proto::link::LayoutApplied {
         let id = v1::AgentId::from(self.id(agent));
         let leading = self.master.leader.as_ref().expect("a leader");

@@ -1,4 +1,4 @@
-//! Agents get the secrets of tasks and executors; those who only look do not.
+//! Agents get the secrets of tasks and executors, but API readers do not.
 
 use proffer_proto::v1::environment::{Variable, variable};
 use proffer_proto::v1::offer::{Operation, operation};

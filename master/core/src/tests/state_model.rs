@@ -1,5 +1,5 @@
-//! A naive twin of the frameworks' state: it applies the log by the words of the protocol, and judges what the core answers and
-//! tells.
+//! A naive model of the framework state. It applies the log as the protocol specifies, and checks the core's responses
+//! and watch events.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -22,20 +22,20 @@ enum Outcome {
     Refused,
 }
 
-/// What the log says, and what watchers were told.
+/// The state according to the log, and according to each watch.
 #[derive(Default)]
 pub(super) struct Twin {
     kept: Kept,
     frameworks: BTreeSet<String>,
-    /// Of each write, by its index.
+    /// The outcome of each write, by log index.
     outcomes: BTreeMap<u64, Outcome>,
     applied: usize,
-    /// By stream: whether `current` came, and what is there by what was told.
+    /// For each stream: whether `current` has arrived, and the keys according to its events.
     told: BTreeMap<StreamId, (bool, Keys)>,
 }
 
 impl Twin {
-    /// Follows a step of the world.
+    /// Applies and checks one step.
     pub(super) fn follow(&mut self, world: &World, effects: &[Effect]) {
         let before = self.applied;
         while let Some(change) = world.committed.get(self.applied) {

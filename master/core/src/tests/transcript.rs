@@ -1,4 +1,4 @@
-//! The effects of a step as the lines of a transcript.
+//! Formats effects as transcript lines.
 
 use std::collections::BTreeMap;
 
@@ -15,7 +15,7 @@ use super::{World, resources_text, uuid_text};
 use crate::{Answer, Effect};
 
 impl World {
-    /// `None` for what a script does not want to see.
+    /// Returns `None` for effects that transcripts omit.
     pub(super) fn effect(&mut self, effect: &Effect) -> Option<String> {
         Some(match effect {
             Effect::Propose { change, .. } => format!("propose {}", self.change(change)),
@@ -427,7 +427,7 @@ impl World {
         text
     }
 
-    /// A response as lines of its main facts.
+    /// Summarizes a response in a few lines.
     fn loans(&self, loans: &master::response::GetLoans) -> Vec<String> {
         let agent = |agent: &get_loans::Agent| {
             let loan = |loan: &get_loans::Loan| {
@@ -653,9 +653,9 @@ fn amounts_text(amounts: &BTreeMap<String, v1::value::Scalar>) -> String {
     parts.collect::<Vec<_>>().join(";")
 }
 
-/// Volumes that are no more.
+/// Formats destroyed volumes.
 fn destroyed<'a>(volumes: impl Iterator<Item = &'a v1::Resource>) -> String {
-    // One may have been made and destroyed twice.
+    // A volume may have been created and destroyed twice.
     let volumes: Vec<String> = volumes
         .map(|volume| resources_text(std::slice::from_ref(volume)))
         .collect();
@@ -665,7 +665,7 @@ fn destroyed<'a>(volumes: impl Iterator<Item = &'a v1::Resource>) -> String {
     format!(" without [{}]", volumes.join(";"))
 }
 
-/// Says what operators want of an agent.
+/// Formats an agent's drain and deactivation state.
 fn standing(standing: &wire::Standing) -> String {
     let drain = standing.drain.as_ref().map(|drain| match drain.drained() {
         true => " drained",
@@ -675,7 +675,7 @@ fn standing(standing: &wire::Standing) -> String {
     format!("{offered}{}", drain.unwrap_or_default())
 }
 
-/// A long value by its length.
+/// Abbreviates a long value to its length.
 fn value_text(value: &Bytes) -> String {
     match value.len() {
         0..=32 => String::from_utf8_lossy(value).into_owned(),

@@ -1,4 +1,4 @@
-//! Views: their lists are those of the messages, and they stay as they were whatever happens after.
+//! Views: streamed entries match the whole messages, and later steps do not change a view.
 
 use proffer_proto::v1::master::response::GetState;
 use prost::Message;
@@ -7,10 +7,10 @@ use super::World;
 use crate::view::{List, View, Visibility};
 use crate::{Caller, Config, Master};
 
-/// Every so many looks a view is kept.
+/// One view in this many is kept.
 const KEPT_EVERY: usize = 32;
 
-/// Views of earlier moments, with what they told then.
+/// Earlier views, with the state that each returned at the time.
 #[derive(Default)]
 pub(super) struct Album {
     kept: Vec<(View, GetState)>,
@@ -18,7 +18,7 @@ pub(super) struct Album {
 }
 
 impl Album {
-    /// Takes a view of this moment.
+    /// Takes and checks a view.
     pub(super) fn look(&mut self, master: &Master) {
         let Some(view) = master.view() else { return };
         let state = view.state();
@@ -29,7 +29,7 @@ impl Album {
         }
     }
 
-    /// What was seen is still to be seen.
+    /// Checks that the kept views are unchanged.
     pub(super) fn check(&self) {
         for (view, state) in &self.kept {
             assert!(view.state() == *state, "a view of {} has changed", view.at());
@@ -37,7 +37,7 @@ impl Album {
     }
 }
 
-/// The entries that are written one by one are those of the message.
+/// Checks that the streamed entries equal those of the whole message.
 fn compare(view: &View, state: &GetState) {
     let written = |list| -> Vec<Vec<u8>> {
         let entries = view.entries(list).into_iter();

@@ -1,4 +1,5 @@
-//! A cluster in virtual time: agents run tasks of a second or so, frameworks answer offers by habit. Throughput is a count.
+//! A workload simulation in virtual time, for measuring throughput. Agents run tasks of about a second, and frameworks
+//! answer offers according to a [`Habit`].
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,16 +10,16 @@ use proffer_proto::{link, registry};
 
 use crate::{Caller, Config, ConnectionId, Dialect, Effect, Effects, Input, Master, RequestId, StreamId, Timestamp};
 
-/// What a framework does with an offer.
+/// A framework's response to offers.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum Habit {
-    /// Within some milliseconds it launches tasks of one processor, as many as fit.
+    /// Launches as many one-CPU tasks as fit, within milliseconds.
     Works,
-    /// The same, but it thinks for so many milliseconds.
+    /// The same, after this many milliseconds.
     WorksSlowly(u64),
-    /// It declines, after so many milliseconds.
+    /// Declines after this many milliseconds.
     Sits(u64),
-    /// It opted in to optimistic offers and launches some tasks on each until it has launched so many; what it decides reaches the
+    /// Uses optimistic offers, and launches some tasks on each until it has launched this many. Its calls reach the
     /// master some milliseconds later.
     Races(usize),
 }
@@ -44,13 +45,13 @@ struct Player {
     rescinded: usize,
     finished: usize,
     conflicts: usize,
-    /// Tasks that were asked for and of which nothing was heard.
+    /// Launched tasks without a status yet.
     asked: BTreeSet<String>,
-    /// What is still to be launched.
+    /// The number of tasks still to launch.
     left: usize,
 }
 
-/// The cluster.
+/// The simulated cluster.
 #[derive(Debug)]
 pub(crate) struct City {
     master: Master,
@@ -68,7 +69,7 @@ impl City {
     pub(crate) fn new(seed: u64, agents: usize, cpus: usize) -> Self {
         let mut city = City {
             master: Master::new(Config {
-                // Nobody answers pings here.
+                // The simulated agents do not answer pings.
                 ping_interval: std::time::Duration::from_secs(1 << 30),
                 ..Config::default()
             }),
@@ -181,7 +182,7 @@ impl City {
         });
     }
 
-    /// Lets so many seconds pass from the start on.
+    /// Runs until this many seconds after the start.
     pub(crate) fn run(&mut self, seconds: u64) {
         while let Some(entry) = self.due.first_entry()
             && entry.key().0 <= seconds * 1000
@@ -209,7 +210,7 @@ impl City {
         self.players[name].conflicts
     }
 
-    /// How many tasks it has yet to launch, or has not heard of.
+    /// Returns the number of tasks that a framework has not launched, or has no status for.
     pub(crate) fn left(&self, name: &str) -> usize {
         self.players[name].left + self.players[name].asked.len()
     }
@@ -219,7 +220,7 @@ impl City {
         self.numbers
     }
 
-    /// From `from` up to less than `to`; a linear congruence.
+    /// Returns a number in `from..to`, from a linear congruential generator.
     fn random(&mut self, from: u64, to: u64) -> u64 {
         self.random = self
             .random
@@ -249,7 +250,7 @@ impl City {
 
     fn answer(&mut self, name: &str, offer: &v1::Offer) {
         let player = self.players.get_mut(name).expect("a player");
-        // It was rescinded, and the framework knows.
+        // The framework has already received the rescind.
         if !player.open.remove(&offer.id.value) {
             return;
         }

@@ -1,4 +1,4 @@
-//! A group of members with queues between them and disks that write when told to.
+//! A test cluster of members, with message queues and manually flushed disks.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -7,7 +7,7 @@ use raft::eraftpb::{Entry, HardState, Message, MessageType};
 use super::disk::{Disk, Pending};
 use crate::{Error, Member, Outcome, Role, Settings, Start, Status, bootstrap};
 
-/// What a member told, in words.
+/// A member's outcomes as text.
 pub(crate) type Told = Vec<String>;
 
 /// One machine: a member that may be down, its disk, and the application on it.
@@ -20,7 +20,7 @@ pub(crate) struct Machine {
     pub(crate) state: BTreeMap<u64, Vec<u8>>,
     pub(crate) told: Told,
     pub(crate) failed: Option<Error>,
-    /// Whether the application takes a snapshot when it is asked to.
+    /// True if the application takes a snapshot on request.
     pub(crate) obliges: bool,
 }
 
@@ -31,13 +31,13 @@ pub(crate) struct Cluster {
     pub(crate) messages: VecDeque<Message>,
     /// Messages from the first to the second are lost.
     pub(crate) cuts: BTreeSet<(u64, u64)>,
-    /// Only this one is heard asking for votes.
+    /// If set, only this member's vote requests are delivered.
     pub(crate) candidate: Option<u64>,
     /// Every message that was ever sent.
     pub(crate) sent: Vec<(u64, u64, MessageType)>,
     /// The leader of each term.
     pub(crate) leaders: BTreeMap<u64, u64>,
-    /// What was committed at each index, by anyone.
+    /// The data committed at each index, on any member.
     pub(crate) committed: BTreeMap<u64, Vec<u8>>,
 }
 
@@ -56,7 +56,7 @@ pub(crate) fn decode_state(bytes: &[u8]) -> BTreeMap<u64, Vec<u8>> {
 }
 
 impl Cluster {
-    /// A group of so many members, with ids from 1 and fast disks.
+    /// Creates a group of `count` members, with ids from 1 and fast disks.
     pub(crate) fn new(count: u64) -> Self {
         Self::seeded(count, 7)
     }
@@ -89,7 +89,7 @@ impl Cluster {
         cluster
     }
 
-    /// A machine that starts from nothing.
+    /// Adds a machine with an empty disk.
     pub(crate) fn newcomer(&mut self, id: u64) {
         self.add(id, Start::default(), 7);
     }
@@ -112,7 +112,7 @@ impl Cluster {
         self.restart(id);
     }
 
-    /// Starts from what is on the disk.
+    /// Restarts a member from its disk.
     pub(crate) fn restart(&mut self, id: u64) {
         let machine = self.machine(id);
         machine.disk.pending.clear();
@@ -124,7 +124,7 @@ impl Cluster {
         self.drive(id);
     }
 
-    /// Loses what was not written.
+    /// Crashes a member, losing its pending writes.
     pub(crate) fn crash(&mut self, id: u64) {
         let machine = self.machine(id);
         machine.member = None;
@@ -153,14 +153,14 @@ impl Cluster {
         up.map(|(id, _)| *id).collect()
     }
 
-    /// Calls a member, and does what comes of it.
+    /// Calls a member and handles its outcomes.
     pub(crate) fn with<T>(&mut self, id: u64, call: impl FnOnce(&mut Member) -> T) -> T {
         let result = call(self.member(id));
         self.drive(id);
         result
     }
 
-    /// Takes what the member tells.
+    /// Handles a member's outcomes.
     pub(crate) fn drive(&mut self, id: u64) {
         loop {
             let Some(member) = self.machine(id).member.as_mut() else {
@@ -238,18 +238,18 @@ impl Cluster {
         }
     }
 
-    /// Gives the application's state as a snapshot.
+    /// Compacts the log with the application's state.
     pub(crate) fn compact(&mut self, id: u64) {
         let data = encode_state(&self.machine(id).state);
         self.with(id, |member| member.compact(data));
     }
 
-    /// Writes everything that is handed out.
+    /// Completes all pending writes.
     pub(crate) fn flush(&mut self, id: u64) {
         while self.write_one(id) {}
     }
 
-    /// Writes the oldest thing that is handed out.
+    /// Completes the oldest pending write.
     pub(crate) fn write_one(&mut self, id: u64) -> bool {
         let disk = &mut self.machine(id).disk;
         let Some(pending) = disk.pending.pop_front() else {
@@ -282,7 +282,7 @@ impl Cluster {
             (!asks || may_ask) && !self.cuts.contains(&(from, to)) && self.machines.contains_key(&to) && self.is_up(to);
         let is_snapshot = message.get_msg_type() == MessageType::MsgSnapshot;
         if arrives {
-            // Its receiver may have been removed; nothing else can be wrong with it.
+            // The only allowed rejection is that the receiver was removed.
             let bytes = crate::encode(&message);
             let message = crate::decode(&bytes).expect("a message that was just encoded");
             let result = self.with(to, |member| member.receive(message));
@@ -296,7 +296,7 @@ impl Cluster {
         }
     }
 
-    /// Delivers and writes until nothing is under way.
+    /// Delivers and writes until nothing is pending.
     pub(crate) fn settle(&mut self) {
         let mut steps = 0;
         loop {
@@ -315,7 +315,7 @@ impl Cluster {
         }
     }
 
-    /// A tick everywhere, and what comes of it.
+    /// Ticks every member and settles.
     pub(crate) fn tick(&mut self) {
         for id in self.up() {
             self.with(id, Member::tick);
@@ -329,13 +329,13 @@ impl Cluster {
         }
     }
 
-    /// A member is elected: time passes for all but the present leaders, and nobody else is heard asking for votes.
+    /// Elects a member: all but the current leaders tick, and other members' vote requests are dropped.
     pub(crate) fn elect(&mut self, id: u64) {
         self.stand(id);
         assert_eq!(self.status(id).role, Role::Leader, "{:?}", self.status(id));
     }
 
-    /// A member stands for election until it leads or is removed.
+    /// Lets a member campaign until it leads or is removed.
     pub(crate) fn stand(&mut self, id: u64) {
         self.candidate = Some(id);
         for _ in 0..60 {
@@ -352,7 +352,7 @@ impl Cluster {
         self.candidate = None;
     }
 
-    /// Waits until somebody leads whom the others follow.
+    /// Runs until there is a leader that the others follow.
     pub(crate) fn wait_for_leader(&mut self) -> u64 {
         for _ in 0..200 {
             if let Some(leader) = self.leader() {
@@ -363,7 +363,7 @@ impl Cluster {
         panic!("nobody leads");
     }
 
-    /// Who leads in the newest term.
+    /// Returns the leader of the newest term.
     pub(crate) fn leader(&self) -> Option<u64> {
         let leaders = self.up().into_iter().map(|id| self.status(id));
         let leaders = leaders.filter(|status| status.role == Role::Leader);
@@ -382,18 +382,18 @@ impl Cluster {
         self.settle();
     }
 
-    /// How many messages of a kind a member sent to another.
+    /// Counts the messages of a type from one member to another.
     pub(crate) fn count(&self, from: u64, to: u64, kind: MessageType) -> usize {
         self.sent.iter().filter(|sent| **sent == (from, to, kind)).count()
     }
 
-    /// A change of the group, which must not be refused.
+    /// Starts a membership change, which must be accepted.
     pub(crate) fn change(&mut self, id: u64, number: u64, what: crate::GroupChange) {
         self.with(id, |member| member.change_group(number, what))
             .expect("a change that is begun");
     }
 
-    /// Cuts a member off, both ways.
+    /// Partitions a member off in both directions.
     pub(crate) fn isolate(&mut self, id: u64) {
         for other in self.machines.keys().copied().collect::<Vec<_>>() {
             self.cuts.insert((id, other));
@@ -405,7 +405,7 @@ impl Cluster {
         self.cuts.clear();
     }
 
-    /// What was told since this was last asked.
+    /// Returns the outcomes since the last call.
     pub(crate) fn told(&mut self, id: u64) -> Told {
         std::mem::take(&mut self.machine(id).told)
     }

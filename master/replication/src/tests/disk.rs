@@ -1,4 +1,4 @@
-//! A disk that writes when told to, whole writes in order, and loses the rest in a crash.
+//! A simulated disk. It completes whole writes in order on request, and loses pending ones in a crash.
 
 use std::collections::VecDeque;
 
@@ -10,9 +10,9 @@ use crate::{Start, Write};
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Disk {
     pub(crate) start: Start,
-    /// Handed out and not written.
+    /// Writes that are not durable yet.
     pub(crate) pending: VecDeque<Pending>,
-    /// Writes are done as they come.
+    /// True if writes complete immediately.
     pub(crate) is_fast: bool,
 }
 
@@ -23,7 +23,7 @@ pub(crate) enum Pending {
 }
 
 impl Disk {
-    /// Makes it durable; gives the number of a write.
+    /// Makes a pending item durable. Returns its number if it is a write.
     pub(crate) fn done(&mut self, pending: Pending) -> Option<u64> {
         match pending {
             Pending::Write(write) => {
@@ -32,7 +32,7 @@ impl Disk {
                 Some(number)
             }
             Pending::Compact(snapshot) => {
-                // The entries are left: how many of them go is the disk's business.
+                // Keep the entries: a disk may delete any number of them.
                 self.start.snapshot = snapshot;
                 None
             }

@@ -1,4 +1,4 @@
-//! Who leads.
+//! Leader elections.
 
 use super::cluster::Cluster;
 use crate::{Member, Role};

@@ -1,6 +1,6 @@
-//! Histories drawn by chance: messages delayed, lost, repeated and reordered, disks that are slow, crashes, cuts, compactions,
-//! reads and changes of the group. At every step there is one leader a term and one value an index; at the end everything
-//! that was acknowledged is everywhere.
+//! Randomized histories with delayed, lost, duplicated and reordered messages, slow disks, crashes, partitions,
+//! compactions, reads and membership changes. At every step there is one leader per term and one value per index. At
+//! the end, every member has everything that was acknowledged.
 
 use std::collections::BTreeSet;
 
@@ -12,7 +12,7 @@ use crate::{GroupChange, Member, Role};
 #[derive(Debug, Clone, Copy)]
 enum Step {
     Tick(u64),
-    /// Everybody's tick, messages and writes, so many times.
+    /// This many rounds of ticks, messages and writes.
     Rounds(usize),
     Deliver(usize),
     DeliverAll,
@@ -62,13 +62,13 @@ fn step() -> impl Strategy<Value = Step> {
     ]
 }
 
-/// A history of three founders, a learner's machine and another one.
+/// A history of three founding members and two spare machines.
 struct History {
     cluster: Cluster,
     numbers: u64,
-    /// The reads that wait, with the newest index that anyone was told when they were asked for.
+    /// The pending reads, with the highest index delivered anywhere when each was requested.
     reads: Vec<(u64, u64)>,
-    /// Who was to leave the group.
+    /// The members whose removal was requested.
     gone: BTreeSet<u64>,
 }
 
@@ -162,11 +162,11 @@ impl History {
                         id,
                         replaces: Some(old),
                     },
-                    // Never so many that a group of two is left, of whom one may wait for the other for ever.
+                    // Never shrink to two voters, of which one could wait for the other forever.
                     _ if cluster.status(at(here)).voters.len() > 3 => GroupChange::Remove(old),
                     _ => return,
                 };
-                // Who was removed does not come back: it would find its removal in the log.
+                // A removed member cannot rejoin: it would find its removal in the log.
                 if self.gone.contains(&id) {
                     return;
                 }
@@ -196,7 +196,7 @@ impl History {
         let Some(message) = cluster.messages.remove(place) else {
             return;
         };
-        // The sender of a snapshot hears of its end, whatever it is.
+        // The sender of a snapshot always learns the result.
         cluster.cuts.insert((message.from, message.to));
         let cut = (message.from, message.to);
         cluster.deliver(message);
@@ -223,7 +223,7 @@ impl History {
         }
     }
 
-    /// Everything heals, and the group goes on.
+    /// Heals all faults, and checks that the group makes progress.
     fn end(mut self) {
         self.cluster.heal();
         for id in 1..=5 {

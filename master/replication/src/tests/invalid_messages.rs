@@ -1,4 +1,4 @@
-//! Messages that no sound member would send never panic a member: it refuses them, ignores them, or stops in order.
+//! Invalid messages never make a member panic. It rejects them, ignores them, or stops with an error.
 
 use proptest::prelude::*;
 use raft::eraftpb::{ConfState, Entry, EntryType, Message, MessageType, Snapshot};
@@ -28,7 +28,7 @@ const KINDS: [MessageType; 19] = [
     MessageType::MsgRequestPreVoteResponse,
 ];
 
-/// Small numbers, which often hit, and huge ones.
+/// Small numbers, which often match real ones, and huge ones.
 fn number() -> impl Strategy<Value = u64> {
     prop_oneof![20 => 0..12u64, 1 => any::<u64>(), 1 => Just(u64::MAX)]
 }
@@ -38,7 +38,7 @@ fn bytes() -> impl Strategy<Value = Vec<u8>> {
         Just(Vec::new()),
         Just(b"x".to_vec()),
         Just(b"CampaignTransfer".to_vec()),
-        // Changes of the group as they are encoded.
+        // Encoded membership changes.
         proptest::collection::vec((0..3u8, 0..6u8), 1..4).prop_map(|changes| {
             let changes = changes.iter().flat_map(|(kind, id)| [0x12, 4, 0x08, *kind, 0x10, *id]);
             changes.collect()
@@ -63,7 +63,7 @@ fn entry() -> impl Strategy<Value = Entry> {
     })
 }
 
-/// Entries that often follow each other.
+/// Entries that are often consecutive.
 fn entries() -> impl Strategy<Value = Vec<Entry>> {
     let follow = |mut entries: Vec<Entry>| {
         let first = entries.first().map_or(0, |entry| entry.index);
@@ -148,7 +148,7 @@ fn step() -> impl Strategy<Value = Step> {
     ]
 }
 
-/// A member of a group in which something was committed, as a leader, a follower, or a newcomer.
+/// Returns a leader, a follower or a new member of a group that has committed entries.
 fn member(role: u8) -> Member {
     let mut cluster = Cluster::new(3);
     cluster.newcomer(4);

@@ -1,4 +1,4 @@
-//! Members that come and go, and leaders that hand over.
+//! Membership changes and leadership transfers.
 
 use raft::eraftpb::MessageType;
 
@@ -11,7 +11,7 @@ fn refusal(cluster: &mut Cluster, id: u64, what: GroupChange) -> GroupRefusal {
         .expect_err("a refusal")
 }
 
-/// Three voters led by 1, and member 4 as a learner that has everything.
+/// Three voters led by 1, and member 4 as a learner that has caught up.
 fn with_a_learner() -> Cluster {
     let mut cluster = Cluster::new(3);
     cluster.elect(1);
@@ -73,7 +73,8 @@ fn a_joint_configuration_is_left_when_its_leader_crashes_whoever_leads_then() {
         let applied = cluster.status(next).voters_outgoing.clone();
         assert!(applied.is_empty(), "nobody else knows that it is committed");
         if next == 4 {
-            // A learner by what it applied: it can lead when another has told it more.
+            // It is still a learner by its applied configuration, so it can lead only after another leader has updated
+            // it.
             cluster.wait_for_leader();
         } else {
             cluster.elect(next);
@@ -104,7 +105,7 @@ fn a_learner_and_a_voter_are_removed() {
     assert!(cluster.propose(1, 50, "z"));
     cluster.settle();
     assert_eq!(cluster.data(3).last().map(String::as_str), Some("z"));
-    // What it was is on its disk.
+    // Its removal is on its disk.
     cluster.crash(2);
     cluster.restart(2);
     assert_eq!(cluster.status(2).role, Role::Removed);
@@ -158,7 +159,7 @@ fn a_learner_that_lacks_too_much_is_not_promoted() {
     cluster.heal();
     cluster.ticks(4);
     cluster.change(1, 3, promote);
-    // A newcomer of whom nothing is known lacks everything.
+    // A new member with unknown progress lacks everything.
     cluster.settle();
     cluster.machine(1).obliges = false;
     cluster.newcomer(5);
@@ -230,7 +231,7 @@ fn nothing_is_proposed_while_leadership_is_handed_over() {
         0,
         "it must catch up first"
     );
-    // It does not catch up in time: the leader goes on.
+    // The target does not catch up in time, so the leader continues.
     cluster.ticks(12);
     assert_eq!(cluster.leader(), Some(1));
     assert!(cluster.propose(1, 10, "y"));
@@ -245,7 +246,7 @@ fn a_member_is_active_until_it_has_been_silent_for_forty_ticks() {
         progress.iter().map(|progress| progress.active).collect()
     };
     for _ in 0..50 {
-        // Before the answers to this tick have arrived.
+        // Check before the responses to this tick have arrived.
         cluster.with(1, crate::Member::tick);
         assert_eq!(active(&cluster), [true; 3]);
         cluster.settle();

@@ -1,4 +1,4 @@
-//! Members in one thread: scripted, and with histories drawn by chance.
+//! Single-threaded tests of a group: scripted and randomized.
 
 pub(crate) mod cluster;
 mod disk;

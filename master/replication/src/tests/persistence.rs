@@ -1,4 +1,4 @@
-//! Disks that are slow, and crashes that lose what was not written.
+//! Slow disks, and crashes that lose pending writes.
 
 use raft::eraftpb::MessageType;
 
@@ -20,7 +20,7 @@ fn a_commit_does_not_wait_for_the_leaders_own_slow_disk() {
         (cluster.data(2), cluster.data(3)),
         (vec!["a".to_owned()], vec!["a".to_owned()])
     );
-    // What is told is on this member's disk: an application may build on that when it starts again.
+    // An entry is delivered only once it is on this member's disk, so an application can rely on it after a restart.
     assert!(cluster.told(1).is_empty());
     cluster.flush(1);
     cluster.drive(1);
@@ -75,7 +75,7 @@ fn votes_are_not_asked_for_before_the_own_vote_is_durable() {
         assert!(ticks < 100, "it never stands for election");
     }
     assert_eq!(cluster.count(1, 2, MessageType::MsgRequestVote), 0);
-    // Votes that nobody asked for are not counted.
+    // Unrequested votes are not counted.
     for voter in [2, 3] {
         let mut vote = raft::eraftpb::Message::default();
         vote.set_msg_type(MessageType::MsgRequestVoteResponse);
@@ -132,8 +132,8 @@ fn entries_of_a_lost_leader_are_replaced_while_their_write_is_under_way() {
     );
 }
 
-/// Who votes alone leads before its vote is durable. If a learner heard of it at once, and the machine crashed, it could lead a
-/// second time in the same term, with other entries at the same places.
+/// A sole voter leads before its vote is durable. If it contacted a learner immediately and then crashed, it could lead
+/// again in the same term, with other entries at the same indices.
 #[test]
 fn a_lone_voter_says_nothing_to_learners_before_its_term_is_durable() {
     let mut cluster = Cluster::new(1);
@@ -188,7 +188,7 @@ fn writes_are_numbered_without_gaps_and_only_a_commit_index_alone_needs_no_sync(
     }
 }
 
-/// Nothing waits for a write that need not be synced, so a disk that joins it to the next one stops nobody.
+/// Nothing waits for a write that needs no sync, so a disk may merge it into the next one.
 #[test]
 fn a_write_without_sync_need_never_be_reported() {
     let mut cluster = Cluster::new(3);

@@ -1,5 +1,4 @@
-//! raft-rs 0.7.0 has traps; here is a test for the guard against each, by the number under which the notes on the
-//! control plane list it.
+//! Regression tests for the guards against known pitfalls of raft-rs 0.7.0.
 
 use raft::Storage as _;
 use raft::eraftpb::{ConfChange, ConfChangeType, ConfChangeV2, EntryType, Message, MessageType};
@@ -59,12 +58,12 @@ fn p2_election_timeouts_differ_between_members_and_terms_and_stay_in_range() {
     assert!((1..100).filter(|term| draw(1, *term) != draw(2, *term)).count() > 70);
 }
 
-/// Raft would go on leading and panic at the next commit.
+/// Raft would keep leading, and panic at the next commit.
 #[test]
 fn p3_a_removed_leader_steps_down_and_does_nothing_more() {
     let mut cluster = Cluster::new(3);
     cluster.elect(1);
-    // The removal of 2 reaches nobody but 2, who then leads and commits it.
+    // The removal of 2 reaches only 2, which then leads and commits it.
     cluster.cuts.extend([(1, 3), (2, 1)]);
     cluster.change(1, 7, GroupChange::Remove(2));
     cluster.settle();
@@ -136,7 +135,7 @@ fn p5_a_snapshot_without_its_receiver_is_neither_handed_out_nor_taken() {
     assert_eq!(cluster.data(4), ["f0", "f1", "f2"]);
 }
 
-/// Raft's own way out of a joint configuration is not taken where the leader changes.
+/// Raft does not leave a joint configuration automatically if the leader changes.
 #[test]
 fn p6_every_leader_leaves_a_joint_configuration() {
     let mut state = bootstrap(&[1, 2, 3], Vec::new());
@@ -172,7 +171,7 @@ fn p7_reads_that_raft_drops_are_repeated_and_lost_answers_too() {
     cluster.heal();
     cluster.ticks(6);
     assert_eq!(cluster.told(1), ["readable 5"]);
-    // And where the leadership ends first, it is told.
+    // If leadership ends first, the read fails.
     cluster.with(1, |member| member.read(6));
     cluster.isolate(1);
     cluster.messages.clear();
@@ -260,7 +259,7 @@ fn p9_a_member_whose_log_lost_its_end_stops_and_says_so() {
         matches!(failed, Some(Error::LogTooShort { last: 5, known }) if known == last),
         "{failed:?}"
     );
-    // Where the hard state or the application knows better, it does not even start.
+    // If the hard state or the application knows of the lost entries, the member does not even start.
     cluster.machine(3).disk.start.hard_state.commit = 9;
     cluster.restart(3);
     assert!(matches!(
@@ -305,7 +304,7 @@ fn p11_a_follower_forwards_nothing_and_lost_proposals_are_told() {
     assert!(!cluster.propose(2, 5, "x"));
     cluster.settle();
     assert!(cluster.data(1).is_empty());
-    // The same number of entries, by another leader at the same places.
+    // Another leader writes the same number of entries at the same indices.
     cluster.isolate(1);
     assert!(cluster.propose(1, 6, "mine"));
     cluster.elect(2);

@@ -1,4 +1,4 @@
-//! The planted bugs are there: what each breaks breaks.
+//! Checks that each planted bug really violates its guarantee.
 
 use raft::eraftpb::MessageType;
 

@@ -53,7 +53,7 @@ fn a_new_leader_answers_when_its_first_entry_is_committed() {
     let mut ticks = 0;
     while cluster.status(1).role != Role::Leader {
         cluster.with(1, Member::tick);
-        // Until it leads only votes are written there.
+        // Until it leads, only votes are written there.
         while cluster.deliver_one() {
             if cluster.status(1).role != Role::Leader {
                 cluster.flush(2);

@@ -1,4 +1,4 @@
-//! What is proposed, and what becomes of it.
+//! Proposals: their commit order, and when they are dropped.
 
 use super::cluster::Cluster;
 
@@ -108,7 +108,7 @@ fn proposals_made_at_once_are_put_into_the_log_in_order_or_not_at_all() {
     assert!(!cluster.member(2).propose_all(proposals(11..12, 1)), "it does not lead");
     cluster.settle();
     assert_eq!(cluster.data(3), ["1", "2", "3"]);
-    // Each is told with its number.
+    // Each is delivered with its proposal number.
     let told = cluster.told(1);
     let own: Vec<_> = told.iter().filter(|told| told.contains(" as ")).collect();
     assert_eq!(own, ["committed 1 as 1", "committed 2 as 2", "committed 3 as 3"]);

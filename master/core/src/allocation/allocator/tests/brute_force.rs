@@ -1,4 +1,4 @@
-//! What may be decided, by the definitions and by trying everything.
+//! A brute-force model of the allocator, written directly from the definitions.
 
 use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet};
@@ -32,7 +32,7 @@ impl TwinAgent {
         }
     }
 
-    /// The largest part in use of any amount, as a fraction of 2^32.
+    /// Returns the dominant share of the agent that is in use, scaled by 2^32.
     pub(super) fn used(&self) -> u64 {
         let total = sum([&self.total], |entry| entry.key().kind() == Kind::Scalar);
         let free = sum([&self.free], |entry| entry.key().kind() == Kind::Scalar);
@@ -55,7 +55,7 @@ pub(super) struct Twin {
     pub(super) weights: BTreeMap<String, u64>,
     pub(super) quotas: BTreeMap<String, Quota>,
     pub(super) refused: Vec<(u32, u32, Resources, Timestamp)>,
-    /// Who comes after all others, and who does so after the next that others want, too.
+    /// The framework roles with priority `Last`, and those with `Once`.
     pub(super) last: BTreeSet<u32>,
     pub(super) once: BTreeSet<u32>,
 }
@@ -76,7 +76,7 @@ fn plain(entry: &Entry) -> bool {
     entry.key().reservation_role().is_none()
 }
 
-/// The role itself or one below.
+/// Returns true if `role` is `outer` or a descendant.
 fn within(role: &str, outer: &str) -> bool {
     role == outer || is_below(role, outer)
 }
@@ -108,7 +108,7 @@ impl Twin {
         guarantee.saturating_sub(get(&self.consumed(role), name))
     }
 
-    /// The roles directly below one, or all outermost ones, as far as quota is concerned.
+    /// Returns the child roles that matter for quota, or the top-level ones for `None`.
     fn below(&self, role: Option<&str>) -> BTreeSet<&str> {
         let depth = role.map_or(0, |role| role.split('/').count());
         let all = self.quotas.keys().flat_map(|role| prefixes(role));
@@ -138,7 +138,7 @@ impl Twin {
         prefixes(role).iter().map(own).sum()
     }
 
-    /// How much of a kind the claim may have of what is not reserved.
+    /// Returns how much of an unreserved resource kind the role may be offered.
     fn bound(&self, role: &str, name: &str, stage: Stage) -> u64 {
         let quotas = || {
             prefixes(role)
@@ -159,7 +159,7 @@ impl Twin {
         left.min().map_or(room, |left| left.min(room))
     }
 
-    /// What the claim may be offered of the agent.
+    /// Returns the part of the agent that the framework role may be offered.
     pub(super) fn part(&self, by: u32, on: u32, stage: Stage) -> Option<Resources> {
         let (framework_role, at) = (&self.framework_roles[&by], &self.agents[&on]);
         let preferences = &framework_role.preferences;
@@ -204,7 +204,7 @@ impl Twin {
         (enough && fits && !self.refused.iter().any(refused)).then_some(part)
     }
 
-    /// What tells claims apart on the way down, with the rank of each.
+    /// Returns the framework role's path from the root, with the rank of each node.
     fn path(&self, by: u32) -> Vec<(String, (u64, u64))> {
         let totals: Vec<&Resources> = self.agents.values().map(|agent| &agent.total).collect();
         let total = sum(totals, |entry| entry.key().kind() == Kind::Scalar);
@@ -243,7 +243,7 @@ impl Twin {
         parted.map_or(Ordering::Equal, |(a, b)| a.1.cmp(&b.1))
     }
 
-    /// The claims that may be chosen for an agent: those before which no other comes, if only these are asked.
+    /// Returns the framework roles that tie for first place on an agent, among those that `asked` selects.
     pub(super) fn best(&self, on: u32, stage: Stage, asked: impl Fn(u32) -> bool) -> Vec<u32> {
         let able = self
             .framework_roles

@@ -1,4 +1,4 @@
-//! Each reason for which a claim is not offered an agent.
+//! Tests each reason why an agent is not offered to a framework role.
 
 use std::sync::Arc;
 

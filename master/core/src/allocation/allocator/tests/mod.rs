@@ -1,4 +1,4 @@
-//! The allocator against a brute-force twin, what each of its rules means, and its parts by themselves.
+//! Allocator tests: a comparison with a brute-force model, one test per rule, and unit tests of the data structures.
 
 mod brute_force;
 mod explain;
@@ -35,7 +35,7 @@ fn description(total: &Resources) -> AgentDescription<'_> {
     }
 }
 
-/// An active agent of which all is free.
+/// Adds an active agent whose resources are all free.
 fn put_agent(allocator: &mut HierarchicalAllocator, index: u32, total: &str) {
     let total = resources(total);
     allocator.put_agent(agent(index), &description(&total));
@@ -59,7 +59,7 @@ fn preferences(role: &str) -> OfferPreferences {
     }
 }
 
-/// Written as `cpus:1;ports:2 | cpus:4`: guarantees, then limits.
+/// Parses `cpus:1;ports:2 | cpus:4`: guarantees, then limits.
 fn quota(text: &str) -> Quota {
     let amounts = |text: &str| {
         let pairs = text.split(';').filter_map(|pair| pair.trim().split_once(':'));
@@ -73,7 +73,7 @@ fn quota(text: &str) -> Quota {
     }
 }
 
-/// What is decided, as `framework_role@agent resources`.
+/// Allocates, and formats each decision as `framework_role@agent resources`.
 fn decide(allocator: &mut HierarchicalAllocator) -> Vec<String> {
     let mut decisions = Vec::new();
     allocator.allocate(&mut decisions);
@@ -86,7 +86,7 @@ fn written(decision: &Decision) -> String {
     format!("{framework_role}@{agent} {}", decision.resources)
 }
 
-/// An offer is declined, or a task of that size ends.
+/// Frees resources, as when an offer is declined or a task terminates.
 fn release(allocator: &mut HierarchicalAllocator, by: u32, on: u32, what: &str) {
     let what = resources(what);
     allocator.credit(framework_role(by), &what);

@@ -1,4 +1,4 @@
-//! The parts of the allocator by themselves.
+//! Unit tests of the allocator's data structures.
 
 use super::super::bitset::BitSet;
 use super::super::offer_filters::OfferFilters;
@@ -179,7 +179,7 @@ fn refusals_end_in_order_and_are_bounded() {
     let refused = |filters: &OfferFilters, text: &str| filters.refuses(framework_role(1), agent(1), &resources(text));
     filters.refuse(framework_role(1), agent(1), resources("cpus:2;mem:64"), Timestamp(10));
     filters.refuse(framework_role(1), agent(1), resources("cpus:1"), Timestamp(20));
-    // Covered by the one before it, and over before it.
+    // The previous filter covers this one and lasts longer.
     filters.refuse(framework_role(1), agent(1), resources("cpus:1"), Timestamp(15));
     assert!(refused(&filters, "cpus:2"));
     assert!(!refused(&filters, "cpus:3"));

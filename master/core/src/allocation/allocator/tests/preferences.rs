@@ -1,4 +1,4 @@
-//! What claims wish for: minimum, GPUs, regions, constraints, declared demand.
+//! Offer preferences: minimum size, GPUs, regions, constraints and declared demand.
 
 use std::sync::Arc;
 

@@ -30,7 +30,7 @@ fn an_agent_is_cut_to_fit_a_limit_and_ports_are_counted() {
     assert_eq!(decide(&mut allocator), [""; 0]);
     release(&mut allocator, 0, 0, "cpus:1");
     assert_eq!(decide(&mut allocator), ["0@0 cpus:1"]);
-    // More room is of use on agents that did not change.
+    // More room under the limit also applies to agents that did not change.
     release(&mut allocator, 0, 0, "cpus:4;disk:9;mem:64;ports:[1-2]");
     allocator.refuse(
         framework_role(0),
@@ -73,7 +73,7 @@ fn a_guarantee_is_kept_free_and_served_first() {
     allocator.set_quota("a", Some(quota("cpus:6;ports:1")));
     put_agent(&mut allocator, 0, "cpus:4;mem:64;ports:[1-2]");
     put_agent(&mut allocator, 1, "cpus:4;mem:64");
-    // Nobody of the role is there yet.
+    // The role has no framework yet.
     assert_eq!(decide(&mut allocator), ["0@0 cpus:2;mem:64;ports:[1-1]", "0@1 mem:64"]);
     release(&mut allocator, 0, 1, "mem:64");
     put_framework_role(&mut allocator, 1, "a/x");
@@ -84,7 +84,7 @@ fn a_guarantee_is_kept_free_and_served_first() {
     release(&mut allocator, 1, 1, "cpus:4;mem:64");
     allocator.set_framework_role_active(framework_role(1), false);
     assert_eq!(decide(&mut allocator), ["0@1 mem:64"]);
-    // What is no longer guaranteed is for all.
+    // Resources that are no longer guaranteed are offered to all roles.
     allocator.set_quota("a", Some(quota("cpus:2;ports:1")));
     assert_eq!(decide(&mut allocator), ["0@1 cpus:4"]);
 }

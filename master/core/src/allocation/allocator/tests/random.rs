@@ -1,4 +1,4 @@
-//! Random histories: every decision is one that trying everything would take, and nothing is left that could be offered.
+//! Property tests: every decision matches the brute-force model, and nothing that could be offered is left over.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -44,7 +44,7 @@ fn attribute(zone: &str) -> v1::Attribute {
     }
 }
 
-/// What a claim may wish for.
+/// Builds one of several kinds of preferences.
 fn preferences(index: u32, kind: u8, only_there: &Arc<Constraints>) -> OfferPreferences {
     let shape = |text: &str, count| Shape {
         resources: quantities(text),
@@ -132,7 +132,7 @@ impl Pair {
         self.twin.agents.get_mut(&on).expect("known").free = free;
     }
 
-    /// The claim holds this no more, and it is free again.
+    /// Frees the resources of a decision.
     fn release(&mut self, ended: &Decision) {
         let (on, by) = (ended.agent.index() as u32, ended.framework_role.index() as u32);
         self.ours.credit(ended.framework_role, &ended.resources);
@@ -172,7 +172,7 @@ impl Pair {
         (state.preferences, state.active) = (preferences, active);
     }
 
-    /// An offer is declined, or a task ends.
+    /// Declines an offer, or terminates a task.
     fn end(&mut self, what: u8, refuse: bool) {
         if self.held.is_empty() {
             return;
@@ -188,7 +188,7 @@ impl Pair {
         }
     }
 
-    /// Of an offer a processor is used, and the rest is free again.
+    /// Uses one CPU of an offer, and frees the rest.
     fn launch(&mut self, what: u8) {
         if self.held.is_empty() {
             return;
@@ -257,7 +257,7 @@ impl Pair {
         }
     }
 
-    /// Whether somebody waits for what is held is what giving it back would show.
+    /// Checks `is_wanted` against the result of really freeing the resources.
     fn check_wanted(&mut self) {
         for on in self.twin.agents.keys().copied().collect::<Vec<u32>>() {
             let held: Vec<&Decision> = self
@@ -297,7 +297,7 @@ impl Pair {
         self.ours.check().expect("consistent");
     }
 
-    /// A free processor is reserved for a role.
+    /// Reserves a free CPU for a role.
     fn reserve(&mut self, on: u32, role: &str) {
         let Some(state) = self.twin.agents.get_mut(&on) else {
             return;
@@ -365,7 +365,7 @@ impl Pair {
         self.twin.refused.retain(|filter_duration| filter_duration.3 > self.now);
     }
 
-    /// The verdict on every claim and agent is what the definitions say.
+    /// Checks the verdict for every framework role and agent against the model.
     fn check_verdicts(&self) {
         for by in self.twin.framework_roles.keys().copied() {
             for on in self.twin.agents.keys().copied() {
@@ -444,7 +444,7 @@ impl Pair {
         self.check_settled(&before);
     }
 
-    /// What each claim holds, from the list of all that is held.
+    /// Recomputes each framework role's allocation from the list of decisions.
     fn rebuild_held(&mut self) {
         for (by, state) in &mut self.twin.framework_roles {
             let own = self
@@ -455,7 +455,7 @@ impl Pair {
         }
     }
 
-    /// What of each quota is consumed, and how much too little is free for guarantees.
+    /// Returns each quota's consumption, and the shortfall of headroom.
     fn measure(&self) -> (BTreeMap<String, Sum>, Sum) {
         let quotas = &self.twin.quotas;
         let consumed = quotas.keys().map(|role| (role.clone(), self.twin.consumed(role)));
@@ -515,7 +515,7 @@ fn run(policy: Policy, order: AgentOrder, steps: &[(u8, u8, u8)]) {
     let mut pair = Pair::new(policy, order);
     for (verb, who, what) in steps {
         pair.apply(*verb, *who, *what);
-        // Not after every event: what several of them change together has to be noticed too.
+        // Skip some checks, to test the combined effect of several events too.
         if what % 4 != 3 {
             pair.settle();
             pair.check_wanted();
