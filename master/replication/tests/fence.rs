@@ -1,5 +1,5 @@
-//! The dependency tree of the member holds no runtime, no socket and no store. It has `rand`, which raft-rs brings: what that
-//! draws is replaced (see `chance`).
+//! Checks that the member depends on no runtime, socket or store. raft-rs pulls in `rand`, but its random timeouts are
+//! overridden (see `election_timeout`).
 
 #![allow(clippy::disallowed_methods, clippy::disallowed_types)]
 
@@ -34,7 +34,7 @@ const FORBIDDEN: &[&str] = &[
     "windows-sys",
 ];
 
-// Build scripts run before there is a member, so the tree of what is linked is the one that counts.
+// Build dependencies are irrelevant: only linked crates count.
 #[test]
 fn nothing_with_a_clock_or_a_socket_is_linked_into_the_member() {
     let cargo = std::env::var("CARGO").unwrap_or_else(|_| "cargo".to_owned());

@@ -1,4 +1,4 @@
-//! Compaction, and members that lag behind it.
+//! Log compaction, and snapshots for lagging members.
 
 use raft::eraftpb::MessageType;
 
@@ -52,7 +52,7 @@ fn a_newcomer_gets_in_without_waiting_for_the_next_snapshot() {
     cluster.newcomer(4);
     cluster.change(1, 9, GroupChange::AddLearner(4));
     cluster.settle();
-    // One heartbeat finds out what the newcomer has.
+    // One heartbeat reveals the new member's progress.
     cluster.ticks(4);
     assert_eq!(cluster.told(1), ["group changed", "change 9 done", "snapshot wanted"]);
     assert_eq!(cluster.data(4), cluster.data(1));
@@ -156,7 +156,7 @@ fn a_member_starts_from_its_snapshot_and_serves_followers_from_the_older_tail() 
     let mut cluster = with_a_lagging_follower(Cluster::new(3));
     assert!(cluster.propose(1, 50, "z"));
     cluster.settle();
-    // The disk still has every entry from the beginning on.
+    // The disk still has all entries.
     let disk = &cluster.machine(1).disk.start;
     assert!(disk.entries[0].index < disk.snapshot.get_metadata().index);
     cluster.crash(1);

@@ -1,4 +1,4 @@
-//! A group among whose messages are some that no sound member sent: what it tells may be nonsense, and is not looked at.
+//! Helpers for a group that has received invalid messages. Its outcomes may be nonsense, so they are not checked.
 
 use raft::eraftpb::MessageType;
 
@@ -6,7 +6,7 @@ use super::cluster::Cluster;
 use crate::{Member, Outcome};
 
 impl Cluster {
-    /// Calls a member, and takes only its messages and writes: what it tells may be nonsense.
+    /// Calls a member, and handles only its messages and writes.
     pub(crate) fn with_unchecked(&mut self, id: u64, call: impl FnOnce(&mut Member)) {
         let Self {
             machines,
@@ -37,7 +37,7 @@ impl Cluster {
         self.machine(id).member = None;
     }
 
-    /// Delivers so many messages to members who may refuse them.
+    /// Delivers `count` messages, allowing rejections.
     pub(crate) fn deliver_unchecked(&mut self, count: usize) {
         for _ in 0..count {
             let Some(message) = self.messages.pop_front() else {
