@@ -31,7 +31,7 @@ fn behind_tls(kafka: &Kafka, directory: &Path, own: Option<String>) -> String {
     let client = authority.issue_credential(&Machine::new_agent(authority.pin()));
     std::fs::write(directory.join("ca"), authority.certificate_pem()).unwrap();
     std::fs::write(directory.join("client"), client.to_pem()).unwrap();
-    let issued = || authority.equip_host(&["127.0.0.1".to_owned()], SystemTime::now());
+    let issued = || authority.issue_host_credential(&["127.0.0.1".to_owned()], SystemTime::now());
     let own = own.unwrap_or_else(|| issued().to_pem());
     let chain = CertificateDer::pem_slice_iter(own.as_bytes()).map(Result::unwrap);
     let mut roots = rustls::RootCertStore::empty();
