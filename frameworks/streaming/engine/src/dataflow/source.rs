@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, HashSet};
 use std::rc::Rc;
 use std::sync::Arc;
-use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, Instant};
 
 use arrow_array::{Array, RecordBatch, StringArray, TimestampMillisecondArray};
 use proffer_errors::with_causes;
@@ -604,8 +604,7 @@ pub(super) fn owner(split: &str, peers: usize) -> usize {
 }
 
 pub(super) fn now_ms() -> i64 {
-    let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-    i64::try_from(since.as_millis()).unwrap_or(i64::MAX)
+    proffer_units::unix_time::milliseconds(proffer_units::unix_time::now())
 }
 
 #[cfg(test)]

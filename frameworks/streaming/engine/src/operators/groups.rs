@@ -284,7 +284,7 @@ impl IntegerKeys {
 
     fn grow(&mut self) {
         let mut buckets = self.buckets.len() * 2;
-        // TimeBounds the expected size, jump to it and save several rehashes.
+        // Near the expected size, jump to it and save several rehashes.
         if buckets * 16 >= self.expected {
             buckets = buckets.max(self.expected);
         }

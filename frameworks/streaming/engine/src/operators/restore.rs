@@ -6,7 +6,7 @@ use crate::state::codec::Reader;
 
 /// The error for state that cannot be deserialized.
 pub(crate) fn corrupt_state() -> OperatorError {
-    OperatorError("failed to restore state: a snapshot part is corrupt".to_owned())
+    OperatorError("failed to decode operator state: it is corrupt or from an incompatible version".to_owned())
 }
 
 /// Calls `read` for the block of each key group. It returns `None` if the block is malformed.

@@ -13,7 +13,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::Duration;
 
 use super::parquet::{self, ParquetBuffer};
 use super::partition::Partitions;
@@ -83,7 +83,7 @@ impl SinkConfig {
     }
 
     pub(in crate::connect) fn open(self, context: &SinkContext) -> FileSink {
-        let started = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+        let started = proffer_units::unix_time::now();
         let (job, uid) = job_id::split(&context.job);
         let owner = format!("{}.{}.", sanitize(job), sanitize(&context.sink));
         let (extension, encoder) = match &self.content {

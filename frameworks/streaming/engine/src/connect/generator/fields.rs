@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use arrow_array::{ArrayRef, BooleanArray, Float64Array, Int64Array, StringArray};
+use proffer_units::unix_time;
 
 use super::RowGenerator;
 use super::numbers::{RowNumbers, RowRng};
@@ -200,7 +201,10 @@ impl Column {
                 let texts = numbers.all().map(|number| text(rng(number), length));
                 self.cast_array(&(Arc::new(StringArray::from_iter_values(texts)) as ArrayRef))
             }
-            Kind::Now => self.cast(std::iter::repeat_n(now_ms(), numbers.count)),
+            Kind::Now => self.cast(std::iter::repeat_n(
+                unix_time::milliseconds(unix_time::now()),
+                numbers.count,
+            )),
             Kind::Emitted => numbers.emitted(),
         }
     }
@@ -227,9 +231,4 @@ impl Column {
 
 fn text(mut rng: RowRng, length: usize) -> String {
     (0..length).map(|_| char::from(b'a' + rng.below(26) as u8)).collect()
-}
-
-fn now_ms() -> i64 {
-    let since = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH);
-    since.map_or(0, |since| since.as_millis() as i64)
 }

@@ -66,11 +66,6 @@ pub const LATE: usize = 1;
 /// The input port of partial aggregates from [`Combine`].
 const COMBINED: usize = 1;
 
-/// The error for state that cannot be deserialized.
-fn corrupt_state() -> OperatorError {
-    OperatorError("failed to decode operator state: it is corrupt or from an incompatible version".to_owned())
-}
-
 /// Aggregates by key and fixed-size window, or by key alone.
 #[derive(Debug)]
 pub struct WindowAggregate {

@@ -268,7 +268,7 @@ fn many_rows_become_one_for_each_group_on_the_worker_where_they_come() {
 fn rows_go_on_as_they_are_where_keys_hardly_repeat() {
     let mut first = operator(TEN, false, 0).combiner().unwrap().operator;
     let mut output = Output::default();
-    let mut give = |keys: std::ops::Range<i64>| {
+    let mut emit = |keys: std::ops::Range<i64>| {
         let many: Vec<(i64, i64, i64)> = keys.map(|key| (5, key, 1)).collect();
         first.batch(0, rows(&many), &mut output).unwrap();
         let given = output.drain();

@@ -17,13 +17,14 @@ use arrow_array::types::{Int8Type, Int64Type};
 use arrow_array::{ArrayRef, BooleanArray, RecordBatch};
 use arrow_select::interleave::interleave;
 
+use super::COMBINED;
 use super::combine::Combine;
 use super::pane::{Input, Pane, Shape};
-use super::{COMBINED, corrupt_state};
 use crate::batch::{DataType, ROWS_MAX, SchemaRef};
 use crate::changes::{self, DELETE, INSERT};
 use crate::compare::distinct;
 use crate::key;
+use crate::operators::restore::corrupt_state;
 use crate::operators::ttl::{DELETED, Expiry, UNKNOWN};
 use crate::operators::{Combiner, Operator, OperatorError, Output};
 use crate::plan::{Aggregate, Function};
