@@ -1,7 +1,7 @@
-//! Scripts of inputs go in, transcripts of effects come out.
+//! Transcript tests of the core: a script of inputs yields a transcript of effects.
 //!
-//! A line of a script is `<milliseconds> <input> <arguments>`. A `restart` throws the core away and recovers another one
-//! from the records that it checkpointed, as a crash at that moment would.
+//! A script line is `<milliseconds> <input> <arguments>`. `restart` simulates a crash: it recovers a new core from the
+//! checkpointed records.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -17,7 +17,7 @@ use crate::storage::checkpoint::state::SavedState;
 const KILLING: v1::framework_info::capability::Type = v1::framework_info::capability::Type::TaskKillingState;
 const AWARE: v1::framework_info::capability::Type = v1::framework_info::capability::Type::PartitionAware;
 
-/// Counts instead of drawing.
+/// Generates sequential IDs.
 struct Counter(u8, u8);
 
 mod executors;
@@ -39,7 +39,7 @@ impl IdGenerator for Counter {
 }
 
 struct World {
-    /// All that was written, in order.
+    /// All journal records, in order.
     records: Vec<Record>,
     core: Core,
     disk: SavedState,
@@ -62,17 +62,17 @@ fn settings() -> Settings {
     }
 }
 
-/// What comes of a script.
+/// Returns a script's transcript.
 pub(in crate::core) fn run(script: &str) -> String {
     play(script).transcript
 }
 
-/// What a script has the agent write down.
+/// Returns the journal records of a script.
 pub(in crate::core) fn written(script: &str) -> Vec<Record> {
     play(script).records
 }
 
-/// What an agent makes of what is on its disk.
+/// Recovers a core from saved state.
 pub(in crate::core) fn recover(disk: SavedState, effects: &mut Vec<Effect>) -> (Core, Vec<ContainerId>) {
     Core::recover(settings(), Box::new(Counter(200, 200)), disk, effects)
 }
@@ -414,7 +414,7 @@ fn kind(kind: checks::CheckKind) -> &'static str {
     }
 }
 
-/// What checks say.
+/// Formats check results.
 fn show_verdict(healthy: Option<bool>, status: Option<&v1::CheckStatusInfo>) -> String {
     let healthy = match healthy {
         Some(true) => " healthy",

@@ -1,4 +1,4 @@
-//! Artifacts and files, from the task to the operator.
+//! Tests of artifact fetching and of the sandbox file endpoints.
 
 use std::io::{Read, Write};
 use std::net::{TcpListener, TcpStream};
@@ -25,7 +25,7 @@ fn uri(value: &str) -> Uri {
     }
 }
 
-/// The body of an answer over plain HTTP.
+/// Sends a plaintext HTTP GET.
 fn get(address: &str, path: &str) -> anyhow::Result<(String, String)> {
     let mut stream = TcpStream::connect(address)?;
     write!(

@@ -1,4 +1,4 @@
-//! Checks of tasks in real containers, told to a fake master.
+//! Tests of health checks in real containers, with a fake master.
 
 use std::path::{Path, PathBuf};
 
@@ -9,7 +9,7 @@ use proffer_proto::v1::task_status::Reason;
 
 use crate::support::{AgentProcess, FakeMaster, can_contain, shell, until};
 
-/// Waits for an update of the task of which this holds.
+/// Waits for an update of the task that matches a predicate.
 async fn update(
     master: &FakeMaster,
     what: &str,
@@ -31,7 +31,7 @@ fn command(script: &str) -> v1::CommandInfo {
     }
 }
 
-/// The file of that name somewhere below.
+/// Finds a file by name, recursively.
 fn find(directory: &Path, name: &str) -> Option<PathBuf> {
     std::fs::read_dir(directory).ok()?.flatten().find_map(|entry| {
         let path = entry.path();
@@ -96,7 +96,7 @@ async fn health_is_told_kept_over_a_restart_and_ends_the_task_when_it_is_lost() 
         (killed.healthy, killed.reason()),
         (Some(false), Reason::TaskHealthCheckStatusUpdated)
     );
-    // Nothing was told anew: what comes again because its acknowledgement was lost has its old id.
+    // No new update was sent: a retry after a lost acknowledgement has its old UUID.
     let after = master.look(|state| {
         let (earlier, later): (Vec<_>, Vec<_>) = state.updates.iter().enumerate().partition(|(at, _)| *at < before);
         let known = |update: &StatusUpdate| earlier.iter().any(|(_, other)| other.status.uuid == update.status.uuid);
@@ -123,7 +123,7 @@ async fn a_check_tells_exit_codes_and_a_stuck_one_is_ended() -> anyhow::Result<(
     let _agent = AgentProcess::start(&master)?;
     master.registered(1).await?;
     let mut task = shell("t", "exec sleep 1000");
-    // 7 the first time; then it never ends by itself.
+    // Exits with 7 the first time, and hangs afterwards.
     task.check = Some(Box::new(v1::CheckInfo {
         r#type: Some(v1::check_info::Type::Command.into()),
         command: Some(v1::check_info::Command {

@@ -1,4 +1,4 @@
-//! An agent that was told that its cluster is closed.
+//! Tests of an agent whose cluster requires authentication.
 
 use anyhow::{Context as _, ensure};
 use proffer_http::client::Request;
@@ -8,7 +8,7 @@ use proffer_proto::v1::TaskState::{TaskError, TaskFinished, TaskRunning};
 
 use crate::support::{AgentProcess, FRAMEWORK, FakeMaster, can_contain, close, shell, until};
 
-/// Asks the agent for a page, and gives the status.
+/// Requests an endpoint and returns the status.
 async fn ask(agent: &AgentProcess, path: &str, token: Option<&str>) -> anyhow::Result<u16> {
     let address = until("the agent listens", || {
         std::fs::read_to_string(agent.path("address")).ok()
@@ -45,7 +45,7 @@ async fn it_lets_in_only_its_own_token_also_when_no_master_answers() -> anyhow::
         }
         ensure!(ask(&agent, "/state", Some("wrong")).await? == 401);
         ensure!(ask(&agent, "/state", Some(&token)).await? == 200);
-        // Once more, with nobody to tell it.
+        // Again after a restart, without a master.
         agent.kill().await?;
         agent.restart()?;
     }
@@ -61,7 +61,7 @@ async fn an_executor_s_token_is_of_use_in_its_own_container_only() -> anyhow::Re
     let agent = AgentProcess::start(&master)?;
     master.registered(1).await?;
     close(&master, &agent).await?;
-    // It speaks for itself from its container, over the socket and the port.
+    // The executor authenticates from its container, over the socket and the port.
     let script = r#"
 env | grep -q MESOS_EXECUTOR_AUTHENTICATION_TOKEN || exit 9
 printf '%s' "$MESOS_EXECUTOR_AUTHENTICATION_TOKEN" > token
@@ -117,7 +117,7 @@ async fn root_under_another_name_is_refused_where_it_is_not_granted() -> anyhow:
         return Ok(());
     }
     let master = FakeMaster::start().await?;
-    // A user that this host does not know is root here.
+    // Unknown users map to root here.
     let _agent = AgentProcess::start_as(&master.address, &["--allow-root-tasks", "--default-user=root"])?;
     master.registered(1).await?;
     for (id, not_as_root) in [("refused", Some(true)), ("granted", None)] {

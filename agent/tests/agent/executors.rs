@@ -82,7 +82,7 @@ async fn a_group_shares_its_pod_and_ends_together() -> anyhow::Result<()> {
     assert!(read.starts_with("0\n"), "{read}");
     assert!(read.contains(&format!("/{pod}/{}", container.value)), "{read}");
 
-    // What each uses is counted, and told by its own name.
+    // Usage is reported per task.
     let containers = v1::agent::Call {
         r#type: Some(v1::agent::call::Type::GetContainers.into()),
         ..Default::default()
@@ -100,7 +100,7 @@ async fn a_group_shares_its_pod_and_ends_together() -> anyhow::Result<()> {
     named.sort();
     assert_eq!(named, ["reader", "writer"]);
 
-    // The agent is killed and takes the pod over; then one task is killed, and the other with it.
+    // The restarted agent recovers the pod. Killing one task then kills the other.
     agent.kill().await?;
     agent.restart()?;
     let register = master.registered(2).await?;
@@ -142,7 +142,7 @@ async fn the_sum_of_a_pod_and_each_task_are_limited() -> anyhow::Result<()> {
     master.update("quiet", TaskKilled).await?;
     master.exited("pod").await?;
 
-    // What fails to start ends the group too.
+    // A failed launch kills the group too.
     let mut absent = shell("absent", "/no/such/program");
     absent.command.as_mut().context("a command")?.shell = Some(false);
     let tasks = vec![shell("other", "sleep 1000"), absent];
@@ -159,7 +159,7 @@ async fn the_sum_of_a_pod_and_each_task_are_limited() -> anyhow::Result<()> {
     .await
 }
 
-/// What an executor's environment holds, as its program wrote it down.
+/// Returns the environment that an executor saved to a file.
 async fn environment(run: &Path) -> anyhow::Result<impl Fn(&str) -> String + use<>> {
     let text = text(&run.join("environment")).await?;
     Ok(move |name: &str| {
@@ -242,7 +242,7 @@ async fn a_custom_executor_outlives_the_agent_and_no_update_is_lost() -> anyhow:
         assert_eq!(variable(name), value, "{name}");
     }
 
-    // Nobody speaks for it without its token, neither on the port nor on the socket.
+    // Calls without its token are rejected, on the port and on the socket.
     let mut client = connect(&agent).await?;
     let wrong = client
         .subscribe(with_token(base(call::Type::Subscribe), "wrong")?)
@@ -287,7 +287,7 @@ async fn a_custom_executor_outlives_the_agent_and_no_update_is_lost() -> anyhow:
         "{refused}"
     );
 
-    // The agent is killed. While it is away one task goes on and the other ends; the executor says so when it is back.
+    // While the agent is down, one task continues and the other finishes. The executor reports that after the restart.
     agent.kill().await?;
     agent.restart()?;
     let register = master.registered(2).await?;
@@ -312,7 +312,7 @@ async fn a_custom_executor_outlives_the_agent_and_no_update_is_lost() -> anyhow:
     });
     assert_eq!(ones, 1, "an update that was acknowledged came again");
 
-    // Asked to end, it does not listen: it is killed, and its task with it.
+    // It ignores SHUTDOWN, so it is killed with its task.
     let shutdown = proffer_proto::link::ShutdownExecutor {
         framework_id: FRAMEWORK.into(),
         executor_id: "custom".into(),
@@ -330,7 +330,7 @@ async fn a_custom_executor_outlives_the_agent_and_no_update_is_lost() -> anyhow:
     .await
 }
 
-/// One call as HTTP/1.1 and JSON over the socket; what is answered, to the end.
+/// Sends one JSON call over the socket and returns the whole response.
 async fn post(socket: &str, token: &str, body: &str) -> anyhow::Result<String> {
     let mut stream = tokio::net::UnixStream::connect(socket).await?;
     let length = body.len();
@@ -393,7 +393,7 @@ async fn executors_speak_json_over_http_on_the_socket() -> anyhow::Result<()> {
     Ok(())
 }
 
-/// What a command in the container of a task or an executor says.
+/// Returns the output of a command exec'd in a container.
 async fn said_within(agent: &AgentProcess, container: v1::ContainerId, script: &str) -> anyhow::Result<String> {
     use proffer_proto::api::agent_operator_client::AgentOperatorClient;
     use proffer_proto::v1::agent::call::{LaunchNestedContainerSession, Type};
@@ -493,7 +493,7 @@ async fn tasks_in_pods_and_executors_are_entered_attached_to_and_checked() -> an
         "whoever enters is not the executor"
     );
 
-    // The checks go on when the agent was killed.
+    // Checks resume after an agent restart.
     let healthy = until("the task is healthy", || {
         master.look(|state| {
             let mut updates = state.updates.iter();
@@ -513,7 +513,7 @@ async fn tasks_in_pods_and_executors_are_entered_attached_to_and_checked() -> an
     Ok(())
 }
 
-/// The value of a control file of a container, in whichever hierarchy.
+/// Reads a container's cgroup file from any hierarchy.
 fn limit_of(agent: &AgentProcess, container: &str, names: [&str; 2]) -> Option<u64> {
     let limits = agent.cgroups_left();
     let mut limits = limits
@@ -564,7 +564,7 @@ async fn the_container_of_an_executor_grows_and_shrinks_with_its_tasks() -> anyh
         client.submit(with_token(end, &token)?).await?;
         memory(192 - 64 * u64::from(uuid)).await?;
     }
-    // When it hears of a task there is room for it.
+    // The container is resized before the executor receives the task.
     let custom = executor("custom", Type::Custom, Some(WRITE_DOWN));
     master.launch_on(custom, vec![task("three")], false, false).await?;
     loop {
@@ -621,7 +621,7 @@ async fn an_executor_that_does_not_come_back_is_killed_with_its_tasks() -> anyho
         }
         let failed = master.update(id, TaskFailed).await?;
         assert_eq!(failed.reason(), Reason::ExecutorReregistrationTimeout, "{failed:?}");
-        // The token is of no use any more.
+        // The token is no longer valid.
         let mut client = connect(&agent).await?;
         let late = client.subscribe(with_token(subscribe, &token)?).await;
         assert_eq!(late.err().map(|status| status.code()), Some(Code::Unauthenticated));
@@ -632,7 +632,7 @@ async fn an_executor_that_does_not_come_back_is_killed_with_its_tasks() -> anyho
     .await
 }
 
-/// What an untrusted task tries in order to speak for the executor of another, or to learn how.
+/// An untrusted task tries to impersonate another executor, or to find its token.
 #[tokio::test]
 async fn a_task_cannot_speak_for_the_executor_of_another() -> anyhow::Result<()> {
     if !can_contain()? {
@@ -653,7 +653,7 @@ async fn a_task_cannot_speak_for_the_executor_of_another() -> anyhow::Result<()>
     master.launch_on(custom, vec![victim], false, true).await?;
     let variable = environment(&sandbox(&agent, "custom").await?).await?;
     let token = variable("MESOS_EXECUTOR_AUTHENTICATION_TOKEN");
-    // The sandbox of the victim is readable by its user, whom the intruder is: the token is not to be left there.
+    // The intruder has the victim's user and could read its sandbox, so remove the token from there.
     std::fs::remove_file(sandbox(&agent, "custom").await?.join("environment"))?;
     let address = std::fs::read_to_string(agent.path("address"))?;
     let script = format!(
@@ -759,7 +759,7 @@ async fn a_group_that_runs_too_long_ends_with_all_that_it_started() -> anyhow::R
     let master = FakeMaster::start().await?;
     let agent = AgentProcess::start(&master)?;
     master.registered(1).await?;
-    // Neither listens to SIGTERM, nor does what they put into sessions of their own.
+    // The tasks ignore SIGTERM, and so do their children in separate sessions.
     let stubborn = "trap '' TERM; setsid sh -c \"trap '' TERM; echo begun > begun; while :; do sleep 1; done\" & \
                     until [ -e begun ]; do :; done; while :; do sleep 1; done";
     let span = |millis: i64| v1::DurationInfo {

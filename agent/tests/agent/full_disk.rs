@@ -1,4 +1,4 @@
-//! An agent whose disk is full waits for room, says so, and loses nothing.
+//! Tests of an agent with a full disk: it logs the problem, waits for space, and loses nothing.
 
 use std::io::Write as _;
 use std::path::{Path, PathBuf};
@@ -11,13 +11,13 @@ use proffer_proto::v1::TaskState::*;
 
 use crate::support::{AgentProcess, FakeMaster, can_contain, shell, until};
 
-/// A file system of its own, small, in memory.
+/// A small tmpfs.
 struct SmallDisk {
     path: PathBuf,
 }
 
 impl SmallDisk {
-    /// None, with the reason said, where the host cannot.
+    /// Returns `None`, and prints the skip reason, if the host cannot mount it.
     fn new(path: PathBuf) -> anyhow::Result<Option<Self>> {
         std::fs::create_dir_all(&path)?;
         let mounted = Command::new("mount")
@@ -46,7 +46,7 @@ impl SmallDisk {
 
 impl Drop for SmallDisk {
     fn drop(&mut self) {
-        // Lazily: where a test fails, the agent still uses it.
+        // Lazily, because the agent still uses it after a failed test.
         let _ = Command::new("umount").arg("--lazy").arg(&self.path).status();
     }
 }
@@ -79,7 +79,7 @@ async fn an_agent_with_a_full_disk_waits_for_room_and_loses_nothing() -> anyhow:
         master.update(id, TaskRunning).await?;
     }
 
-    // More than there is space allocated ahead for.
+    // Exceeds the journal's preallocated space.
     disk.fill()?;
     for id in ["a", "b", "c", "d"] {
         let mut large = shell(id, "sleep 1000");
@@ -104,7 +104,7 @@ async fn an_agent_with_a_full_disk_waits_for_room_and_loses_nothing() -> anyhow:
     });
     ensure!(!ended, "what is not in the journal was said");
 
-    // An agent that is started then has what was in the journal, and is of use.
+    // An agent that starts on the full disk recovers its journal and works.
     agent.kill().await?;
     agent.restart()?;
     let register = master.registered(2).await?;
@@ -128,7 +128,7 @@ async fn an_agent_with_a_full_disk_waits_for_room_and_loses_nothing() -> anyhow:
     said(&agent.path("log"), "the disk has space again", 1).await?;
     agent.signal(rustix::process::Signal::USR1)?;
     ensure!(agent.ended().await?.success(), "the agent did not leave in order");
-    // Nothing is left to be taken along by the end of the test.
+    // Leaves nothing for the test's cleanup to kill.
     agent.work = agent.path("work");
     Ok(())
 }

@@ -1,4 +1,4 @@
-//! Containers of images: the agent as a process, images in archives that the test writes, and a fake master.
+//! Tests of containers with images, which the test writes as archives.
 
 use std::io::Write as _;
 use std::path::Path;
@@ -176,7 +176,7 @@ async fn a_program_sees_its_image_and_is_nobody_outside() -> anyhow::Result<()> 
     );
     assert!(!Path::new("/etc/new").exists());
 
-    // The command, the user and the rest are the image's, as far as the task does not say otherwise.
+    // The image supplies the command, the user and the rest, unless the task overrides them.
     let mut own = in_image("whole", shell("own", ""));
     own.command = Some(v1::CommandInfo {
         shell: Some(false),
@@ -369,14 +369,14 @@ async fn a_container_of_an_image_is_entered_by_the_next_agent_too() -> anyhow::R
     agent.call(pruned).await?;
     let layers = agent.work.join("layers/1/700000000-65536/layers");
     assert!(std::fs::read_dir(&layers)?.count() > 0, "its image is in use");
-    // It goes on to be checked: a check that fails would end it.
+    // Checks continue; a failing one would kill the task.
     master.launch(in_image("plain", shell("next", "true"))).await?;
     master.update("next", TaskFinished).await?;
     assert!(master.look(|state| state.updates.iter().all(|update| update.status.healthy != Some(false))));
     Ok(())
 }
 
-/// Runs a test in a network of its own, where the agent may change what it likes.
+/// Runs a test in its own network namespace, which the agent may modify.
 fn in_own_network<F: Future<Output = anyhow::Result<()>>>(
     test: impl FnOnce() -> F + Send + 'static,
 ) -> anyhow::Result<()> {
@@ -396,7 +396,7 @@ fn in_own_network<F: Future<Output = anyhow::Result<()>>>(
             proffer_skip::skip!("no ip here (Debian: iproute2)");
             return Ok(());
         }
-        // Where somebody has CNI networks, agents leave that to them.
+        // Enables forwarding, as on a host with CNI networks.
         std::fs::write("/proc/sys/net/ipv4/ip_forward", "1")?;
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
         runtime.block_on(test())
@@ -405,7 +405,7 @@ fn in_own_network<F: Future<Output = anyhow::Result<()>>>(
     ended.unwrap_or_else(|panicked| std::panic::resume_unwind(panicked))
 }
 
-/// What a web server answers, if it does.
+/// Returns a web server's response, if any.
 async fn get(address: &str) -> Option<String> {
     let mut stream = tokio::net::TcpStream::connect(address).await.ok()?;
     stream.write_all(b"GET / HTTP/1.0\r\n\r\n").await.ok()?;

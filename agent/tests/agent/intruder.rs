@@ -1,4 +1,4 @@
-//! What a task tries through the agent's port, which it reaches as every process of the host does.
+//! Tests that a task cannot read other tasks' data through the agent's port.
 
 use anyhow::ensure;
 use proffer_proto::v1;
@@ -6,7 +6,7 @@ use proffer_proto::v1::TaskState::{TaskFinished, TaskRunning};
 
 use crate::support::{AgentProcess, FRAMEWORK, FakeMaster, can_contain, close, shell, until};
 
-/// Asks in plain HTTP with bash alone; prints the status line, and `leaked` where the secret is in the answer.
+/// Sends HTTP requests with bash alone. Prints the status line, and `leaked` if the response contains the secret.
 const ASK: &str = r#"
 ask() {
   exec 3<>/dev/tcp/$host/$port

@@ -1,4 +1,4 @@
-//! The agent as a process, with a master that does what the test says.
+//! Tests of the agent process against a scripted master.
 
 mod artifacts;
 mod checks;

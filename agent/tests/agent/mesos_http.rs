@@ -1,4 +1,4 @@
-//! Programs that were written for agents of Mesos: executors and tools that speak plain HTTP.
+//! Tests of Mesos compatibility: executors and tools that use plain HTTP.
 
 use std::time::Duration;
 
@@ -12,7 +12,7 @@ use crate::support::{AgentProcess, FRAMEWORK, FakeMaster, PATIENCE, can_contain,
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
-/// The status and the body of an answer.
+/// The status and the body of a response.
 type Answer = (u16, String);
 
 async fn ask(agent: &AgentProcess, request: &str, headers: &str, body: &str) -> anyhow::Result<Answer> {
@@ -73,8 +73,8 @@ async fn requests_of_foreign_pages_go_no_further() -> anyhow::Result<()> {
     Ok(())
 }
 
-/// An executor with the standard library alone. It shows no token, sends its calls in chunks, names no `Accept`, and takes each HTTP
-/// chunk for one record, as some do.
+/// An executor that uses only the standard library. Like some real ones, it sends no token or `Accept`, chunks its
+/// calls, and treats each HTTP chunk as one record.
 const EXECUTOR: &str = r#"
 import base64, json, os, socket, uuid
 env = os.environ
@@ -173,7 +173,7 @@ async fn an_executor_of_mesos_needs_no_token() -> anyhow::Result<()> {
         .read_file
         .unwrap_or_default();
     let running = running.with_context(|| String::from_utf8_lossy(&said.data).into_owned())?;
-    // The executor did not say where its task is reached.
+    // The agent fills in the address that the executor omitted.
     let networks = running.container_status.unwrap_or_default().network_infos;
     let addresses = networks.iter().flat_map(|network| &network.ip_addresses);
     assert_eq!(
@@ -302,7 +302,7 @@ async fn tools_of_mesos_find_tasks_and_their_files() -> anyhow::Result<()> {
     let version = version["version"].as_str().context("a version")?;
     assert!(version.split('.').all(|part| part.parse::<u32>().is_ok()), "{version}");
 
-    // Every call of the API has an answer or a reason, and none tells the secret.
+    // Every call gets a response or an error, and none reveals the secret.
     let known = (1..64).filter_map(|number| Type::try_from(number).ok());
     let known = known.map(|kind| kind.as_str_name());
     for name in known.chain(["GET_RESOURCE_PROVIDERS", "MARK_RESOURCE_PROVIDER_GONE"]) {
@@ -313,7 +313,7 @@ async fn tools_of_mesos_find_tasks_and_their_files() -> anyhow::Result<()> {
         let (status, body) = ask(&agent, "POST /slave(1)/api/v1", headers, &call).await?;
         let is_read = name.starts_with("GET_") && name != "GET_RESOURCE_PROVIDERS"
             || ["LIST_FILES", "READ_FILE", "PRUNE_IMAGES"].contains(&name);
-        // An order without content is malformed.
+        // A mutating call without a body is malformed.
         let expected: &[u16] = if is_read { &[200] } else { &[400, 401, 501] };
         assert!(
             expected.contains(&status) && !body.is_empty(),

@@ -1,4 +1,4 @@
-//! What tasks of one Unix user can learn of each other through the agent's directories, and the modes of the files there.
+//! Tests of file permissions, and of the isolation between tasks of the same Unix user.
 
 use std::os::unix::fs::{MetadataExt as _, symlink};
 use std::path::{Path, PathBuf};
@@ -166,11 +166,11 @@ async fn a_task_that_started_with_shared_sandboxes_keeps_its_path_and_is_hidden_
     Ok(())
 }
 
-/// The paths and modes of all below a directory, with `CONTAINER` for that id.
+/// Collects the paths and modes under a directory, with `CONTAINER` in place of that ID.
 fn modes(directory: &Path, top: &Path, container: &str, found: &mut Vec<String>) -> anyhow::Result<()> {
     let status = directory.symlink_metadata()?;
     let name = directory.strip_prefix(top)?.display().to_string();
-    // The stock of disk images grows in the background.
+    // The pool of disk images grows in the background.
     if name.starts_with("work/images/") || name.starts_with("run/containers/.") {
         return Ok(());
     }

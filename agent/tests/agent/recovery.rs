@@ -1,8 +1,8 @@
-//! What an agent makes of what an earlier one left: after a reboot, with other resources, from an older release.
+//! Tests of recovery: after a reboot, with changed resources, and from an older release.
 //!
-//! `fixtures/journal-N` is the journal of an agent of an earlier release that was killed. One is recorded before the journal gets
-//! records that the release does not know, and never again, as its bytes are the point:
-//! `PROFFER_RECORD=<agent of the release> PROFFER_INTO=agent/tests/fixtures/journal-N cargo test -p proffer-agent --test agent -- --ignored recovery::`
+//! `fixtures/journal-N` is the journal of a killed agent of an earlier release. Record a new one before the journal
+//! gains records that the last release does not know, and never regenerate it: `PROFFER_RECORD=<agent of the release>
+//! PROFFER_INTO=agent/tests/fixtures/journal-N cargo test -p proffer-agent --test agent -- --ignored recovery::`
 
 use std::process::Command;
 
@@ -26,7 +26,7 @@ fn executor(id: &str, kind: Type, command: Option<&str>) -> v1::ExecutorInfo {
     }
 }
 
-/// Processes with a certain argument.
+/// Counts the processes with this argument.
 fn running_with(argument: &str) -> usize {
     let processes = std::fs::read_dir("/proc").into_iter().flatten().filter_map(Result::ok);
     let lines = processes.filter_map(|process| std::fs::read(process.path().join("cmdline")).ok());
@@ -51,7 +51,7 @@ async fn after_a_reboot_nothing_is_taken_over_and_all_is_told() -> anyhow::Resul
     agent.boot_id = Some(boot_id.clone());
     agent.restart()?;
     master.registered(1).await?;
-    // None of these ends by itself; the argument tells them from other tests' processes.
+    // These never exit. The argument distinguishes them from other tests' processes.
     let mark = format!("98{}", std::process::id());
     let sleep = format!("sleep {mark}");
     master.launch(shell("alone", &sleep)).await?;
@@ -69,8 +69,7 @@ async fn after_a_reboot_nothing_is_taken_over_and_all_is_told() -> anyhow::Resul
     }
     until("all run", || (running_with(&mark) == 4).then_some(())).await?;
 
-    // The machine comes up again: another boot, and nothing runs that the agent started, though pids may be in use again. Here
-    // they all are, by the very processes.
+    // Simulates a reboot with a new boot ID. The old processes still run, which stands for reused pids.
     agent.kill().await?;
     std::fs::write(&boot_id, "22222222-2222-2222-2222-222222222222\n")?;
     agent.restart()?;
@@ -90,7 +89,7 @@ async fn after_a_reboot_nothing_is_taken_over_and_all_is_told() -> anyhow::Resul
     let register = agent.call(get(v1::agent::call::Type::GetState)).await?;
     let state = register.get_state.context("a state")?;
     ensure!(state.get_executors.is_some_and(|known| known.executors.is_empty()));
-    // The agent is of use.
+    // The agent still works.
     master.launch(shell("new", "true")).await?;
     master.update("new", TaskFinished).await?;
     Ok(())
@@ -121,7 +120,7 @@ async fn an_agent_may_have_other_resources_but_not_less_than_its_tasks_hold() ->
     let refusal = "resources: cpus:0.4;disk:1024;mem:1024;ports:[31900-31909] is less than the cpus:0.5;mem:64";
     ensure!(log.contains(refusal), "{log}");
 
-    // What runs fits, though it is less than before.
+    // The running tasks fit in the reduced resources.
     agent.resources = "cpus:1;mem:64;disk:9;ports:[31900-31909]".into();
     agent.restart()?;
     let register = master.registered(2).await?;
@@ -227,13 +226,13 @@ async fn the_journal_of_an_older_release_is_taken_over() -> anyhow::Result<()> {
         let mut agent = AgentProcess::prepare(&master.address)?;
         std::fs::create_dir_all(&agent.work)?;
         let mut bytes = std::fs::read(fixture.path())?;
-        // The zeros at the end of the space were left out.
+        // The fixture omits the trailing zeros.
         bytes.resize(bytes.len().next_multiple_of(1 << 20), 0);
         std::fs::write(agent.path("work/journal"), bytes)?;
         agent.restart()?;
         let register = master.registered(1).await?;
         assert_eq!(register.agent.id, Some("agent-1".into()), "{fixture:?}");
-        // Their containers are those of another machine.
+        // Their containers ran on another machine.
         for id in ["runs", "killed", "checked"] {
             let lost = master.update(id, TaskLost).await?;
             assert!(

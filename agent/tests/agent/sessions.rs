@@ -1,4 +1,4 @@
-//! Programs that operators run inside containers, over gRPC and HTTP, and who may not.
+//! Tests of exec and attach over gRPC and HTTP, and of their authorization.
 
 use std::time::Duration;
 
@@ -51,7 +51,7 @@ impl Operator {
         Ok(self.client.output(request).await?.into_inner())
     }
 
-    /// Waits until a session has ended, and forgets it. How it ended is not known of one that its container took along.
+    /// Waits for a session's exit and removes it. The status is unknown if it was killed with its container.
     async fn exit_status(&mut self, id: &v1::ContainerId) -> anyhow::Result<Option<i32>> {
         let container_id = id.clone();
         let mut wait = Call {
@@ -68,7 +68,7 @@ impl Operator {
             ..Default::default()
         };
         remove.set_type(Type::RemoveContainer);
-        // The end of its stream comes a moment after its own.
+        // Its stream closes shortly after it exits.
         let deadline = std::time::Instant::now() + PATIENCE;
         while let Err(refused) = self.submit(remove.clone()).await {
             anyhow::ensure!(std::time::Instant::now() < deadline, "{refused}");
@@ -79,7 +79,7 @@ impl Operator {
         Ok(status)
     }
 
-    /// An HTTP/1.1 request; the whole answer.
+    /// Sends an HTTP/1.1 request and returns the whole response.
     async fn http(&self, headers: &str, body: &[u8]) -> anyhow::Result<String> {
         let mut stream = TcpStream::connect(&self.address).await?;
         let head = format!(
@@ -151,7 +151,7 @@ fn input(attach: call::AttachContainerInput) -> Call {
     call
 }
 
-/// Both streams until the end.
+/// Reads both streams to the end.
 async fn all_of(mut messages: tonic::Streaming<ProcessIo>) -> anyhow::Result<(String, String)> {
     let (mut output, mut errors) = (Vec::new(), Vec::new());
     while let Some(message) = tokio::time::timeout(PATIENCE, messages.message()).await?? {
@@ -194,7 +194,7 @@ async fn a_session_is_fed_read_and_waited_for() -> anyhow::Result<()> {
     assert_eq!(all_of(messages).await?, ("t\none two\n".into(), "no\n".into()));
     assert_eq!(operator.exit_status(&id).await?, Some(3 << 8));
 
-    // Nobody reads more than a little of it: the program waits, the agent holds no more, and it ends with its reader.
+    // With a slow reader, the program blocks and the agent buffers no more. It is killed when the reader disconnects.
     let (id, call) = session(&container, "s2", "yes");
     let mut messages = operator.output(call).await?;
     messages.next().await.expect("a message")?;
@@ -297,7 +297,7 @@ fn attach_output(id: &v1::ContainerId) -> Call {
     call
 }
 
-/// Reads until a text was seen.
+/// Reads until a text appears.
 async fn read_until(messages: &mut tonic::Streaming<ProcessIo>, seen: &mut String, text: &str) -> anyhow::Result<()> {
     while !seen.contains(text) {
         let message = tokio::time::timeout(PATIENCE, messages.message()).await??;
@@ -308,7 +308,7 @@ async fn read_until(messages: &mut tonic::Streaming<ProcessIo>, seen: &mut Strin
     Ok(())
 }
 
-/// Feeds a task until it is dropped.
+/// Attaches to a task's input until the sender is dropped.
 fn feed(operator: &Operator, id: &v1::ContainerId) -> tokio::sync::mpsc::Sender<Call> {
     let (calls, outbound) = tokio::sync::mpsc::channel(4);
     let stream = tokio_stream::StreamExt::chain(
@@ -320,7 +320,7 @@ fn feed(operator: &Operator, id: &v1::ContainerId) -> tokio::sync::mpsc::Sender<
     calls
 }
 
-/// How many `sleep`s have this argument.
+/// Counts the `sleep` processes with this argument.
 fn running_with(argument: &str) -> usize {
     let processes = std::fs::read_dir("/proc").into_iter().flatten().flatten();
     let lines = processes.filter_map(|entry| std::fs::read(entry.path().join("cmdline")).ok());
@@ -352,7 +352,7 @@ async fn a_task_with_a_terminal_is_attached_to_also_after_a_restart() -> anyhow:
     master.launch(task).await?;
     let id = running(&master, "t").await?;
     let mut operator = Operator::new(&agent).await?;
-    // Two readers; one of them reads nothing until the end, which is nothing to the other.
+    // Two readers. One reads nothing until the end, which does not affect the other.
     let mut slow = operator.output(attach_output(&id)).await?;
     let mut quick = operator.output(attach_output(&id)).await?;
     let calls = feed(&operator, &id);
@@ -387,7 +387,7 @@ async fn a_task_with_a_terminal_is_attached_to_also_after_a_restart() -> anyhow:
         tokio::time::timeout(PATIENCE, messages.message()).await??.is_none(),
         "the stream ends with the task"
     );
-    // Everything is in the file, and a reader whose agent is gone was told so.
+    // All output is in the file, and the reader got an error when its agent died.
     let answer = agent.call(read_file("t", "stdout")).await?;
     let file = String::from_utf8(answer.read_file.unwrap_or_default().data)?;
     assert!(file.starts_with("/dev/pts/") && file.contains("30 90\r\n"), "{file}");
@@ -422,7 +422,7 @@ async fn a_task_with_a_pipe_sees_the_end_of_its_input() -> anyhow::Result<()> {
     let refused = operator.client.input(refused).await.expect_err("it has no input");
     assert!(refused.message().contains("container.stdin"), "{refused}");
     let messages = operator.output(attach_output(&id)).await?;
-    // Who leaves without a word leaves the input open.
+    // Disconnecting without EOF leaves the input open.
     let request = operator.request(tokio_stream::iter([attach(&id), typed(b"one ")]));
     operator.client.input(request).await?;
     let request = operator.request(tokio_stream::iter([attach(&id), typed(b"two"), typed(b"")]));
@@ -501,7 +501,7 @@ async fn no_more_than_256_sessions_run_and_the_last_256_are_remembered() -> anyh
     let (oldest, call) = session(&parent, "oldest", "true");
     all_of(operator.output(call).await?).await?;
 
-    // All at once, so that those count too which are only being started.
+    // Concurrently, so that starting sessions count too.
     let asked = (0..300).map(async |number| {
         let (id, call) = session(&parent, &format!("s{number}"), "exec sleep 1000");
         anyhow::Ok((id, Operator::new(&agent).await?.output(call).await))

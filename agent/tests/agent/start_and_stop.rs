@@ -1,4 +1,4 @@
-//! What an agent says of its host when it starts, and what becomes of its tasks when it is stopped.
+//! Tests of the agent's startup warnings and shutdown modes.
 
 use std::fs::{self, Permissions};
 use std::os::unix::fs::PermissionsExt as _;

@@ -1,4 +1,4 @@
-//! The agent as a process, real containers, and a fake master.
+//! Tests of the task life cycle, with real containers and a fake master.
 
 use std::time::Duration;
 
@@ -102,7 +102,7 @@ async fn a_killed_task_may_clean_up_and_must_end() -> anyhow::Result<()> {
         .await?;
     for task in ["polite", "stubborn"] {
         master.update(task, TaskRunning).await?;
-        // Its trap stands then: the signal is repeated by nobody.
+        // Wait until its trap is installed, because the signal is sent only once.
         agent.printed(task, "ready").await?;
     }
     master.kill("polite", Duration::from_secs(30)).await?;
@@ -124,7 +124,7 @@ async fn the_grace_period_is_also_that_of_a_server_behind_a_shell() -> anyhow::R
     let master = FakeMaster::start().await?;
     let mut agent = AgentProcess::start(&master)?;
     master.registered(1).await?;
-    // The shell ends by the signal; what it has started answers its last requests, or does not heed the signal at all.
+    // The shell dies of the signal. Its child finishes its last requests, or ignores the signal.
     let server = "trap 'echo asked; until [ -e go ]; do sleep 0.01; done; echo answered; exit 0' TERM; echo up; \
                   while :; do sleep 0.01; done";
     let deaf = "trap '' TERM; echo up; while :; do sleep 0.01; done";
@@ -159,7 +159,7 @@ async fn the_grace_period_is_also_that_of_a_server_behind_a_shell() -> anyhow::R
     let killed = master.update("server", TaskKilled).await?;
     assert!(killed.message().contains("SIGTERM"), "{killed:?}");
     said("server", "answered\n").await?;
-    // Its end is not waited for longer than that.
+    // The grace period bounds the wait.
     master.kill("deaf", Duration::from_millis(300)).await?;
     let killed = master.update("deaf", TaskKilled).await?;
     assert!(killed.message().contains("SIGTERM"), "{killed:?}");
@@ -323,7 +323,7 @@ async fn a_torn_journal_is_cut_and_a_corrupt_one_refused() -> anyhow::Result<()>
     assert_eq!(master.registered(2).await?.tasks.len(), 2);
     agent.kill().await?;
 
-    // As the start left it: compacted, and nothing written since.
+    // The journal as startup left it: compacted, without later writes.
     let compacted = std::fs::read(&path)?;
     for mut corrupt in [compacted.clone(), sound] {
         corrupt[30] ^= 1;

@@ -1,4 +1,4 @@
-//! Volumes and secrets of tasks, and what tasks try with them.
+//! Tests of volumes and secrets, including escape attempts.
 
 use std::os::unix::fs::{PermissionsExt, chown, symlink};
 
@@ -67,7 +67,7 @@ pub(crate) fn secret(data: &[u8]) -> Source {
     }
 }
 
-/// An agent that lends a directory of its test's.
+/// Starts an agent that allows a test directory as a host volume.
 fn lend(master: &FakeMaster) -> anyhow::Result<(AgentProcess, tempfile::TempDir)> {
     let lent = tempfile::Builder::new()
         .prefix("proffer-volumes-")
@@ -113,7 +113,7 @@ async fn a_task_has_its_volumes() -> anyhow::Result<()> {
         "the host has the mounts"
     );
 
-    // Programs that would gain privileges, and devices, are none in a volume.
+    // Volumes are mounted `nosuid` and `nodev`.
     let options = "grep -c ' /.*/in/rw [^-]*nosuid,nodev' /proc/self/mountinfo";
     master
         .launch(with_volumes(
@@ -157,7 +157,7 @@ async fn tasks_of_a_pod_share_a_volume_of_their_pod() -> anyhow::Result<()> {
     master.launch_on(executor, group, true, true).await?;
     master.update("writer", TaskRunning).await?;
     master.update("reader", TaskRunning).await?;
-    // What is shared outlives the agent.
+    // The shared volume survives an agent restart.
     agent.kill().await?;
     agent.restart()?;
     master.registered(2).await?;
@@ -173,7 +173,7 @@ async fn tasks_of_a_pod_share_a_volume_of_their_pod() -> anyhow::Result<()> {
         !run.join("shared/common/inner/no").exists(),
         "it is read-only for one of them"
     );
-    // It is the pod's: neither task has it in a sandbox of its own.
+    // It belongs to the pod, not to either task's sandbox.
     ensure!(run.join("tasks/writer/out").read_dir()?.next().is_none());
     Ok(())
 }
@@ -204,7 +204,7 @@ async fn no_link_leads_out_of_what_is_lent() -> anyhow::Result<()> {
     master.update("link", TaskFinished).await?;
     ensure!(agent.output("link").await? == "inside\n");
 
-    // What was fetched brings a link along, in the way of where a volume comes from or goes to.
+    // An artifact plants a symlink at a volume's source or target.
     let archive = lent.path().join("links.tar");
     let mut tar = std::process::Command::new("tar");
     tar.args(["-C", "/", "-cf"])
@@ -228,7 +228,7 @@ async fn no_link_leads_out_of_what_is_lent() -> anyhow::Result<()> {
         }
     }
 
-    // What is not lent is refused, whatever it is called.
+    // Paths outside the allowed directory are rejected.
     for (id, path) in [("etc", "/etc"), ("up", "/var/tmp"), ("root", "/")] {
         let forbidden = vec![volume("v", Mode::Ro, host(std::path::Path::new(path)))];
         master.launch(with_volumes(id, "ls v", forbidden)).await?;
@@ -302,7 +302,7 @@ async fn a_secret_is_its_task_s_alone() -> anyhow::Result<()> {
     .await?;
     let text = agent.output("knows").await?;
     ensure!(text == "s3cret\n400 nobody\nkept\nswordfish\n", "{text}");
-    // Neither the sandbox, nor who looks at the agent, nor another user of the host sees it.
+    // It is not visible in the sandbox, in the agent's API, or to other host users.
     ensure!(
         std::fs::metadata(sandbox.join("keys/token"))?.len() == 0,
         "the file lies in the sandbox"
@@ -335,7 +335,7 @@ async fn a_secret_is_its_task_s_alone() -> anyhow::Result<()> {
     })
     .await?;
 
-    // There is no store in which a reference could be looked up.
+    // The agent cannot resolve a reference.
     let mut task = shell("refers", "true");
     let mut reference = variable;
     reference.secret = Some(v1::Secret {

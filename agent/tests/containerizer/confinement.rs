@@ -1,4 +1,4 @@
-//! What a container may do at all: capabilities, limits, files, system calls.
+//! Tests of confinement: capabilities, rlimits, Landlock and seccomp.
 
 use std::fs;
 use std::os::unix::fs::{PermissionsExt, chown};
@@ -163,7 +163,8 @@ fn system_calls_of_no_use_are_denied() {
     });
 }
 
-/// The numbers are those of the kernel's table, not of ours. With these arguments each call fails otherwise than by EPERM, or does nothing.
+/// The numbers come from the kernel's table, not from the filter's. Without the filter, each call would do nothing or
+/// fail with another error than `EPERM`.
 #[test]
 #[cfg(target_arch = "x86_64")]
 fn denied_calls_fail_by_the_filter_and_not_by_the_kernel() {
@@ -257,7 +258,7 @@ fn open_files_are_as_many_as_the_agent_was_started_with_unless_a_task_says_other
             host.finish().await;
         });
     }
-    // In a process of its own: the limit is the process's.
+    // In a separate process, because the limit is per process.
     let name = "confinement::open_files_are_as_many_as_the_agent_was_started_with_unless_a_task_says_otherwise";
     let output = std::process::Command::new("sh")
         .args([

@@ -1,4 +1,4 @@
-//! Devices are closed to whoever was not given them.
+//! Tests of device isolation and assignment.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -9,7 +9,7 @@ use rustix::fs::{CWD, FileType, Mode, makedev, mknodat};
 
 use crate::host::{Host, block_on, on_host};
 
-/// Nodes below the host's `/dev`: other names of devices that containers do not have.
+/// Extra nodes under the host's `/dev`, for devices that containers lack.
 struct Nodes(PathBuf);
 
 impl Nodes {
@@ -58,7 +58,7 @@ fn with(count: u64, mut spec: ContainerSpec) -> ContainerSpec {
     spec
 }
 
-/// Says of each node: `absent`, `denied` (the cgroup refuses), or `opened`.
+/// Returns a script that prints `absent`, `denied` (by the cgroup) or `opened` for each node.
 fn look(nodes: &Nodes) -> String {
     let one = |number: usize| {
         let path = nodes.path(number);
@@ -73,7 +73,7 @@ fn look(nodes: &Nodes) -> String {
 #[test]
 fn what_is_always_there_works_and_nothing_else() {
     on_host("device access", async |host| {
-        // A node that may be opened for writing, outside /dev: only the program says no.
+        // A writable node outside /dev, which only the BPF program denies.
         fs::create_dir_all(host.sandbox("c")).unwrap();
         let node = host.sandbox("c").join("kmsg");
         let mode = Mode::from_raw_mode(0o666);
@@ -117,7 +117,7 @@ fn a_device_is_given_whole_to_one_container_and_taken_back() {
                 ..spec.resources.clone()
             };
             host.containerizer().update(&spec.id, &resources(2)).await.unwrap();
-            // Memory (1:4) asks for a capability besides: what matters is that the node is there and the cgroup lets it pass.
+            // Device 1:4 also needs a capability. The test only requires that the node exists and the cgroup allows it.
             let after = round(&host, 2).await;
             assert!(
                 after.starts_with("0 opened\n1 ") && !after.contains("absent"),
@@ -178,7 +178,7 @@ fn devices_of_a_recovered_container_are_not_given_away() {
             host.containerizer().forget(&spec.id).await.unwrap();
             let three = with(2, host.shell("three", &look(&nodes)));
             chown_to_root(&host, "three");
-            // The second's are released when it is forgotten, and a launch waits for that.
+            // The second container's devices are released when it is removed, and a launch waits for that.
             host.containerizer().forget(&two.id).await.unwrap();
             host.run(&three).await;
             assert!(

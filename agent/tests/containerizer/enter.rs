@@ -1,4 +1,4 @@
-//! Programs that enter a container which runs.
+//! Tests of exec in a running container.
 
 use std::fs::File;
 use std::io::{Read, Write};
@@ -22,7 +22,7 @@ async fn enter(host: &Host, container: &ContainerSpec, script: &str, streams: St
     entered.unwrap_or_else(|error| panic!("{error}"))
 }
 
-/// What a program wrote until nobody could write any more; a terminal says that by an error.
+/// Reads a stream to EOF, which a terminal signals by an error.
 async fn all_of(stream: Option<OwnedFd>) -> String {
     let mut file = File::from(stream.expect("a stream"));
     let read = tokio::task::spawn_blocking(move || {
@@ -139,7 +139,7 @@ fn everything_that_entered_ends_when_asked_and_with_the_container() {
     on_host("enter end", async |host| {
         let spec = host.shell("c", SLEEP);
         host.launch(&spec).await;
-        // Daemons, and the remainder of a program that ended by itself.
+        // Daemons, and the children of a program that has exited.
         let leave = "setsid sleep 1000 & (setsid sleep 1000 &) ; echo started";
         let stay = format!("{leave}; wait; sleep 1000");
         let left = enter(&host, &spec, &format!("{leave}; exit 3"), Streams::Pipes).await;
@@ -225,7 +225,7 @@ fn a_container_that_ends_while_it_is_entered_ends() {
             let id = format!("c{round}");
             let spec = host.shell(&id, SLEEP);
             host.launch(&spec).await;
-            // It may be gone before anybody hears that it was entered.
+            // The container may exit before the exec is reported.
             let killer = ContainerSpec {
                 argv: vec!["/bin/sh".into(), "-c".into(), "kill -9 2".into()],
                 ..spec.clone()

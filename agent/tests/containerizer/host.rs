@@ -1,4 +1,4 @@
-//! A containerizer of a test's own, and the proof at its end that nothing was left behind.
+//! The test fixture: a private containerizer, and a final check for leaks.
 
 use std::fs;
 use std::future::Future;
@@ -30,7 +30,7 @@ pub(crate) struct Host {
 }
 
 impl Host {
-    /// None, with the reason said, where the host cannot.
+    /// Returns `None`, and prints the skip reason, if the host cannot run containers.
     pub(crate) fn new(test: &str) -> Option<Self> {
         Host::below("/tmp", test)
     }
@@ -86,7 +86,7 @@ impl Host {
         self.containerizer.as_ref().expect("open")
     }
 
-    /// Whether the host enforces what an optional isolator does; says why not.
+    /// Returns true if the host enforces an optional isolator, or else prints why not.
     pub(crate) fn enforces(&self, isolator: &str) -> bool {
         let note = self
             .notes
@@ -99,7 +99,7 @@ impl Host {
         note.enforced
     }
 
-    /// What was said of each isolator at the start.
+    /// Returns the isolators' notes from startup.
     pub(crate) fn notes(&self) -> &[EnforcementNote] {
         &self.notes
     }
@@ -112,7 +112,7 @@ impl Host {
         &self.config
     }
 
-    /// As if the agent had died.
+    /// Simulates an agent crash.
     pub(crate) fn close(&mut self) {
         self.containerizer = None;
     }
@@ -166,7 +166,7 @@ impl Host {
         self.program(id, &["/bin/sh", "-c", script])
     }
 
-    /// The words of a script that do some work of [`payload`], in the sandbox of that container.
+    /// Returns a shell command that runs a [`payload`] action in that container's sandbox.
     pub(crate) fn payload(&self, id: &str, work: &str) -> String {
         let binary = self.directory.join("payload");
         if !binary.exists() {
@@ -191,7 +191,7 @@ impl Host {
             .pid
     }
 
-    /// Waits for its end with a deadline.
+    /// Waits for its exit, with a timeout.
     pub(crate) async fn wait(&self, id: &str) -> Exit {
         let id = ContainerId(id.to_owned());
         let exit = tokio::time::timeout(DEADLINE, self.containerizer().wait(&id)).await;
@@ -213,7 +213,7 @@ impl Host {
         until(|| self.output(id).contains(text).then(|| self.output(id)), text).await
     }
 
-    /// Forgets every container, and proves that nothing of ours is left.
+    /// Removes every container, and checks that nothing is left.
     pub(crate) async fn finish(mut self) {
         for id in self.containerizer().containers() {
             self.wait(id.as_str()).await;
@@ -233,7 +233,7 @@ impl Host {
         );
     }
 
-    /// The processes of our launcher's binary: itself and the supervisors.
+    /// Returns the shim processes: the starter and the supervisors.
     pub(crate) fn launchers(&self) -> Vec<u32> {
         let ours = |pid: &u32| {
             fs::read_link(format!("/proc/{pid}/exe")).is_ok_and(|path| path.starts_with(&self.directory)) && lives(*pid)
@@ -243,7 +243,7 @@ impl Host {
         pids.filter(ours).collect()
     }
 
-    /// Our own directory in every hierarchy.
+    /// Returns the agent's root cgroup in every hierarchy.
     pub(crate) fn cgroup_roots(&self) -> Vec<PathBuf> {
         let mounts = fs::read_to_string("/proc/self/mountinfo").expect("mounts");
         let mounted = cgroups::parse_mounts(&mounts);
@@ -272,7 +272,7 @@ impl Drop for Host {
     }
 }
 
-/// Asks again until there is an answer.
+/// Polls until there is a result.
 pub(crate) async fn until<T>(mut ask: impl FnMut() -> Option<T>, what: &str) -> T {
     let deadline = Instant::now() + DEADLINE;
     loop {
@@ -284,7 +284,7 @@ pub(crate) async fn until<T>(mut ask: impl FnMut() -> Option<T>, what: &str) -> 
     }
 }
 
-/// Runs a test where the host can.
+/// Runs a test, unless the host cannot run containers.
 pub(crate) fn on_host<F: Future<Output = ()>>(test: &str, run: impl FnOnce(Host) -> F) {
     if let Some(host) = Host::new(test) {
         block_on(run(host));
@@ -299,7 +299,7 @@ pub(crate) fn block_on(future: impl Future<Output = ()>) {
     runtime.expect("a runtime").block_on(future);
 }
 
-/// Whether a process lives; a zombie does not.
+/// Returns true if a process is alive and not a zombie.
 pub(crate) fn lives(pid: u32) -> bool {
     let stat = fs::read_to_string(format!("/proc/{pid}/stat")).unwrap_or_default();
     stat.rsplit_once(") ").is_some_and(|(_, rest)| !rest.starts_with('Z'))

@@ -1,4 +1,4 @@
-//! A disk is written no faster than the operator says, and what is written is counted.
+//! Tests of I/O limits and accounting.
 
 use std::fs;
 use std::os::unix::fs::MetadataExt;
@@ -10,16 +10,16 @@ use proffer_agent::container::containerizer::{IoMax, Policy};
 use crate::host::{Host, block_on, until};
 
 const RATE: u64 = 512 << 10;
-/// At the limit's rate a second and a half.
+/// Takes 1.5 seconds at the limit.
 const BLOCKS: u64 = 12;
 const BLOCK: u64 = 64 << 10;
-/// The kernel lets a tenth of a second's worth through at once.
+/// The kernel allows a burst of 0.1 seconds.
 const LEAST: Duration = Duration::from_millis(1_200);
 
-/// One of them may be on a disk; the second is where the emulated machine has one.
+/// Candidate directories on a disk. The test VM has one at the second.
 const PLACES: [&str; 2] = ["/var/tmp", "/mnt"];
 
-/// The disk on which a directory lies, as `major:minor`; none of a file system that is on no disk or on several.
+/// Returns a directory's disk as `major:minor`, unless its file system has none or several.
 fn disk_of(path: &str) -> Option<String> {
     let device = fs::metadata(path).ok()?.dev();
     let device = format!("{}:{}", rustix::fs::major(device), rustix::fs::minor(device));
@@ -54,7 +54,7 @@ fn a_disk_is_written_no_faster_than_it_may_and_what_is_written_is_counted() {
         if !host.enforces("io") {
             return host.finish().await;
         }
-        // Synchronous, since version 1 does not limit what is written behind.
+        // Synchronous, because cgroup v1 does not limit buffered writes.
         let script =
             format!("dd if=/dev/zero of=file bs={BLOCK} count={BLOCKS} conv=fsync && echo done; exec sleep 1000");
         let spec = host.shell("c", &script);

@@ -1,4 +1,4 @@
-//! What the kernel enforces on a container.
+//! Tests of CPU, memory, pid and file system isolation.
 
 use std::time::Instant;
 
@@ -53,11 +53,11 @@ fn what_may_be_taken_back_weighs_next_to_nothing() {
     });
 }
 
-/// Over 20 periods of the quota. A busy machine can only make it less.
+/// Measures over 20 quota periods. A busy machine can only lower the result.
 async fn measure_cpu(host: &Host, quota: f64) {
     let id = ContainerId("c".into());
     let usage = || host.containerizer().usage(&id).unwrap();
-    // What was saved up before the quota changed is used up after two periods.
+    // Runtime left from the old quota is used up after two periods.
     let settled = usage().cpu_periods.unwrap() + 2;
     until(
         || (usage().cpu_periods.unwrap() >= settled).then_some(()),
@@ -134,7 +134,7 @@ fn a_limit_below_what_is_used_ends_nobody_and_holds_back_no_other_change() {
         assert!(limit() > Some(100 << 20) && limit() <= Some(192 << 20), "{:?}", limit());
         std::fs::write(host.sandbox("c").join("go"), "").unwrap();
         host.output_with("c", &format!("tcp4 {PORT} ok\n")).await;
-        // It has given the memory back.
+        // It has freed the memory.
         let changed = host.containerizer().update(&spec.id, &less).await.unwrap();
         assert_eq!((changed, limit()), (UpdateOutcome::Complete, Some(64 << 20)));
         host.containerizer().destroy(&spec.id).unwrap();
@@ -186,7 +186,7 @@ fn tmp_dev_and_the_processes_are_its_own() {
     on_host("filesystem", async |host| {
         let secret = std::env::temp_dir().join(format!("proffer-test-secret-{}", std::process::id()));
         std::fs::write(&secret, "secret").unwrap();
-        // Names that nobody else on the host has.
+        // Names that are unique on the host.
         let [in_tmp, in_shm] = ["/tmp", "/dev/shm"].map(|at| format!("{at}/proffer-test-own-{}", std::process::id()));
         let script = format!(
             "[ -e {} ] && echo sees the host; echo x > {in_tmp} && echo writes; ls -d /proc/[0-9]*; \

@@ -1,4 +1,4 @@
-//! Starting, ending, signalling and killing.
+//! Tests of launch, exit, signals and kills.
 
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
@@ -64,8 +64,8 @@ fn a_signal_that_ends_it_is_told() {
         host.containerizer()
             .signal(&ContainerId("sleeper".into()), SIGTERM)
             .expect("after its end");
-        // The whole group is reached; a shell waits for a signal without a gap only in `wait`, and what it has started loses one
-        // that comes before it is a program of its own.
+        // The signal reaches the whole group. A shell handles it promptly only in `wait`, and a child that has not
+        // called `exec` yet would lose it.
         let script = "trap 'echo handled; exit 5' TERM; sleep 1000 & \
                       until grep -q sleep /proc/$!/comm; do :; done; echo ready; wait";
         host.launch(&host.shell("handler", script)).await;
@@ -317,7 +317,7 @@ fn a_runtime_directory_has_one_agent() {
     });
 }
 
-/// Not a check: prints how long a launch takes.
+/// A benchmark, not a test: prints the launch latency.
 #[test]
 #[ignore = "a measurement"]
 fn measure_launches() {

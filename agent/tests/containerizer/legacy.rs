@@ -1,10 +1,10 @@
-//! A host with version 1 hierarchies only, on which cgroup2 is mounted nowhere.
+//! Tests on a cgroup v1 host without a cgroup2 mount.
 
 use std::process::Command;
 
 use proffer_agent::container::cgroups;
 
-/// What needs the unified tree.
+/// The tests that need the unified hierarchy.
 const TESTS: [&str; 4] = [
     "devices::what_is_always_there_works_and_nothing_else",
     "isolation::running_out_of_memory_ends_the_whole_container_and_is_told",
@@ -28,7 +28,7 @@ fn a_host_without_cgroup2_is_given_it() {
         proffer_skip::skip!("a host without cgroup2: not root");
         return;
     }
-    // In a mount namespace of its own, to which unshare(1) lets nothing come and from which it lets nothing go.
+    // In a private mount namespace, without propagation.
     let output = Command::new("unshare")
         .args(["-m", "sh", "-c", "umount \"$0\" && exec \"$@\""])
         .arg(unified)

@@ -1,4 +1,4 @@
-//! The files of a container's output.
+//! Tests of log rotation and output backpressure.
 
 use std::fs;
 use std::os::unix::fs::MetadataExt;
@@ -9,7 +9,7 @@ use rustix::mount::{MountFlags, UnmountFlags, mount, unmount};
 
 use crate::host::{Host, UID, block_on, on_host, until};
 
-/// A host whose containers keep little.
+/// Runs a test with small log limits.
 fn with_little(test: &str, bytes_max: u64, files: u32, run: impl AsyncFnOnce(Host)) {
     let change =
         |config: &mut proffer_agent::container::containerizer::Config| config.logs = LogLimits { bytes_max, files };
@@ -18,7 +18,7 @@ fn with_little(test: &str, bytes_max: u64, files: u32, run: impl AsyncFnOnce(Hos
     }
 }
 
-/// The numbers of all lines that are kept, oldest first; every line must be whole.
+/// Returns the numbers of all retained lines, oldest first. Every line must be complete.
 fn numbers(host: &Host, id: &str, name: &str, files: u32, bytes_max: u64) -> Vec<u64> {
     let mut text = String::new();
     for number in (0..files).rev() {
@@ -57,7 +57,7 @@ fn output_is_divided_at_the_ends_of_lines_and_nothing_of_the_newest_is_missing()
         assert_eq!(host.run(&host.shell("c", lines)).await.code, Some(0));
         for (name, last) in [("stdout", 100_000), ("stderr", 50_000)] {
             let kept = numbers(&host, "c", name, 4, 50_000);
-            // Three full files at least, each full but for a margin.
+            // At least three files, each nearly full.
             assert!(kept.len() > 3 * 25_000 / 12, "{name}: {} lines", kept.len());
             assert_eq!(kept.last(), Some(&last), "{name}");
             assert!(
@@ -73,7 +73,7 @@ fn output_is_divided_at_the_ends_of_lines_and_nothing_of_the_newest_is_missing()
 #[test]
 fn nothing_is_lost_where_there_is_room() {
     on_host("room", async |host| {
-        // More than a pipe holds, from several writers, with an end in which they are killed.
+        // More than a pipe holds, from several writers, which are killed at the end.
         let script = "for n in 1 2 3; do seq -f \"$n %.0f\" 1 9000 | sed -u '' & done; wait; echo done; kill -9 $$";
         let exit = host.run(&host.shell("c", script)).await;
         assert_eq!(exit.signal, Some(9));
@@ -171,7 +171,7 @@ fn a_line_without_end_is_bounded() {
 #[test]
 fn what_a_task_does_to_its_files_is_its_own_loss() {
     with_little("mischief", 40_000, 2, async |host| {
-        // Directories and links where files belong; the supervisor is root.
+        // Puts directories and symlinks at the log paths, which matters because the supervisor is root.
         let script = "rm stdout; ln -s /etc/proffer-evil stdout; mkdir -p stdout.1/x; \
                       seq -f 'line %.0f' 1 20000; ls -ld /etc/proffer-evil >&2; echo still here > /dev/stderr";
         let exit = host.run(&host.shell("c", script)).await;
@@ -200,7 +200,7 @@ fn a_task_that_floods_can_be_killed() {
     });
 }
 
-/// Not a check: prints what output costs.
+/// A benchmark, not a test: prints the cost of output.
 #[test]
 #[ignore = "a measurement"]
 fn measure_output() {

@@ -1,7 +1,7 @@
-//! The containerizer on the kernel of this host. Needs root and cgroups; says `skipped: <reason>` where they are missing.
+//! Tests of the containerizer on this host's kernel. They need root and cgroups, and otherwise print `skipped:
+//! <reason>`.
 //!
-//! The binary is its own payload (see `payload`), so that it also runs, linked statically, in a machine that has nothing but a
-//! shell.
+//! The binary is its own payload (see `payload`), so that a static build also runs in a VM that has only a shell.
 
 mod confinement;
 mod devices;

@@ -1,19 +1,19 @@
-//! What runs inside the containers: this binary again, told by its environment what to do.
+//! The workload inside test containers: this binary, with an action in its environment.
 
 use std::io::{self, Write};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
 use rustix::net::{AddressFamily, SocketType};
 
-/// The variable with the work to do.
+/// The variable that names the action.
 pub(crate) const VARIABLE: &str = "PROFFER_TEST_PAYLOAD";
 
-/// Not a test when it is run by the harness: it then does nothing.
+/// Does nothing when the test harness runs it without the variable.
 #[test]
 fn payload() {
     let Ok(work) = std::env::var(VARIABLE) else { return };
     let mut words = work.split(' ');
-    // The harness has begun a line.
+    // Ends the line that the harness has started.
     writeln!(io::stdout()).expect("stdout");
     match words.next() {
         Some("bind") => words.for_each(bind_all),
@@ -63,7 +63,8 @@ fn bind(address: SocketAddr, kind: SocketType, reuse: bool) -> io::Result<()> {
     Ok(rustix::net::bind(&socket, &address)?)
 }
 
-/// Tries ports that are none of those between the first two, as often as the third says, and prints how many were denied.
+/// Binds ports outside the range given by the first two words, as often as the third says, and prints how many were
+/// denied.
 fn deny_all(words: std::str::Split<'_, char>) {
     let numbers: Vec<u32> = words.map(|word| word.parse().expect("a number")).collect();
     let [first, last, tries] = numbers[..] else {
@@ -130,7 +131,7 @@ fn fill_memory() {
     }
 }
 
-/// Holds so many MiB until there is a file `go`.
+/// Holds this many MiB until the file `go` exists.
 fn hold_memory(mebibytes: usize) {
     let held = std::hint::black_box(vec![1u8; mebibytes << 20]);
     writeln!(io::stdout(), "holding").expect("stdout");

@@ -1,4 +1,4 @@
-//! Ports that were not allocated cannot be bound.
+//! Tests of port isolation.
 
 use std::net::TcpListener;
 use std::ops::RangeInclusive;
@@ -28,7 +28,7 @@ fn binder(host: &Host, id: &str, ports: &[u16], allocated: &[RangeInclusive<u16>
     spec
 }
 
-/// The lines of one port: how many there are of each result.
+/// Counts the results for one port.
 fn results(output: &str, port: u16) -> (usize, usize) {
     let lines: Vec<_> = output
         .lines()
@@ -103,7 +103,7 @@ fn the_ports_of_a_running_container_change_at_once_also_after_recovery() {
             let (ports, expected) = match n {
                 1 => (vec![first..=first], expected),
                 2 => (vec![second..=second], [expected[1], expected[0]]),
-                // A new agent does not know the program that is attached.
+                // A restarted agent must find the attached BPF program.
                 _ => {
                     host.close();
                     host.reopen();

@@ -1,4 +1,4 @@
-//! Containers outlive the agent.
+//! Tests of container recovery after an agent restart.
 
 use proffer_agent::container::containerizer::{ContainerId, Recovered};
 

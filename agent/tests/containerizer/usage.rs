@@ -1,4 +1,4 @@
-//! What a container uses is counted, also by an agent that did not start it.
+//! Tests of usage accounting, also after an agent restart.
 
 use proffer_agent::container::containerizer::{ContainerId, Usage};
 
@@ -25,7 +25,7 @@ fn all_that_a_container_uses_is_counted_also_after_a_restart_of_the_agent() {
             first.cpu_usec > Some(0) && first.memory_bytes > Some(0) && first.pids > Some(0),
             "{first:?}"
         );
-        // The shell, and what it waits by.
+        // The shell and its child.
         assert!(matches!(first.processes, Some(1..=3)), "{first:?}");
         assert!(
             first.memory_anon_bytes.is_some() && first.memory_file_bytes.is_some(),

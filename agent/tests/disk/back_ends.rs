@@ -1,4 +1,4 @@
-//! Each back end of the disk isolation on a file system of its own, which the test makes in a file and mounts.
+//! Tests of each disk quota back end, on a loop-mounted file system.
 
 use std::ffi::CString;
 use std::fs::{self, File, OpenOptions};
@@ -69,7 +69,7 @@ fn btrfs_keeps_a_sandbox_within_its_limit() {
 fn a_file_system_in_a_file_keeps_a_sandbox_within_its_limit() {
     let Some(host) = Host::new("image", None) else { return };
     keeps_within(&host, "image");
-    // Large and small ones are as exact.
+    // The limit is exact for large and small sandboxes.
     let disk = host.open("image").unwrap();
     for bytes in [MIB, 300 * MIB] {
         let sandbox = host.make(&disk, &format!("sized-{bytes}"), bytes);
@@ -104,7 +104,7 @@ fn what_ended_is_shown_again_and_not_all_of_it_stays_mounted() {
     assert!(host.mounts() <= 32, "{} are mounted", host.mounts());
     drop(disk);
     assert_eq!(host.mounts(), 0, "the agent has ended");
-    // Images without their sandboxes are swept away by the next one.
+    // The next agent removes images without a sandbox.
     fs::write(host.path("images/nobody.ext4"), "left").unwrap();
     let disk = host.open("image").unwrap();
     assert!(!host.path("images/nobody.ext4").exists());
@@ -128,7 +128,7 @@ fn how_long_it_takes_to_make_a_sandbox() {
         made.push(began.elapsed());
         disk.ended(&sandbox);
         disk.remove(&sandbox).unwrap();
-        // One task after the other: the stock is filled again.
+        // One task at a time, so that the pool refills.
         std::thread::sleep(std::time::Duration::from_millis(50));
     }
     made.sort();
@@ -183,7 +183,7 @@ fn a_host_without_any_of_it_is_told_so() {
     assert!(!sandbox.exists());
 }
 
-/// What holds for every back end that the kernel enforces.
+/// Checks the behaviour common to all kernel-enforced back ends.
 fn keeps_within(host: &Host, name: &str) {
     let Some(disk) = host.open(name) else { return };
     assert!(disk.is_enforced() && disk.note().starts_with(name), "{}", disk.note());
@@ -193,7 +193,7 @@ fn keeps_within(host: &Host, name: &str) {
     assert!(write(&first.join("b"), MIB) < MIB, "it is full");
     assert_eq!(write(&second.join("a"), MIB), MIB, "another one is not");
 
-    // What is removed may be written again, in directories too, and after the agent was started again.
+    // Freed space can be reused, also in directories and after an agent restart.
     let disk = {
         drop(disk);
         host.open(name).unwrap()
@@ -236,7 +236,7 @@ fn keeps_within(host: &Host, name: &str) {
     assert_eq!(left, 0, "an image is left");
 }
 
-/// One whose limit changes while its container runs.
+/// Checks a sandbox that is resized while its container runs.
 fn grows_and_shrinks(host: &Host, disk: &Disk) {
     let limit = Limit {
         bytes: 8 * MIB,
@@ -246,7 +246,7 @@ fn grows_and_shrinks(host: &Host, disk: &Disk) {
     assert_exact(write(&sandbox.join("a"), u64::MAX), 8 * MIB);
     disk.resize(&sandbox, 24 * MIB).unwrap();
     assert_exact(write(&sandbox.join("b"), u64::MAX), 16 * MIB);
-    // Nothing of what is there is taken, and nothing can be added until enough of it is gone.
+    // Shrinking keeps the data, and writes fail until enough is removed.
     disk.resize(&sandbox, 12 * MIB).unwrap();
     assert_exact(fs::metadata(sandbox.join("a")).unwrap().len(), 8 * MIB);
     assert_eq!(write(&sandbox.join("c"), MIB), 0, "it holds too much already");
@@ -270,7 +270,7 @@ pub(super) fn assert_exact(written: u64, limit: u64) {
     );
 }
 
-/// Writes until it is enough, or refused; returns how much there is then.
+/// Writes up to `bytes` or until an error, and returns the resulting size.
 pub(super) fn write(path: &Path, bytes: u64) -> u64 {
     let blocks = (bytes / (64 << 10)).min(1 << 20);
     let output = as_nobody("dd")
@@ -291,15 +291,15 @@ fn as_nobody(program: &str) -> Command {
     command
 }
 
-/// A directory of the test's own, with a file system of its own where one is wanted.
+/// A test directory, optionally with its own file system.
 pub(super) struct Host {
     directory: PathBuf,
     mounted: bool,
 }
 
 impl Host {
-    /// None, with the reason said, where the host cannot. The file system is made by a program with flags, of so many bytes, and
-    /// mounted with options.
+    /// `file_system` is the mkfs program, its flags, the size and the mount options. Returns `None`, and prints the
+    /// skip reason, if the host cannot mount it.
     pub(super) fn new(name: &str, file_system: Option<(&str, &[&str], u64, &str)>) -> Option<Self> {
         if !rustix::process::geteuid().is_root() {
             proffer_skip::skip!("{name}: not root");
@@ -368,7 +368,7 @@ impl Host {
         self.path("mount/sandboxes")
     }
 
-    /// None where this kernel does not allow it.
+    /// Returns `None` if this kernel lacks the back end.
     fn open(&self, name: &str) -> Option<Disk> {
         match Disk::open(&self.sandboxes(), self.path("images"), Choice::parse(name).unwrap()) {
             Ok(disk) => {

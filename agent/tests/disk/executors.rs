@@ -1,4 +1,4 @@
-//! Executors with a `disk`, and what the tasks of a pod share.
+//! Tests of the disk limits of executors and pods.
 
 use anyhow::{Context, ensure};
 use proffer_proto::v1::TaskState::{TaskFinished, TaskRunning};
@@ -8,7 +8,7 @@ use proffer_proto::v1::{self, agent::call, volume};
 use super::support::{AgentProcess, FakeMaster, can_contain, read_file, until};
 use super::tasks::{MIB, sandbox, with_disk};
 
-/// Fills the disk, says how much that was, and begins again.
+/// Repeatedly fills the disk and prints the size.
 const FILL: &str = "while :; do dd if=/dev/zero of=big bs=65536 2>/dev/null; size=$(stat -c %s big); rm big; \
                     echo $size > said.new; mv said.new said; sleep 0.05; done";
 
@@ -74,7 +74,7 @@ async fn an_executor_has_the_disk_of_its_tasks_as_they_come_and_go() -> anyhow::
     let statistics = answer.containers[0].resource_statistics.clone().unwrap_or_default();
     ensure!(statistics.disk_limit_bytes == Some(32 * MIB), "{statistics:?}");
 
-    // A task that is over takes its part with it, and the agent's death changes nothing.
+    // A finished task's share is removed from the limit, also across an agent restart.
     master.kill("two", std::time::Duration::ZERO).await?;
     until("it is held to 12 MiB again", || said(12)).await?;
     agent.kill().await?;
@@ -120,7 +120,7 @@ async fn what_the_tasks_of_a_pod_share_is_within_the_disk_of_their_executor() ->
         }));
         task
     };
-    // One fills what is shared, and then its own `/tmp`; the other has room of its own still.
+    // One task fills the shared volume and then its `/tmp`. The other still has its own space.
     let command =
         format!("at=common; {fill}; echo $size; at=/tmp; {fill}; rm /tmp/big; echo $size; mv common/big common/done");
     let first = with_volume("first", &command, 4.0);
@@ -148,7 +148,7 @@ async fn what_the_tasks_of_a_pod_share_is_within_the_disk_of_their_executor() ->
             );
         }
     }
-    // What was shared can be read when the pod is over, and goes with it.
+    // The shared volume is readable after the pod has terminated, and is removed with it.
     let shared = agent.call(read_file("executor", "shared/data/done")).await?;
     ensure!(shared.read_file.is_some_and(|part| part.size > 11 * MIB));
     let pod = sandbox(&agent)?;

@@ -1,4 +1,4 @@
-//! Sandboxes are kept within the `disk` of their tasks and executors: each back end by itself, and those of an agent. Volumes too, which stay.
+//! Tests of disk limits for sandboxes and persistent volumes, per back end and under an agent.
 
 mod back_ends;
 mod executors;

@@ -1,4 +1,4 @@
-//! Tasks with a `disk`, under an agent.
+//! Tests of the disk limits of tasks, under an agent.
 
 use std::path::{Path, PathBuf};
 
@@ -48,7 +48,7 @@ async fn a_task_cannot_write_more_than_its_disk() -> anyhow::Result<()> {
         proffer_skip::skip!("no kernel enforcement of disk here");
         return Ok(());
     }
-    // What is written to /tmp counts too; the output itself needs room.
+    // Writes to /tmp count too. The output itself needs space.
     let fill = "dd if=/dev/zero of=$d/big bs=65536 2>/dev/null; size=$(stat -c %s $d/big); rm $d/big; echo $d $size";
     let wait = "while [ ! -e go ]; do sleep 0.05; done";
     let command = format!("d=.; {fill}; {wait}; d=/tmp; {fill}");
@@ -73,7 +73,7 @@ async fn a_task_cannot_write_more_than_its_disk() -> anyhow::Result<()> {
         "{statistics:?}"
     );
 
-    // Neither the agent's death nor its return changes anything.
+    // The limit survives an agent restart.
     agent.kill().await?;
     agent.restart()?;
     master.registered(2).await?;
@@ -93,7 +93,7 @@ async fn a_task_cannot_write_more_than_its_disk() -> anyhow::Result<()> {
     ensure!(sizes.len() == 2, "{output}");
     ensure!(sizes.iter().all(|size| (7 * MIB..=8 * MIB).contains(size)), "{output}");
 
-    // The sandbox goes with all that was made for it.
+    // Garbage collection removes the sandbox with its image or quota.
     agent.kill().await?;
     agent.flags = vec!["--gc-delay".into(), "1".into()];
     agent.restart()?;
@@ -127,7 +127,7 @@ async fn where_no_kernel_keeps_it_a_task_beyond_its_disk_is_ended() -> anyhow::R
     let failed = master.update("greedy", TaskFailed).await?;
     ensure!(failed.reason() == Reason::ContainerLimitationDisk, "{failed:?}");
     ensure!(failed.message().contains("exceeded its disk limit"), "{failed:?}");
-    // An executor, too, and then its tasks are over.
+    // An executor is killed too, with its tasks.
     let mut custom = v1::ExecutorInfo {
         executor_id: "custom".into(),
         r#type: Some(v1::executor_info::Type::Custom.into()),

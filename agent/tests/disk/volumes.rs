@@ -1,4 +1,4 @@
-//! Persistent volumes: kept within their sizes by each back end, and what an agent makes of the layouts that it is told.
+//! Tests of persistent volumes: size limits per back end, and the agent's handling of layouts.
 
 use std::fs::{self, File};
 use std::os::unix::fs::chown;
@@ -18,7 +18,7 @@ use rustix::mount::UnmountFlags;
 use super::back_ends::{Host, MIB, UID, assert_exact, write};
 use super::support::{AgentProcess, FakeMaster, can_contain, shell, until};
 
-/// None where this kernel does not allow it.
+/// Returns `None` if this kernel lacks the back end.
 fn open(host: &Host, name: &str) -> Option<Disk> {
     let choice = Choice::parse(name).expect("a back end");
     match Disk::open_for_volumes(&host.volumes(), host.path("volume-images"), choice) {
@@ -39,7 +39,7 @@ fn ensure_volume(disk: &Disk, volume: &Path, bytes: u64) {
     }
 }
 
-/// What holds for volumes of every back end that the kernel enforces.
+/// Checks the volume behaviour common to all kernel-enforced back ends.
 pub(super) fn volumes_are_kept(host: &Host, name: &str) {
     let Some(disk) = open(host, name) else { return };
     let volume = host.volumes().join("web/data/1-1");
@@ -48,18 +48,18 @@ pub(super) fn volumes_are_kept(host: &Host, name: &str) {
     fs::write(volume.join("kept"), "kept").unwrap();
     assert_exact(write(&file, u64::MAX), 8 * MIB);
 
-    // Another agent process finds it as it was, and makes it larger.
+    // A restarted agent finds it unchanged, and grows it.
     drop(disk);
     let disk = open(host, name).unwrap();
     ensure_volume(&disk, &volume, 8 * MIB);
     assert_exact(fs::metadata(&file).unwrap().len(), 8 * MIB);
     ensure_volume(&disk, &volume, 20 * MIB);
-    // What is removed counts until it is so on the disk.
+    // Removed data counts until the removal is synced.
     fs::remove_file(&file).unwrap();
     rustix::fs::syncfs(File::open(&volume).unwrap()).unwrap();
     assert_exact(write(&file, u64::MAX), 20 * MIB);
 
-    // Smaller than what is in it: nothing is lost, and nothing can be added before something is removed.
+    // Shrinking below the usage keeps the data, and writes fail until something is removed.
     ensure_volume(&disk, &volume, 4 * MIB);
     assert_exact(fs::metadata(&file).unwrap().len(), 20 * MIB);
     assert_eq!(write(&volume.join("more"), MIB), 0);
@@ -91,7 +91,7 @@ fn a_volume_in_an_image_is_the_same_after_the_machine_was_started_again() {
     assert_eq!(fs::read_to_string(volume.join("kept")).unwrap(), "kept");
     assert_exact(write(&volume.join("file"), u64::MAX), 8 * MIB);
 
-    // An agent that ended while it made one begins again, and one that ended while it removed one goes on.
+    // After a crash, an interrupted creation starts over and an interrupted removal continues.
     let other = host.volumes().join("web/other/1-3");
     let image = host.path("volume-images/web/other");
     fs::create_dir_all(&image).unwrap();
@@ -113,7 +113,7 @@ fn a_volume_in_an_image_grows_only_while_nobody_has_it_and_loses_nothing() {
     let volume = host.volumes().join("web/data/1-1");
     ensure_volume(&disk, &volume, 4 * MIB);
     fs::write(volume.join("kept"), "kept").unwrap();
-    // As a container has it: in a place that the agent does not see.
+    // Holds the mount as a container would, invisibly to the agent.
     let elsewhere = File::open(volume.join("kept")).unwrap();
     let error = disk.ensure(&volume, 12 * MIB).unwrap_err().to_string();
     assert!(error.contains("a container is still using it"), "{error}");
@@ -142,14 +142,14 @@ fn what_is_written_to_a_volume_is_there_though_others_filled_the_disk() {
         fs::create_dir_all(path(name).parent().expect("a parent")).unwrap();
         disk.ensure(&path(name), bytes)
     };
-    // As much as the disk holds, and no more.
+    // A volume cannot be larger than the free disk space.
     let refused = ensure("large", 200 * MIB).unwrap_err();
     assert_eq!(refused.kind(), std::io::ErrorKind::StorageFull, "{refused}");
     ensure("kept", 24 * MIB).expect("what was refused has left nothing");
     let refused = ensure("kept", 200 * MIB).unwrap_err();
     assert_eq!(refused.kind(), std::io::ErrorKind::StorageFull, "{refused}");
 
-    // One that an older agent made takes what it holds, until there is room for all.
+    // An older agent's volume stays sparse until there is space to preallocate it.
     ensure("sparse", 8 * MIB).unwrap();
     let image = images.join("web/sparse/1-1.ext4");
     let taken = || std::os::unix::fs::MetadataExt::blocks(&fs::metadata(&image).unwrap()) * 512;
@@ -185,7 +185,7 @@ fn a_volume_that_shrinks_gives_its_room_back() {
     let image = host.path("volume-images/web/data/1-1.ext4");
     let taken = || std::os::unix::fs::MetadataExt::blocks(&fs::metadata(&image).unwrap()) * 512;
     assert!(taken() > 300 * MIB);
-    // Not while that would lose something.
+    // It does not shrink if that would lose data.
     write(&volume.join("file"), 100 * MIB);
     ensure_volume(&disk, &volume, 50 * MIB);
     assert!(taken() > 300 * MIB);
@@ -247,14 +247,14 @@ fn with_volume(id: &str, command: &str, volume: v1::Resource) -> v1::TaskInfo {
     task
 }
 
-/// Where the only volume of that name lies.
+/// Returns the directory of the only volume with this ID.
 fn place(agent: &AgentProcess, id: &str) -> anyhow::Result<PathBuf> {
     let above = agent.path("work/volumes/web%2Fetl").join(id);
     let entry = fs::read_dir(&above)?.next().context("there is none")?;
     Ok(entry?.path())
 }
 
-/// Fills the volume, says how much that was, and makes it empty again.
+/// Fills the volume, prints the size, and empties it.
 const FILL: &str = "dd if=/dev/zero of=data/big bs=65536 2>/dev/null; stat -c %s data/big; rm data/big; sync data";
 
 #[tokio::test]
@@ -291,7 +291,7 @@ async fn an_agent_makes_grows_shrinks_and_destroys_volumes_and_their_data_outliv
     master.update("write", TaskFinished).await?;
     fits(&agent.output("write").await?, 8)?;
 
-    // A task goes on with its volume while the agent is away, and the agent finds what it had.
+    // A task keeps using its volume while the agent is down, and the agent recovers the volume.
     let wait = "while [ ! -e go ]; do sleep 0.05; done; echo more >> data/file";
     run("wait", wait.to_owned(), 8.0).await?;
     master.update("wait", TaskRunning).await?;
@@ -321,7 +321,7 @@ async fn an_agent_makes_grows_shrinks_and_destroys_volumes_and_their_data_outliv
         fits(&agent.output(&id).await?, size)?;
     }
 
-    // Only what is destroyed goes, and a volume of the same name is another one.
+    // Only destroyed volumes are removed, and a recreated volume starts empty.
     let old = place(&agent, "v")?;
     let applied = master
         .lay_out(layout(4, &[("v", 4.0), ("other", 2.0)], &[("v", 4)]))
@@ -352,7 +352,7 @@ async fn an_agent_makes_grows_shrinks_and_destroys_volumes_and_their_data_outliv
         "{refused:?}"
     );
 
-    // What the masters do not name is left alone, and so is what an older layout says.
+    // Unlisted volumes are left alone, and outdated layouts are ignored.
     master.lay_out(layout(6, &[], &[])).await?;
     ensure!(place(&agent, "other")?.exists());
     let kept = place(&agent, "other")?;

@@ -1,4 +1,4 @@
-//! What a master knows of every task that it launched, and what must be true of it.
+//! The fake master's record of every launched task, and its invariants.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -18,38 +18,38 @@ const FRAMEWORK: &str = "framework-1";
 #[derive(Debug)]
 pub(crate) struct Task {
     kind: Kind,
-    /// The executor of its pod, and the other of its group.
+    /// Its pod's executor, and the other task of its group.
     group: Option<(String, String)>,
-    /// An update said that it runs.
+    /// True if an update reported it as running.
     ran: bool,
     kill_sent: bool,
     end: Option<End>,
 }
 
-/// What a task does, and so how it may end.
+/// A task's behaviour, which determines its valid terminal states.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Kind {
-    /// Ends with this code after so many milliseconds.
+    /// Exits with this code after a delay.
     Ends { code: u64, after_ms: u64 },
-    /// The same, and leaves a process of its own behind.
+    /// Exits and leaves a child process behind.
     Leaves { code: u64 },
-    /// Ends when it is killed.
+    /// Runs until it is killed.
     Lasts { stubborn: bool },
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum End {
-    /// The agent never had it.
+    /// The agent never received it.
     NeverHad,
-    /// An update said so.
+    /// An update reported this state.
     Said(TaskState, String),
 }
 
-/// Every task, and what was wrong.
+/// All tasks, and the violations found.
 pub(crate) struct Book {
     random: Random,
     stream: Option<Stream>,
-    /// Streams so far.
+    /// The number of streams so far.
     session: u64,
     tasks: BTreeMap<String, Task>,
     faults: Vec<String>,
@@ -68,12 +68,12 @@ impl Book {
         }
     }
 
-    /// What was wrong so far.
+    /// Returns the violations so far.
     pub(crate) fn faults(&self) -> &[String] {
         &self.faults
     }
 
-    /// How many tasks have not ended.
+    /// Returns the number of non-terminal tasks.
     pub(crate) fn open(&self) -> usize {
         self.tasks.values().filter(|task| task.end.is_none()).count()
     }
@@ -82,17 +82,17 @@ impl Book {
         self.tasks.iter().filter(|(_, task)| task.end.is_none()).collect()
     }
 
-    /// Whether an agent is registered, for all that is known.
+    /// Returns true if an agent is believed to be registered.
     pub(crate) fn is_attended(&self) -> bool {
         self.stream.as_ref().is_some_and(|stream| !stream.is_closed())
     }
 
-    /// The agent is dead.
+    /// Records that the agent was killed.
     pub(crate) fn abandoned(&mut self) {
         self.stream = None;
     }
 
-    /// Launches until so many have not ended, and kills some.
+    /// Launches tasks until `tasks_max` are active, and kills some.
     pub(crate) fn load(&mut self, tasks_max: usize) {
         if !self.is_attended() {
             return;
@@ -126,7 +126,7 @@ impl Book {
         }
     }
 
-    /// Kills what does not end by itself.
+    /// Kills the tasks that do not exit by themselves.
     pub(crate) fn end_all(&mut self) {
         let lasting: Vec<String> = self.lasting().filter(|id| !self.tasks[id].kill_sent).collect();
         for id in lasting {
@@ -142,7 +142,7 @@ impl Book {
             .map(|(id, _)| id.clone())
     }
 
-    /// The agent says what it has: the whole truth.
+    /// Handles a registration, which lists all of the agent's tasks.
     pub(crate) fn registered(&mut self, register: &link::Register, stream: Stream) -> u64 {
         self.session += 1;
         self.stream = Some(stream);
@@ -190,7 +190,7 @@ impl Book {
             }
             other => self.faults.push(format!("{id} is {other:?}")),
         }
-        // The agent has to say it again then.
+        // Drops some acknowledgements, so that the agent must retry.
         if self.random.below(8) == 0 {
             self.acknowledgements_lost += 1;
             return;
@@ -204,7 +204,7 @@ impl Book {
         }
     }
 
-    /// Looks at what every task did, when all have ended: each writes a line whenever it is started.
+    /// Checks all tasks after they have terminated. Each writes a line whenever it starts.
     pub(crate) fn check(&mut self, sandboxes: &Path) -> anyhow::Result<()> {
         let mut faults = std::mem::take(&mut self.faults);
         for (id, task) in &self.tasks {
@@ -239,7 +239,7 @@ impl Book {
         )
     }
 
-    /// One task, or two as a group in a pod of their own.
+    /// Launches one task, or two as a group in a new pod.
     fn launch(&mut self, kinds: &[Kind]) {
         let first = self.tasks.len();
         let ids: Vec<String> = (first..)
@@ -299,13 +299,13 @@ impl Book {
 
     fn send(&self, body: master_message::Body) {
         if let Some(stream) = &self.stream {
-            // Whether the agent lives is what nobody knows.
+            // The agent may be dead.
             let _ = stream.send(Ok(MasterMessage { body: Some(body) }));
         }
     }
 }
 
-/// What a task of a kind is launched as.
+/// Builds the `TaskInfo` for a kind.
 fn info(id: &str, kind: Kind) -> v1::TaskInfo {
     let line = match kind {
         Kind::Ends { code, after_ms } => format!("echo x >> runs; sleep 0.{after_ms:03}; exit {code}"),
@@ -322,7 +322,7 @@ fn info(id: &str, kind: Kind) -> v1::TaskInfo {
     task
 }
 
-/// The lines of all containers of a task.
+/// Counts a task's starts in all its sandboxes.
 fn runs(sandboxes: &Path, within: &Path) -> usize {
     let containers = std::fs::read_dir(sandboxes).into_iter().flatten().flatten();
     let files = containers.map(|container| container.path().join(within).join("runs"));
@@ -331,7 +331,7 @@ fn runs(sandboxes: &Path, within: &Path) -> usize {
 }
 
 impl Task {
-    /// What is wrong with a task that was started so many times, beside the other of its group.
+    /// Returns the violation, if any, given the task's number of starts and the other task of its group.
     fn fault(&self, runs: usize, other: Option<&Task>) -> Option<&'static str> {
         if runs > 1 {
             return Some("it was started twice");

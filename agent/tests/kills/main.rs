@@ -1,8 +1,7 @@
-//! The agent is killed again and again at random moments, also while it starts, under a load of short tasks.
+//! A crash test: kills the agent repeatedly at random times, also during startup, under a load of short tasks.
 //!
-//! The test command kills it twenty times. The campaign:
-//! `PROFFER_KILLS=1000 cargo test -p proffer-agent --test kills -- --ignored --nocapture`, with `PROFFER_SEED` to take the same
-//! decisions again; the moments are then the same and what they meet is not.
+//! The default test kills it twenty times. For a long run: `PROFFER_KILLS=1000 cargo test -p proffer-agent --test kills
+//! -- --ignored --nocapture`. `PROFFER_SEED` repeats the random decisions, but not the agent's timing.
 
 #![allow(clippy::print_stdout, reason = "a campaign tells its seed and its figures")]
 
@@ -21,7 +20,7 @@ use support::{AgentProcess, can_contain, until};
 use book::Book;
 use master::Master;
 
-/// Tasks that have not ended at the same time.
+/// The number of concurrent tasks.
 const TASKS_MAX: usize = 8;
 /// Half of the agents are killed within this time of their start, which is about how long a start takes.
 const START: Duration = Duration::from_millis(250);
@@ -111,7 +110,7 @@ async fn campaign(kills: u64) -> anyhow::Result<()> {
     }
     outcome?;
 
-    // Nothing is left of what has ended while an agent runs, and nothing at all when it has left.
+    // A running agent cleans up terminated tasks, and one that has left leaves nothing.
     until("the containers are gone", || {
         agent.cgroups_left().is_empty().then_some(())
     })

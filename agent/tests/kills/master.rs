@@ -1,4 +1,4 @@
-//! A master that keeps a [`Book`].
+//! A fake master that records tasks in a [`Book`].
 
 use std::pin::Pin;
 use std::sync::{Arc, Mutex};
@@ -13,7 +13,7 @@ use tonic::{Request, Response, Status, Streaming};
 
 use crate::book::Book;
 
-/// To the agent that is registered.
+/// The stream to the registered agent.
 pub(crate) type Stream = mpsc::UnboundedSender<Result<MasterMessage, Status>>;
 
 #[derive(Clone)]

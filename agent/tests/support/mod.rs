@@ -1,4 +1,4 @@
-//! A master of a few lines, and the agent as a process.
+//! Test support: a fake master, and the agent as a child process.
 
 #![allow(unreachable_pub, reason = "a test crate exports nothing")]
 #![allow(dead_code, reason = "not every test uses everything")]
@@ -21,13 +21,13 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::transport::server::TcpIncoming;
 use tonic::{Request, Response, Status, Streaming};
 
-/// How long anything may take on a busy machine.
+/// The timeout of every wait, generous for a busy machine.
 pub const PATIENCE: Duration = Duration::from_secs(60);
 /// How much of the agent's log a failed test shows.
 const LOG_LINES: usize = 100;
 pub const FRAMEWORK: &str = "framework-1";
 
-/// What the master knows.
+/// The fake master's state.
 #[derive(Default)]
 pub struct State {
     pub registers: Vec<link::Register>,
@@ -36,16 +36,16 @@ pub struct State {
     /// The numbers of the pings that were answered.
     pub pongs: Vec<u64>,
     pub exited: Vec<link::ExecutorExited>,
-    /// What the agent said that it has applied.
+    /// The layouts that the agent reported as applied.
     pub applied: Vec<link::LayoutApplied>,
-    /// When a task was first heard to be in a state.
+    /// When each task was first reported in each state.
     pub seen: HashMap<(String, i32), Instant>,
     stream: Option<mpsc::Sender<Result<MasterMessage, Status>>>,
     /// Whether updates are acknowledged as they come.
     pub acknowledges: bool,
 }
 
-/// Speaks AgentLink; admits everybody.
+/// A master that implements `AgentLink` and admits every agent.
 #[derive(Clone)]
 pub struct FakeMaster {
     pub address: String,
@@ -148,7 +148,7 @@ impl FakeMaster {
         self.send(master_message::Body::Kill(kill)).await
     }
 
-    /// Waits until a task was heard to be in a state, and says when.
+    /// Waits until a task was reported in a state, and returns when.
     pub async fn seen(&self, task: &str, wanted: v1::TaskState) -> anyhow::Result<Instant> {
         let key = (task.to_owned(), i32::from(wanted));
         until(&format!("{task} is {}", wanted.as_str_name()), || {
@@ -170,7 +170,7 @@ impl FakeMaster {
         .await
     }
 
-    /// Tells the agent its layout, and waits until it has applied it once more.
+    /// Sends a volume layout, and waits until the agent has applied it.
     pub async fn lay_out(&self, layout: link::Layout) -> anyhow::Result<link::LayoutApplied> {
         let (before, version) = (self.look(|state| state.applied.len()), layout.version);
         self.send(master_message::Body::Layout(layout)).await?;
@@ -262,17 +262,17 @@ impl FakeMaster {
     }
 }
 
-/// The agent as a process, with everything it leaves behind in one directory.
+/// An agent process, with all its files in one directory.
 pub struct AgentProcess {
     directory: tempfile::TempDir,
     pub cgroup_root: String,
     master: String,
-    /// Where what must survive is; `work` unless told otherwise.
+    /// The work directory; `work` by default.
     pub work: PathBuf,
     pub resources: String,
-    /// This version's, unless told otherwise.
+    /// The agent binary; the current build by default.
     pub program: PathBuf,
-    /// Flags beside those that every agent has.
+    /// Additional flags.
     pub flags: Vec<String>,
     /// A file that stands for the machine's boot id.
     pub boot_id: Option<PathBuf>,
@@ -299,11 +299,11 @@ impl AgentProcess {
         Ok(agent)
     }
 
-    /// One that does not run yet.
+    /// Prepares an agent without starting it.
     pub fn prepare(master: &str) -> anyhow::Result<Self> {
         static NUMBER: AtomicU32 = AtomicU32::new(0);
         let number = NUMBER.fetch_add(1, Ordering::Relaxed);
-        // Not below /tmp, of which each container has its own: here it can try what it may not.
+        // Not under /tmp, which containers replace: tests must be able to attempt forbidden access here.
         let directory = tempfile::Builder::new()
             .prefix("proffer-agent-test-")
             .tempdir_in("/var/tmp")?;
@@ -379,7 +379,7 @@ impl AgentProcess {
         Ok(())
     }
 
-    /// Waits until the process has ended.
+    /// Waits until the process has exited.
     pub async fn ended(&mut self) -> anyhow::Result<std::process::ExitStatus> {
         let mut child = self.child.take().context("the agent does not run")?;
         until("the agent ends", || child.try_wait().ok().flatten()).await
@@ -425,7 +425,7 @@ impl AgentProcess {
         }
     }
 
-    /// The cgroups of containers that are left: the names of their processes would be of no use.
+    /// Returns the remaining container cgroups. Process names would not identify leftovers.
     pub fn cgroups_left(&self) -> Vec<PathBuf> {
         let roots = std::fs::read_dir("/sys/fs/cgroup")
             .into_iter()
@@ -446,13 +446,13 @@ fn has_children(path: &Path) -> bool {
 
 impl Drop for AgentProcess {
     fn drop(&mut self) {
-        // Shown of tests that fail only.
+        // Shown only for failed tests.
         let log = std::fs::read_to_string(self.path("log")).unwrap_or_default();
         let lines: Vec<&str> = log.lines().collect();
         let last = lines.len().saturating_sub(LOG_LINES);
         eprintln!("--- the end of the agent's log ---\n{}", lines[last..].join("\n"));
         self.end_in_order();
-        // Of an agent that could not do so itself.
+        // Unmounts the volumes of an agent that could not do so itself.
         let volumes = self.work.join("volumes");
         let mounts = std::fs::read_to_string("/proc/self/mountinfo").unwrap_or_default();
         for point in mounts.lines().filter_map(|line| line.split(' ').nth(4)) {
@@ -465,12 +465,12 @@ impl Drop for AgentProcess {
 
 impl AgentProcess {
     fn end_in_order(&mut self) {
-        // An orderly end takes the containers and cgroups along.
+        // An orderly shutdown removes the containers and cgroups.
         let deadline = Instant::now() + PATIENCE;
         if self.child.is_none() {
             let _ = self.restart();
         }
-        // Before it listens it may not know the signal yet.
+        // Before it listens, it may not have installed its signal handlers.
         let address = self.path("address");
         let runs = |child: &mut Child| matches!(child.try_wait(), Ok(None));
         while self.child.as_mut().is_some_and(runs) && !address.exists() && Instant::now() < deadline {
@@ -489,7 +489,7 @@ impl AgentProcess {
     }
 }
 
-/// The agent that was built with the tests; elsewhere, as in the emulated machine, that of `$PROFFER_AGENT`.
+/// Returns the agent binary built with the tests, or `$PROFFER_AGENT`, as in the test VM.
 fn program() -> PathBuf {
     let elsewhere = std::env::var_os("PROFFER_AGENT");
     elsewhere.map_or_else(|| env!("CARGO_BIN_EXE_proffer-agent").into(), PathBuf::from)
@@ -534,7 +534,7 @@ pub fn read_file(task: &str, file: &str) -> v1::agent::Call {
     call
 }
 
-/// Closes the agent's port, as a closed cluster does, and waits until it is closed.
+/// Makes the agent require authentication, and waits until it does.
 pub async fn close(master: &FakeMaster, agent: &AgentProcess) -> anyhow::Result<()> {
     let access = link::Access {
         closed: true,
@@ -561,7 +561,7 @@ pub async fn until<T>(what: &str, mut check: impl FnMut() -> Option<T>) -> anyho
     }
 }
 
-/// Whether containers can be made here; says why not.
+/// Returns true if this host can run containers, or else prints why not.
 pub fn can_contain() -> anyhow::Result<bool> {
     if !rustix::process::geteuid().is_root() {
         proffer_skip::skip!("needs root");

@@ -1,4 +1,4 @@
-//! Scripts about checks, as in [`crate::core::tests`].
+//! Transcript tests of health checks, as in [`crate::core::tests`].
 
 use proffer_proto::v1;
 
@@ -105,7 +105,7 @@ fn a_program_that_is_starting_is_asked_every_second() {
         .collect();
     assert_eq!(made.len(), 7, "{transcript}");
     assert!(!transcript.contains("unhealthy"), "{transcript}");
-    // The grace period is over: it is asked as often as it was wished.
+    // After the grace period, the configured interval applies.
     let transcript = run("0 attach
          0 registered
          0 launch t rare
@@ -178,7 +178,7 @@ fn a_restart_keeps_the_verdict_and_begins_no_grace_period() {
            send u101 t running task_health_check_status_updated (refused) unhealthy
          > 2011 checked c1 health 1 connected",
     );
-    // Not healthy yet, and found again when the grace period is over.
+    // Not healthy yet, and recovered after the grace period.
     let transcript = run("0 attach
          0 registered
          0 launch t health

@@ -1,4 +1,4 @@
-//! Executors and task groups.
+//! Transcript tests of executors and task groups.
 
 use proffer_proto::link::{self, master_message};
 use proffer_proto::v1;
@@ -11,8 +11,8 @@ use crate::storage::checkpoint::state::SavedState;
 
 /// - `group p new t1 t2`, `pod p old t3`, `custom e new t1 t2`, `customgroup e old t3`: launches on an executor
 /// - `subscribe e 7 [has=t1,t2] [update=t1:running:9]`, `update e t1 running 9 [token or in:container]`, `says e hello`, `lost 7`
-/// - `shutdown e`, `tell e hello`: the framework's
-/// - `beyond c1`: the container holds more than its disk
+/// - `shutdown e`, `tell e hello`: a shutdown or a message from the framework
+/// - `beyond c1`: the container exceeds its disk limit
 pub(super) fn input(verb: &str, arguments: &[&str]) -> Option<Input> {
     let message = |body| Input::Message(1, link::MasterMessage { body: Some(body) });
     let executor_call = |token: &str, stream: Option<u64>, call: Call| {
@@ -152,7 +152,7 @@ pub(super) fn show_event(event: &Event) -> String {
     format!("{} {rest}", event.r#type().as_str_name()).trim().to_owned()
 }
 
-/// Registered, before anything else.
+/// The registration that starts every script.
 const HERE: &str = "> 0 attach
        send register -
      > 0 registered
@@ -647,7 +647,7 @@ fn executors_end_with_their_framework_and_with_the_agent() {
           stop");
 }
 
-/// Wherever the journal ends, after a crash, whoever reads it brings everything that it knows of to an end.
+/// Recovery from any prefix of the journal terminates every task and executor in it.
 #[test]
 fn a_journal_of_pods_and_executors_can_be_torn_anywhere() {
     let records = written(

@@ -1,4 +1,4 @@
-//! Questions to real servers.
+//! Tests of the network probes against real servers.
 
 use std::convert::Infallible;
 use std::net::{IpAddr, Ipv4Addr};
@@ -27,7 +27,7 @@ async fn serve(router: axum::Router) -> u16 {
     port
 }
 
-/// A port on which nobody listens.
+/// Returns a closed port.
 async fn nobody() -> u16 {
     let listener = TcpListener::bind((HOST, 0)).await.unwrap();
     listener.local_addr().unwrap().port()
@@ -49,7 +49,7 @@ async fn a_web_server_is_asked_for_its_status() {
     assert!(problem.contains("failed to connect to 127.0.0.1:"), "{problem}");
     assert!(connect((HOST, port), None).await.is_ok());
 
-    // What answers nonsense is no web server.
+    // A server that does not speak HTTP fails the probe.
     let listener = TcpListener::bind((HOST, 0)).await.unwrap();
     let port = listener.local_addr().unwrap().port();
     tokio::spawn(async move {
@@ -174,9 +174,9 @@ async fn a_question_that_nobody_answers_ends_with_its_time_and_its_connection_wi
     let port = listener.local_addr().unwrap().port();
     let left = tokio::spawn(async move {
         let (mut stream, _) = listener.accept().await.unwrap();
-        // What is asked, and then the end.
+        // Reads the request, then EOF.
         stream.read_to_end(&mut Vec::new()).await.unwrap();
-        // Nobody has connected again.
+        // The probe did not reconnect.
         tokio::select! {
             biased;
             _ = listener.accept() => panic!("there is a second connection"),
@@ -200,7 +200,7 @@ async fn a_pause_of_the_agent_does_not_fail_a_check() {
     let limit = Duration::from_millis(200);
     let (answer, answered) = tokio::sync::oneshot::channel();
     let (seen, ()) = tokio::join!(super::within(limit, async { answered.await.unwrap() }), async {
-        // The runtime has one thread, so everything stands still. The answer is read after the overdue timers.
+        // Blocks the single-threaded runtime, so the response is read after the timers are overdue.
         std::thread::sleep(2 * limit);
         tokio::time::sleep(Duration::from_millis(1)).await;
         tokio::task::yield_now().await;

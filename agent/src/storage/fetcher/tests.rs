@@ -1,4 +1,4 @@
-//! The fetcher against servers that break, lie, stall and change their minds.
+//! Tests of the fetcher against servers that fail, stall, or change their content.
 
 use std::fs;
 use std::io::{Read, Write};
@@ -9,10 +9,10 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use super::*;
 
-/// What a server does with one request.
+/// A server's response to one request.
 struct Reply {
     bytes: Vec<u8>,
-    /// It then keeps silent instead of closing the connection.
+    /// Keeps the connection open and silent afterwards.
     hold: bool,
 }
 
@@ -25,7 +25,7 @@ fn reply(head: &str, body: &[u8]) -> Reply {
     Reply { bytes, hold: false }
 }
 
-/// Answers requests, each on a connection of its own, until it is dropped.
+/// An HTTP server with one request per connection. Stops when dropped.
 struct Server {
     address: String,
     heads: Arc<Mutex<Vec<String>>>,
@@ -395,7 +395,7 @@ fn what_is_kept_is_downloaded_once_and_checked_at_each_use() {
     place.restart();
     place.fetch("again", &wanted).unwrap();
     assert_eq!((server.heads().len(), place.read("again/x").as_str()), (1, "content"));
-    // The disk lies.
+    // Corrupts the cached files.
     for entry in fs::read_dir(place.path("fetched")).unwrap() {
         let path = entry.unwrap().path();
         if path.extension().is_none() {
@@ -404,7 +404,7 @@ fn what_is_kept_is_downloaded_once_and_checked_at_each_use() {
     }
     place.fetch("damaged", &wanted).unwrap();
     assert_eq!((server.heads().len(), place.read("damaged/x").as_str()), (2, "content"));
-    // Without a checksum the server is asked, and believed.
+    // Without a checksum, the cached file is revalidated.
     let unchecked = kept(&server.url("x"));
     for sandbox in ["u1", "u2"] {
         place.fetch(sandbox, &unchecked).unwrap();
@@ -412,7 +412,7 @@ fn what_is_kept_is_downloaded_once_and_checked_at_each_use() {
     }
     let heads = server.heads();
     assert!(heads.len() == 4 && heads[3].contains("if-none-match"), "{heads:?}");
-    // And where it cannot be asked, what is here is used.
+    // If the server is down, the cached file is used.
     drop(server);
     place.fetch("u3", &unchecked).unwrap();
     assert!(place.read("u3/fetch.log").contains("using the cached copy"));
@@ -454,7 +454,7 @@ fn links_in_the_sandbox_lead_no_artifact_out_of_it() {
     for name in ["secret", "other/file"] {
         fs::write(place.path(name), "own").unwrap();
     }
-    // As the task of a former fetch, an executor or an archive could leave them.
+    // Symlinks that a task, an executor or an archive could have left.
     for (link, target) in [
         ("up", ".."),
         ("absolute", place.path("other").to_str().unwrap()),
@@ -501,13 +501,13 @@ fn links_in_the_sandbox_lead_no_artifact_out_of_it() {
             assert!(fetch(name, cached).is_err(), "{name}, cached: {cached}");
             unharmed();
         }
-        // A link in the very place of the artifact is refused or replaced, not written through.
+        // A symlink at the artifact's path is rejected or replaced, not followed.
         if fetch("x", cached).is_ok() {
             assert!(place.path("s/x").symlink_metadata().unwrap().is_file());
         }
         unharmed();
     }
-    // Nor does the log of the fetcher follow one.
+    // The fetch log does not follow one either.
     fs::remove_file(place.path("s/fetch.log")).unwrap();
     symlink("../secret", place.path("s/fetch.log")).unwrap();
     let _ = fetch("plain", false);

@@ -1,4 +1,4 @@
-//! Archives of friends and of enemies.
+//! Tests of extraction, with valid and malicious archives.
 
 use std::fs;
 use std::io::{Seek, SeekFrom, Write};
@@ -67,7 +67,7 @@ impl Sandbox {
     }
 }
 
-/// A tar archive of headers that no honest program writes.
+/// A builder of tar archives with malformed headers.
 #[derive(Default)]
 struct Tar(Vec<u8>);
 
@@ -143,7 +143,7 @@ fn every_format_is_unpacked() {
         assert_eq!(read(&"n".repeat(150)), "long\n");
         let mode = |name: &str| sandbox.root().join("a").join(name).metadata().unwrap().mode() & 0o7777;
         assert_eq!((mode("bin/run"), mode("file")), (0o755, 0o644), "{format:?}");
-        // Over what is there.
+        // Overwrites existing files.
         sandbox
             .unpack(archive, format, 100)
             .unwrap_or_else(|error| panic!("{format:?}: {error}"));
@@ -268,7 +268,7 @@ fn links_that_were_there_before_lead_nowhere() {
     symlink(sandbox.secret(), sandbox.root().join("s")).unwrap();
     let archive = Tar::default().file("l/secret", b"evil").end();
     assert!(sandbox.unpack(&archive, Format::Tar, 100).is_err());
-    // A link in the place of a file is replaced, not written through.
+    // A symlink at a file's path is replaced, not followed.
     sandbox
         .unpack(&Tar::default().file("s", b"mine").end(), Format::Tar, 100)
         .unwrap();
@@ -306,7 +306,7 @@ fn there_is_an_end_to_what_comes_out() {
         .unwrap_err();
     assert!(error.to_string().contains("larger than"), "{error}");
     Sandbox::new().unpack(&packed, Format::TarGz, 1 << 20).unwrap();
-    // What an entry says of its size does not matter.
+    // An entry's declared size is not trusted.
     let error = Sandbox::new()
         .unpack(&zip("z", 0o100_644, &[0; 200]), Format::Zip, 100)
         .unwrap_err();
