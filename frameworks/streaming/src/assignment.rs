@@ -173,3 +173,11 @@ pub(crate) const SNAPSHOT_PREFIX: &str = "snapshot/";
 pub fn snapshot_key(job: &str) -> String {
     format!("{SNAPSHOT_PREFIX}{job}")
 }
+
+/// The former name of [`CommitEntry`].
+#[deprecated(note = "renamed to `CommitEntry`")]
+pub type Current = CommitEntry;
+
+/// The former name of [`VertexTotals`].
+#[deprecated(note = "renamed to `VertexTotals`")]
+pub type Total = VertexTotals;

@@ -226,3 +226,13 @@ impl From<Exit> for std::process::ExitCode {
         std::process::ExitCode::from(exit.code())
     }
 }
+
+/// The former name of [`WorkerError`].
+#[deprecated(note = "renamed to `WorkerError`")]
+pub type LastWords = WorkerError;
+
+/// The former name of [`worker_error_key`].
+#[deprecated(note = "renamed to `worker_error_key`")]
+pub fn last_words_key(job: &str) -> String {
+    worker_error_key(job)
+}

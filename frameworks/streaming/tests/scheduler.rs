@@ -377,7 +377,7 @@ async fn a_launch_of_which_nothing_is_heard_goes_to_another_agent() {
     assert_eq!(second[0].agent_id.value, "127.0.0.2");
     let job = cluster.wait("the second attempt", |job| job.restarts == 1).await;
     let why = job.last_failure.unwrap();
-    assert!(why.contains("nothing was heard of it"), "{why}");
+    assert!(why.contains("has not started after"), "{why}");
 
     // Where there is no other one, it is used again.
     let unreachable = testing::status(&second[0].task_id, "127.0.0.2", TaskState::TaskUnreachable);
@@ -608,7 +608,7 @@ async fn a_job_that_fails_by_itself_again_and_again_is_given_up() {
         panic!("{:?}", job.outcome)
     };
     assert!(
-        reason.starts_with("3 attempts in a row failed; the last: worker 0"),
+        reason.starts_with("3 consecutive attempts failed; the last: worker 0"),
         "{reason}"
     );
 }

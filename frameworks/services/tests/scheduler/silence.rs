@@ -100,7 +100,7 @@ async fn the_last_endpoint_on_a_silent_agent_is_kept_but_not_counted_as_ready() 
     waits(&bench, |catalogue| catalogue.services["web"].instances[0].silent).await;
     let (_, service) = ask(&bench.services, "GET /v1/services/web", "").await;
     assert!(service["ready"] == 0 && service["instances"][0]["ready"] == true);
-    let why = "its agent a1 does not answer; it stays in discovery because no other instance is ready";
+    let why = "its agent a1 is unresponsive; it stays in discovery because no other instance is ready";
     assert_eq!(service["instances"][0]["waits_for"], why);
 }
 

@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use super::job::{Job, JobPhase, Need};
-use super::record::{Attempt, Millis, Outcome, Versions, Wish};
+use super::job::{Job, JobPhase, PlacementNeed};
+use super::record::{Attempt, DesiredState, Millis, Outcome, Versions};
 use super::shortfall::Shortfall;
 use crate::assignment::Savepoint;
 use crate::report::Status;
@@ -72,18 +72,20 @@ impl JobStatus {
         });
         let spec = record.spec();
         let waits_for = match job.need(now) {
-            Need::Nothing if job.phase() == JobPhase::Waiting => Some("its restart backoff".to_owned()),
-            Need::Nothing | Need::These(_) => None,
-            Need::Places { least, .. } => {
+            PlacementNeed::Nothing if job.phase() == JobPhase::Waiting => Some("its restart backoff".to_owned()),
+            PlacementNeed::Nothing | PlacementNeed::These(_) => None,
+            PlacementNeed::Places { least, .. } => {
                 Some((least, "workers")).map(|wanted| describe_capacity(wanted, spec.cpus, spec.mem))
             }
-            Need::More { missing, .. } => Some(describe_capacity((missing, "more workers"), spec.cpus, spec.mem)),
+            PlacementNeed::More { missing, .. } => {
+                Some(describe_capacity((missing, "more workers"), spec.cpus, spec.mem))
+            }
         };
         Self {
             versions: record.versions.clone(),
             phase: job.phase(),
             workers_wanted: record.workers,
-            ends: record.wish != Wish::Run,
+            ends: record.wish != DesiredState::Run,
             shortfall: waits_for
                 .as_ref()
                 .and(shortfall)

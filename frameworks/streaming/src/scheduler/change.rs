@@ -5,7 +5,7 @@ use proffer_sdk::proto::Rejection;
 use serde::{Deserialize, Serialize};
 
 use super::event_loop::{Message, Streaming};
-use super::record::{Outcome, Record, Wish};
+use super::record::{DesiredState, Outcome, Record};
 use super::spec::{JobSpec, WORKERS_MAX};
 use super::{StoreError, script};
 
@@ -71,7 +71,7 @@ impl Streaming {
                 Change::Run(spec) | Change::Update(spec) => {
                     let planner_version = script::check_for(&spec, None)?;
                     let mut record = Record::new(*spec, version, now);
-                    record.begin_anew(planner_version);
+                    record.begin_without_state(planner_version);
                     self.store.create(&record).await?;
                     tracing::info!(job = name, version, "job created");
                     self.jobs.insert(name.to_owned(), super::job::Job::new(record, now));
@@ -103,7 +103,7 @@ impl Streaming {
                 let planner_version = script::check_for(&spec, None)?;
                 let mut former = std::mem::replace(&mut record, Record::new((*spec).clone(), version, now));
                 former.versions.changed(*spec, version, now);
-                former.begin_anew(planner_version);
+                former.begin_without_state(planner_version);
                 record.versions.history = former.versions.history;
                 record.versions.planner_version = planner_version;
                 (record.attempt, record.begin) = (former.attempt, former.begin);
@@ -145,10 +145,10 @@ impl Streaming {
             Change::Drain | Change::Stop if has_ended => {
                 return Err(ChangeError::Conflict(format!("`{name}` has already ended")));
             }
-            Change::Drain => record.wish = Wish::Drain,
-            Change::Stop => record.wish = Wish::Stop,
+            Change::Drain => record.wish = DesiredState::Drain,
+            Change::Stop => record.wish = DesiredState::Stop,
         }
-        self.store.keep(&record).await?;
+        self.store.save(&record).await?;
         tracing::info!(job = name, version = record.versions.version, wish = ?record.wish, "job changed");
         let accepted = Accepted {
             version: record.versions.version,
@@ -168,7 +168,7 @@ impl Streaming {
         }
         record.outcome = None;
         record.ended_ms = None;
-        record.wish = Wish::Run;
+        record.wish = DesiredState::Run;
         Ok(())
     }
 

@@ -15,7 +15,7 @@ use proffer_sdk::{Context, Gang};
 
 use super::event_loop::{Message, Streaming};
 use super::failures::Fault;
-use super::job::News;
+use super::job::TaskEvent;
 use super::record::{Millis, Outcome, Record};
 use super::spec::JobSpec;
 use super::{task_updates, worker};
@@ -124,7 +124,7 @@ impl Streaming {
         let mut task = worker::task(spec, &self.config, assignment, &id, &place);
         task.name = format!("{}.cleanup", spec.name);
         tracing::info!(job = spec.name, task_id = id, "launching cleanup task");
-        let offers = self.use_up(&[place]);
+        let offers = self.take_offers(&[place]);
         context.launch_gang(offers, Gang::new(&*id).role(role).info(task));
         Some(id.as_str().into())
     }
@@ -135,14 +135,14 @@ impl Streaming {
         let Some(index) = self.cleanups.iter().position(is_its) else {
             return false;
         };
-        match task_updates::of(status) {
-            None | Some(News::Running) => {}
-            Some(News::Done) => drop(self.cleanups.remove(index)),
-            Some(News::Lost(failure)) if matches!(failure.fault, Fault::Own | Fault::Hopeless) => {
+        match task_updates::to_event(status) {
+            None | Some(TaskEvent::Running) => {}
+            Some(TaskEvent::Done) => drop(self.cleanups.remove(index)),
+            Some(TaskEvent::Lost(failure)) if matches!(failure.fault, Fault::Own | Fault::Hopeless) => {
                 let why = format!("task {} failed", status.task_id.value);
                 report_failure(context, &self.cleanups.remove(index), &why);
             }
-            Some(News::Lost(_) | News::NoRoom) => {
+            Some(TaskEvent::Lost(_) | TaskEvent::NoRoom) => {
                 let not_before = self.now() + RETRY_MS;
                 let cleanup = &mut self.cleanups[index];
                 (cleanup.task, cleanup.not_before) = (None, not_before);

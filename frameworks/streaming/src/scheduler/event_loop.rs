@@ -14,17 +14,17 @@ use tokio::sync::{oneshot, watch};
 use super::catalogue::{Catalogue, JobStatus};
 use super::change::{Accepted, Change};
 use super::cleanup::Cleanup;
-use super::job::{Effect, Job, Knock, News};
+use super::job::{Effect, Job, ProbeResult, TaskEvent};
 use super::monitors::{self, Monitor};
 use super::permissions::Refusal;
 use super::record::Millis;
-use super::roles::Turns;
+use super::roles::RoleRotation;
 use super::shortfall::Shortfall;
 use super::silence::SilentAgents;
 use super::store::{Recovered, Store, StoreError};
 use super::supervision::AttemptMonitors;
 use super::worker::{Contact, grace};
-use super::{Config, reports, task_updates, worker};
+use super::{Config, audit_events, task_updates, worker};
 use crate::assignment::CommitEntry;
 use crate::report::{Status, WorkerError};
 use crate::scheduler::redact;
@@ -61,7 +61,7 @@ pub enum Message {
         name: String,
         attempt: u64,
         worker: usize,
-        probe: Knock,
+        probe: ProbeResult,
     },
     /// An attempt's snapshots are not visible on the scheduler's host.
     SnapshotNotVisible { name: String, attempt: u64, place: String },
@@ -91,7 +91,7 @@ pub struct Streaming {
     pub(super) reserved: HashMap<String, Vec<OfferId>>,
     /// The role that is not suppressed.
     pub(super) offered_role: Option<String>,
-    pub(super) turns: Turns,
+    pub(super) rotation: RoleRotation,
     pub(super) is_placing: bool,
     /// Agents that are temporarily excluded.
     pub(super) silent: SilentAgents,
@@ -149,7 +149,7 @@ impl Streaming {
             held_since: Instant::now(),
             reserved: HashMap::new(),
             offered_role: None,
-            turns: Turns::default(),
+            rotation: RoleRotation::default(),
             is_placing: false,
             silent: SilentAgents::default(),
             shortfalls: HashMap::new(),
@@ -181,7 +181,7 @@ impl Streaming {
             let redacted = |why| redact::failure_of(job.record(), why);
             let why = job.record().last_failure.as_deref().map(redacted);
             tracing::info!(job = name, ?phase, last_failure = why, "job");
-            if let Some((kind, why)) = reports::event(job, before) {
+            if let Some((kind, why)) = audit_events::event(job, before) {
                 context.report(kind, name, &redacted(why));
             }
         }
@@ -234,7 +234,7 @@ impl Streaming {
         }
         if keep && let Some(job) = self.jobs.get(name) {
             // A lost write is harmless, because the state is rediscovered.
-            let kept = self.store.keep(job.record()).await;
+            let kept = self.store.save(job.record()).await;
             self.note(context, kept, "failed to store the state of a job");
         }
     }
@@ -326,11 +326,11 @@ impl Streaming {
         forgotten
     }
 
-    async fn leaves(&mut self, context: &mut Context<Message>, agent_id: &str, leaves: bool) {
+    async fn set_draining(&mut self, context: &mut Context<Message>, agent_id: &str, is_draining: bool) {
         let names: Vec<String> = self.jobs.keys().cloned().collect();
         for name in names {
             self.step(context, &name, |job, now, effects| {
-                job.leaves(now, agent_id, leaves, effects)
+                job.set_draining(now, agent_id, is_draining, effects)
             })
             .await;
         }
@@ -416,7 +416,7 @@ impl Scheduler for Streaming {
             let staying: Vec<String> = staying.map(|offer| offer.agent_id.value.clone()).collect();
             for agent_id in staying {
                 if self.draining.remove(&agent_id).is_some() {
-                    self.leaves(context, &agent_id, false).await;
+                    self.set_draining(context, &agent_id, false).await;
                 }
             }
         }
@@ -441,7 +441,7 @@ impl Scheduler for Streaming {
             };
             tracing::info!(agent_id, "agent has scheduled maintenance; moving its workers");
             self.draining.entry(agent_id.clone()).or_default().push(offer.id);
-            self.leaves(context, &agent_id, true).await;
+            self.set_draining(context, &agent_id, true).await;
         }
         self.release_drained_agents(context);
     }
@@ -473,10 +473,10 @@ impl Scheduler for Streaming {
             && let Some(agent_id) = &status.agent_id
         {
             self.draining.entry(agent_id.value.clone()).or_default();
-            self.leaves(context, &agent_id.value, true).await;
+            self.set_draining(context, &agent_id.value, true).await;
         }
-        if let Some(news) = task_updates::of(&status) {
-            if news == News::NoRoom {
+        if let Some(news) = task_updates::to_event(&status) {
+            if news == TaskEvent::NoRoom {
                 self.exclude_stuck_agents(context, &name);
             }
             self.step(context, &name, |job, now, effects| {
@@ -509,16 +509,18 @@ impl Scheduler for Streaming {
                 }
                 self.store.seen(&name, &current, version);
                 self.counts.insert(name.clone(), (current.clone(), version));
-                self.step(context, &name, |job, now, effects| job.counts(now, current, effects))
+                self.step(context, &name, |job, now, effects| job.on_commit(now, current, effects))
                     .await;
             }
             Message::WorkerError { id, words } => {
                 let Some(name) = self.name_of(&id) else { return };
-                self.step(context, &name, |job, now, effects| job.last_words(now, &words, effects))
-                    .await;
+                self.step(context, &name, |job, now, effects| {
+                    job.on_worker_error(now, &words, effects)
+                })
+                .await;
             }
             Message::StatusReport { name, status } => {
-                self.step(context, &name, |job, now, effects| job.heard(now, status, effects))
+                self.step(context, &name, |job, now, effects| job.on_status(now, status, effects))
                     .await;
             }
             Message::Probed {
@@ -529,7 +531,7 @@ impl Scheduler for Streaming {
             } => {
                 // The next tick acts on the result.
                 if let Some(job) = self.jobs.get_mut(&name) {
-                    job.knocked(attempt, worker, probe);
+                    job.on_probe(attempt, worker, probe);
                 }
             }
             Message::SnapshotNotVisible { name, attempt, place } => {
@@ -551,7 +553,7 @@ impl Scheduler for Streaming {
             self.jobs.values_mut().for_each(|job| job.paused(now, late));
         }
         if !context.is_connected() {
-            self.jobs.values_mut().for_each(|job| job.is_deaf(now));
+            self.jobs.values_mut().for_each(|job| job.on_disconnected(now));
         }
         let due = self.jobs.iter().filter(|(_, job)| job.is_due(now));
         let names: Vec<String> = due.map(|(name, _)| name.clone()).collect();

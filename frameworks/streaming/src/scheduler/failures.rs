@@ -42,7 +42,7 @@ impl Failure {
     }
 
     /// Converts a worker's fatal error.
-    pub fn said(words: &WorkerError) -> Self {
+    pub fn from_worker_error(words: &WorkerError) -> Self {
         let fault = fault_of(i32::from(words.code));
         let text: String = words.text.chars().take(TEXT_CHARS_MAX).collect();
         Self::new(fault, text).of_worker(words.worker)
@@ -74,7 +74,7 @@ pub struct Failures {
     /// Failures caused by the job itself.
     own: u32,
     /// Attempts that never started processing.
-    vain: u32,
+    failed_starts: u32,
     last: Option<LastFailure>,
 }
 
@@ -95,8 +95,8 @@ impl Failures {
     }
 
     /// The number of consecutive attempts that never started processing.
-    pub fn vain(&self) -> u32 {
-        self.vain
+    pub fn failed_starts(&self) -> u32 {
+        self.failed_starts
     }
 
     /// Records a failed attempt that processed data for `ran_ms`.
@@ -104,7 +104,7 @@ impl Failures {
         if ran_ms.is_some_and(|ran| ran >= HEALTHY_MS) {
             self.own = 0;
         }
-        self.vain = if ran_ms.is_some() { 0 } else { self.vain + 1 };
+        self.failed_starts = if ran_ms.is_some() { 0 } else { self.failed_starts + 1 };
         self.own += u32::from(is_own(failure.fault));
         self.last = Some(LastFailure {
             attempt,
@@ -130,7 +130,7 @@ impl Failures {
     /// The restart delay. It is zero after the first failure, and after a running attempt that failed through no fault
     /// of its own.
     pub fn wait_ms(&self, restart: &RestartPolicy) -> Millis {
-        let failures = self.own.max(self.vain).saturating_sub(1);
+        let failures = self.own.max(self.failed_starts).saturating_sub(1);
         delay_ms(failures, restart.backoff_ms, 2.0, restart.backoff_max_ms)
     }
 }

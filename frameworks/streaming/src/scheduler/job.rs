@@ -1,122 +1,123 @@
-//! One job: what has to happen next. Time is an argument, and nothing is read or written here.
+//! The state machine of one job. It is pure: time is an argument, and there is no I/O.
 //!
 //! ```text
-//!                places found, attempt written down
+//!                placed, and the attempt stored
 //!   Waiting ------------------------------------------> Active --- all input read ---> Ended
-//!      ^  ^                                             |  |  `--- given up ---------> Ended
-//!      |  `--- a worker ended, is silent, was lost -----'  |
-//!      `------ stopped behind a savepoint -----------------'
+//!      ^  ^                                             |  |  `--- permanent failure > Ended
+//!      |  `--- a worker exited, timed out or was lost --'  |
+//!      `------ stopped with a savepoint -------------------'
 //! ```
 //!
-//! Tasks of an attempt that is over are killed at once, and nobody waits for their ends: the snapshots that count can only be
-//! written by the newest attempt. The next one goes to the same places where it can, and has them as soon as the old tasks end.
+//! The tasks of a finished attempt are killed at once, and nothing waits for them, because only the latest attempt can
+//! commit. The next attempt reuses the same placements if it can, and gets them as soon as the old tasks terminate.
 //!
-//! `wanted` is what users and agents ask of a job, `events` what happens to it, `watch` what is done because time has passed.
+//! `desired_state` handles requests from users and drains of agents, `events` handles reports, and `timeouts` handles
+//! timers.
 
+mod desired_state;
 mod events;
-mod wanted;
-mod watch;
+mod timeouts;
 
 use std::collections::BTreeSet;
 
 use proffer_sdk::offers::Placement;
 
 use super::failures::{Failure, Failures, Fault};
-use super::record::{Attempt, Millis, Outcome, Record, Wish};
+use super::record::{Attempt, DesiredState, Millis, Outcome, Record};
 use super::scaling::Scaler;
 use crate::assignment::CommitEntry;
 use crate::report::{Status, Stop};
 
-/// What has to be done for a job.
+/// An action for the scheduler to carry out.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Effect {
-    /// Its record has changed and is to be kept.
+    /// Store the job's record.
     Keep,
-    /// These tasks are to end at once.
+    /// Kill these tasks immediately.
     Kill(Vec<String>),
-    /// Its worker 0 is to be asked to stop.
+    /// Send a stop request to worker 0.
     Stop(Stop),
-    /// Nothing is heard of workers on these agents: no job is to go there for a while, if it can go elsewhere.
+    /// These agents are unresponsive: avoid them for a while.
     Silent(Vec<String>),
 }
 
-/// What a job needs of the cluster.
+/// The resources that a job needs now.
 #[derive(Debug, Clone, PartialEq)]
-pub enum Need {
-    /// Nothing now.
+pub enum PlacementNeed {
+    /// None.
     Nothing,
-    /// A new attempt at places that it had, or that were found for it.
+    /// A new attempt on known placements.
     These(Vec<Placement>),
-    /// A new attempt with as many workers as there is room for.
+    /// A new attempt with as many workers as fit.
     Places {
-        /// With fewer it does not run.
+        /// The minimum number of workers.
         least: usize,
-        /// More are of no use.
+        /// The maximum number of workers.
         most: usize,
     },
-    /// It runs, and is to run with other workers: some stay where they are, and so many more places are needed.
+    /// Additional placements for a running job that is rescaled or moved.
     More {
-        /// Places that it keeps.
+        /// The placements that it keeps.
         kept: Vec<Placement>,
-        /// How many more.
+        /// The number of new placements.
         missing: usize,
     },
 }
 
-/// What becomes of a job when its next attempt is to begin.
+/// The decision on whether a job gets another attempt.
 #[derive(Debug, Clone, PartialEq)]
-pub enum Outlook {
-    /// This is to count of its snapshots from then on.
+pub enum NextAttempt {
+    /// It continues with this commit entry.
     GoesOn(CommitEntry),
-    /// It had read all of its input.
+    /// It has already read all its input.
     HasEnded,
 }
 
-/// What was told of a task.
+/// A simplified task status update.
 #[derive(Debug, Clone, PartialEq)]
-pub enum News {
-    /// It runs.
+pub enum TaskEvent {
+    /// The task is running.
     Running,
-    /// It ended with code 0.
+    /// It exited with code 0.
     Done,
-    /// It was never launched, as there was no room.
+    /// It was dropped for lack of resources.
     NoRoom,
-    /// It ended otherwise.
+    /// It failed or was lost.
     Lost(Failure),
 }
 
-/// What an attempt to connect to a worker says of its host.
+/// The result of a TCP probe of a worker's host.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Knock {
-    /// The host answers, whether the worker is there or not.
+pub enum ProbeResult {
+    /// The host is up, whether or not the worker is listening.
     Answered,
-    /// Nobody answers.
+    /// The probe got no response.
     Silent,
-    /// From here it cannot be reached at all, for this reason, which says nothing of the host.
+    /// The probe could not be sent, for this reason. That proves nothing about the host.
     Impossible(String),
 }
 
-/// A job and where it is in its life.
+/// The state of a job.
 #[derive(Debug)]
 pub struct Job {
     record: Record,
     stage: Stage,
     failures: Failures,
-    /// Since when it does not compute though it should.
+    /// The start of its current downtime.
     interrupted: Option<Millis>,
-    /// Agents that are going to be taken away.
-    leaving: BTreeSet<String>,
+    /// Agents that are being drained.
+    draining: BTreeSet<String>,
     scaler: Scaler,
-    /// The longest that it took until all its tasks ran.
+    /// The longest time so far from a launch until all tasks ran.
     slowest_launch: Millis,
-    /// The longest that its workers took to connect after the last of them ran.
+    /// The longest time so far from then until the workers had connected.
     slowest_start: Millis,
-    /// What its workers said last.
+    /// The latest status report.
     status: Option<Box<Status>>,
-    /// What counts of its snapshots.
+    /// The commit entry.
     current: CommitEntry,
-    /// The savepoint behind which it was stopped only to go on with other workers: nobody else wants it.
-    passing: Option<u64>,
+    /// The epoch of a savepoint that was taken only for a rescale or move, and can be dropped.
+    temporary_savepoint: Option<u64>,
 }
 
 #[derive(Debug)]
@@ -129,9 +130,9 @@ enum Stage {
 #[derive(Debug)]
 struct Waiting {
     since: Millis,
-    /// Not before.
+    /// The end of the backoff.
     from: Millis,
-    /// Where it is to go, where that is known.
+    /// The placements of the next attempt, if known.
     places: Option<Vec<Placement>>,
 }
 
@@ -139,29 +140,29 @@ struct Waiting {
 struct Active {
     places: Vec<Placement>,
     tasks: Vec<Task>,
-    /// What was last found when somebody knocked at the workers.
-    knocks: Vec<Option<Knock>>,
-    /// Since when something could have been heard of its tasks.
+    /// The latest probe result for each worker.
+    probes: Vec<Option<ProbeResult>>,
+    /// The start of the launch timeout.
     launched: Millis,
-    /// Whether workers of the present specification need other resources.
+    /// True if the current specification needs different resources.
     reshaped: bool,
-    /// Since when all tasks run.
+    /// When all tasks were running.
     begun: Option<Millis>,
-    /// Whether its workers have found each other.
+    /// True once the workers have connected to each other.
     connected: bool,
-    /// Whether worker 0 has answered the scheduler.
+    /// True once worker 0 has responded to the scheduler.
     answered: bool,
-    /// Why it is not known how it does.
+    /// Why its status is unknown.
     trouble: Option<String>,
-    /// That its snapshots are not where they should be.
+    /// A warning that its snapshots are not visible on the scheduler's host.
     unseen: Option<String>,
-    /// Since when it computes.
+    /// When it started processing.
     running: Option<Millis>,
-    /// When there was a last sign of life.
+    /// The last sign of life.
     heard: Millis,
-    /// Since when the first worker has ended with code 0.
+    /// When the first worker exited with code 0.
     done: Option<Millis>,
-    /// Since when other workers are wanted.
+    /// Since when the workers differ from the desired ones.
     outdated: Option<Millis>,
     stopping: Option<Stopping>,
 }
@@ -178,12 +179,12 @@ struct Stopping {
     mode: Stop,
     since: Millis,
     asked: Millis,
-    /// Where it goes on.
+    /// The placements of the next attempt.
     next: Option<Vec<Placement>>,
 }
 
 impl Job {
-    /// A job that is to run.
+    /// Creates a job without a running attempt.
     pub fn new(record: Record, now: Millis) -> Self {
         let stage = match record.outcome {
             None => Stage::Waiting(Waiting {
@@ -198,17 +199,17 @@ impl Job {
             stage,
             failures: Failures::default(),
             interrupted: None,
-            leaving: BTreeSet::new(),
+            draining: BTreeSet::new(),
             scaler: Scaler::default(),
             slowest_launch: 0,
             slowest_start: 0,
             status: None,
             current: CommitEntry::default(),
-            passing: None,
+            temporary_savepoint: None,
         }
     }
 
-    /// A job of an earlier scheduler. What runs of it goes on; `places` are those of its workers.
+    /// Recovers a job from a previous scheduler. A live attempt keeps running on `places`.
     pub fn recovered(record: Record, places: Vec<Placement>, now: Millis) -> Self {
         let mut job = Self::new(record, now);
         let is_over = job.record.attempt.as_ref().is_none_or(|attempt| attempt.over);
@@ -218,23 +219,24 @@ impl Job {
         job
     }
 
-    /// What is kept of it.
+    /// Its persistent record.
     pub fn record(&self) -> &Record {
         &self.record
     }
 
-    /// What its workers said last.
+    /// The latest status report.
     pub fn status(&self) -> Option<&Status> {
         self.status.as_deref()
     }
 
-    /// What hinders the scheduler from looking after it.
+    /// A problem that keeps the scheduler from monitoring it.
     pub fn trouble(&self) -> Option<&str> {
         let active = self.active()?;
         active.trouble.as_deref().or(active.unseen.as_deref())
     }
 
-    /// The newest snapshot of its present attempt, where all workers are on one host: none of them can tell whether others see it.
+    /// The current attempt's latest manifest, if all workers are on one host and so cannot verify that the store is
+    /// shared.
     pub fn snapshot_of_one_host(&self) -> Option<&str> {
         let places = &self.active()?.places;
         let is_one_host = places.windows(2).all(|pair| pair[0].hostname == pair[1].hostname);
@@ -243,28 +245,28 @@ impl Job {
         manifest.filter(|manifest| is_one_host && manifest.contains(&directory))
     }
 
-    /// What counts of its snapshots.
+    /// Its commit entry.
     pub fn current(&self) -> &CommitEntry {
         &self.current
     }
 
-    /// Whether it has ended.
+    /// Returns true if the job has ended.
     pub fn has_ended(&self) -> bool {
         matches!(self.stage, Stage::Ended)
     }
 
-    /// Whether a task is of its present attempt.
+    /// Returns true if the task belongs to the current attempt.
     pub fn has_task(&self, task_id: &str) -> bool {
         self.index_of(task_id).is_some()
     }
 
-    /// Whether workers of it are on an agent.
+    /// Returns true if the job has a worker on the agent.
     pub fn is_on(&self, agent_id: &str) -> bool {
         let active = self.active();
         active.is_some_and(|active| active.places.iter().any(|place| place.agent_id.value == agent_id))
     }
 
-    /// Where it is in its life, as others are told.
+    /// Its life cycle phase.
     pub fn phase(&self) -> JobPhase {
         let active = match &self.stage {
             Stage::Waiting(_) => return JobPhase::Waiting,
@@ -279,7 +281,7 @@ impl Job {
         }
     }
 
-    /// Its present attempt, where it has one that is not over.
+    /// The current attempt, if one is active.
     pub fn attempt(&self) -> Option<&Attempt> {
         self.active().and(self.record.attempt.as_ref())
     }
@@ -297,31 +299,31 @@ impl Job {
     }
 }
 
-/// Where a job is in its life, as others are told.
+/// The life cycle phase of a job.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum JobPhase {
-    /// It waits for places, or until it is tried again.
+    /// It is waiting for resources or for its restart backoff.
     Waiting,
-    /// Its workers are launched and do not compute yet.
+    /// Its workers are launched, but not processing yet.
     Starting,
-    /// It computes.
+    /// It is processing data.
     Running,
-    /// It reads its input to where that ends, and ends then.
+    /// It is reading its input to the current end, and will then finish.
     Draining,
-    /// It stops behind a savepoint, to go on otherwise or to end.
+    /// It is taking a savepoint, to stop or to restart with a change.
     Stopping,
-    /// It is over; the outcome says how.
+    /// It has ended; see its outcome.
     Ended,
 }
 
-/// How attempts end, and jobs.
+/// The termination of attempts and jobs.
 impl Job {
-    /// A job that does not stop behind a savepoint goes on from its last snapshot.
+    /// Kills an attempt that did not stop with a savepoint. The job continues from its last snapshot.
     fn stop_hard(&mut self, now: Millis, effects: &mut Vec<Effect>) {
         let Stage::Active(active) = &mut self.stage else { return };
         let next = active.stopping.take().and_then(|stopping| stopping.next);
-        if self.record.wish == Wish::Stop {
+        if self.record.wish == DesiredState::Stop {
             return self.end(now, Outcome::Stopped, effects);
         }
         self.interrupted.get_or_insert(now);
@@ -329,7 +331,7 @@ impl Job {
         self.wait(now, now, next);
     }
 
-    /// An attempt fails. The next one does not go to the places of the `lost` workers.
+    /// Fails the attempt. The next one avoids the agents of the `lost` workers.
     fn fail(&mut self, now: Millis, failure: Failure, lost: &[usize], effects: &mut Vec<Effect>) {
         let number = self.record.attempt.as_ref().map_or(0, |attempt| attempt.number);
         let Stage::Active(active) = &mut self.stage else { return };
@@ -340,8 +342,8 @@ impl Job {
         let next = active.stopping.take().and_then(|stopping| stopping.next);
         let mut places = next.unwrap_or_else(|| active.places.clone());
         places.retain(|place| !lost_agents.contains(&place.agent_id.value));
-        places.retain(|place| !self.leaving.contains(&place.agent_id.value));
-        // Where a place is lost, offers tell what there is instead.
+        places.retain(|place| !self.draining.contains(&place.agent_id.value));
+        // If a placement was lost, all workers are placed again from offers.
         let same = (!reshaped && places.len() >= all.min(self.record.workers)).then_some(places);
         self.kill(effects);
         self.interrupted.get_or_insert(now);
@@ -356,14 +358,14 @@ impl Job {
         }
     }
 
-    /// Ends the job where it has failed too often by itself.
+    /// Ends the job after a permanent failure or too many of its own. Returns true if it did.
     fn give_up(&mut self, now: Millis, failure: &Failure, effects: &mut Vec<Effect>) -> bool {
         let restart = &self.record.spec().restart;
         let reason = match failure.fault {
             Fault::Hopeless => failure.text.clone(),
             _ if self.failures.own() >= restart.failures_max => {
                 format!(
-                    "{} attempts in a row failed; the last: {}",
+                    "{} consecutive attempts failed; the last: {}",
                     self.failures.own(),
                     failure.text
                 )
@@ -395,7 +397,7 @@ impl Job {
         effects.push(Effect::Keep);
     }
 
-    /// Ends what is left of the attempt.
+    /// Kills the remaining tasks of the attempt.
     fn kill(&mut self, effects: &mut Vec<Effect>) {
         let (Stage::Active(active), Some(attempt)) = (&self.stage, &self.record.attempt) else {
             return;
@@ -415,7 +417,7 @@ impl Active {
     fn new(places: Vec<Placement>, now: Millis) -> Self {
         Self {
             tasks: vec![Task::Launched; places.len()],
-            knocks: vec![None; places.len()],
+            probes: vec![None; places.len()],
             places,
             launched: now,
             reshaped: false,
@@ -432,7 +434,7 @@ impl Active {
         }
     }
 
-    /// The agents on which workers are.
+    /// The agents of these workers.
     fn agents_of(&self, workers: &[usize]) -> impl Iterator<Item = String> {
         let places = workers.iter().filter_map(|index| self.places.get(*index));
         places.map(|place| place.agent_id.value.clone())
@@ -442,6 +444,22 @@ impl Active {
 fn task_ids(attempt: &Attempt) -> impl Iterator<Item = String> {
     attempt.workers.iter().map(|worker| worker.task_id.clone())
 }
+
+/// The former name of [`TaskEvent`].
+#[deprecated(note = "renamed to `TaskEvent`")]
+pub use TaskEvent as News;
+
+/// The former name of [`ProbeResult`].
+#[deprecated(note = "renamed to `ProbeResult`")]
+pub use ProbeResult as Knock;
+
+/// The former name of [`NextAttempt`].
+#[deprecated(note = "renamed to `NextAttempt`")]
+pub use NextAttempt as Outlook;
+
+/// The former name of [`PlacementNeed`].
+#[deprecated(note = "renamed to `PlacementNeed`")]
+pub use PlacementNeed as Need;
 
 #[cfg(test)]
 mod tests;

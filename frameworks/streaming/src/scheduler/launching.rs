@@ -1,7 +1,7 @@
-//! Finds places for workers, and launches attempts: whole, or not at all.
+//! Placement of workers, and gang launch of attempts.
 //!
-//! Before an attempt is launched it is written down: first under the key that says which snapshot counts, so that no older
-//! attempt can commit anything from then on, then in the job's record, so that no task is unknown to the next scheduler.
+//! An attempt is stored before its launch: first in the commit entry, which fences out older attempts, then in the
+//! job's record, so that the next scheduler knows every task.
 
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
@@ -13,7 +13,7 @@ use proffer_sdk::{Context, Gang, Masters};
 use proffer_stream_engine::job_id;
 
 use super::event_loop::{Message, Streaming};
-use super::job::{Need, Outlook};
+use super::job::{NextAttempt, PlacementNeed};
 use super::record::{Attempt, Millis, Record, Worker};
 use super::shortfall::{Search, Shortfall};
 use super::{StoreError, script, worker};
@@ -23,16 +23,16 @@ use crate::report::worker_error_key;
 /// How long offers are held while a job waits for more. Masters penalize a framework that holds an offer for a second while
 /// another wants it.
 const HOLD: Duration = Duration::from_millis(600);
-/// The offer filter after that. It is shorter than [`HOLD`], so declined offers return while later ones are still held: otherwise
-/// two agents could alternate for ever, and a job that needs both would never start.
+/// The offer filter after that. It is shorter than [`HOLD`], so declined offers return while later ones are still held.
+/// Otherwise two agents could alternate forever, and a job that needs both would never start.
 const REFUSE: Duration = Duration::from_millis(400);
-/// How long an attempt waits for the ends of the tasks that are at its places.
-const SUCCESSION: Duration = Duration::from_secs(3);
-/// When a launch that could not be written down is tried again.
+/// How long an attempt waits for its predecessor's tasks to free their resources.
+const HANDOVER_TIMEOUT: Duration = Duration::from_secs(3);
+/// The delay before a launch that could not be stored is retried.
 const STORE_RETRY_MS: Millis = 1_000;
 
 impl Streaming {
-    /// Gives jobs the places that they need, as far as there are such, and says of the others what stands in the way.
+    /// Runs a placement pass: launches the jobs that fit, and records why the others do not.
     pub(super) async fn place(&mut self, context: &mut Context<Message>) {
         if !context.is_connected() {
             return;
@@ -40,17 +40,17 @@ impl Streaming {
         self.update_roles(context).await;
         let now = self.now();
         let needs = self.jobs.iter().map(|(name, job)| (name.clone(), job.need(now)));
-        let needs: Vec<(String, Need)> = needs.filter(|(_, need)| *need != Need::Nothing).collect();
+        let needs: Vec<(String, PlacementNeed)> = needs.filter(|(_, need)| *need != PlacementNeed::Nothing).collect();
         self.forget_shortfalls(&needs);
         let mut waiting = BTreeSet::new();
         let mut used = self.place_cleanups(context, &mut waiting);
         for (name, need) in needs {
             let role = self.jobs[&name].record().spec().role_or(&self.config.role).to_owned();
             match need {
-                Need::Nothing => {}
-                Need::These(places) => {
+                PlacementNeed::Nothing => {}
+                PlacementNeed::These(places) => {
                     let offers = self.reserved.remove(&name).unwrap_or_default();
-                    self.launch(context, &name, places, offers, SUCCESSION).await;
+                    self.launch(context, &name, places, offers, HANDOVER_TIMEOUT).await;
                 }
                 _ if !self.roles.subscribed().contains(&role) => {
                     if let Some(why) = self.missing_grant(&role) {
@@ -58,57 +58,57 @@ impl Streaming {
                         self.publish(&name);
                     }
                 }
-                Need::Places { least, most } => {
+                PlacementNeed::Places { least, most } => {
                     let places = self.find(&name, (least, most), &[]);
                     if places.len() < least {
                         waiting.insert(role);
                         self.explain(&name, least, &places);
                         continue;
                     }
-                    let offers = self.use_up(&places);
+                    let offers = self.take_offers(&places);
                     used = true;
                     self.launch(context, &name, places, offers, Duration::ZERO).await;
                 }
-                Need::More { kept, missing } => {
+                PlacementNeed::More { kept, missing } => {
                     let places = self.find(&name, (missing, missing), &kept);
                     if places.len() < missing {
                         waiting.insert(role);
                         self.explain(&name, missing, &places);
                         continue;
                     }
-                    let offers = self.use_up(&places);
+                    let offers = self.take_offers(&places);
                     used = true;
                     self.reserved.insert(name.clone(), offers);
                     let all = kept.into_iter().chain(places).collect();
-                    self.step(context, &name, |job, now, effects| job.found(now, all, effects))
+                    self.step(context, &name, |job, now, effects| job.move_to(now, all, effects))
                         .await;
                 }
             }
         }
-        self.ask(context, &waiting, used);
+        self.request_offers(context, &waiting, used);
     }
 
-    /// Asks for offers for one of the roles whose jobs wait, and suppresses the others.
-    fn ask(&mut self, context: &mut Context<Message>, waiting: &BTreeSet<String>, used: bool) {
+    /// Revives one of the waiting roles, and suppresses the others.
+    fn request_offers(&mut self, context: &mut Context<Message>, waiting: &BTreeSet<String>, used: bool) {
         let now = self.now();
-        let role = self.turns.role(now, waiting);
+        let role = self.rotation.role(now, waiting);
         let before = std::mem::replace(&mut self.offered_role, role.clone());
         if before.is_some() && before != role {
-            self.give_offers_back(context, Duration::ZERO);
+            self.decline_held_offers(context, Duration::ZERO);
             context.suppress();
         }
         let Some(role) = role else {
-            return self.give_offers_back(context, Duration::ZERO);
+            return self.decline_held_offers(context, Duration::ZERO);
         };
         if before != self.offered_role || used {
             context.revive_roles(vec![role]);
         } else if !self.held.is_empty() && self.held_since.elapsed() >= HOLD {
-            tracing::debug!(offers = self.held.len(), "offers have no room for what is wanted");
-            self.give_offers_back(context, REFUSE);
+            tracing::debug!(offers = self.held.len(), "held offers are insufficient; declining them");
+            self.decline_held_offers(context, REFUSE);
         }
     }
 
-    fn give_offers_back(&mut self, context: &mut Context<Message>, refuse: Duration) {
+    fn decline_held_offers(&mut self, context: &mut Context<Message>, refuse: Duration) {
         let ids: Vec<OfferId> = self.held.drain(..).map(|offer| offer.id).collect();
         if !ids.is_empty() {
             let refuse_seconds = Some(refuse.as_secs_f64());
@@ -117,9 +117,9 @@ impl Streaming {
         self.held_since = Instant::now();
     }
 
-    /// Places for up to so many workers on what is offered, first where agents are to stay, and last where they were silent a moment
-    /// ago. An agent that offers one of the `kept` places has lost the worker that is there, which will be heard of: nothing is
-    /// built on it until then.
+    /// Finds placements for up to `most` workers. It prefers agents without scheduled maintenance, and uses recently
+    /// unresponsive ones last. An offer that contains one of the `kept` placements is skipped: that worker is gone, and
+    /// its update is on the way.
     fn find(&self, name: &str, (least, most): (usize, usize), kept: &[Placement]) -> Vec<Placement> {
         let Some(job) = self.jobs.get(name) else {
             return Vec::new();
@@ -132,15 +132,15 @@ impl Streaming {
                 .iter()
                 .filter(|offer| !kept.iter().any(|place| has(offer, place)))
         };
-        let speaking = || held().filter(move |offer| !self.silent.is_out(now, &offer.agent_id.value));
-        let staying = speaking().filter(|offer| offer.unavailability.is_none());
+        let responsive = || held().filter(move |offer| !self.silent.is_out(now, &offer.agent_id.value));
+        let staying = responsive().filter(|offer| offer.unavailability.is_none());
         let on = |mut matcher: Matcher| -> Vec<Placement> {
             let places = (0..most).map_while(|_| matcher.place(&shape));
             places.collect()
         };
         let mut places = on(Matcher::new(staying));
         if places.len() < most {
-            places = on(Matcher::new(speaking()));
+            places = on(Matcher::new(responsive()));
         }
         if places.len() < least && job.takes_silent_agents(now) {
             places = on(Matcher::new(held()));
@@ -148,7 +148,7 @@ impl Streaming {
         places
     }
 
-    /// Says why a job does not find so many places.
+    /// Records why a job cannot be placed.
     fn explain(&mut self, name: &str, wanted: usize, found: &[Placement]) {
         let now = self.now();
         let Some(job) = self.jobs.get(name) else { return };
@@ -160,7 +160,7 @@ impl Streaming {
             found,
         };
         if self.offered_role.as_deref() != Some(search.role) && self.shortfalls.contains_key(name) {
-            // Another role has the turn, so the lack of offers means nothing.
+            // Another role is getting the offers, so their absence means nothing.
             return;
         }
         let known = self.shortfalls.remove(name);
@@ -170,10 +170,12 @@ impl Streaming {
         self.publish(name);
     }
 
-    /// Forgets why jobs waited that do not wait for places any more.
-    fn forget_shortfalls(&mut self, needs: &[(String, Need)]) {
+    /// Clears the placement reasons of jobs that are no longer waiting.
+    fn forget_shortfalls(&mut self, needs: &[(String, PlacementNeed)]) {
         let waits = |name: &String| {
-            let mut waiting = needs.iter().filter(|(_, need)| !matches!(need, Need::These(_)));
+            let mut waiting = needs
+                .iter()
+                .filter(|(_, need)| !matches!(need, PlacementNeed::These(_)));
             waiting.any(|(waiting, _)| waiting == name)
         };
         let over: Vec<String> = self.shortfalls.keys().filter(|name| !waits(name)).cloned().collect();
@@ -183,8 +185,8 @@ impl Streaming {
         }
     }
 
-    /// The offers on which places are, which nobody else may use now.
-    pub(super) fn use_up(&mut self, places: &[Placement]) -> Vec<OfferId> {
+    /// Removes the offers of these placements from the held ones, and returns their ids.
+    pub(super) fn take_offers(&mut self, places: &[Placement]) -> Vec<OfferId> {
         let mut ids: Vec<OfferId> = places.iter().flat_map(|place| place.offer_ids.clone()).collect();
         ids.sort_by(|left, right| left.value.cmp(&right.value));
         ids.dedup();
@@ -192,25 +194,25 @@ impl Streaming {
         ids
     }
 
-    /// Writes a new attempt down, and launches it.
+    /// Stores a new attempt and launches it.
     async fn launch(
         &mut self,
         context: &mut Context<Message>,
         name: &str,
         places: Vec<Placement>,
         offers: Vec<OfferId>,
-        patience: Duration,
+        max_wait: Duration,
     ) {
         let Some(job) = self.jobs.get(name) else { return };
         let begun = self.store.begin(name, self.counts.get(name).cloned(), |current| {
             match job.outlook(current) {
-                Outlook::GoesOn(next) => Some(next),
-                Outlook::HasEnded => None,
+                NextAttempt::GoesOn(next) => Some(next),
+                NextAttempt::HasEnded => None,
             }
         });
         let (current, version) = match begun.await {
             Ok(Ok(begun)) => begun,
-            // Its last attempt had done everything.
+            // The last attempt had already finished.
             Ok(Err(ended)) => {
                 self.decline(context, offers);
                 return self
@@ -234,11 +236,12 @@ impl Streaming {
             &places,
         );
         let mut record = job.with(attempt.clone());
-        // The first attempt of a new id discards no state. Any commit record that it finds is newer than a restored backup.
+        // The first attempt of a new id discards no state. Any commit record that it finds is newer than a restored
+        // backup.
         if job.record().begin.is_some() && job.record().attempt.is_some() {
             record.reset_version = version;
         }
-        if let Err(error) = self.store.keep(&record).await {
+        if let Err(error) = self.store.save(&record).await {
             return self.postpone(context, name, offers, Err(error));
         }
         let spec = record.spec();
@@ -246,8 +249,8 @@ impl Streaming {
         let role = spec.role_or(&self.config.role);
         let mut gang = Gang::new(format!("{name}.{}", attempt.number))
             .role(role)
-            .max_wait(patience);
-        // Nobody needs it but those who get it now, so it is not written down.
+            .max_wait(max_wait);
+        // Only these workers need the secret, so it is not stored.
         let secret = uuid::Uuid::new_v4().simple().to_string();
         for (index, (worker, place)) in attempt.workers.iter().zip(&places).enumerate() {
             assignment.index = index;
@@ -261,14 +264,14 @@ impl Streaming {
             attempt = attempt.number,
             workers = assignment.peers.join(","),
             epoch = current.epoch,
-            "launches attempt"
+            "launching attempt"
         );
         context.launch_gang(offers, gang);
         self.step(context, name, |job, now, _| job.launched(now, record, current, places))
             .await;
     }
 
-    /// The assignment of the first worker of an attempt. Without an attempt, that of a cleanup.
+    /// The assignment of an attempt's first worker, or of a cleanup task if `attempt` is `None`.
     pub(super) fn assignment(
         &self,
         record: &Record,
@@ -303,7 +306,7 @@ impl Streaming {
         kept: Result<(), StoreError>,
     ) {
         self.decline(context, offers);
-        self.note(context, kept, "attempt not written down, so not launched");
+        self.note(context, kept, "failed to store an attempt; postponing its launch");
         let until = self.now() + STORE_RETRY_MS;
         if let Some(job) = self.jobs.get_mut(name) {
             job.postponed(until);
@@ -318,7 +321,7 @@ impl Streaming {
     }
 }
 
-/// Whether a place is within an offer.
+/// Returns true if the offer contains the placement's port.
 fn has(offer: &Offer, place: &Placement) -> bool {
     let ports = offer.resources.iter().filter(|resource| resource.name == "ports");
     let mut ranges = ports
@@ -330,7 +333,7 @@ fn has(offer: &Offer, place: &Placement) -> bool {
 
 fn attempt(name: &str, number: u64, program_version: u64, now: Millis, places: &[Placement]) -> Attempt {
     let token = uuid::Uuid::new_v4().simple().to_string();
-    // A job that was forgotten counts from 1 again, and no task may have the id of another one.
+    // A job that is removed and recreated counts from 1 again, and task ids must be unique.
     let unique = &uuid::Uuid::new_v4().simple().to_string()[..8];
     let workers = places.iter().enumerate().map(|(index, place)| Worker {
         task_id: format!("{name}.{index}.{number}-{unique}"),
@@ -348,7 +351,7 @@ fn attempt(name: &str, number: u64, program_version: u64, now: Millis, places: &
     }
 }
 
-/// What the workers of a job show to the masters, where their scheduler has to show something, too.
+/// A scoped token for the job's workers, if the scheduler itself has a credential.
 async fn credential(
     masters: Masters,
     framework_id: Option<FrameworkId>,

@@ -6,7 +6,7 @@ use super::{JobPhase, JobStatus, Outcome};
 use crate::metrics::{escaped, head, render_reports};
 use crate::report::Status;
 
-/// What a scheduler tells of its jobs, whether they run or not; then what their workers tell.
+/// Renders the scheduler's metrics of all jobs, followed by those from their workers.
 pub(crate) fn render_jobs<'a>(jobs: impl Iterator<Item = &'a JobStatus>) -> String {
     let jobs: Vec<&JobStatus> = jobs.collect();
     let mut text = String::new();
@@ -24,25 +24,19 @@ pub(crate) fn render_jobs<'a>(jobs: impl Iterator<Item = &'a JobStatus>) -> Stri
 }
 
 /// Name, type, help text and value.
-type OfJob = (&'static str, &'static str, &'static str, fn(&JobStatus) -> Option<f64>);
+type JobMetric = (&'static str, &'static str, &'static str, fn(&JobStatus) -> Option<f64>);
 
-const JOB: [OfJob; 5] = [
-    ("job_up", "gauge", "Whether the job runs", |job| {
+const JOB: [JobMetric; 5] = [
+    ("job_up", "gauge", "Whether the job is running", |job| {
         let up = matches!(job.phase, JobPhase::Running | JobPhase::Draining);
         Some(f64::from(u8::from(up)))
     }),
-    (
-        "job_failed",
-        "gauge",
-        "Whether the job has failed, and is not started again",
-        |job| Some(f64::from(u8::from(matches!(job.outcome, Some(Outcome::Failed(_)))))),
-    ),
-    (
-        "job_workers_wanted",
-        "gauge",
-        "Number of workers that the job should have",
-        |job| Some(job.workers_wanted as f64),
-    ),
+    ("job_failed", "gauge", "Whether the job has failed permanently", |job| {
+        Some(f64::from(u8::from(matches!(job.outcome, Some(Outcome::Failed(_))))))
+    }),
+    ("job_workers_wanted", "gauge", "Desired number of workers", |job| {
+        Some(job.workers_wanted as f64)
+    }),
     (
         "job_restarts_total",
         "counter",
@@ -52,7 +46,7 @@ const JOB: [OfJob; 5] = [
     (
         "job_last_gap_seconds",
         "gauge",
-        "Time for which the job did not run when it was last interrupted",
+        "Downtime of the job's last interruption",
         |job| Some(job.last_gap_ms? as f64 / 1e3),
     ),
 ];

@@ -1,23 +1,26 @@
-//! The framework that runs streaming jobs: [`run`] starts it within a process, [`main_with`] is the program around it.
+//! The streaming scheduler. [`run`] starts it in the current process, and [`main_with`] is the entry point of the
+//! program.
 //!
-//! | module | what it holds |
+//! | module | contents |
 //! |---|---|
-//! | [`spec`], [`script`] | pure: what users write, and whether it can be carried out |
-//! | [`record`] | pure: what is kept of a job |
-//! | [`job`], [`failures`], [`scaling`] | pure: what has to happen next to a job |
-//! | [`silence`], [`shortfall`] | pure: agents that are left out for a while; why a job finds no places |
-//! | `task_updates`, `worker` | what an update means; the tasks of workers, and how worker 0 is asked |
-//! | `framework`, `launching`, `attend`, `change` | shell: the loop on the SDK |
-//! | `cleanup` | shell: tasks that end the transactions of cancelled and failed jobs |
-//! | `permissions`, `roles` | shell: authorization of changes; the roles of the framework |
-//! | `store`, `follow` | shell: what survives the process, also where masters lose it, and what workers write beside it |
-//! | [`catalogue`] | what runs where, as others see it |
-//! | `subjects` | what the masters are told, for the web pages |
-//! | `seat`, `program` | shell: what happens at a turn; arguments |
+//! | [`spec`], [`script`] | pure: the job specification and its validation |
+//! | [`record`] | pure: the persistent record of a job |
+//! | [`job`], [`failures`], [`scaling`] | pure: the job state machine, restarts and autoscaling |
+//! | [`silence`], [`shortfall`] | pure: unresponsive agents; reasons why a job cannot be placed |
+//! | `task_updates`, `worker` | status updates; worker tasks and the client of worker 0 |
+//! | `event_loop`, `launching`, `supervision`, `monitors`, `change` | the SDK event loop and its background tasks |
+//! | `cleanup` | tasks that end the transactions of cancelled and failed jobs |
+//! | `permissions`, `roles`, `redact` | authorization, framework roles and redaction |
+//! | `store` | persistent state |
+//! | [`catalogue`], `http_api`, `metrics` | the status of all jobs, and the HTTP API |
+//! | `web_ui`, `audit_events` | the data that the masters' web UI and `proffer events` show |
+//! | `startup`, `program` | activation and standby; command-line arguments |
 
+mod audit_events;
 pub mod catalogue;
 mod change;
 mod cleanup;
+mod deprecated;
 mod event_loop;
 pub mod failures;
 mod http_api;
@@ -29,18 +32,17 @@ mod permissions;
 mod program;
 pub mod record;
 mod redact;
-mod reports;
 mod roles;
 pub mod scaling;
 pub mod script;
-mod seat;
 pub mod shortfall;
 pub mod silence;
 pub mod spec;
+mod startup;
 mod store;
-mod subjects;
 mod supervision;
 mod task_updates;
+mod web_ui;
 mod worker;
 
 use std::net::SocketAddr;
@@ -56,40 +58,41 @@ pub use self::job::JobPhase;
 pub(crate) use self::permissions::Refusal;
 pub use self::program::{Args, main_with};
 pub use self::record::Outcome;
-pub use self::seat::{Handle, HasEnded, Remote, Standby, StreamingProgram, listen};
 pub use self::spec::JobSpec;
+pub use self::startup::{Handle, Remote, SchedulerStopped, Standby, StreamingProgram, listen};
 pub use self::store::StoreError;
 pub use self::worker::{AskError, Contact};
 
-/// The name of the framework unless it is given another one.
+/// The default framework name.
 pub const NAME: &str = "streaming";
 
-/// Where snapshots are unless a job or the scheduler says otherwise.
+/// The default snapshot store.
 pub const STORE: &str = "/var/tmp/proffer-streams";
 
-/// What a scheduler of jobs needs to know.
+/// The configuration of the streaming scheduler.
 #[derive(Clone, Debug)]
 pub struct Config {
     /// The masters of the cluster.
     pub masters: Masters,
-    /// The name of the framework; the masters keep its state under `streaming/<name>`.
+    /// The framework name. The masters store its state under `streaming/<name>`.
     pub name: String,
-    /// The role of jobs that name none, unless their caller has only one role.
+    /// The default role for jobs, unless the caller has only one role.
     pub role: String,
-    /// The user as whom workers run unless their job names one; the user of this process where absent.
+    /// The default Unix user for workers; this process's user if `None`.
     pub user: Option<String>,
-    /// How long workers outlive their scheduler.
+    /// How long workers keep running without a scheduler.
     pub failover_timeout: Duration,
-    /// Where the control port listens.
+    /// The address of the control port.
     pub control: SocketAddr,
-    /// Where the snapshots are of jobs that do not say.
+    /// The default snapshot store for jobs.
     pub store: String,
-    /// The program that the workers of SQL jobs run, with its arguments; it is to be on every agent.
+    /// The command line of SQL workers. The program must exist on every agent.
     pub worker: Vec<String>,
 }
 
 impl Config {
-    /// The defaults, with a control port that the kernel chooses, on this host alone. Workers run the program of this process.
+    /// The default configuration, with a loopback control port that the kernel chooses. Workers run this process's
+    /// executable.
     pub fn new(masters: Masters) -> Self {
         let program = std::env::current_exe().unwrap_or_else(|_| PathBuf::from("proffer"));
         Self {
@@ -104,12 +107,12 @@ impl Config {
         }
     }
 
-    /// The namespace of the masters' state in which everything is kept.
+    /// The scheduler's namespace in the masters' state.
     pub fn namespace(&self) -> String {
         shell::namespace("streaming/", &self.name)
     }
 
-    /// What the shell around the scheduler needs to know of it.
+    /// The settings that all schedulers share.
     fn program(&self) -> shell::Config {
         let mut config = shell::Config::new(self.masters.clone(), &self.name);
         config.role.clone_from(&self.role);
@@ -122,33 +125,33 @@ impl Config {
     }
 }
 
-/// Why a scheduler did not start, or ended without being asked to.
+/// A failure to start, or an unexpected stop.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// What survives cannot be kept, or found.
-    #[error("cannot read the state of an earlier scheduler")]
+    /// The persistent state could not be read or written.
+    #[error("failed to load the scheduler's stored state")]
     Store(#[from] StoreError),
-    /// Something in the configuration is not accepted.
+    /// The configuration is invalid.
     #[error(transparent)]
     Rejected(#[from] Rejection),
-    /// The control port cannot be had.
-    #[error("cannot listen at {address}")]
+    /// The control port could not be bound.
+    #[error("failed to listen at {address}")]
     Listen {
-        /// Where.
+        /// The address.
         address: SocketAddr,
-        /// Why not.
+        /// The cause.
         source: std::io::Error,
     },
-    /// The master does not want it.
-    #[error("the scheduler cannot run")]
+    /// The master rejected the framework.
+    #[error("failed to run the scheduler")]
     Run(#[source] RunError),
-    /// Another scheduler of the same name is the active one now.
-    #[error("another scheduler of this name has taken over")]
+    /// Another scheduler with the same name is now active.
+    #[error("another scheduler with this name has taken over")]
     Replaced,
     /// A part of the scheduler panicked.
-    #[error("the scheduler failed")]
+    #[error("the scheduler panicked")]
     Failed(#[source] tokio::task::JoinError),
-    /// The program cannot start, or has ended, for another reason.
+    /// Another failure of the scheduler process.
     #[error(transparent)]
     Program(shell::Error),
 }
@@ -165,10 +168,14 @@ impl From<shell::Error> for Error {
     }
 }
 
-/// Starts a scheduler. It first waits until a master leads, and until no other scheduler of its name is the active one.
+/// Starts a scheduler. It first waits for a leading master, and until no other scheduler with the same name is active.
 ///
 /// # Errors
-/// The control port cannot be had, or the masters keep no state.
+/// The control port cannot be bound, or the masters' state is unavailable.
 pub async fn run(config: Config) -> Result<Handle, Error> {
     listen(config).await?.lead().await
 }
+
+/// The former name of [`SchedulerStopped`].
+#[deprecated(note = "renamed to `SchedulerStopped`")]
+pub use SchedulerStopped as HasEnded;

@@ -11,7 +11,7 @@ use tokio::net::TcpStream;
 use tokio::task::{JoinHandle, JoinSet};
 
 use super::event_loop::Message;
-use super::job::Knock;
+use super::job::ProbeResult;
 use super::store::{guarded_id, parse};
 use super::worker::Contact;
 use crate::assignment::SNAPSHOT_PREFIX;
@@ -55,7 +55,7 @@ async fn watch(state: State, prefix: &'static str, sender: Sender<Message>) {
             let entry = match watch.next().await {
                 Ok(Change::Put(entry)) if guarded_id(&entry).is_some() => continue,
                 Ok(Change::Put(entry)) => entry,
-                Ok(Change::Deleted { .. } | Change::CommitEntry) => continue,
+                Ok(Change::Deleted { .. } | Change::Current) => continue,
                 Err(error) => break error,
             };
             let Some(message) = message(prefix, &entry) else {
@@ -161,17 +161,17 @@ pub(super) fn snapshot(name: String, attempt: u64, store: &str, id: &str, sender
     }))
 }
 
-async fn probe(address: &str) -> Knock {
+async fn probe(address: &str) -> ProbeResult {
     let found = match tokio::time::timeout(PROBE_TIMEOUT, tokio::net::lookup_host(address)).await {
         Ok(Ok(found)) => found.collect::<Vec<_>>(),
-        Ok(Err(error)) => return Knock::Impossible(error.to_string()),
-        Err(_) => return Knock::Impossible("timed out resolving its host name".to_owned()),
+        Ok(Err(error)) => return ProbeResult::Impossible(error.to_string()),
+        Err(_) => return ProbeResult::Impossible("timed out resolving its host name".to_owned()),
     };
     match tokio::time::timeout(PROBE_TIMEOUT, TcpStream::connect(&*found)).await {
-        Ok(Ok(_)) => Knock::Answered,
+        Ok(Ok(_)) => ProbeResult::Answered,
         // A refused connection proves that the host is up.
-        Ok(Err(error)) if error.kind() == ErrorKind::ConnectionRefused => Knock::Answered,
-        Ok(Err(_)) | Err(_) => Knock::Silent,
+        Ok(Err(error)) if error.kind() == ErrorKind::ConnectionRefused => ProbeResult::Answered,
+        Ok(Err(_)) | Err(_) => ProbeResult::Silent,
     }
 }
 
@@ -183,9 +183,9 @@ mod tests {
     async fn a_host_that_refuses_answers_and_a_name_that_nobody_knows_says_nothing() {
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap().to_string();
-        assert_eq!(probe(&address).await, Knock::Answered);
+        assert_eq!(probe(&address).await, ProbeResult::Answered);
         drop(listener);
-        assert_eq!(probe(&address).await, Knock::Answered);
-        assert!(matches!(probe("host.invalid:7").await, Knock::Impossible(_)));
+        assert_eq!(probe(&address).await, ProbeResult::Answered);
+        assert!(matches!(probe("host.invalid:7").await, ProbeResult::Impossible(_)));
     }
 }

@@ -12,7 +12,7 @@ use super::change::{Change, ChangeError};
 use super::event_loop::{Message, Streaming};
 use super::spec::JobSpec;
 
-/// The reason why a caller's change was not made.
+/// The reason why a change was denied or failed.
 #[derive(Debug, thiserror::Error)]
 pub enum Refusal {
     /// The caller lacks a permission.
@@ -21,10 +21,10 @@ pub enum Refusal {
     /// The scheduler's own credential lacks a permission.
     #[error("the scheduler cannot run this job: {0}")]
     NotServed(Forbidden),
-    /// The masters did not answer the question for the framework's user.
-    #[error("cannot ask the masters for the scheduler's user: {}", with_causes(.0))]
+    /// The request for the framework's user failed.
+    #[error("failed to get the scheduler's user from the masters: {}", with_causes(.0))]
     Masters(CallError),
-    /// The change is permitted, and failed.
+    /// The change was permitted, but failed.
     #[error(transparent)]
     Change(#[from] ChangeError),
 }
@@ -48,7 +48,8 @@ impl Streaming {
         let spec: &JobSpec = match (change, &existing) {
             (Change::Run(spec) | Change::Update(spec), _) => {
                 spec.validate().map_err(ChangeError::from)?;
-                // A caller without a name is the administrator, or in an open cluster, and may run as any user.
+                // An unnamed caller is the administrator, or authentication is not required. Either way it may run as
+                // any user.
                 let inherited = match asker.name() {
                     Some(_) if spec.image.is_none() => Some(self.roles.user(context).await.map_err(Refusal::Masters)?),
                     _ => None,
@@ -71,10 +72,10 @@ impl Streaming {
     }
 }
 
-/// Fills in the role and the user of a specification, and checks them. `inherited` is the framework's user, or `None` where the
-/// user needs no check.
+/// Fills in the role and the user of a specification, and checks them. `inherited` is the framework's user, or `None`
+/// if the user needs no check.
 ///
-/// An existing job keeps the role and the user that the specification leaves out. Its snapshots belong to that user.
+/// An existing job keeps its role and user if the specification omits them, because its snapshots belong to that user.
 fn fill_in(
     spec: &mut JobSpec,
     existing: Option<&JobSpec>,

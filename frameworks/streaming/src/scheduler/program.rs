@@ -1,4 +1,4 @@
-//! The program around the scheduler.
+//! The command-line arguments and entry point of the streaming scheduler.
 
 use std::path::PathBuf;
 
@@ -6,7 +6,7 @@ use proffer_sdk::program;
 
 use super::{Config, Error, STORE, Standby, listen, worker};
 
-/// Runs the scheduler of streaming jobs
+/// Run the streaming scheduler
 #[derive(Clone, Debug, clap::Parser)]
 #[command(
     name = "proffer-streaming",
@@ -14,30 +14,30 @@ use super::{Config, Error, STORE, Standby, listen, worker};
     mut_args(program::workload_help("jobs", "workers"))
 )]
 pub struct Args {
-    /// What all schedulers take.
+    /// The flags that all schedulers share.
     #[command(flatten)]
     pub program: program::Args,
-    /// Directory or bucket for the snapshots of jobs that name none. All agents must share it
+    /// Default directory or bucket for snapshots. All agents must share it
     #[arg(long, env = "PROFFER_STREAMING_STORE", value_name = "PATH", default_value = STORE)]
     pub store: String,
-    /// Path on the agents of `proffer` or `proffer-stream-worker`, which run SQL jobs; the path of this program by default
+    /// Path on the agents of the SQL worker, `proffer` or `proffer-stream-worker`; the path of this program by default
     #[arg(long, env = "PROFFER_STREAMING_WORKER", value_name = "PATH")]
     pub worker: Option<PathBuf>,
 }
 
-/// Runs the scheduler until SIGTERM or SIGINT, on a runtime of its own. Jobs go on when it ends.
+/// Runs the scheduler on a new runtime until SIGTERM or SIGINT. Jobs keep running after it exits.
 ///
 /// Logs to stderr, unless the process has set up logging before.
 ///
 /// # Errors
-/// An argument is wrong, or the scheduler cannot go on.
+/// An argument is invalid, or the scheduler fails.
 pub fn main_with(args: Args) -> anyhow::Result<()> {
     program::main(&args.program, seat(config(&args)))?;
     Ok(())
 }
 
 async fn seat(config: Config) -> Result<Standby, Error> {
-    tracing::info!(masters = %config.masters, name = config.name, role = config.role, "the scheduler of streaming jobs starts");
+    tracing::info!(masters = %config.masters, name = config.name, role = config.role, "starting the streaming scheduler");
     listen(config).await
 }
 

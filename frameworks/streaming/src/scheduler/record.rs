@@ -1,4 +1,4 @@
-//! What is kept of a job, so that the next scheduler goes on where this one ended.
+//! The persistent record of a job, from which the next scheduler resumes.
 
 use proffer_stream_engine::sql::PlannerVersion;
 use proffer_stream_engine::state::manifest::attempt_of;
@@ -7,47 +7,48 @@ use serde::{Deserialize, Serialize};
 use super::spec::JobSpec;
 use crate::assignment::Savepoint;
 
-/// Milliseconds since the Unix epoch.
+/// Milliseconds: a Unix timestamp or a duration.
 pub type Millis = u64;
 
-/// So many former versions of a job are remembered.
+/// The maximum length of a job's history.
 const HISTORY_MAX: usize = 10;
 
-/// All that is kept of a job; what its snapshots are is kept apart, by its workers.
+/// The persistent record of a job. Its commit entry is stored separately, by its workers.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Record {
-    /// What is wanted, and what was before.
+    /// The specification and its history.
     #[serde(flatten)]
     pub versions: Versions,
-    /// How many workers it should have now.
+    /// The desired number of workers.
     pub workers: usize,
-    /// What is to become of it.
-    pub wish: Wish,
-    /// From where the next attempt begins, where that is not the newest snapshot.
+    /// The desired state.
+    pub wish: DesiredState,
+    /// The start point of the next attempt, if that is not the latest snapshot.
     #[serde(default)]
-    pub begin: Option<Begin>,
-    /// The newest attempt.
+    pub begin: Option<StartPoint>,
+    /// The latest attempt.
     #[serde(default)]
     pub attempt: Option<Attempt>,
-    /// How often it was started again because something failed.
+    /// The number of restarts after failures.
     #[serde(default)]
     pub restarts: u64,
     /// Why the last attempt failed, if one did.
     #[serde(default)]
     pub last_failure: Option<String>,
-    /// The start of `last_failure`, without the error of a worker or the master. That can quote contents of the job.
+    /// The start of `last_failure`, without the worker's or master's error text, which can quote the job's contents.
     #[serde(default)]
     pub failure_summary: Option<String>,
-    /// For how long it did not run when it was last interrupted.
+    /// The downtime of its last interruption.
     #[serde(default)]
     pub last_gap_ms: Option<u64>,
-    /// How it ended, if it did.
+    /// Its outcome, once it has ended.
     #[serde(default)]
     pub outcome: Option<Outcome>,
     /// When it ended.
     #[serde(default)]
     pub ended_ms: Option<Millis>,
-    /// Earlier planner versions, oldest first, each after the last attempt that had it. Savepoints outlive a change of the version.
+    /// Earlier planner versions, oldest first, each with the last attempt that used it. Savepoints outlive a change of
+    /// the version.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub former_planners: Vec<(u64, u32)>,
     /// The value of [`RESET_VARIABLE`](crate::assignment::RESET_VARIABLE) for its workers.
@@ -55,17 +56,17 @@ pub struct Record {
     pub reset_version: u64,
 }
 
-/// What is wanted of a job, and what was before.
+/// The current specification of a job, and its history.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Versions {
-    /// The present version: it grows with every change that was accepted.
+    /// The current version, which grows with every accepted change.
     pub version: u64,
     /// When it was accepted.
     pub at_ms: Millis,
-    /// The version in which what runs was last changed, or was to begin anew.
+    /// The last version that changed the program or requested a restart.
     pub program_version: u64,
-    /// Whether queries without windows answer while their input goes on. Jobs that were accepted when they answered at its end do
-    /// so until their program is changed.
+    /// True if queries without windows emit continuous updates. Older jobs emit only at the end of their input, until
+    /// their program is changed.
     #[serde(default)]
     pub updates: bool,
     /// The [planner version](PlannerVersion) of its state. An update keeps it.
@@ -73,7 +74,7 @@ pub struct Versions {
     pub planner_version: u32,
     /// The specification.
     pub spec: JobSpec,
-    /// Former versions, the oldest first.
+    /// Earlier versions, oldest first.
     #[serde(default)]
     pub history: Vec<Version>,
 }
@@ -82,7 +83,7 @@ fn first_planner() -> u32 {
     PlannerVersion::V1.number()
 }
 
-/// A former version of a job.
+/// An earlier version of a job.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Version {
     /// Its number.
@@ -93,47 +94,47 @@ pub struct Version {
     pub spec: JobSpec,
 }
 
-/// What is to become of a job.
+/// The desired state of a job.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Wish {
-    /// It is to run until its input ends.
+pub enum DesiredState {
+    /// Run until the input ends.
     Run,
-    /// It is to read its input to where that ends now, and to end then.
+    /// Read the input to its current end, then finish.
     Drain,
-    /// It is to end with a savepoint, from which it can go on.
+    /// Take a savepoint and stop.
     Stop,
 }
 
-/// From where an attempt begins, where that is not the newest snapshot.
+/// The start point of an attempt, other than the latest snapshot.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Begin {
-    /// From nothing.
+pub enum StartPoint {
+    /// Start without state.
     Anew,
-    /// From a snapshot that was kept.
+    /// Start from a savepoint.
     Savepoint(Savepoint),
 }
 
-/// One try to run a job.
+/// One execution of a job.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Attempt {
-    /// Its number: greater than that of any before.
+    /// Its number, which is higher than all earlier ones.
     pub number: u64,
     /// The version of the program that it runs.
     pub program_version: u64,
-    /// What only its workers and the scheduler know.
+    /// The bearer token that the workers and the scheduler share.
     pub token: String,
     /// When it was launched.
     pub at_ms: Millis,
-    /// Its workers, by their index.
+    /// Its workers, by index.
     pub workers: Vec<Worker>,
-    /// Whether it is over: its tasks were to end, and the next attempt follows.
+    /// True once its tasks are being killed.
     #[serde(default)]
     pub over: bool,
 }
 
-/// Where a worker is.
+/// The location of a worker.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Worker {
     /// Its task.
@@ -146,22 +147,22 @@ pub struct Worker {
     pub port: u16,
 }
 
-/// How a job ended.
+/// The outcome of a job.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Outcome {
-    /// All of its input was read, and all of its output is there.
+    /// All input was read, and all output is committed.
     Finished,
     /// It was stopped with a savepoint.
     Stopped,
     /// It was cancelled.
     Cancelled,
-    /// It was given up, for this reason.
+    /// It failed permanently, for this reason.
     Failed(String),
 }
 
 impl Worker {
-    /// Its data-plane address.
+    /// Its data address.
     pub fn address(&self) -> String {
         format!("{}:{}", self.host, self.port)
     }
@@ -181,7 +182,7 @@ impl Versions {
         }
     }
 
-    /// The versions after a change. Workers go on where what they run stays as it is.
+    /// Adds a version. The workers keep running if the program is unchanged.
     pub fn changed(&mut self, spec: JobSpec, version: u64, at_ms: Millis) {
         if !self.spec.same_program(&spec) {
             self.program_version = version;
@@ -200,12 +201,12 @@ impl Versions {
 }
 
 impl Record {
-    /// A job that was not there before.
+    /// Creates the record of a new job.
     pub fn new(spec: JobSpec, version: u64, at_ms: Millis) -> Self {
         Self {
             workers: spec.workers,
             versions: Versions::first(spec, version, at_ms),
-            wish: Wish::Run,
+            wish: DesiredState::Run,
             begin: None,
             attempt: None,
             restarts: 0,
@@ -219,19 +220,19 @@ impl Record {
         }
     }
 
-    /// Makes the next attempt begin without state, and with this planner version.
-    pub(super) fn begin_anew(&mut self, planner_version: u32) {
+    /// Makes the next attempt start without state, with this planner version.
+    pub(super) fn begin_without_state(&mut self, planner_version: u32) {
         self.set_planner(planner_version);
-        self.begin = Some(Begin::Anew);
+        self.begin = Some(StartPoint::Anew);
     }
 
-    /// Makes the next attempt begin at a savepoint, with the planner version that wrote it.
+    /// Makes the next attempt start from a savepoint, with the planner version that wrote it.
     pub(super) fn begin_at(&mut self, savepoint: Savepoint) {
         let attempt = attempt_of(&savepoint.manifest).unwrap_or(u64::MAX);
         if let Some(&(_, version)) = self.former_planners.iter().find(|(last, _)| attempt <= *last) {
             self.set_planner(version);
         }
-        self.begin = Some(Begin::Savepoint(savepoint));
+        self.begin = Some(StartPoint::Savepoint(savepoint));
     }
 
     fn set_planner(&mut self, version: u32) {
@@ -241,7 +242,7 @@ impl Record {
         }
     }
 
-    /// The specification that counts.
+    /// The current specification.
     pub fn spec(&self) -> &JobSpec {
         &self.versions.spec
     }
@@ -251,6 +252,14 @@ impl Record {
         &self.versions.spec.name
     }
 }
+
+/// The former name of [`DesiredState`].
+#[deprecated(note = "renamed to `DesiredState`")]
+pub use DesiredState as Wish;
+
+/// The former name of [`StartPoint`].
+#[deprecated(note = "renamed to `StartPoint`")]
+pub use StartPoint as Begin;
 
 #[cfg(test)]
 mod tests {

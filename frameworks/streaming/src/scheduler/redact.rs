@@ -1,7 +1,7 @@
-//! Job status without contents, for callers who may list a job and not read it.
+//! Redaction of a job's status, for callers with `list` but without `read`.
 //!
-//! A worker's error can quote a URL with its password, a statement or a row, so its free text is replaced whole. Subjects, events
-//! and the scheduler's log get only what passes through here.
+//! A worker's error can quote a URL with its password, a statement or a row, so its text is replaced entirely. The web
+//! UI, events and the scheduler's log get only redacted texts.
 
 use proffer_sdk::HIDDEN;
 
@@ -37,7 +37,7 @@ pub(crate) fn failure_of(record: &Record, text: &str) -> String {
     )
 }
 
-/// Replaces the last failure, at the end of a text, with its summary. Any other text is replaced whole.
+/// Replaces the last failure, at the end of a text, with its summary. Any other text is replaced entirely.
 fn failure(name: &str, text: &str, last: Option<(&str, &str)>) -> String {
     match last.and_then(|(last, summary)| Some((text.strip_suffix(last)?, last, summary))) {
         _ if text.is_empty() => String::new(),

@@ -1,4 +1,4 @@
-//! The roles of the framework: those that its jobs need and its credential has, and the one that gets offers.
+//! Subscription to the roles that jobs use, and rotation of offers among them.
 
 use std::collections::{BTreeSet, VecDeque};
 
@@ -7,9 +7,9 @@ use proffer_sdk::{Context, Framework};
 use super::event_loop::{Message, Streaming};
 use super::record::Millis;
 
-/// The time for which one of several waiting roles gets offers.
+/// How long each of several waiting roles gets offers.
 const TURN_MS: Millis = 1_500;
-/// The pause between two turns, in which other frameworks get the offers.
+/// The pause between two roles, in which other frameworks get the offers.
 const PAUSE_MS: Millis = 400;
 
 impl Streaming {
@@ -21,7 +21,7 @@ impl Streaming {
         specs.map(|spec| spec.role_or(&self.config.role).to_owned()).collect()
     }
 
-    /// The description for a SUBSCRIBE.
+    /// The framework description for a SUBSCRIBE.
     pub(super) fn description(&mut self) -> Framework {
         let in_use = self.roles_in_use();
         self.roles.reset(in_use.iter().map(String::as_str))
@@ -51,23 +51,23 @@ impl Streaming {
     /// The reason why the framework is not subscribed to a role, with the command that grants it.
     pub(super) fn missing_grant(&self, role: &str) -> Option<String> {
         let refusal = self.roles.check(role).err()?;
-        Some(format!("a permission of the scheduler: {refusal}"))
+        Some(format!("the scheduler's missing permission: {refusal}"))
     }
 }
 
 /// Round robin among the roles whose jobs wait for offers.
 ///
-/// An offer serves one role, and the scheduler holds offers to collect room for a whole job. If all roles got offers at once, they
-/// would split the agents, and jobs that fit nowhere would keep the offers from jobs that fit.
+/// An offer serves one role, and the scheduler holds offers to collect capacity for a whole job. If all roles got
+/// offers at once, they would split the agents, and jobs that fit nowhere would keep the offers from jobs that fit.
 #[derive(Debug, Default)]
-pub(super) struct Turns {
+pub(super) struct RoleRotation {
     queue: VecDeque<String>,
-    /// The role that has the turn, and the start of the turn.
+    /// The role that gets offers, and since when.
     current: Option<(String, Millis)>,
     paused_until: Millis,
 }
 
-impl Turns {
+impl RoleRotation {
     /// Returns the role that gets offers now. A role that begins to wait is next.
     pub(super) fn role(&mut self, now: Millis, waiting: &BTreeSet<String>) -> Option<String> {
         self.queue.retain(|role| waiting.contains(role));
@@ -95,7 +95,7 @@ mod tests {
 
     #[test]
     fn waiting_roles_take_turns_with_pauses_and_a_single_role_keeps_its_turn() {
-        let mut turns = Turns::default();
+        let mut rotation = RoleRotation::default();
         let script = [
             (0, "a", "a"),
             (9_000, "a", "a"),
@@ -109,7 +109,7 @@ mod tests {
         ];
         for (now, waiting, expected) in script {
             let waiting = waiting.split_whitespace().map(str::to_owned).collect();
-            assert_eq!(turns.role(now, &waiting).unwrap_or_default(), expected, "at {now}");
+            assert_eq!(rotation.role(now, &waiting).unwrap_or_default(), expected, "at {now}");
         }
     }
 }

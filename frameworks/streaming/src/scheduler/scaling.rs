@@ -1,26 +1,26 @@
-//! How many workers a job should have, from how much of their time they need and how far behind they are.
+//! Autoscaling: chooses the number of workers from their utilization and the watermark lag.
 //!
-//! A job grows when its workers have hardly any time left for some seconds, and shrinks when one fewer would have time to spare for a
-//! minute. Between the two nothing happens, and after a change nothing does for a while.
+//! A job scales up after a few seconds of high utilization, and scales down after a minute in which one worker fewer
+//! would have sufficed. Each change is followed by a cooldown.
 
 use super::record::Millis;
 use crate::report::Status;
 
-/// Workers that need more of their time than this are too few.
+/// The utilization above which a job scales up.
 const HIGH: f64 = 0.8;
-/// A number of workers is right that would need this much of their time.
-const RIGHT: f64 = 0.6;
-/// Fewer workers are enough if they would need less of their time than this.
+/// The target utilization.
+const TARGET: f64 = 0.6;
+/// A job scales down if one worker fewer would stay below this utilization.
 const LOW: f64 = 0.5;
-/// For so long they have to be too few, or too many.
+/// How long each condition must hold.
 const HIGH_MS: Millis = 5_000;
 const LOW_MS: Millis = 60_000;
-/// After a change.
-const REST_MS: Millis = 30_000;
-/// A job that is further behind than this does not shrink.
+/// The cooldown after the start of an attempt.
+const COOLDOWN_MS: Millis = 30_000;
+/// A job with a larger watermark lag does not scale down.
 const BEHIND_MS: i64 = 10_000;
 
-/// Decides how many workers a job should have.
+/// The autoscaler of one job.
 #[derive(Debug, Default)]
 pub struct Scaler {
     attempt: u64,
@@ -30,7 +30,7 @@ pub struct Scaler {
 }
 
 impl Scaler {
-    /// Another number of workers, between the bounds, where one is better.
+    /// Returns a better number of workers within the bounds, if there is one.
     pub fn decide(
         &mut self,
         now: Millis,
@@ -45,10 +45,10 @@ impl Scaler {
                 ..Self::default()
             };
         }
-        if least == most || now - self.begun < REST_MS {
+        if least == most || now - self.begun < COOLDOWN_MS {
             return None;
         }
-        // The shares of the vertices add up to that of the worker.
+        // The fractions of the vertices add up to the workers' utilization.
         let busy: f64 = status.vertices.iter().map(|vertex| vertex.busy).sum::<f64>().min(1.0);
         let lags = status.vertices.iter().filter_map(|vertex| vertex.lag_ms);
         let is_behind = lags.max().is_some_and(|lag| lag > BEHIND_MS);
@@ -59,9 +59,9 @@ impl Scaler {
         self.low_since = too_many.then(|| self.low_since.unwrap_or(now));
         let grows = self.high_since.is_some_and(|since| now - since >= HIGH_MS);
         let shrinks = self.low_since.is_some_and(|since| now - since >= LOW_MS);
-        let right = (needed / RIGHT).ceil() as usize;
+        let right = (needed / TARGET).ceil() as usize;
         match (grows, shrinks) {
-            // Workers that have no time left hide how much more there is to do.
+            // Saturated workers hide the true load, so double them.
             (true, _) if is_behind => Some((workers * 2).clamp(workers + 1, most)),
             (true, _) => Some(right.clamp(workers + 1, most)),
             (false, true) => Some(right.clamp(least, workers - 1)),
@@ -99,7 +99,7 @@ mod tests {
         }
     }
 
-    /// When something is decided first of workers that are always so busy, and what.
+    /// The time and result of the first decision under a constant load.
     fn decided(busy: f64, lag_ms: i64) -> Option<(Millis, usize)> {
         let mut scaler = Scaler::default();
         let seconds = (0..300).map(|second| second * 1_000);

@@ -1,4 +1,4 @@
-//! The script of a job: its validation before a launch, and its planner version.
+//! Validation of a job's SQL script before a launch, and its planner version.
 
 use proffer_sdk::proto::Rejection;
 use proffer_stream_engine::plan::{Kind, Node};
@@ -8,7 +8,7 @@ use super::record::Versions;
 use super::spec::JobSpec;
 use crate::assignment::Program;
 
-/// Plans the script of a job, where it has one, and looks at the options of its sources and sinks. Nothing outside is touched.
+/// Plans the job's script, if any, and validates its connector options. No external system is contacted.
 ///
 /// ```
 /// use proffer_streaming::scheduler::{JobSpec, script};
@@ -18,14 +18,14 @@ use crate::assignment::Program;
 /// ```
 ///
 /// # Errors
-/// What is wrong with it, and where.
+/// The rejection names the problem and its position.
 pub fn check(spec: &JobSpec) -> Result<(), Rejection> {
     check_for(spec, None).map(drop)
 }
 
-/// As [`check`], for a job whose state has this planner version. Returns the version that the job gets.
+/// Like [`check`], for a job whose state has this planner version. Returns the version that the job gets.
 pub(super) fn check_for(spec: &JobSpec, state: Option<u32>) -> Result<u32, Rejection> {
-    let accepted = "a script of SQL that `proffer stream plan` can show";
+    let accepted = "a SQL script that passes `proffer stream plan`";
     let rejected =
         |error: &dyn std::fmt::Display| Rejection::new("sql", format!("cannot be planned: {error}"), accepted);
     let check = || {
@@ -42,21 +42,21 @@ pub(super) fn check_for(spec: &JobSpec, state: Option<u32>) -> Result<u32, Rejec
     checked.map(|()| version.number())
 }
 
-/// The program for the workers of a job. A script of version 1 is not pinned, so that workers of older releases can run it. They
-/// refuse all others.
+/// The program for the workers of a job. A script of planner version 1 is not pinned, so that workers of older releases
+/// can run it. They reject all others.
 pub(super) fn program(versions: &Versions) -> Program {
     let Some(script) = &versions.spec.sql else {
         return Program::Own;
     };
     match PlannerVersion::from_number(versions.planner_version) {
         _ if !versions.updates => Program::Sql(script.clone()),
-        // Workers read a version that this scheduler does not know from the snapshot.
+        // If this scheduler does not know the version, the workers read it from the snapshot.
         Some(PlannerVersion::V1) | None => Program::UpdatingSql(script.clone()),
         Some(version) => Program::UpdatingSql(sql::pin_version(script, version)),
     }
 }
 
-/// Whether a script has a Kafka sink with transactions.
+/// Returns true if a script has a transactional Kafka sink.
 pub(super) fn has_transactions(script: &str) -> bool {
     let is_transactional = |node: &Node| {
         let Kind::Sink(sink) = &node.kind else { return false };

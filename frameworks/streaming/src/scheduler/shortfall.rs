@@ -1,4 +1,4 @@
-//! Why a job finds no places: what stands in the way on each agent that offers something.
+//! Explanations of why a job's workers cannot be placed on the current offers.
 
 use std::collections::BTreeMap;
 
@@ -9,41 +9,41 @@ use proffer_sdk::unschedulable::{Obstacle, Summary};
 use super::record::Millis;
 use super::spec::JobSpec;
 
-/// For how long a reason is told after the last offer that it was taken from.
-const KNOWN_MS: Millis = 15_000;
-/// After so long without any offer that is the reason.
-const NOTHING_MS: Millis = 2_000;
+/// How long a reason stays valid after the last offer.
+const REASON_TTL_MS: Millis = 15_000;
+/// After this long without any offer, that becomes the reason.
+const NO_OFFERS_AFTER_MS: Millis = 2_000;
 
-/// What is wanted, and what was found of it.
+/// A failed search for placements.
 #[derive(Debug)]
 pub struct Search<'a> {
     /// The job.
     pub spec: &'a JobSpec,
-    /// The role whose offers count.
+    /// The role whose offers are considered.
     pub role: &'a str,
-    /// How many workers need a place.
+    /// The number of workers to place.
     pub wanted: usize,
-    /// The places that there are, which are too few.
+    /// The placements that were found.
     pub found: &'a [Placement],
 }
 
-/// Why a job waits, as it was last found.
+/// The latest reason why a job cannot be placed.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Shortfall {
     text: Option<String>,
     at: Millis,
 }
 
-/// What an agent has left.
+/// The free resources of an agent.
 #[derive(Debug, Default)]
-struct Room {
+struct FreeResources {
     cpus: f64,
     mem: f64,
     ports: u64,
 }
 
 impl Shortfall {
-    /// What is known now, of the offers that there are and of what was known before.
+    /// Updates the `known` reason from the current offers.
     pub fn now<'a>(
         now: Millis,
         known: Option<Self>,
@@ -51,17 +51,21 @@ impl Shortfall {
         offers: impl Iterator<Item = &'a Offer>,
         is_silent: impl Fn(&str) -> bool,
     ) -> Self {
-        let rooms = rooms(search, offers);
-        if !rooms.is_empty() {
-            let text = Some(explain(search, &rooms, is_silent));
+        let free_by_agent = free_by_agent(search, offers);
+        if !free_by_agent.is_empty() {
+            let text = Some(explain(search, &free_by_agent, is_silent));
             return Self { text, at: now };
         }
         let Self { text, at } = known.unwrap_or(Self { text: None, at: now });
-        // Offers that were refused come again after a moment.
-        let known_ms = if text.is_some() { KNOWN_MS } else { NOTHING_MS };
+        // Declined offers return after a moment.
+        let known_ms = if text.is_some() {
+            REASON_TTL_MS
+        } else {
+            NO_OFFERS_AFTER_MS
+        };
         let nothing = || {
             let (missing, role) = (missing(search), search.role);
-            format!("{missing}: no agent offers anything to the role `{role}`")
+            format!("{missing}: no agent offers resources to the role `{role}`")
         };
         let text = if now.saturating_sub(at) < known_ms {
             text
@@ -77,20 +81,20 @@ impl Shortfall {
         Self { text, at: now }
     }
 
-    /// For people; none before something was found out.
+    /// The reason, once there is one.
     pub fn text(&self) -> Option<&str> {
         self.text.as_deref()
     }
 }
 
-fn rooms<'a>(search: &Search<'_>, offers: impl Iterator<Item = &'a Offer>) -> BTreeMap<&'a str, Room> {
-    let mut rooms: BTreeMap<&str, Room> = BTreeMap::new();
+fn free_by_agent<'a>(search: &Search<'_>, offers: impl Iterator<Item = &'a Offer>) -> BTreeMap<&'a str, FreeResources> {
+    let mut free_by_agent: BTreeMap<&str, FreeResources> = BTreeMap::new();
     for offer in offers {
         let role = offer.allocation_info.as_ref().and_then(|info| info.role.as_deref());
         if role != Some(search.role) {
             continue;
         }
-        let room = rooms.entry(&offer.agent_id.value).or_default();
+        let room = free_by_agent.entry(&offer.agent_id.value).or_default();
         for resource in offer.resources.iter().filter(|resource| resource.revocable.is_none()) {
             let amount = resource.scalar.as_ref().map_or(0.0, |scalar| scalar.value);
             let ranges = resource.ranges.iter().flat_map(|ranges| &ranges.range);
@@ -107,22 +111,26 @@ fn rooms<'a>(search: &Search<'_>, offers: impl Iterator<Item = &'a Offer>) -> BT
         }
     }
     for place in search.found {
-        if let Some(room) = rooms.get_mut(place.agent_id.value.as_str()) {
+        if let Some(room) = free_by_agent.get_mut(place.agent_id.value.as_str()) {
             room.cpus -= search.spec.cpus;
             room.mem -= search.spec.mem;
             room.ports = room.ports.saturating_sub(1);
         }
     }
-    rooms
+    free_by_agent
 }
 
-/// Each agent counts once, for the first thing that is in the way.
-fn explain(search: &Search<'_>, rooms: &BTreeMap<&str, Room>, is_silent: impl Fn(&str) -> bool) -> String {
-    // What floats add by themselves is far below this.
+/// Counts each agent under its first obstacle.
+fn explain(
+    search: &Search<'_>,
+    free_by_agent: &BTreeMap<&str, FreeResources>,
+    is_silent: impl Fn(&str) -> bool,
+) -> String {
+    // The margin absorbs floating-point error.
     let lacks = |free: f64, wanted: f64| free + 1e-6 < wanted;
     let (cpus, mem) = (search.spec.cpus, search.spec.mem);
     let mut summary = Summary::default();
-    for (agent_id, room) in rooms {
+    for (agent_id, room) in free_by_agent {
         match () {
             () if is_silent(agent_id) => summary.add(Obstacle::Unavailable("excluded as recently unresponsive")),
             () if lacks(room.cpus, cpus) => summary.add_shortage("cpus", cpus, room.cpus),
@@ -134,7 +142,7 @@ fn explain(search: &Search<'_>, rooms: &BTreeMap<&str, Room>, is_silent: impl Fn
             () => {}
         }
     }
-    let agents = counted(rooms.len(), "agent");
+    let agents = counted(free_by_agent.len(), "agent");
     let reasons: String = summary.reasons().map(|reason| format!(", {reason}")).collect();
     format!("{}: {agents}{reasons}", missing(search))
 }
@@ -213,13 +221,13 @@ mod tests {
         let first = find(0, None, &offers);
         let small = Some("1 worker: 1 agent, 1 has less than 6 cpus free (largest 4)");
         assert_eq!(first.text(), small);
-        assert_eq!(find(KNOWN_MS - 1, Some(first.clone()), &[]).text(), small);
-        let later = find(KNOWN_MS, Some(first), &[]);
-        let nothing = Some("1 worker: no agent offers anything to the role `*`");
+        assert_eq!(find(REASON_TTL_MS - 1, Some(first.clone()), &[]).text(), small);
+        let later = find(REASON_TTL_MS, Some(first), &[]);
+        let nothing = Some("1 worker: no agent offers resources to the role `*`");
         assert_eq!(later.text(), nothing);
-        assert_eq!(find(KNOWN_MS + 1, Some(later), &offers).text(), small);
+        assert_eq!(find(REASON_TTL_MS + 1, Some(later), &offers).text(), small);
         let begun = find(0, None, &[]);
         assert_eq!(begun.text(), None);
-        assert_eq!(find(NOTHING_MS, Some(begun), &[]).text(), nothing);
+        assert_eq!(find(NO_OFFERS_AFTER_MS, Some(begun), &[]).text(), nothing);
     }
 }

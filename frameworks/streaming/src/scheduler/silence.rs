@@ -1,33 +1,33 @@
-//! Agents of which nothing was heard a moment ago: workers there were silent, or launches got no answer.
+//! Temporary exclusion of unresponsive agents, on which workers or launches have timed out.
 //!
-//! The masters offer such an agent until they give it up themselves, more than a minute later. Until then jobs go elsewhere, if
-//! there is room. Each further silence counts for twice as long; whatever the agent says ends it.
+//! The masters keep offering such an agent until they mark it unreachable, more than a minute later. Until then jobs
+//! prefer other agents. Each further timeout doubles the exclusion, and any update from the agent ends it.
 
 use std::collections::BTreeMap;
 
 use super::record::Millis;
 
-/// For how long an agent is left out at first, and at most.
-const OUT_MS: Millis = 30_000;
-const OUT_MAX_MS: Millis = 600_000;
-/// What is noticed within this time is one silence.
+/// The initial and maximum exclusion period.
+const EXCLUSION_MS: Millis = 30_000;
+const EXCLUSION_MAX_MS: Millis = 600_000;
+/// Timeouts within this interval count as one.
 const SAME_MS: Millis = 1_000;
-/// So long after it was left out last an agent is forgotten: there may be no such agent any more.
+/// An agent is forgotten this long after its exclusion ends, because it may no longer exist.
 const FORGET_MS: Millis = 3_600_000;
 
-/// The agents that are left out.
+/// The temporarily excluded agents.
 #[derive(Debug, Default)]
-pub struct SilentAgents(BTreeMap<String, Silence>);
+pub struct SilentAgents(BTreeMap<String, Exclusion>);
 
 #[derive(Debug)]
-struct Silence {
+struct Exclusion {
     noticed: Millis,
     until: Millis,
-    out_ms: Millis,
+    duration_ms: Millis,
 }
 
 impl SilentAgents {
-    /// Nothing was heard of an agent that should have answered.
+    /// Excludes an agent after a timeout.
     pub fn notice(&mut self, now: Millis, agent_id: &str) {
         self.0
             .retain(|_, silence| now.saturating_sub(silence.until) < FORGET_MS);
@@ -35,21 +35,21 @@ impl SilentAgents {
         if known.is_some_and(|known| now.saturating_sub(known.noticed) < SAME_MS) {
             return;
         }
-        let out_ms = known.map_or(OUT_MS, |known| (known.out_ms * 2).min(OUT_MAX_MS));
-        let silence = Silence {
+        let duration_ms = known.map_or(EXCLUSION_MS, |known| (known.duration_ms * 2).min(EXCLUSION_MAX_MS));
+        let silence = Exclusion {
             noticed: now,
-            until: now + out_ms,
-            out_ms,
+            until: now + duration_ms,
+            duration_ms,
         };
         self.0.insert(agent_id.to_owned(), silence);
     }
 
-    /// An agent has said something.
+    /// Ends an agent's exclusion after a sign of life.
     pub fn hear(&mut self, agent_id: &str) {
         self.0.remove(agent_id);
     }
 
-    /// Whether an agent is left out.
+    /// Returns true if the agent is excluded.
     pub fn is_out(&self, now: Millis, agent_id: &str) -> bool {
         self.0.get(agent_id).is_some_and(|silence| now < silence.until)
     }
@@ -63,12 +63,12 @@ mod tests {
     fn an_agent_is_left_out_for_longer_each_time_until_it_says_something() {
         let mut silent = SilentAgents::default();
         let mut now = 0;
-        for out_ms in [30_000, 60_000, 120_000, 240_000, 480_000, 600_000, 600_000] {
+        for duration_ms in [30_000, 60_000, 120_000, 240_000, 480_000, 600_000, 600_000] {
             silent.notice(now, "a");
             silent.notice(now + 10, "a");
-            assert!(silent.is_out(now + out_ms - 1, "a") && !silent.is_out(now + out_ms, "a"));
+            assert!(silent.is_out(now + duration_ms - 1, "a") && !silent.is_out(now + duration_ms, "a"));
             assert!(!silent.is_out(now, "b"));
-            now += out_ms;
+            now += duration_ms;
         }
         silent.notice(now, "a");
         silent.hear("a");

@@ -1,4 +1,4 @@
-//! What a job is: the description that users write, in YAML or JSON.
+//! The job specification, which users write in YAML or JSON.
 
 use std::collections::BTreeMap;
 
@@ -7,19 +7,19 @@ use proffer_sdk::yaml::{self, YamlError};
 use proffer_stream_engine::state::location::StoreLocation;
 use serde::{Deserialize, Serialize};
 
-/// How many workers a job may have.
+/// The maximum number of workers of one job.
 pub const WORKERS_MAX: usize = 256;
 
-/// The longest script in bytes: it travels in the environment of every worker.
+/// The size limit of a script, which is passed in each worker's environment.
 pub const SQL_BYTES_MAX: usize = 64 * 1024;
 
-/// The most artifacts of one job.
+/// The maximum number of artifacts of one job.
 const ARTIFACTS_MAX: usize = 64;
 
-/// The most volumes of one job: a task may have one more, for snapshots.
+/// The maximum number of volumes of one job. A task needs one more mount for the snapshot store.
 const VOLUMES_MAX: usize = 31;
 
-/// A streaming job.
+/// The specification of a streaming job.
 ///
 /// ```
 /// use proffer_streaming::scheduler::JobSpec;
@@ -32,37 +32,37 @@ const VOLUMES_MAX: usize = 31;
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct JobSpec {
-    /// Its name, which is also its id: 1 to 64 of `a-z A-Z 0-9 _ -`.
+    /// Its name: 1 to 64 of `a-z A-Z 0-9 _ -`.
     pub name: String,
-    /// What it computes, as a script of SQL statements; either this or `program`.
+    /// A SQL script. Excludes `program`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub sql: Option<String>,
-    /// A program of your own that computes it, with its arguments.
+    /// A Rust job's executable and arguments.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub program: Vec<String>,
-    /// The image from which its workers run; the files of the agents' hosts where absent. It holds their program at the path that the
-    /// program has on hosts. Without `sql` and `program` they run its command.
+    /// The container image of its workers. It must have their program at the same path as on the hosts. Without `sql`
+    /// and `program`, they run the image's command.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub image: Option<String>,
-    /// Directories of the hosts that its workers see at the same paths. With an image, that of snapshots is always among them.
+    /// Host directories that are mounted at the same paths. With an image, the snapshot directory is always mounted.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub volumes: Vec<String>,
-    /// What is brought into the sandboxes of its workers before they start.
+    /// Files to fetch into the workers' sandboxes before they start.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub artifacts: Vec<Artifact>,
     /// The environment of its workers.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub env: BTreeMap<String, String>,
-    /// How many workers share the work.
+    /// The number of workers.
     #[serde(default = "defaults::workers")]
     pub workers: usize,
-    /// With how few it may run where resources lack, or where there is little to do; `workers` where absent.
+    /// The minimum for autoscaling and for scarce resources; `workers` by default.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub workers_min: Option<usize>,
-    /// How many it may have where there is much to do; `workers` where absent.
+    /// The maximum for autoscaling; `workers` by default.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub workers_max: Option<usize>,
-    /// Processors for each worker.
+    /// CPUs for each worker.
     #[serde(default = "defaults::cpus")]
     pub cpus: f64,
     /// Memory for each worker, in MiB.
@@ -75,29 +75,30 @@ pub struct JobSpec {
     /// update without it keeps the user.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub user: Option<String>,
-    /// How long an epoch is, in milliseconds: how often results become visible, and how much is computed again after a failure.
+    /// The snapshot interval. It determines how often results become visible, and how much is recomputed after a
+    /// failure.
     #[serde(default = "defaults::epoch_ms")]
     pub epoch_ms: u64,
-    /// Where its snapshots are: an absolute path that all agents share; that of the scheduler where absent.
+    /// The snapshot store, which all agents must share; the scheduler's by default.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub store: Option<String>,
-    /// What happens when it fails.
+    /// The restart policy.
     #[serde(default)]
     pub restart: RestartPolicy,
-    /// After how long without a sign of life its workers are replaced, in milliseconds.
+    /// The workers are replaced after this long without a sign of life.
     #[serde(default = "defaults::silence_ms")]
     pub silence_ms: u64,
 }
 
-/// What happens when a job fails. What is no fault of its own, as a lost agent, never ends it.
+/// The restart policy of a job. External failures, such as a lost agent, never end a job.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct RestartPolicy {
-    /// So many failures of its own in a row end it.
+    /// The job fails permanently after this many consecutive failures of its own.
     pub failures_max: u32,
-    /// How long the second attempt in a row waits, in milliseconds; the first one does not wait, and each further one twice as long.
+    /// The delay after the second consecutive failure. There is none after the first, and each further one doubles it.
     pub backoff_ms: u64,
-    /// How long an attempt waits at most, in milliseconds.
+    /// The maximum delay.
     pub backoff_max_ms: u64,
 }
 
@@ -111,19 +112,19 @@ impl Default for RestartPolicy {
     }
 }
 
-/// A file that is fetched by the agent.
+/// A file that the agent fetches.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Artifact {
-    /// Where it is: `http://`, `https://`, `file:///`, or an absolute path on the agent's host.
+    /// The source: `http://`, `https://`, `file:///`, or an absolute path on the agent's host.
     pub uri: String,
-    /// `sha256:` and 64 hexadecimal digits: what has another content is not used.
+    /// `sha256:` and 64 hexadecimal digits. A file with another checksum is rejected.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub checksum: Option<String>,
-    /// Whether it is made executable.
+    /// True to make the file executable.
     #[serde(default)]
     pub executable: bool,
-    /// Its path in the sandbox; the last part of the URI where absent.
+    /// The path in the sandbox; by default the last segment of the URI.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub path: Option<String>,
 }
@@ -147,7 +148,7 @@ mod defaults {
 }
 
 impl JobSpec {
-    /// A job that a script of SQL statements describes, with all else at its default.
+    /// Creates a SQL job with default settings.
     pub fn sql(name: impl Into<String>, script: impl Into<String>) -> Self {
         Self {
             name: name.into(),
@@ -171,14 +172,14 @@ impl JobSpec {
         }
     }
 
-    /// Reads a specification in YAML, of which JSON is a part, and checks it.
+    /// Parses and validates a specification in YAML or JSON.
     ///
     /// # Errors
-    /// What is wrong with which field, and what would be accepted.
+    /// The rejection names the invalid field and the accepted values.
     pub fn from_yaml(text: &str) -> Result<Self, Rejection> {
         let spec: Self = yaml::from_str(text).map_err(|error| match error {
             YamlError::Limit(rejection) => rejection,
-            error => Rejection::new("", format!("cannot be understood ({error})"), "one job in YAML or JSON"),
+            error => Rejection::new("", format!("is not valid ({error})"), "one job in YAML or JSON"),
         })?;
         spec.validate()?;
         Ok(spec)
@@ -189,17 +190,17 @@ impl JobSpec {
         self.role.as_deref().unwrap_or(default)
     }
 
-    /// With how few workers it may run.
+    /// The effective minimum number of workers.
     pub fn least(&self) -> usize {
         self.workers_min.unwrap_or(self.workers)
     }
 
-    /// How many workers it may have.
+    /// The effective maximum number of workers.
     pub fn most(&self) -> usize {
         self.workers_max.unwrap_or(self.workers)
     }
 
-    /// Whether workers of `other` may go on as workers of this job.
+    /// Returns true if workers of `other` can keep running under this specification.
     pub fn same_program(&self, other: &Self) -> bool {
         let neutral = |spec: &Self| Self {
             workers: 0,
@@ -211,15 +212,15 @@ impl JobSpec {
         neutral(self) == neutral(other)
     }
 
-    /// Whether a worker of `other` can be replaced by one of this job at the same place.
+    /// Returns true if workers of both specifications need the same resources and role.
     pub fn same_shape(&self, other: &Self) -> bool {
         self.cpus == other.cpus && self.mem == other.mem && self.role == other.role
     }
 
-    /// Checks every field but the script, which [`super::script::check`] reads.
+    /// Validates every field except the script: see [`super::script::check`].
     ///
     /// # Errors
-    /// What is wrong with which field, and what would be accepted.
+    /// The rejection names the invalid field and the accepted values.
     pub fn validate(&self) -> Result<(), Rejection> {
         let plain = |c: char| c.is_ascii_alphanumeric() || "_-".contains(c);
         check(
@@ -237,17 +238,12 @@ impl JobSpec {
             &workers,
         )?;
         let least = (1..=self.workers).contains(&self.least());
-        let accepted = format!("1 to {}, as many as `workers`", self.workers);
+        let accepted = format!("1 to {}, the value of `workers`", self.workers);
         check(least, "workers_min", self.least(), &accepted)?;
         let most = (self.workers..=WORKERS_MAX).contains(&self.most());
-        let accepted = format!("{}, as many as `workers`, to {WORKERS_MAX}", self.workers);
+        let accepted = format!("{}, the value of `workers`, to {WORKERS_MAX}", self.workers);
         check(most, "workers_max", self.most(), &accepted)?;
-        check(
-            (0.01..=1e6).contains(&self.cpus),
-            "cpus",
-            self.cpus,
-            "0.01 to 1000000 processors",
-        )?;
+        check((0.01..=1e6).contains(&self.cpus), "cpus", self.cpus, "0.01 to 1000000")?;
         check((32.0..=1e9).contains(&self.mem), "mem", self.mem, "at least 32 MiB")?;
         check(
             (50..=3_600_000).contains(&self.epoch_ms),
@@ -284,12 +280,12 @@ impl JobSpec {
         check(
             few,
             "volumes",
-            format_args!("{} of them", self.volumes.len()),
+            format_args!("a list of {}", self.volumes.len()),
             &accepted,
         )?;
         for (index, volume) in self.volumes.iter().enumerate() {
             let field = format!("volumes[{index}]");
-            let accepted = "an absolute path of a directory, each once";
+            let accepted = "unique absolute paths of directories";
             let right = volume.starts_with('/') && !self.volumes[..index].contains(volume);
             check(right, &field, format_args!("{volume:?}"), accepted)?;
         }
@@ -299,8 +295,8 @@ impl JobSpec {
     fn validate_program(&self) -> Result<(), Rejection> {
         let accepted = "either `sql`, a script, or `program`, a program with its arguments";
         match (&self.sql, self.program.first()) {
-            (Some(_), Some(_)) => Err(Rejection::new("program", "is set beside `sql`", accepted)),
-            // That of the image.
+            (Some(_), Some(_)) => Err(Rejection::new("program", "cannot be combined with `sql`", accepted)),
+            // The image's own command runs.
             (None, None) if self.image.is_some() => Ok(()),
             (None, None) => Err(Rejection::new("sql", "is missing", accepted)),
             (Some(sql), None) if sql.len() > SQL_BYTES_MAX => {
@@ -318,7 +314,7 @@ impl JobSpec {
         check(
             few,
             "artifacts",
-            format_args!("{} of them", self.artifacts.len()),
+            format_args!("a list of {}", self.artifacts.len()),
             &accepted,
         )?;
         for (index, artifact) in self.artifacts.iter().enumerate() {
@@ -327,7 +323,7 @@ impl JobSpec {
         }
         for (name, value) in &self.env {
             let right = !name.is_empty() && !name.contains(['=', '\0']) && !value.contains('\0');
-            let accepted = "names without `=`, and text without zero bytes";
+            let accepted = "non-empty names without `=`, and no NUL bytes";
             check(right, "env", format_args!("invalid at {name:?}"), accepted)?;
         }
         Ok(())
@@ -354,7 +350,7 @@ impl Artifact {
     }
 }
 
-/// Whether something may be the place of snapshots.
+/// Validates the location of a snapshot store.
 pub(super) fn validate_store(store: &str) -> Result<(), Rejection> {
     let known = store.parse::<StoreLocation>().is_ok();
     check(known, "store", format_args!("{store:?}"), StoreLocation::ACCEPTED)
@@ -378,10 +374,10 @@ mod tests {
         assert!(refused("{name: a/b, sql: x}").starts_with("`name` is \"a/b\"; accepted: 1 to 64"));
         assert!(refused(&"[".repeat(50_000)).contains("has too many"));
         assert!(refused("{name: a}").starts_with("`sql` is missing; accepted: either `sql`"));
-        assert!(with("program: [x]").starts_with("`program` is set beside `sql`"));
+        assert!(with("program: [x]").starts_with("`program` cannot be combined with `sql`"));
         assert_eq!(
             with("workers: 2, workers_min: 3"),
-            "`workers_min` is 3; accepted: 1 to 2, as many as `workers`"
+            "`workers_min` is 3; accepted: 1 to 2, the value of `workers`"
         );
         assert_eq!(
             with("cpus: .nan"),

@@ -1,12 +1,12 @@
-//! What survives the scheduler: the masters keep it, and whoever runs it next, on whatever host, finds it there.
+//! The scheduler's persistent state. The masters store it, so a scheduler can fail over to any host.
 //!
 //! ```text
-//! leader                which scheduler is the active one
+//! leader                the active scheduler
 //! framework-id
 //! job/<name>            a Record, and the job's id
-//! snapshot/<id>         what counts of its snapshots: written by its workers, and by the scheduler before it launches new ones
-//! last-words/<id>       why its workers could not go on: written by them
-//! snapshot/<name>       a guard, where the id is not the name
+//! snapshot/<id>         the commit entry, written by the workers, and by the scheduler before each launch
+//! last-words/<id>       the last fatal error, written by the workers
+//! snapshot/<name>       a guard, if the id differs from the name
 //! ```
 //!
 //! The token of a job's workers covers the two keys with its id, so it is useless for a later job of the same name.
@@ -14,8 +14,8 @@
 //! An older scheduler knows no ids. It would find no snapshot under the job's name, and start the job without state. It cannot parse
 //! the guard, so it launches nothing instead. It also drops the id from a record that it writes, so the guard has a copy.
 //!
-//! An active scheduler claims the jobs before it reads anything else, so that a predecessor that is only slow can write none of
-//! them any more, and stops.
+//! An active scheduler claims the jobs before it reads anything else, so that a slow predecessor can no longer write
+//! them, and stops.
 
 use std::collections::HashMap;
 
@@ -33,39 +33,40 @@ use crate::report::worker_error_key;
 
 const FRAMEWORK_ID: &str = "framework-id";
 const JOB: &str = "job/";
-/// The start of a guard, which is a JSON string. An older scheduler logs it as the value that it cannot parse.
+/// The prefix of a guard, which is a JSON string. It is stored and parsed, so it must not change. An older scheduler
+/// logs it as the value that it cannot parse.
 const GUARD: &str = "this job needs a newer scheduler; its id is ";
 
-/// Why something could not be kept, or found.
+/// A failure to read or write the state.
 #[derive(Debug, thiserror::Error)]
 pub enum StoreError {
-    /// An entry says something that cannot be understood.
-    #[error("`{key}` of the masters' state cannot be understood: {reason}")]
+    /// A stored value cannot be parsed.
+    #[error("failed to parse `{key}` in the masters' state: {reason}")]
     Corrupt {
         /// The key.
         key: String,
-        /// What is wrong with it.
+        /// The parse error.
         reason: String,
     },
     /// Another scheduler has taken over.
-    #[error("another scheduler is active now")]
+    #[error("another scheduler is now active")]
     Overtaken,
-    /// The workers of a job need a token for what they write.
-    #[error("a token for the workers of job `{job}`")]
+    /// The scoped token for a job's workers could not be issued.
+    #[error("failed to get a token for the workers of job `{job}`")]
     Token {
         /// The job.
         job: String,
-        /// Why there is none.
+        /// The cause.
         source: CallError,
     },
-    /// The masters did not do it.
-    #[error("{action} `{key}` of the masters' state")]
+    /// A request to the masters failed.
+    #[error("failed to {action} `{key}` in the masters' state")]
     State {
-        /// What was tried.
+        /// The operation.
         action: &'static str,
-        /// With which key.
+        /// The key.
         key: String,
-        /// Why it failed.
+        /// The cause.
         source: StateError,
     },
 }
@@ -83,7 +84,7 @@ impl From<LeadershipError> for StoreError {
     }
 }
 
-/// What an earlier scheduler left.
+/// The state that a previous scheduler stored.
 #[derive(Debug, Default)]
 pub(super) struct Recovered {
     pub(super) framework_id: Option<String>,
@@ -99,20 +100,20 @@ struct StoredJob<R> {
     id: Option<String>,
 }
 
-/// The state of the active scheduler.
+/// The store of the active scheduler.
 #[derive(Debug)]
 pub(super) struct Store {
     state: State,
     fence: Fence,
     cache: WriteCache,
-    /// The versions that the keys of jobs have there: who does not know the last one may not write.
+    /// The version of each job key, which the next write must match.
     written: HashMap<String, u64>,
     /// The ids of jobs, by name. A job without an entry has its name as its id.
     ids: HashMap<String, String>,
 }
 
 impl Store {
-    /// Opens it, as the active scheduler.
+    /// Opens and loads the store as the active scheduler.
     pub(super) async fn open(state: State, fence: Fence, cache: WriteCache) -> Result<(Self, Recovered), StoreError> {
         repair(&state, &cache).await?;
         let jobs = leadership::claim(&state, JOB).await.map_err(failed("claim", JOB))?;
@@ -146,13 +147,12 @@ impl Store {
         Ok((store, recovered))
     }
 
-    /// The namespace itself, for those who follow it.
+    /// The namespace, for watches.
     pub(super) fn state(&self) -> &State {
         &self.state
     }
 
-    /// Keeps the id of the framework. Returns whether the masters had gone back to an earlier state, and know again now what they had
-    /// lost by that.
+    /// Repairs the state if needed, and stores the framework id. Returns true if there was a restore.
     pub(super) async fn save_framework_id(&mut self, id: &str) -> Result<bool, StoreError> {
         self.fence.check().await?;
         let restored = repair(&self.state, &self.cache).await?;
@@ -181,17 +181,17 @@ impl Store {
         let version = self.state.put(&key, guard.clone()).await.map_err(failed("put", &key))?;
         self.cache.record_write(&key, guard, version);
         self.ids.insert(record.name().to_owned(), id);
-        self.keep(record).await
+        self.save(record).await
     }
 
-    /// What counts of a job's snapshots was seen there.
+    /// Caches a commit entry that a worker wrote.
     pub(super) fn seen(&self, name: &str, current: &CommitEntry, version: u64) {
         self.cache
             .record_write(&snapshot_key(self.id(name)), encode(current), version);
     }
 
-    /// Keeps a job; when it returns it survives.
-    pub(super) async fn keep(&mut self, record: &Record) -> Result<(), StoreError> {
+    /// Stores a job durably.
+    pub(super) async fn save(&mut self, record: &Record) -> Result<(), StoreError> {
         let id = self.ids.get(record.name()).cloned();
         let (key, value) = (format!("{JOB}{}", record.name()), encode(&StoredJob { record, id }));
         let expected = self.written.get(&key).copied().unwrap_or_default();
@@ -200,7 +200,7 @@ impl Store {
             return Err(StoreError::Overtaken);
         };
         self.cache.record_write(&key, value, version);
-        // Whoever takes over claims what is there. What is new it may not have seen.
+        // A new active scheduler claims only existing keys, so it may have missed this new one.
         if expected == 0
             && let Err(error) = self.fence.check().await
         {
@@ -211,7 +211,7 @@ impl Store {
         Ok(())
     }
 
-    /// Forgets a job that has ended, with all that its workers wrote here.
+    /// Deletes an ended job and its workers' keys.
     pub(super) async fn forget(&mut self, name: &str) -> Result<(), StoreError> {
         let key = format!("{JOB}{name}");
         let expected = self.written.get(&key).copied().unwrap_or_default();
@@ -231,7 +231,7 @@ impl Store {
         Ok(())
     }
 
-    /// Forgets the id of the framework, which is no more.
+    /// Deletes the id of a removed framework.
     pub(super) async fn forget_framework(&self) -> Result<(), StoreError> {
         let deleted = self.state.delete(FRAMEWORK_ID).await;
         deleted.map_err(failed("delete", FRAMEWORK_ID))?;
@@ -239,10 +239,10 @@ impl Store {
         Ok(())
     }
 
-    /// Says what counts of a job's snapshots, as `next` makes it of what counts now: from then on older attempts can say nothing.
-    /// Returns it with the version that the entry has. `known` is what was last seen there.
+    /// Replaces a job's commit entry by `next` of it, which fences out older attempts. Returns the new entry and its
+    /// version. `known` is the last seen entry.
     ///
-    /// Nothing is written where `next` gives nothing.
+    /// If `next` returns `None`, nothing is written and the inner error has the current entry.
     pub(super) async fn begin(
         &self,
         name: &str,
@@ -264,7 +264,7 @@ impl Store {
                 }
                 Outcome::Conflict { present } | Outcome::Unknown { present } => {
                     (current, version) = match present {
-                        // Masters that have gone back know less than this scheduler.
+                        // Restored masters know less than this scheduler.
                         Some(entry) if entry.version < version => (current, entry.version),
                         Some(entry) => (parse(&entry)?, entry.version),
                         None => Default::default(),
@@ -298,10 +298,9 @@ pub(super) fn guarded_id(entry: &Entry) -> Option<String> {
 }
 
 fn encode(value: &impl Serialize) -> Vec<u8> {
-    serde_json::to_vec(value).expect("it has only text and numbers in it")
+    serde_json::to_vec(value).expect("stored values are serializable")
 }
 
-/// What an entry says.
 pub(super) fn parse<T: DeserializeOwned>(entry: &Entry) -> Result<T, StoreError> {
     serde_json::from_slice(&entry.value).map_err(|error| StoreError::Corrupt {
         key: entry.key.clone(),
@@ -360,12 +359,12 @@ mod tests {
     async fn what_masters_lose_that_are_restored_from_a_backup_is_written_again() {
         let cache = WriteCache::default();
         let (master, backup) = (FakeMaster::start().await, FakeMaster::start().await);
-        // The backup was made when there was one job, which is forgotten since.
+        // The backup has one job, which was removed since.
         let (mut store, _) = open(&backup, &WriteCache::default()).await;
-        store.keep(&record("old")).await.unwrap();
+        store.save(&record("old")).await.unwrap();
         let (mut store, _) = open(&master, &cache).await;
         for name in ["old", "new", "newer"] {
-            store.keep(&record(name)).await.unwrap();
+            store.save(&record(name)).await.unwrap();
         }
         let next = |epoch| CommitEntry {
             attempt: 3,
@@ -380,9 +379,9 @@ mod tests {
         assert_eq!(jobs, ["new", "newer"]);
         let begun = store.begin("new", None, |current| Some(current.clone())).await;
         assert_eq!(begun.unwrap().unwrap().0, next(70));
-        store.keep(&record("new")).await.unwrap();
+        store.save(&record("new")).await.unwrap();
 
-        // Another scheduler was active meanwhile, and has forgotten a job: that is no loss.
+        // Another scheduler was active meanwhile and removed a job, which must stay removed.
         let (mut other, _) = open(&backup, &WriteCache::default()).await;
         other.forget("newer").await.unwrap();
         assert_eq!(open(&backup, &cache).await.1, ["new"]);

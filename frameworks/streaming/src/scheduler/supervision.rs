@@ -38,7 +38,7 @@ impl Streaming {
             hosts: None,
             snapshot: None,
         });
-        if !job.is_doubtful(now) {
+        if !job.needs_probes(now) {
             monitors.hosts = None;
         } else if monitors.hosts.is_none() {
             let addresses = attempt.workers.iter().map(Worker::address).collect();

@@ -1,43 +1,44 @@
-//! What an update of a task means to its job.
+//! Conversion of task status updates to job events.
 
 use proffer_sdk::proto::v1::task_status::Reason;
 use proffer_sdk::proto::v1::{TaskState, TaskStatus};
 
 use super::failures::{Failure, Fault};
-use super::job::News;
+use super::job::TaskEvent;
 
-/// How agents say that a task was ended by somebody else.
+/// Fragments of the agent's status message for a task that was killed externally. Released agents report this only as
+/// text.
 const KILLED: [&str; 3] = ["by signal 9 ", "by signal 15 ", "its supervisor died"];
 
-/// What an update means; nothing where the task is only on its way.
-pub(super) fn of(status: &TaskStatus) -> Option<News> {
+/// Converts an update. Returns `None` while the task is starting.
+pub(super) fn to_event(status: &TaskStatus) -> Option<TaskEvent> {
     use TaskState::*;
     let text = match status.message() {
         "" => status.state().as_str_name().to_owned(),
         message => format!("{}: {message}", status.state().as_str_name()),
     };
-    let lost = |fault| Some(News::Lost(Failure::new(fault, text.clone())));
+    let lost = |fault| Some(TaskEvent::Lost(Failure::new(fault, text.clone())));
     match status.state() {
         TaskStaging | TaskStarting => None,
-        TaskRunning | TaskKilling => Some(News::Running),
-        TaskFinished => Some(News::Done),
-        // Those were never launched, or nobody knows of them.
-        TaskDropped | TaskUnknown => Some(News::NoRoom),
+        TaskRunning | TaskKilling => Some(TaskEvent::Running),
+        TaskFinished => Some(TaskEvent::Done),
+        // The task was never launched, or the master does not know it.
+        TaskDropped | TaskUnknown => Some(TaskEvent::NoRoom),
         TaskUnreachable | TaskLost | TaskGone | TaskGoneByOperator => lost(Fault::Agent),
         TaskKilled if status.reason.is_some() && status.reason() == Reason::AgentDraining => lost(Fault::Agent),
         TaskKilled => lost(Fault::Others),
         TaskError => lost(Fault::Own),
         TaskFailed if status.reason() == Reason::ContainerLimitationMemory => lost(Fault::Own),
         TaskFailed => match exit_code(status.message()) {
-            Some(code) => Some(News::Lost(Failure::exited(code, text))),
-            // Whoever kills a worker says nothing about the job.
+            Some(code) => Some(TaskEvent::Lost(Failure::exited(code, text))),
+            // An external kill is not the job's fault.
             None if KILLED.iter().any(|end| status.message().contains(end)) => lost(Fault::Others),
             None => lost(Fault::Own),
         },
     }
 }
 
-/// The code that a command ended with, as agents say it.
+/// Parses the exit code from an agent's status message.
 fn exit_code(message: &str) -> Option<i32> {
     let (_, code) = message.split_once("exited with code ")?;
     let digits = code.split(|c: char| !c.is_ascii_digit()).next()?;
@@ -55,8 +56,8 @@ mod tests {
             message: Some(message.to_owned()),
             ..TaskStatus::default()
         };
-        match of(&status) {
-            Some(News::Lost(failure)) => Some(failure.fault),
+        match to_event(&status) {
+            Some(TaskEvent::Lost(failure)) => Some(failure.fault),
             _ => None,
         }
     }

@@ -1,4 +1,4 @@
-//! The tasks of a job's workers, and how worker 0 is asked.
+//! Builds the tasks of workers, and sends control requests to worker 0.
 
 use std::path::Path;
 use std::time::Duration;
@@ -20,14 +20,13 @@ use super::spec::JobSpec;
 use crate::assignment::{ASSIGNMENT_VARIABLE, Assignment, Savepoint, Tuning};
 use crate::report::{Status, Stop, StopRequest};
 
-/// How long a worker may take to end when somebody else kills its task.
+/// The grace period when someone else kills a worker's task.
 const KILL_GRACE: Duration = Duration::from_secs(5);
-/// How long worker 0 may take to answer.
+/// The timeout of status and stop requests.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(1);
-/// How long a savepoint may take.
 const SAVEPOINT_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// What starts a worker: the smaller program is nothing else, and needs no name of a command.
+/// The command line of a worker. The standalone worker program needs no subcommand.
 pub(super) fn command(program: &Path) -> Vec<String> {
     let mut command = vec![program.display().to_string()];
     if program.file_name().is_none_or(|name| name != "proffer-stream-worker") {
@@ -36,7 +35,7 @@ pub(super) fn command(program: &Path) -> Vec<String> {
     command
 }
 
-/// What a worker needs of an agent.
+/// The resources of one worker.
 pub(super) fn shape(spec: &JobSpec, role: &str) -> TaskShape {
     let role = spec.role_or(role);
     TaskShape::default()
@@ -46,7 +45,7 @@ pub(super) fn shape(spec: &JobSpec, role: &str) -> TaskShape {
         .role(role)
 }
 
-/// The task of a worker at its place.
+/// Builds the task of a worker.
 pub(super) fn task(
     spec: &JobSpec,
     config: &Config,
@@ -54,12 +53,12 @@ pub(super) fn task(
     task_id: &str,
     place: &Placement,
 ) -> TaskInfo {
-    // An image may have a command of its own.
+    // Empty for an image's own command.
     let words = match spec.sql.is_some() {
         true => &config.worker,
         false => &spec.program,
     };
-    let text = serde_json::to_string(assignment).expect("it has only text and numbers in it");
+    let text = serde_json::to_string(assignment).expect("an assignment is serializable");
     let own = spec.env.clone().into_iter();
     let variables = own
         .filter(|(name, _)| name != ASSIGNMENT_VARIABLE)
@@ -72,7 +71,7 @@ pub(super) fn task(
         value: artifact.uri.clone(),
         executable: Some(artifact.executable),
         extract: Some(!artifact.executable),
-        // The next attempt needs it again, and soon.
+        // The next attempt needs the artifact again.
         cache: Some(true),
         output_file: artifact.path.clone(),
         checksum: artifact.checksum.clone(),
@@ -112,7 +111,7 @@ pub(super) fn task(
     info
 }
 
-/// The directories of the host that a worker sees at their own paths.
+/// The host directories to mount at the same paths.
 fn volumes(spec: &JobSpec, store: &str) -> Vec<Volume> {
     let mut paths = spec.volumes.clone();
     if spec.image.is_some()
@@ -130,7 +129,7 @@ fn volumes(spec: &JobSpec, store: &str) -> Vec<Volume> {
     paths.into_iter().map(volume).collect()
 }
 
-/// The task with what it shows to the masters, unless the job's own variables say that.
+/// Adds the workers' credential, unless the job sets that variable itself.
 pub(super) fn with_credential(mut task: TaskInfo, credential: Option<String>) -> TaskInfo {
     let command = task.command.as_mut();
     if let Some(environment) = command.and_then(|command| command.environment.as_mut())
@@ -144,7 +143,7 @@ pub(super) fn with_credential(mut task: TaskInfo, credential: Option<String>) ->
     task
 }
 
-/// The task with a variable that only its worker sees.
+/// Adds a secret variable.
 pub(super) fn with_secret(mut task: TaskInfo, name: &str, secret: &str) -> TaskInfo {
     let command = task.command.as_mut();
     if let Some(environment) = command.and_then(|command| command.environment.as_mut()) {
@@ -153,7 +152,7 @@ pub(super) fn with_secret(mut task: TaskInfo, name: &str, secret: &str) -> TaskI
     task
 }
 
-/// A variable that masters and agents never show. The tokens of workers control their job, which `read` does not allow.
+/// A variable that masters and agents never show. The workers' tokens control their job, which `read` does not allow.
 fn secret_variable(name: &str, value: &str) -> environment::Variable {
     environment::Variable {
         name: name.to_owned(),
@@ -163,7 +162,7 @@ fn secret_variable(name: &str, value: &str) -> environment::Variable {
     }
 }
 
-/// How long a task may take to end.
+/// A kill policy with this grace period.
 pub(super) fn grace(time: Duration) -> KillPolicy {
     let nanoseconds = i64::try_from(time.as_nanos()).unwrap_or(i64::MAX);
     KillPolicy {
@@ -171,7 +170,7 @@ pub(super) fn grace(time: Duration) -> KillPolicy {
     }
 }
 
-/// The place of a worker that an earlier scheduler launched, as far as it is known.
+/// Reconstructs the placement of a worker that a previous scheduler launched.
 pub(super) fn place(spec: &JobSpec, role: &str, worker: &Worker) -> Placement {
     let role = spec.role_or(role).to_owned();
     let of = |name: &str, kind: value::Type| Resource {
@@ -202,16 +201,15 @@ pub(super) fn place(spec: &JobSpec, role: &str, worker: &Worker) -> Placement {
     }
 }
 
-/// What workers are told that seldom needs to be said.
 pub(super) fn tuning(spec: &JobSpec) -> Tuning {
     Tuning {
-        // Peers notice each other's silence before the scheduler does.
+        // Peers must detect a lost worker before the scheduler does.
         silence_ms: (spec.silence_ms * 2 / 3).max(500),
         ..Tuning::default()
     }
 }
 
-/// Where worker 0 of an attempt is, and what it wants to hear from those who give it orders.
+/// A client of an attempt's worker 0.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Contact {
     /// `host:port`.
@@ -220,45 +218,45 @@ pub struct Contact {
     pub token: String,
 }
 
-/// Why worker 0 did not do what it was asked.
+/// A failed request to worker 0.
 #[derive(Debug, thiserror::Error)]
 pub enum AskError {
-    /// It does not answer.
-    #[error("worker 0 does not answer at {address}")]
+    /// There was no valid response.
+    #[error("failed to reach worker 0 at {address}")]
     Silent {
-        /// Where it is.
+        /// Its address.
         address: String,
-        /// What went wrong.
+        /// The cause.
         source: std::io::Error,
     },
-    /// It refuses.
-    #[error("worker 0 refuses: {0}")]
+    /// It rejected the request.
+    #[error("worker 0 rejected the request: {0}")]
     Refused(String),
 }
 
 impl Contact {
-    /// How the job does.
+    /// Fetches the job's status.
     ///
     /// # Errors
-    /// It does not answer within a second.
+    /// There is no response within a second.
     pub async fn status(&self) -> Result<Status, AskError> {
         let request = self.request("GET", "/v1/status").within(ANSWER_TIMEOUT);
         self.read(&self.ask(request).await?)
     }
 
-    /// Asks it to stop; that it has is told by what counts of the job's snapshots.
+    /// Requests a stop. The job's commit entry shows when it is complete.
     ///
     /// # Errors
-    /// It does not answer within a second, or refuses.
+    /// There is no response within a second, or the request is rejected.
     pub async fn stop(&self, mode: Stop) -> Result<(), AskError> {
         let request = self.request("POST", "/v1/stop").json(&StopRequest { mode });
         self.ask(request.within(ANSWER_TIMEOUT)).await.map(drop)
     }
 
-    /// Makes a savepoint, and waits until it counts.
+    /// Takes a savepoint, and waits for its commit.
     ///
     /// # Errors
-    /// It does not answer within a minute, or refuses.
+    /// There is no response within a minute, or the request is rejected.
     pub async fn savepoint(&self) -> Result<Savepoint, AskError> {
         let request = self.request("POST", "/v1/savepoint").within(SAVEPOINT_TIMEOUT);
         self.read(&self.ask(request).await?)

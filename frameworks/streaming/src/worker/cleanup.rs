@@ -1,4 +1,4 @@
-//! The worker of a cleanup task: it ends the open transactions of a job that was cancelled or has failed, and reads nothing.
+//! The worker of a cleanup task. It ends the open transactions of a cancelled or failed job, and reads no input.
 
 use std::thread;
 use std::time::{Duration, Instant};
@@ -21,15 +21,18 @@ pub(super) fn run(assignment: &Assignment, build: impl Fn() -> Result<Graph, Str
         match build().map(|graph| clean_up(assignment, graph)) {
             Ok(Ok(())) => return Exit::Ended,
             Ok(Err(error @ (ConnectError::Again { .. } | ConnectError::Busy))) if Instant::now() < deadline => {
-                tracing::warn!(error = with_causes(&error), "cannot end the job's transactions yet");
+                tracing::warn!(
+                    error = with_causes(&error),
+                    "failed to end the job's transactions; retrying"
+                );
                 thread::sleep(BACKOFF);
             }
             Ok(Err(error)) => {
-                tracing::error!(error = with_causes(&error), "cannot end the job's transactions");
+                tracing::error!(error = with_causes(&error), "failed to end the job's transactions");
                 return Exit::Fault;
             }
             Err(error) => {
-                tracing::error!(error, "cannot build the job");
+                tracing::error!(error, "failed to build the job");
                 return Exit::Program;
             }
         }
@@ -45,12 +48,12 @@ fn clean_up(assignment: &Assignment, graph: Graph) -> Result<(), ConnectError> {
     };
     let snapshot = match read() {
         Ok(snapshot) => snapshot,
-        // Without a snapshot there is nothing to commit. The store may be the reason why the job has failed.
+        // Without a snapshot there is nothing to commit, and the store may be the reason why the job failed.
         Err(_) if assignment.begin.manifest.is_none() => None,
         Err(error) if error.is_not_found() => {
-            return Err(ConnectError::lost("cannot read the snapshot", with_causes(&error)));
+            return Err(ConnectError::lost("failed to read the snapshot", with_causes(&error)));
         }
-        Err(error) => return Err(ConnectError::again("cannot read the snapshot", with_causes(&error))),
+        Err(error) => return Err(ConnectError::again("failed to read the snapshot", with_causes(&error))),
     };
     let snapshot = snapshot.as_ref().map(|(store, manifest)| (store, manifest));
     dataflow::clean_up(graph, &assignment.job, assignment.attempt, snapshot)

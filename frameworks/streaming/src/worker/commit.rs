@@ -1,7 +1,7 @@
-//! Says in the masters' state which snapshot of the job counts. Only the newest attempt can: every write is a compare-and-set on
-//! an entry that names it.
+//! Snapshot commits: compare-and-set writes of the job's commit entry in the masters' state. The entry names the latest
+//! attempt, so only that one can commit.
 //!
-//! While no master answers the job goes on, and what it has done comes to count later.
+//! While no master responds, the job keeps running and commits later.
 
 use std::sync::mpsc as blocking;
 use std::time::Duration;
@@ -12,31 +12,31 @@ use proffer_stream_engine::state::manifest::Manifest;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::sleep;
 
-use super::lead::Counted;
+use super::event_loop::Input;
+use super::lead::CommittedSnapshot;
 use super::rates::now_ms;
 use super::recovery::{Ahead, Recorder};
-use super::shell::Input;
-use super::snapshots::Chore;
+use super::snapshots::StoreTask;
 use crate::assignment::{Assignment, CommitEntry, Ended, Savepoint, VertexTotals, snapshot_key};
 
-const AGAIN_AFTER: Duration = Duration::from_millis(100);
+const RETRY_DELAY: Duration = Duration::from_millis(100);
 
-/// What is to be written.
+/// A write to the commit entry.
 #[derive(Debug)]
-pub(super) enum Wish {
-    /// This snapshot counts, and is kept if it is a savepoint.
-    Count {
+pub(super) enum CommitRequest {
+    /// Commit this snapshot, and retain it if it is a savepoint.
+    Snapshot {
         manifest: Manifest,
         planner: PlannerVersion,
         savepoint: bool,
     },
-    /// The job has ended, and its steps had done this.
+    /// Record the job's completion and final counters.
     End(Ended, Vec<VertexTotals>),
-    /// The masters have lost this. The attempt ends when they have it again.
+    /// Restore progress that the masters have lost. The attempt then ends.
     CatchUp(Ahead),
 }
 
-/// Writes the entry of the job.
+/// The only writer of the commit entry in an attempt.
 #[derive(Debug)]
 pub(super) struct Committer {
     state: State,
@@ -45,23 +45,23 @@ pub(super) struct Committer {
     current: CommitEntry,
     version: u64,
     recorder: Option<Recorder>,
-    chores: blocking::Sender<Chore>,
+    chores: blocking::Sender<StoreTask>,
     tell: mpsc::UnboundedSender<Input>,
 }
 
-/// Somebody else has the job now.
+/// This attempt no longer owns the job.
 struct Fenced(String);
 
-/// Why nothing more can come to count.
-enum Stuck {
+/// The reason why no further commit is possible.
+enum CommitError {
     Fenced(String),
-    /// Nobody else would find the snapshots.
+    /// The snapshot store is not shared between hosts.
     Unshared(String),
 }
 
-impl From<Fenced> for Stuck {
-    fn from(Fenced(why): Fenced) -> Stuck {
-        Stuck::Fenced(why)
+impl From<Fenced> for CommitError {
+    fn from(Fenced(why): Fenced) -> CommitError {
+        CommitError::Fenced(why)
     }
 }
 
@@ -69,7 +69,7 @@ impl Committer {
     pub(super) fn new(
         assignment: &Assignment,
         state: State,
-        chores: blocking::Sender<Chore>,
+        chores: blocking::Sender<StoreTask>,
         tell: mpsc::UnboundedSender<Input>,
     ) -> Committer {
         Committer {
@@ -84,25 +84,28 @@ impl Committer {
         }
     }
 
-    /// Does one wish after the other, until the job is fenced.
-    pub(super) async fn serve(mut self, mut wishes: mpsc::UnboundedReceiver<Wish>) {
-        while let Some(wish) = wishes.recv().await {
-            let done = match wish {
-                Wish::Count {
+    /// Handles requests in order, until the attempt is fenced.
+    pub(super) async fn serve(mut self, mut requests: mpsc::UnboundedReceiver<CommitRequest>) {
+        while let Some(request) = requests.recv().await {
+            let done = match request {
+                CommitRequest::Snapshot {
                     manifest,
                     planner,
                     savepoint,
-                } => self.count(manifest, planner, savepoint).await,
-                Wish::End(ended, totals) => {
+                } => self.commit_snapshot(manifest, planner, savepoint).await,
+                CommitRequest::End(ended, totals) => {
                     let end = |current: &mut CommitEntry| {
                         current.ended = Some(ended);
                         current.totals.clone_from(&totals);
                     };
-                    self.commit(end).await.map(|()| Input::EndKnown).map_err(Stuck::from)
+                    self.commit(end)
+                        .await
+                        .map(|()| Input::EndKnown)
+                        .map_err(CommitError::from)
                 }
-                Wish::CatchUp(ahead) => {
+                CommitRequest::CatchUp(ahead) => {
                     let written = self.write(|current| ahead.apply(current)).await;
-                    written.map(|()| Input::CaughtUp).map_err(Stuck::from)
+                    written.map(|()| Input::CaughtUp).map_err(CommitError::from)
                 }
             };
             let input = match done {
@@ -110,26 +113,35 @@ impl Committer {
                     let _ = self.tell.send(input);
                     continue;
                 }
-                Err(Stuck::Fenced(why)) => Input::Fenced(why),
-                Err(Stuck::Unshared(why)) => Input::Unshared(why),
+                Err(CommitError::Fenced(why)) => Input::Fenced(why),
+                Err(CommitError::Unshared(why)) => Input::Unshared(why),
             };
             let _ = self.tell.send(input);
             return;
         }
     }
 
-    async fn count(&mut self, manifest: Manifest, planner: PlannerVersion, is_savepoint: bool) -> Result<Input, Stuck> {
+    async fn commit_snapshot(
+        &mut self,
+        manifest: Manifest,
+        planner: PlannerVersion,
+        is_savepoint: bool,
+    ) -> Result<Input, CommitError> {
         let (tell, kept) = oneshot::channel();
-        let _ = self.chores.send(Chore::Keep(manifest.clone(), planner, tell));
+        let _ = self.chores.send(StoreTask::Keep(manifest.clone(), planner, tell));
         let path = match kept.await {
-            Ok(path) => path.map_err(Stuck::Unshared)?,
-            Err(_) => return Err(Stuck::Fenced("the thread that writes manifests has ended".to_owned())),
+            Ok(path) => path.map_err(CommitError::Unshared)?,
+            Err(_) => {
+                return Err(CommitError::Fenced(
+                    "the thread that writes manifests has stopped".to_owned(),
+                ));
+            }
         };
         let before = self.current.epoch;
         let at_ms = now_ms();
         self.commit(|current| {
             current.epoch = manifest.epoch;
-            // An earlier attempt may have ended, and the job was started again.
+            // The job may have been restarted after an earlier attempt completed.
             current.ended = None;
             current.totals.clear();
             current.manifest = Some(path.clone());
@@ -145,34 +157,36 @@ impl Committer {
         let savepoints = self.current.savepoints.clone();
         let kept = savepoints.iter().map(|savepoint| savepoint.manifest.clone());
         let new = manifest.parts.iter().filter(|part| part.epoch > before);
-        let counted = Counted {
+        let counted = CommittedSnapshot {
             epoch: manifest.epoch,
             bytes: manifest.bytes(),
             new_bytes: new.map(|part| part.length).sum(),
             savepoints: savepoints.clone(),
         };
-        let _ = self.chores.send(Chore::Sweep(manifest, kept.collect()));
-        Ok(Input::Counted(counted))
+        let _ = self.chores.send(StoreTask::Sweep(manifest, kept.collect()));
+        Ok(Input::CommittedSnapshot(counted))
     }
 
-    /// Changes the entry, and then the [commit record](super::recovery) in the store.
+    /// Updates the entry, and then the [commit record](super::recovery) in the store.
     async fn commit(&mut self, change: impl Fn(&mut CommitEntry)) -> Result<(), Fenced> {
         self.write(change).await?;
         let Some(recorder) = self.recorder else { return Ok(()) };
         let (tell, written) = oneshot::channel();
-        let _ = self.chores.send(Chore::Record(recorder.record(&self.current), tell));
+        let _ = self
+            .chores
+            .send(StoreTask::Record(recorder.record(&self.current), tell));
         written
             .await
-            .map_err(|_| Fenced("the thread that writes manifests has ended".to_owned()))
+            .map_err(|_| Fenced("the thread that writes manifests has stopped".to_owned()))
     }
 
-    /// Changes the entry. `change` may be called again on what somebody else has made of it.
+    /// Updates the entry. After a conflict, `change` is applied again to the new value.
     async fn write(&mut self, change: impl Fn(&mut CommitEntry)) -> Result<(), Fenced> {
         let mut troubled = false;
         loop {
             let mut next = self.current.clone();
             change(&mut next);
-            let value = serde_json::to_vec(&next).expect("the entry can be written as JSON");
+            let value = serde_json::to_vec(&next).expect("a commit entry is serializable");
             let written = self
                 .state
                 .compare_and_set(&*self.key, self.version, value.clone())
@@ -190,35 +204,35 @@ impl Committer {
                         Outcome::Conflict { present } | Outcome::Unknown { present } => present,
                     }
                 }
-                // The scheduler gives the next attempt a token of the new key.
+                // The scheduler gives the next attempt a token signed with the new key.
                 Err(proffer_sdk::state::StateError::Unavailable(_)) if self.state.saw_other_key().await => {
-                    return Err(Fenced("the cluster has another key".to_owned()));
+                    return Err(Fenced("the cluster's key was rotated".to_owned()));
                 }
                 Err(error) => {
                     troubled = true;
                     self.trouble(Some(error.to_string()));
-                    sleep(AGAIN_AFTER).await;
+                    sleep(RETRY_DELAY).await;
                     continue;
                 }
             };
-            self.learn(present)?;
-            // An earlier call was carried out, and its answer lost.
+            self.handle_conflict(present)?;
+            // An earlier write succeeded, but its response was lost.
             if self.current == next {
                 return Ok(());
             }
         }
     }
 
-    /// The entry is not as it was: by an own write whose answer was lost, by somebody who changed the savepoints, or because
-    /// there is a newer attempt.
-    fn learn(&mut self, present: Option<Entry>) -> Result<(), Fenced> {
+    /// Handles a conflict, which comes from an own write with a lost response, a change of the savepoints, or a newer
+    /// attempt.
+    fn handle_conflict(&mut self, present: Option<Entry>) -> Result<(), Fenced> {
         let entry = present.ok_or_else(|| Fenced("the job was removed".to_owned()))?;
         let current: CommitEntry = serde_json::from_slice(&entry.value)
-            .map_err(|error| Fenced(format!("the job's entry in the masters' state is none: {error}")))?;
+            .map_err(|error| Fenced(format!("failed to parse the job's commit entry: {error}")))?;
         if current.attempt != self.attempt {
-            return Err(Fenced(format!("attempt {} has the job", current.attempt)));
+            return Err(Fenced(format!("attempt {} has taken over the job", current.attempt)));
         }
-        // Masters that were restored from a backup lack the commits and savepoints since.
+        // Restored masters lack the commits and savepoints since their backup.
         if current.epoch >= self.current.epoch {
             self.current = current;
         }

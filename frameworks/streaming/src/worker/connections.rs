@@ -1,8 +1,8 @@
-//! Connects the workers of one attempt: each pair by one connection for the dataflow, and each to worker 0 by another one for
-//! control. The higher index connects to the lower.
+//! The connection mesh of an attempt: one data connection for each pair of workers, and a control connection from each
+//! to worker 0. The higher index connects to the lower.
 //!
-//! Everybody keeps trying until the deadline, since the other tasks start when they start. Whoever is refused by a newer
-//! attempt is fenced and gives up at once.
+//! Workers retry until the deadline, because tasks start at different times. A worker that a newer attempt rejects is
+//! fenced, and gives up at once.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -18,25 +18,25 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};
 
 use super::data_stream::DataStream;
-use super::encryption::{Connection, Duplex, Side, is_near};
-use super::handshake::{ANSWER_BYTES, Answer, Hello, Line, Member, Verdict};
+use super::encryption::{Connection, Duplex, Side, is_same_host};
+use super::handshake::{ANSWER_BYTES, Answer, Channel, Hello, Member, Verdict};
 
 const RETRY_EVERY: Duration = Duration::from_millis(2);
-/// How often a host name is looked up again, and the longest that one attempt may take.
+/// The interval between host name lookups, and the timeout of a lookup or connect.
 const RESOLVE_EVERY: Duration = Duration::from_secs(1);
 
-/// Why there is no mesh.
+/// A failure to connect the mesh.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum MeshError {
-    #[error("worker {index} at {address} refused: it {verdict}")]
+    #[error("worker {index} at {address} rejected the connection: it {verdict}")]
     Refused {
         index: usize,
         address: String,
         verdict: Verdict,
-        /// It is of a newer attempt.
+        /// True if the peer belongs to a newer attempt.
         newer: bool,
     },
-    #[error("worker {index} at {address} is not there")]
+    #[error("failed to connect to worker {index} at {address}")]
     Missing {
         index: usize,
         address: String,
@@ -44,75 +44,75 @@ pub(super) enum MeshError {
     },
     #[error("workers {0:?} have not connected")]
     NotConnected(BTreeSet<usize>),
-    #[error("cannot set up the connection to worker {index}")]
+    #[error("failed to set up the connection to worker {index}")]
     Socket { index: usize, source: io::Error },
 }
 
-/// A worker, and the secret of its attempt.
+/// This worker's identity and its attempt's key.
 #[derive(Debug, Clone)]
-pub(super) struct Me {
+pub(super) struct LocalWorker {
     pub(super) member: Member,
     pub(super) key: SharedKey,
 }
 
-/// A worker that has connected and was let in.
+/// An authenticated connection to a peer.
 #[derive(Debug)]
-pub(super) struct Arrival {
+pub(super) struct PeerConnection {
     pub(super) index: usize,
-    pub(super) line: Line,
+    pub(super) channel: Channel,
     pub(super) connection: Connection,
 }
 
-/// The connections to all others.
+/// The connections to all peers.
 #[derive(Debug)]
 pub(super) struct Mesh {
-    /// By index; none at the own.
+    /// By worker index; `None` for this worker.
     pub(super) data: Vec<Option<DataStream>>,
-    /// At worker 0 to all others, elsewhere to worker 0.
+    /// On worker 0, one for each other worker. Elsewhere, only the one to worker 0.
     pub(super) control: Vec<(usize, Box<dyn Duplex>)>,
 }
 
-/// Connects to all workers of lower indices, and waits for those of higher ones to arrive. A peer that does not acknowledge
-/// what it was sent for `silence` counts as lost from then on.
+/// Connects to all workers with lower indices, and waits for those with higher ones. From then on, a peer that
+/// acknowledges nothing for `silence` is lost.
 pub(super) async fn connect(
-    me: &Me,
+    me: &LocalWorker,
     addresses: &[String],
-    arrivals: &mut mpsc::UnboundedReceiver<Arrival>,
+    arrivals: &mut mpsc::UnboundedReceiver<PeerConnection>,
     deadline: Instant,
     silence: Duration,
 ) -> Result<Mesh, MeshError> {
     let own = me.member.index as usize;
-    let mut calls = JoinSet::new();
+    let mut dials = JoinSet::new();
     for (index, address) in addresses[..own].iter().enumerate() {
         let lines = if index == 0 {
-            &[Line::Data, Line::Control][..]
+            &[Channel::Data, Channel::Control][..]
         } else {
-            &[Line::Data]
+            &[Channel::Data]
         };
-        for &line in lines {
-            calls.spawn(call(me.clone(), line, index, address.clone(), deadline));
+        for &channel in lines {
+            dials.spawn(dial(me.clone(), channel, index, address.clone(), deadline));
         }
     }
     let mut expected = BTreeSet::new();
     for index in own + 1..addresses.len() {
-        expected.insert((index, Line::Data));
+        expected.insert((index, Channel::Data));
         if own == 0 {
-            expected.insert((index, Line::Control));
+            expected.insert((index, Channel::Control));
         }
     }
     let mut connections = BTreeMap::new();
-    while !(calls.is_empty() && expected.is_empty()) {
+    while !(dials.is_empty() && expected.is_empty()) {
         tokio::select! {
-            Some(called) = calls.join_next() => {
-                let arrival = called.expect("a call does not panic")?;
-                connections.insert((arrival.index, arrival.line), arrival.connection);
+            Some(called) = dials.join_next() => {
+                let arrival = called.expect("a dial task does not panic")?;
+                connections.insert((arrival.index, arrival.channel), arrival.connection);
             }
             Some(arrival) = arrivals.recv() => {
-                expected.remove(&(arrival.index, arrival.line));
-                connections.insert((arrival.index, arrival.line), arrival.connection);
+                expected.remove(&(arrival.index, arrival.channel));
+                connections.insert((arrival.index, arrival.channel), arrival.connection);
             }
-            // The calls say better what is missing.
-            () = sleep_until(deadline), if calls.is_empty() => {
+            // Outgoing connections time out first, because their errors are more specific.
+            () = sleep_until(deadline), if dials.is_empty() => {
                 return Err(MeshError::NotConnected(expected.into_iter().map(|(index, _)| index).collect()));
             }
         }
@@ -121,18 +121,24 @@ pub(super) async fn connect(
         data: (0..addresses.len()).map(|_| None).collect(),
         control: Vec::new(),
     };
-    for ((index, line), connection) in connections {
+    for ((index, channel), connection) in connections {
         let socket = |source| MeshError::Socket { index, source };
         prepare(connection.socket(), silence).map_err(socket)?;
-        match line {
-            Line::Control => mesh.control.push((index, connection.into_control())),
-            Line::Data => mesh.data[index] = Some(connection.into_data().map_err(socket)?),
+        match channel {
+            Channel::Control => mesh.control.push((index, connection.into_control())),
+            Channel::Data => mesh.data[index] = Some(connection.into_data().map_err(socket)?),
         }
     }
     Ok(mesh)
 }
 
-async fn call(me: Me, line: Line, index: usize, address: String, deadline: Instant) -> Result<Arrival, MeshError> {
+async fn dial(
+    me: LocalWorker,
+    channel: Channel,
+    index: usize,
+    address: String,
+    deadline: Instant,
+) -> Result<PeerConnection, MeshError> {
     let mut resolved: Vec<SocketAddr> = Vec::new();
     let mut resolve_at = Instant::now();
     let mut last: Result<(Verdict, bool), io::Error> = Err(io::ErrorKind::TimedOut.into());
@@ -145,21 +151,21 @@ async fn call(me: Me, line: Line, index: usize, address: String, deadline: Insta
             resolve_at = now + RESOLVE_EVERY;
         }
         for socket_address in &resolved {
-            match greet(&me, line, *socket_address, deadline).await {
+            match greet(&me, channel, *socket_address, deadline).await {
                 Ok(Ok(connection)) => {
-                    return Ok(Arrival {
+                    return Ok(PeerConnection {
                         index,
-                        line,
+                        channel,
                         connection,
                     });
                 }
                 Ok(Err((verdict, attempt))) => last = Ok((verdict, attempt > me.member.attempt)),
-                // What was said before tells more.
+                // An earlier rejection is more informative.
                 Err(_) if last.is_ok() => {}
                 Err(error) => last = Err(error),
             }
         }
-        // Neither becomes another answer later.
+        // These rejections are permanent.
         let is_final = matches!(last, Ok((Verdict::OtherAttempt, true) | (Verdict::OtherSecret, _)));
         if is_final || Instant::now() >= deadline {
             return Err(match last {
@@ -176,37 +182,46 @@ async fn call(me: Me, line: Line, index: usize, address: String, deadline: Insta
     }
 }
 
-/// The verdict of a worker that does not let this one in, or is not what it says, and its attempt.
+/// A failed handshake: the verdict, and the peer's attempt.
 type Refusal = (Verdict, u64);
 
-async fn greet(me: &Me, line: Line, address: SocketAddr, deadline: Instant) -> io::Result<Result<Connection, Refusal>> {
+async fn greet(
+    me: &LocalWorker,
+    channel: Channel,
+    address: SocketAddr,
+    deadline: Instant,
+) -> io::Result<Result<Connection, Refusal>> {
     let stream = timeout(RESOLVE_EVERY, TcpStream::connect(address)).await??;
-    let greeted = timeout_at(deadline, introduce(me, line, stream)).await;
+    let greeted = timeout_at(deadline, introduce(me, channel, stream)).await;
     greeted.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()))
 }
 
-async fn introduce(me: &Me, line: Line, mut stream: TcpStream) -> io::Result<Result<Connection, Refusal>> {
+async fn introduce(
+    me: &LocalWorker,
+    channel: Channel,
+    mut stream: TcpStream,
+) -> io::Result<Result<Connection, Refusal>> {
     let hello = Hello {
         member: me.member.clone(),
-        line,
-        near: is_near(&stream),
+        channel,
+        near: is_same_host(&stream),
         nonce: random(),
     };
-    let said = hello.encode();
-    stream.write_all(&said).await?;
+    let transcript = hello.encode();
+    stream.write_all(&transcript).await?;
     let mut answered = [0; ANSWER_BYTES];
     stream.read_exact(&mut answered).await?;
     let answer = Answer::decode(&answered).ok_or(io::ErrorKind::InvalidData)?;
     if answer.verdict != Verdict::Accepted {
         return Ok(Err((answer.verdict, answer.attempt)));
     }
-    // Whoever is on the way could have changed the answer. What leaves this host is encrypted whatever it says.
+    // An attacker could have changed the response, so traffic that leaves this host is always encrypted.
     let encrypted = answer.encrypted || !hello.near;
-    let said = [&said[..], &answered].concat();
+    let transcript = [&transcript[..], &answered].concat();
     let proved = async {
         let mut connection = Connection::begin(stream, encrypted, Side::Connects, &me.key).await?;
-        connection.prove(Side::Connects, &said, &me.key).await?;
-        connection.check(Side::Accepts, &said, &me.key).await?;
+        connection.prove(Side::Connects, &transcript, &me.key).await?;
+        connection.check(Side::Accepts, &transcript, &me.key).await?;
         Ok::<_, io::Error>(connection)
     };
     match proved.await {
@@ -216,7 +231,7 @@ async fn introduce(me: &Me, line: Line, mut stream: TcpStream) -> io::Result<Res
     }
 }
 
-/// Without delay, and with an end to waiting for a host that is gone.
+/// Disables Nagle's algorithm, and sets timeouts that detect a dead host.
 fn prepare(socket: &TcpStream, silence: Duration) -> io::Result<()> {
     let probe_every = Duration::from_secs(1);
     socket.set_nodelay(true)?;

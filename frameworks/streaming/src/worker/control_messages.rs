@@ -1,5 +1,5 @@
-//! What workers tell worker 0, and what it tells them, on their control connections: JSON behind its length in 32 bits. Messages
-//! arrive in the order in which they were sent, which orders about epochs rely on.
+//! Control messages between worker 0 and the other workers: JSON with a 32-bit length prefix. They arrive in order,
+//! which the epoch protocol relies on.
 
 use std::io;
 
@@ -13,55 +13,54 @@ use super::encryption::Duplex;
 use crate::assignment::Ended;
 use crate::report::{Trouble, Vertex};
 
-/// The longest message, in bytes.
+/// The size limit of a message.
 const MESSAGE_BYTES_MAX: u32 = 64 << 20;
 
-/// What a worker tells worker 0.
+/// A message to worker 0.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub(super) enum Up {
-    /// It is alive.
+pub(super) enum ToCoordinator {
+    /// A heartbeat.
     Beat,
-    /// How it does.
-    Tally(Tally),
+    /// The worker's metrics.
+    Tally(WorkerMetrics),
     /// Its part of an epoch's snapshot is durable.
     Written(Report),
-    /// Its dataflow has ended, and all that it staged can be seen.
+    /// Its dataflow has ended, and all its staged output is visible.
     Ended(Ended),
 }
 
-/// What worker 0 tells the others.
+/// A message from worker 0.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) enum Down {
-    /// It is alive.
+pub(super) enum FromCoordinator {
+    /// A heartbeat.
     Beat,
-    /// The snapshot of this epoch counts.
+    /// The snapshot of this epoch is committed.
     Committed(u64),
-    /// End all epochs through this one now.
+    /// End all epochs up to and including this one now.
     EndThrough(u64),
-    /// The same, and stop when it counts.
+    /// Like `EndThrough`, and stop once that epoch is committed.
     StopBehind(u64),
-    /// Read what is there now, and finish.
+    /// Read the input to its current end, then finish.
     Drain,
-    /// Stop at once, in the middle of things.
+    /// Stop immediately.
     Stop,
-    /// Everything is done: end.
+    /// The job is complete: exit.
     Home,
 }
 
-/// How a worker does.
+/// The metrics of one worker.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
-pub(super) struct Tally {
-    /// Its present epoch.
+pub(super) struct WorkerMetrics {
+    /// Its current epoch.
     pub(super) epoch: u64,
-    /// What its vertices do.
     pub(super) vertices: Vec<Vertex>,
-    /// What is wrong there.
+    /// Its current problems.
     pub(super) troubles: Vec<Trouble>,
-    /// How much memory its process takes, in bytes.
+    /// The memory usage of its process.
     pub(super) memory_bytes: u64,
 }
 
-/// Reads and writes a connection from now on. `hear` is called with each message, and with none when the connection is gone.
+/// Spawns the reader and writer of a connection. `hear` gets each message, and `None` when the connection is lost.
 pub(super) fn attach<In, Out>(
     stream: Box<dyn Duplex>,
     mut hear: impl FnMut(Option<In>) + Send + 'static,
@@ -78,7 +77,7 @@ where
             match read(&mut reader).await {
                 Ok(message) => hear(Some(message)),
                 Err(error) => {
-                    tracing::debug!(%error, "a control connection ended");
+                    tracing::debug!(%error, "control connection closed");
                     return hear(None);
                 }
             }
@@ -86,7 +85,7 @@ where
     });
     tokio::spawn(async move {
         while let Some(message) = messages.recv().await {
-            // Whoever reads notices the loss.
+            // The reader reports the loss.
             if writer.write_all(&frame(&message)).await.is_err() || writer.flush().await.is_err() {
                 break;
             }
@@ -97,7 +96,7 @@ where
 
 fn frame(message: &impl Serialize) -> Vec<u8> {
     let mut bytes = vec![0; 4];
-    serde_json::to_writer(&mut bytes, message).expect("a message can be written as JSON");
+    serde_json::to_writer(&mut bytes, message).expect("a control message is serializable");
     let length = u32::try_from(bytes.len() - 4).expect("a message is smaller than 4 GiB");
     bytes[..4].copy_from_slice(&length.to_be_bytes());
     bytes

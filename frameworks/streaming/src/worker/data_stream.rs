@@ -1,4 +1,4 @@
-//! What the dataflow of a worker reads and writes: a connection to another worker, each with a thread that reads and one that writes.
+//! Blocking data connections between workers, plain or TLS. Each has one reader thread and one writer thread.
 
 use std::io::{self, Read, Write};
 use std::net::{Shutdown, TcpStream};
@@ -7,7 +7,7 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 use timely::communication::allocator::zero_copy::stream::Stream;
 
-/// How much is read from a socket at a time, in bytes.
+/// The size of the read buffer.
 const READ_BYTES: usize = 64 << 10;
 
 /// A connection for the dataflow.
@@ -17,22 +17,22 @@ pub(super) enum DataStream {
     Encrypted(Encrypted),
 }
 
-/// One handle of an encrypted connection. Of its clones one reads, and one writes.
+/// A handle of a TLS connection. One clone reads, and another writes.
 ///
-/// Both share the session, and hold it only while they encrypt or decrypt: never while they wait for the socket.
+/// They share the session, and lock it only to encrypt or decrypt, never while they wait for the socket.
 #[derive(Debug)]
 pub(super) struct Encrypted {
     socket: Arc<TcpStream>,
     session: Arc<Mutex<rustls::Connection>>,
-    /// What was read from the socket; before `taken` the session has it.
+    /// Ciphertext from the socket. The session has consumed the first `taken` bytes.
     received: Vec<u8>,
     taken: usize,
-    /// Encrypted, to be sent.
+    /// Ciphertext to send.
     sealed: Vec<u8>,
 }
 
 impl DataStream {
-    /// What goes on with a session whose handshake is over.
+    /// Wraps a session whose handshake is complete.
     pub(super) fn encrypted(socket: TcpStream, session: rustls::Connection) -> Self {
         Self::Encrypted(Encrypted::new(Arc::new(socket), Arc::new(Mutex::new(session))))
     }
@@ -62,7 +62,7 @@ impl Encrypted {
     }
 }
 
-/// Takes out of the session what is to be sent.
+/// Moves pending ciphertext out of the session.
 fn seal(session: &mut rustls::Connection, sealed: &mut Vec<u8>) -> io::Result<()> {
     while session.wants_write() {
         session.write_tls(sealed)?;
@@ -92,7 +92,7 @@ impl Read for Encrypted {
             self.received.truncate(count);
             self.taken = 0;
             if count == 0 {
-                // The session tells an end from a connection that was cut.
+                // The session distinguishes a clean close from a truncation.
                 let mut session = self.session.lock();
                 session.read_tls(&mut io::empty())?;
                 return session.reader().read(into);
@@ -199,7 +199,7 @@ mod tests {
 
     #[test]
     fn both_ends_read_and_write_at_once_and_hear_the_end() {
-        // More than sockets hold: whoever did not read while the other end writes would wait for ever.
+        // More than the socket buffers hold, so this deadlocks unless both ends read while they write.
         let bytes: Vec<u8> = (0..4_000_003_u32).map(|number| number.to_le_bytes()[1]).collect();
         let ends = pair().map(|mut reader| {
             let (mut writer, own) = (reader.try_clone().unwrap(), bytes.clone());

@@ -1,7 +1,7 @@
-//! How two workers of an attempt prove to each other that they know its secret, and what hides what they say from others on the way.
+//! Mutual authentication and encryption between the workers of an attempt.
 //!
-//! Between hosts a connection is encrypted by TLS, for which both derive the same key from the secret. Within a host only root could
-//! listen, so connections stay plain there. The secret itself is never sent.
+//! Connections between hosts use TLS, with a key that both sides derive from the attempt's secret. Within a host only
+//! root could eavesdrop, so those connections stay plain. The secret itself is never sent.
 
 use std::fmt::Debug;
 use std::io;
@@ -14,14 +14,13 @@ use tokio_rustls::{TlsAcceptor, TlsConnector, TlsStream};
 
 use super::data_stream::DataStream;
 
-/// Which side of a connection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Side {
     Connects,
     Accepts,
 }
 
-/// What is read and written.
+/// An asynchronous byte stream.
 pub(super) trait Duplex: AsyncRead + AsyncWrite + Debug + Send + Unpin {}
 
 impl<T: AsyncRead + AsyncWrite + Debug + Send + Unpin> Duplex for T {}
@@ -33,8 +32,8 @@ pub(super) enum Connection {
     Encrypted(Box<TlsStream<TcpStream>>),
 }
 
-/// Whether both ends are on one host, as far as this end can tell.
-pub(super) fn is_near(stream: &TcpStream) -> bool {
+/// Returns true if both ends appear to be on the same host.
+pub(super) fn is_same_host(stream: &TcpStream) -> bool {
     match (stream.local_addr(), stream.peer_addr()) {
         (Ok(own), Ok(other)) => own.ip().to_canonical() == other.ip().to_canonical(),
         _ => false,
@@ -42,18 +41,18 @@ pub(super) fn is_near(stream: &TcpStream) -> bool {
 }
 
 impl Connection {
-    /// Encrypts a connection if that is what both sides want.
+    /// Starts TLS if `encrypted`.
     ///
     /// # Errors
-    /// The connection breaks, or (`InvalidData`) the other side knows another secret.
+    /// The connection fails, or the peer has another secret (`InvalidData`).
     pub(super) async fn begin(stream: TcpStream, encrypted: bool, side: Side, key: &SharedKey) -> io::Result<Self> {
         if !encrypted {
             return Ok(Self::Plain(stream));
         }
         let stream = match side {
             Side::Connects => {
-                // It is not sent: the key says who the other is.
-                let name = ServerName::try_from("worker").expect("it is a name");
+                // The name is not sent. The key identifies the peer.
+                let name = ServerName::try_from("worker").expect("the name is a valid DNS name");
                 TlsConnector::from(key.client()).connect(name, stream).await?.into()
             }
             Side::Accepts => TlsAcceptor::from(key.server()).accept(stream).await?.into(),
@@ -61,24 +60,24 @@ impl Connection {
         Ok(Self::Encrypted(Box::new(stream)))
     }
 
-    /// Proves to know the secret, by what both sides have said before.
-    pub(super) async fn prove(&mut self, side: Side, said: &[u8], key: &SharedKey) -> io::Result<()> {
-        self.send(&key.proof(&of_side(side, said))).await
+    /// Sends a proof of the secret over the handshake transcript.
+    pub(super) async fn prove(&mut self, side: Side, transcript: &[u8], key: &SharedKey) -> io::Result<()> {
+        self.send(&key.proof(&of_side(side, transcript))).await
     }
 
-    /// Tells the other side that it has proved nothing.
+    /// Sends an invalid proof, to reject the peer.
     pub(super) async fn refuse(&mut self) -> io::Result<()> {
         self.send(&[0; 32]).await
     }
 
-    /// Reads the proof of the other side, which is this one.
+    /// Reads and verifies the proof of the peer, which is on `side`.
     ///
     /// # Errors
-    /// The connection breaks, or (`InvalidData`) the other side knows another secret.
-    pub(super) async fn check(&mut self, side: Side, said: &[u8], key: &SharedKey) -> io::Result<()> {
+    /// The connection fails, or the peer has another secret (`InvalidData`).
+    pub(super) async fn check(&mut self, side: Side, transcript: &[u8], key: &SharedKey) -> io::Result<()> {
         let mut proof = [0; 32];
         self.stream().read_exact(&mut proof).await?;
-        match key.proves(&of_side(side, said), &proof) {
+        match key.proves(&of_side(side, transcript), &proof) {
             true => Ok(()),
             false => Err(io::ErrorKind::InvalidData.into()),
         }
@@ -97,7 +96,7 @@ impl Connection {
         }
     }
 
-    /// What is below.
+    /// The underlying socket.
     pub(super) fn socket(&self) -> &TcpStream {
         match self {
             Self::Plain(stream) => stream,
@@ -105,7 +104,7 @@ impl Connection {
         }
     }
 
-    /// For control messages.
+    /// Converts it to a control connection.
     pub(super) fn into_control(self) -> Box<dyn Duplex> {
         match self {
             Self::Plain(stream) => Box::new(stream),
@@ -113,7 +112,7 @@ impl Connection {
         }
     }
 
-    /// For the dataflow.
+    /// Converts it to a blocking data connection.
     pub(super) fn into_data(self) -> io::Result<DataStream> {
         let blocking = |stream: TcpStream| {
             let stream = stream.into_std()?;
@@ -137,11 +136,11 @@ impl Connection {
     }
 }
 
-/// The two sides prove different things, so that neither can send back what it got.
-fn of_side(side: Side, said: &[u8]) -> Vec<u8> {
+/// Each side proves a different message, to prevent reflection.
+fn of_side(side: Side, transcript: &[u8]) -> Vec<u8> {
     let side: &[u8] = match side {
         Side::Connects => b"connects",
         Side::Accepts => b"accepts.",
     };
-    [side, said].concat()
+    [side, transcript].concat()
 }

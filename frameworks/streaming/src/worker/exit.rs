@@ -1,7 +1,7 @@
-//! How the process ends when a thread panics.
+//! The panic hook, which turns a panic into an exit code.
 //!
-//! The communication threads of timely answer the loss of a peer with a panic, and there is no way back for the process: a
-//! peer that is gone leaves progress tracking without an answer for ever. The hook turns that into an exit at once.
+//! Timely's communication threads panic when a peer is lost, and the process cannot recover: progress tracking would
+//! wait for that peer forever. The hook therefore exits at once.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
@@ -9,21 +9,22 @@ use std::time::Duration;
 
 use tokio::sync::mpsc;
 
-use super::shell::Input;
+use super::event_loop::Input;
 use crate::report::Exit;
 
-/// How long the others have to write down what a thread died of.
-const LAST_WORDS_WITHIN: Duration = Duration::from_secs(1);
+/// The time allowed for reporting a panic to the masters.
+const REPORT_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// This worker has nothing left to do, and peers may go.
-static GOING_HOME: AtomicBool = AtomicBool::new(false);
+/// True once this worker has finished, so that peers may exit.
+static PEERS_MAY_EXIT: AtomicBool = AtomicBool::new(false);
 
-/// From now on a peer that ends is not lost.
-pub(super) fn go_home() {
-    GOING_HOME.store(true, Ordering::Release);
+/// From now on, the exit of a peer is not a failure.
+pub(super) fn expect_peer_exits() {
+    PEERS_MAY_EXIT.store(true, Ordering::Release);
 }
 
-/// Ends the process at the first panic of any thread. What it was is told to the calling thread, unless that is the one.
+/// Exits at the first panic of any thread. The panic is reported to the calling thread, unless that is the one
+/// panicking.
 pub(super) fn install_panic_hook(tell: mpsc::UnboundedSender<Input>) {
     let shell = thread::current().id();
     std::panic::set_hook(Box::new(move |info| {
@@ -34,25 +35,25 @@ pub(super) fn install_panic_hook(tell: mpsc::UnboundedSender<Input>) {
             .unwrap_or("panic");
         // timely keeps this prefix stable for embedders.
         if message.starts_with("timely communication error:") {
-            if GOING_HOME.load(Ordering::Acquire) {
+            if PEERS_MAY_EXIT.load(Ordering::Acquire) {
                 loop {
                     thread::park();
                 }
             }
-            tracing::warn!(cause = message, "lost a peer: ends, so that the job can start anew");
+            tracing::warn!(cause = message, "lost a peer; exiting so that the job can restart");
             end(Exit::PeerLost);
         }
         let at = info.location().map(ToString::to_string).unwrap_or_default();
-        tracing::error!(cause = message, at, "defect: ends");
+        tracing::error!(cause = message, at, "worker panicked; exiting");
         if thread::current().id() != shell {
             let _ = tell.send(Input::Defect(format!("{message}, at {at}")));
-            thread::sleep(LAST_WORDS_WITHIN);
+            thread::sleep(REPORT_TIMEOUT);
         }
         end(Exit::Defect);
     }));
 }
 
-/// Ends the process at once.
+/// Exits the process immediately.
 fn end(exit: Exit) -> ! {
     std::process::exit(i32::from(exit.code()));
 }

@@ -1,7 +1,8 @@
-//! The first bytes on a connection between two workers.
+//! The wire format of the handshake between two workers.
 //!
-//! The side that connects says who it is, and the side that accepts answers. Nothing of this is secret. Then the connection is encrypted if it
-//! leaves the host, and each side proves that it knows the attempt's secret: after this, everything on the connection is trusted.
+//! The connecting side identifies itself, and the accepting side responds, both in the clear. If the connection leaves
+//! the host it is then encrypted. Each side proves that it knows the attempt's secret, after which the connection is
+//! trusted.
 //!
 //! ```text
 //! hello:  magic 8 · length of the rest u16 · attempt u64 · index u32 · peers u32 · line u8 · near u8 · nonce 32 · job (utf-8)
@@ -16,29 +17,29 @@ const MAGIC: &[u8; 8] = b"prffrst\x03";
 const NONCE_BYTES: usize = 32;
 const FIXED_BYTES: usize = 8 + 4 + 4 + 1 + 1 + NONCE_BYTES;
 
-/// The first byte of a hello, by which it is told from a request of HTTP.
+/// The first byte of a hello, which distinguishes it from an HTTP request.
 pub(super) const FIRST_BYTE: u8 = MAGIC[0];
 
-/// The longest job id, in bytes.
+/// The size limit of a job id.
 pub(super) const JOB_BYTES_MAX: usize = 128;
 
-/// The length of what precedes the variable part.
+/// The length of the magic and the length field.
 pub(super) const HEAD_BYTES: usize = 10;
 
-/// The length of an answer.
+/// The length of a response.
 pub(super) const ANSWER_BYTES: usize = 1 + 8 + 1 + NONCE_BYTES;
 
-/// What a connection is for.
+/// The purpose of a connection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 #[repr(u8)]
-pub(super) enum Line {
-    /// The dataflow.
+pub(super) enum Channel {
+    /// Dataflow traffic.
     Data = 0,
-    /// What workers tell worker 0, and the other way round.
+    /// Control messages to and from worker 0.
     Control = 1,
 }
 
-/// Who a worker is.
+/// The identity of a worker.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Member {
     pub(super) job: String,
@@ -47,28 +48,28 @@ pub(super) struct Member {
     pub(super) peers: u32,
 }
 
-/// What the side that connects says.
+/// The message of the connecting side.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Hello {
     pub(super) member: Member,
-    pub(super) line: Line,
-    /// Both ends are on one host, as far as it can tell.
+    pub(super) line: Channel,
+    /// True if both ends appear to be on the same host.
     pub(super) near: bool,
-    /// No two hellos are the same, so no proof is good for another one.
+    /// Prevents the replay of a proof.
     pub(super) nonce: [u8; NONCE_BYTES],
 }
 
-/// What the side that accepts answers.
+/// The response of the accepting side.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Answer {
     pub(super) verdict: Verdict,
     pub(super) attempt: u64,
-    /// TLS begins now: one of the two is not sure that both are on one host.
+    /// True if TLS starts now, because at least one side sees a remote peer.
     pub(super) encrypted: bool,
     pub(super) nonce: [u8; NONCE_BYTES],
 }
 
-/// Whether a peer is let in, and if not, why.
+/// The result of a handshake.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[repr(u8)]
 pub(super) enum Verdict {
@@ -76,9 +77,9 @@ pub(super) enum Verdict {
     OtherJob = 1,
     OtherAttempt = 2,
     OtherSize = 3,
-    /// Found out by the proofs, and never said.
+    /// Detected by the proofs, and never sent.
     OtherSecret = 4,
-    /// An index that is not expected here, or is connected already.
+    /// The index is unexpected or already connected.
     OtherIndex = 5,
 }
 
@@ -88,8 +89,8 @@ impl fmt::Display for Verdict {
             Verdict::Accepted => "accepted",
             Verdict::OtherJob => "belongs to another job",
             Verdict::OtherAttempt => "belongs to another attempt",
-            Verdict::OtherSize => "counts another number of workers",
-            Verdict::OtherSecret => "knows another secret",
+            Verdict::OtherSize => "expects a different number of workers",
+            Verdict::OtherSecret => "has a different secret",
             Verdict::OtherIndex => "does not expect this index",
         })
     }
@@ -117,7 +118,7 @@ impl Hello {
         bytes
     }
 
-    /// The length of the rest, from the head. None if these are not the bytes of a worker.
+    /// Reads the length of the rest from the head. Returns `None` if this is not a worker's hello.
     pub(super) fn rest_bytes(head: &[u8; HEAD_BYTES]) -> Option<usize> {
         let length = usize::from(u16::from_be_bytes([head[8], head[9]]));
         (head.starts_with(MAGIC) && (FIXED_BYTES..=FIXED_BYTES + JOB_BYTES_MAX).contains(&length)).then_some(length)
@@ -128,7 +129,7 @@ impl Hello {
         let (index, rest) = rest.split_first_chunk()?;
         let (peers, rest) = rest.split_first_chunk()?;
         let (line, rest) = rest.split_first()?;
-        let line = [Line::Data, Line::Control]
+        let line = [Channel::Data, Channel::Control]
             .into_iter()
             .find(|known| *known as u8 == *line)?;
         let (near, rest) = rest.split_first()?;
@@ -148,14 +149,14 @@ impl Hello {
 }
 
 impl Member {
-    /// What this worker says to another one, which connects.
+    /// Validates the hello of a connecting worker.
     pub(super) fn judge(&self, hello: &Hello) -> Verdict {
         let other = &hello.member;
         match () {
             () if self.job != other.job => Verdict::OtherJob,
             () if self.attempt != other.attempt => Verdict::OtherAttempt,
             () if self.peers != other.peers => Verdict::OtherSize,
-            () if hello.line == Line::Control && self.index != 0 => Verdict::OtherIndex,
+            () if hello.line == Channel::Control && self.index != 0 => Verdict::OtherIndex,
             // Lower indices accept, higher ones connect.
             () if other.index <= self.index || other.index >= self.peers => Verdict::OtherIndex,
             () => Verdict::Accepted,
@@ -204,7 +205,7 @@ mod tests {
     fn hello(member: Member) -> Hello {
         Hello {
             member,
-            line: Line::Data,
+            line: Channel::Data,
             near: true,
             nonce: [7; NONCE_BYTES],
         }
@@ -253,7 +254,7 @@ mod tests {
             assert_eq!(judge(&me, other), Verdict::OtherIndex);
         }
         let control = Hello {
-            line: Line::Control,
+            line: Channel::Control,
             ..hello(peer)
         };
         assert_eq!(me.judge(&control), Verdict::OtherIndex);

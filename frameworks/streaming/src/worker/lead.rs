@@ -1,4 +1,4 @@
-//! What worker 0 has beside what all workers have: the view of the whole job, and the way to the masters.
+//! The extra state of worker 0: the coordinator, the metrics of all workers, and the committer.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -6,51 +6,51 @@ use std::time::{Duration, Instant};
 use proffer_sdk::state::State;
 use tokio::sync::{mpsc, oneshot};
 
-use super::commit::{Committer, Wish};
-use super::control_messages::{Tally, Up};
-use super::coordination::{Crew, Effect};
-use super::pages::Refusal;
-use super::shell::Input;
+use super::commit::{CommitRequest, Committer};
+use super::control_messages::{ToCoordinator, WorkerMetrics};
+use super::coordinator::{Coordinator, Effect};
+use super::event_loop::Input;
+use super::http_api::HttpError;
 use super::{snapshots, troubles_of};
 use crate::assignment::{Assignment, Savepoint};
 use crate::report::Snapshot;
 
-/// What is answered when a savepoint counts.
-pub(super) type SavepointAnswer = oneshot::Sender<Result<Savepoint, Refusal>>;
+/// The reply channel of a savepoint request.
+pub(super) type SavepointAnswer = oneshot::Sender<Result<Savepoint, HttpError>>;
 
-/// A snapshot that came to count.
+/// A committed snapshot.
 #[derive(Debug)]
-pub(super) struct Counted {
+pub(super) struct CommittedSnapshot {
     pub(super) epoch: u64,
     pub(super) bytes: u64,
     pub(super) new_bytes: u64,
     pub(super) savepoints: Vec<Savepoint>,
 }
 
-/// The first of the workers.
+/// The leader role of worker 0.
 #[derive(Debug)]
 pub(super) struct Lead {
-    pub(super) crew: Crew,
-    pub(super) tallies: Vec<Tally>,
+    pub(super) coordinator: Coordinator,
+    pub(super) tallies: Vec<WorkerMetrics>,
     pub(super) savepoints: Vec<Savepoint>,
     pub(super) snapshot: Option<Snapshot>,
-    wishes: mpsc::UnboundedSender<Wish>,
-    /// Who waits for the savepoint of an epoch.
+    wishes: mpsc::UnboundedSender<CommitRequest>,
+    /// Pending savepoint requests, with their epochs.
     waiting: Vec<(u64, SavepointAnswer)>,
-    /// When epochs that do not count yet were complete here.
+    /// When each uncommitted epoch was complete on this worker.
     complete_at: BTreeMap<u64, Instant>,
     moved_at: Instant,
 }
 
 impl Lead {
-    /// Starts what commits snapshots.
+    /// Starts the committer.
     pub(super) fn new(assignment: &Assignment, state: &State, tell: &mpsc::UnboundedSender<Input>) -> Lead {
-        let chores = snapshots::keeper(assignment, troubles_of("manifests", tell));
+        let chores = snapshots::manifest_writer(assignment, troubles_of("manifests", tell));
         let (wishes, wished) = mpsc::unbounded_channel();
         tokio::spawn(Committer::new(assignment, state.clone(), chores, tell.clone()).serve(wished));
         Lead {
-            crew: Crew::new(assignment),
-            tallies: vec![Tally::default(); assignment.peers.len()],
+            coordinator: Coordinator::new(assignment),
+            tallies: vec![WorkerMetrics::default(); assignment.peers.len()],
             savepoints: assignment.begin.savepoints.clone(),
             snapshot: None,
             wishes,
@@ -60,18 +60,18 @@ impl Lead {
         }
     }
 
-    /// Worker 0 has its part of an epoch.
+    /// Records that an epoch is complete on worker 0.
     pub(super) fn complete(&mut self, epoch: u64) {
         self.complete_at.insert(epoch, Instant::now());
     }
 
-    /// Hears a worker.
-    pub(super) fn hear(&mut self, worker: usize, up: Up) -> Vec<Effect> {
+    /// Handles a message from a worker.
+    pub(super) fn hear(&mut self, worker: usize, up: ToCoordinator) -> Vec<Effect> {
         match up {
-            Up::Beat => Vec::new(),
-            Up::Tally(tally) => {
+            ToCoordinator::Beat => Vec::new(),
+            ToCoordinator::Tally(tally) => {
                 if let Some(known) = self.tallies.get_mut(worker) {
-                    let counts = |tally: &Tally| -> u64 {
+                    let counts = |tally: &WorkerMetrics| -> u64 {
                         let vertices = tally.vertices.iter();
                         vertices.map(|vertex| vertex.rows_in + vertex.rows_out).sum()
                     };
@@ -82,39 +82,39 @@ impl Lead {
                 }
                 Vec::new()
             }
-            Up::Written(report) => {
+            ToCoordinator::Written(report) => {
                 self.moved_at = Instant::now();
-                self.crew.written(report)
+                self.coordinator.written(report)
             }
-            Up::Ended(ended) => self.crew.ended(worker, ended),
+            ToCoordinator::Ended(ended) => self.coordinator.ended(worker, ended),
         }
     }
 
-    /// For how long nothing has moved, though it could.
-    pub(super) fn stands_still(&mut self, computes: bool) -> Duration {
-        // Whoever waits for a store, for the masters or for another system has said so.
+    /// How long the job has made no progress without a known reason.
+    pub(super) fn stalled_for(&mut self, computes: bool) -> Duration {
+        // A worker that waits for a store, the masters or another system reports a problem.
         let is_known = self.tallies.iter().any(|tally| !tally.troubles.is_empty());
-        // A worker sends its first measures when it has loaded its state, which takes as long as the state is large.
+        // A worker sends its first metrics only after it has loaded its state, which can take long.
         let is_loading = self.tallies.iter().any(|tally| tally.vertices.is_empty());
-        if is_known || is_loading || !computes || self.crew.is_committing() {
+        if is_known || is_loading || !computes || self.coordinator.is_committing() {
             self.moved_at = Instant::now();
         }
         self.moved_at.elapsed()
     }
 
-    pub(super) fn wish(&self, wish: Wish) {
-        // The committer ends only when the job is fenced, which it has told then.
-        let _ = self.wishes.send(wish);
+    pub(super) fn request_commit(&self, request: CommitRequest) {
+        // The committer stops only after it has reported that the attempt is fenced.
+        let _ = self.wishes.send(request);
     }
 
     pub(super) fn savepoint(&mut self, answer: SavepointAnswer) -> Vec<Effect> {
-        let (epoch, effects) = self.crew.savepoint();
+        let (epoch, effects) = self.coordinator.savepoint();
         self.waiting.push((epoch, answer));
         effects
     }
 
-    pub(super) fn counted(&mut self, counted: Counted) -> Vec<Effect> {
-        let Counted { epoch, bytes, .. } = counted;
+    pub(super) fn counted(&mut self, counted: CommittedSnapshot) -> Vec<Effect> {
+        let CommittedSnapshot { epoch, bytes, .. } = counted;
         self.savepoints = counted.savepoints;
         let later = epoch.checked_add(1).map(|next| self.complete_at.split_off(&next));
         let since = self
@@ -136,6 +136,6 @@ impl Lead {
                 _ => self.waiting.push((wanted, answer)),
             }
         }
-        self.crew.committed_now(epoch)
+        self.coordinator.committed_now(epoch)
     }
 }

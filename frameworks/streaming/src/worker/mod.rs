@@ -1,25 +1,25 @@
-//! One worker of a job: a process with one timely worker thread, which runs as a task.
+//! The worker process of a job, which runs as a task with one timely worker thread.
 //!
-//! 1. It reads the assignment.
-//! 2. It connects to the other workers, and reads the snapshot from which the attempt begins, at the same time.
-//! 3. It computes, with a snapshot at the end of each epoch.
-//! 4. It ends as told, or because the job cannot go on. [`Exit`] has the codes of all ends.
+//! 1. It reads its assignment.
+//! 2. It connects to the other workers, and meanwhile restores the attempt's snapshot.
+//! 3. It processes data, and writes a snapshot at the end of each epoch.
+//! 4. It exits on request or after a failure, with one of the [`Exit`] codes.
 //!
-//! Nothing is repaired within a process. A worker that cannot go on ends, and so do all others. Then another attempt
-//! begins from the latest snapshot that counts.
+//! There is no recovery within a process. If one worker fails, all exit, and a new attempt starts from the latest
+//! committed snapshot.
 //!
-//! | module | job |
+//! | module | contents |
 //! |---|---|
-//! | `shell` | the loop that hears of everything |
-//! | `lead`, `coordination` | manage the whole job, on worker 0 |
-//! | `commit` | tells the masters what counts |
-//! | `recovery` | reads the snapshot from which the attempt begins |
-//! | `snapshots`, `sharing`, `watchdog` | write snapshots, check that others find them, and report a store that hangs |
-//! | `port`, `handshake`, `connections` | connect the workers |
-//! | `encryption`, `data_stream` | keep others out of these connections |
-//! | `control_messages` | what workers tell each other |
-//! | `cleanup` | ends the transactions of a job that was cancelled or has failed |
-//! | `pages` | what everybody may ask |
+//! | `event_loop` | the main loop |
+//! | `lead`, `coordinator` | snapshot coordination on worker 0 |
+//! | `commit` | snapshot commits in the masters' state |
+//! | `recovery` | restoring the attempt's snapshot |
+//! | `snapshots`, `shared_store`, `watchdog` | writing snapshots, checking that the store is shared, and detecting a hung store |
+//! | `port`, `handshake`, `connections` | the connection mesh |
+//! | `encryption`, `data_stream` | authentication and TLS between workers |
+//! | `control_messages` | messages to and from worker 0 |
+//! | `cleanup` | ending the transactions of a cancelled or failed job |
+//! | `http_api` | the status and control API |
 //!
 //! A program becomes a worker when it calls [`run`] with the graph of its job:
 //! ```no_run
@@ -42,18 +42,18 @@ mod cleanup;
 mod commit;
 mod connections;
 mod control_messages;
-mod coordination;
+mod coordinator;
 mod data_stream;
 mod encryption;
+mod event_loop;
 mod exit;
 mod handshake;
+mod http_api;
 mod lead;
-mod pages;
 mod port;
 mod rates;
 mod recovery;
-mod sharing;
-mod shell;
+mod shared_store;
 mod snapshots;
 mod watchdog;
 
@@ -78,31 +78,31 @@ use timely::communication::allocator::{AllocatorBuilder, ProcessBuilder};
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::Instant;
 
-use self::connections::{Me, MeshError};
+use self::connections::{LocalWorker, MeshError};
 use self::data_stream::DataStream;
+use self::event_loop::{EventLoop, Input, Shutdown};
 use self::handshake::{JOB_BYTES_MAX, Member};
-use self::pages::Pages;
-use self::port::Door;
+use self::http_api::HttpApi;
+use self::port::Acceptor;
 use self::recovery::Start;
-use self::shell::{Input, Over, Shell};
 pub use self::snapshots::SNAPSHOT_WRITE;
 use crate::assignment::{ASSIGNMENT_VARIABLE, Assignment, Program, SECRET_VARIABLE};
 use crate::report::Exit;
 
-/// How long one call to the masters may take before it is repeated and said to be in trouble.
+/// The timeout of a request to the masters, after which it is retried and reported as a problem.
 const MASTERS_WITHIN: Duration = Duration::from_secs(3);
-/// The longest token.
+/// The size limit of a token.
 const TOKEN_BYTES_MAX: usize = 32;
 
-/// The arguments of one worker: none. What it is to do is in its environment.
+/// A worker has no arguments. Its assignment is in its environment.
 #[derive(Debug, Clone, clap::Parser)]
 #[command(
     name = "stream-worker",
-    about = "Runs one worker of a streaming job; started by the streaming framework as a task"
+    about = "Run one worker of a streaming job; the streaming scheduler starts this as a task"
 )]
 pub struct WorkerArgs {}
 
-/// Runs the worker that the environment describes, as a process of its own does.
+/// The entry point of a SQL worker.
 pub fn main(_: WorkerArgs) -> ExitCode {
     let assignment = match assignment() {
         Ok(assignment) => assignment,
@@ -114,11 +114,11 @@ pub fn main(_: WorkerArgs) -> ExitCode {
                 Program::UpdatingSql(_) => sql::plan_accepted(&text),
                 _ => sql::plan_at_end(&text),
             };
-            // Each part of a worker that needs the graph makes one of the same plan.
+            // Every graph in this process is built from the same plan.
             let plan = plan.map_err(|error| error.to_string());
             let graph = move || {
                 let plan = plan.as_ref().map_err(Clone::clone)?;
-                sharing::check_files(plan)?;
+                shared_store::check_files(plan)?;
                 plan.graph().map_err(|error| error.to_string())
             };
             run(assignment, graph).into()
@@ -129,15 +129,15 @@ pub fn main(_: WorkerArgs) -> ExitCode {
     }
 }
 
-/// What is wrong with an assignment, and what would be accepted.
+/// An invalid assignment.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{ASSIGNMENT_VARIABLE}: {0}")]
 pub struct AssignmentError(String);
 
-/// Reads this process' assignment from its environment.
+/// Reads this process's assignment from its environment.
 ///
 /// # Errors
-/// There is none, or it is wrong.
+/// The assignment is missing or invalid.
 pub fn assignment() -> Result<Assignment, AssignmentError> {
     let text = std::env::var(ASSIGNMENT_VARIABLE)
         .map_err(|_| AssignmentError("expected the assignment of a worker, as JSON".to_owned()))?;
@@ -148,17 +148,18 @@ pub fn assignment() -> Result<Assignment, AssignmentError> {
     Ok(assignment)
 }
 
-/// Says what is wrong with an assignment, and ends with the code for that.
+/// Logs an invalid assignment, and returns the exit code.
 pub fn refuse(error: &AssignmentError) -> ExitCode {
     log();
-    tracing::error!(%error, "worker cannot start");
+    tracing::error!(%error, "failed to start the worker");
     Exit::Usage.into()
 }
 
-/// Runs a worker of the job whose graph `build` makes, until it ends. All workers of a job must get the same graph. Its
-/// scripts get the [planner version of the snapshot](sql::for_state). Blocks, and takes over the panic hook of the process, which is expected to end with the code that is returned.
+/// Runs a worker of the graph from `build`, which must be the same on all workers. Its scripts get the [planner version
+/// of the snapshot](sql::for_state). This blocks and replaces the panic hook. The process should exit with the returned
+/// code.
 ///
-/// Logs to stderr as `PROFFER_STREAM_LOG_LEVEL` says (`info`), unless the process has set up logging before.
+/// Logs to stderr at the level in `PROFFER_STREAM_LOG_LEVEL` (default `info`), unless logging is already set up.
 pub fn run<E: Display>(assignment: Assignment, build: impl Fn() -> Result<Graph, E> + Send + Sync + 'static) -> Exit {
     log();
     if assignment.is_cleanup() {
@@ -167,21 +168,21 @@ pub fn run<E: Display>(assignment: Assignment, build: impl Fn() -> Result<Graph,
     let (me, masters) = match check(&assignment) {
         Ok(checked) => checked,
         Err(error) => {
-            tracing::error!(%error, "worker cannot start");
+            tracing::error!(%error, "failed to start the worker");
             return Exit::Usage;
         }
     };
     let runtime = match tokio::runtime::Builder::new_current_thread().enable_all().build() {
         Ok(runtime) => runtime,
         Err(error) => {
-            tracing::error!(%error, "worker cannot start");
+            tracing::error!(%error, "failed to start the worker");
             return Exit::Defect;
         }
     };
     let build = move || build().map_err(|error| error.to_string());
     let exit = runtime.block_on(live(assignment, me, masters, Arc::new(build)));
     runtime.shutdown_background();
-    tracing::info!(?exit, "worker ends");
+    tracing::info!(?exit, "worker exiting");
     exit
 }
 
@@ -192,52 +193,52 @@ fn log() {
 
 type Build = dyn Fn() -> Result<Graph, String> + Send + Sync;
 
-async fn live(assignment: Assignment, me: Me, masters: Masters, build: Arc<Build>) -> Exit {
+async fn live(assignment: Assignment, me: LocalWorker, masters: Masters, build: Arc<Build>) -> Exit {
     let (tell, inputs) = mpsc::unbounded_channel();
     exit::install_panic_hook(tell.clone());
     let state = State::of(masters, &*assignment.namespace).timeout(MASTERS_WITHIN);
     let (order, orders) = blocking::channel();
-    let mut shell = Shell::new(assignment.clone(), state, inputs, tell.clone(), order);
+    let mut shell = EventLoop::new(assignment.clone(), state, inputs, tell.clone(), order);
     let over = match start(&mut shell, &assignment, me, build, tell, orders).await {
         Ok(()) => shell.run().await,
         Err(over) => over,
     };
-    if let Some(why) = over.last_words {
-        tracing::error!(why, exit = ?over.exit, "the job cannot go on");
-        shell.last_words(over.exit, why).await;
+    if let Some(why) = over.fatal_error {
+        tracing::error!(why, exit = ?over.exit, "the job failed");
+        shell.fatal_error(over.exit, why).await;
     }
     if over.exit == Exit::Ended {
-        shell.see_off().await;
+        shell.wait_for_peers_to_exit().await;
     }
     over.exit
 }
 
-/// Connects, restores, and begins to compute.
+/// Connects to the peers, restores the snapshot and starts the dataflow.
 async fn start(
-    shell: &mut Shell,
+    shell: &mut EventLoop,
     assignment: &Assignment,
-    me: Me,
+    me: LocalWorker,
     build: Arc<Build>,
     tell: mpsc::UnboundedSender<Input>,
     orders: blocking::Receiver<Order>,
-) -> Result<(), Over> {
-    // A mistake in the program is told before anybody waits for peers.
-    build().map_err(|error| Over::because(Exit::Program, error))?;
-    sharing::check_outlives_task(&assignment.store).map_err(|why| Over::because(Exit::Usage, why))?;
+) -> Result<(), Shutdown> {
+    // Report an invalid program before waiting for peers.
+    build().map_err(|error| Shutdown::because(Exit::Program, error))?;
+    shared_store::check_outlives_task(&assignment.store).map_err(|why| Shutdown::because(Exit::Usage, why))?;
     let begun = Instant::now();
     let deadline = begun + Duration::from_millis(assignment.tuning.connect_ms);
     let address = &assignment.peers[assignment.index];
     let listener = shell.during(port::listen(address, deadline)).await?;
     let listener = listener.map_err(|error| {
-        let why = format!("cannot listen on {address}: {error}");
-        Over::because(Exit::PeersMissing, why)
+        let why = format!("failed to listen on {address}: {error}");
+        Shutdown::because(Exit::PeersMissing, why)
     })?;
     let (arrive, mut arrivals) = mpsc::unbounded_channel();
-    let pages = Pages {
+    let pages = HttpApi {
         token: assignment.token.clone(),
         ask: tell.clone(),
     };
-    tokio::spawn(Door::new(me.clone(), arrive, pages).serve(listener));
+    tokio::spawn(Acceptor::new(me.clone(), arrive, pages).serve(listener));
 
     let restored = restore(assignment.clone(), deadline, &tell);
     let silence = Duration::from_millis(assignment.tuning.silence_ms);
@@ -247,7 +248,8 @@ async fn start(
     shell.connect(mesh.control);
     let begin = compute(assignment, mesh.data, tell, orders)?;
     let restored = shell.during(restored).await?;
-    let restored = restored.map_err(|_| Over::because(Exit::Defect, "the thread that reads the snapshot has ended"))?;
+    let restored =
+        restored.map_err(|_| Shutdown::because(Exit::Defect, "the thread that reads the snapshot has stopped"))?;
     let (restore, state_version) = match restored? {
         Start::Restored(restore, version) => (restore, version),
         Start::Outdated(ahead) => return Err(shell.catch_up(ahead).await),
@@ -256,27 +258,27 @@ async fn start(
         let (graph, version) = sql::for_state(state_version, &*build).map_err(|mismatch| mismatch.to_string())?;
         Ok((graph?, version))
     };
-    let (graph, planner) = build().map_err(|error: String| Over::because(Exit::Program, error))?;
+    let (graph, planner) = build().map_err(|error: String| Shutdown::because(Exit::Program, error))?;
     shell.computes(&graph, planner);
     let build: Arc<Build> = Arc::new(move || build().map(|(graph, _)| graph));
-    tracing::info!(epoch = restore.epoch(), took = ?begun.elapsed(), "begins");
+    tracing::info!(epoch = restore.epoch(), took = ?begun.elapsed(), "starting the dataflow");
     let _ = begin.send((restore, build));
     Ok(())
 }
 
-/// Reads the snapshot on a thread of its own.
+/// Restores the snapshot on a new thread.
 fn restore(
     assignment: Assignment,
     deadline: Instant,
     tell: &mpsc::UnboundedSender<Input>,
-) -> oneshot::Receiver<Result<Start, Over>> {
+) -> oneshot::Receiver<Result<Start, Shutdown>> {
     let (done, restored) = oneshot::channel();
     let trouble = troubles_of("restore", tell);
     thread::spawn(move || drop(done.send(recovery::restore(&assignment, deadline.into_std(), trouble))));
     restored
 }
 
-/// A function that reports the trouble of a place, or its end.
+/// Returns a callback that reports or clears a problem of the component `place`.
 fn troubles_of(place: &'static str, tell: &mpsc::UnboundedSender<Input>) -> impl Fn(Option<String>) + use<> {
     let tell = tell.clone();
     move |text| {
@@ -285,27 +287,28 @@ fn troubles_of(place: &'static str, tell: &mpsc::UnboundedSender<Input>) -> impl
     }
 }
 
-fn no_mesh(error: MeshError) -> Over {
+fn no_mesh(error: MeshError) -> Shutdown {
     let text = with_causes(&error);
     match error {
         MeshError::Refused { newer: true, .. } => {
-            tracing::warn!(error = text, "fenced: ends");
+            tracing::warn!(error = text, "fenced by a newer attempt; exiting");
             Exit::Fenced.into()
         }
-        _ => Over::because(Exit::PeersMissing, text),
+        _ => Shutdown::because(Exit::PeersMissing, text),
     }
 }
 
-/// Starts the thread of the dataflow, which waits for its state and graph on the returned channel.
+/// Starts the dataflow thread, which waits for its state and graph on the returned channel.
 ///
-/// The connections are read meanwhile: peers that have restored sooner send rows, and TCP ends a connection that takes none.
+/// The connections are read meanwhile, because peers that restore sooner send rows, and TCP times out a connection that
+/// is not read.
 fn compute(
     assignment: &Assignment,
     sockets: Vec<Option<DataStream>>,
     tell: mpsc::UnboundedSender<Input>,
     orders: blocking::Receiver<Order>,
-) -> Result<blocking::Sender<(Restore, Arc<Build>)>, Over> {
-    let defect = |error: String| Over::because(Exit::Defect, format!("cannot start the dataflow: {error}"));
+) -> Result<blocking::Sender<(Restore, Arc<Build>)>, Shutdown> {
+    let defect = |error: String| Shutdown::because(Exit::Defect, format!("failed to start the dataflow: {error}"));
     let (builders, guard): (_, Box<dyn std::any::Any + Send>) = if sockets.len() == 1 {
         CommunicationConfig::Thread.try_build().map_err(defect)?
     } else {
@@ -351,12 +354,12 @@ fn compute(
         let _ = tell.send(Input::DataflowEnded(end));
         park();
     });
-    // To drop them would be to wait for the threads.
+    // Dropping the guards would join the threads.
     std::mem::forget(guards.map_err(defect)?);
     Ok(begin)
 }
 
-/// Keeps the dataflow's thread until the process ends: the connections to the peers would end with it.
+/// Parks the dataflow thread until the process exits, because returning would close the connections to the peers.
 fn park() -> ! {
     loop {
         thread::park();
@@ -370,8 +373,8 @@ fn writer(assignment: &Assignment, tell: &mpsc::UnboundedSender<Input>) -> block
     })
 }
 
-/// Checks what would otherwise fail later, or worse.
-fn check(assignment: &Assignment) -> Result<(Me, Masters), AssignmentError> {
+/// Validates the assignment.
+fn check(assignment: &Assignment) -> Result<(LocalWorker, Masters), AssignmentError> {
     let wrong = |text: String| Err(AssignmentError(text));
     let Assignment {
         job,
@@ -383,7 +386,7 @@ fn check(assignment: &Assignment) -> Result<(Me, Masters), AssignmentError> {
     let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"_-.".contains(&byte);
     if job.is_empty() || job.len() > JOB_BYTES_MAX || job.starts_with('.') || !job.bytes().all(is_plain) {
         return wrong(format!(
-            "job: {job:?}: expected 1 to {JOB_BYTES_MAX} of a-z A-Z 0-9 . _ -, and no dot at its beginning"
+            "job: {job:?}: expected 1 to {JOB_BYTES_MAX} of a-z A-Z 0-9 . _ -, without a leading dot"
         ));
     }
     if let Some(peer) = peers.iter().find(|peer| !is_address(peer)) {
@@ -411,10 +414,10 @@ fn check(assignment: &Assignment) -> Result<(Me, Masters), AssignmentError> {
         index: *index as u32,
         peers: peers.len() as u32,
     };
-    // An older scheduler gives no secret but the token.
+    // An older scheduler sets no secret, so the token is used.
     let secret = std::env::var(SECRET_VARIABLE).ok();
     let key = SharedKey::of(secret.as_ref().unwrap_or(token).as_bytes());
-    Ok((Me { member, key }, masters))
+    Ok((LocalWorker { member, key }, masters))
 }
 
 fn is_address(text: &str) -> bool {

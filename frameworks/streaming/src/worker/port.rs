@@ -1,6 +1,6 @@
-//! The worker's one port: other workers connect to it, and everybody else is answered over HTTP. The first byte tells them apart.
+//! The worker's only port, shared by peer connections and HTTP. The first byte distinguishes them.
 //!
-//! What connects is bounded in number, and in the time that it may take to say what it wants.
+//! Pending connections are limited in number and in time.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -15,20 +15,20 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{Semaphore, mpsc};
 use tokio::time::{Instant, sleep, timeout};
 
-use super::connections::{Arrival, Me};
-use super::encryption::{Connection, Side, is_near};
-use super::handshake::{Answer, FIRST_BYTE, HEAD_BYTES, Hello, Line, Verdict};
-use super::pages::Pages;
+use super::connections::{LocalWorker, PeerConnection};
+use super::encryption::{Connection, Side, is_same_host};
+use super::handshake::{Answer, Channel, FIRST_BYTE, HEAD_BYTES, Hello, Verdict};
+use super::http_api::HttpApi;
 
 const FIRST_BYTE_WITHIN: Duration = Duration::from_secs(5);
 const HELLO_WITHIN: Duration = Duration::from_secs(2);
-/// How many connections may not have said yet what they want, and how many may be served over HTTP.
-const STRANGERS_MAX: usize = 256;
-const VISITORS_MAX: usize = 64;
+/// The limits on unidentified connections and on HTTP connections.
+const PENDING_MAX: usize = 256;
+const HTTP_CONNECTIONS_MAX: usize = 64;
 const LISTEN_AGAIN_AFTER: Duration = Duration::from_millis(10);
 
-/// Binds the address that the peers use if it is an address of this host, or else the port on all addresses: a host's own
-/// name often stands for a loopback address, where no other host arrives. A port that is still taken may become free.
+/// Binds the peer address if it is a local IP address, and otherwise the port on all addresses: a host's own name often
+/// resolves to loopback, which other hosts cannot reach. Retries while the port is in use.
 pub(super) async fn listen(address: &str, deadline: Instant) -> io::Result<TcpListener> {
     loop {
         match bind(address).await {
@@ -49,7 +49,7 @@ async fn bind(address: &str) -> io::Result<TcpListener> {
     }
     let port = address.rsplit_once(':').and_then(|(_, port)| port.parse().ok());
     let port: u16 = port.ok_or(io::ErrorKind::InvalidInput)?;
-    // Hosts without IPv6 have no such address; where there is, it takes IPv4 connections too.
+    // The IPv6 wildcard also accepts IPv4, but does not exist on hosts without IPv6.
     match TcpListener::bind((Ipv6Addr::UNSPECIFIED, port)).await {
         Err(failure) if failure.kind() != io::ErrorKind::AddrInUse => {
             TcpListener::bind((Ipv4Addr::UNSPECIFIED, port)).await
@@ -58,44 +58,43 @@ async fn bind(address: &str) -> io::Result<TcpListener> {
     }
 }
 
-/// Who opens.
+/// Accepts connections on the worker's port.
 #[derive(Debug)]
-pub(super) struct Door {
-    me: Me,
-    arrivals: mpsc::UnboundedSender<Arrival>,
-    arrived: Mutex<BTreeSet<(usize, Line)>>,
-    pages: Pages,
-    visitors: Semaphore,
+pub(super) struct Acceptor {
+    me: LocalWorker,
+    arrivals: mpsc::UnboundedSender<PeerConnection>,
+    arrived: Mutex<BTreeSet<(usize, Channel)>>,
+    pages: HttpApi,
+    http_permits: Semaphore,
 }
 
-impl Door {
-    /// Lets in workers that may talk to `me`.
-    pub(super) fn new(me: Me, arrivals: mpsc::UnboundedSender<Arrival>, pages: Pages) -> Door {
-        Door {
+impl Acceptor {
+    pub(super) fn new(me: LocalWorker, arrivals: mpsc::UnboundedSender<PeerConnection>, pages: HttpApi) -> Acceptor {
+        Acceptor {
             me,
             arrivals,
             arrived: Mutex::default(),
             pages,
-            visitors: Semaphore::new(VISITORS_MAX),
+            http_permits: Semaphore::new(HTTP_CONNECTIONS_MAX),
         }
     }
 
-    /// Serves for as long as the worker lives.
+    /// Serves until the process exits.
     pub(super) async fn serve(self, listener: TcpListener) {
-        let door = Arc::new(self);
-        let strangers = Arc::new(Semaphore::new(STRANGERS_MAX));
+        let acceptor = Arc::new(self);
+        let pending = Arc::new(Semaphore::new(PENDING_MAX));
         loop {
-            let stranger = Arc::clone(&strangers).acquire_owned().await;
+            let permit = Arc::clone(&pending).acquire_owned().await;
             let stream = match listener.accept().await {
                 Ok((stream, _)) => stream,
                 Err(error) => {
-                    // Most often too many open files: trying again at once would only spin.
-                    tracing::warn!(%error, "a connection cannot be accepted");
+                    // Usually too many open files, so an immediate retry would spin.
+                    tracing::warn!(%error, "failed to accept a connection");
                     sleep(Duration::from_millis(100)).await;
                     continue;
                 }
             };
-            let door = Arc::clone(&door);
+            let acceptor = Arc::clone(&acceptor);
             tokio::spawn(async move {
                 let mut first = [0];
                 let peeked = timeout(FIRST_BYTE_WITHIN, stream.peek(&mut first)).await;
@@ -103,16 +102,16 @@ impl Door {
                     return;
                 }
                 if first[0] == FIRST_BYTE {
-                    match timeout(HELLO_WITHIN, door.greet(stream)).await {
+                    match timeout(HELLO_WITHIN, acceptor.greet(stream)).await {
                         Ok(Ok(())) => {}
-                        Ok(Err(error)) => tracing::warn!(%error, "a connection that is no worker's was closed"),
-                        Err(_) => tracing::warn!("a connection that did not say who it is was closed"),
+                        Ok(Err(error)) => tracing::warn!(%error, "closed a connection after an invalid handshake"),
+                        Err(_) => tracing::warn!("closed a connection after a handshake timeout"),
                     }
                     return;
                 }
-                drop(stranger);
-                if let Ok(_visitor) = door.visitors.try_acquire() {
-                    door.pages.serve(stream).await;
+                drop(permit);
+                if let Ok(_visitor) = acceptor.http_permits.try_acquire() {
+                    acceptor.pages.serve(stream).await;
                 }
             });
         }
@@ -133,7 +132,7 @@ impl Door {
         let answer = Answer {
             verdict,
             attempt: self.me.member.attempt,
-            encrypted: !(hello.near && is_near(&stream)),
+            encrypted: !(hello.near && is_same_host(&stream)),
             nonce: random(),
         };
         let answered = answer.encode();
@@ -161,12 +160,12 @@ impl Door {
             return Ok(());
         }
         if let Err(error) = connection.prove(Side::Accepts, &said, key).await {
-            // It will come again.
+            // The peer will retry.
             self.arrived.lock().remove(&place);
             return Err(error);
         }
         let (index, line) = place;
-        let _ = self.arrivals.send(Arrival {
+        let _ = self.arrivals.send(PeerConnection {
             index,
             line,
             connection,
@@ -177,5 +176,5 @@ impl Door {
 
 fn refused(hello: &Hello, verdict: Verdict) {
     let member = &hello.member;
-    tracing::warn!(job = member.job, attempt = member.attempt, index = member.index, %verdict, "refused a worker");
+    tracing::warn!(job = member.job, attempt = member.attempt, index = member.index, %verdict, "rejected a connection from a worker");
 }

@@ -1,4 +1,4 @@
-//! From counts to rates, and from what single workers do to what the job does.
+//! Conversion of counters to rates, and aggregation over workers.
 
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
@@ -6,23 +6,23 @@ use proffer_stream_engine::dataflow::Measures;
 
 use crate::report::Vertex;
 
-/// Makes rates of the counts of one worker.
+/// Computes the rates of one worker.
 #[derive(Debug)]
-pub(super) struct Gauge {
+pub(super) struct RateMeter {
     at: Instant,
     before: Vec<Measures>,
 }
 
-impl Gauge {
-    /// Counts begin with zero, now.
-    pub(super) fn new(now: Instant) -> Gauge {
-        Gauge {
+impl RateMeter {
+    /// Starts with all counters at zero.
+    pub(super) fn new(now: Instant) -> RateMeter {
+        RateMeter {
             at: now,
             before: Vec::new(),
         }
     }
 
-    /// What the vertices do, by what they have done since the last call.
+    /// The metrics of each vertex, with rates since the last call.
     pub(super) fn take(&mut self, now: Instant, measures: Vec<(String, Measures)>) -> Vec<Vertex> {
         let since = now.saturating_duration_since(self.at).max(Duration::from_micros(1));
         self.at = now;
@@ -55,7 +55,7 @@ impl Gauge {
     }
 }
 
-/// What the vertices of all workers do together, which have the same vertices in the same order.
+/// Sums the metrics of all workers, which have the same vertices in the same order.
 pub(super) fn sum<'a>(workers: impl Iterator<Item = &'a [Vertex]>, now_ms: i64) -> Vec<Vertex> {
     let mut sums: Vec<Vertex> = Vec::new();
     let mut count = 0.0;
@@ -90,13 +90,13 @@ fn add(sum: &mut Vertex, vertex: &Vertex) {
     sum.watermark_ms = sum.watermark_ms.into_iter().chain(vertex.watermark_ms).min();
 }
 
-/// The wall clock, in milliseconds since the Unix epoch.
+/// Unix time in milliseconds.
 pub(super) fn now_ms() -> u64 {
     let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     u64::try_from(since.as_millis()).unwrap_or(u64::MAX)
 }
 
-/// How much memory this process takes, in bytes; zero where the kernel does not say.
+/// The resident memory of this process in bytes; zero if unknown.
 pub(super) fn memory_bytes() -> u64 {
     let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
     let resident = status.lines().find_map(|line| line.strip_prefix("VmRSS:"));
@@ -123,10 +123,10 @@ mod tests {
             };
             vec![("bids".to_owned(), measures)]
         };
-        let mut gauge = Gauge::new(begun);
+        let mut gauge = RateMeter::new(begun);
         gauge.take(begun + Duration::from_secs(1), measures(100, 0, None));
         let one = gauge.take(begun + Duration::from_secs(3), measures(700, 1_000_000, Some(40)));
-        let two = Gauge::new(begun).take(begun + Duration::from_secs(1), measures(50, 0, Some(30)));
+        let two = RateMeter::new(begun).take(begun + Duration::from_secs(1), measures(50, 0, Some(30)));
         let sums = sum([&one[..], &two, &[]].into_iter(), 100);
         let sum = &sums[0];
         assert_eq!((sum.rows_in, sum.rows_in_per_s, sum.busy), (750, 350.0, 0.25));

@@ -1,11 +1,12 @@
-//! The snapshot from which an attempt begins, also after the masters were restored from a backup.
+//! Restores the snapshot that an attempt starts from, also after the masters were restored from a backup.
 //!
-//! The masters commit a snapshot. Worker 0 then copies their entry into the store as its attempt's *commit record*, and only after
-//! that do sinks show output and are older snapshots removed. So a record names only committed snapshots, and is never behind
-//! visible output. An attempt also writes a record when it begins, because it shows the output that its snapshot has staged.
+//! After each commit at the masters, worker 0 copies the entry into the store as its attempt's *commit record*. Only
+//! then do sinks publish output and are older snapshots deleted. So a record names only committed snapshots, and is
+//! never behind visible output. An attempt also writes a record at its start, because it publishes the output that its
+//! snapshot has staged.
 //!
-//! Every worker reads the newest record before it writes anything. If the store is ahead of the masters, worker 0 corrects their
-//! entry and ends the attempt. The next one has the newer snapshot, and a number that no attempt had before.
+//! Every worker reads the latest record before it writes anything. If the store is ahead of the masters, worker 0
+//! corrects their entry and ends the attempt. The next attempt gets the newer snapshot and an unused number.
 
 use std::io::ErrorKind;
 use std::thread;
@@ -20,26 +21,26 @@ use proffer_stream_engine::state::store::{Store, StoreError};
 use proffer_stream_engine::{job_id, key};
 use serde::{Deserialize, Serialize};
 
-use super::shell::Over;
+use super::event_loop::Shutdown;
 use super::snapshots::{SLOW_AFTER, open};
 use super::watchdog::{Operation, Watchdog};
 use crate::assignment::{Assignment, CommitEntry, Ended, RESET_VARIABLE};
 use crate::report::Exit;
 
 const RETRY_AFTER: Duration = Duration::from_millis(200);
-/// How long worker 0 looks for a missing object: a shared file system may show it late.
+/// How long worker 0 waits for a missing object, which a shared file system may show late.
 const MISSING_TIMEOUT: Duration = Duration::from_secs(3);
 const PROGRESS_EVERY: Duration = Duration::from_secs(2);
 
-/// The masters' entry of a job after a commit.
+/// A copy of the job's commit entry in the snapshot store.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct CommitRecord {
-    /// The version of the entry at which the attempt began. Unlike its number, that is not repeated after a restore.
+    /// The version of the entry at the attempt's start. Unlike the attempt number, it is not reused after a restore.
     began: u64,
     current: CommitEntry,
 }
 
-/// Makes the commit records of an attempt.
+/// Builds the commit records of an attempt.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Recorder {
     began: u64,
@@ -47,20 +48,20 @@ pub(super) struct Recorder {
     reset: u64,
 }
 
-/// What the store has and the masters have lost.
+/// Progress that the store has and the masters have lost.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Ahead {
-    /// An attempt number above all that were used.
+    /// An attempt number above all used ones.
     attempt: u64,
     committed: Option<CommitEntry>,
 }
 
-/// How an attempt goes on.
+/// The result of a restore.
 #[derive(Debug)]
 pub(super) enum Start {
-    /// With this state, which has a planner version unless it is empty.
+    /// The attempt starts with this state, which has a planner version unless it is empty.
     Restored(Restore, Option<PlannerVersion>),
-    /// Not at all: worker 0 corrects the masters' entry.
+    /// The attempt is outdated, and worker 0 must correct the masters' entry.
     Outdated(Ahead),
 }
 
@@ -75,7 +76,7 @@ impl Recorder {
 
     pub(super) fn record(self, current: &CommitEntry) -> Vec<u8> {
         let (began, current) = (self.began, current.clone());
-        serde_json::to_vec(&CommitRecord { began, current }).expect("it has only text and numbers")
+        serde_json::to_vec(&CommitRecord { began, current }).expect("a commit record is serializable")
     }
 
     /// Compares the start of this attempt with the highest attempt and the newest record in the store.
@@ -94,13 +95,15 @@ impl Recorder {
     }
 }
 
-/// Whether a record names a later commit than an entry. The attempt of the record may have begun at an older savepoint.
+/// Returns true if the record has a later commit than the entry. The record's attempt may have started from an older
+/// savepoint.
 fn supersedes(record: &CommitEntry, entry: &CommitEntry) -> bool {
     let written_by = entry.manifest.as_deref().and_then(attempt_of).unwrap_or(0);
     record.manifest != entry.manifest && (record.attempt, record.epoch) > (written_by, entry.epoch)
 }
 
-/// The newest committed snapshot of the attempt before a cleanup. After a restore from a backup, only the store knows it.
+/// The latest committed snapshot of the attempt before a cleanup. After the masters were restored, only the store knows
+/// it.
 pub(super) fn manifest_for_cleanup(assignment: &Assignment, store: &Store) -> Result<Option<String>, StoreError> {
     let (_, record) = store.read_commit_record::<CommitRecord>(&assignment.job)?;
     let recorded = record.map(|record| record.current);
@@ -114,20 +117,20 @@ impl Ahead {
     pub(super) fn apply(&self, entry: &mut CommitEntry) {
         if let Some(committed) = self.committed.as_ref().filter(|committed| supersedes(committed, entry)) {
             entry.clone_from(committed);
-            // Whether a stopped job runs is for the scheduler to decide.
+            // The scheduler decides whether a stopped job runs.
             entry.ended = entry.ended.filter(|ended| *ended == Ended::Finished);
         }
         entry.attempt = self.attempt;
     }
 }
 
-/// Reads what this worker needs of the snapshot from which the attempt begins. Blocks for as long as the store fails or is slow, and
-/// reports that as trouble. Workers other than the first wait until `deadline` for what is missing.
+/// Reads this worker's part of the attempt's snapshot. Blocks while the store fails or is slow, and reports that
+/// through `trouble`. Workers other than 0 wait until `deadline` for missing objects.
 pub(super) fn restore(
     assignment: &Assignment,
     deadline: Instant,
     trouble: impl Fn(Option<String>) + Send + 'static,
-) -> Result<Start, Over> {
+) -> Result<Start, Shutdown> {
     let watchdog = Watchdog::start(&assignment.store, SLOW_AFTER, trouble);
     let operation = watchdog.begin();
     let is_first = assignment.index == 0;
@@ -136,7 +139,7 @@ pub(super) fn restore(
         let tried = open(&mut store, &assignment.store);
         match tried.and_then(|store| try_restore(assignment, store, &mut download, &operation)) {
             Ok(Start::Outdated(_)) if !is_first && Instant::now() >= deadline => return Err(Exit::Fenced.into()),
-            // To end now would end worker 0 before it has written the entry.
+            // Exiting now would take down worker 0 before it has written the entry.
             Ok(Start::Outdated(_)) if !is_first => {}
             Ok(start) => return Ok(start),
             Err(error) if error.is_not_found() => {
@@ -148,7 +151,7 @@ pub(super) fn restore(
                 }
             }
             Err(error @ StoreError::Broken { .. }) => return Err(unusable(assignment, Exit::Usage, &error)),
-            Err(error) if is_permanent(&error) => return Err(Over::because(Exit::Restore, with_causes(&error))),
+            Err(error) if is_permanent(&error) => return Err(Shutdown::because(Exit::Restore, with_causes(&error))),
             Err(error) => operation.report(with_causes(&error)),
         }
         thread::sleep(RETRY_AFTER);
@@ -166,7 +169,7 @@ fn try_restore(
     if *index == 0 {
         match store.protect(job) {
             Err(error) if is_permanent(&error) => return Err(error),
-            Err(error) => tracing::warn!(error = with_causes(&error), "cannot make older snapshots private"),
+            Err(error) => tracing::warn!(error = with_causes(&error), "failed to make older snapshots private"),
             Ok(()) => {}
         }
     }
@@ -206,7 +209,7 @@ fn is_permanent(error: &StoreError) -> bool {
     }
 }
 
-fn unusable(assignment: &Assignment, exit: Exit, error: &StoreError) -> Over {
+fn unusable(assignment: &Assignment, exit: Exit, error: &StoreError) -> Shutdown {
     let (name, store) = (job_id::name(&assignment.job), &assignment.store);
     let savepoint = match assignment.begin.savepoints.last() {
         Some(savepoint) if assignment.begin.manifest.as_ref() != Some(&savepoint.manifest) => {
@@ -218,18 +221,19 @@ fn unusable(assignment: &Assignment, exit: Exit, error: &StoreError) -> Over {
         _ => String::new(),
     };
     let text = format!(
-        "cannot read the snapshot, and {store} has no newer committed one: {}. If the store was moved or is not mounted, bring it \
-         back and run `proffer stream restart {name}`. Otherwise {savepoint}`proffer stream run` starts the job without state",
+        "cannot read the snapshot, and {store} has no newer committed one: {}. If the store was moved or is \
+         not mounted, bring it back and run `proffer stream restart {name}`. Otherwise {savepoint}`proffer \
+         stream run` starts the job without state",
         with_causes(error)
     );
-    Over::because(exit, text)
+    Shutdown::because(exit, text)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    /// The entry of `attempt`, with the snapshot that `written_by` made of `epoch`.
+    /// The entry of `attempt`, with the snapshot of `epoch` from the attempt `written_by`.
     fn entry(attempt: u64, written_by: u64, epoch: u64) -> CommitEntry {
         CommitEntry {
             attempt,
@@ -239,7 +243,7 @@ mod tests {
         }
     }
 
-    /// The corrected entry for an attempt that begins at version 900, after a user chose the state at version 100.
+    /// The corrected entry for an attempt that starts at version 900, after a user reset the state at version 100.
     fn corrected(mut begin: CommitEntry, highest: u64, began: u64, current: CommitEntry) -> Option<CommitEntry> {
         let recorder = Recorder { began: 900, reset: 100 };
         recorder
@@ -250,12 +254,12 @@ mod tests {
 
     #[test]
     fn masters_that_lost_nothing_are_not_corrected() {
-        // The record is of the same commit, of the one before, of a failed start, and of this attempt.
+        // The record is from the same commit, the previous one, a failed start, and this attempt.
         assert_eq!(corrected(entry(4, 3, 50), 3, 200, entry(3, 3, 50)), None);
         assert_eq!(corrected(entry(4, 3, 50), 3, 200, entry(3, 3, 49)), None);
         assert_eq!(corrected(entry(5, 3, 50), 4, 200, entry(4, 3, 50)), None);
         assert_eq!(corrected(entry(4, 3, 50), 4, 900, entry(4, 4, 51)), None);
-        // A user went back to a savepoint, and to no state.
+        // A user reset the job to a savepoint, and to empty state.
         assert_eq!(corrected(entry(4, 1, 7), 3, 99, entry(3, 3, 50)), None);
         assert_eq!(corrected(entry(4, 0, 0), 3, 99, entry(3, 3, 50)), None);
     }
@@ -267,9 +271,9 @@ mod tests {
         assert_eq!(corrected(backup(), 4, 300, entry(4, 3, 50)), Some(entry(5, 3, 50)));
         assert_eq!(corrected(backup(), 8, 300, entry(7, 7, 90)), Some(entry(9, 7, 90)));
         assert_eq!(corrected(entry(2, 0, 0), 1, 100, entry(1, 1, 5)), Some(entry(2, 1, 5)));
-        // After the backup, a user went back to a savepoint.
+        // After the backup, a user reset the job to a savepoint.
         assert_eq!(corrected(backup(), 6, 300, entry(6, 1, 7)), Some(entry(7, 1, 7)));
-        // After the restore, a user did.
+        // A user did so after the restore.
         assert_eq!(corrected(entry(4, 1, 7), 6, 99, entry(6, 6, 90)), Some(entry(7, 1, 7)));
     }
 

@@ -1,6 +1,6 @@
-//! The threads that use the snapshot store, so that neither the dataflow nor the control connections wait for a disk.
+//! The threads that write to the snapshot store, so that neither the dataflow nor the control connections block on I/O.
 //!
-//! What cannot be written is tried again for as long as the worker lives: the job goes on meanwhile, and its epochs wait.
+//! Failed writes are retried indefinitely. The job keeps running, and its epochs stay uncommitted.
 
 use std::collections::BTreeMap;
 use std::sync::mpsc;
@@ -15,21 +15,21 @@ use proffer_stream_engine::state::manifest::{Manifest, Report};
 use proffer_stream_engine::state::store::{Store, StoreError};
 use tokio::sync::oneshot;
 
-use super::sharing::Witness;
+use super::shared_store::SharedStoreCheck;
 use super::watchdog::Watchdog;
 use crate::assignment::Assignment;
 
 const AGAIN_AFTER: Duration = Duration::from_millis(50);
 const AGAIN_AFTER_MAX: Duration = Duration::from_secs(2);
-/// An operation on the store that takes longer is reported.
+/// A store operation that takes longer is reported.
 pub(super) const SLOW_AFTER: Duration = Duration::from_secs(5);
 const SWEEP_EVERY: Duration = Duration::from_secs(5);
 
-/// Where a worker writes its part of a snapshot, so that a test can make the disk slow.
+/// The failpoint before a worker writes its part of a snapshot.
 pub const SNAPSHOT_WRITE: Failpoint = Failpoint("streaming-snapshot-before-write");
 
-/// Retries until it succeeds. The watchdog reports each failure, and an attempt that hangs.
-fn insist<T>(watchdog: &Watchdog, mut attempt: impl FnMut() -> Result<T, StoreError>) -> T {
+/// Retries until the operation succeeds. The watchdog reports failures and hangs.
+fn retry<T>(watchdog: &Watchdog, mut attempt: impl FnMut() -> Result<T, StoreError>) -> T {
     let mut after = AGAIN_AFTER;
     let operation = watchdog.begin();
     loop {
@@ -44,7 +44,7 @@ fn insist<T>(watchdog: &Watchdog, mut attempt: impl FnMut() -> Result<T, StoreEr
     }
 }
 
-/// Starts the thread that writes this worker's parts. `done` hears of each epoch that is durable.
+/// Starts the thread that writes this worker's parts. `done` is called for each durable epoch.
 pub(super) fn writer(
     assignment: &Assignment,
     trouble: impl Fn(Option<String>) + Send + 'static,
@@ -57,7 +57,7 @@ pub(super) fn writer(
     spawn("snapshots", move || {
         let mut store = None;
         for written in epochs {
-            done(insist(&watchdog, || {
+            done(retry(&watchdog, || {
                 SNAPSHOT_WRITE.pass();
                 let store = open(&mut store, &place)?;
                 store.write(&job, attempt, index, &written)
@@ -74,25 +74,25 @@ pub(super) fn open<'a>(store: &'a mut Option<Store>, place: &str) -> Result<&'a 
     }
 }
 
-/// What worker 0 does with whole snapshots.
+/// A store operation of worker 0.
 #[derive(Debug)]
-pub(super) enum Chore {
-    /// Writes a manifest, and says where it is; or why it would be of no use.
+pub(super) enum StoreTask {
+    /// Write a manifest, and reply with its path, or with an error if the store is not shared.
     Keep(Manifest, PlannerVersion, oneshot::Sender<Result<String, String>>),
-    /// Writes the attempt's commit record.
+    /// Write the attempt's commit record.
     Record(Vec<u8>, oneshot::Sender<()>),
-    /// Removes what neither this snapshot needs nor those whose manifests are at these paths.
+    /// Delete the files that neither this snapshot nor the savepoints at these paths need.
     Sweep(Manifest, Vec<String>),
 }
 
-/// Starts the thread that does chores.
-pub(super) fn keeper(
+/// Starts the thread that runs worker 0's store operations.
+pub(super) fn manifest_writer(
     assignment: &Assignment,
     trouble: impl Fn(Option<String>) + Send + 'static,
-) -> mpsc::Sender<Chore> {
-    let (sender, chores) = mpsc::channel::<Chore>();
+) -> mpsc::Sender<StoreTask> {
+    let (sender, chores) = mpsc::channel::<StoreTask>();
     let (place, job, attempt) = (assignment.store.clone(), assignment.job.clone(), assignment.attempt);
-    let mut witness = Witness::new(assignment);
+    let mut shared_check = SharedStoreCheck::new(assignment);
     let watchdog = Watchdog::start(&place, SLOW_AFTER, trouble);
     spawn("manifests", move || {
         let mut store = None;
@@ -100,21 +100,21 @@ pub(super) fn keeper(
         let mut swept: Option<Instant> = None;
         for chore in chores {
             match chore {
-                Chore::Keep(manifest, version, tell) => {
+                StoreTask::Keep(manifest, version, tell) => {
                     let looking = watchdog.begin();
-                    let shared = witness.look(&manifest);
+                    let shared = shared_check.look(&manifest);
                     drop(looking);
                     let _ = tell.send(shared.map(|()| {
                         let write = || open(&mut store, &place)?.write_snapshot(&manifest, version);
-                        insist(&watchdog, write)
+                        retry(&watchdog, write)
                     }));
                 }
-                Chore::Record(record, tell) => {
+                StoreTask::Record(record, tell) => {
                     let write = || open(&mut store, &place)?.write_commit_record(&job, attempt, record.clone());
-                    insist(&watchdog, write);
+                    retry(&watchdog, write);
                     let _ = tell.send(());
                 }
-                Chore::Sweep(manifest, savepoints) => {
+                StoreTask::Sweep(manifest, savepoints) => {
                     if swept.is_some_and(|swept| swept.elapsed() < SWEEP_EVERY) {
                         continue;
                     }
@@ -123,7 +123,7 @@ pub(super) fn keeper(
                     let done =
                         open(&mut store, &place).and_then(|store| sweep(store, &manifest, &savepoints, &mut kept));
                     if let Err(error) = done {
-                        tracing::warn!(error = with_causes(&error), "old snapshots could not be removed");
+                        tracing::warn!(error = with_causes(&error), "failed to delete old snapshots");
                     }
                 }
             }

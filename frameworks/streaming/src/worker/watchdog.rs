@@ -1,10 +1,10 @@
-//! Reports of snapshot store operations that fail or hang. A thread that is blocked in one cannot report it itself.
+//! A watchdog for snapshot store operations, because a blocked thread cannot report its own hang.
 
 use std::sync::mpsc::{self, RecvTimeoutError};
 use std::thread;
 use std::time::{Duration, Instant};
 
-/// Watches the operations of one thread. Its own thread ends when it is dropped.
+/// Watches the operations of one thread. Its own thread exits when it is dropped.
 #[derive(Debug)]
 pub(super) struct Watchdog(mpsc::Sender<Progress>);
 
@@ -20,7 +20,8 @@ enum Progress {
 }
 
 impl Watchdog {
-    /// `report` gets each report of an operation, a text for every `timeout` without an answer, and `None` when such an operation has ended.
+    /// `report` gets each report of an operation, a message after every `timeout` without progress, and `None` when
+    /// such an operation completes.
     pub(super) fn start(store: &str, timeout: Duration, report: impl Fn(Option<String>) + Send + 'static) -> Self {
         let (sender, progress) = mpsc::channel();
         let store = store.to_owned();

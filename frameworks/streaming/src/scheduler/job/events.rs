@@ -1,27 +1,26 @@
-//! What happens to a job: what its tasks, its workers and the masters tell.
+//! A job's reactions to task updates, worker reports and commits.
 
 use proffer_sdk::offers::Placement;
 
-use super::{Active, Effect, Job, Knock, News, Outlook, Stage, Task};
+use super::{Active, Effect, Job, NextAttempt, ProbeResult, Stage, Task, TaskEvent};
 use crate::assignment::{CommitEntry, Ended};
 use crate::report::{Phase, Status, Vertex, WorkerError};
 use crate::scheduler::failures::{Failure, Fault};
-use crate::scheduler::record::{Attempt, Begin, Millis, Outcome, Record, Wish};
+use crate::scheduler::record::{Attempt, DesiredState, Millis, Outcome, Record, StartPoint};
 
-/// What happens.
 impl Job {
-    /// What becomes of it when its next attempt is to begin, where this counts of its snapshots.
-    pub fn outlook(&self, current: &CommitEntry) -> Outlook {
+    /// Computes the commit entry of the next attempt from the current one.
+    pub fn outlook(&self, current: &CommitEntry) -> NextAttempt {
         let last = self.record.attempt.as_ref().map_or(0, |attempt| attempt.number);
         let (epoch, manifest) = match &self.record.begin {
-            None if current.ended == Some(Ended::Finished) => return Outlook::HasEnded,
+            None if current.ended == Some(Ended::Finished) => return NextAttempt::HasEnded,
             None => (current.epoch, current.manifest.clone()),
-            Some(Begin::Anew) => (0, None),
-            Some(Begin::Savepoint(savepoint)) => (savepoint.epoch, Some(savepoint.manifest.clone())),
+            Some(StartPoint::Anew) => (0, None),
+            Some(StartPoint::Savepoint(savepoint)) => (savepoint.epoch, Some(savepoint.manifest.clone())),
         };
         let kept = current.savepoints.iter();
-        let kept = kept.filter(|savepoint| Some(savepoint.epoch) != self.passing);
-        Outlook::GoesOn(CommitEntry {
+        let kept = kept.filter(|savepoint| Some(savepoint.epoch) != self.temporary_savepoint);
+        NextAttempt::GoesOn(CommitEntry {
             attempt: current.attempt.max(last).saturating_add(1),
             epoch,
             manifest,
@@ -31,13 +30,13 @@ impl Job {
         })
     }
 
-    /// It had read all of its input, as was found when it was to go on.
+    /// Ends the job, because a restart found that it had already read all its input.
     pub fn had_ended(&mut self, now: Millis, current: CommitEntry, effects: &mut Vec<Effect>) {
         self.current = current;
         self.end(now, Outcome::Finished, effects);
     }
 
-    /// The record with a new attempt in it.
+    /// A copy of the record with a new attempt.
     pub fn with(&self, attempt: Attempt) -> Record {
         Record {
             attempt: Some(attempt),
@@ -46,32 +45,32 @@ impl Job {
         }
     }
 
-    /// A new attempt is kept, and being launched at these places.
+    /// Records that a new attempt was stored and is being launched on `places`.
     pub fn launched(&mut self, now: Millis, record: Record, current: CommitEntry, places: Vec<Placement>) {
         self.record = record;
         self.current = current;
-        self.passing = None;
+        self.temporary_savepoint = None;
         self.status = None;
         self.stage = Stage::Active(Box::new(Active::new(places, now)));
     }
 
-    /// The master refuses its attempt. That its tasks are dropped is told by their updates.
+    /// Records that the master rejected the launch. Task updates then report the dropped tasks.
     pub fn refused(&mut self, reason: &str, effects: &mut Vec<Effect>) {
-        let summary = "the master refuses to launch it";
+        let summary = "the master rejected the launch";
         self.record.last_failure = Some(format!("{summary}: {reason}"));
         self.record.failure_summary = Some(summary.to_owned());
         effects.push(Effect::Keep);
     }
 
-    /// Nothing could be launched now: not before this time.
+    /// Postpones the next launch.
     pub fn postponed(&mut self, until: Millis) {
         if let Stage::Waiting(waiting) = &mut self.stage {
             waiting.from = until;
         }
     }
 
-    /// What counts of its snapshots has changed.
-    pub fn counts(&mut self, now: Millis, current: CommitEntry, effects: &mut Vec<Effect>) {
+    /// Handles a change of the commit entry.
+    pub fn on_commit(&mut self, now: Millis, current: CommitEntry, effects: &mut Vec<Effect>) {
         let attempt = self.record.attempt.as_ref().map_or(0, |attempt| attempt.number);
         let is_mine = current.attempt == attempt;
         let newest = current.savepoints.last().map(|savepoint| savepoint.epoch);
@@ -85,25 +84,25 @@ impl Job {
         }
         active.heard = active.heard.max(now);
         if is_further {
-            // Only workers that have found each other make snapshots, whether the scheduler can ask them or not.
+            // A snapshot proves that the workers are connected, even if the scheduler cannot reach them.
             active.connected = true;
-            self.computes(now, effects);
+            self.mark_running(now, effects);
         }
         match self.current.ended {
             None => {}
             Some(Ended::Finished) => {
-                self.add_up();
+                self.merge_totals();
                 self.end(now, Outcome::Finished, effects);
             }
-            Some(Ended::Savepoint) if self.record.wish == Wish::Stop => {
-                self.add_up();
+            Some(Ended::Savepoint) if self.record.wish == DesiredState::Stop => {
+                self.merge_totals();
                 self.end(now, Outcome::Stopped, effects);
             }
             Some(Ended::Savepoint) => {
                 let Stage::Active(active) = &mut self.stage else { return };
                 let stopping = active.stopping.take();
                 let since = stopping.as_ref().map_or(now, |stopping| stopping.since);
-                self.passing = fresh;
+                self.temporary_savepoint = fresh;
                 self.interrupted.get_or_insert(since);
                 self.kill(effects);
                 self.wait(now, now, stopping.and_then(|stopping| stopping.next));
@@ -111,8 +110,8 @@ impl Job {
         }
     }
 
-    /// Its worker 0 has said how it does.
-    pub fn heard(&mut self, now: Millis, status: Box<Status>, effects: &mut Vec<Effect>) {
+    /// Handles a status report from worker 0.
+    pub fn on_status(&mut self, now: Millis, status: Box<Status>, effects: &mut Vec<Effect>) {
         let number = self.attempt().map(|attempt| attempt.number);
         let Stage::Active(active) = &mut self.stage else { return };
         if number != Some(status.attempt) {
@@ -127,7 +126,7 @@ impl Job {
             self.slowest_start = self.slowest_start.max(took);
         }
         if status.phase != Phase::Starting {
-            self.computes(now, effects);
+            self.mark_running(now, effects);
         }
         if status.phase == Phase::Running
             && let Stage::Active(active) = &self.stage
@@ -143,11 +142,11 @@ impl Job {
             }
         }
         self.status = Some(status);
-        self.look(now, effects);
+        self.reconcile(now, effects);
     }
 
-    /// Puts the counts with which it has ended over what was last heard of it while it ran, if anything was.
-    fn add_up(&mut self) {
+    /// Merges the final counters into the last status report.
+    fn merge_totals(&mut self) {
         let attempt = self.current.attempt;
         let status = self.status.get_or_insert_with(|| {
             Box::new(Status {
@@ -186,8 +185,8 @@ impl Job {
         }
     }
 
-    /// It is known that its present attempt computes.
-    fn computes(&mut self, now: Millis, effects: &mut Vec<Effect>) {
+    /// Marks the current attempt as processing.
+    fn mark_running(&mut self, now: Millis, effects: &mut Vec<Effect>) {
         let Stage::Active(active) = &mut self.stage else { return };
         if active.running.is_some() {
             return;
@@ -199,18 +198,18 @@ impl Job {
         }
     }
 
-    /// Somebody knocked at a worker of an attempt.
-    pub fn knocked(&mut self, attempt: u64, worker: usize, knock: Knock) {
+    /// Records the result of a host probe.
+    pub fn on_probe(&mut self, attempt: u64, worker: usize, probe: ProbeResult) {
         let is_present = self.attempt().is_some_and(|present| present.number == attempt);
         if let Stage::Active(active) = &mut self.stage
             && is_present
-            && let Some(known) = active.knocks.get_mut(worker)
+            && let Some(known) = active.probes.get_mut(worker)
         {
-            *known = Some(knock);
+            *known = Some(probe);
         }
     }
 
-    /// The snapshots of an attempt are not in their place, as the scheduler's host sees it.
+    /// Records that an attempt's snapshots are not visible on the scheduler's host.
     pub fn snapshot_unseen(&mut self, attempt: u64, place: &str) {
         let is_present = self.attempt().is_some_and(|present| present.number == attempt);
         if let Stage::Active(active) = &mut self.stage
@@ -219,27 +218,27 @@ impl Job {
         {
             let host = &first.hostname;
             active.unseen = Some(format!(
-                "its snapshots are not in {place} on the scheduler's host: unless all agents share that directory, the job is lost \
-                 when it has to leave {host}"
+                "its snapshots are not visible in {place} on the scheduler's host; unless all agents share \
+                 that directory, the job cannot recover if it has to leave {host}"
             ));
         }
     }
 
-    /// The masters tell nothing now, so that nothing could be heard of a launch.
-    pub fn is_deaf(&mut self, now: Millis) {
+    /// Restarts the launch timeout, because no task update can arrive without a master.
+    pub fn on_disconnected(&mut self, now: Millis) {
         if let Stage::Active(active) = &mut self.stage {
             active.launched = now;
         }
     }
 
-    /// Something was told of one of its tasks.
-    pub fn task(&mut self, now: Millis, task_id: &str, news: News, effects: &mut Vec<Effect>) {
+    /// Handles an update of one of its tasks.
+    pub fn task(&mut self, now: Millis, task_id: &str, news: TaskEvent, effects: &mut Vec<Effect>) {
         let index = self.index_of(task_id);
         let (Some(index), Stage::Active(active)) = (index, &mut self.stage) else {
             return;
         };
         match news {
-            News::Running if active.tasks[index] == Task::Launched => {
+            TaskEvent::Running if active.tasks[index] == Task::Launched => {
                 active.tasks[index] = Task::Running;
                 active.heard = now;
                 if active.tasks.iter().all(|task| *task == Task::Running) {
@@ -248,20 +247,20 @@ impl Job {
                     self.slowest_launch = self.slowest_launch.max(took);
                 }
             }
-            News::Running => {}
-            News::Done => {
+            TaskEvent::Running => {}
+            TaskEvent::Done => {
                 active.tasks[index] = Task::Over;
                 active.done.get_or_insert(now);
             }
-            News::NoRoom => {
+            TaskEvent::NoRoom => {
                 active.tasks[index] = Task::Over;
-                let failure = Failure::new(Fault::Others, "there was no room");
+                let failure = Failure::new(Fault::Others, "the resources were no longer available");
                 self.failures.count(0, &failure, None);
                 self.kill(effects);
                 let wait = self.failures.wait_ms(&self.record.spec().restart);
                 self.wait(now, now + wait, None);
             }
-            News::Lost(failure) => {
+            TaskEvent::Lost(failure) => {
                 active.tasks[index] = Task::Over;
                 let lost = (failure.fault == Fault::Agent).then_some(index);
                 let lost: Vec<usize> = lost.into_iter().collect();
@@ -270,16 +269,16 @@ impl Job {
         }
     }
 
-    /// A worker has said why it cannot go on.
-    pub fn last_words(&mut self, now: Millis, words: &WorkerError, effects: &mut Vec<Effect>) {
-        let (failure, summary) = (Failure::said(words), format!("worker {}", words.worker));
+    /// Handles a worker's fatal error.
+    pub fn on_worker_error(&mut self, now: Millis, words: &WorkerError, effects: &mut Vec<Effect>) {
+        let (failure, summary) = (Failure::from_worker_error(words), format!("worker {}", words.worker));
         if self.attempt().is_some_and(|attempt| attempt.number == words.attempt) {
             self.fail(now, failure.clone(), &[], effects);
             self.record.failure_summary = Some(summary);
             self.failures.explain(words.attempt, &failure);
             return;
         }
-        // The end of the worker, or of another one, was heard of before.
+        // The attempt's failure was already recorded from a task update.
         let is_open = matches!(self.record.outcome, None | Some(Outcome::Failed(_)));
         if is_open && self.failures.explain(words.attempt, &failure) {
             self.record.last_failure = Some(failure.text.clone());

@@ -5,7 +5,7 @@ use std::fmt::Write as _;
 use super::*;
 use crate::assignment::{Ended, Savepoint};
 use crate::report::{Phase, Trouble};
-use crate::scheduler::record::Begin;
+use crate::scheduler::record::StartPoint;
 use crate::scheduler::record::Worker;
 use crate::scheduler::spec::JobSpec;
 
@@ -72,12 +72,12 @@ impl Script {
             ..job.current().clone()
         };
         match words[..] {
-            ["runs"] => job.heard(now, status(attempt), &mut effects),
+            ["runs"] => job.on_status(now, status(attempt), &mut effects),
             ["starts", alive] => {
                 let mut status = status(attempt);
                 let alive = alive.parse().unwrap();
                 (status.phase, status.workers, status.alive) = (Phase::Starting, 2, alive);
-                job.heard(now, status, &mut effects);
+                job.on_status(now, status, &mut effects);
             }
             ["restores"] => {
                 let mut status = status(attempt);
@@ -88,40 +88,40 @@ impl Script {
                     text: String::new(),
                     since_ms: 0,
                 });
-                job.heard(now, status, &mut effects);
+                job.on_status(now, status, &mut effects);
             }
             ["paused", pause] => job.paused(now, pause.parse().unwrap()),
-            ["task", index] => job.task(now, &task(index, attempt), News::Running, &mut effects),
+            ["task", index] => job.task(now, &task(index, attempt), TaskEvent::Running, &mut effects),
             ["failed", index, code] => {
                 let failure = Failure::exited(code.parse().unwrap(), code);
-                job.task(now, &task(index, attempt), News::Lost(failure), &mut effects);
+                job.task(now, &task(index, attempt), TaskEvent::Lost(failure), &mut effects);
             }
             ["lost", index] => {
                 let failure = Failure::new(Fault::Agent, "lost");
-                job.task(now, &task(index, attempt), News::Lost(failure), &mut effects);
+                job.task(now, &task(index, attempt), TaskEvent::Lost(failure), &mut effects);
             }
-            ["no-room", index] => job.task(now, &task(index, attempt), News::NoRoom, &mut effects),
-            ["done", index] => job.task(now, &task(index, attempt), News::Done, &mut effects),
+            ["no-room", index] => job.task(now, &task(index, attempt), TaskEvent::NoRoom, &mut effects),
+            ["done", index] => job.task(now, &task(index, attempt), TaskEvent::Done, &mut effects),
             ["host", index, answer] => {
-                let knock = match answer {
-                    "answers" => Knock::Answered,
-                    "silent" => Knock::Silent,
-                    why => Knock::Impossible(why.to_owned()),
+                let probe = match answer {
+                    "answers" => ProbeResult::Answered,
+                    "silent" => ProbeResult::Silent,
+                    why => ProbeResult::Impossible(why.to_owned()),
                 };
-                job.knocked(attempt, index.parse().unwrap(), knock);
+                job.on_probe(attempt, index.parse().unwrap(), probe);
             }
-            ["leaves", agent] => job.leaves(now, agent, true, &mut effects),
+            ["leaves", agent] => job.set_draining(now, agent, true, &mut effects),
             ["commits"] => {
                 current.epoch += 1;
-                job.counts(now, current, &mut effects);
+                job.on_commit(now, current, &mut effects);
             }
             ["stopped"] => {
                 current.ended = Some(Ended::Savepoint);
-                job.counts(now, current, &mut effects);
+                job.on_commit(now, current, &mut effects);
             }
             ["finished"] => {
                 current.ended = Some(Ended::Finished);
-                job.counts(now, current, &mut effects);
+                job.on_commit(now, current, &mut effects);
             }
             ["workers", workers] => {
                 let mut record = job.record().clone();
@@ -135,7 +135,7 @@ impl Script {
             }
             ["drain"] => {
                 let mut record = job.record().clone();
-                record.wish = Wish::Drain;
+                record.wish = DesiredState::Drain;
                 job.changed(now, record, &mut effects);
             }
             ["tick"] => job.tick(now, &mut effects),
@@ -143,11 +143,11 @@ impl Script {
             ["places", first] => {
                 let first: usize = first.parse().unwrap();
                 match job.need(now) {
-                    Need::More { kept, missing } => {
+                    PlacementNeed::More { kept, missing } => {
                         let places = kept.into_iter().chain((first..first + missing).map(place)).collect();
-                        job.found(now, places, &mut effects);
+                        job.move_to(now, places, &mut effects);
                     }
-                    Need::Places { most, .. } => self.launch(now, (first..first + most).map(place).collect()),
+                    PlacementNeed::Places { most, .. } => self.launch(now, (first..first + most).map(place).collect()),
                     other => panic!("it needs {other:?}"),
                 }
             }
@@ -161,7 +161,7 @@ impl Script {
                 Effect::Stop(mode) => write!(self.told, " stop({mode:?})"),
             };
         }
-        if let Need::These(places) = self.job.need(now) {
+        if let PlacementNeed::These(places) = self.job.need(now) {
             self.launch(now, places);
         }
     }
@@ -417,7 +417,7 @@ fn a_job_that_the_scheduler_cannot_ask_runs_and_says_so() {
     let trouble = script.job.trouble().unwrap();
     assert_eq!(
         trouble,
-        "the scheduler cannot ask worker 0 at a0:7 how the job does: unknown-name"
+        "failed to fetch the job's status from worker 0 at a0:7: unknown-name"
     );
     script.happens(100_000, "tick");
     assert_eq!((script.told.as_str(), script.job.phase()), ("", JobPhase::Starting));
@@ -445,23 +445,23 @@ fn an_attempt_begins_where_it_is_told() {
         ended: Some(Ended::Savepoint),
         totals: Vec::new(),
     };
-    let mut begins = |begin: Option<Begin>| {
+    let mut begins = |begin: Option<StartPoint>| {
         script.job.record.begin = begin;
         match script.job.outlook(&current) {
-            Outlook::GoesOn(next) => (
+            NextAttempt::GoesOn(next) => (
                 next.attempt,
                 next.epoch,
                 next.manifest,
                 next.savepoints.len(),
                 next.ended,
             ),
-            Outlook::HasEnded => panic!("it goes on"),
+            NextAttempt::HasEnded => panic!("it goes on"),
         }
     };
     assert_eq!(begins(None), (10, 7, Some("m7".to_owned()), 1, None));
-    assert_eq!(begins(Some(Begin::Anew)), (10, 0, None, 1, None));
+    assert_eq!(begins(Some(StartPoint::Anew)), (10, 0, None, 1, None));
     assert_eq!(
-        begins(Some(Begin::Savepoint(savepoint))),
+        begins(Some(StartPoint::Savepoint(savepoint))),
         (10, 4, Some("m4".to_owned()), 1, None)
     );
 }

@@ -1,10 +1,9 @@
-//! What goes on around the dataflow of a worker: one loop that hears of everything, tells the peers, and decides how the worker
-//! ends.
+//! The event loop of a worker: handles events from the dataflow, the peers and the committer, and decides when to exit.
 //!
 //! ```text
 //! dataflow ── snapshots ──▶ writer thread ── reports ──▶ shell ── control connection ──▶ worker 0's shell ──▶ committer ──▶ masters
 //!    ▲                                                    ▲  │                               │   ▲                │
-//!    └────────────────────── orders ─────────────────────────┘◀────── commits, orders ───────┘   └── what counts ─┘
+//!    └────────────────────── orders ─────────────────────────┘◀────── commits, orders ───────┘   └─── committed ──┘
 //! ```
 
 use std::collections::BTreeMap;
@@ -22,125 +21,129 @@ use proffer_stream_engine::state::manifest::Report;
 use tokio::sync::mpsc;
 use tokio::time::{Interval, MissedTickBehavior, interval, timeout};
 
-use super::commit::Wish;
-use super::control_messages::{self, Down, Tally, Up};
-use super::coordination::Effect;
+use super::commit::CommitRequest;
+use super::control_messages::{self, FromCoordinator, ToCoordinator, WorkerMetrics};
+use super::coordinator::Effect;
 use super::encryption::Duplex;
 use super::exit;
-use super::lead::{Counted, Lead};
-use super::pages::{Question, Refusal};
-use super::rates::{self, Gauge, now_ms};
+use super::http_api::{ControlRequest, HttpError};
+use super::lead::{CommittedSnapshot, Lead};
+use super::rates::{self, RateMeter, now_ms};
 use super::recovery::Ahead;
 use crate::assignment::{Assignment, Ended, VertexTotals};
 use crate::report::{Exit, Phase, Status, Stop, Trouble, Vertex, WorkerError, worker_error_key};
 
 const BEAT_EVERY: Duration = Duration::from_millis(250);
-/// How long the masters have to take the last words of a worker, and the peers to go home.
-const LAST_WORDS_WITHIN: Duration = Duration::from_secs(2);
-const HOME_WITHIN: Duration = Duration::from_secs(2);
+/// The timeouts for reporting a fatal error, and for the peers to exit.
+const REPORT_TIMEOUT: Duration = Duration::from_secs(2);
+const PEER_EXIT_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Everything that the loop hears of.
+/// An input of the event loop.
 #[derive(Debug)]
 pub(super) enum Input {
-    /// The dataflow begins on this thread.
+    /// The dataflow has started on this thread.
     Began(Thread),
-    /// What the dataflow tells, but for snapshots, which go to the writer.
+    /// A dataflow event other than a snapshot, which goes to the writer.
     Dataflow(Event),
-    /// An epoch is complete here, and goes to the writer.
+    /// An epoch is complete on this worker, and is being written.
     Complete(u64),
-    /// It was written.
+    /// This worker's part of a snapshot is durable.
     Written(Report),
     /// The dataflow has ended.
     DataflowEnded(End),
-    /// Something beside the dataflow is wrong, or no longer is.
+    /// A problem outside the dataflow has appeared or cleared.
     Trouble { place: String, text: Option<String> },
-    /// A worker told worker 0 something; nothing, if its connection is gone.
-    Up(usize, Option<Up>),
-    /// Worker 0 told this worker something; nothing, if its connection is gone.
-    Down(Option<Down>),
-    /// A snapshot came to count.
-    Counted(Counted),
-    /// It is written that the job has ended.
+    /// A message from a worker to worker 0; `None` if the connection was lost.
+    ToCoordinator(usize, Option<ToCoordinator>),
+    /// A message from worker 0; `None` if the connection was lost.
+    FromCoordinator(Option<FromCoordinator>),
+    /// A snapshot was committed.
+    CommittedSnapshot(CommittedSnapshot),
+    /// The job's completion was committed.
     EndKnown,
-    /// The masters have again what a restore had lost.
+    /// The progress that a restore had lost is back in the masters' state.
     CaughtUp,
-    /// Somebody else has the job.
+    /// This attempt no longer owns the job.
     Fenced(String),
-    /// Nobody else finds the snapshots.
+    /// The snapshot store is not shared.
     Unshared(String),
     /// A thread panicked.
     Defect(String),
-    /// Somebody asks over HTTP.
-    Asked(Question),
+    /// An HTTP request.
+    Asked(ControlRequest),
 }
 
-/// How the worker is to end.
+/// The reason for the worker to exit.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) struct Over {
+pub(super) struct Shutdown {
     pub(super) exit: Exit,
-    /// What the masters are to be told; none where there is nothing to say of the job.
-    pub(super) last_words: Option<String>,
+    /// The fatal error to report to the masters, if any.
+    pub(super) fatal_error: Option<String>,
 }
 
-impl Over {
-    /// The job cannot go on because of something that somebody may have to mend.
-    pub(super) fn because(exit: Exit, why: impl Into<String>) -> Over {
-        Over {
+impl Shutdown {
+    /// A failure that may need an operator.
+    pub(super) fn because(exit: Exit, why: impl Into<String>) -> Shutdown {
+        Shutdown {
             exit,
-            last_words: Some(why.into()),
+            fatal_error: Some(why.into()),
         }
     }
 }
 
-impl From<Exit> for Over {
-    fn from(exit: Exit) -> Over {
-        Over { exit, last_words: None }
+impl From<Exit> for Shutdown {
+    fn from(exit: Exit) -> Shutdown {
+        Shutdown {
+            exit,
+            fatal_error: None,
+        }
     }
 }
 
 /// The loop's state.
 #[derive(Debug)]
-pub(super) struct Shell {
+pub(super) struct EventLoop {
     assignment: Assignment,
     state: State,
     inputs: mpsc::UnboundedReceiver<Input>,
     tell: mpsc::UnboundedSender<Input>,
     phase: Phase,
-    /// Orders wait here until the dataflow begins: worker 0 gives them while others still restore.
+    /// Commands for the dataflow. They queue until it starts, because worker 0 may send them while others are still
+    /// restoring.
     orders: blocking::Sender<Order>,
-    /// The job was told to end.
+    /// True once a stop was requested.
     is_ending: bool,
     dataflow: Option<Thread>,
-    /// When the dataflow last said something; none before it did, and when it has ended.
+    /// The time of the dataflow's last event; `None` before the first and after its end.
     dataflow_at: Option<Instant>,
-    /// On worker 0.
+    /// Set on worker 0.
     lead: Option<Lead>,
-    /// On worker 0 the connections to the others; elsewhere that to worker 0.
-    down: BTreeMap<usize, mpsc::UnboundedSender<Down>>,
-    up: Option<mpsc::UnboundedSender<Up>>,
-    /// When those at the other ends were last heard.
+    /// On worker 0, the connections to the others. Elsewhere, `up` is the one to worker 0.
+    down: BTreeMap<usize, mpsc::UnboundedSender<FromCoordinator>>,
+    up: Option<mpsc::UnboundedSender<ToCoordinator>>,
+    /// The time of the last message from each peer.
     heard: BTreeMap<usize, Instant>,
     looked: Instant,
-    gauge: Gauge,
+    gauge: RateMeter,
     /// The inputs of each vertex of the graph, by name.
     edges: BTreeMap<String, Vec<String>>,
     planner: PlannerVersion,
-    tally: Tally,
+    tally: WorkerMetrics,
     troubles: BTreeMap<String, Trouble>,
     committed: u64,
     committed_at: Instant,
 }
 
-impl Shell {
+impl EventLoop {
     pub(super) fn new(
         assignment: Assignment,
         state: State,
         inputs: mpsc::UnboundedReceiver<Input>,
         tell: mpsc::UnboundedSender<Input>,
         orders: blocking::Sender<Order>,
-    ) -> Shell {
+    ) -> EventLoop {
         let now = Instant::now();
-        Shell {
+        EventLoop {
             lead: (assignment.index == 0).then(|| Lead::new(&assignment, &state, &tell)),
             state,
             inputs,
@@ -154,10 +157,10 @@ impl Shell {
             up: None,
             heard: BTreeMap::new(),
             looked: now,
-            gauge: Gauge::new(now),
+            gauge: RateMeter::new(now),
             edges: BTreeMap::new(),
             planner: PlannerVersion::CURRENT,
-            tally: Tally::default(),
+            tally: WorkerMetrics::default(),
             troubles: BTreeMap::new(),
             committed: assignment.begin.epoch,
             committed_at: now,
@@ -165,26 +168,26 @@ impl Shell {
         }
     }
 
-    /// Hears what the job is made of.
+    /// Records the job's graph and planner version.
     pub(super) fn computes(&mut self, graph: &Graph, planner: PlannerVersion) {
         self.edges = graph.names().map(str::to_owned).zip(graph.inputs()).collect();
         self.planner = planner;
     }
 
-    /// Goes on until `starting` is done.
-    pub(super) async fn during<T>(&mut self, starting: impl Future<Output = T>) -> Result<T, Over> {
+    /// Runs the loop until `starting` completes.
+    pub(super) async fn during<T>(&mut self, starting: impl Future<Output = T>) -> Result<T, Shutdown> {
         tokio::pin!(starting);
         let mut beat = beat();
         loop {
             tokio::select! {
                 done = &mut starting => return Ok(done),
                 Some(input) = self.inputs.recv() => self.hear(input)?,
-                _ = beat.tick() => self.look()?,
+                _ = beat.tick() => self.check_liveness()?,
             }
         }
     }
 
-    /// Talks to the peers from now on.
+    /// Attaches the control connections.
     pub(super) fn connect(&mut self, control: Vec<(usize, Box<dyn Duplex>)>) {
         let now = Instant::now();
         self.looked = now;
@@ -192,18 +195,19 @@ impl Shell {
             self.heard.insert(index, now);
             let tell = self.tell.clone();
             if self.lead.is_some() {
-                let sender = control_messages::attach(stream, move |up| drop(tell.send(Input::Up(index, up))));
+                let sender =
+                    control_messages::attach(stream, move |up| drop(tell.send(Input::ToCoordinator(index, up))));
                 self.down.insert(index, sender);
             } else {
                 self.up = Some(control_messages::attach(stream, move |down| {
-                    drop(tell.send(Input::Down(down)))
+                    drop(tell.send(Input::FromCoordinator(down)))
                 }));
             }
         }
     }
 
-    /// The dataflow has begun. Goes on until the worker is to end.
-    pub(super) async fn run(&mut self) -> Over {
+    /// Runs the loop from the start of the dataflow until the worker must exit.
+    pub(super) async fn run(&mut self) -> Shutdown {
         self.phase = if self.is_ending {
             Phase::Draining
         } else {
@@ -213,36 +217,36 @@ impl Shell {
         self.until_over().await
     }
 
-    /// Writes to the masters what they have lost, and ends the attempt.
-    pub(super) async fn catch_up(&mut self, ahead: Ahead) -> Over {
-        self.wish(Wish::CatchUp(ahead));
+    /// Writes the lost progress back to the masters, and ends the attempt.
+    pub(super) async fn catch_up(&mut self, ahead: Ahead) -> Shutdown {
+        self.request_commit(CommitRequest::CatchUp(ahead));
         self.until_over().await
     }
 
-    async fn until_over(&mut self) -> Over {
+    async fn until_over(&mut self) -> Shutdown {
         let Err(over) = self.during(pending::<Infallible>()).await;
         over
     }
 
-    /// Lets the others end first: to them, worker 0 would be lost.
-    pub(super) async fn see_off(&mut self) {
+    /// Waits for the other workers to exit first, or they would take worker 0 for lost.
+    pub(super) async fn wait_for_peers_to_exit(&mut self) {
         self.phase = Phase::Finished;
         let all_gone = async {
             while !self.down.is_empty() {
                 match self.inputs.recv().await {
-                    Some(Input::Up(worker, None)) => drop(self.down.remove(&worker)),
+                    Some(Input::ToCoordinator(worker, None)) => drop(self.down.remove(&worker)),
                     Some(Input::Asked(question)) => drop(self.answer(question)),
                     _ => {}
                 }
             }
         };
-        if timeout(HOME_WITHIN, all_gone).await.is_err() {
-            tracing::warn!("some workers did not end in time");
+        if timeout(PEER_EXIT_TIMEOUT, all_gone).await.is_err() {
+            tracing::warn!("some workers did not exit in time");
         }
     }
 
-    /// Writes down why the attempt could not go on, if the masters answer soon.
-    pub(super) async fn last_words(&self, exit: Exit, text: String) {
+    /// Reports the fatal error to the masters, with a short timeout.
+    pub(super) async fn fatal_error(&self, exit: Exit, text: String) {
         let words = WorkerError {
             attempt: self.assignment.attempt,
             worker: self.assignment.index,
@@ -250,92 +254,92 @@ impl Shell {
             text,
             at_ms: now_ms(),
         };
-        let words = serde_json::to_vec(&words).expect("words can be written as JSON");
+        let words = serde_json::to_vec(&words).expect("a worker error is serializable");
         let written = self.state.put(worker_error_key(&self.assignment.job), words);
-        if !matches!(timeout(LAST_WORDS_WITHIN, written).await, Ok(Ok(_))) {
-            tracing::warn!("the masters did not take the last words of this worker");
+        if !matches!(timeout(REPORT_TIMEOUT, written).await, Ok(Ok(_))) {
+            tracing::warn!("failed to report the worker's error to the masters");
         }
     }
 
-    fn hear(&mut self, input: Input) -> Result<(), Over> {
+    fn hear(&mut self, input: Input) -> Result<(), Shutdown> {
         match input {
             Input::Began(thread) => self.dataflow = Some(thread),
             Input::Dataflow(event) => return self.learn(event),
             Input::Complete(epoch) => self.lead.iter_mut().for_each(|lead| lead.complete(epoch)),
-            Input::Written(report) => return self.tell_lead(Up::Written(report)),
+            Input::Written(report) => return self.tell_lead(ToCoordinator::Written(report)),
             Input::DataflowEnded(end) => return self.dataflow_ended(end),
             Input::Trouble { place, text } => {
                 self.trouble(place, text);
-                // The dataflow may be blocked by the same disk, and then sends no measures.
+                // The dataflow may be blocked by the same disk, and then sends no metrics.
                 self.tally.troubles = self.troubles.values().cloned().collect();
-                return self.tell_lead(Up::Tally(self.tally.clone()));
+                return self.tell_lead(ToCoordinator::Tally(self.tally.clone()));
             }
-            Input::Up(worker, up) => return self.hear_worker(worker, up),
-            Input::Down(None) => return Err(lost(0, "has ended")),
-            Input::Down(Some(down)) => {
+            Input::ToCoordinator(worker, up) => return self.hear_worker(worker, up),
+            Input::FromCoordinator(None) => return Err(lost(0, "connection closed")),
+            Input::FromCoordinator(Some(down)) => {
                 self.heard.insert(0, Instant::now());
-                return self.obey(down);
+                return self.apply_command(down);
             }
-            Input::Counted(counted) => {
+            Input::CommittedSnapshot(counted) => {
                 let effects = self.lead.as_mut().map(|lead| lead.counted(counted));
-                return self.carry_out(effects.unwrap_or_default());
+                return self.apply_effects(effects.unwrap_or_default());
             }
-            Input::EndKnown => return self.carry_out(vec![Effect::Tell(Down::Home)]),
+            Input::EndKnown => return self.apply_effects(vec![Effect::Tell(FromCoordinator::Home)]),
             Input::CaughtUp => {
                 let why = "the masters were restored from a backup; the next attempt continues from the newest snapshot in the store";
-                return Err(Over::because(Exit::Fenced, why));
+                return Err(Shutdown::because(Exit::Fenced, why));
             }
             Input::Fenced(why) => {
-                tracing::warn!(why, "fenced: ends");
+                tracing::warn!(why, "fenced; exiting");
                 return Err(Exit::Fenced.into());
             }
-            Input::Unshared(why) => return Err(Over::because(Exit::Usage, why)),
-            Input::Defect(text) => return Err(Over::because(Exit::Defect, text)),
+            Input::Unshared(why) => return Err(Shutdown::because(Exit::Usage, why)),
+            Input::Defect(text) => return Err(Shutdown::because(Exit::Defect, text)),
             Input::Asked(question) => return self.answer(question),
         }
         Ok(())
     }
 
-    fn learn(&mut self, event: Event) -> Result<(), Over> {
+    fn learn(&mut self, event: Event) -> Result<(), Shutdown> {
         self.dataflow_at = Some(Instant::now());
         match event {
             Event::Snapshot(_) | Event::Losses(_) => {}
             Event::Trouble { vertex, trouble, .. } => self.trouble(vertex, trouble),
             Event::Measures { epoch, measures } => {
-                self.tally = Tally {
+                self.tally = WorkerMetrics {
                     epoch,
                     vertices: self.gauge.take(Instant::now(), measures),
                     troubles: self.troubles.values().cloned().collect(),
                     memory_bytes: rates::memory_bytes(),
                 };
-                return self.tell_lead(Up::Tally(self.tally.clone()));
+                return self.tell_lead(ToCoordinator::Tally(self.tally.clone()));
             }
         }
         Ok(())
     }
 
-    fn dataflow_ended(&mut self, end: End) -> Result<(), Over> {
+    fn dataflow_ended(&mut self, end: End) -> Result<(), Shutdown> {
         self.dataflow_at = None;
         let ended = match end {
-            End::Fault(fault) => return Err(Over::because(Exit::Fault, fault)),
+            End::Fault(fault) => return Err(Shutdown::because(Exit::Fault, fault)),
             End::Finished => Ended::Finished,
             End::Stopped => Ended::Savepoint,
         };
         self.phase = Phase::Finished;
-        exit::go_home();
-        self.tell_lead(Up::Ended(ended))
+        exit::expect_peer_exits();
+        self.tell_lead(ToCoordinator::Ended(ended))
     }
 
     fn trouble(&mut self, place: String, text: Option<String>) {
         let Some(text) = text else {
             if self.troubles.remove(&place).is_some() {
-                tracing::info!(place, "no longer troubled");
+                tracing::info!(place, "problem resolved");
             }
             return;
         };
         let worker = self.assignment.index;
         let trouble = self.troubles.entry(place.clone()).or_insert_with(|| {
-            tracing::warn!(place, trouble = text, "troubled");
+            tracing::warn!(place, trouble = text, "problem reported");
             Trouble {
                 worker,
                 place,
@@ -346,58 +350,58 @@ impl Shell {
         trouble.text = text;
     }
 
-    fn tell_lead(&mut self, up: Up) -> Result<(), Over> {
+    fn tell_lead(&mut self, up: ToCoordinator) -> Result<(), Shutdown> {
         if self.lead.is_some() {
             return self.hear_worker(0, Some(up));
         }
-        // Where the connection is gone, its reader says so.
+        // The connection's reader reports a loss.
         self.up.iter().for_each(|lead| drop(lead.send(up.clone())));
         Ok(())
     }
 
-    fn tell_workers(&self, down: Down) {
+    fn tell_workers(&self, down: FromCoordinator) {
         for worker in self.down.values() {
-            // Where the connection is gone, its reader says so.
+            // The connection's reader reports a loss.
             let _ = worker.send(down);
         }
     }
 
-    fn hear_worker(&mut self, worker: usize, up: Option<Up>) -> Result<(), Over> {
+    fn hear_worker(&mut self, worker: usize, up: Option<ToCoordinator>) -> Result<(), Shutdown> {
         let Some(lead) = &mut self.lead else { return Ok(()) };
         let Some(up) = up else {
             self.down.remove(&worker);
             self.heard.remove(&worker);
-            return match lead.crew.has_ended(worker) {
+            return match lead.coordinator.has_ended(worker) {
                 true => Ok(()),
-                false => Err(lost(worker, "has ended")),
+                false => Err(lost(worker, "connection closed")),
             };
         };
         if worker > 0 {
             self.heard.insert(worker, Instant::now());
         }
         let effects = lead.hear(worker, up);
-        self.carry_out(effects)
+        self.apply_effects(effects)
     }
 
-    fn carry_out(&mut self, effects: Vec<Effect>) -> Result<(), Over> {
+    fn apply_effects(&mut self, effects: Vec<Effect>) -> Result<(), Shutdown> {
         for effect in effects {
             match effect {
                 Effect::Tell(down) => {
                     self.tell_workers(down);
-                    self.obey(down)?;
+                    self.apply_command(down)?;
                 }
-                Effect::Commit { manifest, savepoint } => self.wish(Wish::Count {
+                Effect::Commit { manifest, savepoint } => self.request_commit(CommitRequest::Snapshot {
                     manifest,
                     planner: self.planner,
                     savepoint,
                 }),
-                Effect::End(ended) => self.wish(Wish::End(ended, self.totals())),
+                Effect::End(ended) => self.request_commit(CommitRequest::End(ended, self.totals())),
             }
         }
         Ok(())
     }
 
-    /// What the steps of the job have done by now.
+    /// The current counters of all vertices.
     fn totals(&self) -> Vec<VertexTotals> {
         let tallies = self.lead.iter().flat_map(|lead| &lead.tallies);
         let vertices = rates::sum(tallies.map(|tally| &*tally.vertices), 0);
@@ -412,44 +416,44 @@ impl Shell {
         vertices.into_iter().map(total).collect()
     }
 
-    fn wish(&self, wish: Wish) {
+    fn request_commit(&self, request: CommitRequest) {
         if let Some(lead) = &self.lead {
-            lead.wish(wish);
+            lead.request_commit(request);
         }
     }
 
-    fn obey(&mut self, down: Down) -> Result<(), Over> {
+    fn apply_command(&mut self, down: FromCoordinator) -> Result<(), Shutdown> {
         let order = match down {
-            Down::Beat => return Ok(()),
-            Down::Home => return Err(Exit::Ended.into()),
-            Down::Committed(epoch) => {
+            FromCoordinator::Beat => return Ok(()),
+            FromCoordinator::Home => return Err(Exit::Ended.into()),
+            FromCoordinator::Committed(epoch) => {
                 (self.committed, self.committed_at) = (epoch, Instant::now());
                 Order::Committed(epoch)
             }
-            Down::EndThrough(epoch) => Order::EndThrough(epoch),
-            Down::StopBehind(epoch) => Order::StopBehind(epoch),
-            Down::Drain => Order::Drain,
-            Down::Stop => Order::Stop,
+            FromCoordinator::EndThrough(epoch) => Order::EndThrough(epoch),
+            FromCoordinator::StopBehind(epoch) => Order::StopBehind(epoch),
+            FromCoordinator::Drain => Order::Drain,
+            FromCoordinator::Stop => Order::Stop,
         };
         self.is_ending |= matches!(order, Order::StopBehind(_) | Order::Drain | Order::Stop);
         if self.is_ending && self.phase == Phase::Running {
             self.phase = Phase::Draining;
         }
-        // A dataflow that has ended needs no orders.
+        // The dataflow may have ended already.
         let _ = self.orders.send(order);
         self.dataflow.iter().for_each(Thread::unpark);
         Ok(())
     }
 
-    /// Says to the others that this worker is alive, and looks whether they are.
-    fn look(&mut self) -> Result<(), Over> {
+    /// Sends heartbeats, and checks the timeouts of the peers and the dataflow.
+    fn check_liveness(&mut self) -> Result<(), Shutdown> {
         let tuning = &self.assignment.tuning;
         let silence = Duration::from_millis(tuning.silence_ms);
         let stall = Duration::from_millis(tuning.stall_ms);
-        self.tell_workers(Down::Beat);
-        self.up.iter().for_each(|lead| drop(lead.send(Up::Beat)));
+        self.tell_workers(FromCoordinator::Beat);
+        self.up.iter().for_each(|lead| drop(lead.send(ToCoordinator::Beat)));
         let now = Instant::now();
-        // Who was stopped itself has heard nobody, and that tells nothing of them.
+        // This process was paused, so its peers' silence means nothing.
         if now.duration_since(self.looked) > silence / 2 {
             self.heard.values_mut().for_each(|heard| *heard = now);
         }
@@ -459,65 +463,73 @@ impl Shell {
             .iter()
             .find(|(_, heard)| now.duration_since(**heard) > silence)
         {
-            return Err(lost(*worker, "is silent"));
+            return Err(lost(*worker, "heartbeat timeout"));
         }
         if self.dataflow_at.is_some_and(|at| now.duration_since(at) > stall) {
-            let why = format!("the dataflow of worker {} hangs since {stall:?}", self.assignment.index);
-            return Err(Over::because(Exit::Stalled, why));
+            let why = format!(
+                "the dataflow of worker {} has been blocked for {stall:?}",
+                self.assignment.index
+            );
+            return Err(Shutdown::because(Exit::Stalled, why));
         }
-        // In an epoch in which nothing is read, nothing moves until it ends.
+        // An epoch without input shows no progress until it ends.
         let epoch = Duration::from_millis(self.assignment.epoch_ms);
         let computes = matches!(self.phase, Phase::Running | Phase::Draining);
         if let Some(lead) = &mut self.lead
-            && lead.stands_still(computes) > stall + epoch
+            && lead.stalled_for(computes) > stall + epoch
         {
-            return Err(Over::because(Exit::Stalled, format!("nothing has moved for {stall:?}")));
+            return Err(Shutdown::because(
+                Exit::Stalled,
+                format!("the job has made no progress for {stall:?}"),
+            ));
         }
         Ok(())
     }
 
-    fn answer(&mut self, question: Question) -> Result<(), Over> {
+    fn answer(&mut self, question: ControlRequest) -> Result<(), Shutdown> {
         match question {
-            Question::Status(answer) => drop(answer.send(self.status())),
-            Question::Savepoint(answer) => match self.check() {
+            ControlRequest::Status(answer) => drop(answer.send(self.status())),
+            ControlRequest::Savepoint(answer) => match self.check() {
                 Ok(lead) => {
                     let effects = lead.savepoint(answer);
-                    return self.carry_out(effects);
+                    return self.apply_effects(effects);
                 }
                 Err(refusal) => drop(answer.send(Err(refusal))),
             },
-            Question::Stop(stop, answer) => {
+            ControlRequest::Stop(stop, answer) => {
                 let effects = self.stop(stop);
                 let (answered, effects) = match effects {
                     Ok(effects) => (Ok(()), effects),
                     Err(refusal) => (Err(refusal), Vec::new()),
                 };
                 let _ = answer.send(answered);
-                return self.carry_out(effects);
+                return self.apply_effects(effects);
             }
         }
         Ok(())
     }
 
-    fn stop(&mut self, stop: Stop) -> Result<Vec<Effect>, Refusal> {
+    fn stop(&mut self, stop: Stop) -> Result<Vec<Effect>, HttpError> {
         let lead = self.check()?;
-        let stopping = lead.crew.stopping();
-        let effects = lead.crew.stop(stop);
-        effects.ok_or_else(|| Refusal::conflict(format!("the job is ending already, by {stopping:?}")))
+        let stopping = lead.coordinator.stopping();
+        let effects = lead.coordinator.stop(stop);
+        effects.ok_or_else(|| HttpError::conflict(format!("the job is already stopping, in the mode {stopping:?}")))
     }
 
-    /// Whether the job can be told something here and now.
-    fn check(&mut self) -> Result<&mut Lead, Refusal> {
+    /// Checks that this worker can accept a control request now.
+    fn check(&mut self) -> Result<&mut Lead, HttpError> {
         let first = &self.assignment.peers[0];
         match (&mut self.lead, self.phase) {
-            (None, _) => Err(Refusal::conflict(format!("expected at worker 0, {first}"))),
-            (_, Phase::Starting) => Err(Refusal::conflict("the job does not run yet")),
-            (_, Phase::Finished) => Err(Refusal::conflict("the job has ended")),
+            (None, _) => Err(HttpError::conflict(format!(
+                "send this request to worker 0, at {first}"
+            ))),
+            (_, Phase::Starting) => Err(HttpError::conflict("the job is not running yet")),
+            (_, Phase::Finished) => Err(HttpError::conflict("the job has ended")),
             (Some(lead), _) => Ok(lead),
         }
     }
 
-    /// Sets the inputs of vertices. A combiner is not in the graph: it lies between its vertex and that one's input.
+    /// Sets the inputs of vertices. A combiner is not in the graph: it sits between its vertex and that vertex's input.
     fn connect_vertices(&self, vertices: &mut [Vertex]) {
         let mut edges = self.edges.clone();
         for vertex in vertices {
@@ -563,7 +575,7 @@ fn beat() -> Interval {
     beat
 }
 
-fn lost(worker: usize, why: &str) -> Over {
-    tracing::warn!(worker, why, "lost a peer: ends, so that the job can start anew");
+fn lost(worker: usize, why: &str) -> Shutdown {
+    tracing::warn!(worker, why, "lost a peer; exiting so that the job can restart");
     Exit::PeerLost.into()
 }

@@ -1,9 +1,9 @@
-//! What operators hear of jobs through `proffer events`.
+//! Audit events for job phase changes, as shown by `proffer events`.
 
 use super::job::{Job, JobPhase};
 use super::record::Outcome;
 
-/// The event of a job that was in another phase before: what happened, and why.
+/// The kind and reason of the event for a change from the phase `before`, if any.
 pub(super) fn event(job: &Job, before: JobPhase) -> Option<(&'static str, &str)> {
     let record = job.record();
     Some(match (before, job.phase()) {

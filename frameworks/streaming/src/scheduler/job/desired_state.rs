@@ -1,20 +1,20 @@
-//! What is wanted of a job, and what it needs for that.
+//! Reconciliation of a job with its desired state: stop, drain, update, rescale and moves off draining agents.
 
 use proffer_sdk::offers::Placement;
 
-use super::{Active, Effect, Failures, Job, Need, Stage, Stopping};
+use super::{Active, Effect, Failures, Job, PlacementNeed, Stage, Stopping};
 use crate::report::Stop;
-use crate::scheduler::record::{Millis, Outcome, Record, Wish};
+use crate::scheduler::record::{DesiredState, Millis, Outcome, Record};
 
-/// How long a job waits for offers that hold all its workers before it takes fewer.
-const PATIENCE_MS: Millis = 300;
-/// How long a job waits for other agents before it takes one that was silent.
-const SILENT_PATIENCE_MS: Millis = 1_000;
-/// For how long places are looked for before a running job is stopped without them.
-const CHANGE_PATIENCE_MS: Millis = 3_000;
+/// How long a job waits for offers for all its workers before it accepts fewer.
+const FULL_PLACEMENT_TIMEOUT_MS: Millis = 300;
+/// How long a job waits for other agents before it accepts a recently unresponsive one.
+const SUSPECT_AGENT_DELAY_MS: Millis = 1_000;
+/// How long a change waits for new placements before the running attempt is stopped anyway.
+const CHANGE_TIMEOUT_MS: Millis = 3_000;
 
 impl Job {
-    /// Its record was changed by `change`, which was kept.
+    /// Applies a changed record, which is already stored.
     pub fn changed(&mut self, now: Millis, record: Record, effects: &mut Vec<Effect>) {
         let begins_elsewhere = record.begin.is_some() && record.begin != self.record.begin;
         let reshaped = !self.record.spec().same_shape(record.spec());
@@ -30,55 +30,55 @@ impl Job {
                 self.wait(now, now, None);
             }
             Stage::Active(active) if begins_elsewhere => {
-                // What it does from now on would be void.
+                // Further work of this attempt would be discarded.
                 let places = (!active.reshaped).then(|| active.places.clone());
                 self.kill(effects);
                 self.interrupted.get_or_insert(now);
                 self.wait(now, now, places);
             }
             Stage::Waiting(waiting) => {
-                // Whoever changed something may have mended it.
+                // The change may have fixed the cause, so retry at once.
                 waiting.from = now;
                 self.failures = Failures::default();
-                if self.record.wish != Wish::Run {
-                    // It stands behind its last snapshot already.
+                if self.record.wish != DesiredState::Run {
+                    // A waiting job is already at its last snapshot.
                     let outcome = match self.record.wish {
-                        Wish::Stop => Some(Outcome::Stopped),
-                        Wish::Run | Wish::Drain => None,
+                        DesiredState::Stop => Some(Outcome::Stopped),
+                        DesiredState::Run | DesiredState::Drain => None,
                     };
                     outcome.into_iter().for_each(|outcome| self.end(now, outcome, effects));
                 }
             }
             Stage::Active(_) | Stage::Ended => {}
         }
-        self.look(now, effects);
+        self.reconcile(now, effects);
     }
 
-    /// Ends it at once.
+    /// Cancels the job immediately.
     pub fn cancel(&mut self, now: Millis, effects: &mut Vec<Effect>) {
         if !self.has_ended() {
             self.end(now, Outcome::Cancelled, effects);
         }
     }
 
-    /// An agent is going to be taken away, or is not any more.
-    pub fn leaves(&mut self, now: Millis, agent_id: &str, leaves: bool, effects: &mut Vec<Effect>) {
-        match leaves {
-            true => self.leaving.insert(agent_id.to_owned()),
-            false => self.leaving.remove(agent_id),
+    /// Records whether an agent is being drained.
+    pub fn set_draining(&mut self, now: Millis, agent_id: &str, is_draining: bool, effects: &mut Vec<Effect>) {
+        match is_draining {
+            true => self.draining.insert(agent_id.to_owned()),
+            false => self.draining.remove(agent_id),
         };
-        self.look(now, effects);
+        self.reconcile(now, effects);
     }
 
-    /// What it needs of the cluster now.
-    pub fn need(&self, now: Millis) -> Need {
+    /// The resources that it needs now.
+    pub fn need(&self, now: Millis) -> PlacementNeed {
         let spec = self.record.spec();
         match &self.stage {
             Stage::Waiting(waiting) if waiting.from <= now => match &waiting.places {
-                Some(places) => Need::These(places.clone()),
-                None => Need::Places {
-                    // Whoever waits for long takes what there is.
-                    least: match now - waiting.since >= PATIENCE_MS {
+                Some(places) => PlacementNeed::These(places.clone()),
+                None => PlacementNeed::Places {
+                    // After the timeout, accept fewer workers.
+                    least: match now - waiting.since >= FULL_PLACEMENT_TIMEOUT_MS {
                         true => spec.least().min(self.record.workers),
                         false => self.record.workers,
                     },
@@ -89,54 +89,54 @@ impl Job {
                 let kept = self.kept(active);
                 let missing = self.record.workers.saturating_sub(kept.len());
                 match missing {
-                    0 => Need::Nothing,
-                    missing => Need::More { kept, missing },
+                    0 => PlacementNeed::Nothing,
+                    missing => PlacementNeed::More { kept, missing },
                 }
             }
-            Stage::Waiting(_) | Stage::Active(_) | Stage::Ended => Need::Nothing,
+            Stage::Waiting(_) | Stage::Active(_) | Stage::Ended => PlacementNeed::Nothing,
         }
     }
 
-    /// Whether it has waited so long that it takes places on agents that were silent a moment ago.
+    /// Returns true if it has waited long enough to accept recently unresponsive agents.
     pub fn takes_silent_agents(&self, now: Millis) -> bool {
         match &self.stage {
-            Stage::Waiting(waiting) => now.saturating_sub(waiting.since) >= SILENT_PATIENCE_MS,
+            Stage::Waiting(waiting) => now.saturating_sub(waiting.since) >= SUSPECT_AGENT_DELAY_MS,
             Stage::Active(_) | Stage::Ended => false,
         }
     }
 
-    /// Places were found for a running job: it stops, and goes on there.
-    pub fn found(&mut self, now: Millis, places: Vec<Placement>, effects: &mut Vec<Effect>) {
+    /// Stops a running job with a savepoint, to continue on `places`.
+    pub fn move_to(&mut self, now: Millis, places: Vec<Placement>, effects: &mut Vec<Effect>) {
         self.stop(now, Stop::Savepoint, Some(places), effects);
     }
 
-    /// The places that workers of the next attempt may have, too.
+    /// The placements that the next attempt can reuse.
     fn kept(&self, active: &Active) -> Vec<Placement> {
-        let stays = |place: &&Placement| !active.reshaped && !self.leaving.contains(&place.agent_id.value);
+        let stays = |place: &&Placement| !active.reshaped && !self.draining.contains(&place.agent_id.value);
         let kept = active.places.iter().filter(stays);
         kept.take(self.record.workers).cloned().collect()
     }
 
-    /// Whether other workers are wanted than those that there are.
+    /// Returns true if the running workers differ from the desired ones.
     fn is_outdated(&self, active: &Active) -> bool {
         let attempt = self.record.attempt.as_ref();
         let program = attempt.is_some_and(|attempt| attempt.program_version != self.record.versions.program_version);
         program || active.places.len() != self.record.workers || self.is_moved(active)
     }
 
-    /// Whether workers are on agents that are going to be taken away.
+    /// Returns true if a worker is on a draining agent.
     fn is_moved(&self, active: &Active) -> bool {
         let mut agents = active.places.iter().map(|place| &place.agent_id.value);
-        agents.any(|agent| self.leaving.contains(agent))
+        agents.any(|agent| self.draining.contains(agent))
     }
 
-    /// Looks what an attempt that runs is to be told.
-    pub(super) fn look(&mut self, now: Millis, effects: &mut Vec<Effect>) {
+    /// Stops the running attempt if the desired state requires it.
+    pub(super) fn reconcile(&mut self, now: Millis, effects: &mut Vec<Effect>) {
         let Stage::Active(active) = &self.stage else { return };
         if active.running.is_none() && self.status().is_some_and(|status| !status.troubles.is_empty()) {
-            // It waits for its store, perhaps for ever, and has computed nothing that a savepoint would keep.
+            // It is blocked on its store, perhaps forever, and has no progress for a savepoint to keep.
             let program = self.record.attempt.as_ref().map(|attempt| attempt.program_version);
-            if self.record.wish == Wish::Stop || program != Some(self.record.versions.program_version) {
+            if self.record.wish == DesiredState::Stop || program != Some(self.record.versions.program_version) {
                 return self.stop_hard(now, effects);
             }
         }
@@ -144,23 +144,23 @@ impl Job {
             return;
         }
         match self.record.wish {
-            Wish::Drain => return self.stop(now, Stop::Drain, None, effects),
-            Wish::Stop => return self.stop(now, Stop::Savepoint, None, effects),
-            Wish::Run => {}
+            DesiredState::Drain => return self.stop(now, Stop::Drain, None, effects),
+            DesiredState::Stop => return self.stop(now, Stop::Savepoint, None, effects),
+            DesiredState::Run => {}
         }
         let outdated = self.is_outdated(active);
         let since = outdated.then(|| active.outdated.unwrap_or(now));
         let kept = self.kept(active);
         let wants_more = kept.len() < self.record.workers;
-        // More workers are worth waiting for; another program or a place that goes away is not.
+        // A scale-up can wait for resources indefinitely. A new program or a drain cannot.
         let only_more = active.places.len() < self.record.workers && kept.len() == active.places.len();
         let program = self.record.attempt.as_ref().map(|attempt| attempt.program_version);
         let only_more = only_more && program == Some(self.record.versions.program_version);
-        let impatient = since.is_some_and(|since| now - since >= CHANGE_PATIENCE_MS) && !only_more;
+        let timed_out = since.is_some_and(|since| now - since >= CHANGE_TIMEOUT_MS) && !only_more;
         if let Stage::Active(active) = &mut self.stage {
             active.outdated = since;
         }
-        if outdated && (!wants_more || impatient) {
+        if outdated && (!wants_more || timed_out) {
             let next = (kept.len() >= self.record.spec().least().min(self.record.workers)).then_some(kept);
             self.stop(now, Stop::Savepoint, next, effects);
         }

@@ -1,5 +1,5 @@
-//! Whether others can find the snapshots of a job. Where only one task sees the directory, the job is lost with its first failure,
-//! and that is to be told before anybody relies on it.
+//! Checks that the snapshot store is shared. If only one task can see it, the job loses its state at the first failure,
+//! so this must be reported early.
 
 use std::collections::BTreeSet;
 use std::os::unix::fs::MetadataExt as _;
@@ -12,16 +12,16 @@ use proffer_stream_engine::state::manifest::Manifest;
 
 use crate::assignment::Assignment;
 
-/// Where a task's sandbox is, and the directory in it that the task has as its `/tmp`.
+/// The variable with the task's sandbox, and the sandbox directory that is mounted as its `/tmp`.
 const SANDBOX_VARIABLE: &str = "MESOS_SANDBOX";
 const PRIVATE_TMP: &str = ".tmp";
-/// Where the sandbox of a task is that runs from an image.
+/// The sandbox path in a task with an image.
 const SANDBOX_IN_IMAGE: &str = "/mnt/mesos/sandbox";
-/// A shared file system may take so long to show what another host has written.
+/// How long a shared file system may take to show another host's write.
 const SEEN_WITHIN: Duration = Duration::from_secs(5);
 const LOOK_EVERY: Duration = Duration::from_millis(50);
 
-/// Says what is wrong with the place of snapshots where that ends with this task.
+/// Rejects a store that would be deleted with this task.
 pub(super) fn check_outlives_task(store: &str) -> Result<(), String> {
     let (Some(store), Some(sandbox)) = (directory(store), std::env::var_os(SANDBOX_VARIABLE)) else {
         return Ok(());
@@ -35,7 +35,7 @@ pub(super) fn check_outlives_task(store: &str) -> Result<(), String> {
     check_is_outside(&store, Path::new(&sandbox))
 }
 
-/// Says what is wrong with a script that names files in `/tmp`, or writes into the task's image, where nobody else sees them.
+/// Rejects a script with paths in the task's private `/tmp`, or with a sink that writes into its image.
 pub(super) fn check_files(plan: &Plan) -> Result<(), String> {
     let Some(sandbox) = std::env::var_os(SANDBOX_VARIABLE) else {
         return Ok(());
@@ -49,15 +49,16 @@ pub(super) fn check_files(plan: &Plan) -> Result<(), String> {
         };
         if let Some(path) = options.get("path").filter(|path| is_within(Path::new(path), &[&tmp])) {
             return Err(format!(
-                "{}: {path} is in the /tmp of a worker, which nobody else sees; use a directory outside of /tmp, such as one below \
-                 /var/tmp",
+                "{}: {path} is in the /tmp of a worker, which is private to its task; use a directory outside \
+                 of /tmp, such as one below /var/tmp",
                 node.name
             ));
         }
         let writes = matches!(node.kind, Kind::Sink(_)) && Path::new(&sandbox) == Path::new(SANDBOX_IN_IMAGE);
         if let Some(path) = options.get("path").filter(|path| writes && is_of_root(Path::new(path))) {
             return Err(format!(
-                "{}: {path} is in the image of a worker, which nobody else sees; name a directory of the hosts in `volumes` of the job",
+                "{}: {path} is in the image of a worker, which is private to its task; mount a host directory \
+                 with the job's `volumes`",
                 node.name
             ));
         }
@@ -65,13 +66,14 @@ pub(super) fn check_files(plan: &Plan) -> Result<(), String> {
     Ok(())
 }
 
-/// Whether a path is on the file system of the root, and not on one that is mounted there.
+/// Returns true if the path is on the root file system rather than on a mount.
 fn is_of_root(path: &Path) -> bool {
     let device = |path: &Path| std::fs::metadata(path).ok().map(|found| found.dev());
     path.ancestors().find_map(device) == device(Path::new("/"))
 }
 
-/// Whether a path leads into one of the directories, by whatever name. What is not there yet is looked for where it would be made.
+/// Returns true if the path resolves into one of the directories. A missing path counts by its nearest existing
+/// ancestor.
 fn is_within(path: &Path, directories: &[&Path]) -> bool {
     let file = |path: &Path| std::fs::metadata(path).ok().map(|found| (found.dev(), found.ino()));
     let directories: Vec<_> = directories.iter().filter_map(|directory| file(directory)).collect();
@@ -85,7 +87,7 @@ fn check_is_outside(store: &Path, sandbox: &Path) -> Result<(), String> {
     match is_within(store, &[sandbox, &sandbox.join(PRIVATE_TMP)]) {
         false => Ok(()),
         true => Err(format!(
-            "snapshots in {} would end with the task that writes them, whose sandbox this is (each task has a /tmp of its own); \
+            "snapshots in {} would be deleted with the task, because that is its sandbox or its private /tmp; \
              accepted: {}",
             store.display(),
             StoreLocation::ACCEPTED
@@ -93,21 +95,21 @@ fn check_is_outside(store: &Path, sandbox: &Path) -> Result<(), String> {
     }
 }
 
-/// Looks whether worker 0 sees what the others write.
+/// Verifies that worker 0 can see the files of the other workers.
 #[derive(Debug)]
-pub(super) struct Witness {
+pub(super) struct SharedStoreCheck {
     directory: Option<PathBuf>,
-    /// Of this attempt.
+    /// The path prefix of this attempt.
     prefix: String,
     peers: Vec<String>,
-    /// The workers of which something was seen.
+    /// The workers that have been verified.
     seen: BTreeSet<usize>,
 }
 
-impl Witness {
-    pub(super) fn new(assignment: &Assignment) -> Witness {
-        Witness {
-            // What is in a bucket everybody sees.
+impl SharedStoreCheck {
+    pub(super) fn new(assignment: &Assignment) -> SharedStoreCheck {
+        SharedStoreCheck {
+            // A bucket is visible from every host.
             directory: directory(&assignment.store),
             prefix: format!("{}/attempt-{}/", assignment.job, assignment.attempt),
             peers: assignment.peers.clone(),
@@ -115,7 +117,7 @@ impl Witness {
         }
     }
 
-    /// Looks for what each worker has written first in this attempt. Blocks until it is there, or cannot be expected any more.
+    /// Waits for the first file that each worker has written in this attempt. Fails on timeout.
     pub(super) fn look(&mut self, manifest: &Manifest) -> Result<(), String> {
         let Some(directory) = &self.directory else {
             return Ok(());

@@ -1,6 +1,6 @@
-//! What a worker answers over HTTP, as [`crate::report`] has it.
+//! The HTTP API of a worker, as described in [`crate::report`].
 //!
-//! Nothing is decided here: questions go to the loop that knows the job. Requests are short, and so is the time that they have.
+//! Handlers only forward requests to the event loop. Requests have small size and time limits.
 
 use std::convert::Infallible;
 use std::time::Duration;
@@ -19,7 +19,7 @@ use tokio::net::TcpStream;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::timeout;
 
-use super::shell::Input;
+use super::event_loop::Input;
 use crate::assignment::Savepoint;
 use crate::report::{Status, Stop, StopRequest};
 use crate::{metrics, redact};
@@ -29,46 +29,46 @@ const BODY_WITHIN: Duration = Duration::from_secs(5);
 const BODY_BYTES_MAX: usize = 4_096;
 const BUFFER_BYTES_MAX: usize = 16_384;
 
-/// A question about the job.
+/// A request to the event loop.
 #[derive(Debug)]
-pub(super) enum Question {
+pub(super) enum ControlRequest {
     Status(oneshot::Sender<Status>),
-    /// Answered when the savepoint counts.
-    Savepoint(oneshot::Sender<Result<Savepoint, Refusal>>),
-    Stop(Stop, oneshot::Sender<Result<(), Refusal>>),
+    /// The reply comes after the savepoint is committed.
+    Savepoint(oneshot::Sender<Result<Savepoint, HttpError>>),
+    Stop(Stop, oneshot::Sender<Result<(), HttpError>>),
 }
 
-/// Why a request is not granted.
+/// An HTTP error.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Refusal {
+pub(super) struct HttpError {
     status: StatusCode,
     why: String,
 }
 
-impl Refusal {
-    /// The request is right, but not as things are.
-    pub(super) fn conflict(why: impl Into<String>) -> Refusal {
-        Refusal::new(StatusCode::CONFLICT, why)
+impl HttpError {
+    /// The request is valid, but the job's state does not allow it.
+    pub(super) fn conflict(why: impl Into<String>) -> HttpError {
+        HttpError::new(StatusCode::CONFLICT, why)
     }
 
-    fn new(status: StatusCode, why: impl Into<String>) -> Refusal {
-        Refusal {
+    fn new(status: StatusCode, why: impl Into<String>) -> HttpError {
+        HttpError {
             status,
             why: why.into(),
         }
     }
 }
 
-/// Answers requests.
+/// The HTTP server.
 #[derive(Debug, Clone)]
-pub(super) struct Pages {
+pub(super) struct HttpApi {
     pub(super) token: String,
     pub(super) ask: mpsc::UnboundedSender<Input>,
 }
 
 type Page = Response<Full<Bytes>>;
 
-impl Pages {
+impl HttpApi {
     /// Serves a connection until it is closed.
     pub(super) async fn serve(&self, stream: TcpStream) {
         let service = service_fn(|request| async move {
@@ -88,86 +88,86 @@ impl Pages {
             .serve_connection(TokioIo::new(stream), service)
             .await;
         if let Err(error) = served {
-            tracing::debug!(%error, "a connection of HTTP broke");
+            tracing::debug!(%error, "http connection failed");
         }
     }
 
-    async fn answer(&self, request: Request<Incoming>) -> Result<Page, Refusal> {
+    async fn answer(&self, request: Request<Incoming>) -> Result<Page, HttpError> {
         let path = request.uri().path().to_owned();
         match (request.method(), &*path) {
             (&Method::GET, "/v1/status") => {
-                let mut status = self.ask(Question::Status).await?;
+                let mut status = self.ask(ControlRequest::Status).await?;
                 if self.check(&request).is_err() {
                     redact::report(&mut status);
                 }
                 Ok(json_page(StatusCode::OK, &status))
             }
             (&Method::GET, "/metrics") => {
-                let text = metrics::render_reports(&[&self.ask(Question::Status).await?]);
+                let text = metrics::render_reports(&[&self.ask(ControlRequest::Status).await?]);
                 Ok(page(StatusCode::OK, "text/plain; version=0.0.4", text.into()))
             }
             (&Method::POST, "/v1/savepoint") => {
                 self.check(&request)?;
-                let savepoint = self.ask(Question::Savepoint).await??;
+                let savepoint = self.ask(ControlRequest::Savepoint).await??;
                 Ok(json_page(StatusCode::OK, &savepoint))
             }
             (&Method::POST, "/v1/stop") => {
                 self.check(&request)?;
                 let mode = stop_mode(request).await?;
-                self.ask(|answer| Question::Stop(mode, answer)).await??;
+                self.ask(|answer| ControlRequest::Stop(mode, answer)).await??;
                 Ok(json_page(StatusCode::ACCEPTED, &json!({})))
             }
-            (_, "/v1/status" | "/metrics" | "/v1/savepoint" | "/v1/stop") => Err(Refusal::new(
+            (_, "/v1/status" | "/metrics" | "/v1/savepoint" | "/v1/stop") => Err(HttpError::new(
                 StatusCode::METHOD_NOT_ALLOWED,
                 "expected GET of /v1/status or /metrics, POST of /v1/savepoint or /v1/stop",
             )),
-            _ => Err(Refusal::new(
+            _ => Err(HttpError::new(
                 StatusCode::NOT_FOUND,
                 "expected /v1/status, /metrics, /v1/savepoint or /v1/stop",
             )),
         }
     }
 
-    async fn ask<T>(&self, question: impl FnOnce(oneshot::Sender<T>) -> Question) -> Result<T, Refusal> {
+    async fn ask<T>(&self, question: impl FnOnce(oneshot::Sender<T>) -> ControlRequest) -> Result<T, HttpError> {
         let (answer, answered) = oneshot::channel();
         let _ = self.ask.send(Input::Asked(question(answer)));
-        let gone = |_| Refusal::new(StatusCode::SERVICE_UNAVAILABLE, "the worker is ending");
+        let gone = |_| HttpError::new(StatusCode::SERVICE_UNAVAILABLE, "the worker is exiting");
         answered.await.map_err(gone)
     }
 
-    fn check(&self, request: &Request<Incoming>) -> Result<(), Refusal> {
+    fn check(&self, request: &Request<Incoming>) -> Result<(), HttpError> {
         let given = request
             .headers()
             .get(AUTHORIZATION)
             .map_or(&b""[..], HeaderValue::as_bytes);
         let given = given.strip_prefix(b"Bearer ").unwrap_or_default();
         let token = self.token.as_bytes();
-        // Compares all bytes, so that the time taken tells nothing of the token.
+        // A constant-time comparison.
         let differing = token.iter().zip(given).fold(0, |all, (a, b)| all | (a ^ b));
         if given.len() == token.len() && differing == 0 {
             return Ok(());
         }
         let why = "expected `Authorization: Bearer` and the token of the attempt";
-        Err(Refusal::new(StatusCode::UNAUTHORIZED, why))
+        Err(HttpError::new(StatusCode::UNAUTHORIZED, why))
     }
 }
 
-async fn stop_mode(request: Request<Incoming>) -> Result<Stop, Refusal> {
+async fn stop_mode(request: Request<Incoming>) -> Result<Stop, HttpError> {
     let bad = |why: String| {
         let accepted = r#"expected {"mode": "savepoint"}, {"mode": "drain"} or {"mode": "now"}"#;
-        Refusal::new(StatusCode::BAD_REQUEST, format!("{accepted}: {why}"))
+        HttpError::new(StatusCode::BAD_REQUEST, format!("{accepted}: {why}"))
     };
     let body = Limited::new(request.into_body(), BODY_BYTES_MAX).collect();
     let body = timeout(BODY_WITHIN, body)
         .await
-        .map_err(|_| bad("it did not come in time".into()))?;
+        .map_err(|_| bad("timed out reading the body".into()))?;
     let body = body.map_err(|error| bad(error.to_string()))?.to_bytes();
     let request: StopRequest = serde_json::from_slice(&body).map_err(|error| bad(error.to_string()))?;
     Ok(request.mode)
 }
 
 fn json_page(status: StatusCode, body: &impl Serialize) -> Page {
-    let bytes = serde_json::to_vec(body).expect("an answer can be written as JSON");
+    let bytes = serde_json::to_vec(body).expect("a response is serializable");
     page(status, "application/json", bytes.into())
 }
 

@@ -1,6 +1,6 @@
-//! What the masters are told of jobs, for the web pages and `proffer status`.
+//! Publishes the status of jobs to the masters, for the web UI and `proffer status`.
 
-mod past;
+mod history;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -14,43 +14,42 @@ use serde_json::json;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-use self::past::{Past, Present};
+use self::history::{JobHistory, Sample};
 use super::catalogue::{Catalogue, JobStatus};
 use super::job::JobPhase;
 use super::record::Outcome;
 use crate::report::{Status, Vertex};
 use crate::scheduler::redact;
 
-/// The kind of all of them.
+/// The workload kind of jobs.
 const KIND: &str = "job";
 
-/// The shortest time between two looks at what has changed.
+/// The minimum interval between publications.
 const INTERVAL: Duration = Duration::from_millis(500);
 
-/// A job that is less far behind keeps up.
+/// A job with a smaller watermark lag is keeping up.
 const BEHIND_MS: i64 = 60_000;
-/// So many epochs without a snapshot that counts are too many.
+/// A job is unhealthy after this many epochs without a commit.
 const EPOCHS: u64 = 10;
-/// Snapshots of short epochs may take so long.
+/// The minimum of that time, for short epochs.
 const COMMITTED_MS: u64 = 10_000;
-/// So many restarts lately are too many.
+/// The number of recent restarts that counts as frequent.
 const RESTARTS: u64 = 3;
-/// A step that takes so much of the workers' time holds up those before it.
+/// A vertex with this fraction of the workers' time is a bottleneck.
 const BUSY: f64 = 0.8;
-/// Why a job is behind that has no such step.
-const NOT_BUSY: &str =
-    "No step is busy: a source brings too little, or a part of it has no rows and holds back event time.";
+/// The reason for a lag without a bottleneck.
+const NOT_BUSY: &str = "No step is busy: a source is slow, or an idle partition is holding back the watermark.";
 
-/// Tells the masters of jobs until nobody makes catalogues any more.
+/// Publishes each change until the catalogue's sender is dropped.
 pub(super) async fn follow(mut catalogue: watch::Receiver<Arc<Catalogue>>, publisher: Publisher, role: String) {
-    let mut known: BTreeMap<String, Past> = BTreeMap::new();
+    let mut known: BTreeMap<String, JobHistory> = BTreeMap::new();
     loop {
         let present = Arc::clone(&catalogue.borrow_and_update());
         known.retain(|name, _| present.jobs.contains_key(name));
         let (now, at_s) = (Instant::now(), UNIX_EPOCH.elapsed().unwrap_or_default().as_secs());
         let jobs = present.jobs.iter().map(|(name, job)| {
-            let past = known.entry(name.clone()).or_insert_with(|| Past::new(now));
-            past.look(now, &now_of(at_s, job));
+            let past = known.entry(name.clone()).or_insert_with(|| JobHistory::new(now));
+            past.record(now, &sample(at_s, job));
             subject(job, past, &role)
         });
         publisher.publish_all(KIND, jobs);
@@ -61,10 +60,10 @@ pub(super) async fn follow(mut catalogue: watch::Receiver<Arc<Catalogue>>, publi
     }
 }
 
-fn now_of(at_s: u64, job: &JobStatus) -> Present {
+fn sample(at_s: u64, job: &JobStatus) -> Sample {
     let report = job.report.as_ref().filter(|_| job.phase != JobPhase::Ended);
     let snapshot = report.and_then(|report| report.snapshot.as_ref());
-    Present {
+    Sample {
         at_s,
         restarts: job.restarts,
         lag_ms: lag_ms(report),
@@ -78,15 +77,15 @@ fn lag_ms(report: Option<&Status>) -> i64 {
     vertices.filter_map(|vertex| vertex.lag_ms).max().unwrap_or_default()
 }
 
-/// How many rows all sources bring in a second.
+/// The total input rate of all sources, in rows per second.
 fn rows_read(vertices: &[Vertex]) -> f64 {
     let sources = vertices.iter().filter(|vertex| vertex.inputs.is_empty());
     sources.map(|source| source.rows_in_per_s.round()).sum()
 }
 
-/// How a job does.
+/// The health summary of a job.
 #[derive(Debug, Default)]
-struct Told {
+struct HealthSummary {
     condition: Condition,
     state: &'static str,
     text: String,
@@ -94,11 +93,11 @@ struct Told {
     reason: Option<String>,
 }
 
-fn subject(job: &JobStatus, past: &Past, role: &str) -> Subject {
+fn subject(job: &JobStatus, past: &JobHistory, role: &str) -> Subject {
     // The masters show `details` only to callers with `read`, and the rest with `list`.
     let (last_failure, job) = (&job.last_failure, &redact::job(job));
     let (spec, report) = (&job.versions.spec, job.report.as_ref());
-    let told = told(job, past);
+    let health = summarize(job, past);
     let vertices: &[Vertex] = report.map_or(&[], |report| &report.vertices);
     let read: BTreeSet<&String> = vertices.iter().flat_map(|vertex| &vertex.inputs).collect();
     let sinks = vertices.iter().filter(|vertex| !read.contains(&vertex.name));
@@ -166,16 +165,16 @@ fn subject(job: &JobStatus, past: &Past, role: &str) -> Subject {
         kind: KIND.to_owned(),
         name: spec.name.clone(),
         role: Some(spec.role_or(role).to_owned()),
-        condition: Some(told.condition.into()),
-        state: Some(told.state.to_owned()),
-        text: Some(told.text),
+        condition: Some(health.condition.into()),
+        state: Some(health.state.to_owned()),
+        text: Some(health.text),
         since: None,
         figures,
         parts: parts.collect(),
         path: Some(format!("/v1/jobs/{}", spec.name)),
         details: Some(details.to_string()),
-        finding: told.finding.map(str::to_owned),
-        reason: told.reason,
+        finding: health.finding.map(str::to_owned),
+        reason: health.reason,
     }
 }
 
@@ -185,82 +184,87 @@ fn trouble_of(report: Option<&Status>, worker: usize) -> Option<String> {
     Some(format!("{}: {}", own.place, own.text))
 }
 
-fn told(job: &JobStatus, past: &Past) -> Told {
+fn summarize(job: &JobStatus, past: &JobHistory) -> HealthSummary {
     let name = job.name();
-    let says = |condition, state, text: String| Told {
+    let summary = |condition, state, text: String| HealthSummary {
         condition,
         state,
         text,
-        ..Told::default()
+        ..HealthSummary::default()
     };
     match (&job.outcome, job.phase) {
-        (Some(Outcome::Finished), _) => says(Condition::Away, "finished", format!("{name} has read all its input.")),
-        (Some(Outcome::Stopped), _) => says(Condition::Away, "stopped", format!("{name} was stopped.")),
-        (Some(Outcome::Cancelled), _) => says(Condition::Away, "cancelled", format!("{name} was cancelled.")),
-        (Some(Outcome::Failed(why)), _) => Told {
+        (Some(Outcome::Finished), _) => summary(Condition::Away, "finished", format!("{name} has read all its input.")),
+        (Some(Outcome::Stopped), _) => summary(Condition::Away, "stopped", format!("{name} was stopped.")),
+        (Some(Outcome::Cancelled), _) => summary(Condition::Away, "cancelled", format!("{name} was cancelled.")),
+        (Some(Outcome::Failed(why)), _) => HealthSummary {
             finding: Some("job-failed"),
             reason: Some(why.clone()),
-            ..says(Condition::Bad, "failed", format!("{name} has failed."))
+            ..summary(Condition::Bad, "failed", format!("{name} has failed."))
         },
         (None, JobPhase::Waiting) => {
-            let waits_for = job.waits_for.as_deref().unwrap_or("its next try");
+            let waits_for = job.waits_for.as_deref().unwrap_or("its restart backoff");
             let why = job.shortfall.as_ref().or(job.last_failure.as_ref());
-            Told {
+            HealthSummary {
                 finding: Some("job-behind"),
                 reason: why.cloned(),
-                ..says(
+                ..summary(
                     Condition::Troubled,
+                    // The masters' findings compare this state.
                     "waits",
-                    format!("{name} does not run: it waits for {waits_for}."),
+                    format!("{name} is not running: it is waiting for {waits_for}."),
                 )
             }
         }
         (None, JobPhase::Starting) => match job.report.as_ref().and_then(|report| report.troubles.first()) {
-            None => says(Condition::Changing, "starting", format!("{name} starts.")),
-            Some(trouble) => Told {
+            None => summary(Condition::Changing, "starting", format!("{name} is starting.")),
+            Some(trouble) => HealthSummary {
                 finding: Some("job-behind"),
                 reason: Some(trouble.text.clone()),
-                ..says(
+                ..summary(
                     Condition::Troubled,
                     "starting",
-                    format!("{name} does not run: its start is delayed."),
+                    format!("{name} is not running: its start is delayed."),
                 )
             },
         },
-        (None, JobPhase::Draining) => says(
+        (None, JobPhase::Draining) => summary(
             Condition::Changing,
             "draining",
-            format!("{name} reads the rest of its input, and ends."),
+            format!("{name} is draining: it finishes after the rest of its input."),
         ),
-        (None, JobPhase::Stopping) => says(Condition::Changing, "stopping", format!("{name} writes a savepoint.")),
+        (None, JobPhase::Stopping) => summary(
+            Condition::Changing,
+            "stopping",
+            format!("{name} is taking a savepoint."),
+        ),
         (None, JobPhase::Running | JobPhase::Ended) => running(job, past),
     }
 }
 
-/// What is the matter with a job that runs: the first that holds.
-fn running(job: &JobStatus, past: &Past) -> Told {
+/// Summarizes a running job by its most serious problem.
+fn running(job: &JobStatus, past: &JobHistory) -> HealthSummary {
     let name = job.name();
     let Some(report) = &job.report else {
-        return Told {
+        return HealthSummary {
             condition: Condition::Good,
             state: "running",
-            text: format!("{name} runs."),
-            ..Told::default()
+            text: format!("{name} is running."),
+            ..HealthSummary::default()
         };
     };
-    let troubled = |text: String, reason: Option<String>| Told {
+    let troubled = |text: String, reason: Option<String>| HealthSummary {
         condition: Condition::Troubled,
-        state: "in trouble",
+        state: "degraded",
         text,
         finding: Some("job-restarts"),
         reason,
     };
     let restarts = past.restarts();
     if restarts >= RESTARTS {
-        let text = format!("{name} was started again {restarts} times within 10 min.");
+        let text = format!("{name} restarted {restarts} times within 10 min.");
         return troubled(text, job.last_failure.clone());
     }
-    let behind = |text: String, reason: Option<String>| Told {
+    let behind = |text: String, reason: Option<String>| HealthSummary {
         condition: Condition::Bad,
         state: "behind",
         text,
@@ -272,38 +276,38 @@ fn running(job: &JobStatus, past: &Past) -> Told {
     let trouble = job.trouble.clone().or(trouble);
     if report.committed_age_ms > COMMITTED_MS.max(job.versions.spec.epoch_ms.saturating_mul(EPOCHS)) {
         let text = format!(
-            "No snapshot of {name} has counted for {}.",
+            "{name} has not committed a snapshot for {}.",
             format_duration(Duration::from_secs(report.committed_age_ms / 1_000))
         );
         return behind(text, trouble);
     }
     if let Some(trouble) = trouble {
-        return troubled(format!("{name} has trouble."), Some(trouble));
+        return troubled(format!("{name} has a problem."), Some(trouble));
     }
     if let Some((waits_for, shortfall)) = job.waits_for.as_ref().zip(job.shortfall.as_ref()) {
-        let text = format!("{name} runs, and waits for {waits_for}.");
+        let text = format!("{name} is running, and waiting for {waits_for}.");
         return troubled(text, Some(shortfall.clone()));
     }
     let lag = lag_ms(Some(report));
     let far = format_duration(Duration::from_secs(u64::try_from(lag / 1_000).unwrap_or_default()));
-    if lag > BEHIND_MS && past.falls_back() {
-        let text = format!("{name} is {far} behind, and falls further back.");
-        return behind(text, Some(slowest(report).unwrap_or_else(|| NOT_BUSY.to_owned())));
+    if lag > BEHIND_MS && past.lag_is_growing() {
+        let text = format!("{name} is {far} behind, and the lag is growing.");
+        return behind(text, Some(bottleneck(report).unwrap_or_else(|| NOT_BUSY.to_owned())));
     }
-    Told {
+    HealthSummary {
         condition: Condition::Good,
         state: "running",
         text: match lag {
-            ..=BEHIND_MS => format!("{name} keeps up."),
-            _ => format!("{name} is {far} behind, and catches up."),
+            ..=BEHIND_MS => format!("{name} is keeping up."),
+            _ => format!("{name} is {far} behind, and catching up."),
         },
-        reason: slowest(report),
-        ..Told::default()
+        reason: bottleneck(report),
+        ..HealthSummary::default()
     }
 }
 
-/// What holds up the others, if anything does.
-fn slowest(report: &Status) -> Option<String> {
+/// Describes the bottleneck, if there is one.
+fn bottleneck(report: &Status) -> Option<String> {
     let busiest = report
         .vertices
         .iter()
@@ -311,9 +315,10 @@ fn slowest(report: &Status) -> Option<String> {
     let vertex = busiest.filter(|vertex| vertex.busy >= BUSY)?;
     let (name, percent) = (&vertex.name, vertex.busy * 100.0);
     Some(match vertex.inputs.is_empty() {
-        true => format!("The source {name} takes {percent:.0} % of the workers' time: more workers help."),
+        true => format!("The source {name} takes {percent:.0} % of the workers' time; add workers."),
         false => format!(
-            "The step {name} takes {percent:.0} % of the workers' time, and the steps before it wait: more workers help."
+            "The step {name} takes {percent:.0} % of the workers' time and backpressures the steps before it; \
+             add workers."
         ),
     })
 }

@@ -1,4 +1,4 @@
-//! What a scheduler does at its turn, and how requests reach it.
+//! Activation of the streaming scheduler, and its in-process client.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,26 +15,26 @@ use super::http_api;
 use super::permissions::Refusal;
 use super::store::Store;
 use super::worker::Contact;
-use super::{Config, Error, subjects};
+use super::{Config, Error, web_ui};
 
-/// A scheduler that may become the active one. Its control port tells who is so meanwhile.
+/// A standby scheduler that can become active. Its control port redirects to the active one.
 pub type Standby = program::Standby<StreamingProgram>;
 
-/// A running scheduler. Dropping it ends the scheduler like `kill -9` does: its jobs go on.
+/// A running scheduler. Dropping it stops the scheduler like `kill -9`: its jobs keep running.
 pub type Handle = program::Handle<StreamingProgram>;
 
-/// The program around the scheduler of streaming jobs.
+/// The [`Program`] of the streaming scheduler.
 #[derive(Debug)]
 pub struct StreamingProgram {
     config: Config,
-    /// What it wrote when it was the active one.
+    /// The writes of earlier leadership terms, for repair after a restore.
     cache: WriteCache,
 }
 
-/// Begins to listen; [`Standby::lead`] makes a scheduler of it.
+/// Opens the control port. [`Standby::lead`] then starts the scheduler.
 ///
 /// # Errors
-/// The control port cannot be had, or the place of snapshots is none.
+/// The control port cannot be bound, or the snapshot store is invalid.
 pub async fn listen(config: Config) -> Result<Standby, Error> {
     super::spec::validate_store(&config.store)?;
     let program = StreamingProgram {
@@ -55,9 +55,11 @@ impl Program for StreamingProgram {
             Store::open(turn.state().clone(), fence, cache)
         };
         let (store, mut recovered) = retry_while_unavailable(open).await?;
-        tracing::info!(jobs = recovered.jobs.len(), "this scheduler is the active one");
+        tracing::info!(jobs = recovered.jobs.len(), "this scheduler is now active");
         if turn.is_new_framework() {
-            tracing::warn!("the framework was removed: begins a new one, with all jobs from their snapshots");
+            tracing::warn!(
+                "the framework was removed; registering a new one and restarting all jobs from their snapshots"
+            );
             store.forget_framework().await?;
             recovered.framework_id = None;
         }
@@ -68,14 +70,14 @@ impl Program for StreamingProgram {
         let mut options = Options::new(turn.masters().clone(), streaming.description())
             .framework_id(framework_id.map(Into::into))
             .known_tasks(known)
-            // They are kept before they are launched.
+            // Attempts are stored first, so there are no unknown tasks to wait for.
             .reconcile_patience(Duration::ZERO)
             .tick(TICK);
-        // Offers are wanted as soon as a job has no place.
+        // Roles are revived when a job needs a placement.
         options.suppressed_roles = streaming.roles.subscribed().iter().cloned().collect();
         let driver = Driver::new(streaming, options);
         let sender = driver.sender();
-        turn.spawn(subjects::follow(
+        turn.spawn(web_ui::follow(
             catalogue.clone(),
             driver.publisher(),
             self.config.role.clone(),
@@ -90,24 +92,24 @@ impl Program for StreamingProgram {
     }
 }
 
-/// Makes requests of a running scheduler. Cheap to clone.
+/// A handle for requests to a running scheduler. Cheap to clone.
 #[derive(Clone, Debug)]
 pub struct Remote {
     sender: Sender<Message>,
     catalogue: watch::Receiver<Arc<Catalogue>>,
 }
 
-/// The scheduler has ended.
+/// The scheduler has stopped.
 #[derive(Debug, thiserror::Error)]
-#[error("the scheduler has ended")]
-pub struct HasEnded;
+#[error("the scheduler has stopped")]
+pub struct SchedulerStopped;
 
 impl Remote {
     /// Changes a job, with all permissions.
     ///
     /// # Errors
-    /// The scheduler has ended; within, why the change was not made.
-    pub async fn change(&self, name: &str, change: Change) -> Result<Result<Accepted, ChangeError>, HasEnded> {
+    /// The outer error means that the scheduler has stopped, the inner one that the change failed.
+    pub async fn change(&self, name: &str, change: Change) -> Result<Result<Accepted, ChangeError>, SchedulerStopped> {
         let changed = self.change_as(Caller::unrestricted(), name, change).await?;
         Ok(changed.map_err(|refusal| match refusal {
             Refusal::Change(error) => error,
@@ -115,13 +117,13 @@ impl Remote {
         }))
     }
 
-    /// Changes a job, if the caller may.
+    /// Changes a job with the permissions of a caller.
     pub(crate) async fn change_as(
         &self,
         asker: Caller,
         name: &str,
         change: Change,
-    ) -> Result<Result<Accepted, Refusal>, HasEnded> {
+    ) -> Result<Result<Accepted, Refusal>, SchedulerStopped> {
         let (answer, answered) = oneshot::channel();
         let name = name.to_owned();
         self.send(Message::Change {
@@ -130,35 +132,38 @@ impl Remote {
             asker,
             answer,
         })?;
-        answered.await.map_err(|_| HasEnded)
+        answered.await.map_err(|_| SchedulerStopped)
     }
 
-    /// Where worker 0 of a job is, where the job has workers.
+    /// The address and token of worker 0, if the job has an attempt.
     ///
     /// # Errors
-    /// The scheduler has ended.
-    pub async fn contact(&self, name: &str) -> Result<Option<Contact>, HasEnded> {
+    /// The scheduler has stopped.
+    pub async fn contact(&self, name: &str) -> Result<Option<Contact>, SchedulerStopped> {
         let (answer, answered) = oneshot::channel();
         self.send(Message::Contact(name.to_owned(), answer))?;
-        answered.await.map_err(|_| HasEnded)
+        answered.await.map_err(|_| SchedulerStopped)
     }
 
-    /// All jobs as they are now.
+    /// The current catalogue.
     pub fn catalogue(&self) -> Arc<Catalogue> {
         Arc::clone(&self.catalogue.borrow())
     }
 
-    /// Waits until the jobs are as wanted.
+    /// Waits until the catalogue satisfies `wanted`.
     ///
     /// # Errors
-    /// The scheduler has ended before.
-    pub async fn wait_for(&self, mut wanted: impl FnMut(&Catalogue) -> bool) -> Result<Arc<Catalogue>, HasEnded> {
+    /// The scheduler stopped first.
+    pub async fn wait_for(
+        &self,
+        mut wanted: impl FnMut(&Catalogue) -> bool,
+    ) -> Result<Arc<Catalogue>, SchedulerStopped> {
         let mut catalogue = self.catalogue.clone();
         let found = catalogue.wait_for(|catalogue| wanted(catalogue)).await;
-        found.map(|found| Arc::clone(&found)).map_err(|_| HasEnded)
+        found.map(|found| Arc::clone(&found)).map_err(|_| SchedulerStopped)
     }
 
-    fn send(&self, message: Message) -> Result<(), HasEnded> {
-        self.sender.send(message).map_err(|_| HasEnded)
+    fn send(&self, message: Message) -> Result<(), SchedulerStopped> {
+        self.sender.send(message).map_err(|_| SchedulerStopped)
     }
 }

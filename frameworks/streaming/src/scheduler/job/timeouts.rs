@@ -1,0 +1,188 @@
+//! Failure detection by timeouts, for the launch, the connection phase and a running attempt.
+//!
+//! ```text
+//! launched ---- all tasks run ----> runs ---- the workers connect to each other ----> connected
+//!    `-- timeout: a task not running    `-- timeout: not connected                       `-- timeout: worker 0 is silent
+//! ```
+//! Each of the three timeouts starts at the job's `silence_ms`. A merely slow start must not be killed repeatedly, so
+//! an attempt that never started processing doubles the timeout of the next, and a start always gets twice the longest
+//! one so far. For the same reason the timeout is longer if the host answers probes. That also applies to a silent
+//! worker 0, which is more often overloaded than hung.
+
+use super::{Active, Effect, Job, ProbeResult, Stage, Task};
+use crate::report::Stop;
+use crate::scheduler::failures::{Failure, Fault};
+use crate::scheduler::record::{Millis, Worker};
+
+/// The interval at which a stop request is repeated.
+const STOP_RETRY_MS: Millis = 1_000;
+/// The timeout for stopping with a savepoint: this many epochs, but at least `STOP_MS`.
+const STOP_EPOCHS: Millis = 5;
+const STOP_MS: Millis = 10_000;
+/// How long the job's completion may be reported after a worker has exited.
+const COMPLETION_TIMEOUT_MS: Millis = 5_000;
+/// The upper limit of the growing start timeout.
+const START_MAX_MS: Millis = 60_000;
+/// The factor on timeouts while the hosts answer probes.
+const LIVE_HOST_FACTOR: Millis = 3;
+/// Hosts are probed after this long without a sign of life.
+const PROBE_AFTER_MS: Millis = 1_000;
+/// A running worker 0 that has not responded for this long is reported as a problem.
+const REPORT_AFTER_MS: Millis = 2_000;
+
+/// An expired timeout.
+struct Expired {
+    why: String,
+    /// The workers whose agents or hosts are unresponsive.
+    silent: Vec<usize>,
+}
+
+impl Job {
+    /// Returns true if a timer may have expired.
+    pub fn is_due(&self, now: Millis) -> bool {
+        self.active().is_some_and(|active| {
+            let quiet = now.saturating_sub(active.heard) < PROBE_AFTER_MS;
+            !quiet
+                || !active.connected
+                || !active.answered
+                || active.done.is_some()
+                || active.stopping.is_some()
+                || active.outdated.is_some()
+        })
+    }
+
+    /// Returns true if the workers' hosts should be probed.
+    pub fn needs_probes(&self, now: Millis) -> bool {
+        self.active()
+            .is_some_and(|active| !active.connected || now.saturating_sub(active.heard) >= PROBE_AFTER_MS)
+    }
+
+    /// Extends the timeouts by a pause of the scheduler.
+    pub(crate) fn paused(&mut self, now: Millis, pause: Millis) {
+        let Stage::Active(active) = &mut self.stage else { return };
+        let stopping = active.stopping.as_mut().map(|stopping| &mut stopping.since);
+        let starts = [
+            Some(&mut active.launched),
+            active.begun.as_mut(),
+            Some(&mut active.heard),
+            active.done.as_mut(),
+            stopping,
+        ];
+        for start in starts.into_iter().flatten() {
+            *start = (*start + pause).min(now);
+        }
+    }
+
+    /// Checks the timers.
+    pub fn tick(&mut self, now: Millis, effects: &mut Vec<Effect>) {
+        if let Some(expired) = self.expired(now) {
+            let Stage::Active(active) = &self.stage else { return };
+            let agents: Vec<String> = active.agents_of(&expired.silent).collect();
+            if !agents.is_empty() {
+                effects.push(Effect::Silent(agents));
+            }
+            return self.fail(now, Failure::new(Fault::Others, expired.why), &expired.silent, effects);
+        }
+        let epoch = self.record.spec().epoch_ms;
+        let first = self.attempt().and_then(|attempt| attempt.workers.first());
+        let address = first.map(Worker::address).unwrap_or_default();
+        let Stage::Active(active) = &mut self.stage else { return };
+        active.notice_trouble(now, &address);
+        if let Some(stopping) = &mut active.stopping {
+            let start_timeout = STOP_MS.max(STOP_EPOCHS * epoch);
+            if stopping.mode == Stop::Savepoint && now.saturating_sub(stopping.since) >= start_timeout {
+                return self.stop_hard(now, effects);
+            }
+            if now.saturating_sub(stopping.asked) >= STOP_RETRY_MS {
+                stopping.asked = now;
+                effects.push(Effect::Stop(stopping.mode));
+            }
+        }
+        self.reconcile(now, effects);
+    }
+
+    fn expired(&self, now: Millis) -> Option<Expired> {
+        let active = self.active()?;
+        let since = |then: Millis| now.saturating_sub(then);
+        if let Some(done) = active.done {
+            let why = "workers exited before the job had finished".to_owned();
+            let silent = Vec::new();
+            return (since(done) >= COMPLETION_TIMEOUT_MS).then_some(Expired { why, silent });
+        }
+        if active.connected {
+            let silent_ms = since(active.heard);
+            let hosts_answer = active.probes.iter().all(|probe| *probe == Some(ProbeResult::Answered));
+            let timeout = self.record.spec().silence_ms * if hosts_answer { LIVE_HOST_FACTOR } else { 1 };
+            // Silence means nothing if the scheduler has never been able to reach the workers.
+            let is_silent = active.answered && silent_ms >= timeout;
+            return is_silent.then(|| Expired {
+                why: format!("no sign of life for {silent_ms} ms"),
+                silent: active.on_silent_hosts(),
+            });
+        }
+        let Some(begun) = active.begun else {
+            return self.launch_timeout(active, since(active.launched));
+        };
+        let apart = since(begun);
+        let can_be_asked = !matches!(active.probes.first(), Some(Some(ProbeResult::Impossible(_))));
+        (can_be_asked && apart >= self.start_timeout(self.slowest_start)).then(|| Expired {
+            why: format!("its workers are running, but have not connected after {apart} ms"),
+            silent: active.on_silent_hosts(),
+        })
+    }
+
+    /// Checks the launch timeout, while some tasks are not running yet.
+    fn launch_timeout(&self, active: &Active, waited: Millis) -> Option<Expired> {
+        let launched = |index: &usize| active.tasks[*index] == Task::Launched;
+        let launch_timeout: Vec<usize> = (0..active.tasks.len()).filter(launched).collect();
+        let silent: Vec<usize> = active.on_silent_hosts();
+        let silent: Vec<usize> = silent.into_iter().filter(launched).collect();
+        let start_timeout = self.start_timeout(self.slowest_launch);
+        // Fetching an image or artifacts has no predictable duration.
+        let spec = self.record.spec();
+        let fetches = spec.image.is_some() || !spec.artifacts.is_empty();
+        let silent = match () {
+            () if waited >= start_timeout && !silent.is_empty() => silent,
+            () if waited >= start_timeout * LIVE_HOST_FACTOR && !fetches => launch_timeout,
+            () => return None,
+        };
+        let first = silent.first().copied()?;
+        let host = &active.places[first].hostname;
+        let why = format!("worker {first} was launched on {host}, but has not started after {waited} ms");
+        Some(Expired { why, silent })
+    }
+
+    /// The timeout of a start phase whose longest duration so far is `longest`.
+    fn start_timeout(&self, longest: Millis) -> Millis {
+        let silence = self.record.spec().silence_ms;
+        let usual = silence.max(longest.saturating_mul(2));
+        let start_timeout = usual.saturating_mul(1 << self.failures.failed_starts().min(16));
+        start_timeout.min(START_MAX_MS.max(silence))
+    }
+}
+
+impl Active {
+    /// The workers whose hosts do not answer probes.
+    fn on_silent_hosts(&self) -> Vec<usize> {
+        let probes = self.probes.iter().enumerate();
+        let silent = probes.filter(|(_, probe)| **probe == Some(ProbeResult::Silent));
+        silent.map(|(index, _)| index).collect()
+    }
+
+    /// Records a problem if worker 0 is running but has never responded.
+    fn notice_trouble(&mut self, now: Millis, address: &str) {
+        let waits = self
+            .begun
+            .is_some_and(|begun| now.saturating_sub(begun) >= REPORT_AFTER_MS);
+        if self.answered || !waits {
+            return;
+        }
+        let why = match self.probes.first() {
+            Some(Some(ProbeResult::Impossible(why))) => why.as_str(),
+            Some(Some(ProbeResult::Silent)) => "the host does not respond",
+            _ => "no worker responds at that address",
+        };
+        let text = format!("failed to fetch the job's status from worker 0 at {address}: {why}");
+        self.trouble = Some(text);
+    }
+}
