@@ -196,7 +196,7 @@ mod tests {
             [
                 is(Running, "web.0.a web.0.a.push"),
                 is(Running, ""),
-                is(Ended, "its sidecar tail ended: m"),
+                is(Ended, "sidecar tail terminated: m"),
             ]
         );
         let reported = [("", Vanished), ("tail", Ended), ("push", Ended)];

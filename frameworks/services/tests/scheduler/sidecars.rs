@@ -151,7 +151,7 @@ async fn it_runs_when_all_do_that_it_needs_and_is_over_when_none_is_left() {
     bench.says(&tasks[0], TaskState::TaskKilled);
     bench.master.call(call::Type::Revive).await;
     let first = bench.first(|one| one.task_id.is_none()).await;
-    assert_eq!(first.last_end.as_deref(), Some("its sidecar tail ended: TASK_FINISHED"));
+    assert_eq!(first.last_end.as_deref(), Some("sidecar tail terminated: TASK_FINISHED"));
     assert_eq!(first.failures, 1);
     let again = bench.groups_on(vec![big("o2", "a1")]).await;
     assert_ne!(again[0].executor.executor_id.value, tasks[0].task_id.value);

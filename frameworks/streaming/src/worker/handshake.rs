@@ -52,7 +52,7 @@ pub(super) struct Member {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Hello {
     pub(super) member: Member,
-    pub(super) line: Channel,
+    pub(super) channel: Channel,
     /// True if both ends appear to be on the same host.
     pub(super) near: bool,
     /// Prevents the replay of a proof.
@@ -111,7 +111,7 @@ impl Hello {
         bytes.extend_from_slice(&attempt.to_be_bytes());
         bytes.extend_from_slice(&index.to_be_bytes());
         bytes.extend_from_slice(&peers.to_be_bytes());
-        bytes.push(self.line as u8);
+        bytes.push(self.channel as u8);
         bytes.push(self.near.into());
         bytes.extend_from_slice(&self.nonce);
         bytes.extend_from_slice(job.as_bytes());
@@ -128,10 +128,10 @@ impl Hello {
         let (attempt, rest) = rest.split_first_chunk()?;
         let (index, rest) = rest.split_first_chunk()?;
         let (peers, rest) = rest.split_first_chunk()?;
-        let (line, rest) = rest.split_first()?;
-        let line = [Channel::Data, Channel::Control]
+        let (channel, rest) = rest.split_first()?;
+        let channel = [Channel::Data, Channel::Control]
             .into_iter()
-            .find(|known| *known as u8 == *line)?;
+            .find(|known| *known as u8 == *channel)?;
         let (near, rest) = rest.split_first()?;
         let (nonce, job) = rest.split_first_chunk()?;
         Some(Hello {
@@ -141,7 +141,7 @@ impl Hello {
                 index: u32::from_be_bytes(*index),
                 peers: u32::from_be_bytes(*peers),
             },
-            line,
+            channel,
             near: *near == 1,
             nonce: *nonce,
         })
@@ -156,7 +156,7 @@ impl Member {
             () if self.job != other.job => Verdict::OtherJob,
             () if self.attempt != other.attempt => Verdict::OtherAttempt,
             () if self.peers != other.peers => Verdict::OtherSize,
-            () if hello.line == Channel::Control && self.index != 0 => Verdict::OtherIndex,
+            () if hello.channel == Channel::Control && self.index != 0 => Verdict::OtherIndex,
             // Lower indices accept, higher ones connect.
             () if other.index <= self.index || other.index >= self.peers => Verdict::OtherIndex,
             () => Verdict::Accepted,
@@ -205,7 +205,7 @@ mod tests {
     fn hello(member: Member) -> Hello {
         Hello {
             member,
-            line: Channel::Data,
+            channel: Channel::Data,
             near: true,
             nonce: [7; NONCE_BYTES],
         }
@@ -254,7 +254,7 @@ mod tests {
             assert_eq!(judge(&me, other), Verdict::OtherIndex);
         }
         let control = Hello {
-            line: Channel::Control,
+            channel: Channel::Control,
             ..hello(peer)
         };
         assert_eq!(me.judge(&control), Verdict::OtherIndex);

@@ -124,7 +124,7 @@ impl Acceptor {
         let mut rest = vec![0; length];
         stream.read_exact(&mut rest).await?;
         let hello = Hello::decode(&rest).ok_or(io::ErrorKind::InvalidData)?;
-        let place = (hello.member.index as usize, hello.line);
+        let place = (hello.member.index as usize, hello.channel);
         let mut verdict = self.me.member.judge(&hello);
         if verdict == Verdict::Accepted && self.arrived.lock().contains(&place) {
             verdict = Verdict::OtherIndex;
@@ -164,10 +164,10 @@ impl Acceptor {
             self.arrived.lock().remove(&place);
             return Err(error);
         }
-        let (index, line) = place;
+        let (index, channel) = place;
         let _ = self.arrivals.send(PeerConnection {
             index,
-            line,
+            channel,
             connection,
         });
         Ok(())

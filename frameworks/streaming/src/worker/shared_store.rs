@@ -169,7 +169,7 @@ mod tests {
         std::os::unix::fs::symlink(sandbox.path().join(PRIVATE_TMP), &link).unwrap();
         for inside in [sandbox.path().join("x/y"), link.join("x")] {
             let why = check_is_outside(&inside, sandbox.path()).unwrap_err();
-            assert!(why.contains("would end with the task"), "{why}");
+            assert!(why.contains("would be deleted with the task"), "{why}");
         }
         for outside in [other.path().to_owned(), other.path().join("x/y")] {
             assert_eq!(check_is_outside(&outside, sandbox.path()), Ok(()));

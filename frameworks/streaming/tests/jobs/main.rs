@@ -391,5 +391,5 @@ fn snapshots_that_nobody_else_finds_end_the_job_before_anybody_relies_on_them() 
     job.begin(1);
     assert_eq!(job.exit(0), Some(Exit::Usage), "{}", job.logs());
     let words = job.last_words().unwrap().text;
-    assert!(words.contains("would end with the task"), "{words}");
+    assert!(words.contains("would be deleted with the task"), "{words}");
 }

@@ -22,8 +22,8 @@ fn a_worker_with_the_secret_of_another_attempt_is_refused() {
         job.begin(2);
         assert_eq!(job.exits(), [Some(Exit::PeersMissing); 2], "{}", job.logs());
         let logs = job.logs();
-        assert!(logs.contains("refused: it knows another secret"), "{logs}");
-        assert!(logs.contains("refused a worker"), "{logs}");
+        assert!(logs.contains("rejected the connection: it has a different secret"), "{logs}");
+        assert!(logs.contains("rejected a connection from a worker"), "{logs}");
         assert_eq!(job.rows(), Vec::<String>::new());
     }
 }
