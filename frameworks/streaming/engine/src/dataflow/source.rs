@@ -27,8 +27,9 @@ use crate::state::codec::Reader;
 use crate::state::{LAST, Writer};
 
 const DISCOVERY_INTERVAL: Duration = Duration::from_millis(100);
-/// The time slice of a source, followed by the bounds of its polling backoff when it is idle.
+/// How long a source may read before it yields to other operators.
 const TIME_SLICE: Duration = Duration::from_millis(1);
+/// The bounds of the polling backoff of an idle source.
 const IDLE: Duration = Duration::from_millis(1);
 const IDLE_MAX: Duration = Duration::from_millis(20);
 /// How long a source waits for lookup tables before it reports that.

@@ -17,7 +17,7 @@ pub(crate) const PLACEHOLDER: &str = "__debezium_unavailable_value";
 const AS_NUMBERS: &str =
     "[95,95,100,101,98,101,122,105,117,109,95,117,110,97,118,97,105,108,97,98,108,101,95,118,97,108,117,101]";
 
-/// What the connector writes for `text`, `bytea`, `hstore` as JSON and as a map, `text[]`, `bytea[]`, `uuid[]` and `int[]`.
+/// The placeholder for `text`, `bytea`, `hstore` as JSON and as a map, `text[]`, `bytea[]`, `uuid[]` and `int[]`.
 pub(super) const JSON_FORMS: [&str; 8] = [
     r#""__debezium_unavailable_value""#,
     r#""X19kZWJleml1bV91bmF2YWlsYWJsZV92YWx1ZQ==""#,

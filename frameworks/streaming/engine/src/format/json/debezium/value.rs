@@ -259,7 +259,7 @@ fn special_double(given: &str) -> &str {
     }
 }
 
-/// Whether a string is base64 and no number.
+/// Returns true if a string is valid base64, but not a number.
 fn looks_like_decimal(given: &str) -> bool {
     let given = given.as_bytes();
     given.len().is_multiple_of(4)
