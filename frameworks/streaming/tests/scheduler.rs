@@ -516,7 +516,7 @@ async fn a_job_ends_when_its_input_does_when_it_is_stopped_and_when_it_cannot_be
     cluster.until_running(&first, 1).await;
     let again = Change::Run(Box::new(JobSpec::from_yaml(CLICKS).unwrap()));
     let refused = cluster.change(again.clone()).await.unwrap_err().to_string();
-    assert!(refused.starts_with("`clicks` runs already"), "{refused}");
+    assert!(refused.starts_with("`clicks` is already running"), "{refused}");
 
     cluster.change(Change::Drain).await.unwrap();
     cluster.wait("it to drain", |job| job.phase == JobPhase::Draining).await;

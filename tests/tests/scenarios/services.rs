@@ -89,13 +89,13 @@ async fn specifications_are_checked_and_converted_without_a_cluster() -> anyhow:
             vec!["check", &old],
             5,
             "",
-            "`healthChecks[0].protocol` cannot be honoured",
+            "`healthChecks[0].protocol` is not supported",
         ),
         (
             vec!["convert", &old],
             0,
             "\"id\": \"prod-web\"",
-            "`gpus` is 1, which cannot be honoured",
+            "`gpus` is 1, which is not supported",
         ),
     ] {
         let mut command = tokio::process::Command::new(cluster::built("proffer-under-test")?);
@@ -175,7 +175,7 @@ async fn a_service_is_planned_run_changed_and_goes_back_when_a_version_fails() -
         (
             &["update", "web", &two, "--set", "mem=40", "--if-version", "1"],
             5,
-            &["not 1: somebody else"],
+            &["not 1: it was changed concurrently"],
         ),
         (
             &["logs", "web"],

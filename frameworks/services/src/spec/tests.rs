@@ -65,7 +65,7 @@ fn every_rejection_names_its_field() {
     for (text, field, accepted) in [
         ("[]", "", "a map of fields"),
         ("{id: web", "", "YAML"),
-        ("{command: x}", "id", "a name"),
+        ("{command: x}", "id", "a string"),
         ("{id: a}", "command", "`argv`"),
         ("{id: a, command: x, argv: [y]}", "argv", "either"),
         ("{id: a, image: Debian}", "image", "lower case"),
@@ -78,12 +78,12 @@ fn every_rejection_names_its_field() {
         ("{id: a, command: x, arguments: [y]}", "arguments", ""),
         ("{id: A, command: x}", "id", "a-z"),
         ("{id: a.b, command: x}", "id", "a-z"),
-        ("{id: 7, command: x}", "id", "text"),
+        ("{id: 7, command: x}", "id", "a string"),
         ("{id: a, command: ''}", "command", "1 to"),
         ("{id: a, argv: []}", "argv", "program"),
         ("{id: a, command: x, instance: 3}", "instance", "instances"),
-        ("{id: a, command: x, instances: -1}", "instances", "from 0"),
-        ("{id: a, command: x, instances: 1.5}", "instances", "whole"),
+        ("{id: a, command: x, instances: -1}", "instances", "non-negative"),
+        ("{id: a, command: x, instances: 1.5}", "instances", "integer"),
         ("{id: a, command: x, instances: 100001}", "instances", "100000"),
         ("{id: a, command: x, cpus: 0}", "cpus", "0.001"),
         ("{id: a, command: x, cpus: .nan}", "cpus", "a number"),
@@ -91,7 +91,7 @@ fn every_rejection_names_its_field() {
         ("{id: a, command: x, mem: lots}", "mem", "MiB"),
         ("{id: a, command: x, disk: -1}", "disk", "0 to"),
         ("{id: a, command: x, ports: http}", "ports", "a list"),
-        ("{id: a, command: x, ports: [{port: 1}]}", "ports[0].name", "text"),
+        ("{id: a, command: x, ports: [{port: 1}]}", "ports[0].name", "a string"),
         (
             "{id: a, command: x, ports: [{name: p, port: 70000}]}",
             "ports[0].port",
@@ -100,19 +100,19 @@ fn every_rejection_names_its_field() {
         (
             "{id: a, command: x, ports: [{name: p}, {name: p}]}",
             "ports[1].name",
-            "its own",
+            "unique",
         ),
         (
             "{id: a, command: x, ports: [{name: p, port: 5}, {name: q, port: 5}]}",
             "ports[1].port",
-            "once",
+            "unique",
         ),
         (
             "{id: a, command: x, ports: [{name: p, host: 5}]}",
             "ports[0].host",
             "name, port",
         ),
-        ("{id: a, command: x, env: {A: 1}}", "env", "quotes"),
+        ("{id: a, command: x, env: {A: 1}}", "env", "quote numbers"),
         ("{id: a, command: x, env: {PORT0: '1'}}", "env.PORT0", "other than"),
         (
             "{id: a, command: x, env: {PORT_HTTP: '1'}}",
@@ -165,12 +165,12 @@ fn every_rejection_names_its_field() {
         (
             "{id: a, command: x, constraints: [[rack, MAX_PER]]}",
             "constraints[0][2]",
-            "whole",
+            "integer",
         ),
         (
             "{id: a, command: x, constraints: [[rack, MAX_PER, 0]]}",
             "constraints[0][2]",
-            "from 1",
+            "positive",
         ),
         (
             "{id: a, command: x, constraints: [[rack, LIKE, '(']]}",
@@ -220,7 +220,7 @@ fn every_rejection_names_its_field() {
         (
             "{id: a, command: x, artifacts: [{uri: /x, path: ../x}]}",
             "artifacts[0].path",
-            "below",
+            "relative path",
         ),
         (
             "{id: a, command: x, volumes: [{host: x, path: y}]}",
@@ -276,12 +276,12 @@ fn every_rejection_names_its_field() {
         (
             "{id: a, command: x, files: [{path: /y, content: z}]}",
             "files[0].path",
-            "below",
+            "relative path",
         ),
         (
             "{id: a, command: x, volumes: [{host: /x, path: y}], files: [{path: y, content: z}]}",
             "files[0].path",
-            "once",
+            "unique",
         ),
         ("{id: a, command: x, health: {}}", "health", "`grpc`"),
         (
@@ -292,7 +292,7 @@ fn every_rejection_names_its_field() {
         (
             "{id: a, command: x, health: {tcp: {port: p}}}",
             "health.tcp.port",
-            "there is none",
+            "which is empty",
         ),
         (
             "{id: a, command: x, ports: [{name: q}], readiness: {http: {port: p}}}",
@@ -348,18 +348,18 @@ fn every_rejection_names_its_field() {
             "health.command",
             "{{host}}",
         ),
-        ("{id: a, command: x, init: [{command: y}]}", "init[0].name", "a name"),
+        ("{id: a, command: x, init: [{command: y}]}", "init[0].name", "a string"),
         ("{id: a, command: x, init: [{name: y}]}", "init[0].command", "`argv`"),
         (
             "{id: a, command: x, init: [{name: y, command: z}, {name: y, command: z}]}",
             "init[1].name",
-            "once",
+            "unique",
         ),
         ("{id: a, containers: [{name: x}]}", "containers", "`sidecars`"),
         (
             "{id: a, command: x, sidecars: [{command: x}]}",
             "sidecars[0].name",
-            "a name",
+            "a string",
         ),
         (
             "{id: a, command: x, sidecars: [{name: b}]}",
@@ -369,7 +369,7 @@ fn every_rejection_names_its_field() {
         (
             "{id: a, command: x, sidecars: [{name: b, command: x}, {name: b, command: y}]}",
             "sidecars[1].name",
-            "once",
+            "unique",
         ),
         (
             "{id: a, command: x, sidecars: [{name: b, command: '{{port.http}}'}]}",

@@ -338,7 +338,7 @@ fn a_job_that_hangs_is_given_up() {
     let exits = job.exits();
     assert!(exits.contains(&Some(Exit::Stalled)), "{exits:?}\n{}", job.logs());
     let words = job.last_words().unwrap();
-    assert!(words.text.contains("hangs"), "{}", words.text);
+    assert!(words.text.contains("has been blocked"), "{}", words.text);
 }
 
 #[test]

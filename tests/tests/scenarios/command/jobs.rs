@@ -37,9 +37,12 @@ async fn a_job_that_is_too_large_and_a_store_that_hangs_are_named() -> anyhow::R
 
     let lacks = "1 has less than 512 cpus free";
     until("the finding", async || prints(&["status"], lacks).await).await?;
-    ensure!(prints(&["status"], "large does not run").await?);
+    ensure!(prints(&["status"], "large is not running").await?);
     let (why, _) = succeed(&masters, &["why", "large"]).await?;
-    ensure!(why.contains("large  waits for room") && why.contains(lacks), "{why}");
+    ensure!(
+        why.contains("large  waits for capacity") && why.contains(lacks),
+        "{why}"
+    );
     ensure!(proffer(&masters, &["why", "larger"]).await?.status.code() == Some(4));
     streams.end().stop().await
 }

@@ -37,7 +37,7 @@ async fn a_slow_step_is_marked_and_named_until_it_has_more_workers() -> anyhow::
                  && !document.querySelector('g.slow') && !text.includes('The step ponder')",
         )
         .await?;
-    ensure!(browser.text("h1").await? == "slow keeps up");
+    ensure!(browser.text("h1").await? == "slow is keeping up");
     browser.stop().await?;
     jobs.stop().await?;
     cluster.stop().await

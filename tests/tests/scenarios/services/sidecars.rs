@@ -48,7 +48,7 @@ async fn a_web_service_and_the_reader_of_its_log_live_and_end_together() -> anyh
     ensure!(second[&1] == first[&1], "the other instance went on");
     let service = services.ask("GET", "/v1/services/web", "", 200).await?;
     let last_end = service["instances"][0]["last_end"].as_str().unwrap_or_default();
-    ensure!(last_end.contains("its sidecar tail ended"), "{last_end}");
+    ensure!(last_end.contains("sidecar tail terminated"), "{last_end}");
 
     let before = pids_of(&mut cluster, &second).await?;
     services.restart().await?;

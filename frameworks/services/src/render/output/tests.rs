@@ -48,7 +48,10 @@ async fn what_the_check_refuses_does_not_stay() {
     for check in ["! grep bad $FILE >&2", &in_place] {
         let output = output(&directory, Some(check));
         let error = output.install("bad first").await.unwrap_err().to_string();
-        assert!(error.contains("ended with 1") && error.contains("bad first"), "{error}");
+        assert!(
+            error.contains("exited with code 1") && error.contains("bad first"),
+            "{error}"
+        );
         assert!(names(&directory).is_empty());
         output.install("good").await.unwrap();
         output.install("bad again").await.unwrap_err();
@@ -65,7 +68,7 @@ async fn a_command_that_fails_is_told_with_what_it_said_last() {
     output.reload = Some("yes | head -c 100000; echo the end >&2; exit 3".to_owned());
     let error = output.reload().await.unwrap_err().to_string();
     assert!(
-        error.contains("ended with 3: ") && error.ends_with("the end") && error.len() < 10_000,
+        error.contains("exited with code 3: ") && error.ends_with("the end") && error.len() < 10_000,
         "{error}"
     );
     // What it leaves running is not waited for.

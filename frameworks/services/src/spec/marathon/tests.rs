@@ -391,7 +391,10 @@ fn numbers_in_the_environment_stay_as_they_are_written_or_are_refused() {
     let texts = ["VERSION", "GIT_SHA", "MASK", "ON"].map(|name| env[name].as_str());
     assert_eq!(texts, ["1.10", "12e5", "0x1F", "True"]);
     let json = refusal(r#"{"id": "a", "cmd": "x", "env": {"VERSION": 1.10}}"#);
-    assert!(json.contains("`env.VERSION`") && json.contains("quotes"), "{json}");
+    assert!(
+        json.contains("`env.VERSION`") && json.contains("quote numbers"),
+        "{json}"
+    );
 }
 
 #[test]
@@ -495,13 +498,13 @@ fn two_applications_never_are_one_service() {
     let two = ServiceSpec::from_yaml(r#"{"id": "/a-b/c", "cmd": "x"}"#).unwrap();
     assert_eq!(one.id, two.id);
     let refused = same_application(&one, &two).unwrap_err().to_string();
-    assert!(refused.contains("/a/b-c already, not /a-b/c"), "{refused}");
+    assert!(refused.contains("application /a/b-c, not /a-b/c"), "{refused}");
     let changed = ServiceSpec::from_yaml(r#"{"id": "a/b-c", "cmd": "y"}"#).unwrap();
     same_application(&one, &changed).unwrap();
     same_application(&ServiceSpec::command("a-b-c", "x"), &one).unwrap();
     let list = refusal(r#"[{"id": "/a/b-c", "cmd": "x"}, {"id": "/a-b/c", "cmd": "x"}]"#);
     assert!(
-        list.contains("`[1].id` is /a-b/c") && list.contains("as of /a/b-c"),
+        list.contains("`[1].id` is /a-b/c") && list.contains("as /a/b-c"),
         "{list}"
     );
 }
