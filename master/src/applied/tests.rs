@@ -1,4 +1,4 @@
-//! What sled holds is what the core holds, and what is not whole is noticed.
+//! Tests that the sled registry cache matches the core's registry and detects corruption.
 
 use proffer_master_core::{Config, Effects, Input, Master, Timestamp};
 use proffer_proto::access::{self, Principal, Token};
@@ -39,7 +39,7 @@ fn member(id: u64) -> Member {
     }
 }
 
-/// A write of the frameworks' state, in a namespace of everybody or of a framework; some values are large.
+/// Returns a framework state write in a shared or a per-framework namespace. Some values are large.
 fn write(kind: u8, number: u8, index: u64) -> Body {
     let length = if kind < 3 { usize::from(kind) } else { 3000 };
     Body::WriteState(WriteState {
@@ -53,7 +53,7 @@ fn write(kind: u8, number: u8, index: u64) -> Body {
     })
 }
 
-/// Some quotas are none.
+/// Returns a quota, which is sometimes empty.
 fn quota(number: u8, at_ms: i64) -> Quota {
     let mut quota = Quota {
         role: format!("r{number}"),
@@ -153,7 +153,7 @@ fn change(kind: u8, number: u8, at_ms: i64) -> Change {
         32 => Body::SpendToken(SpendToken {
             id: vec![number / 2].into(),
             uses_max: u32::from(number % 3),
-            // A day later now and then, so that some are forgotten.
+            // Sometimes jump ahead by days, so that some records expire.
             at_ms: at_ms << (at_ms % 4 * 8),
             ends_ms: Some(at_ms),
         }),
@@ -210,7 +210,7 @@ proptest! {
                 batch => applied.apply_all(batch).unwrap(),
             }
             if index as usize > 100 + cut && !rebuilt {
-                // As after a snapshot.
+                // As after installing a snapshot.
                 rebuilt = true;
                 drop(applied);
                 applied = AppliedRegistry::rebuild(&path, &core.registry(), index).unwrap();
@@ -226,16 +226,16 @@ proptest! {
     }
 }
 
-/// How many values have files.
+/// Counts the values that are stored in their own files.
 fn files(path: &Path) -> usize {
     std::fs::read_dir(values::directory(path)).map_or(0, Iterator::count)
 }
 
-/// What the files take, and how many there are of large values.
+/// Returns the total size of the files.
 fn space(path: &Path) -> u64 {
     let of = |path: &Path| -> u64 {
         let Ok(files) = std::fs::read_dir(path) else { return 0 };
-        // sled may remove files meanwhile.
+        // sled may remove files concurrently.
         files.filter_map(|file| Some(file.ok()?.metadata().ok()?.len())).sum()
     };
     of(path) + of(&path.join("blobs")) + of(&values::directory(path))

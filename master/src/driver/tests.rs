@@ -46,7 +46,7 @@ fn settings(level: u32) -> Settings {
     }
 }
 
-/// A driver of a group of one, driven by the test.
+/// Returns the driver of a single-master group, which the test steps.
 async fn driver(directory: &std::path::Path, level: u32) -> Result<Driver, Error> {
     let mut driver = unsettled(directory, level)?;
     driver.begin().await?;
@@ -54,7 +54,7 @@ async fn driver(directory: &std::path::Path, level: u32) -> Result<Driver, Error
     Ok(driver)
 }
 
-/// A driver that may have others in its group, and waits for none of them.
+/// Returns a driver whose group may have other members, without waiting for them.
 async fn driver_of_several(directory: &std::path::Path) -> Result<Driver, Error> {
     let mut driver = unsettled(directory, 2)?;
     driver.run_until_idle()?;
@@ -83,7 +83,7 @@ fn unsettled(directory: &std::path::Path, level: u32) -> Result<Driver, Error> {
     Driver::new(home, Config::default(), settings(level), me, peers, told)
 }
 
-/// Settles until nothing is on its way to the disk.
+/// Runs the driver until no disk writes are pending.
 async fn settled(driver: &mut Driver) -> Result<(), Error> {
     driver.run_until_idle()?;
     while driver.member.status().committed < driver.member.status().last {
@@ -120,7 +120,7 @@ async fn an_applied_registry_that_fails_is_made_anew_and_the_master_goes_on() {
         .registry_writer
         .look(move |registry| registry.unwrap().damage(&id));
 
-    // The next change of the framework reads the record.
+    // The framework's next change reads the record.
     driver.ended(ClosedStream::Scheduler(stream));
     settled(&mut driver).await.unwrap();
     assert!(driver.registry_writer.look(|registry| registry.is_none()));
@@ -134,7 +134,7 @@ async fn an_applied_registry_that_fails_is_made_anew_and_the_master_goes_on() {
     assert_eq!((on_disk, index), (registry, applied));
 }
 
-/// A log whose disk fails in one way.
+/// A log store that fails with the given I/O error.
 struct Failing(std::io::ErrorKind);
 
 impl LogStore for Failing {
@@ -151,8 +151,8 @@ impl LogStore for Failing {
     }
 }
 
-/// Raft panics at an error of its storage that it does not know (P13). So it has none: an error of the disk ends the driver, and
-/// nothing is acknowledged after it.
+/// raft-rs panics on unexpected storage errors, so it must never see one: a disk error stops the driver, and nothing is
+/// acknowledged afterwards.
 #[tokio::test]
 async fn p13_an_error_of_the_disk_ends_the_master_and_nothing_is_acknowledged_after() {
     use std::io::ErrorKind;
@@ -187,7 +187,7 @@ async fn p13_an_error_of_the_disk_ends_the_master_and_nothing_is_acknowledged_af
     }
 }
 
-/// Where raft's storage has no snapshot that fits a newcomer (P13), the driver takes one that does, and goes on.
+/// If no stored snapshot includes a new member, the driver takes a new snapshot and continues.
 #[tokio::test]
 async fn p13_a_snapshot_that_is_wanted_is_taken_and_has_the_newcomer() {
     let directory = tempfile::tempdir().unwrap();
@@ -209,8 +209,8 @@ async fn p13_a_snapshot_that_is_wanted_is_taken_and_has_the_newcomer() {
     assert_eq!(home.snapshot.get_metadata().get_conf_state().learners, [77]);
 }
 
-/// A log of another leader's empty entry, of every kind of change of the configuration, also such as no member can apply, and of
-/// a change of the registry behind them (P14).
+/// Applies a log with another leader's empty entry, every kind of configuration change (including invalid ones), and
+/// then a registry change.
 #[tokio::test]
 async fn p14_empty_entries_and_every_kind_of_change_are_applied_and_counted() {
     let directory = tempfile::tempdir().unwrap();
@@ -264,7 +264,7 @@ async fn p14_empty_entries_and_every_kind_of_change_are_applied_and_counted() {
     assert_eq!(index, last + 5);
 }
 
-/// An entry that is none of ours is refused with its place, not skipped and no panic (P14).
+/// An undecodable entry causes an error that names its index. It is not skipped, and does not panic.
 #[tokio::test]
 async fn p14_an_entry_that_is_not_understood_ends_the_master() {
     let directory = tempfile::tempdir().unwrap();
@@ -385,7 +385,7 @@ async fn a_newcomer_becomes_a_learner_and_leaves_again() {
     let directory = tempfile::tempdir().unwrap();
     let mut driver = driver(directory.path(), 2).await.unwrap();
     for _ in 0..2 {
-        // The second time it is there already.
+        // The second time it is already a member.
         match join(&mut driver, newcomer(2)).await.body {
             Some(join_answer::Body::Joined(joined)) => assert_eq!(joined.members.len(), 2),
             other => panic!("did not join: {other:?}"),
@@ -443,7 +443,7 @@ async fn names_of_masters_that_are_not_there_are_answered_with_those_that_are() 
         matches!(&refusal, MastersError::Invalid(text) if text.contains("here:5050")),
         "{refusal}"
     );
-    // The last master does not leave.
+    // The last master cannot be removed.
     let (reply, mut answer) = oneshot::channel();
     let remove = proffer_proto::masters::RemoveMaster {
         master: "here:5050".to_owned(),
@@ -490,7 +490,7 @@ async fn calls_that_came_together_share_a_sync_and_are_answered_together() {
     assert_eq!(numbers, [1, 3, 4]);
     let after = driver.writer.written().totals();
     assert_eq!((after.syncs, after.entries), (before.syncs + 1, before.entries + 3));
-    // Nothing is answered after a stop, and the caller hears that.
+    // After a stop, the caller gets an error instead of a response.
     drop(intake.ticket(5));
     assert!(matches!(&output.next().await.unwrap().unwrap()[..], [(5, None)]));
 }

@@ -1,4 +1,5 @@
-//! Scripts of one master, and whole groups in chance orders with crashes and wiped disks.
+//! Tests of cluster formation: scripted cases for one master, and randomized simulations of groups with crashes and
+//! wiped disks.
 
 use std::collections::BTreeSet;
 
@@ -37,7 +38,7 @@ fn heard(introduction: Introduction) -> Input {
     }
 }
 
-/// Gives a master its inputs and tells what it does about each, a line an effect.
+/// Feeds inputs to a master, and compares its effects, one per line, with `expected`.
 fn check(mut exchange: Formation, inputs: Vec<Input>, expected: &[&str]) {
     let mut lines = Vec::new();
     for input in inputs {
@@ -153,7 +154,7 @@ fn a_master_that_stopped_answering_is_not_founded_with() {
         heard(b.introduction()),
         Input::Unreachable { peer: "b:1".to_owned() },
         heard(c.introduction()),
-        // Its disk was wiped meanwhile.
+        // Its disk was wiped in the meantime.
         heard(exchange(22, "b:1", ABC).introduction()),
     ];
     check(
@@ -305,15 +306,15 @@ fn every_founder_writes_the_same_registry() {
     assert_eq!(ids, [1, 2, 3]);
 }
 
-/// A master of a group in chance order: what survives, and what does not.
+/// A simulated master, with its durable and its volatile state.
 struct Place {
     address: String,
     /// Durable.
     id: u64,
     formed: Option<Founding>,
-    /// None while it is down.
+    /// `None` while the master is down.
     running: Option<Formation>,
-    /// What it was told to write and has not synced.
+    /// A write that has not been synced.
     unsynced: Option<Founding>,
 }
 
@@ -321,9 +322,9 @@ struct Group {
     places: Vec<Place>,
     random: u64,
     next_id: u64,
-    /// Founding messages on their way, by place.
+    /// Founding messages in flight, with the index of their recipient.
     on_the_way: Vec<(usize, Founding)>,
-    /// Every founding that became durable somewhere, with the id that it became durable under.
+    /// Every founding that became durable on any master, with that master's id.
     ever: BTreeSet<(String, u64)>,
 }
 
@@ -407,7 +408,7 @@ impl Group {
         assert!(founding::check(&founding, place.id).is_ok());
         self.ever.insert((founding.cluster_id.clone(), place.id));
         let formed = founding.clone();
-        // The input comes after the write, so that what it causes sees it.
+        // Deliver the input after the write, so that its effects see the write.
         if let Some(running) = &mut place.running {
             place.formed = Some(formed);
             let mut effects = Vec::new();
@@ -416,7 +417,7 @@ impl Group {
         }
     }
 
-    /// One master asks another who it is, as the transport does it.
+    /// Simulates one master requesting another's introduction.
     fn ask(&mut self, from: usize, to: usize) {
         let peer = self.places[to].address.clone();
         let waits = |place: &Place| place.formed.is_none();
@@ -476,7 +477,7 @@ impl Group {
         }
     }
 
-    /// Nothing fails any more: everyone asks everyone until nothing changes.
+    /// Repeats all requests without faults until nothing changes.
     fn settle(&mut self) {
         for index in 0..self.places.len() {
             if self.places[index].running.is_none() {

@@ -1,8 +1,8 @@
-//! The log on a disk that records every write and can stop at any of them.
+//! Crash recovery tests of the write-ahead log, on a simulated disk that can fail at any write.
 //!
-//! A crash leaves any subset of the 512-byte sectors written since a file's last sync, and any subset of the
-//! creations and removals since the directory's last sync. After it, everything acknowledged is there, and of the
-//! interrupted batch all or nothing.
+//! A crash keeps any subset of the 512-byte sectors written since a file's last sync, and any subset of the creations
+//! and removals since the directory's last sync. After recovery, every acknowledged batch must be present, and the
+//! interrupted batch must be complete or absent.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -13,7 +13,7 @@ use proffer_replication::eraftpb::{Entry, HardState};
 use super::frame::SECTOR;
 use super::*;
 
-/// A small generator of repeatable numbers.
+/// A small deterministic random number generator.
 struct Random(u64);
 
 impl Random {
@@ -33,7 +33,7 @@ impl Random {
 struct FileState {
     synced: Vec<u8>,
     content: Vec<u8>,
-    /// Sectors written, and lengths set, since the last sync.
+    /// The sector writes and length changes since the last sync.
     unsynced: Vec<Unsynced>,
 }
 
@@ -46,12 +46,12 @@ enum Unsynced {
 #[derive(Default)]
 struct State {
     files: BTreeMap<String, FileState>,
-    /// Names whose creation or removal is not yet synced.
+    /// The files whose creation or removal has not been synced.
     created: Vec<String>,
     removed: BTreeMap<String, FileState>,
-    /// Operations until the machine stops.
+    /// The number of operations until the crash.
     fuel: Option<u64>,
-    /// The next sync of a file fails, as where a disk is full for a moment.
+    /// Makes the next file sync fail, as on a temporarily full disk.
     sync_fails: bool,
 }
 
@@ -69,7 +69,7 @@ impl FakeDisk {
         Ok(change(&mut state))
     }
 
-    /// What a machine that stops now may find when it starts again.
+    /// Returns one possible disk state after a crash at this point.
     fn crash(&self, random: &mut Random) -> FakeDisk {
         let state = self.0.lock().unwrap();
         let mut files = BTreeMap::new();
@@ -192,7 +192,7 @@ impl Disk for FakeDisk {
         self.change(|state| {
             let file = state.files.get_mut(file).unwrap();
             let writes = std::mem::take(&mut file.unsynced);
-            // A failed sync leaves the page cache as it is and calls it clean: no later sync writes these pages.
+            // A failed sync marks the dirty pages as clean, so later syncs do not write them.
             if std::mem::take(&mut state.sync_fails) {
                 return Err(io::Error::from(io::ErrorKind::StorageFull));
             }
@@ -216,7 +216,7 @@ impl Disk for FakeDisk {
     }
 }
 
-/// What the log must hold.
+/// The expected content of the log.
 #[derive(Clone, Default, Debug, PartialEq)]
 struct Model {
     recovered: Recovered,
@@ -289,7 +289,7 @@ fn entries(random: &mut Random, first: u64, term: u64) -> Vec<Entry> {
         .collect()
 }
 
-/// What a batch holds.
+/// The content of a batch.
 #[derive(Default)]
 struct Planned {
     snapshot: Option<Position>,
@@ -298,7 +298,7 @@ struct Planned {
 }
 
 impl Planned {
-    /// A random batch; the model is changed as it will change the log.
+    /// Generates a random batch, and applies it to the model.
     fn at_random(random: &mut Random, model: &mut Model, term: u64) -> Self {
         let commit = model.recovered.hard_state.commit;
         let mut planned = Self::default();
@@ -310,7 +310,7 @@ impl Planned {
                 planned.hard_state = Some(hard_state(term, snapshot.index));
             }
             choice => {
-                // Some batches replace entries that were not committed.
+                // Some batches overwrite uncommitted entries.
                 let first = if choice == 1 { commit + 1 } else { model.last() + 1 };
                 planned.entries = entries(random, first, term);
                 let state = hard_state(term, if random.coin() { first } else { commit });
@@ -330,7 +330,7 @@ impl Planned {
     }
 }
 
-/// One random operation on the log and what it would make of the model.
+/// Runs one random operation on the log, and returns its result and the updated model.
 fn operation(random: &mut Random, wal: &mut Wal<FakeDisk>, model: &Model, term: u64) -> (Result<(), Error>, Model) {
     let mut after = model.clone();
     let commit = model.recovered.hard_state.commit;
@@ -398,13 +398,13 @@ fn what_a_failed_sync_left_in_the_page_cache_is_durable_before_it_counts() {
             disk.0.lock().unwrap().sync_fails = true;
             let (result, in_flight) = operation(&mut random, &mut wal, &model, 2 * round + 3);
             assert!(matches!(result, Err(Error::Io { action: "sync", .. })), "{result:?}");
-            // The process ends and is started again; the machine goes on, and so does its page cache.
+            // The process restarts without a reboot, so the page cache survives.
             let (_, recovered) = Wal::open(disk.clone(), OPTIONS).unwrap();
             if recovered == in_flight.recovered {
                 model = in_flight;
             }
             assert_eq!(recovered, model.recovered, "seed {seed}, round {round}");
-            // Whatever was recovered counts from now on, also after a power cut.
+            // The recovered entries must now survive a power failure.
             disk = disk.crash(&mut random);
             let (opened, after_power_cut) = Wal::open(disk.clone(), OPTIONS).unwrap();
             assert_eq!(after_power_cut, recovered, "seed {seed}, round {round}");

@@ -1,4 +1,4 @@
-//! The writer over a log that waits for the test, and over a real one.
+//! Tests of the log writer, with a mock log that the test controls and with a real log.
 
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, Sender, channel};
@@ -12,7 +12,7 @@ use crate::log::snapshots::Snapshots;
 
 const PATIENCE: Duration = Duration::from_secs(30);
 
-/// Tells of every append how many batches it has, and does it when told what comes of it.
+/// A mock log that reports the batch count of each append, then blocks until the test provides the result.
 struct Gated {
     begun: Sender<usize>,
     results: Receiver<Result<(), Error>>,
@@ -122,14 +122,14 @@ fn after_a_failure_nothing_more_is_said_to_be_durable() {
     assert_eq!(bench.begun.iter().count(), 1);
 }
 
-/// Looks, when the log is told of a snapshot, which snapshots are there.
+/// A log that checks which snapshot files exist when it is compacted.
 struct Watched {
     log: Wal,
     snapshots: Snapshots,
     fails: bool,
 }
 
-/// The places of the two snapshots of [`Watched`].
+/// The positions of the two snapshots of [`Watched`].
 const OLD: Position = Position { index: 1, term: 1 };
 const NEW: Position = Position { index: 5, term: 1 };
 
@@ -139,7 +139,7 @@ impl LogStore for Watched {
     }
 
     fn compact(&mut self, snapshot: Position, snapshot_bytes: u64) -> Result<(), Error> {
-        // Whether or not the marker reaches the disk, the snapshot that it names is there.
+        // The snapshot must exist whether or not its marker reaches the disk.
         assert_eq!(snapshot, NEW);
         self.snapshots.load(OLD).unwrap();
         self.snapshots.load(NEW).unwrap();
@@ -206,7 +206,7 @@ fn snapshots_of_both_kinds_replace_the_log_and_the_files_before_them() -> anyhow
     let mut install = write(7, true);
     install.entries.clear();
     install.snapshot = Some(leaders.clone());
-    // One that is still being saved when the leader's comes.
+    // A local snapshot is still being saved when the leader's arrives.
     own.mut_metadata().index = 6;
     writer.compact(own);
     writer.write(install);

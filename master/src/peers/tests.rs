@@ -1,4 +1,4 @@
-//! Two masters over loopback sockets: connections that break, masters that do not belong together, snapshots.
+//! Tests of the peer transport over loopback: broken connections, masters of other clusters, and snapshots.
 
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -22,7 +22,7 @@ use crate::transport;
 
 const PATIENCE: Duration = Duration::from_secs(30);
 
-/// One master: only what is between it and the others.
+/// A test master that consists only of the peer transport.
 struct Place {
     peers: Peers,
     events: mpsc::Receiver<Event>,
@@ -51,7 +51,7 @@ impl Raft for Service {
     async fn introduce(&self, request: Request<Introduction>) -> Result<Response<Introduction>, Status> {
         let _ = self.introduced.send(request.into_inner());
         let me = self.incoming.me();
-        // It leads from the second time on.
+        // It is the leader from the second request on.
         let leads = self.times.fetch_add(1, Ordering::Relaxed) > 0;
         Ok(Response::new(me.introduction(leads.then(|| me.address.clone()))))
     }
@@ -171,7 +171,7 @@ fn message(from: u64, to: u64, index: u64) -> Message {
     message
 }
 
-/// Sends numbered messages until one arrives; returns its number, and so skips what was lost.
+/// Sends numbered messages until one arrives, and returns its number.
 async fn until_heard(from: &Place, to: &mut Place, ids: (u64, u64), numbers: &mut u64) -> u64 {
     loop {
         *numbers += 1;
@@ -201,7 +201,7 @@ async fn messages_arrive_in_order_and_are_answered_by_a_master_that_knew_nobody(
         assert_eq!((message.index, message.from), (index, 1));
         assert_eq!(message.get_entries()[0].data.len(), 50_000);
     }
-    // The registry of two is empty: it answers where one said it is.
+    // Master two has an empty registry, so it replies to the address that master one sent.
     two.peers.send(message(2, 1, 7));
     let mut one = one;
     assert_eq!(one.message().await.index, 7);
@@ -215,7 +215,7 @@ async fn a_connection_comes_back_and_each_loss_is_told_once() {
     one.know(&[(2, &two.address)]);
     let mut numbers = 0;
     until_heard(&one, &mut two, (1, 2), &mut numbers).await;
-    // Held so that nobody else gets the port in between.
+    // Keep the port bound, so that no other process takes it.
     let held = TcpSocket::new_v4().unwrap();
     held.set_reuseaddr(true).unwrap();
     for _ in 0..2 {
@@ -249,10 +249,10 @@ async fn a_member_that_came_back_elsewhere_is_found_by_what_it_sends() {
 async fn a_master_introduces_itself_to_each_leader() {
     let (mut one, mut two) = (member(1).start().await, member(2).start().await);
     let three = member(3).start().await;
-    // Before anything is known of where the leader is.
+    // The leader's address is not yet known.
     three.peers.leader(Some(1));
     three.know(&[(1, &one.address), (2, &two.address)]);
-    // Again, because the first answer says that it does not lead yet.
+    // Twice, because the first response says that it is not the leader yet.
     for _ in 0..2 {
         let heard = tokio::time::timeout(PATIENCE, one.introduced.recv())
             .await
@@ -273,7 +273,7 @@ async fn a_master_introduces_itself_to_each_leader() {
     }
 }
 
-/// What a master answers to an envelope.
+/// Returns the error with which a master rejects a modified envelope.
 async fn refusal(place: &Place, change: impl FnOnce(&mut Envelope)) -> String {
     let mut envelope = Envelope {
         protocol: 1,
@@ -409,15 +409,15 @@ async fn every_snapshot_that_cannot_be_sent_is_told() {
     }
     .start()
     .await;
-    // To nobody.
+    // An unknown recipient.
     one.peers.send(snapshot(7, 10));
     snapshot_failed(&mut one).await;
-    // To a master that is not there.
+    // A recipient that is down.
     let gone = member(2).start().await.stop().await.to_string();
     one.know(&[(2, &gone)]);
     one.peers.send(snapshot(2, 10));
     snapshot_failed(&mut one).await;
-    // To one that takes no such large ones.
+    // A recipient with a lower snapshot size limit.
     let small = Making {
         snapshot_bytes_max: 1000,
         ..member(3)
@@ -427,7 +427,7 @@ async fn every_snapshot_that_cannot_be_sent_is_told() {
     one.know(&[(3, &small.address)]);
     one.peers.send(snapshot(3, 1001));
     snapshot_failed(&mut one).await;
-    // To one whose driver does not take it: nothing reads the events, and there is one place.
+    // A recipient whose driver is stalled: its event queue has one slot, and is never read.
     let stalled = Making {
         events_length: 1,
         ..member(4)

@@ -38,7 +38,7 @@ fn a_master_keeps_its_id_unless_it_is_to_find_its_cluster_another_way() {
         (home.identity.member, home.identity.cluster_id.as_str()),
         (joining, "the-cluster")
     );
-    // Before every founder's, so that the leader must send a snapshot.
+    // Lower than the founders' position, so that the leader must send a snapshot.
     assert_eq!(home.recovered.snapshot, Position::default());
     assert_eq!(home.recovered.hard_state, HardState::default());
     assert!(home.recovered.entries.is_empty());
@@ -80,7 +80,7 @@ fn what_an_interrupted_founding_left_is_made_anew_and_a_used_log_is_not() {
     assert_eq!(home.snapshot.get_metadata().get_conf_state().voters, [id, id + 1]);
     drop(home);
 
-    // A log that was written to is nobody's to remove.
+    // A log that has been written to must not be removed.
     let mut home = open(path).into_storage().unwrap();
     let mut entry = proffer_replication::eraftpb::Entry::default();
     (entry.index, entry.term) = (2, 2);

@@ -1,4 +1,4 @@
-//! Whatever a scheduler says, the master answers once and stays consistent.
+//! Fuzzing of scheduler calls: the master responds exactly once and stays consistent.
 
 use std::collections::{BTreeSet, VecDeque};
 
@@ -12,10 +12,10 @@ use crate::corpus::{CALLS, SUBSCRIBE, WORDS};
 use crate::fuzz;
 use crate::mutate::mutated;
 
-/// A new master takes over after so many calls: the one before may have torn its framework down.
+/// The master is replaced after this many calls, because one of them may have torn down the framework.
 const CALLS_OF_ONE_MASTER: u64 = 40;
 
-/// A leader with one agent and one framework, whose log takes everything at once.
+/// A leader with one agent and one framework, whose log commits immediately.
 struct World {
     master: Master,
     effects: Effects,
@@ -60,7 +60,7 @@ impl World {
         world
     }
 
-    /// Applies an input, and all that the log makes of it.
+    /// Applies an input and the resulting log entries.
     fn step(&mut self, input: Input) {
         let mut inputs = VecDeque::from([input]);
         while let Some(input) = inputs.pop_front() {
@@ -87,7 +87,7 @@ impl World {
         }
     }
 
-    /// A call on the stream that the first SUBSCRIBE opened, and its one answer.
+    /// Sends a call on the first subscription's stream, and checks that it gets exactly one response.
     fn call(&mut self, call: Call) {
         self.requests += 1;
         let request = RequestId(self.requests);
@@ -96,7 +96,7 @@ impl World {
             call::Type::Subscribe => Input::Subscribe {
                 request,
                 stream: StreamId(self.requests),
-                // Other rules only refuse more.
+                // The most permissive dialect.
                 dialect: Dialect::Mesos,
                 caller: Caller::default(),
                 call,

@@ -1,4 +1,4 @@
-//! Calls that are right for the one framework of the fuzzed master, its agent and its offer.
+//! The seed corpus: valid calls for the fuzzed master's framework, agent and offer.
 
 pub(crate) const SUBSCRIBE: &[u8] = br#"{"type":"SUBSCRIBE","subscribe":{"framework_info":{"user":"u","name":"n","roles":["web"],"failover_timeout":60,
 "capabilities":[{"type":"MULTI_ROLE"}],"offer_filters":{"web":{"min_allocatable_resources":{"quantities":[{"quantities":{"cpus":{"value":1}}}]}}}},
@@ -39,7 +39,7 @@ pub(crate) const CALLS: &[&[u8]] = &[
     br#"{"type":"TEARDOWN","framework_id":{"value":"m1-F0001"}}"#,
 ];
 
-/// What programs get wrong.
+/// The mutation dictionary: values that clients often get wrong.
 pub(crate) const WORDS: &[&[u8]] = &[
     b"null",
     b"{}",

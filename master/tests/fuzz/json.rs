@@ -1,4 +1,4 @@
-//! The reader of JSON refuses, or reads a whole message that is written and read again as the same.
+//! Fuzzing of the JSON decoder: an input is rejected, or decodes to a message that round-trips.
 
 use proffer_proto::v1::scheduler::Call;
 use proffer_proto::{json, required};
@@ -22,7 +22,7 @@ fn json_is_refused_or_means_one_message() {
         assert!(ascii.is_ascii());
         for written in [json::encode(&call), ascii] {
             let again = json::decode::<Call>(&written).expect("what is written can be read");
-            // Defaults are written out, and a number that is no number equals nothing; written once more nothing differs.
+            // Compare the encodings, because defaults are written explicitly and NaN does not equal itself.
             assert_eq!(json::encode(&again), json::encode(&call));
         }
         true

@@ -1,4 +1,4 @@
-//! Changes inputs at random, always the same way for a seed.
+//! Random input mutation, deterministic for a given seed.
 
 /// SplitMix64.
 #[derive(Debug)]
@@ -16,7 +16,7 @@ impl Random {
         mixed ^ (mixed >> 31)
     }
 
-    /// A number below `end`; 0 where that is 0.
+    /// Returns a number below `end`, or 0 if `end` is 0.
     pub(crate) fn below(&mut self, end: usize) -> usize {
         (self.next() % end.max(1) as u64) as usize
     }
@@ -26,7 +26,7 @@ impl Random {
     }
 }
 
-/// One of the inputs after up to four changes. `words` are what may stand where another word stood.
+/// Returns a corpus input with up to four mutations. `words` is the dictionary of replacement values.
 pub(crate) fn mutated(corpus: &[&[u8]], words: &[&[u8]], random: &mut Random) -> Vec<u8> {
     let mut input = random.one_of(corpus).to_vec();
     for _ in 0..random.below(5) {
@@ -52,7 +52,7 @@ pub(crate) fn mutated(corpus: &[&[u8]], words: &[&[u8]], random: &mut Random) ->
     input
 }
 
-/// Puts a word where a whole value of JSON stands: the input stays JSON more often.
+/// Replaces a whole JSON value with `word`, so that the input is more likely to stay valid JSON.
 fn replace_word(input: &mut Vec<u8>, word: &[u8], from: usize) {
     let is_edge = |byte: &u8| b",:[]{} ".contains(byte);
     let Some(start) = input[from..].iter().position(is_edge).map(|edge| from + edge + 1) else {

@@ -1,4 +1,4 @@
-//! The reader of RecordIO finds the same records and the same error wherever the bytes are cut.
+//! Fuzzing of the RecordIO decoder: records and errors do not depend on chunk boundaries.
 
 use bytes::Bytes;
 use proffer_proto::recordio::{Decoder, FramingError, encode};
@@ -23,7 +23,7 @@ fn stream(random: &mut Random) -> Vec<u8> {
     mutated(&[&whole], &words, random)
 }
 
-/// All records, and how it ends.
+/// Reads all available records, or returns the framing error.
 fn read(decoder: &mut Decoder, records: &mut Vec<Bytes>) -> Result<(), FramingError> {
     while let Some(record) = decoder.next_record()? {
         assert!((1..=RECORD_BYTES_MAX).contains(&record.len()));

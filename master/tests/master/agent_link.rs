@@ -1,4 +1,4 @@
-//! An agent's stream.
+//! Tests of the agent link stream.
 
 use proffer_proto::link::agent_message::Body;
 use proffer_proto::link::{AgentMessage, MasterMessage, Pong, Register, master_message};
@@ -70,7 +70,7 @@ async fn an_agent_registers_and_its_resources_are_offered() -> anyhow::Result<()
     };
     assert_eq!(offer.agent_id, registered.agent_id);
 
-    // The agent leaves: its offer is rescinded.
+    // The agent disconnects, so its offer is rescinded.
     drop((to_master, messages));
     loop {
         let event = next(&mut framework.events).await?;

@@ -1,4 +1,4 @@
-//! A small cluster: a master, an agent that only talks, and a framework with one running task.
+//! A test cluster: a master, a mock agent, and a framework with one running task.
 
 use std::net::SocketAddr;
 
@@ -15,21 +15,21 @@ use tonic::Streaming;
 use crate::agent_link::{heard, register, scalar};
 use crate::common::{Subscribed, framework, link, master, next, on_stream, scheduler, subscribed};
 
-/// What no answer may show.
+/// A secret that must not appear in any response.
 pub(crate) const SECRET: &str = "hunter2";
 
 pub(crate) struct Cluster {
     pub(crate) server: Server,
     pub(crate) framework: Subscribed,
     pub(crate) agent_id: String,
-    /// The agent's end of its link.
+    /// The agent's end of the link.
     to_master: mpsc::Sender<AgentMessage>,
     messages: Streaming<MasterMessage>,
     _directory: TempDir,
 }
 
 impl Cluster {
-    /// One whose task runs, as the master knows.
+    /// Starts the cluster, and waits until the master sees the task running.
     pub(crate) async fn start() -> anyhow::Result<Self> {
         let directory = tempfile::tempdir()?;
         let server = master(directory.path()).await?;
@@ -58,12 +58,12 @@ impl Cluster {
         self.server.address()
     }
 
-    /// Launches a task on the next offer, and waits until the agent has heard of it.
+    /// Launches a task on the next offer, and waits until the agent has received it.
     pub(crate) async fn launch(&mut self, id: &str) -> anyhow::Result<()> {
         self.launch_all(&[id.to_owned()], (1.0, 64.0)).await
     }
 
-    /// The same for many, each with so many cpus and so much memory.
+    /// Like [`Cluster::launch`], for many tasks with the given cpus and memory each.
     pub(crate) async fn launch_all(&mut self, ids: &[String], (cpus, mem): (f64, f64)) -> anyhow::Result<()> {
         let offer = self.offer().await?;
         let variable = v1::environment::Variable {
@@ -113,7 +113,7 @@ impl Cluster {
         Ok(())
     }
 
-    /// The agent tells a state of a task; waits until the framework has heard of it.
+    /// Sends a status update from the agent, and waits until the framework has received it.
     pub(crate) async fn update(&mut self, id: &str, state: TaskState) -> anyhow::Result<()> {
         let status = TaskStatus {
             task_id: id.into(),
@@ -124,7 +124,7 @@ impl Cluster {
         self.tell(status).await
     }
 
-    /// As [`Cluster::update`], with more than a state.
+    /// Like [`Cluster::update`], with a full status.
     pub(crate) async fn tell(&mut self, status: TaskStatus) -> anyhow::Result<()> {
         let update = StatusUpdate {
             framework_id: self.framework.id.clone(),

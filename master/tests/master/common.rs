@@ -1,4 +1,4 @@
-//! What the tests of a whole master share.
+//! Shared helpers of the master's integration tests.
 
 use std::path::Path;
 use std::sync::LazyLock;
@@ -20,14 +20,14 @@ use tonic::{Request, Status, Streaming};
 
 pub(crate) const PATIENCE: Duration = Duration::from_secs(30);
 
-/// The key of every cluster here.
+/// The cluster key of all tests.
 const KEY: &str = include_str!("../../../support/identity/fixtures/cluster.key");
 
 pub(crate) fn authority() -> Authority {
     Authority::from_pem(KEY).expect("the fixture is a key")
 }
 
-/// The token of the clusters' administrator.
+/// The administrator's token.
 static TOKEN: LazyLock<String> = LazyLock::new(|| {
     let authority = authority();
     let ends = SystemTime::now() + Duration::from_secs(3600);
@@ -37,12 +37,12 @@ static TOKEN: LazyLock<String> = LazyLock::new(|| {
     Token::new(Kind::Administrator, authority.pin(), id, secret).to_string()
 });
 
-/// What the administrator shows, as frameworks of Mesos do.
+/// Returns the administrator's HTTP Basic credentials, as Mesos frameworks send them.
 pub(crate) fn basic() -> String {
     format!("Basic {}", STANDARD.encode(format!("admin:{}", *TOKEN)))
 }
 
-/// A connection of the administrator.
+/// A gRPC channel that authenticates as the administrator.
 pub(crate) type Line = InterceptedService<Channel, fn(Request<()>) -> Result<Request<()>, Status>>;
 
 pub(crate) fn identified(channel: Channel) -> Line {
@@ -54,7 +54,7 @@ pub(crate) fn identified(channel: Channel) -> Line {
     })
 }
 
-/// The settings of a master whose cluster has the key.
+/// Returns the configuration of a master that uses the test key.
 pub(crate) fn config(directory: &Path) -> anyhow::Result<Config> {
     give_key(directory)?;
     Ok(Config::in_directory(directory))
@@ -65,7 +65,7 @@ pub(crate) fn give_key(work_directory: &Path) -> anyhow::Result<()> {
     Ok(keys::write(&work_directory.join(keys::FILE), &authority())?)
 }
 
-/// A master on a port of the kernel's choice.
+/// Starts a master on an ephemeral port.
 pub(crate) async fn master(directory: &Path) -> anyhow::Result<Server> {
     Server::start(config(directory)?).await
 }
@@ -148,7 +148,7 @@ pub(crate) async fn next(events: &mut Streaming<Event>) -> Result<Option<Event>,
     next.map_err(|_| Status::deadline_exceeded("no event came"))?
 }
 
-/// A call with the stream id where it belongs.
+/// Wraps a call in a request with the stream id.
 pub(crate) fn on_stream(stream_id: &str, call: Call) -> Request<Call> {
     let mut request = Request::new(call);
     if let Ok(value) = stream_id.parse() {

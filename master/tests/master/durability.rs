@@ -1,4 +1,4 @@
-//! What a master acknowledged survives its restart, with or without the applied registry.
+//! Tests that acknowledged changes survive a master restart, with or without the registry cache.
 
 use std::path::Path;
 use std::time::{Duration, Instant};
@@ -10,7 +10,7 @@ use proffer_proto::v1::master::{Call, Response, call};
 
 use crate::common::{PATIENCE, config, framework, master, operator, scheduler, subscribed};
 
-/// What the master says of a framework: by its id, whether it is connected.
+/// Returns each framework's id, and whether it is connected.
 async fn frameworks(server: &Server) -> anyhow::Result<Vec<(FrameworkId, bool)>> {
     let call = Call {
         r#type: Some(call::Type::GetFrameworks as i32),
@@ -24,7 +24,7 @@ async fn frameworks(server: &Server) -> anyhow::Result<Vec<(FrameworkId, bool)>>
         .collect())
 }
 
-/// Subscribes a framework and stops the master under it.
+/// Subscribes a framework, then stops the master.
 async fn master_with_a_framework(directory: &Path) -> anyhow::Result<FrameworkId> {
     let server = master(directory).await?;
     let mut client = scheduler(&server).await?;
@@ -36,7 +36,7 @@ async fn master_with_a_framework(directory: &Path) -> anyhow::Result<FrameworkId
 async fn knows(directory: &Path, id: &FrameworkId) -> anyhow::Result<()> {
     let server = master(directory).await?;
     anyhow::ensure!(frameworks(&server).await? == [(id.clone(), false)]);
-    // It may come back under its id.
+    // It can resubscribe with its id.
     let mut info = framework("durable", 3600.0);
     info.id = Some(id.clone());
     let mut client = scheduler(&server).await?;
@@ -54,7 +54,7 @@ async fn a_framework_keeps_its_id_over_a_restart() -> anyhow::Result<()> {
     knows(directory.path(), &id).await
 }
 
-/// The deadline of the only framework, after the master has stopped.
+/// Reads the only framework's failover deadline from a stopped master.
 fn deadline(directory: &Path) -> anyhow::Result<Option<i64>> {
     let (_, registry, _) = AppliedRegistry::open(&directory.join("registry"))?;
     anyhow::ensure!(registry.frameworks.len() == 1, "{registry:?}");
@@ -81,7 +81,7 @@ async fn a_failover_deadline_survives_restarts() -> anyhow::Result<()> {
     anyhow::ensure!(first.is_some());
     std::fs::remove_dir_all(directory.path().join("registry"))?;
     master(directory.path()).await?.stop().await?;
-    // A new leader gives the whole time again, as its clock may be another.
+    // A new leader restarts the full timeout, because its clock may differ.
     anyhow::ensure!(deadline(directory.path())? >= first);
     Ok(())
 }

@@ -1,4 +1,4 @@
-//! Groups of masters: formed, joined, with members that are lost, wiped and replaced.
+//! Tests of master groups: formation, joining, and lost, wiped or replaced members.
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -21,12 +21,12 @@ use tonic::Code;
 
 use crate::common::{Line, PATIENCE, basic, config, connect_to, framework, subscribe, subscribed};
 
-/// Where one master is, whether it runs or not.
+/// The address and directory of one master, which may be running or stopped.
 pub(crate) struct Place {
     pub(crate) directory: TempDir,
     pub(crate) address: SocketAddr,
     pub(crate) server: Option<Server>,
-    /// Bound without being listened on, so that nobody else gets the port while the master is down.
+    /// Bound but not listening, so that no other process takes the port while the master is down.
     port: TcpSocket,
 }
 
@@ -62,7 +62,7 @@ impl Place {
         }
     }
 
-    /// Takes another port.
+    /// Switches to another port.
     fn move_away(&mut self) -> anyhow::Result<()> {
         (self.port, self.address) = reserved()?;
         Ok(())
@@ -80,12 +80,12 @@ impl Place {
         Ok(MastersClient::new(self.channel().await?))
     }
 
-    /// The group as this master knows it.
+    /// Returns this master's view of the group.
     pub(crate) async fn list(&self) -> anyhow::Result<MastersList> {
         Ok(self.masters().await?.list(ListMasters {}).await?.into_inner())
     }
 
-    /// Waits until the group is as it should be to this master.
+    /// Waits until this master's view of the group satisfies `is`.
     pub(crate) async fn wait_for(&self, what: &str, is: impl Fn(&MastersList) -> bool) -> anyhow::Result<MastersList> {
         let deadline = Instant::now() + PATIENCE;
         loop {
@@ -98,7 +98,7 @@ impl Place {
         }
     }
 
-    /// Waits until this master leads, with everything applied that was committed before.
+    /// Waits until this master is the leader and has applied all earlier commits.
     pub(crate) async fn leads(&self) -> anyhow::Result<()> {
         let deadline = Instant::now() + PATIENCE;
         loop {
@@ -111,11 +111,12 @@ impl Place {
         }
     }
 
-    /// Hands the leadership over to another, which may need more than one attempt on a busy machine; then waits until that leads.
+    /// Transfers leadership to `other`, and waits until it leads. Retries, because a transfer can time out on a busy
+    /// machine.
     async fn transfer_to(&self, other: &Place) -> anyhow::Result<()> {
         let deadline = Instant::now() + PATIENCE;
         loop {
-            // An attempt that was given up may still have succeeded.
+            // An attempt that timed out may still have succeeded.
             let (_, _, health) = other.get("/health").await?;
             if health["leading"] == true {
                 return Ok(());
@@ -128,7 +129,7 @@ impl Place {
         }
     }
 
-    /// What is answered to a request of plain HTTP: the status, the head and the body.
+    /// Sends an HTTP GET, and returns the status, headers and body.
     async fn get(&self, path: &str) -> anyhow::Result<(u16, String, serde_json::Value)> {
         let mut stream = TcpStream::connect(self.address).await?;
         let authorization = basic();
@@ -143,7 +144,7 @@ impl Place {
         Ok((status, head.to_owned(), serde_json::from_str(body)?))
     }
 
-    /// Waits until the master says that it waits for something that has this in it.
+    /// Waits until the master reports a waiting reason that contains `text`.
     async fn waits_for(&self, text: &str) -> anyhow::Result<()> {
         let deadline = Instant::now() + PATIENCE;
         loop {
@@ -157,7 +158,7 @@ impl Place {
     }
 }
 
-/// A port of the kernel's choice that nobody else gets.
+/// Reserves an ephemeral port.
 fn reserved() -> anyhow::Result<(TcpSocket, SocketAddr)> {
     let port = TcpSocket::new_v4()?;
     port.set_reuseaddr(true)?;
@@ -184,7 +185,7 @@ impl Group {
         Bootstrap::Join(self.0.iter().map(|place| place.address.to_string()).collect())
     }
 
-    /// Starts all of them and waits until every one knows the leader.
+    /// Starts all masters, and waits until each knows the leader.
     pub(crate) async fn formed(size: usize) -> anyhow::Result<Self> {
         let mut group = Self::new(size)?;
         let peers = group.peers();
@@ -198,7 +199,7 @@ impl Group {
         Ok(group)
     }
 
-    /// The place of the leader, once all that run agree.
+    /// Returns the leader's index once all running masters agree on it.
     pub(crate) async fn leader(&self) -> anyhow::Result<usize> {
         let deadline = Instant::now() + PATIENCE;
         loop {
@@ -220,7 +221,7 @@ impl Group {
         }
     }
 
-    /// Waits until the registry of every master that runs says where this one is.
+    /// Waits until every running master's registry has this master's address.
     async fn registered(&self, place: usize) -> anyhow::Result<()> {
         let address = self.0[place].address;
         for place in &self.0 {
@@ -275,7 +276,7 @@ async fn three_masters_form_a_group_that_outlives_its_leader() -> anyhow::Result
     let mut client = SchedulerClient::new(group.0[second].channel().await?);
     assert_eq!(subscribed(&mut client, info).await?.id, framework.id);
 
-    // It comes back as the member that it was; where it was told to find its group matters no more.
+    // It rejoins with its old id; the bootstrap option is now ignored.
     group.0[first].start(Bootstrap::Alone).await?;
     let back = group.0[second].wait_for("whole again", |list| {
         voters(list)
@@ -300,7 +301,7 @@ async fn a_wiped_master_cannot_vote_under_its_old_id_and_comes_back_as_another()
     let peers = group.peers();
     group.0[wiped].start(peers).await?;
     group.0[wiped].waits_for("start it with --join=").await?;
-    // The other two do without it; to them the member that it was is only unreachable.
+    // The other two continue, and see its old id as unreachable.
     let now = group.0[leader].wait_for("without it", |list| {
         list.masters
             .iter()
@@ -329,7 +330,7 @@ async fn a_wiped_master_cannot_vote_under_its_old_id_and_comes_back_as_another()
     let votes = |list: &MastersList| role(list, address) == [Role::Voter] && list.masters.len() == 3;
     group.0[wiped].wait_for("a voter to itself", votes).await?;
 
-    // Its vote counts: with one of the others gone, it takes part in electing a leader.
+    // It is a voter: with one of the others stopped, it helps to elect a leader.
     let other = (0..3).find(|index| *index != wiped && *index != leads);
     group.0[other.unwrap_or_default()].stop().await?;
     group.0[leads].transfer_to(&group.0[wiped]).await?;
@@ -375,7 +376,7 @@ async fn a_group_of_one_grows_by_masters_that_join() -> anyhow::Result<()> {
     let mut client = SchedulerClient::new(first.0[0].channel().await?);
     let framework = subscribed(&mut client, framework("early", 3600.0)).await?;
     let mut second = Place::new()?;
-    // The first address is nobody's: the next one is asked.
+    // The first address has no master, so the next one is tried.
     let nobody = Place::new()?;
     let join = Bootstrap::Join(vec![nobody.address.to_string(), first.0[0].address.to_string()]);
     second.start(join).await?;
@@ -393,7 +394,7 @@ async fn a_group_of_one_grows_by_masters_that_join() -> anyhow::Result<()> {
     };
     first.0[0].masters().await?.add(add).await?;
     first.0[0].transfer_to(&second).await?;
-    // What was there before it joined is there.
+    // It has the state from before it joined.
     let mut info = crate::common::framework("early", 3600.0);
     info.id = Some(framework.id.clone());
     let mut client = SchedulerClient::new(second.channel().await?);
@@ -423,7 +424,7 @@ async fn a_master_that_waits_says_so_and_stops_at_once() -> anyhow::Result<()> {
     let (status, _, _) = group.0[1].get("/api/v1").await?;
     assert_eq!(status, 503);
 
-    // Another that means another group is named, with both lists.
+    // A master with a different peer list is reported, with both lists.
     let pair = Bootstrap::Peers(vec![group.0[0].address.to_string(), group.0[1].address.to_string()]);
     group.0[0].start(pair).await?;
     group.0[1].waits_for("was started with --peers").await?;
@@ -435,7 +436,7 @@ async fn a_master_that_waits_says_so_and_stops_at_once() -> anyhow::Result<()> {
     group.0[0].stop().await?;
     group.0[1].stop().await?;
     let waited = id(&group.0[1])?;
-    // It keeps its id, and does not begin alone what it was to begin with others.
+    // It keeps its id, and refuses to start alone after it was started with peers.
     let refused = group.0[1].start(Bootstrap::Alone).await.unwrap_err().to_string();
     assert!(
         refused.contains("start it with the same --peers or --join as before"),
@@ -455,12 +456,12 @@ async fn a_master_that_waits_says_so_and_stops_at_once() -> anyhow::Result<()> {
 async fn masters_that_moved_find_each_other() -> anyhow::Result<()> {
     let mut group = Group::formed(3).await?;
     let moved = (group.leader().await? + 1) % 3;
-    // One alone is heard by the others, who are where it knows them.
+    // If only one master moves, it contacts the others at their known addresses.
     group.0[moved].stop().await?;
     group.0[moved].move_away()?;
     group.0[moved].start(Bootstrap::Alone).await?;
     group.registered(moved).await?;
-    // All of them: where to look is told by the flag.
+    // If all of them move, they find each other through the flag.
     for place in &mut group.0 {
         place.stop().await?;
         place.move_away()?;

@@ -1,4 +1,4 @@
-//! What the masters of a group hold in common, and how members leave it.
+//! Tests of replication within a master group, leadership transfer, and member removal.
 
 use std::path::Path;
 
@@ -15,7 +15,7 @@ use crate::common::{PATIENCE, framework, subscribed};
 use crate::formation::{Group, Place, role, voters};
 
 impl Group {
-    /// Subscribes a framework at the leader, which takes changes of the registry.
+    /// Subscribes a framework at the leader, which causes registry changes.
     async fn subscribe(&self, name: &str, id: Option<&FrameworkId>) -> anyhow::Result<FrameworkId> {
         let leader = self.leader().await?;
         let mut info = framework(name, 3600.0);
@@ -24,7 +24,7 @@ impl Group {
         Ok(subscribed(&mut client, info).await?.id)
     }
 
-    /// Waits until the leader knows that all of them have its whole log.
+    /// Waits until the leader knows that all members have replicated its whole log.
     async fn even(&self) -> anyhow::Result<()> {
         let leader = self.leader().await?;
         let all_have_it = |list: &proffer_proto::masters::MastersList| {
@@ -36,7 +36,7 @@ impl Group {
 }
 
 impl Place {
-    /// Waits until the master ends by itself, and returns why.
+    /// Waits until the master exits with an error, and returns the message.
     async fn failure(&mut self) -> anyhow::Result<String> {
         let mut server = self.server.take().ok_or_else(|| anyhow::anyhow!("it does not run"))?;
         let failed = tokio::time::timeout(PATIENCE, server.failed()).await?;
@@ -89,7 +89,7 @@ async fn a_leader_that_stops_hands_over_first() -> anyhow::Result<()> {
     let leader = group.leader().await?;
     let before = group.0[leader].list().await?.leader;
     group.0[leader].stop().await?;
-    // Not after an election timeout: it has stopped because another leads.
+    // No election timeout is needed: the old leader transferred leadership before it stopped.
     let mut leaders = Vec::new();
     for place in group.0.iter().filter(|place| place.server.is_some()) {
         leaders.push(place.list().await?.leader);
@@ -115,7 +115,7 @@ async fn a_removed_master_stops_and_comes_back_as_another() -> anyhow::Result<()
     let refused = group.0[leader].masters().await?.remove(remove).await.unwrap_err();
     assert_eq!(refused.code(), Code::InvalidArgument, "{refused:?}");
 
-    // With its work directory it does not come back, without it does.
+    // It can rejoin only with an empty work directory.
     let reason = match group.0[leaving].start(Bootstrap::Alone).await {
         Err(error) if group.0[leaving].server.is_none() => format!("{error:#}"),
         _ => group.0[leaving].failure().await?,
@@ -211,7 +211,7 @@ async fn a_member_whose_log_lost_its_end_stops_and_says_how_to_rejoin() -> anyho
     group.0[damaged].stop().await?;
     std::fs::remove_dir_all(&log)?;
     std::fs::rename(&before, &log)?;
-    // The applied registry would tell at once; without it only the leader can.
+    // The registry cache would reveal the loss at startup; without it, only the leader can detect it.
     std::fs::remove_dir_all(group.0[damaged].work_dir().join("registry"))?;
     group.0[damaged].start(Bootstrap::Alone).await?;
     let reason = group.0[damaged].failure().await?;

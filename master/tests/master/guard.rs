@@ -1,4 +1,4 @@
-//! The port refuses what a foreign web page makes a browser send.
+//! Tests of the protection against cross-site requests.
 
 use proffer_master::{Config, Server};
 
@@ -8,7 +8,7 @@ use crate::plain::ask;
 const GET_HEALTH: &[u8] = br#"{"type": "GET_HEALTH"}"#;
 const JSON: (&str, &str) = ("content-type", "application/json");
 
-/// Each route, the pages, the APIs and the services of gRPC alike, is behind the guard.
+/// The protection covers every route: web pages, HTTP APIs and gRPC services.
 #[tokio::test]
 async fn no_route_takes_requests_of_foreign_pages() -> anyhow::Result<()> {
     let directory = tempfile::tempdir()?;
@@ -38,7 +38,7 @@ async fn no_route_takes_requests_of_foreign_pages() -> anyhow::Result<()> {
     server.stop().await
 }
 
-/// Browsers send these types to any site without asking it first.
+/// Browsers send these content types to any site without a preflight request.
 #[tokio::test]
 async fn a_post_is_json_or_protobuf() -> anyhow::Result<()> {
     let directory = tempfile::tempdir()?;
@@ -78,13 +78,13 @@ async fn a_master_answers_to_its_names_and_to_those_that_operators_add() -> anyh
         let answer = ask(server.address(), "GET /version", &[("host", &host)], b"").await?;
         assert_eq!(answer.status, status, "{host}");
     }
-    // Load balancers ask for the health by whatever name they have.
+    // Health checks are exempt, because load balancers use arbitrary host names.
     let answer = ask(server.address(), "GET /health", &[("host", "other.example.org")], b"").await?;
     assert_eq!(answer.status, 200);
     server.stop().await
 }
 
-/// Browsers cannot speak HTTP/2 without TLS, so any name will do.
+/// Browsers cannot use HTTP/2 without TLS, so any host name is allowed.
 #[tokio::test]
 async fn clients_of_grpc_may_use_any_name() -> anyhow::Result<()> {
     let directory = tempfile::tempdir()?;

@@ -1,4 +1,5 @@
-//! Whole masters: in this process where their insides must be set, as programs where they must be killed.
+//! Integration tests of the master: in-process where a test needs its internals, and as a child process where it must
+//! be killed.
 
 mod agent_link;
 mod cluster;

@@ -1,4 +1,4 @@
-//! The metrics of a master, and what is written about them elsewhere.
+//! Tests of the master's metrics, and of the docs, alerts and dashboard that name them.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -8,10 +8,10 @@ use serde_json::json;
 use crate::cluster::Cluster;
 use crate::plain::{ask, get};
 
-/// Writes `docs/metrics.md` anew if it is set.
+/// Set this variable to regenerate `docs/metrics.md`.
 const WRITE: &str = "PROFFER_WRITE_DOCS";
 
-/// The page of a master that has something of everything.
+/// Returns the metrics page of a master that has objects of every kind.
 async fn page() -> anyhow::Result<String> {
     let cluster = Cluster::start().await?;
     let amounts = |amount: f64| {
@@ -103,7 +103,7 @@ async fn the_page_about_metrics_has_those_that_a_master_serves() -> anyhow::Resu
     Ok(())
 }
 
-/// Alert rules and dashboard name only metrics that there are.
+/// Alert rules and the dashboard use only existing metrics.
 #[tokio::test]
 async fn what_is_monitored_exists() -> anyhow::Result<()> {
     let page = page().await?;

@@ -1,4 +1,4 @@
-//! The OpenAPI description, against what the port does.
+//! Tests that the OpenAPI description matches the served routes.
 
 use crate::cluster::Cluster;
 use crate::plain::{ask, get};
@@ -33,7 +33,7 @@ async fn every_described_path_is_there() -> anyhow::Result<()> {
             let described = &methods[method]["responses"];
             let is_described = described.get(answer.status.to_string()).or(described.get("default"));
             assert!(is_described.is_some(), "{request}: {} is not described", answer.status);
-            // What is not described is not there.
+            // Undocumented methods are not served.
             let other = if method == "get" { "DELETE" } else { "GET" };
             let answer = ask(cluster.address(), &format!("{other} {path}"), &[], b"").await?;
             assert_ne!(answer.status, 200, "{other} {path}");
@@ -42,7 +42,7 @@ async fn every_described_path_is_there() -> anyhow::Result<()> {
     cluster.stop().await
 }
 
-/// Each reference of the description leads somewhere.
+/// Every reference in the description resolves.
 #[tokio::test]
 async fn the_description_is_whole() -> anyhow::Result<()> {
     let cluster = Cluster::start().await?;

@@ -1,4 +1,4 @@
-//! SUBSCRIBE of the operator API: the state, and then every change.
+//! Tests of the operator API's SUBSCRIBE: a snapshot, followed by every change.
 
 use std::net::SocketAddr;
 
@@ -31,7 +31,7 @@ impl Events {
         })
     }
 
-    /// The next event of a type; those before it are left out.
+    /// Returns the next event of this type, skipping others.
     async fn next(&mut self, kind: &str) -> anyhow::Result<Value> {
         loop {
             while let Some(record) = self.records.next_record()? {
@@ -101,11 +101,11 @@ async fn subscribers_hear_of_every_change() -> anyhow::Result<()> {
     cluster.stop().await
 }
 
-/// What waits for a subscriber that does not read is bounded, and then its connection is closed.
+/// The buffer of a subscriber that does not read is bounded; when it is full, the connection is closed.
 #[tokio::test]
 async fn who_does_not_read_is_disconnected() -> anyhow::Result<()> {
     const SENT_MIB: u8 = 48;
-    // 16 MiB in the master, and what the kernel holds for both ends of the connection.
+    // 16 MiB in the master, plus the kernel's socket buffers at both ends.
     const READ_MIB_MAX: usize = 32;
     let mut cluster = Cluster::start().await?;
     let mut slow = Events::open(cluster.address()).await?;
@@ -134,7 +134,7 @@ async fn who_does_not_read_is_disconnected() -> anyhow::Result<()> {
     cluster.stop().await
 }
 
-/// A follower hands the stream on as it comes.
+/// A follower proxies the stream without buffering it.
 #[tokio::test]
 async fn subscribers_of_a_follower_hear_of_every_change() -> anyhow::Result<()> {
     let group = Group::formed(3).await?;

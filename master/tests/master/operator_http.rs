@@ -1,4 +1,4 @@
-//! The v1 operator API over HTTP.
+//! Tests of the v1 operator API over HTTP.
 
 use std::net::SocketAddr;
 
@@ -18,7 +18,7 @@ async fn call(address: SocketAddr, call: &Value) -> anyhow::Result<Answer> {
     ask(address, "POST /api/v1", &[JSON], call.to_string().as_bytes()).await
 }
 
-/// Asks for events after one, and waits so long for the next.
+/// Returns a long-poll call for the events after `after`, with the given timeout.
 fn listen(after: u64, nanoseconds: i64) -> Value {
     json!({ "type": "GET_EVENTS", "get_events": { "after": after, "wait": { "nanoseconds": nanoseconds } } })
 }
@@ -42,7 +42,7 @@ async fn the_next_event_can_be_waited_for() -> anyhow::Result<()> {
     cluster.stop().await
 }
 
-/// Every call that only asks is answered by its own name.
+/// Every read-only call gets a response of the same type.
 #[tokio::test]
 async fn every_question_has_its_answer() -> anyhow::Result<()> {
     let cluster = Cluster::start().await?;
@@ -94,7 +94,7 @@ async fn every_question_has_its_answer() -> anyhow::Result<()> {
     cluster.stop().await
 }
 
-/// A long answer is written piece by piece, and is what it would be if the whole message was made first.
+/// A streamed response equals the encoding of the whole message.
 #[tokio::test]
 async fn long_answers_are_the_same_however_they_are_asked_for() -> anyhow::Result<()> {
     let mut cluster = Cluster::start().await?;
@@ -159,7 +159,7 @@ async fn each_path_and_encoding_gives_the_same() -> anyhow::Result<()> {
     server.stop().await
 }
 
-/// A request, its headers and its body, and the status of the answer.
+/// A request line, headers and body, and the expected status.
 type Case<'a> = (&'a str, &'a [(&'a str, &'a str)], &'a str, u16);
 
 #[tokio::test]
@@ -190,7 +190,7 @@ async fn statuses_are_those_of_the_v1_api() -> anyhow::Result<()> {
         assert!(answer.json()?["error"].is_string(), "{request}: {}", answer.text());
         assert_eq!(answer.header("allow"), (status == 405).then_some("POST"), "{request}");
     }
-    // What orders something has no content. Resources are reserved by the agent, later.
+    // Mutating calls return no content. The agent applies reservations asynchronously.
     let agent_id = json!({ "value": cluster.agent_id });
     let reserved = json!({
         "name": "cpus", "type": "SCALAR", "scalar": { "value": 1.0 },
@@ -230,7 +230,7 @@ async fn a_master_has_no_files_and_says_where_its_log_is() -> anyhow::Result<()>
     server.stop().await
 }
 
-/// Whichever master is asked, the leader answers.
+/// Followers proxy requests to the leader.
 #[tokio::test]
 async fn followers_hand_requests_on() -> anyhow::Result<()> {
     let group = Group::formed(3).await?;
@@ -245,12 +245,12 @@ async fn followers_hand_requests_on() -> anyhow::Result<()> {
         assert_eq!(answer["get_weights"]["weight_infos"][0]["weight"], 3.0, "{answer}");
         let master = call(place.address, &json!({ "type": "GET_MASTER" })).await?.json()?;
         assert_eq!(master["get_master"]["master_info"]["port"], address.port(), "{master}");
-        // A page of the follower is as good as one of the leader.
+        // The follower's origin is accepted like the leader's.
         let own = format!("http://{}", place.address);
         let headers = [JSON, ("origin", own.as_str())];
         let answer = ask(place.address, "POST /api/v1", &headers, br#"{"type": "GET_HEALTH"}"#).await?;
         assert_eq!(answer.status, 200, "{}", answer.text());
-        // Another master sent this one: it does not go round.
+        // A request that another master forwarded is not forwarded again.
         let headers = [JSON, ("proffer-forwarded-by", "10.0.0.1:5050")];
         let answer = ask(place.address, "POST /api/v1", &headers, br#"{"type": "GET_HEALTH"}"#).await?;
         assert_eq!(answer.status, 503, "{}", answer.text());
@@ -285,7 +285,7 @@ async fn without_a_leader_the_answer_says_so() -> anyhow::Result<()> {
     group.stop().await
 }
 
-/// The level of this process cannot be changed in a test, whose log is not the master's.
+/// Only validation is tested, because the test process does not use the master's logger.
 #[tokio::test]
 async fn logging_levels_are_checked() -> anyhow::Result<()> {
     let directory = tempfile::tempdir()?;

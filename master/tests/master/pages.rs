@@ -1,4 +1,4 @@
-//! Plain HTTP on the same port as gRPC.
+//! Tests of plain HTTP on the gRPC port.
 
 use proffer_master::Server;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
@@ -54,7 +54,7 @@ async fn an_unknown_method_is_unimplemented() -> anyhow::Result<()> {
     let directory = tempfile::tempdir()?;
     let server = master(directory.path()).await?;
     let channel = crate::common::connect(&server).await?;
-    // The executor API is an agent's.
+    // Only agents serve the executor API.
     let mut client = proffer_proto::api::executor_client::ExecutorClient::new(channel);
     let refused = client
         .submit(proffer_proto::v1::executor::Call::default())

@@ -1,4 +1,4 @@
-//! HTTP/1.1 over a plain socket, as any program may speak it.
+//! A minimal HTTP/1.1 client over a raw socket.
 
 use std::net::SocketAddr;
 
@@ -8,7 +8,7 @@ use tokio::net::TcpStream;
 
 use crate::common::{PATIENCE, basic};
 
-/// An answer.
+/// A complete response.
 #[derive(Debug)]
 pub(crate) struct Answer {
     pub(crate) status: u16,
@@ -17,7 +17,7 @@ pub(crate) struct Answer {
 }
 
 impl Answer {
-    /// The value of a header; its name is in lower case.
+    /// Returns a header's value. `name` must be lower case.
     pub(crate) fn header(&self, name: &str) -> Option<&str> {
         header(&self.head, name)
     }
@@ -38,18 +38,18 @@ fn header<'a>(head: &'a str, name: &str) -> Option<&'a str> {
     found.map(|(_, value)| value)
 }
 
-/// An answer whose body comes piece by piece.
+/// A response with a chunked body.
 #[derive(Debug)]
 pub(crate) struct Stream {
     socket: TcpStream,
     pub(crate) status: u16,
     head: String,
-    /// What came of the body and was not taken.
+    /// Received body bytes that have not been consumed.
     raw: Vec<u8>,
 }
 
 impl Stream {
-    /// Sends a request, and reads the head of its answer.
+    /// Sends a request, and reads the response headers.
     pub(crate) async fn open(
         address: SocketAddr,
         request: &str,
@@ -64,7 +64,7 @@ impl Stream {
         if !headers.iter().any(|(name, _)| *name == "authorization") {
             head += &format!("authorization: {}\r\n", basic());
         }
-        // An empty one stands for none.
+        // An empty value omits the header.
         for (name, value) in headers.iter().filter(|(_, value)| !value.is_empty()) {
             head += &format!("{name}: {value}\r\n");
         }
@@ -90,12 +90,12 @@ impl Stream {
         })
     }
 
-    /// The value of a header; its name is in lower case.
+    /// Returns a header's value. `name` must be lower case.
     pub(crate) fn header(&self, name: &str) -> Option<&str> {
         header(&self.head, name)
     }
 
-    /// The next chunk; none at the end.
+    /// Returns the next chunk, or `None` at the end.
     pub(crate) async fn chunk(&mut self) -> anyhow::Result<Option<Vec<u8>>> {
         loop {
             if let Some(line) = self.raw.windows(2).position(|two| two == b"\r\n") {
@@ -147,7 +147,7 @@ pub(crate) async fn ask(
     Stream::open(address, request, headers, body).await?.whole().await
 }
 
-/// Gets a page.
+/// Sends a GET request.
 pub(crate) async fn get(address: SocketAddr, path: &str) -> anyhow::Result<Answer> {
     ask(address, &format!("GET {path}"), &[], b"").await
 }

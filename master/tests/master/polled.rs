@@ -1,4 +1,4 @@
-//! Large answers that are asked for again and again, and made of what was written for earlier ones.
+//! Tests that large, repeatedly polled responses include every earlier change.
 
 use std::collections::BTreeMap;
 
@@ -8,7 +8,7 @@ use serde_json::Value;
 use crate::cluster::Cluster;
 use crate::plain::ask;
 
-/// So many make a large answer.
+/// Enough tasks for a large response.
 const TASKS: usize = 2_100;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -1,4 +1,4 @@
-//! The master as a program.
+//! Tests of the master binary.
 
 use std::net::SocketAddr;
 use std::path::Path;
@@ -11,7 +11,7 @@ use proffer_proto::v1::master::{Call, call};
 
 use crate::common::{PATIENCE, connect_to, framework, give_key, subscribed};
 
-/// A running program; killed when dropped.
+/// A master process, which is killed on drop.
 struct Program {
     child: Child,
     address: SocketAddr,

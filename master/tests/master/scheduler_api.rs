@@ -1,4 +1,4 @@
-//! The scheduler API of a real master over gRPC.
+//! Tests of the scheduler API over gRPC.
 
 use std::collections::BTreeMap;
 
@@ -25,7 +25,7 @@ async fn a_framework_subscribes_and_tears_itself_down() -> anyhow::Result<()> {
     assert!(!framework.id.value.is_empty());
     let teardown = call_of(call::Type::Teardown, &framework.id);
     client.submit(on_stream(&framework.stream_id, teardown)).await?;
-    // The stream ends; events that were under way may come before.
+    // The stream ends, possibly after events that were in flight.
     while next(&mut framework.events).await?.is_some() {}
     server.stop().await
 }
@@ -62,7 +62,7 @@ async fn a_bad_call_is_rejected_by_the_name_of_its_field() -> anyhow::Result<()>
     let negative = client.subscribe(subscribe(framework("first", -1.0))).await.unwrap_err();
     assert_eq!(negative.code(), Code::InvalidArgument, "{negative:?}");
     assert!(negative.message().contains("failover_timeout"), "{negative:?}");
-    // The master goes on.
+    // The master keeps serving.
     subscribed(&mut client, framework("second", 60.0)).await?;
     server.stop().await
 }
@@ -110,7 +110,7 @@ async fn calls_on_a_stream_are_taken_together_and_each_has_its_answer() -> anyho
     let message = Calls {
         calls: numbered.collect(),
     };
-    // The stream stays open until all is answered.
+    // The stream stays open until all calls have a response.
     let (sender, outgoing) = tokio::sync::mpsc::unbounded_channel();
     sender.send(message)?;
     let mut request = tonic::Request::new(UnboundedReceiverStream::new(outgoing));

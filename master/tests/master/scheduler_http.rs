@@ -1,4 +1,4 @@
-//! The scheduler API over HTTP: a client of plain sockets talks to a real master, as the tables of the v1 API say.
+//! Tests of the v1 scheduler API over HTTP, with a raw socket client.
 
 mod agent;
 mod calls;

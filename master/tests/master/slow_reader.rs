@@ -1,4 +1,4 @@
-//! A scheduler that does not read costs bounded memory and is disconnected; others notice nothing.
+//! Tests that a gRPC scheduler that does not read uses bounded memory and is disconnected, without affecting others.
 
 use proffer_master::Server;
 use proffer_master::stream_queue::QueueLimits;
@@ -21,7 +21,7 @@ fn reconcile(framework: &proffer_proto::v1::FrameworkId) -> Call {
     }
 }
 
-/// Launches on an offer of an earlier leader: each task is told to be lost.
+/// Launches tasks on an earlier leader's offer, so that each is reported as lost.
 fn launch(framework: &proffer_proto::v1::FrameworkId) -> Call {
     let tasks = (0..2000).map(|number| v1::TaskInfo {
         name: "late".into(),
@@ -59,7 +59,7 @@ async fn a_slow_reader_is_disconnected_and_the_master_goes_on() -> anyhow::Resul
     let server = Server::start(config).await?;
     let mut slow_client = scheduler(&server).await?;
     let mut slow = subscribed(&mut slow_client, framework("slow", 60.0)).await?;
-    // What it asks for is told as it reads, and no more is taken than can be remembered.
+    // Reconciliation updates are generated as the scheduler reads, and pending requests are bounded.
     let mut calls = 0;
     let refused = loop {
         let call = on_stream(&slow.stream_id, reconcile(&slow.id));
@@ -70,7 +70,7 @@ async fn a_slow_reader_is_disconnected_and_the_master_goes_on() -> anyhow::Resul
         assert!(calls < 1000, "all is taken");
     };
     assert_eq!(refused.code(), Code::ResourceExhausted, "{refused:?}");
-    // What it has to be told waits in the stream, until the master has had enough.
+    // Other events queue in the stream until the master's limit is reached.
     let mut calls = 0;
     let refused = loop {
         let call = on_stream(&slow.stream_id, launch(&slow.id));

@@ -1,4 +1,4 @@
-//! Calls about the frameworks' state, many on a stream.
+//! Tests of streamed calls to the framework state API.
 
 use std::time::Duration;
 
@@ -39,7 +39,7 @@ impl Stream {
         self.calls.send(Calls { calls }).expect("the stream is open");
     }
 
-    /// The next answers, as lines that are sorted by their numbers.
+    /// Returns the next responses as lines, sorted by call number.
     async fn answers(&mut self, count: usize) -> anyhow::Result<Vec<String>> {
         let mut lines = Vec::new();
         while lines.len() < count {
@@ -65,7 +65,7 @@ impl Stream {
         Ok(lines)
     }
 
-    /// How it ends.
+    /// Waits for the end of the stream, and returns its error status, if any.
     async fn end(mut self) -> anyhow::Result<Option<Status>> {
         loop {
             match tokio::time::timeout(PATIENCE, self.answers.message()).await? {
@@ -149,6 +149,6 @@ async fn an_idle_stream_does_not_keep_a_master_from_stopping() -> anyhow::Result
     stream.send([put("a", None)]);
     assert_eq!(stream.answers(1).await?, ["10 done"]);
     tokio::time::timeout(PATIENCE + Duration::from_secs(1), server.stop()).await??;
-    // Whether it ends in order or with the connection.
+    // The stream may end cleanly or with the connection.
     stream.end().await.map(drop)
 }

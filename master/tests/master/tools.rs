@@ -1,4 +1,4 @@
-//! The pages that tools of Mesos read.
+//! Tests of the Mesos-compatible endpoints that existing tools read.
 
 use serde_json::{Value, json};
 
@@ -6,7 +6,8 @@ use crate::cluster::{Cluster, SECRET};
 use crate::common::master;
 use crate::plain::get;
 
-/// The fields that tools read, by page: `/` goes into an object, and `0` into the first of a list.
+/// The fields that tools read from each endpoint. In a path, `/` selects an object's field and `0` a list's first
+/// element.
 const FIELDS: [(&str, &[&str]); 9] = [
     ("/version", &["version", "cluster"]),
     (

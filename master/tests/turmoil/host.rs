@@ -1,4 +1,4 @@
-//! A group of simulated machines, each with one member and its real connections.
+//! A group of simulated hosts, each running one Raft member with the real peer transport.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::net::Ipv4Addr;
@@ -21,16 +21,16 @@ use crate::network;
 
 const PORT: u16 = 5050;
 const TICK: Duration = Duration::from_millis(50);
-/// Of simulated time, within which everything that is waited for must come.
+/// The timeout of every wait, in simulated time.
 const PATIENCE: Duration = Duration::from_secs(60);
-/// So large that a snapshot has several pieces.
+/// Large enough to split a snapshot into several chunks.
 const PADDING: usize = 4 << 20;
 
 pub(crate) fn name(id: u64) -> String {
     format!("master-{id}")
 }
 
-/// What a test sees of a member, and what it wants of it.
+/// A member's observed state, and the test's pending commands to it.
 #[derive(Debug, Default)]
 struct View {
     leads: bool,
@@ -49,14 +49,14 @@ fn look(view: &SharedView) -> MutexGuard<'_, View> {
     view.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// The machines and the network between them.
+/// The hosts and their network.
 pub(crate) struct Group {
     pub(crate) sim: turmoil::Sim<'static>,
     views: BTreeMap<u64, SharedView>,
 }
 
 impl Group {
-    /// Machines that run as long as the test does, not yet with a leader.
+    /// Starts the hosts. There is no leader yet.
     pub(crate) fn new(seed: u64, members: u64) -> Self {
         let mut sim = turmoil::Builder::new()
             .rng_seed(seed)
@@ -75,7 +75,7 @@ impl Group {
         Group { sim, views }
     }
 
-    /// Waits for a leader that all others follow no other beside.
+    /// Waits until there is exactly one leader.
     pub(crate) fn leader(&mut self) -> u64 {
         self.until("a leader", |group| group.leaders().len() == 1);
         self.leaders()[0]
@@ -90,12 +90,12 @@ impl Group {
         self.views.keys().copied().filter(|&id| id != than).collect()
     }
 
-    /// Proposes at a member, whether or not it leads.
+    /// Proposes at a member, whether or not it is the leader.
     pub(crate) fn propose(&mut self, at: u64, text: &str) {
         look(&self.views[&at]).proposals.push_back(text.to_owned());
     }
 
-    /// Proposes at whoever leads, again and again, until a leader has it committed.
+    /// Proposes at the current leader, and retries until the entry is committed.
     pub(crate) fn commit(&mut self, text: &str) {
         let mut proposed = Vec::new();
         let views = self.views.clone();
@@ -113,12 +113,12 @@ impl Group {
         });
     }
 
-    /// Lets a member forget the log that it has told.
+    /// Compacts a member's log up to its last applied entry.
     pub(crate) fn compact(&mut self, at: u64) {
         look(&self.views[&at]).compact = true;
     }
 
-    /// What a member was told, each once although it may have been proposed at several leaders.
+    /// Returns a member's committed entries, without the duplicates that retries cause.
     pub(crate) fn committed(&self, at: u64) -> Vec<String> {
         let mut committed = look(&self.views[&at]).committed.clone();
         let mut seen = std::collections::BTreeSet::new();
@@ -162,7 +162,7 @@ impl Group {
     }
 }
 
-/// One machine.
+/// Runs one host.
 async fn run(id: u64, members: u64, seed: u64, view: SharedView) -> turmoil::Result {
     let (events, mut heard) = mpsc::channel(1024);
     let me = LocalMember {
@@ -192,7 +192,7 @@ async fn run(id: u64, members: u64, seed: u64, view: SharedView) -> turmoil::Res
         ..Start::default()
     };
     let settings = Settings {
-        // Whoever lacks what is forgotten needs a snapshot.
+        // A member that lacks compacted entries needs a snapshot.
         tail_entries_max: 0,
         ..Settings::new(id, seed ^ id)
     };
@@ -206,7 +206,7 @@ async fn run(id: u64, members: u64, seed: u64, view: SharedView) -> turmoil::Res
                 let wanted = std::mem::take(&mut look(&view).proposals);
                 for text in wanted {
                     number += 1;
-                    // Refused where this member does not lead: the test sees that nothing comes of it.
+                    // Fails on a follower; the test then observes that nothing is committed.
                     let _ = member.propose(number, text.into_bytes());
                 }
                 if std::mem::take(&mut look(&view).compact) {
@@ -232,7 +232,7 @@ async fn run(id: u64, members: u64, seed: u64, view: SharedView) -> turmoil::Res
     Ok(())
 }
 
-/// Everything is durable at once.
+/// Executes the member's pending work. Writes are durable immediately.
 fn carry_out(member: &mut Member, peers: &Peers, view: &SharedView) -> turmoil::Result {
     loop {
         let mut outcomes = Vec::new();
@@ -260,7 +260,7 @@ fn carry_out(member: &mut Member, peers: &Peers, view: &SharedView) -> turmoil::
     Ok(())
 }
 
-/// Messages and snapshots; the rest is not needed here.
+/// A Raft service that implements only messages and snapshots.
 struct Service(Incoming);
 
 #[tonic::async_trait]

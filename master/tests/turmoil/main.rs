@@ -1,5 +1,4 @@
-//! Masters' connections to each other under a simulated network: the real adapters, and real members of a raft group between
-//! them; only TCP and time are turmoil's.
+//! Tests of the peer transport and Raft members on a simulated network. Turmoil replaces only TCP and time.
 
 mod host;
 mod network;
@@ -18,7 +17,7 @@ fn a_leader_that_is_cut_off_is_replaced_and_catches_up() {
     for other in group.others(first) {
         group.sim.partition(host::name(first), host::name(other));
     }
-    // It takes what it is told, and can commit none of it.
+    // The isolated leader accepts proposals, but cannot commit them.
     group.propose(first, "in vain");
     group.until("another leader", |group| {
         group.leaders().iter().any(|&leader| leader != first)
@@ -52,7 +51,7 @@ fn a_link_that_is_cut_one_way_is_noticed() {
     let leader = group.leader();
     let follower = group.others(leader)[0];
     group.sim.partition_oneway(host::name(follower), host::name(leader));
-    // Acknowledgements of one follower are missing: the other one is enough.
+    // One follower's acknowledgements are lost; the other follower completes the quorum.
     group.propose(leader, "with one");
     group.until("a commit", |group| group.committed(leader) == ["with one"]);
     group.until("the silence to be noticed", |group| group.unreachable(leader) > 0);
@@ -107,7 +106,7 @@ fn a_snapshot_that_is_cut_off_is_sent_again() {
         .partition(host::name(group.others(leader)[1]), host::name(follower));
     group.commit("covered");
     group.compact(leader);
-    // Large enough to be on its way for a while, on a slow link.
+    // Large enough to stay in flight for a while on a slow link.
     group
         .sim
         .set_link_latency(host::name(leader), host::name(follower), Duration::from_millis(20));

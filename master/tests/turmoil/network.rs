@@ -1,4 +1,4 @@
-//! Turmoil's sockets as tonic and the dialler want them.
+//! Adapters from turmoil's sockets to tonic and the dialer.
 
 use std::io;
 use std::pin::Pin;
@@ -20,7 +20,7 @@ pub(crate) fn dial() -> Dial {
     })
 }
 
-/// The connections that a listener accepts.
+/// Returns the stream of accepted connections.
 pub(crate) fn accepted(listener: TcpListener) -> impl Stream<Item = io::Result<Accepted>> {
     futures_util::stream::unfold(listener, |listener| async move {
         let accepted = listener.accept().await.map(|(stream, _)| Accepted(stream));
@@ -28,7 +28,7 @@ pub(crate) fn accepted(listener: TcpListener) -> impl Stream<Item = io::Result<A
     })
 }
 
-/// One of them.
+/// An accepted connection.
 pub(crate) struct Accepted(TcpStream);
 
 impl Connected for Accepted {

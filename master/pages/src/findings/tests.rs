@@ -1,4 +1,4 @@
-//! Each kind of finding appears with its condition, and ends with it.
+//! Tests that each kind of finding appears and clears with its condition.
 
 use std::collections::BTreeSet;
 
@@ -63,7 +63,7 @@ fn conditions_count_when_they_have_held() {
         sentence(&model, "no-spare-master"),
         "10.0.0.3:5050 is away: one more failure would lose the quorum."
     );
-    // Nobody looked before.
+    // The start time is unknown.
     model.masters[2].away_since = None;
     assert_eq!(kinds(&model), ["no-spare-master"]);
     model.masters[2].role = "learner";
@@ -181,7 +181,7 @@ fn services_and_jobs_are_told_of_when_it_has_lasted() {
     );
     model.subjects[0].finding = "of-a-later-version".to_owned();
     assert_eq!(kinds(&model), [""; 0]);
-    // Many share a line.
+    // Many findings of one kind are combined.
     let job = model.subjects[2].clone();
     for index in 0..12 {
         let mut job = job.clone();

@@ -1,4 +1,4 @@
-//! What the overview says of a cluster, and where its links lead.
+//! Tests of the findings on the overview page, and of their links.
 
 use std::collections::BTreeSet;
 
@@ -28,7 +28,7 @@ fn every_finding_leads_to_a_page_that_shows_it() {
     assert_eq!(seen, kinds);
 }
 
-/// Batch work that waits for room is no trouble.
+/// Batch work that waits for capacity is not a problem.
 #[test]
 fn a_cluster_that_is_full_is_well() {
     let model = full();
@@ -40,7 +40,7 @@ fn a_cluster_that_is_full_is_well() {
     assert!(!finds.contains("st bad") && !finds.contains("st warn"), "{finds}");
 }
 
-/// The map is a picture. Its explanation has the numbers.
+/// The agent map's legend has the counts.
 #[test]
 fn the_map_says_how_many_are_not_as_usual() {
     let model = troubled(10_000, 20_000);

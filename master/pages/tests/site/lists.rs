@@ -1,4 +1,4 @@
-//! Lists are sorted, filtered and found by their addresses alone.
+//! Tests of sorting, filtering and search, which depend only on the URL.
 
 use proffer_pages::sample::{healthy, troubled};
 use proffer_pages::site::{Reply, Theme};
@@ -6,13 +6,13 @@ use proffer_pages::{Extras, Model, links};
 
 use crate::pages::{ask, page};
 
-/// The keys of the rows, in their order.
+/// Returns the row keys in order.
 fn rows(html: &str) -> Vec<&str> {
     let rows = html.split("<tr data-key=\"").skip(1);
     rows.filter_map(|rest| rest.split('"').next()).collect()
 }
 
-/// The addresses in the headings.
+/// Returns the sort URLs of the column headings.
 fn sorts(html: &str) -> Vec<String> {
     let heads = html.split("<th scope=\"col\"").skip(1);
     let links = heads.filter_map(|rest| rest.split("</th>").next()?.split("<a href=\"").nth(1));
@@ -40,7 +40,7 @@ fn every_column_sorts_both_ways() {
         for column in columns {
             let (_, one) = page(&model, &column);
             let order = |html: &str| html.split("aria-sort=\"").nth(1).map(|rest| rest[..3].to_owned());
-            // The same heading turns the order round.
+            // The same heading reverses the order.
             let key = |address: &str| {
                 let sort = address.split("sort=").nth(1).map(|sort| sort.trim_start_matches('-'));
                 sort.map(str::to_owned)
@@ -70,7 +70,7 @@ fn filters_go_together_and_are_taken_off_one_by_one() {
     let one = format!("{both}&q={}", agent.host);
     assert_eq!(number(&one), 1);
     let (_, html) = page(&model, &one);
-    // Each has a link that leaves the others.
+    // Each filter has a link that removes it and keeps the others.
     for rest in [
         format!("/ui/agents?rack={rack}&#38;q={}", agent.host),
         format!("/ui/agents?zone={zone}&#38;q={}", agent.host),

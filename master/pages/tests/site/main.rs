@@ -1,4 +1,4 @@
-//! The pages as HTML, and rules for their sources.
+//! Tests of the rendered HTML pages, and checks of their sources.
 
 mod findings;
 #[path = "../../../../tests/imports.rs"]

@@ -1,4 +1,5 @@
-//! Every page of a made-up cluster. They are written to `target/pages/html`, to be looked at in a browser.
+//! Rendering tests for every page of the sample cluster. The pages are saved in `target/pages/html` for inspection in a
+//! browser.
 
 use std::path::{Path, PathBuf};
 
@@ -33,7 +34,7 @@ pub(crate) fn page(model: &Model, address: &str) -> (u16, String) {
     }
 }
 
-/// A name for each page, and its address.
+/// Returns the name and URL of each page.
 fn addresses(model: &Model) -> Vec<(&'static str, String)> {
     let failed = model
         .tasks
@@ -207,7 +208,7 @@ fn a_shortened_id_leads_to_the_whole_one() {
     let whole = links::task(&task.framework_id, &task.id);
     assert_eq!(elsewhere(&links::task(framework, &task.id)), whole);
     assert_eq!(elsewhere(&format!("/ui/find?q={id}")), links::agent(id));
-    // One that fits two things lists both.
+    // An ambiguous prefix lists both matches.
     let (status, html) = page(&model, "/ui/agents/5f1c9a-8-A0001");
     assert_eq!((status, html.matches("<tr data-key").count()), (404, 10));
     assert_eq!(page(&model, "/ui/agents/nothing").0, 404);

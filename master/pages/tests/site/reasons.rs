@@ -1,4 +1,4 @@
-//! Pages of one thing say why it is as it is, and what one can do.
+//! Tests that detail pages explain an object's state and offer the right actions.
 
 use proffer_pages::actions::{Action, WorkloadAction};
 use proffer_pages::model::Workload;
@@ -98,7 +98,7 @@ fn the_slowest_step_is_marked_while_it_holds_up_others() {
         Some(step.split('<').next()?.to_owned())
     };
     assert_eq!(slow(&page(&model, &address).1).as_deref(), Some("won"));
-    // With more workers it keeps up.
+    // With more workers the job keeps up.
     let steps = model.subjects[2].details["steps"].as_array_mut().expect("steps");
     steps[2]["busy"] = json!(60);
     assert_eq!(slow(&page(&model, &address).1), None);

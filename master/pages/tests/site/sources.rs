@@ -1,4 +1,4 @@
-//! What the security header forbids is in no source, and what browsers load stays small.
+//! Checks that the sources comply with the Content Security Policy, and that assets stay small.
 
 use std::io::Write as _;
 use std::path::{Path, PathBuf};

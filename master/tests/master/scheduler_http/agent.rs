@@ -1,4 +1,4 @@
-//! An agent that a test plays by hand. It has every layout at once, and answers pings.
+//! A mock agent that the test controls. It automatically acknowledges resource layouts and answers pings.
 
 use anyhow::Context as _;
 use proffer_master::Server;
@@ -59,7 +59,7 @@ impl Agent {
         self.to_master.send(message).await.context("the stream is open")
     }
 
-    /// The next message that is for a test.
+    /// Returns the next message that was not handled automatically.
     pub(super) async fn heard(&mut self) -> anyhow::Result<master_message::Body> {
         loop {
             let message = tokio::time::timeout(PATIENCE, self.messages.message()).await??;
@@ -80,7 +80,7 @@ impl Agent {
         }
     }
 
-    /// The tasks of the next launch, passing over other messages.
+    /// Returns the tasks of the next launch, skipping other messages.
     pub(super) async fn launched(&mut self) -> anyhow::Result<Vec<v1::TaskInfo>> {
         loop {
             if let master_message::Body::Launch(launch) = self.heard().await? {
@@ -89,7 +89,7 @@ impl Agent {
         }
     }
 
-    /// Tells the state of a task, by a uuid of one repeated byte.
+    /// Sends a status update whose uuid is one repeated byte.
     pub(super) async fn update(
         &self,
         framework_id: &str,

@@ -1,4 +1,4 @@
-//! Each type of call has its status, and an empty body where it is accepted.
+//! Tests of the status of each call type. Accepted calls have an empty response body.
 
 use proffer_proto::v1::TaskState;
 use serde_json::{Value, json};
@@ -8,7 +8,7 @@ use super::client::{JSON, PROTOBUF};
 use super::scheduler::{Scheduler, framework};
 use crate::common::master;
 
-/// A task of a shell line on this offer.
+/// Returns a shell task for this offer.
 pub(super) fn task(offer: &Value, id: &str) -> Value {
     json!({
         "name": id, "task_id": {"value": id}, "agent_id": offer["agent_id"],
@@ -20,7 +20,7 @@ pub(super) fn task(offer: &Value, id: &str) -> Value {
     })
 }
 
-/// The payload of an ACCEPT that launches these tasks.
+/// Returns the payload of an ACCEPT that launches these tasks.
 pub(super) fn launch(offer: &Value, tasks: &[Value]) -> Value {
     json!({
         "offer_ids": [offer["id"]], "filters": {"refuse_seconds": 0},
@@ -83,9 +83,9 @@ async fn each_type_of_call_is_accepted_in_json_and_in_protobuf() -> anyhow::Resu
             .await?;
         assert_eq!((update.status(), update.body.len()), (200, 0), "{}", update.text());
         scheduler.accepted("TEARDOWN", Value::Null).await?;
-        // What was under way comes before the end.
+        // Drain the events that were in flight.
         while scheduler.next().await?.is_some() {}
-        // What the calls said has reached the agent.
+        // The calls have reached the agent.
         let mut heard = Vec::new();
         while heard
             .last()
@@ -109,7 +109,7 @@ async fn each_type_of_call_is_accepted_in_json_and_in_protobuf() -> anyhow::Resu
     }
     server.stop().await
 }
-/// Mesos ignores what cannot be done any more, and its clients take any other status for a reason to end.
+/// Mesos ignores obsolete calls, and its clients treat any other status as fatal.
 #[tokio::test]
 async fn calls_that_have_no_effect_are_accepted() -> anyhow::Result<()> {
     let directory = tempfile::tempdir()?;

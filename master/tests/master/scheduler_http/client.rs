@@ -1,4 +1,4 @@
-//! HTTP/1.1 over a plain socket, which sees every byte as it comes.
+//! An HTTP/1.1 client over a raw socket, which exposes the exact bytes and chunks.
 
 use std::net::SocketAddr;
 
@@ -12,7 +12,7 @@ pub(super) const JSON: &str = "application/json";
 pub(super) const PROTOBUF: &str = "application/x-protobuf";
 pub(super) const PATH: &str = "/api/v1/scheduler";
 
-/// The status and headers of an answer.
+/// The status and headers of a response.
 #[derive(Debug)]
 pub(super) struct Head {
     pub(super) status: u16,
@@ -20,14 +20,14 @@ pub(super) struct Head {
 }
 
 impl Head {
-    /// A header by its name, in the letters in which Mesos writes it.
+    /// Returns a header's value. `name` must have the capitalization that Mesos uses.
     pub(super) fn header(&self, name: &str) -> Option<&str> {
         let found = self.headers.iter().find(|(known, _)| known == name);
         found.map(|(_, value)| value.as_str())
     }
 }
 
-/// An answer with its whole body.
+/// A response with its whole body.
 #[derive(Debug)]
 pub(super) struct Answer {
     pub(super) head: Head,
@@ -48,7 +48,7 @@ impl Answer {
 #[derive(Debug)]
 pub(super) struct Connection {
     pub(super) socket: TcpStream,
-    /// What came and was not taken.
+    /// Received bytes that have not been consumed.
     raw: Vec<u8>,
 }
 
@@ -61,7 +61,7 @@ impl Connection {
         })
     }
 
-    /// Writes a POST with its length.
+    /// Writes a POST with a `Content-Length`.
     pub(super) async fn post(&mut self, path: &str, headers: &[(&str, &str)], body: &[u8]) -> anyhow::Result<()> {
         let mut head = format!(
             "POST {path} HTTP/1.1\r\nHost: master\r\nAuthorization: {}\r\nContent-Length: {}\r\n",
@@ -96,7 +96,7 @@ impl Connection {
         })
     }
 
-    /// The next chunk of a body; none at its end.
+    /// Returns the next body chunk, or `None` at the end.
     pub(super) async fn chunk(&mut self) -> anyhow::Result<Option<Vec<u8>>> {
         let line = loop {
             if let Some(line) = self.raw.windows(2).position(|two| two == b"\r\n") {
@@ -115,7 +115,7 @@ impl Connection {
         Ok((size > 0).then_some(chunk))
     }
 
-    /// A whole answer.
+    /// Reads a complete response.
     pub(super) async fn answer(&mut self) -> anyhow::Result<Answer> {
         let head = self.head().await?;
         let mut body = Vec::new();
@@ -139,7 +139,7 @@ impl Connection {
     }
 }
 
-/// Sends a POST on a connection of its own.
+/// Sends a POST on a new connection.
 pub(super) async fn post(address: SocketAddr, headers: &[(&str, &str)], body: &[u8]) -> anyhow::Result<Answer> {
     let mut connection = Connection::open(address).await?;
     connection.post(PATH, headers, body).await?;

@@ -1,4 +1,4 @@
-//! Each type of event, in the form that the tables give.
+//! Tests of the documented format of each event type.
 
 use proffer_proto::link::agent_message::Body;
 use proffer_proto::link::{ExecutorMessage, master_message};
@@ -69,7 +69,7 @@ async fn offers_updates_messages_and_failures_are_told() -> anyhow::Result<()> {
     let expected = json!({"agent_id": {"value": agent.id}, "executor_id": {"value": "e1"}, "data": "AP8="});
     assert_eq!(message, expected);
 
-    // The rest of the agent is offered again, and it leaves.
+    // The agent's remaining resources are offered again, then it disconnects.
     let agent_id = agent.id.clone();
     agent.say(Body::Unregister(proffer_proto::link::Unregister {})).await?;
     scheduler.until("RESCIND").await?;
@@ -154,8 +154,8 @@ async fn inverse_offers_come_with_maintenance_and_are_taken_back() -> anyhow::Re
     server.stop().await
 }
 
-/// The interval is a promise: clients count missing heartbeats. The first comes at once, for clients that see the end of an event
-/// only when the next begins.
+/// Clients count missed heartbeats, so the announced interval must hold. The first is sent immediately, because some
+/// clients detect the end of an event only when the next one begins.
 #[tokio::test]
 async fn heartbeats_come_as_often_as_announced() -> anyhow::Result<()> {
     let directory = tempfile::tempdir()?;

@@ -1,4 +1,4 @@
-//! A scheduler takes over from another while that one reads.
+//! Tests of scheduler failover while the old scheduler is still connected.
 
 use proffer_proto::v1::TaskState;
 use serde_json::{Value, json};
@@ -31,7 +31,7 @@ async fn the_older_stream_is_told_and_ends_and_nothing_is_lost() -> anyhow::Resu
     assert_eq!(error["error"]["message"], "Framework failed over");
     assert_eq!(first.next().await?, None, "the stream ends as it should");
 
-    // What was not acknowledged comes again, and only the new stream may call.
+    // Unacknowledged updates are resent, and only the new stream may send calls.
     let update = second.until("UPDATE").await?;
     assert_eq!(update["update"]["status"]["uuid"], "AQEBAQEBAQEBAQEBAQEBAQ==");
     assert_eq!(first.call("REVIVE", Value::Null).await?.status(), 400);

@@ -1,4 +1,4 @@
-//! Resources come in the forms that a framework's capabilities say it knows.
+//! Tests that the resource format depends on the framework's capabilities.
 
 use serde_json::{Value, json};
 
@@ -8,7 +8,7 @@ use super::client::{JSON, PROTOBUF};
 use super::scheduler::{Scheduler, framework};
 use crate::common::master;
 
-/// As small frameworks describe themselves: without any capability.
+/// Returns a framework without any capabilities, like many simple frameworks.
 fn plain(role: &str) -> Value {
     json!({"user": "nobody", "name": "plain", "role": role, "principal": "web", "failover_timeout": 60})
 }
@@ -33,7 +33,7 @@ async fn a_framework_without_capabilities_sees_roles_and_no_allocations() -> any
         let cpus = json!({"name": "cpus", "type": "SCALAR", "role": "*", "scalar": {"value": 4.0}});
         assert_eq!(resource(&offer, |one| one["name"] == "cpus"), &cpus);
 
-        // What it reserves, in its own form, comes back in that form.
+        // Reservations are returned in the format that the framework uses.
         let reserved = json!({
             "name": "cpus", "type": "SCALAR", "scalar": {"value": 1.0}, "role": "web",
             "reservation": {"principal": "web"},
@@ -56,7 +56,7 @@ async fn a_framework_without_capabilities_sees_roles_and_no_allocations() -> any
             .accepted("ACCEPT", accept(&offer, reserve("unreserve")))
             .await?;
 
-        // A task of the offer's own resources is launched.
+        // A task that copies the offer's resources is launched.
         let offer = scheduler.offer().await?;
         let id = format!("t{number}");
         let mut own = task(&offer, &id);

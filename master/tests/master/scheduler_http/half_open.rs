@@ -1,4 +1,4 @@
-//! Connections of which one side is gone, or never says all.
+//! Tests of half-closed connections and incomplete requests.
 
 use serde_json::json;
 use tokio::io::AsyncWriteExt as _;
@@ -13,7 +13,7 @@ async fn a_scheduler_that_closes_its_side_is_away() -> anyhow::Result<()> {
     let server = master(directory.path()).await?;
     let mut scheduler = Scheduler::subscribe(&server, &framework("closing")).await?;
     scheduler.connection.socket.shutdown().await?;
-    // The master ends the stream from its side, and whoever calls is told.
+    // The master closes the stream, and later calls are rejected.
     assert!(scheduler.until("nothing").await.is_err());
     let revive = json!({"type": "REVIVE", "framework_id": scheduler.id}).to_string();
     let headers = [("Content-Type", JSON), ("Mesos-Stream-Id", &scheduler.stream_id)];

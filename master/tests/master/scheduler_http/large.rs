@@ -1,4 +1,4 @@
-//! Calls and events of 10 MB.
+//! Tests of 10 MB calls and events.
 
 use proffer_proto::link::agent_message::Body;
 use proffer_proto::link::{ExecutorMessage, master_message};
@@ -29,7 +29,7 @@ async fn ten_megabytes_pass_in_one_record() -> anyhow::Result<()> {
         let data = event["message"]["data"].as_str().unwrap_or_default().to_owned();
         assert_eq!(data.len(), BYTES.div_ceil(3) * 4);
 
-        // And back, through a link whose messages may be that large too.
+        // The agent link accepts equally large messages in the other direction.
         let agent_id = json!({"value": agent.id});
         let payload = json!({"agent_id": agent_id, "executor_id": {"value": "e1"}, "data": &data[..4_000_000]});
         scheduler.accepted("MESSAGE", payload).await?;

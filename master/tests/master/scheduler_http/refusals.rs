@@ -1,4 +1,4 @@
-//! What is refused, and by which status.
+//! Tests of rejected requests and their status codes.
 
 use serde_json::{Value, json};
 
@@ -7,7 +7,7 @@ use super::scheduler::{Scheduler, framework, subscribe};
 use crate::common::{basic, master};
 use crate::formation::Group;
 
-/// The status of a request with these headers and this body.
+/// The expected status, and the request's headers and body.
 type Case<'a> = (u16, &'a [(&'a str, &'a str)], &'a [u8]);
 
 #[tokio::test]
@@ -82,7 +82,7 @@ async fn who_has_no_subscription_is_told_so() -> anyhow::Result<()> {
     let short = json!({"agent_id": {"value": "a"}, "task_id": {"value": "t"}, "uuid": "AAAA"});
     assert_eq!(scheduler.call("ACKNOWLEDGE", short).await?.status(), 400);
     assert_eq!(scheduler.call("KILL", Value::Null).await?.status(), 400);
-    // The stream ends, and the framework is not subscribed any more.
+    // After the stream ends, the framework is no longer subscribed.
     let Scheduler {
         connection, stream_id, ..
     } = scheduler;
@@ -98,7 +98,7 @@ async fn who_has_no_subscription_is_told_so() -> anyhow::Result<()> {
     server.stop().await
 }
 
-/// What a scheduler can only learn from the master comes as an event: clients of Mesos look nowhere else.
+/// A rejected subscription is reported as an event, because Mesos clients look nowhere else.
 #[tokio::test]
 async fn a_subscription_that_is_refused_hears_why_and_ends() -> anyhow::Result<()> {
     let directory = tempfile::tempdir()?;
@@ -123,7 +123,7 @@ async fn a_subscription_that_is_refused_hears_why_and_ends() -> anyhow::Result<(
     server.stop().await
 }
 
-/// An UPDATE_FRAMEWORK that waits while the framework is removed comes too late.
+/// An UPDATE_FRAMEWORK that is pending while the framework is removed fails with a conflict.
 #[tokio::test]
 async fn an_update_that_meets_a_removal_is_a_conflict() -> anyhow::Result<()> {
     let directory = tempfile::tempdir()?;
@@ -140,7 +140,7 @@ async fn an_update_that_meets_a_removal_is_a_conflict() -> anyhow::Result<()> {
         assert_eq!(teardown?.status(), 202);
         match update?.status() {
             409 => break,
-            // It was there before, or long after.
+            // The update arrived before the removal, or long after it.
             status => assert!([200, 400].contains(&status), "{status}"),
         }
     }
@@ -170,7 +170,7 @@ async fn a_follower_knows_the_way_and_without_a_leader_there_is_none() -> anyhow
     }
     let status = loop {
         let answer = post(group.0[follower].address, &[("Content-Type", JSON)], body.as_bytes()).await?;
-        // Until it misses its leader, or while it believes to lead itself.
+        // It redirects until it notices that the leader is gone, or while it considers itself the leader.
         if answer.status() != 307 {
             break answer.status();
         }

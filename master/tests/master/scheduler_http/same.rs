@@ -1,4 +1,4 @@
-//! One scenario over gRPC, JSON and protobuf: the events are the same.
+//! Tests that one scenario produces the same events over gRPC, JSON and protobuf.
 
 use proffer_master::Server;
 use proffer_proto::api::scheduler_client::SchedulerClient;
@@ -12,7 +12,7 @@ use super::client::{JSON, PROTOBUF};
 use super::scheduler::{Scheduler, framework, subscribe};
 use crate::common::{Line, master, next, on_stream, scheduler};
 
-/// Who plays the scenario.
+/// The client that runs the scenario.
 enum Player {
     Http(Box<Scheduler>),
     Grpc {
@@ -79,7 +79,7 @@ impl Player {
     }
 }
 
-/// Plays it, and returns the events without what differs from run to run.
+/// Runs the scenario, and returns its events without the fields that differ between runs.
 async fn play(server: &Server, agent: &mut Agent, mut player: Player) -> anyhow::Result<Vec<Value>> {
     let id = player.id()["value"].as_str().unwrap_or_default().to_owned();
     let offers = player.until("OFFERS").await?;

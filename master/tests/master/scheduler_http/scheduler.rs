@@ -1,4 +1,4 @@
-//! A scheduler that writes its calls as JSON or protobuf, and reads its events as JSON from either.
+//! A test scheduler that uses JSON or protobuf, and converts all events to JSON.
 
 use std::net::SocketAddr;
 
@@ -13,7 +13,7 @@ use crate::common::PATIENCE;
 
 use super::client::{Answer, Connection, JSON, PATH, PROTOBUF, post};
 
-/// A framework of the newest kind: it says its roles, and knows all forms of resources.
+/// Returns a multi-role framework that supports all resource formats.
 pub(super) fn framework(name: &str) -> Value {
     json!({
         "user": "nobody", "name": name, "roles": ["test"], "failover_timeout": 60,
@@ -21,7 +21,7 @@ pub(super) fn framework(name: &str) -> Value {
     })
 }
 
-/// SUBSCRIBE of this framework, by its id where it has one.
+/// Returns a SUBSCRIBE call for this framework, with its id if it has one.
 pub(super) fn subscribe(framework: &Value) -> Value {
     let mut call = json!({"type": "SUBSCRIBE", "subscribe": {"framework_info": framework}});
     if let Some(id) = framework.get("id") {
@@ -30,7 +30,7 @@ pub(super) fn subscribe(framework: &Value) -> Value {
     call
 }
 
-/// A call as the body of a request.
+/// Encodes a call as a request body.
 pub(super) fn encode(call: &Value, media_type: &str) -> anyhow::Result<Vec<u8>> {
     let text = call.to_string().into_bytes();
     Ok(match media_type {
@@ -82,7 +82,7 @@ impl Scheduler {
         Ok(scheduler)
     }
 
-    /// The next event; none at the end of the stream.
+    /// Returns the next event, or `None` at the end of the stream.
     pub(super) async fn next(&mut self) -> anyhow::Result<Option<Value>> {
         let Some(chunk) = self.connection.chunk().await? else {
             return Ok(None);
@@ -96,9 +96,9 @@ impl Scheduler {
         Ok(Some(serde_json::from_slice(record)?))
     }
 
-    /// The next event of this type, passing over others.
+    /// Returns the next event of this type, skipping others.
     pub(super) async fn until(&mut self, kind: &str) -> anyhow::Result<Value> {
-        // Heartbeats would go on for ever.
+        // Bound the loop, because heartbeats never end.
         let mut passed = Vec::new();
         let looking = async {
             loop {
@@ -115,13 +115,13 @@ impl Scheduler {
             .with_context(|| format!("{kind} was waited for, after {passed:?}"))
     }
 
-    /// The next single offer.
+    /// Returns the next offer.
     pub(super) async fn offer(&mut self) -> anyhow::Result<Value> {
         let offers = self.until("OFFERS").await?;
         Ok(offers["offers"]["offers"][0].clone())
     }
 
-    /// Sends a call whose payload is named like its type, with the ids that it needs.
+    /// Sends a call with the required ids. The payload field is named after the call type.
     pub(super) async fn call(&self, kind: &str, payload: Value) -> anyhow::Result<Answer> {
         let mut call = json!({"type": kind, "framework_id": self.id});
         if !payload.is_null() {
@@ -130,7 +130,7 @@ impl Scheduler {
         self.send(&call).await
     }
 
-    /// As [`Self::call`], for a call that is accepted.
+    /// Like [`Self::call`], and asserts that the call is accepted.
     pub(super) async fn accepted(&self, kind: &str, payload: Value) -> anyhow::Result<()> {
         let answer = self.call(kind, payload).await?;
         anyhow::ensure!(answer.status() == 202, "{kind}: {} {}", answer.status(), answer.text());
@@ -144,7 +144,7 @@ impl Scheduler {
     }
 }
 
-/// The record of a chunk: a chunk is one record, with its length.
+/// Extracts the record from a chunk, which must hold exactly one length-prefixed record.
 pub(super) fn record(chunk: &[u8]) -> anyhow::Result<&[u8]> {
     let line = chunk
         .iter()

@@ -1,4 +1,4 @@
-//! A scheduler that does not read costs bounded memory, and its connection is closed.
+//! Tests that an HTTP scheduler that does not read uses bounded memory and is disconnected.
 
 use proffer_proto::link::ExecutorMessage;
 use proffer_proto::link::agent_message::Body;
@@ -29,10 +29,10 @@ async fn who_does_not_read_is_disconnected() -> anyhow::Result<()> {
         if post(server.address(), &headers, revive.as_bytes()).await?.status() == 403 {
             break;
         }
-        // 16 MiB in the master, and what the kernel holds for both ends of the connection.
+        // 16 MiB in the master, plus the kernel's socket buffers at both ends.
         assert!(sent < 60, "{sent} MiB wait for a scheduler that does not read");
     }
-    // What had left is there, and then the connection breaks off in the middle.
+    // The data already sent is readable, then the connection breaks mid-stream.
     let broken = loop {
         match slow.next().await {
             Ok(Some(_)) => {}

@@ -1,4 +1,4 @@
-//! What real clients send, though no table says so.
+//! Tests of undocumented request variants that real clients send.
 
 use serde_json::{Value, json};
 
@@ -26,7 +26,7 @@ async fn a_call_may_come_in_chunks_and_with_headers_in_any_letters() -> anyhow::
     );
     connection.write(request.as_bytes()).await?;
     assert_eq!(connection.answer().await?.status(), 202);
-    // The connection takes another call.
+    // The connection can be reused.
     let headers = [("Content-Type", JSON), ("Mesos-Stream-Id", &scheduler.stream_id)];
     connection
         .post("/master/api/v1/scheduler", &headers, body.as_bytes())
@@ -40,7 +40,7 @@ async fn json_may_be_loose() -> anyhow::Result<()> {
     let directory = tempfile::tempdir()?;
     let server = master(directory.path()).await?;
     let mut agent = Agent::start(&server, "agent1").await?;
-    // Explicit nulls, an empty id, unknown fields, an unknown capability, and a number as text.
+    // Explicit nulls, an empty id, unknown fields, an unknown capability, and a number as a string.
     let info = json!({
         "user": "nobody", "name": "loose", "id": null, "failover_timeout": "60", "checkpoint": null, "webui": {"a": [1]},
         "capabilities": [{"type": "FROM_THE_FUTURE"}, {"type": "PARTITION_AWARE"}],
@@ -48,7 +48,7 @@ async fn json_may_be_loose() -> anyhow::Result<()> {
     let mut scheduler = Scheduler::subscribe(&server, &info).await?;
     let offer = scheduler.offer().await?;
 
-    // Whole numbers for doubles, ports as text, no role and no allocation; the older name of the agent's id.
+    // Integers for doubles, ports as strings, no role or allocation, and the legacy name of the agent id field.
     let mut loose = task(&offer, "t1");
     let fields = loose.as_object_mut().expect("a task is an object");
     let agent_id = fields.remove("agent_id").unwrap_or_default();
@@ -63,7 +63,7 @@ async fn json_may_be_loose() -> anyhow::Result<()> {
     assert_eq!(launched[0].agent_id.value, agent.id);
     assert_eq!(launched[0].resources.len(), 3, "{launched:?}");
 
-    // KILL without the agent; both names of its id, as programs for old and new masters send them.
+    // KILL without an agent id, then with both field names, as sent by clients that support old and new masters.
     scheduler.accepted("KILL", json!({"task_id": {"value": "t1"}})).await?;
     assert!(format!("{:?}", agent.heard().await?).starts_with("Kill"));
     for payload in [
@@ -102,7 +102,7 @@ async fn the_accept_header_is_optional_and_may_name_several() -> anyhow::Result<
             "{accept:?}"
         );
     }
-    // A call needs no answer in any encoding.
+    // Calls have no response body, so any `Accept` header works.
     let scheduler = Scheduler::subscribe(&server, &framework("calling")).await?;
     let call = json!({"type": "REVIVE", "framework_id": scheduler.id}).to_string();
     let headers = [
@@ -114,7 +114,7 @@ async fn the_accept_header_is_optional_and_may_name_several() -> anyhow::Result<
     server.stop().await
 }
 
-/// Some frameworks have their id in their configuration, or come from another cluster.
+/// Some frameworks have a configured id, or come from another cluster.
 #[tokio::test]
 async fn a_framework_may_bring_its_id() -> anyhow::Result<()> {
     let directory = tempfile::tempdir()?;
