@@ -15,7 +15,7 @@ const FOR_ADMINISTRATOR: &str = "administrator can run ";
 /// The flags of this process. Variables need no repeating, because the shell still has them.
 static FLAGS: OnceLock<Flags> = OnceLock::new();
 
-#[derive(Debug, Default)]
+#[derive(Debug)]
 struct Flags {
     /// `--master` and `--context`.
     cluster: String,
