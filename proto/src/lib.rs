@@ -4,6 +4,8 @@
 //! The feature `grpc` (default) adds the gRPC services. Without it no tokio is in the dependency tree, which the
 //! master's core relies on.
 
+#![warn(missing_docs)]
+
 pub mod abridge;
 pub mod agent_rights;
 #[cfg(feature = "grpc")]

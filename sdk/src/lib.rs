@@ -90,6 +90,8 @@
 //! }
 //! ```
 
+#![warn(missing_docs)]
+
 mod backoff;
 mod batched_calls;
 mod caller;

@@ -2,8 +2,6 @@
 
 // Tests print why they are skipped, and benchmarks print their results.
 #![allow(clippy::print_stdout)]
-// The harness is internal, so self-explanatory items need no doc comment.
-#![allow(missing_docs)]
 
 pub mod bench;
 pub mod caller;

@@ -12,6 +12,8 @@
 //! updating one entry in the masters' state. Before the scheduler launches an attempt, it writes the attempt's number
 //! into that entry. So older workers cannot commit, and a job keeps running without its scheduler.
 
+#![warn(missing_docs)]
+
 pub mod assignment;
 #[cfg(test)]
 #[path = "../../../tests/imports.rs"]

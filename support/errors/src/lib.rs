@@ -1,5 +1,7 @@
 //! Formatting of an error with its chain of causes, on one line.
 
+#![warn(missing_docs)]
+
 use std::error::Error;
 
 /// Formats an error followed by each of its causes: `failed to read the registry: no such device`.

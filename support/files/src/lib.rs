@@ -1,5 +1,7 @@
 //! Atomic file writes and file permissions.
 
+#![warn(missing_docs)]
+
 pub mod atomic;
 #[cfg(test)]
 #[path = "../../../tests/imports.rs"]

@@ -15,6 +15,8 @@
 //! | [`tls`] | opens encrypted connections |
 //! | [`first_byte`], [`pending_connections`] | take encrypted connections beside others, and never too many |
 
+#![warn(missing_docs)]
+
 pub mod body;
 pub mod channel;
 pub mod client;

@@ -7,6 +7,8 @@
 //!
 //! Nothing here opens a socket. Only `provider` names the library that does the arithmetic.
 
+#![warn(missing_docs)]
+
 pub mod administrators;
 mod authority;
 mod base32;

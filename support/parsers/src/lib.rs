@@ -2,6 +2,8 @@
 //!
 //! Each function can be a `value_parser` of clap. Its error describes the expected syntax.
 
+#![warn(missing_docs)]
+
 mod address;
 mod duration;
 #[cfg(test)]

@@ -1,5 +1,7 @@
 //! The Gregorian calendar, Unix time, and formatting of timestamps, durations and sizes.
 
+#![warn(missing_docs)]
+
 pub mod calendar;
 mod format;
 #[cfg(test)]

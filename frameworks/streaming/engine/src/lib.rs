@@ -13,6 +13,8 @@
 //! | [`state`] | snapshot storage, commit and restore |
 //! | [`job_id`] | ids that are unique across schedulers and clusters |
 
+#![warn(missing_docs)]
+
 // Derived code refers to this crate by name, even inside it.
 extern crate self as proffer_stream_engine;
 

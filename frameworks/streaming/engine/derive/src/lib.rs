@@ -3,6 +3,8 @@
 //! A struct's columns are those of its fields, in order. The generated code has one reader and one writer per field, in
 //! nested pairs, so that structs of any length work and the compiler can drop the fields that a closure does not read.
 
+#![warn(missing_docs)]
+
 use proc_macro::TokenStream;
 use proc_macro2::TokenStream as Tokens;
 use quote::{ToTokens, format_ident, quote};
