@@ -66,7 +66,7 @@ impl LogOptions {
     }
 }
 
-/// Why a copy is incomplete.
+/// The reason that a copy is incomplete.
 #[derive(Debug)]
 pub(crate) enum CopyError {
     Read(Failure),

@@ -178,7 +178,7 @@ mod tests {
             "a=wait(-1)",
             "a=error(4294967295)",
         ] {
-            assert!(parse(text).unwrap_err().contains("is accepted"), "{text}");
+            assert!(parse(text).unwrap_err().contains("expected `name=action"), "{text}");
         }
     }
 

@@ -9,9 +9,9 @@ use std::path::Path;
 pub const PRIVATE_FILE: u32 = 0o600;
 /// A directory that only its owner can enter.
 pub const PRIVATE_DIRECTORY: u32 = 0o700;
-/// A file that everybody can read.
+/// A file that every user can read.
 pub const PUBLIC_FILE: u32 = 0o644;
-/// A directory that everybody can list.
+/// A directory that every user can list.
 pub const PUBLIC_DIRECTORY: u32 = 0o755;
 
 const WRITABLE_BY_OTHERS: u32 = 0o022;
