@@ -43,12 +43,9 @@ pub fn text(authority: &Authority, cluster: &Cluster<'_>, now: SystemTime) -> St
     let agent = agent_line(&token(Kind::Agent, AGENTS_JOIN_WITHIN, None), cluster.address);
     let master = master_line(&token(Kind::Master, MASTER_JOINS_WITHIN, Some(1)), cluster.address);
     let mut text = match cluster.is_closed {
-        true => format!(
-            "cluster {} is new and closed: every caller needs a credential\n",
-            cluster.name
-        ),
+        true => format!("created cluster {}; authentication is required\n", cluster.name),
         false => format!(
-            "cluster {} is new and open: callers need no credential until `proffer access require-auth`\n",
+            "created cluster {}; authentication is optional until you run `proffer access require-auth`\n",
             cluster.name
         ),
     };
@@ -58,18 +55,23 @@ pub fn text(authority: &Authority, cluster: &Cluster<'_>, now: SystemTime) -> St
     };
     line(
         "add an agent",
-        &format!("{agent}     (24 hours; again: proffer access join)"),
+        &format!("{agent}     (valid for 24 hours; for a new token, run proffer access join)"),
     );
     line(
         "add a master",
-        &format!("{master}     (1 hour, once; it votes after `proffer masters add`)"),
+        &format!("{master}     (valid once, for 1 hour; then run `proffer masters add` to make it a voter)"),
     );
     let user = rustix::process::geteuid();
     let you = if user.is_root() { "root" } else { "this user" };
     line(
         "you",
-        &format!("{you} here is administrator; elsewhere: proffer access add NAME, then proffer login"),
+        &format!(
+            "{you} is the administrator on this machine; elsewhere use proffer access add NAME, then proffer login"
+        ),
     );
-    line("back up", &format!("{}, separately", cluster.key.display()));
+    line(
+        "back up",
+        &format!("{}, separately from other backups", cluster.key.display()),
+    );
     text
 }

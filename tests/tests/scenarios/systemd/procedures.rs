@@ -93,7 +93,7 @@ fn go_on_with_one_master(systems: &Systems, page: &mut Page<'_>) -> anyhow::Resu
             "systemctl stop proffer-master; rm -r /var/lib/proffer/master /var/lib/private/proffer",
         )?;
     }
-    page.run("Go on with one master")?;
+    page.run("Continue with one master")?;
     restore(systems, page)?;
     systems
         .run("n1", "test $(proffer state get notes version) = last")
