@@ -1,5 +1,5 @@
-//! Application container images (App Container Specification 0.8.11, "App Container Image"): an archive with a `manifest` and a
-//! `rootfs`, which may lie on others. Only what makes one run is read.
+//! AppC images (App Container Specification 0.8.11, "App Container Image"): an archive with a `manifest` and a
+//! `rootfs`, which may depend on other images. Only the fields needed to run an image are read.
 
 use std::fs::File;
 use std::io::{self, BufReader, Read};
@@ -14,13 +14,13 @@ use crate::local::FileRange;
 use crate::manifest;
 use crate::tar::Reader;
 
-/// How deep images may lie on each other.
+/// The maximum depth of dependencies.
 const DEPTH_MAX: u32 = 16;
 
-/// One archive.
+/// An AppC image archive.
 #[derive(Debug)]
 pub(crate) struct Aci {
-    /// Of the file.
+    /// The digest of the archive file.
     pub(crate) digest: Checksum,
     pub(crate) config: Config,
     pub(crate) part: FileRange,
@@ -61,10 +61,10 @@ struct Dependency {
     labels: Vec<Pair>,
 }
 
-/// The file of an image: `NAME-VERSION-OS-ARCH.aci`.
+/// Returns the path of an image: `NAME-VERSION-OS-ARCH.aci`.
 ///
 /// # Errors
-/// The name leads out of the directory.
+/// The name or version is invalid, or would escape the directory.
 pub(crate) fn file_of(directory: &Path, name: &str, version: Option<&str>) -> Result<PathBuf, String> {
     let version = version.unwrap_or("latest");
     let plain = |text: &str| {
@@ -78,10 +78,10 @@ pub(crate) fn file_of(directory: &Path, name: &str, version: Option<&str>) -> Re
     Ok(directory.join(format!("{name}-{version}-linux-{architecture}.aci")))
 }
 
-/// An archive and those that it lies on, lowest first. These are files of the same directory.
+/// Reads an archive and its dependencies, lowest first. Dependencies are looked up in `directory`.
 ///
 /// # Errors
-/// What is wrong with one of them.
+/// An archive is missing or invalid.
 pub(crate) fn read(path: &Path, directory: Option<&Path>) -> Result<Vec<Aci>, String> {
     let mut images = Vec::new();
     read_onto(path, directory, &mut images, 0)?;

@@ -1,4 +1,4 @@
-//! Images and their layers on disk.
+//! The on-disk cache of images and layers.
 //!
 //! ```text
 //! <directory>/              0700
@@ -13,7 +13,7 @@
 //!   names.json              which image a name stood for
 //! ```
 //!
-//! What somebody holds, an image or a layer, is never removed.
+//! Images and layers are reference-counted, and are never removed while they are in use.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::fs::{self, DirBuilder, File};
@@ -35,16 +35,16 @@ use crate::writable_layer::{self, create_mount_point_layer};
 const STAGING_SUFFIX: &str = ".making";
 const DELETING_SUFFIX: &str = ".going";
 const SYNCED_SUFFIX: &str = ".written";
-/// The short name of the layer of places.
+/// The short name of the mount point layer.
 const MOUNT_POINT_LAYER: &str = "_";
-/// The longest file of an image that is read, such as its `/etc/passwd`.
+/// The size limit for reading a file of an image, such as its `/etc/passwd`.
 const FILE_BYTES_MAX: u64 = 4 << 20;
 
-/// The images of one access.
+/// A cache directory: the public one, or a private one for a set of task credentials.
 #[derive(Debug)]
 pub(crate) struct ImageCache {
     directory: PathBuf,
-    /// What tells it from others in the ids of its images; empty for what everybody may use.
+    /// The prefix of this cache's image ids. Empty for the public cache.
     prefix: String,
     state: Mutex<State>,
 }
@@ -54,21 +54,21 @@ struct State {
     layers: HashMap<String, Arc<Layer>>,
     images: HashMap<Checksum, Arc<Image>>,
     names: BTreeMap<String, NameEntry>,
-    /// Layers that may not be on the disk yet.
+    /// Layers that have not been synced to disk.
     unsynced: Vec<String>,
     count: u64,
 }
 
-/// What a name stood for when it was last asked for.
+/// The last resolution of an image name.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct NameEntry {
-    /// The manifest of this platform.
+    /// The digest of the manifest for this platform.
     pub(crate) image: Checksum,
-    /// What the name itself led to: the digest of an index perhaps, or the version of a file.
+    /// The digest that the name itself resolved to, which may be that of an index, or the version of a local file.
     pub(crate) version: String,
 }
 
-/// The files of one layer.
+/// An unpacked layer.
 #[derive(Debug)]
 pub(crate) struct Layer {
     name: String,
@@ -76,7 +76,7 @@ pub(crate) struct Layer {
     short: String,
 }
 
-/// What is kept of an image.
+/// The stored metadata of an image.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Record {
     pub(crate) digest: Checksum,
@@ -85,16 +85,16 @@ pub(crate) struct Record {
     pub(crate) layers: Vec<String>,
 }
 
-/// An image that can be used. Its files stay for as long as somebody has it.
+/// An unpacked image. Its files are kept while a reference to it exists.
 #[derive(Debug)]
 pub struct Image {
     id: String,
     record: Record,
-    /// Uppermost first, each once.
+    /// The layers without duplicates, uppermost first.
     layers: Vec<Arc<Layer>>,
     short: PathBuf,
     note: PathBuf,
-    /// The short files that were read. Each container asks for the same, and images do not change.
+    /// A cache of small files. Every container reads the same ones, and images are immutable.
     read: Mutex<HashMap<PathBuf, Option<Arc<[u8]>>>>,
     has_places: OnceLock<bool>,
 }
@@ -110,27 +110,27 @@ impl Image {
         &self.record
     }
 
-    /// Finds it again in the store, also after a restart.
+    /// Returns the id for [`Store::find`](crate::Store::find). It is stable across restarts.
     pub fn id(&self) -> &str {
         &self.id
     }
 
-    /// How it wants to be run.
+    /// Returns the runtime defaults.
     pub fn config(&self) -> &Config {
         &self.record.config
     }
 
-    /// A directory, and the names in it of the layers, uppermost first.
+    /// Returns a directory, and the names of the layers in it, uppermost first.
     pub fn layers(&self) -> (&Path, impl Iterator<Item = &str>) {
         (&self.short, self.layers.iter().map(|layer| layer.short.as_str()))
     }
 
-    /// The name of the layer that goes below them in a container.
+    /// Returns the name of the layer with the standard mount points, which goes below the image's layers.
     pub fn mount_point_layer(&self) -> &str {
         MOUNT_POINT_LAYER
     }
 
-    /// Whether it has, with that layer, all places that every container needs, and its working directory.
+    /// Returns true if the image, with the mount point layer, has all standard mount points and its working directory.
     pub fn has_places(&self) -> bool {
         *self.has_places.get_or_init(|| {
             let mut stack = self.stack();
@@ -139,7 +139,7 @@ impl Image {
         })
     }
 
-    /// Whether it has something at a path, whatever that is.
+    /// Returns true if a path exists in the image.
     ///
     /// # Errors
     /// The layers cannot be read.
@@ -147,10 +147,10 @@ impl Image {
         Ok(self.stack().find(path, true)?.is_some())
     }
 
-    /// A short file.
+    /// Reads a small file. Returns `None` if it does not exist.
     ///
     /// # Errors
-    /// The layers cannot be read, or the file is none, or too long.
+    /// The layers cannot be read, or the path is not a regular file or is too large.
     pub fn read(&self, path: &Path) -> io::Result<Option<Arc<[u8]>>> {
         let known = || self.read.lock();
         if let Some(read) = known().get(path) {
@@ -178,7 +178,7 @@ impl Image {
         LayerStack(self.layers.iter().map(|layer| layer.path.clone()).collect())
     }
 
-    /// The time of use is kept on disk, for the agent that comes after this one.
+    /// Records the time of last use on disk, so that it survives an agent restart.
     fn touch(&self) {
         let touched = File::open(&self.note).and_then(|note| note.set_modified(SystemTime::now()));
         if let Err(error) = touched {
@@ -193,7 +193,7 @@ impl Image {
 }
 
 impl ImageCache {
-    /// Opens the directory, and keeps what is whole in it.
+    /// Opens the directory, and removes incomplete layers and images.
     pub(crate) fn open(directory: &Path, prefix: &str, boot_id: &str, ids: Option<Ids>) -> io::Result<Self> {
         let short = directory.join("short");
         match fs::remove_dir_all(&short) {
@@ -207,7 +207,7 @@ impl ImageCache {
                 .create(directory.join(part))?;
         }
         symlink("../places", short.join(MOUNT_POINT_LAYER))?;
-        // An agent that may not give files away can run no image, but it can run.
+        // An agent that may not change file owners cannot run images, but must still start.
         match create_mount_point_layer(&directory.join("places"), ids) {
             Err(error) if error.kind() != io::ErrorKind::PermissionDenied => return Err(error),
             _ => {}
@@ -266,11 +266,11 @@ impl ImageCache {
         Ok(())
     }
 
-    /// The image and the version that a name last stood for.
+    /// Returns the image and version that a name last resolved to.
     pub(crate) fn named(&self, name: &str) -> Option<(Arc<Image>, String)> {
         let state = self.state.lock();
         let named = state.names.get(name).or_else(|| {
-            // Any name of the repository that stands for the digest will do.
+            // For a digest, any name in the same repository that resolved to it will do.
             let (_, digest) = name.split_once('@')?;
             let mut names = state.names.iter();
             let found = names.find(|(other, named)| named.version == digest && repository(other) == repository(name));
@@ -291,7 +291,7 @@ impl ImageCache {
         self.state.lock().layers.get(name).cloned()
     }
 
-    /// An empty directory for a layer in the making.
+    /// Creates an empty staging directory for a layer.
     pub(crate) fn make(&self) -> io::Result<PathBuf> {
         let mut state = self.state.lock();
         state.count += 1;
@@ -300,7 +300,7 @@ impl ImageCache {
         Ok(path)
     }
 
-    /// Gives a layer that was made its name. One of that name may have been made meanwhile.
+    /// Renames a staged layer to its final name. If that layer exists by now, the staged copy is discarded.
     pub(crate) fn commit_layer(&self, made: &Path, name: &str) -> io::Result<Arc<Layer>> {
         let mut state = self.state.lock();
         if let Some(layer) = state.layers.get(name).cloned() {
@@ -313,7 +313,7 @@ impl ImageCache {
         self.add_layer(&mut state, name)
     }
 
-    /// Keeps an image whose layers are there, and what its name stands for now.
+    /// Records an image whose layers are unpacked, and points its name to it.
     pub(crate) fn keep(&self, record: Record, name: &str, version: &str) -> io::Result<Arc<Image>> {
         let mut state = self.state.lock();
         let digest = record.digest;
@@ -335,7 +335,7 @@ impl ImageCache {
             if let Some(old) = state.names.insert(name.to_owned(), named)
                 && old.version.parse::<Checksum>().is_ok()
             {
-                // Services still ask for the old image by its digest, also while the registry is down.
+                // Services still request the old image by its digest, even while the registry is down.
                 state.names.insert(format!("{name}@{}", old.version), old);
             }
             self.write_names(&state)?;
@@ -343,7 +343,7 @@ impl ImageCache {
         Ok(image)
     }
 
-    /// Makes sure that what was added outlives a power cut. Takes as long as the disk does.
+    /// Syncs new layers to disk, so that they survive a power failure. Blocks.
     pub(crate) fn sync_layers(&self) {
         let unsynced = std::mem::take(&mut self.state.lock().unsynced);
         if unsynced.is_empty() {
@@ -359,8 +359,8 @@ impl ImageCache {
         }
     }
 
-    /// Removes the images that nobody uses and that `is_wanted` does not keep, told for how long they have not been used and by which
-    /// names they are known; then the layers that no image has.
+    /// Garbage-collects unused images, and then unreferenced layers. `is_wanted` can keep an image; it receives the
+    /// idle time and the image's names.
     pub(crate) fn sweep(&self, is_wanted: &dyn Fn(Duration, &[&str]) -> bool) -> io::Result<u64> {
         let mut state = self.state.lock();
         let (mut kept, mut removed) = (HashMap::new(), 0);
@@ -402,7 +402,7 @@ impl ImageCache {
         &self.prefix
     }
 
-    /// A name for a file that is removed at the next start, if it is still there.
+    /// Returns a path for a temporary file. Leftovers are removed at the next start.
     pub(crate) fn file(&self) -> PathBuf {
         let mut state = self.state.lock();
         state.count += 1;
@@ -420,7 +420,7 @@ impl ImageCache {
 
     fn assemble(&self, state: &State, record: Record) -> Option<Arc<Image>> {
         let mut layers: Vec<Arc<Layer>> = Vec::new();
-        // Of one that is there twice the upper one hides the lower one.
+        // If a layer occurs twice, the upper occurrence hides the lower one.
         for name in record.layers.iter().rev() {
             let layer = state.layers.get(name)?;
             if !layers.iter().any(|other| other.name == layer.name) {
@@ -468,13 +468,13 @@ impl State {
     }
 }
 
-/// The first part of `REPOSITORY:TAG[@DIGEST]`.
+/// Returns the repository of `REPOSITORY:TAG[@DIGEST]`.
 fn repository(name: &str) -> &str {
     let tagged = name.split('@').next().unwrap_or(name);
     tagged.rsplit_once(':').map_or(tagged, |(repository, _)| repository)
 }
 
-/// A number in as few letters as a path allows.
+/// Encodes a number in base 36.
 fn short_name(mut number: u64) -> String {
     const DIGITS: &[u8; 36] = b"0123456789abcdefghijklmnopqrstuvwxyz";
     let mut name = String::new();
@@ -487,7 +487,7 @@ fn short_name(mut number: u64) -> String {
     }
 }
 
-/// A file is there whole or not at all; after a power cut it may be empty, which counts as not at all.
+/// Replaces a file atomically, without a sync. After a power failure it may be empty, which readers treat as absent.
 fn replace_file(path: &Path, text: &[u8]) -> io::Result<()> {
     let temporary = path.with_extension("new");
     fs::write(&temporary, text)?;

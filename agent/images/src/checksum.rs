@@ -1,4 +1,4 @@
-//! Checksums of contents: SHA-256.
+//! SHA-256 content digests.
 
 use std::fmt;
 use std::io::{self, Read};
@@ -8,12 +8,12 @@ use ring::digest::{Context, SHA256, SHA256_OUTPUT_LEN};
 
 const PREFIX: &str = "sha256:";
 
-/// The SHA-256 of a content.
+/// A SHA-256 digest, written as `sha256:HEX`.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct Checksum([u8; SHA256_OUTPUT_LEN]);
 
 impl Checksum {
-    /// The hexadecimal digits alone.
+    /// Returns the hexadecimal digits, without the prefix.
     pub fn digits(&self) -> String {
         self.0.iter().map(|byte| format!("{byte:02x}")).collect()
     }
@@ -69,7 +69,7 @@ impl fmt::Debug for Checksum {
     }
 }
 
-/// A checksum in the making.
+/// An incremental SHA-256 hasher.
 #[derive(Clone)]
 pub struct Hasher(Context);
 
@@ -80,17 +80,17 @@ impl Default for Hasher {
 }
 
 impl Hasher {
-    /// Of nothing yet.
+    /// Creates an empty hasher.
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// Goes on with these bytes.
+    /// Adds bytes.
     pub fn update(&mut self, bytes: &[u8]) {
         self.0.update(bytes);
     }
 
-    /// The checksum of all bytes.
+    /// Returns the digest.
     pub fn finish(self) -> Checksum {
         let mut bytes = [0; SHA256_OUTPUT_LEN];
         bytes.copy_from_slice(self.0.finish().as_ref());
@@ -98,17 +98,17 @@ impl Hasher {
     }
 }
 
-/// The checksum of a short text.
+/// Returns the digest of a byte slice.
 pub fn of(text: &[u8]) -> Checksum {
     let mut hasher = Hasher::new();
     hasher.update(text);
     hasher.finish()
 }
 
-/// Passes a content on and computes its checksum; `each` hears how many bytes have come.
+/// Copies a stream and returns its digest. `each` is called with the total bytes so far.
 ///
 /// # Errors
-/// Reading or writing failed, or `each` did.
+/// Reading, writing or `each` failed.
 pub fn copy(
     from: &mut impl Read,
     to: &mut impl io::Write,

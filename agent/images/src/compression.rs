@@ -1,4 +1,4 @@
-//! Decompresses streams: gzip in several members, zstd in several frames, xz.
+//! Stream decompression: multi-member gzip, multi-frame zstd, and xz.
 
 use std::io::{self, BufRead, Cursor, Read};
 
@@ -7,31 +7,31 @@ use lzma_rust2::XzReader;
 use ruzstd::decoding::errors::{FrameDecoderError, ReadFrameHeaderError};
 use ruzstd::decoding::{BlockDecodingStrategy, FrameDecoder};
 
-/// What a decompressor may take for its window.
+/// The memory limit for a decompression window.
 const WINDOW_BYTES_MAX: u64 = 128 << 20;
 
-/// How a stream is compressed.
+/// A compression format.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Compression {
-    /// Not at all.
+    /// Uncompressed.
     None,
     /// RFC 1952.
     Gzip,
     /// RFC 8878.
     Zstd,
-    /// The format of `xz`.
+    /// The xz format.
     Xz,
-    /// The format of `bzip2`, which cannot be decompressed here.
+    /// The bzip2 format, which is detected but not supported.
     Bzip2,
 }
 
 impl Compression {
-    /// By the first bytes, of which six are enough.
+    /// Detects the format from the magic bytes. Six bytes are enough.
     pub fn of(head: &[u8]) -> Self {
         match head {
             [0x1f, 0x8b, ..] => Compression::Gzip,
             [0x28, 0xb5, 0x2f, 0xfd, ..] => Compression::Zstd,
-            // A frame to be skipped, as `pzstd` begins with.
+            // A skippable frame, with which `pzstd` starts.
             [low, 0x2a, 0x4d, 0x18, ..] if low >> 4 == 5 => Compression::Zstd,
             [0xfd, b'7', b'z', b'X', b'Z', 0, ..] => Compression::Xz,
             [b'B', b'Z', b'h', ..] => Compression::Bzip2,
@@ -39,10 +39,10 @@ impl Compression {
         }
     }
 
-    /// Reads a stream.
+    /// Wraps a stream in the decompressor.
     ///
     /// # Errors
-    /// It is compressed by bzip2.
+    /// The format is bzip2.
     pub fn read<'a>(self, input: impl BufRead + 'a) -> io::Result<Box<dyn Read + 'a>> {
         Ok(match self {
             Compression::None => Box::new(input),
@@ -57,10 +57,10 @@ impl Compression {
     }
 }
 
-/// Reads a stream, however it is compressed.
+/// Detects the format of a stream and decompresses it.
 ///
 /// # Errors
-/// It cannot be read, or is compressed by bzip2.
+/// The stream cannot be read, or the format is bzip2.
 pub fn decompress<'a>(mut input: impl BufRead + 'a) -> io::Result<Box<dyn Read + 'a>> {
     let mut head = Vec::new();
     (&mut input).take(6).read_to_end(&mut head)?;
@@ -68,7 +68,7 @@ pub fn decompress<'a>(mut input: impl BufRead + 'a) -> io::Result<Box<dyn Read +
     compression.read(Cursor::new(head).chain(input))
 }
 
-/// A zstd file of one or several frames. Those that are to be skipped, as `pzstd` writes them, are (RFC 8878, section 3.1.2).
+/// A reader of multi-frame zstd. It skips skippable frames, which `pzstd` writes (RFC 8878, section 3.1.2).
 struct ZstdReader<R> {
     decoder: FrameDecoder,
     input: R,

@@ -1,4 +1,4 @@
-//! What an image says about how it is run: the part of its configuration that counts here.
+//! The image configuration: user, environment, entrypoint and other runtime defaults.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -6,36 +6,36 @@ use std::path::{Path, PathBuf};
 use serde::de::IgnoredAny;
 use serde::{Deserialize, Serialize};
 
-/// How an image wants to be run.
+/// The runtime defaults of an image.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Config {
-    /// `name`, `uid`, each perhaps with `:group`; empty for root.
+    /// A user name or uid, optionally with `:group`. Empty means root.
     pub user: String,
-    /// `NAME=value` each.
+    /// Entries of the form `NAME=value`.
     pub environment: Vec<String>,
-    /// The program and what always comes before the arguments.
+    /// `ENTRYPOINT`: the program and its fixed arguments.
     pub entrypoint: Vec<String>,
-    /// The arguments, or the program, where nothing else is asked for.
+    /// `CMD`: the default arguments, or the default program.
     pub command: Vec<String>,
-    /// Where the program begins; empty for the root.
+    /// The working directory. Empty means `/`.
     pub directory: String,
-    /// The signal that asks the program to end, such as `SIGQUIT`.
+    /// The stop signal, such as `SIGQUIT`.
     pub stop_signal: Option<String>,
-    /// Whether it has a health check, which is not made.
+    /// True if the image declares a health check. The agent does not run it.
     pub has_health_check: bool,
-    /// Whether it declares a port with `EXPOSE`. False in records that were stored without this field.
+    /// True if the image declares a port with `EXPOSE`. False in records that were stored without this field.
     #[serde(default)]
     pub exposes_ports: bool,
 }
 
 impl Config {
-    /// Where programs begin.
+    /// Returns the absolute working directory.
     pub fn working_directory(&self) -> PathBuf {
         Path::new("/").join(&self.directory)
     }
 }
 
-/// The configuration as the image has it (OCI image-spec, `config.md`).
+/// The configuration file of an image (OCI image-spec, `config.md`).
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
 pub(crate) struct ImageConfigFile {
@@ -75,7 +75,7 @@ impl ImageConfigFile {
         serde_json::from_slice(bytes).map_err(|error| format!("invalid image configuration: {error}"))
     }
 
-    /// The checksums of the layers' archives, lowest first.
+    /// Returns the digests of the uncompressed layers, lowest first.
     pub(crate) fn layers(&self) -> &[String] {
         self.rootfs.diff_ids.as_deref().unwrap_or_default()
     }

@@ -1,4 +1,4 @@
-//! Credentials of registries: the `config.json` that `docker login` and `podman login` write.
+//! Registry credentials: the `config.json` that `docker login` and `podman login` write, and credential helpers.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -13,7 +13,6 @@ use tokio::io::AsyncWriteExt;
 
 use crate::name::DEFAULT_HOST;
 
-/// How long a credential helper may take.
 const HELPER_TIMEOUT: Duration = Duration::from_secs(10);
 /// The user name with which a credential helper marks an identity token.
 const TOKEN_USER: &str = "<token>";
@@ -38,7 +37,7 @@ impl Login {
         }
     }
 
-    /// A text that only the holder of these credentials knows. Directories of the store are named by its hash.
+    /// Returns a secret that identifies these credentials. Private caches are named by its hash.
     pub(crate) fn secret(&self) -> String {
         match self {
             Login::Password { user, password } => basic(user, password),
@@ -63,7 +62,7 @@ impl fmt::Debug for Login {
     }
 }
 
-/// Where the login for one repository comes from.
+/// The sources of the login for one repository.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Credentials {
     /// The credential helper, and the host to ask it about.
@@ -81,7 +80,7 @@ impl From<Login> for Credentials {
 }
 
 impl Credentials {
-    /// The login; none for anonymous access. A helper is run at each call, since what it returns may expire.
+    /// Returns the login, or `None` for anonymous access. A helper runs at each call, because its result may expire.
     ///
     /// # Errors
     /// The helper failed.
@@ -94,7 +93,7 @@ impl Credentials {
     }
 }
 
-/// The file.
+/// The contents of `config.json`.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub(crate) struct Logins {
@@ -120,10 +119,11 @@ struct HelperResponse {
 }
 
 impl Logins {
-    /// Reads what a task gives. Programs that it names are not run: they would run as the agent.
+    /// Parses a task's `config.json`. Credential helpers are rejected, because they would run with the agent's
+    /// privileges.
     ///
     /// # Errors
-    /// It cannot be read.
+    /// The JSON is invalid, or names a helper.
     pub(crate) fn of_task(bytes: &[u8]) -> Result<Self, String> {
         let logins: Logins = serde_json::from_slice(bytes).map_err(|error| format!("docker.config: {error}"))?;
         match logins.cred_helpers.is_empty() && logins.creds_store.is_none() {
@@ -135,7 +135,7 @@ impl Logins {
     /// Reads the agent's file.
     ///
     /// # Errors
-    /// It cannot be read.
+    /// The file cannot be read or parsed.
     pub(crate) fn of_agent(path: Option<&Path>) -> Result<Self, String> {
         let Some(path) = path else { return Ok(Logins::default()) };
         let failed = |error: &dyn fmt::Display| format!("--docker-config {}: {error}", path.display());
@@ -158,7 +158,8 @@ impl Logins {
         })
     }
 
-    /// The login in the file itself. The entry with the longest matching path wins (containers-auth.json(5)).
+    /// Returns the login stored in the file itself. The entry with the longest matching path wins
+    /// (containers-auth.json(5)).
     ///
     /// # Errors
     /// That entry is malformed.
@@ -194,7 +195,7 @@ impl Auth {
     }
 }
 
-/// How closely a key of the file matches a repository, higher for closer; none if the key is for another one.
+/// Ranks how closely a key matches a repository; higher is closer. Returns `None` if it does not match.
 fn specificity(key: &str, host: &str, repository: &str) -> Option<usize> {
     let url = key.split_once("://").map(|(_, rest)| rest);
     let place = url.unwrap_or(key).trim_end_matches('/');
@@ -214,7 +215,7 @@ fn basic(user: &str, password: &str) -> String {
     format!("Basic {}", STANDARD.encode(format!("{user}:{password}")))
 }
 
-/// The protocol of Docker's credential helpers: the host on standard input, JSON back.
+/// Runs a Docker credential helper, which reads the host from standard input and prints JSON.
 async fn run_helper(name: &str, host: &str) -> Result<Option<Login>, String> {
     let program = format!("docker-credential-{name}");
     if name.contains('/') {
@@ -233,7 +234,7 @@ async fn run_helper(name: &str, host: &str) -> Result<Option<Login>, String> {
             .kill_on_drop(true)
             .spawn()?;
         if let Some(mut input) = child.stdin.take() {
-            // A helper may exit without reading. Its status tells more than the broken pipe.
+            // A helper may exit without reading. Its exit status is more useful than the broken pipe.
             let _ = input.write_all(server.as_bytes()).await;
         }
         child.wait_with_output().await

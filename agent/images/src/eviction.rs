@@ -1,4 +1,4 @@
-//! Disk space for a pull: unused images are evicted on demand, the least recently used first.
+//! LRU eviction of unused images, when a pull needs disk space.
 
 use std::cell::Cell;
 use std::fs::File;
@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use crate::cache::ImageCache;
 
-/// The size of a disk and its free space, in bytes.
+/// The total and free space of a file system, in bytes.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Space {
     pub(crate) size: u64,
@@ -26,14 +26,14 @@ impl Space {
     }
 }
 
-/// Whether so many bytes are free. File systems count the blocks of removed files only after a sync.
+/// Returns true if `bytes` are free. Some file systems account for removed files only after a sync.
 pub(crate) fn is_free(directory: &Path, bytes: u64) -> bool {
     let is_free = || Space::of(directory).is_ok_and(|space| space.free >= bytes);
     let sync = || File::open(directory).and_then(|directory| Ok(rustix::fs::syncfs(directory)?));
     is_free() || sync().is_ok() && is_free()
 }
 
-/// Removes unused images until `has_space`, and returns how many.
+/// Removes unused images until `has_space` returns true. Returns the number removed.
 pub(crate) fn evict(caches: &[Arc<ImageCache>], has_space: &dyn Fn() -> bool) -> io::Result<u64> {
     let sweep = |is_wanted: &dyn Fn(Duration) -> bool| {
         let removed = caches.iter().map(|cache| cache.sweep(&|age, _| is_wanted(age)));

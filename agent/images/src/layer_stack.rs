@@ -1,4 +1,4 @@
-//! What is seen through a stack of layers, as overlayfs shows it, without mounting it.
+//! Path lookup in a stack of layers with overlayfs semantics, without mounting it.
 
 use std::collections::VecDeque;
 use std::ffi::{OsStr, OsString};
@@ -7,47 +7,47 @@ use std::io;
 use std::os::unix::fs::{FileTypeExt, MetadataExt};
 use std::path::{Component, Path, PathBuf};
 
-/// The attribute of a directory that hides what lies below it.
+/// The extended attribute of an opaque directory, which hides the lower layers.
 pub(crate) const OPAQUE: &str = "trusted.overlay.opaque";
-/// As the kernel.
+/// The kernel's limit on symbolic links in one lookup.
 const LINKS_MAX: usize = 40;
 
-/// Directories of files, uppermost first.
+/// Layer directories, uppermost first.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct LayerStack(pub(crate) Vec<PathBuf>);
 
-/// Something that is seen.
+/// An entry of the merged view.
 #[derive(Debug)]
 pub(crate) struct MergedEntry {
-    /// Where it lies.
+    /// The path in the uppermost layer that has the entry.
     pub(crate) path: PathBuf,
     pub(crate) metadata: Metadata,
-    /// The directories that are merged; empty for anything else.
+    /// The directories that are merged. Empty for other file types.
     merged: Vec<PathBuf>,
 }
 
-/// How far a path leads.
+/// The result of resolving a path as far as it exists.
 #[derive(Debug)]
 pub(crate) struct Resolution {
-    /// What is at its end.
+    /// The entry, if the whole path exists.
     pub(crate) seen: Option<MergedEntry>,
-    /// The directories on the way, each with its uppermost place, when links were followed.
+    /// The existing directories after following links, each with its path in the uppermost layer.
     pub(crate) directories: Vec<(OsString, PathBuf)>,
-    /// What is missing after them.
+    /// The remaining components, which do not exist.
     pub(crate) missing: Vec<OsString>,
-    /// Whether there is something that is no directory where one is needed.
+    /// True if an intermediate component is not a directory.
     pub(crate) is_blocked: bool,
 }
 
 impl LayerStack {
-    /// What is at a path; the last link of the way is followed if `follow`.
+    /// Looks up a path. A final symbolic link is followed only with `follow`.
     pub(crate) fn find(&self, path: &Path, follow: bool) -> io::Result<Option<MergedEntry>> {
         Ok(self.walk(path, follow)?.seen)
     }
 
-    /// The same, with the way there.
+    /// Like [`find`](Self::find), but also returns the intermediate directories.
     pub(crate) fn walk(&self, path: &Path, follow: bool) -> io::Result<Resolution> {
-        // The merged directories of each step.
+        // The merged directories of each component.
         let mut way: Vec<(OsString, Vec<PathBuf>)> = Vec::new();
         let mut parts = normal(path);
         let (mut links, mut last, mut is_blocked) = (0, None, false);
@@ -88,7 +88,7 @@ impl LayerStack {
             }
         }
         if parts.is_empty() && last.is_none() {
-            // The root, or a way that ends in `..`.
+            // The root, or a path that ends in `..`.
             let merged = way.last().map_or(&self.0, |(_, merged)| merged);
             if let Some(path) = merged.first() {
                 last = Some(MergedEntry {
@@ -117,7 +117,7 @@ fn normal(path: &Path) -> VecDeque<OsString> {
     path.components().filter_map(part).collect()
 }
 
-/// A name in merged directories.
+/// Looks up one name in merged directories.
 fn lookup(directories: &[PathBuf], name: &OsStr) -> io::Result<Option<MergedEntry>> {
     let mut found: Option<MergedEntry> = None;
     for directory in directories {
@@ -127,7 +127,7 @@ fn lookup(directories: &[PathBuf], name: &OsStr) -> io::Result<Option<MergedEntr
             Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
             Err(error) => return Err(error),
         };
-        // A file below a directory, or a whiteout, ends what is merged.
+        // A non-directory or a whiteout stops the merge.
         if !metadata.is_dir() {
             let is_whiteout = metadata.file_type().is_char_device() && metadata.rdev() == 0;
             return Ok(found.or((!is_whiteout).then_some(MergedEntry {

@@ -1,12 +1,12 @@
-//! Container images: turns what is in a registry, an archive or a directory into directories that overlayfs stacks.
+//! Container images: pulls them from a registry, an archive or a directory, and unpacks them into overlayfs layers.
 //!
 //! ```text
 //! name ─▶ source (registry, archive) ─▶ manifest and configuration ─▶ layers, in parallel:
 //!         download ─▶ SHA-256 ─▶ decompress ─▶ SHA-256 ─▶ files of one layer
 //! ```
 //!
-//! [`Store`] is the entry: it gives an [`Image`] for its [`Name`], from the disk if it is there. Nothing here knows
-//! containers. The agent's fetcher also uses [`transport`], [`checksum`], [`compression`] and [`tar`].
+//! [`Store`] is the entry point: it returns the [`Image`] for a [`Name`], from the cache if possible. This crate knows
+//! nothing about containers. The agent's fetcher also uses [`transport`], [`checksum`], [`compression`] and [`tar`].
 
 mod aci;
 mod cache;

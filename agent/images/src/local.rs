@@ -1,4 +1,4 @@
-//! Images in files of the host: archives of `docker save` and `podman save`, and OCI layouts, as directories or in an archive.
+//! Local images: archives from `docker save` and `podman save`, and OCI layouts in a directory or an archive.
 
 use std::collections::HashMap;
 use std::fs::{self, File};
@@ -13,7 +13,7 @@ use crate::compression::Compression;
 use crate::manifest::{self, Descriptor, Document};
 use crate::name::Name;
 
-/// Where a content lies in a file.
+/// A byte range of a file.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct FileRange {
     pub(crate) path: PathBuf,
@@ -33,16 +33,16 @@ impl FileRange {
 #[derive(Debug)]
 pub(crate) struct LocalImage {
     path: PathBuf,
-    /// What is in an archive; none for a directory.
+    /// The index of an archive. `None` for a directory.
     contents: Option<HashMap<String, FileRange>>,
 }
 
-/// What an image consists of.
+/// The configuration and layers of a local image.
 #[derive(Debug)]
 pub(crate) struct ImageContents {
     /// The configuration.
     pub(crate) config: Vec<u8>,
-    /// Its manifest, or else its configuration.
+    /// The digest of the manifest, or of the configuration if there is no manifest.
     pub(crate) digest: Checksum,
     /// Lowest first.
     pub(crate) layers: Vec<FileRange>,
@@ -62,7 +62,7 @@ struct Layout {
     manifests: Vec<Descriptor>,
 }
 
-/// The file or directory of an image below the operator's directory, and its version.
+/// Finds an image in the image directory. Returns its path, and a version that changes with the file.
 pub(crate) fn find(directory: &Path, name: &Name) -> Option<(PathBuf, String)> {
     let place = name.place();
     let archive = directory.join(format!("{place}:{}.tar", name.tag()));
@@ -87,7 +87,7 @@ pub(crate) fn find(directory: &Path, name: &Name) -> Option<(PathBuf, String)> {
 
 impl LocalImage {
     /// # Errors
-    /// It is no archive.
+    /// The path is not a directory or an uncompressed tar archive.
     pub(crate) fn open(path: &Path) -> Result<Self, String> {
         let contents = match path.is_dir() {
             true => None,
@@ -99,10 +99,10 @@ impl LocalImage {
         })
     }
 
-    /// Finds the image of a name in it, or the only one.
+    /// Reads the image with this name, or the only image.
     ///
     /// # Errors
-    /// What is missing or damaged.
+    /// A part of the image is missing or corrupt.
     pub(crate) fn describe(&self, name: &Name) -> Result<ImageContents, String> {
         if self.part("manifest.json").is_some() {
             return self.describe_saved(name);
@@ -214,7 +214,7 @@ fn blob_name(digest: &str) -> Result<String, String> {
     Ok(format!("blobs/sha256/{}", digest.digits()))
 }
 
-/// Where each file of an archive lies. Old ones have links between equal layers.
+/// Indexes the files of an archive. Older archives use links for duplicate layers.
 fn contents(path: &Path) -> io::Result<HashMap<String, FileRange>> {
     let mut file = File::open(path)?;
     let mut head = [0; 6];
@@ -258,7 +258,7 @@ fn contents(path: &Path) -> io::Result<HashMap<String, FileRange>> {
     Ok(found)
 }
 
-/// A path without `.` and `..`.
+/// Normalizes a path by removing `.` and `..`.
 fn plain(path: &Path) -> String {
     let mut parts: Vec<String> = Vec::new();
     for part in path.components() {

@@ -1,21 +1,21 @@
-//! Manifests and indexes of platforms, of Docker and OCI (image-spec, `manifest.md` and `image-index.md`).
+//! Docker and OCI manifests and multi-platform indexes (image-spec, `manifest.md` and `image-index.md`).
 
 use std::collections::BTreeMap;
 
 use serde::Deserialize;
 
-/// The longest manifest, and the longest configuration.
+/// The size limit of a manifest and of an image configuration.
 pub(crate) const BYTES_MAX: usize = 4 << 20;
-/// As many as overlayfs takes, but for two.
+/// Two fewer than the 500 layers that overlayfs supports.
 const LAYERS_MAX: usize = 498;
 
-/// What can be read.
+/// The `Accept` header for manifests.
 pub(crate) const ACCEPTED_MEDIA_TYPES: &str = "application/vnd.oci.image.index.v1+json, \
                                    application/vnd.docker.distribution.manifest.list.v2+json, \
                                    application/vnd.oci.image.manifest.v1+json, \
                                    application/vnd.docker.distribution.manifest.v2+json";
 
-/// What something is, and how it is found.
+/// An OCI content descriptor.
 #[derive(Debug, Clone, Default, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub(crate) struct Descriptor {
@@ -43,7 +43,7 @@ pub(crate) struct Manifest {
     pub(crate) layers: Vec<Descriptor>,
 }
 
-/// What a registry has under a name.
+/// A manifest or an index.
 #[derive(Debug)]
 pub(crate) enum Document {
     Manifest(Manifest),
@@ -92,25 +92,25 @@ fn is_layer(kind: &str) -> bool {
     kind.is_empty() || kind.contains("rootfs") || kind.contains("image.layer")
 }
 
-/// The entry of an index for this machine.
+/// Selects the index entry for this machine's platform.
 pub(crate) fn choose(manifests: &[Descriptor]) -> Result<&Descriptor, String> {
     let own = architecture();
     let platforms = manifests
         .iter()
         .filter_map(|entry| Some((entry, entry.platform.as_ref()?)));
-    // Attestations are of no platform.
+    // Attestations have the platform `unknown`.
     let platforms: Vec<_> = platforms.filter(|(_, platform)| platform.os != "unknown").collect();
     let fitting = platforms.iter().filter(|(_, platform)| {
         platform.os == "linux" && platform.architecture == own && suits(own, platform.variant.as_deref())
     });
-    // Of arm the best; of others the plainest, which every processor runs.
+    // For arm choose the newest supported variant; otherwise the baseline, which every CPU runs.
     let best = match own {
         "arm" => fitting.max_by_key(|(_, platform)| platform.variant.clone()),
         _ => fitting.min_by_key(|(_, platform)| platform.variant.clone()),
     };
     match (best, manifests) {
         (Some((entry, _)), _) => Ok(entry),
-        // An index of one that does not say what it is for.
+        // A single entry without a platform.
         (None, [only]) if only.platform.is_none() => Ok(only),
         _ => {
             let there: Vec<_> = platforms
@@ -132,7 +132,7 @@ fn suits(architecture: &str, variant: Option<&str>) -> bool {
     }
 }
 
-/// The architecture of this machine, as images call it.
+/// Returns the OCI name of this machine's architecture.
 pub fn architecture() -> &'static str {
     match std::env::consts::ARCH {
         "x86_64" => "amd64",

@@ -1,4 +1,4 @@
-//! Names of images: `[HOST[:PORT]/]PATH[:TAG][@sha256:…]`, as Docker reads them.
+//! Image references in Docker's syntax: `[HOST[:PORT]/]PATH[:TAG][@sha256:…]`.
 
 use std::fmt;
 use std::str::FromStr;
@@ -10,24 +10,24 @@ pub(crate) const DEFAULT_HOST: &str = "docker.io";
 const NAME_BYTES_MAX: usize = 255;
 const TAG_BYTES_MAX: usize = 128;
 
-/// The name of an image in a registry.
+/// An image reference.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct Name {
-    /// The registry, with its port; none where the name has none.
+    /// The registry, with its port, if the reference names one.
     host: Option<String>,
-    /// The repository, as it is written.
+    /// The repository as written.
     path: String,
     tag: Option<String>,
     digest: Option<Checksum>,
 }
 
 impl Name {
-    /// The registry, which `default` is for names without one.
+    /// Returns the registry host. `default` applies to references without one.
     pub(crate) fn host<'a>(&'a self, default: Option<&'a str>) -> &'a str {
         self.host.as_deref().or(default).unwrap_or(DEFAULT_HOST)
     }
 
-    /// The repository in that registry.
+    /// Returns the repository, with `library/` for official images on Docker Hub.
     pub(crate) fn repository(&self, host: &str) -> String {
         match host == DEFAULT_HOST && !self.path.contains('/') {
             true => format!("library/{}", self.path),
@@ -35,7 +35,7 @@ impl Name {
         }
     }
 
-    /// The repository as it is written, with its host.
+    /// Returns `[HOST/]PATH` as written.
     pub(crate) fn place(&self) -> String {
         match &self.host {
             Some(host) => format!("{host}/{}", self.path),
@@ -47,12 +47,12 @@ impl Name {
         self.tag.as_deref().unwrap_or("latest")
     }
 
-    /// The digest, which counts more than a tag.
+    /// Returns the digest, which takes precedence over a tag.
     pub(crate) fn digest(&self) -> Option<Checksum> {
         self.digest
     }
 
-    /// The same image whatever becomes of its tag.
+    /// Pins the reference to a digest.
     #[must_use]
     pub fn at(&self, digest: Checksum) -> Name {
         Name {
@@ -89,7 +89,7 @@ impl FromStr for Name {
             None => (text, None),
         };
         let (rest, tag) = match rest.rsplit_once(':') {
-            // Otherwise it is the port of the host.
+            // With a slash, the colon starts the host's port.
             Some((rest, tag)) if !tag.contains('/') => (rest, Some(tag)),
             _ => (rest, None),
         };
@@ -103,7 +103,7 @@ impl FromStr for Name {
             Some((host, path)) if is_host(host) => (Some(host), path),
             _ => (None, rest),
         };
-        // `docker.io` and no host mean the same.
+        // Normalizes the aliases of Docker Hub.
         let host = host.map(|host| match host {
             "index.docker.io" | "registry-1.docker.io" => DEFAULT_HOST.to_owned(),
             host => host.to_ascii_lowercase(),
@@ -132,7 +132,7 @@ fn is_host(text: &str) -> bool {
     begins && (text.contains(['.', ':']) || text == "localhost") && text.bytes().all(plain)
 }
 
-/// Letters and digits, with `.`, `_`, `__` or any number of `-` between them.
+/// Checks a path component: letters and digits, separated by `.`, `_`, `__` or any number of `-`.
 fn is_part(text: &str) -> bool {
     let is_plain = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit();
     let separators = text.split(|letter: char| letter.is_ascii_lowercase() || letter.is_ascii_digit());

@@ -1,11 +1,11 @@
-//! How far an image has come.
+//! Progress reporting for a pull.
 
 use std::fmt;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering::Relaxed};
 
 use parking_lot::Mutex;
 
-/// Written by those who pull, read by all who wait.
+/// Updated by the pull, and read by all launches that wait for it.
 #[derive(Debug, Default)]
 pub(crate) struct Progress {
     layers: AtomicUsize,
@@ -33,7 +33,7 @@ impl Progress {
         self.bytes_received.fetch_add(bytes, Relaxed);
     }
 
-    /// What came turned out to be of no use.
+    /// Subtracts the bytes of a failed download.
     pub(crate) fn discard(&self, bytes: u64) {
         self.bytes_received.fetch_sub(bytes, Relaxed);
     }
@@ -46,12 +46,12 @@ impl Progress {
         }
     }
 
-    /// What was noted, from this one on.
+    /// Returns the log lines from index `first` on.
     pub(crate) fn notes_from(&self, first: usize) -> Vec<String> {
         self.notes.lock().get(first..).unwrap_or_default().to_vec()
     }
 
-    /// Bytes that came over the network.
+    /// Returns the number of bytes downloaded.
     pub(crate) fn bytes_received(&self) -> u64 {
         self.bytes_received.load(Relaxed)
     }

@@ -1,4 +1,4 @@
-//! Gives images by name: from the disk, or by one pull for all who wait for it.
+//! The image store: returns images from the cache, or starts one pull that concurrent requests share.
 
 use std::collections::HashMap;
 use std::io;
@@ -25,60 +25,60 @@ use crate::pull::{LayerLocks, Pull, VersionedImage};
 use crate::registry::{Context, Hosts, Registry};
 use crate::transport::{self, Downloader};
 
-/// How many layers are made at the same time, for all images together.
+/// The number of layers that are unpacked in parallel, across all pulls.
 const LAYERS_PARALLEL: usize = 6;
-/// How often those who wait look whether they still have to.
+/// How often a waiting request checks for progress and cancellation.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
-/// The directory of what was pulled with credentials of tasks.
+/// The directory of the caches for images pulled with task credentials.
 const PRIVATE: &str = "private";
-/// How often a pull is tried when space is freed in between. Other pulls may take that space.
+/// The number of attempts of a pull that runs out of space. Other pulls may take the space that was freed.
 const ATTEMPTS_MAX: u32 = 3;
 
-/// How images are kept and pulled.
+/// The settings of the store.
 #[derive(Debug, Clone)]
 pub struct Settings {
-    /// Where they are kept.
+    /// The cache directory.
     pub directory: PathBuf,
-    /// The host's numbers for users in images; none where they are the same.
+    /// The mapping of image users to host ids. `None` is the identity mapping.
     pub ids: Option<Ids>,
-    /// How much one image may hold, unpacked.
+    /// The size limit of one unpacked image.
     pub bytes_max: u64,
-    /// How long a registry that is busy is waited for.
+    /// How long a busy registry is retried.
     pub retry_timeout: Duration,
-    /// Archives and layouts, which are looked at first.
+    /// The directory of local archives and OCI layouts, which take precedence over registries.
     pub local: Option<PathBuf>,
-    /// What the operator says of registries.
+    /// The registries file.
     pub registries: Option<PathBuf>,
-    /// The agent's credentials.
+    /// The agent's `config.json` with registry credentials.
     pub docker_config: Option<PathBuf>,
-    /// How servers are asked.
+    /// The HTTP settings.
     pub transport: transport::Settings,
-    /// The boot of the machine.
+    /// The kernel's boot id.
     pub boot_id: String,
 }
 
-/// Where an image is looked for.
+/// The kind and name of an image.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Source {
-    /// A registry, or an archive of Docker or OCI.
+    /// A Docker or OCI image, from a registry or a local archive.
     Docker(Name),
-    /// An application container image: an address, or the name of a file with its version.
+    /// An AppC image: a URL, or a name with an optional version.
     Appc(String, Option<String>),
 }
 
-/// What is asked for.
+/// A request for an image.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ImageRequest {
     /// The image.
     pub source: Source,
-    /// Whether what is here will do, though its name may stand for another by now.
+    /// Use a cached image without checking whether its tag has changed.
     pub cached: bool,
-    /// A `config.json` with the credentials of whoever asks.
+    /// The task's own `config.json` with registry credentials.
     pub credentials: Option<Vec<u8>>,
 }
 
 impl ImageRequest {
-    /// Under which an image is remembered.
+    /// Returns the cache key.
     pub fn key(&self) -> String {
         match &self.source {
             Source::Docker(name) => {
@@ -90,18 +90,18 @@ impl ImageRequest {
     }
 }
 
-/// An image that is there.
+/// The result of a request.
 #[derive(Debug, Clone)]
 pub struct Pulled {
     /// The image.
     pub image: Arc<Image>,
-    /// The digest that its name stood for.
+    /// The digest that the name resolved to.
     pub digest: String,
 }
 
 impl From<VersionedImage> for Pulled {
     fn from((image, version): VersionedImage) -> Self {
-        // A file has a version, and no digest.
+        // The version of a local file is not a digest.
         let digest = match version.parse::<Checksum>() {
             Ok(_) => version,
             Err(_) => image.record().digest.to_string(),
@@ -110,34 +110,35 @@ impl From<VersionedImage> for Pulled {
     }
 }
 
-/// Figures for the operator.
+/// The metrics of the store.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct StoreMetrics {
-    /// Images that are kept.
+    /// Cached images.
     pub images: u64,
-    /// Their layers.
+    /// Cached layers.
     pub layers: u64,
-    /// Pulls that go on.
+    /// Pulls in progress.
     pub pulling: u64,
     /// Pulls that succeeded since the start.
     pub pulled: u64,
     /// Pulls that failed since the start.
     pub failed: u64,
-    /// Bytes that came over the network since the start.
+    /// Bytes downloaded since the start.
     pub bytes: u64,
 }
 
 /// Other data on the store's disk that can be removed to make space for an image.
 pub trait Reclaim: std::fmt::Debug + Send + Sync {
-    /// Removes data until `has_space`, and returns how many items. Is called outside any runtime, and may block.
+    /// Removes data until `has_space` returns true, and returns the number of items removed. It is called outside any
+    /// runtime, and may block.
     fn reclaim(&self, has_space: &dyn Fn() -> bool) -> u64;
 }
 
-/// All images of an agent.
+/// The image store of an agent.
 #[derive(Debug)]
 pub struct Store {
     settings: Settings,
-    /// What everybody may use is under the empty name.
+    /// The caches by name. The public cache has the empty name.
     caches: Mutex<HashMap<String, Arc<ImageCache>>>,
     active_pulls: Mutex<HashMap<String, Arc<SharedPull>>>,
     pull_finished: Condvar,
@@ -149,7 +150,7 @@ pub struct Store {
     bytes: AtomicU64,
 }
 
-/// A pull that others wait for.
+/// A pull in progress, shared by all requests for the same image.
 #[derive(Debug, Default)]
 struct SharedPull {
     result: OnceLock<Result<Pulled, String>>,
@@ -158,7 +159,7 @@ struct SharedPull {
     progress: Arc<Progress>,
 }
 
-/// What a pull needs to know.
+/// A request with its resolved cache and login.
 struct Request {
     order: ImageRequest,
     cache: Arc<ImageCache>,
@@ -167,10 +168,10 @@ struct Request {
 }
 
 impl Store {
-    /// Opens the directory, and removes what is not whole in it.
+    /// Opens the store, and removes incomplete layers and images.
     ///
     /// # Errors
-    /// It cannot be used.
+    /// The directory cannot be read or written.
     pub fn open(settings: Settings) -> io::Result<Arc<Self>> {
         let mut caches = HashMap::new();
         caches.insert(String::new(), open_cache(&settings, "")?);
@@ -196,17 +197,17 @@ impl Store {
         }))
     }
 
-    /// Sets what yields when evicting all unused images does not free enough space. Only the first call counts.
+    /// Sets the data to remove when evicting all unused images does not free enough space. Later calls are ignored.
     pub fn reclaim_from(&self, other_data: Box<dyn Reclaim>) {
         let _ = self.other_data.set(other_data);
     }
 
-    /// The host's numbers for users in images.
+    /// Returns the mapping of image users to host ids.
     pub fn ids(&self) -> Option<Ids> {
         self.settings.ids
     }
 
-    /// The image if it is here, and nobody has to be asked. Takes no time.
+    /// Returns the image if it is cached and needs no registry check. Does not wait for the network.
     pub fn present(&self, order: &ImageRequest) -> Option<Pulled> {
         let local = self.local(order);
         if order.credentials.is_some() || !order.cached && local.is_none() {
@@ -218,18 +219,18 @@ impl Store {
         is_same.then(|| Pulled::from(known))
     }
 
-    /// Finds an image again by its id.
+    /// Looks up an image by its id.
     pub fn find(&self, id: &str) -> Option<Arc<Image>> {
         let (cache, digits) = id.rsplit_once('/').unwrap_or(("", id));
         let cache = Arc::clone(self.caches.lock().get(cache)?);
         cache.image(&format!("sha256:{digits}").parse().ok()?)
     }
 
-    /// Gives an image for as long as it is `wanted`. `report` hears how far it is, and what went wrong on the way. Blocks; must not be
-    /// called on a thread of a runtime.
+    /// Returns an image, pulling it if necessary. Gives up when `wanted` returns false. `report` receives progress and
+    /// warnings. Blocks, so do not call it on a runtime thread.
     ///
     /// # Errors
-    /// What is wrong, for the user.
+    /// The pull failed or was cancelled. The message is meant for the user.
     pub fn get(
         self: &Arc<Self>,
         order: &ImageRequest,
@@ -240,7 +241,7 @@ impl Store {
             return Ok(pulled);
         }
         let request = self.request(order)?;
-        // A pull that may use what is here gives nothing to those who want to know whether it has changed.
+        // A request that needs a tag check must not share a pull that accepts the cached image.
         let pull_key = format!("{} {} {}", request.cache.prefix(), request.key, order.cached);
         let mut active_pulls = self.active_pulls.lock();
         let shared = match active_pulls.get(&pull_key) {
@@ -281,16 +282,17 @@ impl Store {
         }
     }
 
-    /// Removes the images that nobody uses and that `is_wanted` does not keep, told for how long nobody has used them, and their names.
+    /// Garbage-collects unused images, and returns their number. `is_wanted` can keep an image; it receives the idle
+    /// time and the image's names.
     ///
     /// # Errors
-    /// Something could not be removed.
+    /// A file could not be removed.
     pub fn sweep(&self, is_wanted: &dyn Fn(Duration, &[&str]) -> bool) -> io::Result<u64> {
         let caches = self.caches();
         caches.iter().map(|cache| cache.sweep(is_wanted)).sum()
     }
 
-    /// Figures for the operator.
+    /// Returns the metrics.
     pub fn figures(&self) -> StoreMetrics {
         let caches = self.caches();
         let counts = caches.iter().map(|cache| cache.count());
@@ -309,7 +311,8 @@ impl Store {
         self.caches.lock().values().cloned().collect()
     }
 
-    /// What was pulled with a task's own credentials is for those alone who have the same.
+    /// Selects the cache. An image pulled with a task's credentials is available only to tasks with the same
+    /// credentials.
     fn request(&self, order: &ImageRequest) -> Result<Request, String> {
         let mut login = None;
         if let (Some(credentials), Source::Docker(name)) = (&order.credentials, &order.source) {
@@ -342,7 +345,7 @@ impl Store {
         })
     }
 
-    /// A pull, on a thread and a runtime of its own.
+    /// Runs a pull on its own thread and runtime.
     fn run_pull(&self, shared: Arc<SharedPull>, pull_key: &str, request: &Request) {
         let result = self.pull_with_space(request, &shared);
         let counter = if result.is_ok() { &self.pulled } else { &self.failed };
@@ -357,7 +360,7 @@ impl Store {
         {
             active_pulls.remove(pull_key);
         }
-        // From here on only those who waited have the image.
+        // From here on only the waiting requests hold the image.
         drop(shared);
         drop(active_pulls);
         self.pull_finished.notify_all();
@@ -377,7 +380,8 @@ impl Store {
                     () = shared.cancelled.notified() => Err("the pull was cancelled".into()),
                 }
             });
-            // Threads that still unpack stop, and remove what they made. Dropping the runtime waits for them.
+            // Cancels the unpacking threads, which remove their staging directories. Dropping the runtime waits for
+            // them.
             budget.stop();
             drop(runtime);
             attempts += 1;
@@ -391,7 +395,7 @@ impl Store {
         }
     }
 
-    /// Removes unused images, and then other data, until so many bytes are free. Returns whether another attempt may succeed.
+    /// Evicts unused images, and then other data, until `bytes` are free. Returns true if another attempt may succeed.
     fn free_space(&self, bytes: u64, progress: &Progress) -> bool {
         let has_space = || eviction::is_free(&self.settings.directory, bytes);
         let images = eviction::evict(&self.caches(), &has_space).unwrap_or_else(|error| {
@@ -493,7 +497,7 @@ impl Store {
         }
     }
 
-    /// The mirrors of a registry, and it itself.
+    /// Returns the clients for a registry's mirrors, followed by the registry itself.
     fn sources(&self, name: &Name, own: Option<&Login>, progress: &Arc<Progress>) -> Result<Vec<Registry>, String> {
         let context = Context {
             hosts: &Hosts::read(self.settings.registries.as_deref())?,
@@ -505,7 +509,7 @@ impl Store {
         context.sources(name, own)
     }
 
-    /// Downloads a file of a server.
+    /// Downloads a URL to a file.
     async fn fetch(&self, url: &str, to: &Path, budget: &Budget) -> Result<(), transport::Error> {
         let failed = |error: io::Error| {
             budget.stop_if_disk_is_full(&error);
@@ -525,7 +529,7 @@ impl Store {
     }
 }
 
-/// A file that is removed when it was read.
+/// A file that is removed on drop.
 struct TemporaryFile(PathBuf);
 
 impl Drop for TemporaryFile {

@@ -203,10 +203,10 @@ impl Download {
     }
 }
 
-/// Reads the address of a server's file.
+/// Parses a download URL.
 ///
 /// # Errors
-/// What is wrong with it.
+/// The URL is invalid, has no host, or contains credentials.
 pub fn address(text: &str) -> Result<Uri, String> {
     let url: Uri = text.parse().map_err(|error| format!("invalid URL: {error}"))?;
     let host = url.authority().ok_or("the URL has no host")?;
@@ -216,12 +216,12 @@ pub fn address(text: &str) -> Result<Uri, String> {
     Ok(url)
 }
 
-/// An [`address`] for messages: its query may hold a signature.
+/// Strips the query from a URL for messages, because it may contain a signature.
 pub(crate) fn without_query(address: &str) -> &str {
     address.split_once('?').map_or(address, |(before, _)| before)
 }
 
-/// The address that a redirect names, which may leave out scheme and host.
+/// Resolves a `Location` header, which may be relative, against the request's URL.
 fn resolve_redirect(base: &Uri, location: &str) -> Result<Uri, String> {
     let location = location.split('#').next().unwrap_or(location);
     let (scheme, authority) = (

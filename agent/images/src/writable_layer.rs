@@ -1,4 +1,4 @@
-//! The writable layer of a container, and the places in it where something is to be mounted.
+//! The writable overlayfs layer of a container, and the mount points in it.
 
 use std::ffi::OsString;
 use std::fs::{self, DirBuilder, File, OpenOptions};
@@ -11,19 +11,19 @@ use rustix::fs::Mode;
 use crate::layer::Ids;
 use crate::layer_stack::LayerStack;
 
-/// What is to be at a place.
+/// The type of a mount point.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum MountPoint {
-    /// A directory, with these permissions where it is made.
+    /// A directory, with the mode to use if it is created.
     Directory(u32),
     /// Anything but a directory.
     File,
 }
 
-/// The files by which programs find other hosts, and their own. Containers have the host's.
+/// The files for name resolution. Containers get the host's copies.
 pub const HOST_NAME_FILES: [&str; 3] = ["etc/hosts", "etc/hostname", "etc/resolv.conf"];
 
-/// What every container mounts something on, or expects, beside the [`HOST_NAME_FILES`].
+/// The directories that every container needs, in addition to the [`HOST_NAME_FILES`].
 const STANDARD_MOUNT_POINTS: [(&str, MountPoint); 5] = [
     ("proc", MountPoint::Directory(0o555)),
     ("sys", MountPoint::Directory(0o555)),
@@ -32,7 +32,7 @@ const STANDARD_MOUNT_POINTS: [(&str, MountPoint); 5] = [
     ("mnt/mesos/sandbox", MountPoint::Directory(0o755)),
 ];
 
-/// The usual places and the working directory.
+/// Returns the standard mount points and the working directory.
 fn mount_points(working_directory: &Path) -> impl Iterator<Item = (PathBuf, MountPoint)> {
     let usual = STANDARD_MOUNT_POINTS
         .into_iter()
@@ -49,7 +49,8 @@ pub(crate) fn has_places(layers: &LayerStack, working_directory: &Path) -> bool 
     })
 }
 
-/// Makes a layer with the usual places, unless it is there. Below an image it saves each container from making those that the image lacks.
+/// Creates a layer with the standard mount points, unless it exists. As the lowest layer it saves each container from
+/// creating those that its image lacks.
 pub(crate) fn create_mount_point_layer(layer: &Path, ids: Option<Ids>) -> io::Result<()> {
     let making = layer.with_extension("making");
     if making.exists() {
@@ -65,7 +66,7 @@ pub(crate) fn create_mount_point_layer(layer: &Path, ids: Option<Ids>) -> io::Re
     fs::remove_dir_all(making)
 }
 
-/// A writable layer on those of an image.
+/// A writable layer on top of an image.
 #[derive(Debug)]
 pub struct WritableLayer {
     directory: PathBuf,
@@ -74,7 +75,7 @@ pub struct WritableLayer {
 }
 
 impl WritableLayer {
-    /// In `directory`, on these layers, uppermost first.
+    /// Describes a writable layer in `directory`. The image's `layers` are given uppermost first.
     pub fn new(directory: &Path, layers: impl Iterator<Item = PathBuf>, ids: Option<Ids>) -> Self {
         let own = directory.join("upper");
         WritableLayer {
@@ -84,10 +85,10 @@ impl WritableLayer {
         }
     }
 
-    /// Makes what overlayfs needs: `upper` and `work`, which nobody but root can enter.
+    /// Creates the overlayfs directories `upper` and `work`, in a parent that only root can enter.
     ///
     /// # Errors
-    /// Something of it is there already, or cannot be made.
+    /// A directory already exists or cannot be created.
     pub fn make(&self) -> io::Result<()> {
         DirBuilder::new().mode(0o700).create(&self.directory)?;
         for name in ["upper", "work"] {
@@ -96,7 +97,7 @@ impl WritableLayer {
         self.own(&self.directory.join("upper"), 0o755)
     }
 
-    /// Makes the usual places and the working directory, where the image has none.
+    /// Creates the standard mount points and the working directory, where the image lacks them.
     ///
     /// # Errors
     /// As [`WritableLayer::create_mount_point`], with the path.
@@ -108,7 +109,7 @@ impl WritableLayer {
         Ok(())
     }
 
-    /// The metadata of what the image has at a path. Links are followed within the image.
+    /// Returns the metadata of a path. Links are followed within the image.
     ///
     /// # Errors
     /// A layer cannot be read.
@@ -116,10 +117,10 @@ impl WritableLayer {
         Ok(self.stack.find(path, true)?.map(|seen| seen.metadata))
     }
 
-    /// Makes a place where the image has none. Links are followed within the image.
+    /// Creates a mount point if the image lacks it. Links are followed within the image.
     ///
     /// # Errors
-    /// There is something else in its place.
+    /// The path or one of its parents exists with the wrong file type.
     pub fn create_mount_point(&self, path: &Path, mount_point: MountPoint) -> io::Result<()> {
         let way = self.stack.walk(path, true)?;
         if let Some(seen) = way.seen {
@@ -162,7 +163,7 @@ impl WritableLayer {
         self.own(path, mode)
     }
 
-    /// Gives it to the root of the image.
+    /// Sets the mode, and makes the image's root user the owner.
     fn own(&self, path: &Path, mode: u32) -> io::Result<()> {
         let root = self.ids.map_or(0, |ids| ids.first);
         chown(path, Some(root), Some(root))?;

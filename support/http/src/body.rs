@@ -1,4 +1,4 @@
-//! Request bodies: their timeout, and reading them whole.
+//! Request bodies: the read timeout and the size limit.
 
 use std::error::Error;
 use std::iter::successors;
@@ -16,7 +16,7 @@ use tonic::{Code, Status};
 
 use crate::Refusal;
 
-/// For a whole body, from the first wait for it.
+/// The timeout for a whole body. It starts when the body is first awaited.
 const TIMEOUT: Duration = Duration::from_secs(60);
 
 type BoxError = Box<dyn Error + Send + Sync>;
@@ -24,8 +24,8 @@ type BoxError = Box<dyn Error + Send + Sync>;
 /// Reads a whole body of at most `bytes_max` bytes.
 ///
 /// # Errors
-/// 413 for a body that is too long, 408 for one that passes the timeout of its [connection](crate::connection), 400 for one that
-/// breaks off.
+/// 413 if the body is too large, 408 if the timeout of its [connection](crate::connection) expires, 400 if it is
+/// truncated.
 pub async fn read<B>(body: B, bytes_max: usize) -> Result<Bytes, Refusal>
 where
     B: Body,
@@ -51,7 +51,7 @@ fn refusal(error: &(dyn Error + 'static), bytes_max: usize) -> Refusal {
     }
 }
 
-/// Gives the body of a request its timeout, unless the request is a stream.
+/// Applies the timeout to a request body, unless the request is a stream.
 pub(crate) fn with_timeout(request: Request<Incoming>) -> Request<axum::body::Body> {
     match is_stream(&request) {
         true => request.map(axum::body::Body::new),
@@ -59,7 +59,7 @@ pub(crate) fn with_timeout(request: Request<Incoming>) -> Request<axum::body::Bo
     }
 }
 
-/// Whether a request is a gRPC stream, or the input of a container as RecordIO.
+/// Returns true for a gRPC stream, or for container input as RecordIO.
 fn is_stream(request: &Request<Incoming>) -> bool {
     let (path, content_type) = (request.uri().path(), request.headers().get(header::CONTENT_TYPE));
     let is_recordio = content_type.is_some_and(|value| value == "application/recordio");
@@ -68,7 +68,7 @@ fn is_stream(request: &Request<Incoming>) -> bool {
 
 struct TimeoutBody {
     body: Incoming,
-    /// Most bodies arrive with their head, and need none.
+    /// Created lazily, because most bodies arrive together with their headers.
     timer: Option<Pin<Box<Sleep>>>,
 }
 
@@ -82,7 +82,7 @@ impl Body for TimeoutBody {
         }
         let timer = self.timer.get_or_insert_with(|| Box::pin(sleep(TIMEOUT)));
         ready!(timer.as_mut().poll(context));
-        // Tonic answers with a status that it finds among the causes.
+        // Tonic responds with a status that it finds in the error's source chain.
         let text = format!("request body was not received within {} seconds", TIMEOUT.as_secs());
         Poll::Ready(Some(Err(Status::deadline_exceeded(text).into())))
     }

@@ -1,7 +1,7 @@
-//! Opens gRPC channels.
+//! gRPC channel construction.
 //!
-//! The compiler writes a whole HTTP/2 client for each type of connector, and again in each crate that awaits one. These functions return
-//! boxed futures and know one type of connector, so the client is compiled here alone.
+//! The compiler instantiates a whole HTTP/2 client for each connector type, and again in each crate that awaits one.
+//! These functions return boxed futures and use a single connector type, so the client is compiled only here.
 
 use std::io;
 
@@ -31,7 +31,7 @@ pub fn open(endpoint: Endpoint, tls: Option<Connector>) -> BoxFuture<'static, Re
     })
 }
 
-/// Opens a channel whose connections `dial` makes.
+/// Opens a channel that gets its connections from `dial`.
 pub fn open_by<F, S>(
     endpoint: Endpoint,
     mut dial: impl FnMut(Uri) -> F + Send + 'static,

@@ -1,7 +1,7 @@
-//! Asks an HTTP server, with one connection for each request.
+//! An HTTP/1.1 client that opens one connection per request.
 //!
-//! It is for the ports of Proffer's own programs: HTTP/1.1, over TLS where a [`Connector`] is given. Nothing waits for ever: there is a limit
-//! for the connection, one for the answer, and one for the length of a body that is read whole.
+//! It is meant for Proffer's own ports, and uses TLS if it has a [`Connector`]. There is a connect timeout, a response
+//! timeout, and a size limit for buffered bodies. See [`crate::pool`] for servers outside the cluster.
 
 use std::io;
 use std::time::Duration;
@@ -23,39 +23,39 @@ use tokio::task::JoinSet;
 use crate::tls::{self, Connector};
 use crate::{BoxFuture, Duplex, channel};
 
-/// How long a connection may take unless told otherwise.
+/// The default connect timeout.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
-/// How long an answer may take unless told otherwise.
+/// The default response timeout.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(30);
-/// The longest body that is read whole unless told otherwise.
+/// The default size limit of a buffered body.
 const BODY_BYTES_MAX: usize = 16 << 20;
 
-/// Why there is no answer.
+/// A failed request.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum ClientError {
-    /// Nobody takes the connection.
+    /// The TCP connection failed.
     #[error(transparent)]
     Unreachable(#[from] io::Error),
-    /// Somebody else answers there than who is meant, or the connection broke before it was encrypted.
+    /// The TLS handshake failed, for example because the server is not the expected one.
     #[error("{0}")]
     Insecure(String),
-    /// The connection was not made in time.
+    /// The connect timeout expired.
     #[error("connection timed out after {0:?}")]
     NoConnection(Duration),
-    /// The answer did not come in time.
+    /// The response timeout expired.
     #[error("no response within {0:?}")]
     NoAnswer(Duration),
-    /// The body is longer than it may be.
+    /// The body exceeds the size limit.
     #[error("the response is larger than {0} bytes")]
     TooLong(usize),
-    /// The connection broke, or the server speaks something else.
+    /// The connection was lost, or the server does not speak HTTP.
     #[error("{}", proffer_errors::with_causes(.0))]
     Broken(hyper::Error),
-    /// The answer is not what was expected.
+    /// The response body has an unexpected format.
     #[error("unexpected response: {0}")]
     Unexpected(String),
-    /// The request cannot be written as HTTP.
+    /// The request is not valid HTTP.
     #[error("invalid request: {0}")]
     Impossible(http::Error),
 }
@@ -70,7 +70,7 @@ impl From<ClientError> for io::Error {
     }
 }
 
-/// A request that was not sent yet.
+/// A request builder.
 #[derive(Debug)]
 pub struct Request {
     address: String,
@@ -83,7 +83,7 @@ pub struct Request {
 }
 
 impl Request {
-    /// A request without a body to `host:port`.
+    /// Creates a request without a body to `host:port`.
     pub fn new<M>(method: M, address: impl Into<String>, path: impl AsRef<str>) -> Self
     where
         M: TryInto<Method, Error: Into<http::Error>>,
@@ -105,24 +105,24 @@ impl Request {
         }
     }
 
-    /// A GET.
+    /// Creates a GET request.
     pub fn get(address: impl Into<String>, path: impl AsRef<str>) -> Self {
         Self::new(Method::GET, address, path)
     }
 
-    /// Sends it over TLS, if there is a connector.
+    /// Uses TLS if there is a connector.
     pub fn over(mut self, connector: Option<Connector>) -> Self {
         self.connector = connector;
         self
     }
 
-    /// Shows a token.
+    /// Adds a bearer token.
     pub fn token(mut self, token: &str) -> Self {
         self.head = self.head.header(AUTHORIZATION, format!("Bearer {}", token.trim()));
         self
     }
 
-    /// Sends a value as JSON.
+    /// Sets a JSON body.
     pub fn json(mut self, value: &impl Serialize) -> Self {
         let json = HeaderValue::from_static("application/json");
         self.head = self.head.header(CONTENT_TYPE, json);
@@ -132,29 +132,29 @@ impl Request {
         self
     }
 
-    /// Sends a text, whose kind the server has to know.
+    /// Sets a text body, without a `Content-Type`.
     pub fn text(mut self, body: impl Into<String>) -> Self {
         self.body = body.into().into();
         self
     }
 
-    /// Waits so long for the connection, and then so long for the answer.
+    /// Sets the response timeout, and caps the connect timeout at the same value.
     pub fn within(mut self, limit: Duration) -> Self {
         self.connect_timeout = self.connect_timeout.min(limit);
         self.response_timeout = limit;
         self
     }
 
-    /// Reads a body of up to so many bytes.
+    /// Sets the size limit of the response body, in bytes.
     pub fn up_to(mut self, bytes: usize) -> Self {
         self.body_bytes_max = bytes;
         self
     }
 
-    /// Sends it, and reads the whole answer.
+    /// Sends the request and buffers the response.
     ///
     /// # Errors
-    /// There is no answer, or it takes too long, or is too long.
+    /// The connection fails, a timeout expires, or the body is too large.
     pub async fn send(self) -> Result<Answer, ClientError> {
         let (limit, bytes_max) = (self.response_timeout, self.body_bytes_max);
         let connection = self.connect().await?;
@@ -170,10 +170,10 @@ impl Request {
         response.unwrap_or(Err(ClientError::NoAnswer(limit)))
     }
 
-    /// Sends it, and leaves the body of the answer to be read as it comes. The time limit is for the head alone.
+    /// Sends the request and streams the response body. The timeout applies to the headers only.
     ///
     /// # Errors
-    /// There is no answer, or it takes too long.
+    /// The connection fails, or a timeout expires.
     pub async fn open(self) -> Result<Stream, ClientError> {
         let limit = self.response_timeout;
         let connection = self.connect().await?;
@@ -241,43 +241,43 @@ fn send_once_boxed(
     })
 }
 
-/// An answer that was read whole.
+/// A buffered response.
 #[derive(Clone, Debug)]
 pub struct Answer {
-    /// Its status.
+    /// The HTTP status.
     pub status: StatusCode,
-    /// Its body.
+    /// The body.
     pub body: Bytes,
 }
 
 impl Answer {
-    /// The body, which is JSON.
+    /// Parses the body as JSON.
     ///
     /// # Errors
-    /// It is something else.
+    /// The body is not JSON of this type.
     pub fn json<T: DeserializeOwned>(&self) -> Result<T, ClientError> {
         serde_json::from_slice(&self.body).map_err(|error| ClientError::Unexpected(error.to_string()))
     }
 
-    /// The body as text for people.
+    /// Returns the body as trimmed text, for messages.
     pub fn text(&self) -> String {
         String::from_utf8_lossy(&self.body).trim().to_owned()
     }
 }
 
-/// An answer whose body comes piece by piece. Dropping it ends the connection.
+/// A streaming response. Dropping it closes the connection.
 #[derive(Debug)]
 pub struct Stream {
-    /// The status of the answer.
+    /// The HTTP status.
     pub status: StatusCode,
     body: ResponseBody,
 }
 
 impl Stream {
-    /// The next piece of the body; `None` at its end.
+    /// Returns the next chunk of the body, or `None` at its end.
     ///
     /// # Errors
-    /// The connection broke before the end.
+    /// The connection was lost.
     pub async fn next(&mut self) -> Result<Option<Bytes>, ClientError> {
         while let Some(frame) = self.body.frame().await {
             if let Ok(data) = frame.map_err(ClientError::Broken)?.into_data() {
@@ -287,10 +287,10 @@ impl Stream {
         Ok(None)
     }
 
-    /// What is left of the body, up to so many bytes.
+    /// Reads the rest of the body, up to `bytes_max` bytes.
     ///
     /// # Errors
-    /// The connection broke before the end, or the body is longer.
+    /// The connection was lost, or the body is too large.
     pub async fn rest(&mut self, bytes_max: usize) -> Result<Bytes, ClientError> {
         let mut body = BytesMut::new();
         while let Some(piece) = self.next().await? {

@@ -1,7 +1,7 @@
-//! One server connection of HTTP/1.1 or HTTP/2, with the timeouts that all ports share.
+//! Server-side HTTP/1.1 and HTTP/2 connections, with the header and idle timeouts that all ports share.
 //!
-//! A connection is closed when a request's head is late, or when it has been idle for too long. A request that is being handled or whose
-//! response is a stream keeps it open. The body of a request has a timeout of its own ([`crate::body`]).
+//! A connection is closed when request headers are late, or when it has been idle for too long. A request in flight or
+//! a streaming response keeps it open. Request bodies have their own timeout ([`crate::body`]).
 //!
 //! Time is counted in ticks, so requests read no clock, and a pause of this process is not blamed on the peer.
 
@@ -29,23 +29,25 @@ use tokio::sync::Notify;
 use crate::body;
 use crate::pending_connections::PendingSlot;
 
-/// For the first head of a connection, and for a later one that has begun. Up to one tick is added.
+/// The timeout for the first request's headers, and for later headers once they have begun. Up to one tick is added.
 const HEAD_TIMEOUT: Duration = Duration::from_secs(25);
 const IDLE_TIMEOUT: Duration = Duration::from_secs(120);
-/// After a successful POST. Some libraries for schedulers and executors keep one connection for their calls, and cannot retry.
+/// The idle timeout after a successful POST. Some scheduler and executor libraries keep one connection for their calls,
+/// and cannot retry.
 const API_IDLE_TIMEOUT: Duration = Duration::from_secs(3600);
 const TICK: Duration = Duration::from_secs(5);
-/// After the first request of HTTP/2 only the idle timeouts apply, and a master has a connection for each agent.
+/// A coarser tick: only idle timeouts apply after the first HTTP/2 request, and a master has a connection for each
+/// agent.
 const HTTP2_TICK: Duration = Duration::from_secs(30);
-/// Shorter writes, such as answers to pings, do not count as progress.
+/// Shorter writes, such as ping replies, do not count as progress.
 const PROGRESS_BYTES_MIN: usize = 256;
 
 /// Serves a connection until it ends or times out. When `stop` completes, requests in progress may finish.
 ///
-/// The connection keeps its `slot` among the newcomers until its first request.
+/// The connection holds its `slot` among the pending connections until its first request.
 ///
 /// # Errors
-/// The connection broke.
+/// The connection failed.
 pub async fn serve<S, H, F>(
     builder: &Builder<TokioExecutor>,
     stream: S,
@@ -81,7 +83,7 @@ where
             }
         }
     }
-    // GOAWAY tells a client of HTTP/2 to reconnect. A request that crosses it is still served.
+    // GOAWAY tells an HTTP/2 client to reconnect. A request that races with it is still served.
     connection.as_mut().graceful_shutdown();
     tokio::select! {
         result = connection => result,
@@ -89,15 +91,15 @@ where
     }
 }
 
-/// What has happened on a connection.
+/// Activity tracking for the timeouts of one connection.
 #[derive(Debug, Default)]
 struct Activity {
     in_flight: AtomicUsize,
-    /// Whether a request ended or a response was written to since the last tick.
+    /// A request finished or response bytes were written since the last tick.
     has_progressed: AtomicBool,
     has_had_request: AtomicBool,
     first_request: Notify,
-    /// Whether bytes of HTTP/1.1 arrived after the last request ended.
+    /// HTTP/1.1 bytes arrived after the last request finished.
     has_partial_head: AtomicBool,
     is_http2: AtomicBool,
     is_api_client: AtomicBool,
@@ -108,7 +110,7 @@ impl Activity {
         !self.has_had_request.load(Relaxed) || self.has_partial_head.load(Relaxed)
     }
 
-    /// Completes if the connection loses its place before its first request.
+    /// Completes if the connection is evicted before its first request.
     async fn evicted(&self, mut slot: PendingSlot) {
         tokio::select! {
             biased;
@@ -119,7 +121,7 @@ impl Activity {
         pending().await
     }
 
-    /// Completes when a head is late or the connection is idle for too long; `idle_timeout` replaces the usual timeouts for that.
+    /// Completes when the header or idle timeout expires. `idle_timeout` overrides the usual idle timeouts.
     async fn expired(&self, idle_timeout: Option<Duration>) {
         let (mut idle, mut head) = (Duration::ZERO, Duration::ZERO);
         loop {
@@ -151,7 +153,7 @@ impl Activity {
     }
 }
 
-/// A request, until its response is made or the stream of its response ends.
+/// Counts a request as in flight until its response is ready, or its response stream ends.
 struct InFlight(Arc<Activity>);
 
 impl InFlight {
@@ -166,7 +168,7 @@ impl InFlight {
     }
 
     fn respond(self, is_post: bool, response: Response<Body>) -> Response<Body> {
-        // Only a failed gRPC call has its status in the head.
+        // Only a failed gRPC call has its status in the headers.
         if is_post && response.status().is_success() && !response.headers().contains_key("grpc-status") {
             self.0.is_api_client.store(true, Relaxed);
         }
@@ -185,7 +187,7 @@ impl Drop for InFlight {
     }
 }
 
-/// The body of a response that is a stream.
+/// A streaming response body that keeps its request in flight.
 struct StreamingBody {
     body: Body,
     _in_flight: InFlight,

@@ -1,4 +1,4 @@
-//! The two encodings of the v1 API, and how a client chooses one.
+//! Content negotiation between the JSON and protobuf encodings of the v1 API.
 
 use bytes::Bytes;
 use http::{HeaderMap, StatusCode, header};
@@ -6,24 +6,24 @@ use proffer_proto::compiled::Compiled;
 
 use crate::Refusal;
 
-/// How messages are written.
+/// A message encoding.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Encoding {
-    /// JSON, as the v1 API maps it.
+    /// JSON, with the mapping of the v1 API.
     Json,
     /// Protobuf.
     Protobuf,
 }
 
 impl Encoding {
-    /// The encoding that a media type names; its parameters do not matter.
+    /// Returns the encoding of a media type. Parameters are ignored.
     pub fn named(media_type: &str) -> Option<Self> {
         let name = media_type.split(';').next().unwrap_or_default().trim();
         let is = |encoding: &Self| name.eq_ignore_ascii_case(encoding.media_type());
         [Self::Json, Self::Protobuf].into_iter().find(is)
     }
 
-    /// The encoding of a request's body.
+    /// Returns the encoding of a request body.
     ///
     /// # Errors
     /// 400 without `Content-Type`, 415 for any other media type.
@@ -40,10 +40,10 @@ impl Encoding {
         })
     }
 
-    /// The encoding of the answer: JSON if the client takes both or does not say.
+    /// Chooses the response encoding from `Accept`. JSON is preferred, and is the default.
     ///
     /// # Errors
-    /// 406 if the client takes neither.
+    /// 406 if the client accepts neither.
     pub fn of_answer(headers: &HeaderMap) -> Result<Self, Refusal> {
         let mut sent = headers.get_all(header::ACCEPT).iter().peekable();
         if sent.peek().is_none() {
@@ -63,7 +63,7 @@ impl Encoding {
         })
     }
 
-    /// The media type.
+    /// Returns the media type.
     pub fn media_type(self) -> &'static str {
         match self {
             Self::Json => "application/json",
@@ -71,10 +71,10 @@ impl Encoding {
         }
     }
 
-    /// Reads a message, and checks its required fields.
+    /// Decodes a message, and checks its required fields.
     ///
     /// # Errors
-    /// 400 with the path of the field that is wrong.
+    /// 400 with the path of the invalid field.
     pub fn decode<M: Compiled>(self, body: Bytes) -> Result<M, Refusal> {
         let message = match self {
             Self::Json => M::decode_json(&body),
@@ -83,7 +83,7 @@ impl Encoding {
         message.map_err(|rejection| Refusal::new(StatusCode::BAD_REQUEST, rejection.to_string()))
     }
 
-    /// Writes a message.
+    /// Encodes a message.
     pub fn encode<M: Compiled>(self, message: &M) -> Vec<u8> {
         match self {
             Self::Json => message.encoded_as_json(),
@@ -107,7 +107,7 @@ impl MediaRange {
         Some(Self { name, is_refused })
     }
 
-    /// The most exact entry decides.
+    /// The most specific entry wins.
     fn accept(ranges: &[Self], media_type: &str) -> bool {
         let found = [media_type, "application/*", "*/*"]
             .into_iter()

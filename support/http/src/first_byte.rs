@@ -1,16 +1,16 @@
-//! One port for TLS and for what is not encrypted: the first byte tells which it is.
+//! Protocol detection for a port that serves both TLS and plaintext.
 
 use std::io;
 
 use tokio::net::TcpStream;
 
-/// Begins the first record of TLS. No request of HTTP does.
+/// The first byte of a TLS handshake record. No HTTP request starts with it.
 const HANDSHAKE: u8 = 0x16;
 
-/// Whether the peer begins to speak TLS. What it says is left to be read.
+/// Returns true if the peer starts a TLS handshake. Consumes no input.
 ///
 /// # Errors
-/// The connection broke.
+/// The connection failed.
 pub async fn is_tls(stream: &TcpStream) -> io::Result<bool> {
     let mut first = [0];
     let count = stream.peek(&mut first).await?;

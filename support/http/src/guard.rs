@@ -1,8 +1,8 @@
-//! Refuses requests that a foreign web page makes a browser send.
+//! Protection against cross-site request forgery (CSRF) and DNS rebinding.
 //!
-//! A page of any site can make its visitor's browser send requests to the visitor's machine and network. Browsers mark such requests:
-//! `Origin` and `Sec-Fetch-Site` tell where the page is from, and a body of JSON or protobuf is sent only after the server allowed it,
-//! which ours never does. A site whose name was made to lead to this machine looks like the same origin; its name in `Host` tells.
+//! Any web page can make its visitor's browser send requests to the visitor's machine and network. Browsers mark such
+//! requests with `Origin` and `Sec-Fetch-Site`, and send a JSON or protobuf body only after a CORS preflight, which
+//! these servers never allow. With DNS rebinding a page looks same-origin, but the `Host` header exposes it.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -13,20 +13,20 @@ use http::{HeaderMap, Method, Request, StatusCode, Version, header};
 
 use crate::Refusal;
 
-/// Below this path forms of our own pages are taken.
+/// The path prefix under which forms of the web UI are accepted.
 const FORMS: &str = "/ui/do/";
-/// Says that a master sent the request, and which. It has looked at what a browser said of its page.
+/// The header that names the master which forwarded a request. That master has already checked the browser's headers.
 pub const FORWARDED_BY: &str = "proffer-forwarded-by";
 
-/// The names by which clients reach this server, beside IP addresses, `localhost` and names without a dot.
+/// The allowed host names of this server, in addition to IP addresses, `localhost` and names without a dot.
 ///
-/// Pages of a name are this server's own pages too, if they come from the port that was given with the name. Without a port that is
-/// the port of the page's scheme. Pages of other ports may belong to anybody who runs a program on the same machine.
+/// An origin with one of these names counts as the server's own if its port is the one configured with the name, or
+/// else the default port of its scheme. Other ports may belong to any program on the same machine.
 #[derive(Debug, Clone, Default)]
 pub struct Hosts(Arc<BTreeSet<(String, Option<u16>)>>);
 
 impl Hosts {
-    /// From names, each with or without a port.
+    /// Creates the list from names, each with an optional port.
     pub fn new<T: AsRef<str>>(names: impl IntoIterator<Item = T>) -> Self {
         let names = names.into_iter().map(|name| {
             let (host, port) = split(name.as_ref());
@@ -38,14 +38,14 @@ impl Hosts {
     fn is_allowed(&self, host: &str) -> bool {
         let host = host.trim_end_matches('.').to_ascii_lowercase();
         let address = host.trim_start_matches('[').trim_end_matches(']');
-        // No site of the internet has a name without a dot.
+        // No public site has a name without a dot.
         !host.contains('.')
             || address.parse::<IpAddr>().is_ok()
             || host.ends_with(".localhost")
             || self.0.iter().any(|(known, _)| *known == host)
     }
 
-    /// Whether a page of this scheme and authority is one of this server's own.
+    /// Returns true if an origin with this authority is on the list. `plain_port` is the default port of its scheme.
     fn is_allowed_origin(&self, authority: &str, plain_port: u16) -> bool {
         let (host, port) = split(authority);
         let (host, port) = (host.to_ascii_lowercase(), port.unwrap_or(plain_port));
@@ -54,7 +54,7 @@ impl Hosts {
     }
 }
 
-/// Checks a request before anything else looks at it: where it is from, and that a POST holds JSON or protobuf.
+/// Checks the origin of a request, and that a POST body is JSON or protobuf. Call it before any handler.
 ///
 /// # Errors
 /// As [`check_origin`]; 400 and 415 for a POST with another body.
@@ -66,21 +66,21 @@ pub fn check<B>(request: &Request<B>, hosts: &Hosts) -> Result<(), Refusal> {
     }
 }
 
-/// Whether a request is a form of one of this server's pages. Any site can have a browser send a form; what a browser says of its
-/// page was checked, and so has to be there.
+/// Returns true for a form submitted by this server's own pages. Any site can submit a form, so a header that proves
+/// the already checked origin must be present.
 fn is_own_form<B>(request: &Request<B>) -> bool {
     let headers = request.headers();
     let has = |name: &str, value: &[u8]| headers.get(name).is_some_and(|known| known.as_bytes() == value);
     request.uri().path().starts_with(FORMS)
         && has("content-type", b"application/x-www-form-urlencoded")
-        // No page of another site can make a browser add a header of ours.
+        // A cross-site page cannot make a browser add a custom header.
         && (has("sec-fetch-site", b"same-origin") || headers.contains_key(header::ORIGIN) || headers.contains_key(FORWARDED_BY))
 }
 
-/// Checks that a request is not from a foreign page.
+/// Rejects cross-site requests and unknown host names.
 ///
 /// # Errors
-/// 403 for a request of a foreign page and for an unknown name in `Host`, 505 for gRPC over HTTP/1.1.
+/// 403 for a cross-site request or an unknown name in `Host`, 505 for gRPC over HTTP/1.1.
 pub fn check_origin<B>(request: &Request<B>, hosts: &Hosts) -> Result<(), Refusal> {
     let headers = request.headers();
     let host = authority(request);
@@ -88,7 +88,7 @@ pub fn check_origin<B>(request: &Request<B>, hosts: &Hosts) -> Result<(), Refusa
         deny_cross_site(headers, host, hosts)?;
     }
     if is_grpc(headers) {
-        // Browsers cannot use HTTP/2 without TLS, and clients of gRPC use nothing else.
+        // Browsers cannot use HTTP/2 without TLS, and gRPC clients use nothing else.
         return match request.version() {
             Version::HTTP_2 => Ok(()),
             _ => Err(Refusal::new(
@@ -108,7 +108,7 @@ pub fn check_origin<B>(request: &Request<B>, hosts: &Hosts) -> Result<(), Refusa
     Ok(())
 }
 
-/// Checks requests that a browser sends for a page, and lets all others through: for ports that programs reach by any name.
+/// Checks only requests from browsers. For ports that programs reach under any host name.
 ///
 /// # Errors
 /// As [`check_origin`].
@@ -121,14 +121,13 @@ pub fn check_page<B>(request: &Request<B>, hosts: &Hosts) -> Result<(), Refusal>
     }
 }
 
-/// Whether a request is a call of gRPC.
+/// Returns true for a gRPC request.
 pub fn is_grpc(headers: &HeaderMap) -> bool {
     let kind = headers.get(header::CONTENT_TYPE);
     kind.is_some_and(|kind| kind.as_bytes().starts_with(b"application/grpc"))
 }
 
-/// Whether a person followed a link from another site, or typed the address. The browser shows the answer in a window of its own, where
-/// that site cannot read it.
+/// Returns true for a top-level navigation, such as a followed link. The linking site cannot read the response.
 fn is_followed_link<B>(request: &Request<B>) -> bool {
     let headers = request.headers();
     let has = |name: &str, value: &[u8]| headers.get(name).is_some_and(|known| known.as_bytes() == value);
@@ -158,7 +157,7 @@ fn deny_cross_site(headers: &HeaderMap, host: Option<&str>, hosts: &Hosts) -> Re
     Ok(())
 }
 
-/// Whether a page is this server's own: it is from where the request goes to, or from a name that the operator gave.
+/// Returns true if the origin equals the request's host, or is on the allowed list.
 fn is_same_origin(origin: &str, host: Option<&str>, hosts: &Hosts) -> bool {
     let Some((scheme, origin)) = origin.split_once("://") else {
         return false;
@@ -175,7 +174,8 @@ fn is_same_origin(origin: &str, host: Option<&str>, hosts: &Hosts) -> bool {
     host.is_some_and(|host| full(host) == full(origin)) || hosts.is_allowed_origin(origin, plain_port)
 }
 
-/// Load balancers ask by whatever name they have, and learn nothing else.
+/// Returns true for a health probe. Load balancers send these with any host name, and the responses reveal nothing
+/// else.
 fn is_probe<B>(request: &Request<B>) -> bool {
     request.method() == Method::GET && matches!(request.uri().path(), "/health" | "/livez" | "/readyz")
 }
@@ -188,14 +188,13 @@ fn check_body(headers: &HeaderMap) -> Result<(), Refusal> {
     crate::Encoding::of_body(headers).map(drop)
 }
 
-/// Whom the client asks, with the port: HTTP/2 has it in the address, HTTP/1.1 in `Host`.
+/// Returns the request's host and port, from the URI (HTTP/2) or from `Host` (HTTP/1.1).
 fn authority<B>(request: &Request<B>) -> Option<&str> {
     let in_uri = request.uri().authority().map(Authority::as_str);
     in_uri.or_else(|| request.headers().get(header::HOST)?.to_str().ok())
 }
 
-/// The host and the port of `host:port`; the port may be missing. An IPv6 address has colons of its own, and is in brackets where a
-/// port follows.
+/// Splits `host[:port]`. An IPv6 address needs brackets if a port follows.
 fn split(authority: &str) -> (&str, Option<u16>) {
     match authority.rsplit_once(':') {
         Some((host, port)) if !host.contains(':') || host.ends_with(']') => (host, port.parse().ok()),
@@ -261,7 +260,7 @@ mod tests {
         let foreign = ("sec-fetch-site", "cross-site");
         let (navigates, opens) = (("sec-fetch-mode", "navigate"), ("sec-fetch-dest", "document"));
         assert_eq!(check("GET", "/ui/", &[host, foreign, navigates, opens]), 200);
-        // Neither in a frame, nor by a script, nor under a name that was made to lead here.
+        // Not in a frame, not from a script, and not under a rebound DNS name.
         assert_eq!(
             check("GET", "/ui/", &[host, foreign, navigates, ("sec-fetch-dest", "iframe")]),
             403

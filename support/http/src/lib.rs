@@ -1,19 +1,19 @@
-//! What the HTTP ports of masters, agents and schedulers share.
+//! HTTP clients and servers shared by masters, agents and schedulers.
 //!
-//! | module | job |
+//! | module | purpose |
 //! |---|---|
-//! | [`client`] | makes requests |
-//! | [`channel`] | opens gRPC channels |
-//! | [`body`] | reads requests |
-//! | [`Encoding`] | reads and writes the messages of the v1 API as JSON or protobuf |
-//! | [`guard`] | refuses requests that a foreign web page makes a browser send |
-//! | [`listen()`] | opens a port for many callers at once |
-//! | [`serve()`] | answers at a port |
-//! | [`connection`] | serves one connection, and closes it when it is half open or idle |
-//! | [`metrics`] | writes what Prometheus reads |
-//! | [`timeout()`] | limits the wait for a peer, not counting pauses of this process |
-//! | [`tls`] | opens encrypted connections |
-//! | [`first_byte`], [`pending_connections`] | take encrypted connections beside others, and never too many |
+//! | [`client`], [`pool`], [`proxy`] | HTTP clients for Proffer's own ports and for external servers |
+//! | [`channel`], [`leader_search`] | gRPC channels, and discovery of the leading master |
+//! | [`body`] | request body timeout and size limit |
+//! | [`Encoding`] | JSON and protobuf encodings of the v1 API |
+//! | [`guard`] | protection against cross-site requests and DNS rebinding |
+//! | [`listen()`] | a listener with a large backlog |
+//! | [`serve()`] | the accept loop |
+//! | [`connection`] | header and idle timeouts of a server connection |
+//! | [`metrics`] | the Prometheus text format |
+//! | [`timeout()`] | a timeout that tolerates pauses of this process |
+//! | [`tls`] | TLS connections within a cluster |
+//! | [`first_byte`], [`pending_connections`] | TLS detection, and a limit on connections without a request |
 
 #![warn(missing_docs)]
 
@@ -52,18 +52,18 @@ trait Duplex: AsyncRead + AsyncWrite + Send + Unpin {}
 
 impl<T: AsyncRead + AsyncWrite + Send + Unpin> Duplex for T {}
 
-/// Why a request is refused: the status of the answer, and a sentence for its reader.
+/// A rejected request: the HTTP status and an error message.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{text}")]
 pub struct Refusal {
-    /// The status of the answer.
+    /// The HTTP status.
     pub status: StatusCode,
-    /// What is wrong, and what would be right.
+    /// The error message.
     pub text: String,
 }
 
 impl Refusal {
-    /// A refusal with this status and text.
+    /// Creates a rejection.
     pub fn new(status: StatusCode, text: impl Into<String>) -> Self {
         let text = text.into();
         Self { status, text }

@@ -1,18 +1,18 @@
-//! A port for many callers at once.
+//! A TCP listener with a large accept backlog.
 
 use std::io;
 use std::net::SocketAddr;
 
 use tokio::net::{TcpListener, TcpSocket};
 
-/// How many connections may wait to be accepted. Linux lowers it to `net.core.somaxconn`.
+/// The accept backlog. Linux caps it at `net.core.somaxconn`.
 const BACKLOG: u32 = 65_535;
 
-/// Listens as [`TcpListener::bind`] does. That lets only 128 connections wait, and each further caller loses a second or more. But all
-/// agents come to a new leader at the same moment, and all watchers to a new scheduler.
+/// Like [`TcpListener::bind`], whose backlog of 128 delays each further client by a second or more. That is too small:
+/// all agents connect to a new leader at once, and all watchers to a new scheduler.
 ///
 /// # Errors
-/// The address is in use, or not of this host.
+/// The address is in use, or is not local.
 pub fn listen(address: SocketAddr) -> io::Result<TcpListener> {
     let socket = match address {
         SocketAddr::V4(_) => TcpSocket::new_v4()?,

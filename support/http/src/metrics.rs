@@ -1,6 +1,6 @@
-//! Metrics in the text format that Prometheus reads, version 0.0.4.
+//! Metrics in the Prometheus text format, version 0.0.4.
 //!
-//! A [`Page`] is written anew for each reader:
+//! Build a new [`Page`] for each scrape:
 //!
 //! ```
 //! use proffer_http::metrics::{Page, process};
@@ -12,8 +12,8 @@
 //! assert!(page.as_str().contains("proffer_agent_tasks{state=\"running\"} 3\n"));
 //! ```
 //!
-//! Names end with their unit (`_seconds`, `_bytes`), those of counters with `_total`. Labels must have few values: a reader keeps a
-//! history of each combination.
+//! Names end with their unit (`_seconds`, `_bytes`), and counter names with `_total`. Keep label cardinality low:
+//! Prometheus stores a time series for each combination.
 
 mod histogram;
 pub mod process;
@@ -25,7 +25,7 @@ pub use histogram::Histogram;
 /// The media type of a page.
 pub const CONTENT_TYPE: &str = "text/plain; version=0.0.4; charset=utf-8";
 
-/// A number that a metric may have.
+/// A type that can be a sample value.
 pub trait Number: Display {}
 
 macro_rules! numbers {
@@ -34,17 +34,17 @@ macro_rules! numbers {
 
 numbers!(u8, u32, u64, usize, i32, i64, f64);
 
-/// All metrics of a process, as they are at one moment.
+/// The response to one scrape.
 #[derive(Debug, Default)]
 pub struct Page(String);
 
 impl Page {
-    /// Begins a metric that may rise and fall.
+    /// Starts a gauge.
     pub fn gauge<'a>(&'a mut self, name: &'a str, help: &str) -> Metric<'a> {
         self.begin(name, "gauge", help)
     }
 
-    /// Begins a metric that only rises, from the start of the process. Its name ends with `_total`.
+    /// Starts a counter. Its name must end with `_total`.
     pub fn counter<'a>(&'a mut self, name: &'a str, help: &str) -> Metric<'a> {
         debug_assert!(
             name.ends_with("_total"),
@@ -53,20 +53,20 @@ impl Page {
         self.begin(name, "counter", help)
     }
 
-    /// Writes how long something took each time.
+    /// Writes a histogram of durations.
     pub fn histogram(&mut self, name: &str, help: &str, times: &Histogram) {
         let metric = self.begin(name, "histogram", help);
         times.write(metric);
     }
 
-    /// The text.
+    /// Returns the page's text.
     pub fn as_str(&self) -> &str {
         &self.0
     }
 
     fn begin<'a>(&'a mut self, name: &'a str, kind: &str, help: &str) -> Metric<'a> {
         let help = help.replace('\\', "\\\\").replace('\n', "\\n");
-        // Nothing fails that writes to a text.
+        // Writing to a `String` cannot fail.
         let _ = writeln!(self.0, "# HELP {name} {help}\n# TYPE {name} {kind}");
         Metric { page: self, name }
     }
@@ -78,7 +78,7 @@ impl From<Page> for String {
     }
 }
 
-/// A metric whose values are being written.
+/// A writer for the samples of one metric.
 #[derive(Debug)]
 pub struct Metric<'a> {
     page: &'a mut Page,
@@ -86,12 +86,12 @@ pub struct Metric<'a> {
 }
 
 impl Metric<'_> {
-    /// Its only value.
+    /// Writes a sample without labels.
     pub fn is(&mut self, value: impl Number) {
         self.by([], value);
     }
 
-    /// Its value for these labels.
+    /// Writes a sample with labels.
     pub fn by<const N: usize>(&mut self, labels: [(&str, &str); N], value: impl Number) -> &mut Self {
         self.part("", &labels, value);
         self
@@ -111,8 +111,8 @@ impl Metric<'_> {
     }
 }
 
-/// The rows of a table in Markdown that explains the metrics of a page: name with labels, type, meaning. Documentation is compared
-/// with it.
+/// Renders the metrics of a page as Markdown table rows: name with labels, type, and help. Tests compare the
+/// documentation with it.
 pub fn table(page: &str) -> String {
     let mut rows = String::new();
     let mut lines = page.lines().peekable();

@@ -1,4 +1,4 @@
-//! HTTP proxies: which one applies to a server, its login, and tunnels (RFC 9110, section 9.3.6).
+//! HTTP proxies: selection from the environment, authentication, and CONNECT tunnels (RFC 9110, section 9.3.6).
 
 use std::net::IpAddr;
 use std::{fmt, io};
@@ -10,10 +10,10 @@ use percent_encoding::percent_decode_str;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
-/// The longest answer of a proxy.
+/// The size limit of a proxy's response to CONNECT.
 const HEAD_BYTES_MAX: usize = 16 << 10;
 
-/// The proxies that the environment names.
+/// The proxy configuration. The default uses no proxy.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Proxies {
     http: Option<Proxy>,
@@ -21,7 +21,7 @@ pub struct Proxies {
     no_proxy: Vec<NoProxyRule>,
 }
 
-/// One proxy.
+/// An HTTP proxy, parsed from `http://[USER:PASSWORD@]HOST[:PORT]`.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Proxy {
     /// `http://host:port`
@@ -40,7 +40,7 @@ struct NoProxyRule {
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum HostPattern {
     All,
-    /// An address, and the length of the prefix in bits.
+    /// An address, and the prefix length in bits.
     Network(IpAddr, u32),
     /// A name and its subdomains.
     Domain(String),
@@ -89,7 +89,7 @@ impl std::str::FromStr for Proxy {
 }
 
 impl Proxy {
-    /// Asks for a tunnel to a server, and returns the status of the answer.
+    /// Sends CONNECT for `host:port`, and returns the response status.
     pub(crate) async fn open_tunnel(&self, stream: &mut TcpStream, to: &str) -> io::Result<StatusCode> {
         let login = self.authorization.as_ref();
         let login = login.map_or_else(String::new, |login| format!("Proxy-Authorization: {login}\r\n"));
@@ -146,11 +146,10 @@ impl NoProxyRule {
 }
 
 impl Proxies {
-    /// Reads `HTTPS_PROXY`, `HTTP_PROXY` and `NO_PROXY`, which may be written in small letters. `HTTP_PROXY` counts in small letters
-    /// only, as with curl.
+    /// Reads `HTTPS_PROXY` and `NO_PROXY` in either case, and `http_proxy` in lower case only, as curl does.
     ///
     /// # Errors
-    /// The variable that is no proxy.
+    /// A variable is not a valid proxy URL.
     pub fn of_environment(variable: impl Fn(&str) -> Option<String>) -> Result<Self, String> {
         let read = |names: &[&str]| {
             let found = names.iter().find_map(|name| {
@@ -173,7 +172,7 @@ impl Proxies {
         })
     }
 
-    /// The same proxy for every server.
+    /// Uses one proxy for every server that is not on loopback.
     pub fn always(proxy: Proxy) -> Self {
         Proxies {
             http: Some(proxy.clone()),

@@ -1,4 +1,5 @@
-//! A server for a router at a listener of any kind. Connections are boxed, so that HTTP/1.1 and HTTP/2 are compiled once.
+//! The accept loop for an axum router on any kind of listener. Connections are boxed, so that HTTP/1.1 and HTTP/2 are
+//! compiled once.
 
 use std::any::Any;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
@@ -16,10 +17,10 @@ use tower::ServiceExt as _;
 use crate::pending_connections::PendingConnections;
 use crate::{Duplex, connection};
 
-/// Adds the caller to the extensions of a request.
+/// Adds the peer's identity to the extensions of a request.
 type Identify = Box<dyn Fn(&mut Extensions) + Send + Sync>;
 
-/// Serves until the task is aborted; requests in progress may then finish. Handlers get what `caller` says of their connection as
+/// Serves until the task is aborted; requests in flight may then finish. Handlers receive the result of `caller` as
 /// [`ConnectInfo`]. Connections have the timeouts of [`connection`].
 pub fn serve<L, C>(mut listener: L, router: Router, caller: fn(&L::Io, L::Addr) -> C) -> JoinHandle<()>
 where
@@ -50,7 +51,7 @@ struct Server {
 impl Server {
     fn new(router: Router) -> Self {
         Self {
-            // This makes the routes once, and not for each request.
+            // Builds the routes once instead of for each request.
             router: router.with_state(()),
             pending_connections: PendingConnections::default(),
             running: watch::Sender::new(()),
@@ -78,7 +79,7 @@ impl Server {
             let stop = async move {
                 let _ = running.changed().await;
             };
-            // A broken connection is the peer's to report.
+            // Connection errors are left to the peer to report.
             let _ = connection::serve(&builder, stream, slot, handler, stop).await;
         });
     }

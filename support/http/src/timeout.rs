@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use tokio::time::error::Elapsed;
 
-/// The limit is waited for in so many parts, each of which begins when the one before it was seen to end.
+/// The timeout is split into this many consecutive waits, so a pause can use up only one.
 const PARTS: u32 = 4;
 
 /// As [`tokio::time::timeout`], but a pause of this process, however long, uses up at most a quarter of the limit.

@@ -1,6 +1,6 @@
-//! Connections over TLS to the masters and agents of one cluster.
+//! TLS connections to the masters and agents of one cluster.
 //!
-//! The caller knows the cluster by its pin, so a server of another one learns nothing but the name that it was asked for.
+//! The client verifies the cluster's pin, so a server of another cluster learns only the requested server name.
 
 use std::error::Error;
 use std::io;
@@ -17,32 +17,32 @@ use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 
-/// The port of a master where an address does not name one.
+/// The default port of a master.
 const MASTER_PORT: u16 = 5050;
 
-/// How long a master that was reached may take to shake hands. All agents come to a new leader at once, and each that gives up
-/// costs it another handshake.
+/// The TLS handshake timeout with a master. It is generous, because all agents connect to a new leader at once, and
+/// each retry costs another handshake.
 pub const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
 /// The former name of [`HANDSHAKE_TIMEOUT`].
 #[deprecated(note = "renamed to `HANDSHAKE_TIMEOUT`")]
 pub const HANDSHAKE_WITHIN: Duration = HANDSHAKE_TIMEOUT;
 
-/// Opens connections to machines of one cluster.
+/// A TLS connector for the machines of one cluster.
 #[derive(Debug, Clone)]
 pub struct Connector {
     settings: Arc<ClientConfig>,
-    /// What the other is asked for.
+    /// The server name to request and verify.
     name: ServerName<'static>,
 }
 
 impl Connector {
-    /// To the masters that these settings are for.
+    /// Creates a connector for masters.
     pub fn to_masters(settings: Arc<ClientConfig>) -> Self {
         let name = client::master_name();
         Self { settings, name }
     }
 
-    /// To the agent of a cluster that has this certificate.
+    /// Creates a connector for the agent with this certificate id.
     pub fn to_agent(pin: Pin, certificate: &str) -> Self {
         Self {
             settings: client::settings_for_agent(pin, certificate),
@@ -50,27 +50,27 @@ impl Connector {
         }
     }
 
-    /// Encrypts an open connection.
+    /// Performs the TLS handshake on an open connection.
     ///
     /// # Errors
-    /// The connection breaks, or the other is not who is meant.
+    /// The connection fails, or the server is not the expected one.
     pub async fn shake_hands<S: AsyncRead + AsyncWrite + Unpin>(&self, stream: S) -> io::Result<TlsStream<S>> {
         let connector = TlsConnector::from(Arc::clone(&self.settings));
         connector.connect(self.name.clone(), stream).await
     }
 
-    /// Connects to the machine at an address.
+    /// Connects to an address and performs the handshake.
     ///
     /// # Errors
-    /// Nobody answers there, or not who is meant.
+    /// The connection fails, or the server is not the expected one.
     pub async fn open(&self, address: &Uri) -> io::Result<TlsStream<TcpStream>> {
         self.open_within(address, Duration::MAX).await
     }
 
-    /// The same, with a limit for reaching the machine. The handshake does not count.
+    /// Like [`open`](Self::open), with a timeout for the TCP connection. The handshake is not included.
     ///
     /// # Errors
-    /// Nobody answers there in time, or not who is meant.
+    /// The connection fails or times out, or the server is not the expected one.
     pub async fn open_within(&self, address: &Uri, limit: Duration) -> io::Result<TlsStream<TcpStream>> {
         let host = address.host().unwrap_or_default().trim_matches(['[', ']']);
         let reaching = TcpStream::connect((host, address.port_u16().unwrap_or(MASTER_PORT)));
@@ -83,7 +83,7 @@ impl Connector {
     }
 }
 
-/// Why there is no connection to `what`, such as `the master at 10.0.0.1:5050`, for people.
+/// Formats a connection error. `what` names the server, such as `the master at 10.0.0.1:5050`.
 pub fn reason(what: &str, error: &(dyn Error + 'static)) -> String {
     match client::is_other_cluster(error) {
         true => format!("{what} is {}", client::OtherCluster),

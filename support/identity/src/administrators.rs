@@ -1,21 +1,20 @@
-//! Where the masters of this machine keep their administrators' tokens, so that programs of the same user find them.
+//! Discovery of the administrator token of a master on this machine, for programs of the same user.
 //!
-//! Each master links the file in its work directory, by the addresses under which it is called, from a directory that nobody else can
-//! read. A link whose master is gone does no harm: a token is shown to the masters of its own cluster alone.
+//! Each master creates symbolic links to its token file in a private directory, one for each of its addresses. A stale
+//! link is harmless, because a token is sent only to masters of its own cluster.
 
 use std::fs::{self, DirBuilder};
 use std::io;
 use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _, symlink};
 use std::path::{Path, PathBuf};
 
-/// Where masters of root link their files.
+/// The link directory of masters that run as root.
 const ROOT_LINK_DIRECTORY: &str = "/run/proffer/administrators";
-/// Where a master that was installed as a package keeps its file: it runs as a user that may link nothing there.
+/// The token file of a packaged master, whose user cannot write to the link directory.
 const PACKAGED_TOKEN_FILE: &str = "/var/lib/proffer/master/admin";
-/// What a machine calls itself.
 const LOOPBACK_HOSTS: [&str; 3] = ["127.0.0.1", "localhost", "[::1]"];
 
-/// The directory of the links; none for a user who has no directory of his own there.
+/// Returns the link directory, or `None` for a non-root user without `XDG_RUNTIME_DIR`.
 fn directory() -> Option<PathBuf> {
     let is_root = fs::metadata("/proc/self").is_ok_and(|process| process.uid() == 0);
     if is_root {
@@ -25,11 +24,10 @@ fn directory() -> Option<PathBuf> {
     Some(Path::new(&own).join("proffer/administrators"))
 }
 
-/// Links the file with a master's token, for those who call the master at one of these addresses, `host:port`. Links of masters whose
-/// files are gone are removed.
+/// Links a master's token file under each of its addresses (`host:port`), and removes dangling links.
 ///
 /// # Errors
-/// The links cannot be made: others have to be told where the file is.
+/// The links cannot be created. Clients then need the path of the file.
 pub fn link(file: &Path, addresses: &[String]) -> io::Result<()> {
     let missing = || io::Error::new(io::ErrorKind::NotFound, "XDG_RUNTIME_DIR is not set");
     link_in(&directory().ok_or_else(missing)?, file, addresses)
@@ -55,7 +53,7 @@ fn link_in(directory: &Path, file: &Path, addresses: &[String]) -> io::Result<()
     Ok(())
 }
 
-/// The name of a link. What a machine calls itself means another machine in each network namespace.
+/// Returns the name of a link. It includes the network namespace for a loopback address, whose meaning differs in each.
 fn name(address: &str) -> String {
     let address = address.replace('/', "_");
     let (host, _) = address.rsplit_once(':').unwrap_or_default();
@@ -66,8 +64,8 @@ fn name(address: &str) -> String {
     }
 }
 
-/// The file with the token of whoever administers one of these masters, if it is a master of this machine and its file is readable.
-/// Whether the master of the machine's package is of the same cluster is not known before one answers.
+/// Returns the readable token file of a local master with one of these addresses. Falls back to the file of the
+/// packaged master, which may turn out to belong to another cluster.
 pub fn find(addresses: &[String]) -> Option<PathBuf> {
     find_in(directory().as_deref(), Path::new(PACKAGED_TOKEN_FILE), addresses)
 }
@@ -102,7 +100,7 @@ mod tests {
         assert_eq!(find(&["127.0.0.1:3", "n2:5050"]), Some(files[2].clone()));
         assert_eq!(fs::metadata(&links).unwrap().mode() & 0o777, 0o700);
 
-        // Another master listens there, and the links of one that is gone are removed.
+        // Another master takes over the address, and dangling links are removed.
         link_in(&links, &files[1], &addresses(&["n1:1"])).unwrap();
         assert_eq!(real(find(&["n1:1"])), Some(files[1].clone()));
         fs::remove_file(&files[0]).unwrap();

@@ -1,4 +1,5 @@
-//! The directory of a layer in the making: the kernel resolves every path below it, and follows no link.
+//! File operations confined to the directory of a layer that is being unpacked. The kernel resolves every path beneath
+//! it, and follows no symbolic link.
 
 use std::cell::Cell;
 use std::collections::BTreeSet;
@@ -16,9 +17,9 @@ use super::Ids;
 use crate::layer_stack::{LayerStack, OPAQUE};
 use crate::tar::Entry;
 
-/// Of extended attributes only the users' own.
+/// Only extended attributes in the `user` namespace are restored.
 const USER_XATTR_PREFIX: &[u8] = b"user.";
-/// The user and group that stand in for one that has no number on the host, as the kernel's `overflowuid` does.
+/// The substitute for a user or group id that has no mapping on the host, like the kernel's `overflowuid`.
 const NOBODY: u32 = 65534;
 
 #[derive(Debug)]
@@ -26,9 +27,9 @@ pub(super) struct LayerDirectory {
     pub(super) path: PathBuf,
     root: OwnedFd,
     ids: Option<Ids>,
-    /// Where the last entry was made: the next one is mostly there too.
+    /// The cached parent directory of the last entry. The next entry usually has the same.
     last: Option<(PathBuf, OwnedFd)>,
-    /// Directories that the layer needs and does not say anything about.
+    /// Parent directories that have no entry of their own in the archive.
     pub(super) implicit_directories: BTreeSet<PathBuf>,
     /// The last user or group that was replaced, and its replacement.
     pub(super) replaced_id: Cell<Option<(u64, u32)>>,
@@ -51,7 +52,7 @@ impl LayerDirectory {
         Ok(directory)
     }
 
-    /// The same place without symbolic links in its parent. Links of this layer are resolved within it, as containerd does.
+    /// Resolves symbolic links in the parent of a path. Links are resolved within this layer, as containerd does.
     pub(super) fn resolve_parent(&mut self, path: PathBuf) -> io::Result<PathBuf> {
         let (Some(parent), Some(name)) = (path.parent(), path.file_name()) else {
             return Ok(path);
@@ -64,7 +65,7 @@ impl LayerDirectory {
             Err(Errno::LOOP) => {
                 let way = LayerStack(vec![self.path.clone()]).walk(parent, true)?;
                 let mut resolved: PathBuf = way.directories.into_iter().map(|(name, _)| name).collect();
-                // A link that ends at a file.
+                // The link points to a file.
                 if let Some(file) = way.seen.filter(|seen| !seen.metadata.is_dir()) {
                     resolved.extend(file.path.file_name());
                 }
@@ -77,20 +78,20 @@ impl LayerDirectory {
                 }
                 return Ok(resolved.join(name));
             }
-            // Whoever uses the path makes the directory, or reports the error.
+            // The caller creates the directory, or reports the error.
             Err(_) => {}
         }
         Ok(path)
     }
 
-    /// Gives the root of the layer its owner and mode.
+    /// Sets the owner and mode of the layer's root.
     pub(super) fn set_root_metadata(&self, entry: &Entry) -> io::Result<()> {
         let (uid, gid) = self.owner(entry.uid, entry.gid);
         rustix::fs::chown(&self.path, Some(uid), Some(gid))?;
         Ok(rustix::fs::chmod(&self.path, Mode::from_raw_mode(entry.mode))?)
     }
 
-    /// Gives a file its owner, mode and attributes; in this order, since a change of the owner takes setuid away.
+    /// Sets the owner, attributes and mode of a file. The mode comes last, because `chown` clears setuid.
     pub(super) fn set_metadata(&self, file: &File, entry: &Entry) -> io::Result<()> {
         let (uid, gid) = self.owner(entry.uid, entry.gid);
         rustix::fs::fchown(file, Some(uid), Some(gid))?;
@@ -158,7 +159,7 @@ impl LayerDirectory {
         })
     }
 
-    /// Makes another name for a file of this layer; false where there is none of that name.
+    /// Creates a hard link within this layer. Returns false if the target does not exist.
     pub(super) fn make_link(&mut self, path: &Path, target: &Path) -> io::Result<bool> {
         if path == target {
             return Ok(true);
@@ -179,14 +180,14 @@ impl LayerDirectory {
         Ok(true)
     }
 
-    /// Makes a name for a file of another layer, which lies on the same file system.
+    /// Creates a hard link to a file of another layer on the same file system.
     pub(super) fn make_link_to(&mut self, path: &Path, file: &Path) -> io::Result<()> {
         self.replace(path, |parent, name| {
             rustix::fs::linkat(rustix::fs::CWD, file, parent, name, AtFlags::empty())
         })
     }
 
-    /// Hides what layers below have at a path, if this one has nothing there. True where it has a directory.
+    /// Creates a whiteout, unless this layer has an entry at the path. Returns true if that entry is a directory.
     pub(super) fn white_out(&mut self, path: &Path) -> io::Result<bool> {
         let (parent, name) = self.parent(path)?;
         match rustix::fs::mknodat(parent, name, FileType::CharacterDevice, Mode::empty(), 0) {
@@ -202,7 +203,7 @@ impl LayerDirectory {
 
     pub(super) fn set_times(&self, path: &Path, times: &Timestamps) -> io::Result<()> {
         match self.open_directory(path) {
-            // Another entry took its place.
+            // A later entry replaced the directory.
             Err(error) if matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::NotADirectory) => Ok(()),
             Err(error) if error.raw_os_error() == Some(Errno::LOOP.raw_os_error()) => Ok(()),
             directory => Ok(rustix::fs::futimens(directory?, times)?),
@@ -223,7 +224,7 @@ impl LayerDirectory {
         (Uid::from_raw(shift(uid)), Gid::from_raw(shift(gid)))
     }
 
-    /// Makes something in the place of what is there.
+    /// Creates an entry with `make`, replacing an existing one.
     fn replace<T>(&mut self, path: &Path, make: impl Fn(BorrowedFd<'_>, &OsStr) -> Result<T, Errno>) -> io::Result<T> {
         let (parent, name) = self.parent(path)?;
         match make(parent, name) {
@@ -247,7 +248,7 @@ impl LayerDirectory {
         Ok((self.enter(path.parent().unwrap_or(Path::new("")))?, name))
     }
 
-    /// Opens a directory, and makes it where it is missing.
+    /// Opens a directory, creating it if necessary.
     fn enter(&mut self, path: &Path) -> io::Result<BorrowedFd<'_>> {
         if self.last.as_ref().is_none_or(|(last, _)| last != path) {
             let directory = match self.find_directory(path) {
@@ -282,7 +283,7 @@ impl LayerDirectory {
                     rustix::fs::chown(self.path.join(path), Some(uid), Some(gid))?;
                     self.implicit_directories.insert(path.to_owned());
                 }
-                // A link is not gone through: it is looked at from above.
+                // Fails if the existing entry is a symbolic link.
                 Err(Errno::EXIST) => drop(self.find_directory(path)?),
                 Err(errno) => return Err(errno.into()),
             }
@@ -290,7 +291,7 @@ impl LayerDirectory {
         Ok(())
     }
 
-    /// The directory of something that may be there.
+    /// Opens the parent directory of a path, if it exists.
     fn find(&self, path: &Path) -> io::Result<Option<OwnedFd>> {
         match self.find_directory(path.parent().unwrap_or(Path::new(""))) {
             Ok(directory) => Ok(Some(directory)),
@@ -317,7 +318,7 @@ impl LayerDirectory {
         let how = ResolveFlags::BENEATH | ResolveFlags::NO_SYMLINKS;
         loop {
             match rustix::fs::openat2(&self.root, path, flags, Mode::empty(), how) {
-                // Something elsewhere on the file system was just renamed.
+                // A concurrent rename elsewhere on the file system; retry.
                 Err(Errno::AGAIN) => {}
                 result => return result,
             }
@@ -332,7 +333,7 @@ fn is_directory(parent: BorrowedFd<'_>, name: &OsStr) -> Result<bool, Errno> {
 
 fn set_attribute(file: BorrowedFd<'_>, name: &[u8], value: &[u8]) -> io::Result<()> {
     match rustix::fs::fsetxattr(file, OsStr::from_bytes(name), value, XattrFlags::empty()) {
-        // The file system has none, and programs do without.
+        // The file system does not support them, and programs work without.
         Err(Errno::OPNOTSUPP) if name.starts_with(USER_XATTR_PREFIX) => Ok(()),
         result => Ok(result?),
     }

@@ -1,9 +1,9 @@
-//! Makes the files of one layer from its archive, in the form that overlayfs needs (image-spec, `layer.md`; Linux,
+//! Layer unpacking: converts a tar archive into an overlayfs lower directory (image-spec, `layer.md`; Linux,
 //! `overlayfs.rst`).
 //!
-//! Each layer has a directory of its own, so all layers are made at the same time. What a layer says about those below
-//! it waits until they exist: see [`PendingLayer`]. The archive is untrusted: no path leaves the directory. A symbolic link in
-//! a path is resolved as if the directory were the root, and the kernel never follows one.
+//! Each layer has its own directory, so layers are unpacked in parallel. Steps that need the lower layers are deferred:
+//! see [`PendingLayer`]. The archive is untrusted, and no path may escape the directory. A symbolic link in a path is
+//! resolved as if the directory were the root, and the kernel never follows one.
 
 mod directory;
 mod pending;
@@ -24,35 +24,35 @@ use crate::tar::{Entry, Kind, Reader};
 
 const WHITEOUT: &[u8] = b".wh.";
 const OPAQUE: &[u8] = b".wh..wh..opq";
-/// What aufs kept for itself.
+/// The prefix of aufs metadata files, which are ignored.
 const AUFS: &[u8] = b".wh..wh.";
 const ENTRIES_MAX: u64 = 1_000_000;
 const PATH_BYTES_MAX: usize = 4096;
-/// The devices that a program may expect anywhere: null, zero, full, random, urandom, tty.
+/// The only device nodes that are unpacked: null, zero, full, random, urandom and tty.
 const DEVICES: [(u32, u32); 6] = [(1, 3), (1, 5), (1, 7), (1, 8), (1, 9), (5, 0)];
 
-/// The host's numbers for users and groups in images.
+/// The range of host ids to which the users and groups of images are mapped.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub struct Ids {
-    /// The number of root.
+    /// The host id of the image's root user.
     pub first: u32,
-    /// How many there are.
+    /// The size of the range.
     pub count: u32,
 }
 
 impl Ids {
-    /// The host's number for one of an image.
+    /// Maps an id of an image to the host. Returns `None` if it is out of range.
     pub fn host(&self, id: u32) -> Option<u32> {
         (id < self.count).then(|| self.first + id)
     }
 }
 
-/// How much an image may still hold, and whether somebody still wants it.
+/// The size limit and the cancellation state that all layers of a pull share.
 #[derive(Debug)]
 pub(crate) struct Budget {
     pub(crate) bytes_max: u64,
     taken: AtomicU64,
-    /// Why no more is unpacked.
+    /// The reason for the cancellation.
     stopped: OnceLock<String>,
     /// The free space that the next attempt needs, if this one failed for lack of it.
     requested_space: OnceLock<u64>,
@@ -72,7 +72,7 @@ impl Budget {
         self.stop_because("the pull was cancelled".to_owned());
     }
 
-    /// All layers fail with this cause, so that it is told whichever fails first.
+    /// Cancels all layers with this cause, so that it is reported whichever layer fails first.
     fn stop_because(&self, cause: String) {
         self.stopped.get_or_init(|| cause);
     }
@@ -112,10 +112,10 @@ impl Budget {
     }
 }
 
-/// Makes the files in an empty directory. Of an archive with a `prefix` only what lies below it.
+/// Unpacks an archive into an empty directory. With a `prefix`, only the entries below it are unpacked.
 ///
 /// # Errors
-/// The entry that is wrong, or what failed.
+/// An entry is invalid or cannot be created. The error names it.
 pub(crate) fn unpack(
     input: impl Read,
     directory: &Path,
@@ -157,13 +157,13 @@ struct Unpacker<'a> {
     directory: LayerDirectory,
     budget: &'a Budget,
     buffer: Vec<u8>,
-    /// What is deleted of the layers below.
+    /// Paths to hide in the lower layers.
     whiteouts: BTreeSet<PathBuf>,
-    /// The directories of which nothing is seen of the layers below.
+    /// Directories that hide the contents of the lower layers.
     opaque: BTreeSet<PathBuf>,
-    /// Names of files that are not in this layer.
+    /// Hard links whose targets are not in this layer so far.
     links: Vec<(PathBuf, PathBuf)>,
-    /// Of the directories, set at last.
+    /// Directory timestamps, which are set last.
     times: BTreeMap<PathBuf, Timestamps>,
 }
 
@@ -252,7 +252,7 @@ impl Unpacker<'_> {
         Ok(())
     }
 
-    /// What a layer deletes is of those below it: what it has itself stays, before and after.
+    /// Applies whiteouts last. They affect only lower layers, whatever the order of the entries.
     fn finish(mut self) -> io::Result<PendingLayer> {
         for path in &self.whiteouts {
             if self.directory.white_out(path)? {
@@ -262,7 +262,7 @@ impl Unpacker<'_> {
         for path in &self.opaque {
             self.directory.make_opaque(path)?;
         }
-        // Their files may have come after them.
+        // A target may follow its link in the archive.
         let mut missing = Vec::new();
         for (path, target) in self.links {
             if !self.directory.make_link(&path, &target)? {
@@ -277,7 +277,7 @@ impl Unpacker<'_> {
     }
 }
 
-/// Copies so many bytes, or all there are.
+/// Copies up to `most` bytes. `u64::MAX` copies to the end.
 fn copy(
     from: &mut impl Read,
     to: &mut impl Write,
@@ -314,7 +314,7 @@ fn times((seconds, nanoseconds): (i64, u32)) -> Timestamps {
     }
 }
 
-/// A path below the root, without `.`, `..` or a leading `/`.
+/// Returns a relative path without `.` and `..`.
 fn normalize_path(name: &[u8]) -> io::Result<PathBuf> {
     if name.contains(&0) || name.len() > PATH_BYTES_MAX {
         return Err(io::Error::other(format!(
@@ -333,7 +333,7 @@ fn normalize_path(name: &[u8]) -> io::Result<PathBuf> {
     Ok(path)
 }
 
-/// Says which entry failed.
+/// Adds the name of the entry to an error.
 fn with_entry_name(name: &[u8], error: &io::Error) -> io::Error {
     let shown: String = String::from_utf8_lossy(name).chars().take(200).collect();
     io::Error::new(error.kind(), format!("entry `{}`: {error}", shown.escape_debug()))

@@ -1,4 +1,4 @@
-//! What a layer leaves open: what it takes from those below it.
+//! The deferred steps of unpacking, which need the lower layers.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -10,22 +10,23 @@ use rustix::fs::{Mode, Timestamps};
 use super::directory::LayerDirectory;
 use crate::layer_stack::LayerStack;
 
-/// A layer whose own files are made.
+/// A layer whose own files are unpacked.
 #[derive(Debug)]
 pub(crate) struct PendingLayer {
     pub(super) directory: LayerDirectory,
-    /// Names of files that layers below have.
+    /// Hard links to files of lower layers.
     pub(super) links: Vec<(PathBuf, PathBuf)>,
     pub(super) times: BTreeMap<PathBuf, Timestamps>,
 }
 
 impl PendingLayer {
-    /// Whether it is different on other layers: it has names of their files, or directories of which it does not say the owner.
+    /// Returns true if the result depends on the lower layers: there are hard links into them, or implicit directories
+    /// that inherit their owner.
     pub(crate) fn needs_lower_layers(&self) -> bool {
         !self.links.is_empty() || !self.directory.implicit_directories.is_empty()
     }
 
-    /// Tells the user if the owners of files differ from those in the archive.
+    /// Returns a warning for the user if file owners were remapped.
     pub(crate) fn note(&self) -> Option<String> {
         let (id, nobody) = self.directory.replaced_id.get()?;
         Some(format!(
@@ -33,10 +34,10 @@ impl PendingLayer {
         ))
     }
 
-    /// Takes what is missing from the layers below.
+    /// Completes the layer from the lower layers.
     ///
     /// # Errors
-    /// They do not have it.
+    /// The target of a hard link does not exist.
     pub(crate) fn finish(mut self, below: &LayerStack) -> io::Result<()> {
         for path in std::mem::take(&mut self.directory.implicit_directories) {
             let Some(seen) = below.find(&path, false)?.filter(|seen| seen.metadata.is_dir()) else {
@@ -47,7 +48,7 @@ impl PendingLayer {
             rustix::fs::chmod(&own, Mode::from_raw_mode(seen.metadata.mode() & 0o7777))?;
         }
         for (path, target) in &self.links {
-            // Of one that was just made.
+            // The target may be a link that was just created.
             if self.directory.make_link(path, target)? {
                 continue;
             }

@@ -1,4 +1,4 @@
-//! Makes one layer while it comes: what is downloaded is hashed, and goes through a channel to the thread that unpacks it.
+//! Streaming download of one layer: chunks are hashed, and sent over a channel to the thread that unpacks them.
 
 use std::collections::HashMap;
 use std::io::{self, BufRead, Read};
@@ -20,12 +20,12 @@ use crate::layer_stack::LayerStack;
 use crate::progress::Progress;
 use crate::registry::{Registry, RegistryError};
 
-/// How many parts of a download wait to be unpacked.
+/// The capacity of that channel, in chunks.
 const PARTS_MAX: usize = 64;
-/// How often a layer is tried that is not what its digest says.
+/// The number of attempts for a layer that does not match its digest.
 const ATTEMPTS_MAX: u32 = 2;
 
-/// A lock for each layer that somebody makes.
+/// One lock for each layer that is being unpacked.
 #[derive(Debug, Default)]
 pub(crate) struct LayerLocks(Mutex<HashMap<String, Weak<tokio::sync::Mutex<()>>>>);
 
@@ -42,14 +42,14 @@ impl LayerLocks {
     }
 }
 
-/// A layer whose files are there.
+/// The result of unpacking a layer.
 pub(super) enum UnpackedLayer {
     Complete(Arc<Layer>),
-    /// It takes something from those below.
+    /// The layer still needs the lower layers.
     Staged(StagedLayer),
 }
 
-/// A layer that is not finished.
+/// A layer that waits in its staging directory for the lower layers.
 pub(super) struct StagedLayer {
     rest: PendingLayer,
     staging: StagingDirectory,
@@ -62,7 +62,7 @@ impl StagedLayer {
     }
 }
 
-/// The directory of a layer in the making, which goes with it.
+/// The temporary directory of a layer. It is removed on drop.
 struct StagingDirectory(PathBuf);
 
 impl StagingDirectory {
@@ -82,11 +82,11 @@ impl Drop for StagingDirectory {
     }
 }
 
-/// Why a layer did not come.
+/// The reason why a layer failed.
 enum LayerError {
-    /// It is not what its digest says, and may be the next time.
+    /// The digest does not match. A retry may succeed.
     Corrupt(String),
-    /// Nobody takes it any more: the cause is with those who unpack.
+    /// Unpacking was cancelled. The budget has the cause.
     Cancelled,
     Failed(String),
 }
@@ -157,7 +157,7 @@ impl Pull {
         }
     }
 
-    /// Takes the blob in, from the first source that has it, and goes on where a connection broke.
+    /// Downloads a blob from the first source that has it, and resumes after a lost connection.
     async fn download(
         &self,
         bytes: u64,
@@ -201,7 +201,7 @@ impl Pull {
             return Ok(());
         }
         self.progress.discard(received);
-        // Whoever lies is not asked again, if there is another.
+        // Skip a source that served corrupt data, if there is another.
         if at + 1 < self.sources.len() {
             self.first.fetch_max(at + 1, Relaxed);
         }
@@ -222,7 +222,7 @@ impl Pull {
         let range = answer.response.headers().get(header::CONTENT_RANGE);
         let range = range.and_then(|range| range.to_str().ok()?.strip_prefix("bytes ")?.split_once('-'));
         let is_part = answer.response.status() == StatusCode::PARTIAL_CONTENT;
-        // A server without ranges begins anew: what is here already is passed over.
+        // A server without range support starts over, so skip the bytes already received.
         let mut skipped = match range.and_then(|(start, _)| start.parse::<u64>().ok()) {
             Some(start) if is_part && start <= download.bytes => download.bytes - start,
             _ if is_part => {
@@ -251,9 +251,9 @@ impl Pull {
     }
 }
 
-/// A blob on its way to those who unpack it.
+/// The state of a blob download.
 struct BlobDownload {
-    /// None when they do not want more: the checksum says then whose fault that is.
+    /// `None` once unpacking has failed. The digest then shows whether the download was corrupt.
     to: Option<mpsc::Sender<Bytes>>,
     hasher: Hasher,
     bytes: u64,
@@ -261,7 +261,7 @@ struct BlobDownload {
 }
 
 impl BlobDownload {
-    /// False when more came than there should be.
+    /// Returns false if the blob exceeds its declared size.
     async fn take(&mut self, data: Bytes) -> bool {
         self.hasher.update(&data);
         self.bytes += data.len() as u64;
@@ -278,7 +278,8 @@ impl BlobDownload {
     }
 }
 
-/// What the thread that unpacks needs to know. It has the directory, which it leaves to nobody where nobody waits any more.
+/// The input of the unpacking thread. It owns the staging directory, which is therefore removed even if the pull is
+/// cancelled.
 struct UnpackJob {
     staging: StagingDirectory,
     archive: Option<Checksum>,
@@ -315,7 +316,6 @@ impl UnpackJob {
     }
 }
 
-/// Hashes what is read.
 struct HashingReader<R> {
     input: R,
     hasher: Hasher,
@@ -329,7 +329,7 @@ impl<R: Read> Read for HashingReader<R> {
     }
 }
 
-/// What comes, as a stream that can be read.
+/// A blocking reader over the channel of downloaded chunks.
 struct ChannelReader {
     parts: mpsc::Receiver<Bytes>,
     part: Bytes,

@@ -1,4 +1,4 @@
-//! Brings one image onto the disk: finds out what it consists of, and makes the layers that are missing, several at a time.
+//! Image pulls: resolves the manifest, and downloads and unpacks the missing layers in parallel.
 
 mod layer;
 
@@ -25,44 +25,44 @@ use crate::name::Name;
 use crate::progress::Progress;
 use crate::registry::{Registry, RegistryDocument, RegistryError};
 
-/// How many layers of an image are made at the same time.
+/// The number of layers of one image that are unpacked in parallel.
 const LAYERS_PARALLEL: usize = 3;
-/// By how much an image grows when it is unpacked, at most for most.
+/// An estimate of the unpacked size relative to the download. Few images exceed it.
 const UNPACKED_SIZE_FACTOR: u64 = 3;
 
-/// An image, and what its name led to.
+/// An image, and the digest or file version that its name resolved to.
 pub(crate) type VersionedImage = (Arc<Image>, String);
 
-/// One image on its way.
+/// The state of one pull.
 #[derive(Debug)]
 pub(crate) struct Pull {
     pub(crate) cache: Arc<ImageCache>,
     pub(crate) ids: Option<Ids>,
     pub(crate) budget: Arc<Budget>,
     pub(crate) progress: Arc<Progress>,
-    /// Bounds the layers that the agent makes at the same time.
+    /// Limits the layers that the agent unpacks in parallel.
     pub(crate) permits: Arc<Semaphore>,
-    /// One makes a layer; who else wants it waits.
+    /// Prevents two pulls from unpacking the same layer.
     pub(crate) locks: Arc<layer::LayerLocks>,
-    /// The layers of the image that are on disk. They stay while space is freed for the others.
+    /// The layers of this image that are already on disk. Holding them protects them from eviction.
     pub(crate) pinned: Arc<Mutex<Vec<Arc<Layer>>>>,
-    /// The mirrors, and the registry itself at the end.
+    /// The mirrors, followed by the registry itself.
     pub(crate) sources: Vec<Registry>,
-    /// The first source that is not known to be of no use.
+    /// The index of the first source that has not failed.
     pub(crate) first: AtomicUsize,
-    /// Under which the image is remembered.
+    /// The cache key of the image.
     pub(crate) key: String,
 }
 
 pub(crate) use self::layer::LayerLocks;
 
-/// A layer to be made.
+/// A layer to unpack.
 #[derive(Debug)]
 struct Blob {
     name: String,
-    /// Its name if it depends on those below.
+    /// The layer's name if it depends on the lower layers.
     chain_name: String,
-    /// The checksum of its archive, uncompressed.
+    /// The digest of the uncompressed archive.
     archive: Option<Checksum>,
     bytes: u64,
     from: BlobSource,
@@ -77,10 +77,10 @@ enum BlobSource {
 }
 
 impl Pull {
-    /// Whether the tag of an image on disk stands for another version by now.
+    /// Returns true if the tag no longer points to the cached version.
     ///
     /// # Errors
-    /// The outer error is the registry's refusal. The inner one is an outage, which leaves the question open.
+    /// The outer error is a rejection by the registry. The inner error is an outage, so the result is unknown.
     pub(crate) async fn has_tag_changed(&self, name: &Name, version: &str) -> Result<Result<bool, String>, String> {
         match self.each(async |source| source.resolve(name.tag()).await).await {
             Ok(digest) => Ok(Ok(digest.to_string() != version)),
@@ -89,7 +89,6 @@ impl Pull {
         }
     }
 
-    /// From a registry.
     pub(crate) async fn pull_from_registry(&self, name: &Name) -> Result<VersionedImage, String> {
         let reference = name
             .digest()
@@ -124,7 +123,7 @@ impl Pull {
         self.keep(record(digest, config, &layers), version)
     }
 
-    /// From an archive or a layout of the host.
+    /// Imports an image from a local archive or OCI layout.
     pub(crate) async fn import_local(
         &self,
         path: &Path,
@@ -143,7 +142,7 @@ impl Pull {
         self.keep(record(found.digest, config, &layers), version)
     }
 
-    /// From application container images, of which each is one layer on those that it depends on.
+    /// Imports AppC images. Each becomes one layer on top of its dependencies.
     pub(crate) async fn import_aci(&self, images: &[Aci], version: String) -> Result<VersionedImage, String> {
         let blobs: Vec<Blob> = images
             .iter()
@@ -167,7 +166,7 @@ impl Pull {
         Ok((image, version))
     }
 
-    /// Asks the sources in order, and remembers which one answered.
+    /// Tries the sources in order, and remembers the one that responded.
     async fn each<T>(
         &self,
         ask: impl AsyncFn(&Registry) -> Result<T, RegistryError>,
@@ -185,7 +184,7 @@ impl Pull {
         }
     }
 
-    /// The source to ask after a mirror has failed; none after the registry itself.
+    /// Returns the source to try after a mirror has failed, or `None` after the registry itself.
     fn next_source(&self, at: usize, problem: &RegistryError) -> Option<usize> {
         let (failed, next) = (&self.sources[at], self.sources.get(at + 1)?);
         // A mirror with a path has two clients, one for each layout of URLs.
@@ -206,7 +205,7 @@ impl Pull {
         found.map_err(|(source, problem)| problem.describe(source))
     }
 
-    /// The manifest for this machine.
+    /// Follows indexes to the manifest for this machine's platform.
     async fn choose(&self, mut found: RegistryDocument) -> Result<(Checksum, Manifest), String> {
         for _ in 0..3 {
             match Document::parse(&found.bytes)? {
@@ -220,7 +219,7 @@ impl Pull {
         Err("image indexes are nested too deeply".into())
     }
 
-    /// Makes what is missing of the layers, and returns all of them, lowest first.
+    /// Unpacks the missing layers, and returns all layers, lowest first.
     async fn layers(&self, blobs: &[Blob]) -> Result<Vec<Arc<Layer>>, String> {
         let present = blobs.iter().filter_map(|blob| self.present(blob));
         present.for_each(|layer| self.pin(layer));
@@ -307,7 +306,7 @@ fn record(digest: Checksum, config: Config, layers: &[Arc<Layer>]) -> Record {
     }
 }
 
-/// The configuration, and the checksums of the layers' archives.
+/// Parses the configuration, and the digests of the uncompressed layers.
 fn read_config(bytes: &[u8], layers: usize) -> Result<(Config, Vec<Checksum>), String> {
     let document = config::ImageConfigFile::parse(bytes)?;
     let own = manifest::architecture();
@@ -330,7 +329,7 @@ fn read_config(bytes: &[u8], layers: usize) -> Result<(Config, Vec<Checksum>), S
     Ok((document.run(), archives))
 }
 
-/// Names layers by their archives, and by those below (image-spec, `config.md`, "Layer ChainID").
+/// Names each layer by its digest and by its chain id (image-spec, `config.md`, "Layer ChainID").
 fn name_layers(blobs: Vec<(BlobSource, u64, Checksum)>) -> Vec<Blob> {
     let mut chain: Option<Checksum> = None;
     let name = |(from, bytes, archive): (BlobSource, u64, Checksum)| {

@@ -1,5 +1,5 @@
-//! The answer to a registry's challenge: a password, or a token from its token server (distribution, `spec/auth/token.md`
-//! and `spec/auth/oauth.md`).
+//! Registry authentication: basic authentication, or a bearer token from the token server (distribution,
+//! `spec/auth/token.md` and `spec/auth/oauth.md`).
 
 use http::header::{self, HeaderMap, HeaderValue};
 use http::{Method, StatusCode};
@@ -26,16 +26,16 @@ struct Token {
     access_token: Option<String>,
 }
 
-/// What requests to a registry carry.
+/// The `Authorization` header for a registry.
 #[derive(Debug, Clone)]
 pub(super) struct Authorization {
     pub(super) header: HeaderValue,
-    /// The login that it came from; none for an anonymous token.
+    /// The login behind the header. `None` for an anonymous token.
     pub(super) login: Option<Login>,
 }
 
 impl Registry {
-    /// Answers a challenge, which must have come from the registry itself. Makes one attempt.
+    /// Responds to a challenge, which must come from the registry itself. Does not retry.
     pub(super) async fn authorize(&self, challenge: Challenge) -> Result<Authorization, RegistryError> {
         let login = self.credentials.login().await.map_err(RegistryError::Helper)?;
         let value = match challenge {
@@ -59,7 +59,7 @@ impl Registry {
         Ok(Authorization { header, login })
     }
 
-    /// None if the token server refuses the login.
+    /// Requests a bearer token. Returns `None` if the token server rejects the login.
     async fn token(
         &self,
         realm: &str,

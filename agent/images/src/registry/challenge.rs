@@ -1,14 +1,15 @@
-//! How a registry wants to be shown who asks (RFC 9110, section 11.6.1; distribution, "Token Authentication Specification").
+//! Parsing of `WWW-Authenticate` challenges (RFC 9110, section 11.6.1; distribution, "Token Authentication
+//! Specification").
 
 use http::HeaderMap;
 use http::header::WWW_AUTHENTICATE;
 
-/// What a registry asks for.
+/// An authentication challenge.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Challenge {
-    /// User and password at each request.
+    /// User and password with each request.
     Basic,
-    /// A token of another server.
+    /// A token from the token server at `realm`.
     Bearer {
         realm: String,
         service: Option<String>,
@@ -16,7 +17,7 @@ pub(super) enum Challenge {
     },
 }
 
-/// The best that an answer offers.
+/// Returns the challenge of a response, preferring `Bearer` to `Basic`.
 pub(super) fn of(headers: &HeaderMap) -> Option<Challenge> {
     let mut has_basic = false;
     for value in headers.get_all(WWW_AUTHENTICATE) {
@@ -40,7 +41,7 @@ pub(super) fn of(headers: &HeaderMap) -> Option<Challenge> {
     has_basic.then_some(Challenge::Basic)
 }
 
-/// `name="value"` or `name=value`, divided by commas.
+/// Parses comma-separated `name="value"` or `name=value` pairs.
 fn parameters(mut text: &str) -> Vec<(String, String)> {
     let mut found = Vec::new();
     while let Some((name, rest)) = text.split_once('=') {

@@ -1,4 +1,4 @@
-//! The ways in which a request to a registry fails.
+//! Registry errors and their messages.
 
 use std::fmt;
 use std::time::{Duration, SystemTime};
@@ -7,14 +7,14 @@ use http::{StatusCode, header};
 
 use crate::transport::{self, Download};
 
-/// Why a request to a registry failed.
+/// A failed registry request.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum RegistryError {
-    /// The registry does not have it. The text is its error code.
+    /// The image does not exist. Contains the registry's error code.
     Missing(String),
-    /// The registry refuses this login, or anonymous access.
+    /// Access was denied to this login, or to an anonymous client.
     Denied(Option<String>),
-    /// The registry, its token server or its blob store is overloaded, or limits the rate.
+    /// The registry, its token server or its blob store is overloaded or rate-limiting.
     Busy {
         server: String,
         status: StatusCode,
@@ -24,14 +24,14 @@ pub(crate) enum RegistryError {
     Broken(String),
     /// The credential helper failed.
     Helper(String),
-    /// An answer that a retry will not change. The text continues the registry's name.
+    /// A permanent error response. The text is appended to the registry's name.
     Refused(String),
-    /// A failure of TLS, a proxy or a redirect that a retry will not change.
+    /// A permanent failure of TLS, a proxy or a redirect.
     Transport(String),
 }
 
 impl RegistryError {
-    /// Fails if the status asks the client to come back later.
+    /// Fails if the status asks the client to retry later.
     pub(super) fn check_busy(answer: &Download) -> Result<(), RegistryError> {
         let status = answer.response.status();
         let is_busy = matches!(status, StatusCode::TOO_MANY_REQUESTS | StatusCode::REQUEST_TIMEOUT);
@@ -53,12 +53,12 @@ impl RegistryError {
         })
     }
 
-    /// Whether the registry itself has decided that we get no such image, as opposed to an outage.
+    /// Returns true if the registry itself denied the image or does not have it, as opposed to an outage.
     pub(crate) fn is_authoritative(&self) -> bool {
         matches!(self, RegistryError::Missing(_) | RegistryError::Denied(_))
     }
 
-    /// The message for users, about a request to `host`.
+    /// Formats the error for users.
     pub(crate) fn describe(&self, host: &impl fmt::Display) -> String {
         match self {
             RegistryError::Missing(code) if code != "NAME_UNKNOWN" => format!("{host} has no such tag"),

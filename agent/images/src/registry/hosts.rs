@@ -1,4 +1,4 @@
-//! What the operator says of registries: a TOML file with a table for each host.
+//! The registries file (`--registries`): a TOML table for each host, with its mirrors, CA and proxy.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -7,36 +7,36 @@ use serde::Deserialize;
 use serde_json::Value;
 use toml::de::{DeTable, DeValue};
 
-/// All that is said.
+/// The parsed file.
 #[derive(Debug, Default)]
 pub(crate) struct Hosts(BTreeMap<String, Host>);
 
-/// What is said of one host.
+/// The settings of one registry.
 #[derive(Debug, Clone, Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub(crate) struct Host {
-    /// Asked before it, in this order.
+    /// Mirrors to try first, in order.
     pub(crate) mirrors: Vec<String>,
-    /// Certificates (PEM) to trust beside those of the host.
+    /// Additional CA certificates (PEM).
     pub(crate) ca: Option<PathBuf>,
-    /// Whether it speaks HTTP without TLS.
+    /// Use HTTP without TLS.
     pub(crate) plain: bool,
-    /// Its proxy, in place of that of the environment.
+    /// A proxy that overrides the environment's.
     pub(crate) proxy: Option<String>,
-    /// Whether names without a host are of it.
+    /// Use this registry for references without a host.
     pub(crate) default: bool,
 }
 
 impl Hosts {
-    /// Reads the file, which may change at any time.
+    /// Reads the file. It is not cached, because it may change at any time.
     ///
     /// # Errors
-    /// What is wrong with it.
+    /// The file cannot be read or is invalid.
     pub(crate) fn read(path: Option<&Path>) -> Result<Self, String> {
         let Some(path) = path else { return Ok(Hosts::default()) };
         let failed = |error: &dyn std::fmt::Display| format!("--registries {}: {error}", path.display());
         let text = std::fs::read_to_string(path).map_err(|error| failed(&error))?;
-        // The parser's own message quotes the line, which may hold a proxy's password, and tasks get to read it.
+        // The parser's own message quotes the line, which may contain a proxy password, and tasks can read the error.
         let table = DeTable::parse(&text).map_err(|error| {
             let before = text.bytes().take(error.span().map_or(0, |span| span.start));
             let line = 1 + before.filter(|byte| *byte == b'\n').count();
@@ -51,14 +51,14 @@ impl Hosts {
         found.map(|(name, _)| name.as_str())
     }
 
-    /// The table of `HOST` or `HOST/PATH`, or else that of its host.
+    /// Returns the settings for `HOST` or `HOST/PATH`, falling back to those of the host.
     pub(crate) fn get(&self, name: &str) -> Host {
         let of_host = || self.0.get(name.split('/').next()?);
         self.0.get(name).or_else(of_host).cloned().unwrap_or_default()
     }
 }
 
-/// The same as a value that can be read into fields.
+/// Converts TOML to JSON, so that serde can deserialize it.
 fn json(value: DeValue<'_>) -> Value {
     match value {
         DeValue::Boolean(value) => Value::Bool(value),

@@ -28,48 +28,48 @@ use crate::name::{DEFAULT_HOST, Name};
 use crate::progress::Progress;
 use crate::transport::{self, Download, Downloader, Proxies, Settings};
 
-/// How often a failing connection or credential helper is tried without progress.
+/// The number of attempts without progress for a failing connection or credential helper.
 const ATTEMPTS_MAX: u32 = 5;
-/// The first and the longest pause for a busy server that sends no `Retry-After`.
+/// The minimum and maximum backoff for a busy server that sends no `Retry-After`.
 const BUSY_BACKOFF: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(30));
-/// How long one registry may take to resolve a tag whose image is on disk.
+/// The timeout per registry for resolving the tag of a cached image.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(10);
-/// For how long that check is retried.
+/// How long that check is retried.
 const CHECK_RETRY_TIME: Duration = Duration::from_secs(2);
-/// The longest body of a token or an error.
+/// The size limit of a token or error response.
 const SHORT_BODY_BYTES_MAX: usize = 1 << 20;
 
-/// A manifest, whose digest is that of its bytes.
+/// A manifest or configuration, with the digest of its bytes.
 #[derive(Debug)]
 pub(crate) struct RegistryDocument {
     pub(crate) bytes: Vec<u8>,
     pub(crate) digest: Checksum,
 }
 
-/// What the clients of one pull have in common.
+/// The settings that the registry clients of one pull share.
 #[derive(Debug)]
 pub(crate) struct Context<'a> {
     pub(crate) hosts: &'a Hosts,
     pub(crate) logins: &'a Logins,
     pub(crate) settings: &'a Settings,
-    /// For how long a busy registry is retried.
+    /// How long a busy registry is retried.
     pub(crate) retry_time: Duration,
     pub(crate) progress: &'a Arc<Progress>,
 }
 
-/// A repository at a registry, or at a mirror of it.
+/// A client for one repository at a registry or a mirror.
 #[derive(Debug)]
 pub(crate) struct Registry {
-    /// As it is configured, perhaps with a path.
+    /// The configured name, which may include a path.
     name: String,
     repository: String,
-    /// What precedes `/v2/`, such as `https://host:port`.
+    /// The URL prefix before `/v2/`, such as `https://host:port`.
     base: Mutex<String>,
     retry_delay: Duration,
     credentials: Credentials,
     authorization: Mutex<Option<Authorization>>,
     downloader: Downloader,
-    /// For how long it is retried while it is busy; none for a mirror, which is never retried.
+    /// How long to retry while the server is busy. `None` for a mirror, which is never retried.
     retry_time: Option<Duration>,
     progress: Arc<Progress>,
 }
@@ -158,7 +158,7 @@ impl fmt::Display for Registry {
 }
 
 impl Registry {
-    /// The digest that a tag has now. Gives up soon, because the caller has an image to fall back on.
+    /// Resolves a tag to its current digest. The timeout is short, because the caller can fall back on a cached image.
     pub(crate) async fn resolve(&self, tag: &str) -> Result<Checksum, RegistryError> {
         let attempt = async || {
             match self.request_manifest(Method::HEAD, tag).await {
@@ -187,7 +187,7 @@ impl Registry {
         self.retry(None, attempt).await
     }
 
-    /// A short blob.
+    /// Downloads a small blob into memory.
     pub(crate) async fn document(&self, digest: &Checksum) -> Result<RegistryDocument, RegistryError> {
         let (path, headers) = (format!("blobs/{digest}"), HeaderMap::new());
         let attempt = async || {
@@ -197,7 +197,7 @@ impl Registry {
         self.retry(None, attempt).await
     }
 
-    /// The body of a blob from an offset on; the server may ignore the offset. Foreign layers are at their own URLs.
+    /// Requests a blob from an offset, which the server may ignore. Foreign layers are fetched from their own URLs.
     pub(crate) async fn blob(
         &self,
         digest: &Checksum,
@@ -220,13 +220,13 @@ impl Registry {
         self.retry(None, attempt).await
     }
 
-    /// The pause after so many failed connections in a row; none if it is time to give up.
+    /// Returns the backoff after this many consecutive failures, or `None` to give up.
     pub(crate) fn pause(&self, failures: u32) -> Option<Duration> {
         let may_retry = self.retry_time.is_some_and(|time| !time.is_zero()) && failures < ATTEMPTS_MAX;
         may_retry.then(|| self.retry_delay * 4_u32.pow(failures.saturating_sub(1)))
     }
 
-    /// Repeats an attempt while its failure may be temporary, and for no longer than `limit`.
+    /// Retries an attempt while its error is transient, for at most `limit`.
     async fn retry<T>(
         &self,
         limit: Option<Duration>,
@@ -241,7 +241,7 @@ impl Registry {
             let fits = |pause: Duration, time: Duration| began.elapsed().saturating_add(pause) <= time;
             let pause = match &problem {
                 RegistryError::Busy { retry_after, .. } => {
-                    // Agents should not all come back at the same time.
+                    // Jitter keeps agents from retrying at the same time.
                     let jitter = Duration::from_millis(proffer_identity::random::<1>()[0].into());
                     let pause = retry_after.unwrap_or(backoff + jitter).max(self.retry_delay);
                     (failures, backoff) = (0, BUSY_BACKOFF.1.min(backoff * 2));
@@ -290,7 +290,7 @@ impl Registry {
                 (status, _) if status.is_success() => return Ok(answer),
                 (StatusCode::UNAUTHORIZED, Some(challenge)) if !has_logged_in => {
                     has_logged_in = true;
-                    // Read to its end, so that the connection can be used again.
+                    // Drain the body, so that the connection can be reused.
                     self.error_detail(answer).await;
                     authorization = Some(self.authorize(challenge).await?);
                     self.authorization.lock().clone_from(&authorization);
@@ -313,7 +313,7 @@ impl Registry {
         Ok(RegistryDocument { bytes, digest })
     }
 
-    /// A registry on this machine may speak plain HTTP without a setting.
+    /// Switches to plain HTTP for a registry on loopback, which needs no setting for that.
     fn fall_back_to_http(&self) -> bool {
         let mut base = self.base.lock();
         let plain = base.strip_prefix("https://").filter(|rest| is_local(rest));
@@ -340,7 +340,8 @@ impl Registry {
     }
 }
 
-/// Checks the answer of a server that the registry refers to, such as a blob store. Its challenges are never answered.
+/// Checks the response of a server that the registry redirected to, such as a blob store. Such a server never gets
+/// credentials.
 fn check_external_response(answer: Download) -> Result<Download, RegistryError> {
     RegistryError::check_busy(&answer)?;
     let (status, server) = (answer.response.status(), &answer.origin);
@@ -353,7 +354,7 @@ fn check_external_response(answer: Download) -> Result<Download, RegistryError> 
     Err(RegistryError::Refused(problem))
 }
 
-/// Whether `HOST[:PORT][/PATH]` is on this machine.
+/// Returns true if `HOST[:PORT][/PATH]` is a loopback address.
 fn is_local(place: &str) -> bool {
     let authority = place.split('/').next().unwrap_or(place);
     let host = authority.rsplit_once(':').map_or(authority, |(host, _)| host);

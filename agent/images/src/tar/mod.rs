@@ -1,9 +1,9 @@
-//! Reads tar archives: the old format, ustar, and the extensions of GNU and POSIX for long names, large and sparse
-//! files, and attributes.
+//! A tar reader: the old format, ustar, and the GNU and POSIX extensions for long names, large and sparse files, and
+//! attributes.
 //!
-//! The `tar` crate reads the fields of headers. This module reads everything around them, because the crate does not
-//! check the sizes of extensions, reads names of any length into memory, and refuses a newline in an attribute.
-//! Where readers differ, this one follows Go's `archive/tar`, with which images are built and tested.
+//! The `tar` crate parses the header fields. This module does the rest, because the crate does not limit the size of
+//! extensions, reads names of any length into memory, and rejects a newline in an attribute. Where readers differ, this
+//! one follows Go's `archive/tar`, with which images are built and tested.
 
 mod sparse;
 
@@ -14,12 +14,12 @@ use ::tar::{EntryType, Header};
 pub use self::sparse::Sparse;
 
 const BLOCK_BYTES: u64 = 512;
-/// The longest extension: names of 4096 bytes, and what else a POSIX header says.
+/// The size limit of an extended header.
 const EXTENSION_BYTES_MAX: u64 = 1 << 20;
-/// What may follow the end: tar fills the last of its blocks.
+/// The limit on data after the end marker, where tar pads its last record.
 const TRAILER_BYTES_MAX: u64 = 16 << 20;
 
-/// What an entry is.
+/// The type of an entry.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Kind {
     /// A regular file.
@@ -28,7 +28,7 @@ pub enum Kind {
     Directory,
     /// A symbolic link to [`Entry::link`].
     Symlink,
-    /// Another name of [`Entry::link`].
+    /// A hard link to [`Entry::link`].
     HardLink,
     /// A character device.
     CharacterDevice,
@@ -36,18 +36,18 @@ pub enum Kind {
     BlockDevice,
     /// A named pipe.
     Fifo,
-    /// Something else.
+    /// An unsupported type.
     Other,
 }
 
-/// One entry, without its content.
+/// The header of an entry.
 #[derive(Debug, Clone)]
 pub struct Entry {
-    /// Its path, as it is written.
+    /// The path as stored in the archive.
     pub name: Vec<u8>,
-    /// What a link leads to.
+    /// The target of a link.
     pub link: Vec<u8>,
-    /// What it is.
+    /// The type.
     pub kind: Kind,
     /// Permissions, with setuid, setgid and sticky.
     pub mode: u32,
@@ -55,19 +55,19 @@ pub struct Entry {
     pub uid: u64,
     /// The group.
     pub gid: u64,
-    /// When it was changed, in seconds since 1970 and nanoseconds.
+    /// The modification time, in seconds and nanoseconds since the Unix epoch.
     pub modified: (i64, u32),
-    /// How many bytes of content follow.
+    /// The size of the content in bytes.
     pub size: u64,
     /// The major and the minor number of a device.
     pub device: (u32, u32),
     /// Extended attributes.
     pub attributes: Vec<(Vec<u8>, Vec<u8>)>,
-    /// Where the content belongs in a file with holes.
+    /// The sparse map, if the file is sparse.
     pub sparse: Option<Sparse>,
 }
 
-/// What extensions say of the entry that follows.
+/// The values from extended headers, which apply to the next entry.
 #[derive(Default)]
 struct Extensions {
     path: Option<Vec<u8>>,
@@ -80,21 +80,21 @@ struct Extensions {
     sparse: sparse::Extension,
 }
 
-/// Reads an archive from its beginning to its end. As a [`Read`] it is the content of the current entry.
+/// A sequential tar reader. As a [`Read`] it yields the content of the current entry.
 #[derive(Debug)]
 pub struct Reader<R> {
     input: R,
-    /// What is left of the current content.
+    /// The unread bytes of the current entry.
     left: u64,
-    /// What fills its last block.
+    /// The padding after the current entry.
     padding: u64,
-    /// Whether the input may end within the padding.
+    /// The input may end within the padding.
     is_padding_optional: bool,
     is_over: bool,
 }
 
 impl<R: Read> Reader<R> {
-    /// Begins.
+    /// Creates a reader.
     pub fn new(input: R) -> Self {
         Reader {
             input,
@@ -114,10 +114,10 @@ impl<R: Read> Reader<R> {
         }
     }
 
-    /// The next entry; none at the end. What was not read of the content of the one before is passed over.
+    /// Returns the next entry, or `None` at the end. Skips the unread content of the previous entry.
     ///
     /// # Errors
-    /// The archive is damaged, or cannot be read.
+    /// The archive is corrupt or cannot be read.
     pub fn next_entry(&mut self) -> io::Result<Option<Entry>> {
         let mut extensions = Extensions::default();
         while let Some(header) = self.next_header()? {
@@ -134,10 +134,10 @@ impl<R: Read> Reader<R> {
         Ok(None)
     }
 
-    /// Reads what follows the last entry: what packs an archive checks it at its very end.
+    /// Reads the input to its end, because decompressors verify their checksums only there.
     ///
     /// # Errors
-    /// It cannot be read, or does not end.
+    /// The input cannot be read, or has too much trailing data.
     pub fn finish(mut self) -> io::Result<()> {
         let rest = io::copy(&mut (&mut self.input).take(TRAILER_BYTES_MAX), &mut io::sink())?;
         match rest {
@@ -163,7 +163,7 @@ impl<R: Read> Reader<R> {
         let mut header = Header::new_old();
         let mut bytes = Vec::with_capacity(BLOCK_BYTES as usize);
         (&mut self.input).take(BLOCK_BYTES).read_to_end(&mut bytes)?;
-        // An archive that ends without the two empty blocks is taken as whole, as tar does.
+        // Like tar, accept an archive without the two zero blocks at the end.
         if bytes.iter().all(|byte| *byte == 0) {
             self.is_over = true;
             return Ok(None);
@@ -172,7 +172,7 @@ impl<R: Read> Reader<R> {
             return Err(io::Error::new(io::ErrorKind::UnexpectedEof, "the archive is truncated"));
         }
         header.as_mut_bytes().copy_from_slice(&bytes);
-        // The checksum counts itself as spaces. Some writers add up signed bytes.
+        // The checksum field counts as spaces. Some writers sum signed bytes.
         bytes[148..156].fill(b' ');
         let unsigned: i64 = bytes.iter().map(|byte| i64::from(*byte)).sum();
         let signed: i64 = bytes.iter().map(|byte| i64::from(*byte as i8)).sum();
@@ -189,7 +189,7 @@ impl<R: Read> Reader<R> {
         }
         let name = extensions.path.unwrap_or_else(|| header.path_bytes().into_owned());
         let kind = match kind {
-            // Old archives have directories as files whose names end so.
+            // Old archives store a directory as a file whose name ends in a slash.
             EntryType::Regular | EntryType::Continuous if name.ends_with(b"/") => Kind::Directory,
             EntryType::Regular | EntryType::Continuous | EntryType::GNUSparse => Kind::File,
             EntryType::Directory => Kind::Directory,
@@ -216,7 +216,7 @@ impl<R: Read> Reader<R> {
             link: link.unwrap_or_default(),
             kind,
             mode: header.mode().unwrap_or(0o644) & 0o7777,
-            // Some write nothing there.
+            // Some writers leave these fields empty.
             uid: extensions.uid.or(header.uid().ok()).unwrap_or(0),
             gid: extensions.gid.or(header.gid().ok()).unwrap_or(0),
             modified: extensions.modified.unwrap_or_else(|| (seconds(), 0)),
@@ -290,7 +290,7 @@ impl Extensions {
     }
 }
 
-/// Takes `LENGTH KEY=VALUE\n`, where the length counts the whole record and the value may hold any byte.
+/// Parses `LENGTH KEY=VALUE\n`. The length covers the whole record, and the value may contain any byte.
 fn next_record<'a>(text: &mut &'a [u8]) -> Option<(&'a [u8], &'a [u8])> {
     let digits = text.iter().position(|byte| *byte == b' ')?;
     let length = usize::try_from(number(&text[..digits]).ok()?).ok()?;

@@ -1,4 +1,4 @@
-//! Files with holes: GNU's old header, and its three ways to say the same in a POSIX header (GNU tar manual, "Storing Sparse Files").
+//! Sparse files: the old GNU header, and GNU's three pax formats (GNU tar manual, "Storing Sparse Files").
 
 use std::io::{self, Read};
 
@@ -6,22 +6,22 @@ use ::tar::{GnuExtSparseHeader, Header};
 
 use super::{Reader, number};
 
-/// The most parts of a file.
+/// The maximum number of segments in a file.
 const PARTS_MAX: u64 = 1_000_000;
 
-/// A file of which the archive holds the parts that are no holes.
+/// The map of a sparse file. The archive stores only its data segments.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Sparse {
-    /// The file's size with its holes.
+    /// The size of the file, including holes.
     pub size: u64,
-    /// Offset and length of each part, in the order of the content.
+    /// The offset and length of each segment, in archive order.
     pub parts: Vec<(u64, u64)>,
-    /// The name of the file, where the entry has another.
+    /// The real file name, if the entry has a placeholder.
     pub(super) name: Option<Vec<u8>>,
 }
 
 impl Sparse {
-    /// The header's own list, and the blocks of the list that follow it.
+    /// Reads the map from an old GNU header and its extension blocks.
     pub(super) fn of_gnu(header: &Header, input: &mut impl Read) -> io::Result<Self> {
         let gnu = header
             .as_gnu()
@@ -47,7 +47,7 @@ impl Sparse {
         Ok(sparse)
     }
 
-    /// The parts follow each other within the file.
+    /// Checks that the segments are ordered, disjoint and within the file.
     fn check(&self) -> io::Result<()> {
         let mut end = 0_u64;
         for (offset, length) in &self.parts {
@@ -65,7 +65,7 @@ impl Sparse {
     }
 }
 
-/// What a POSIX header says.
+/// The sparse fields of a pax header.
 #[derive(Default)]
 pub(super) struct Extension {
     sparse: Sparse,
@@ -98,7 +98,7 @@ impl Extension {
         Ok(())
     }
 
-    /// The newest way has the list at the beginning of the content.
+    /// Completes the map. Format 1.0 stores it at the start of the content.
     pub(super) fn finish<R: Read>(mut self, content: &mut Reader<R>) -> io::Result<Option<Sparse>> {
         if self.is_in_content {
             let before = content.left;

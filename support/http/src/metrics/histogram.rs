@@ -1,22 +1,22 @@
-//! How often something took how long.
+//! A histogram of durations.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use super::Metric;
 
-/// Counts times by length. Any thread may add to it while another reads.
+/// A lock-free histogram of durations.
 #[derive(Debug)]
 pub struct Histogram {
-    /// In seconds, rising.
+    /// The upper bounds of the buckets in seconds, ascending.
     bounds: &'static [f64],
-    /// By the first bound that is not exceeded; the last for times beyond all bounds.
+    /// One non-cumulative count per bucket, and a last one for `+Inf`.
     counts: Box<[AtomicU64]>,
     nanoseconds: AtomicU64,
 }
 
 impl Histogram {
-    /// An empty one, with bounds in seconds, in rising order.
+    /// Creates an empty histogram. The bucket bounds are in seconds, ascending.
     pub fn new(bounds: &'static [f64]) -> Self {
         let counts = (0..=bounds.len()).map(|_| AtomicU64::new(0)).collect();
         Self {
@@ -26,7 +26,7 @@ impl Histogram {
         }
     }
 
-    /// Adds a time.
+    /// Records a duration.
     pub fn observe(&self, time: Duration) {
         let seconds = time.as_secs_f64();
         let index = self.bounds.partition_point(|bound| *bound < seconds);

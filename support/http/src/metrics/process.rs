@@ -1,33 +1,33 @@
-//! What the kernel knows of this process, under the names that Prometheus' own libraries use.
+//! Process metrics from `/proc`, under the standard names of the Prometheus client libraries.
 
 use std::fs;
 use std::time::Duration;
 
 use super::Page;
 
-/// What `/proc` has of this process. Fields that it does not have are unset.
+/// The resource usage of this process. A field is `None` if `/proc` does not provide it.
 #[derive(Debug, Clone, Copy, Default, PartialEq)]
 pub struct Usage {
-    /// Memory that is in use.
+    /// The resident set size.
     pub resident_bytes: Option<u64>,
-    /// Number of open files, sockets among them.
+    /// The number of open file descriptors.
     pub open_files: Option<u64>,
-    /// How many it may have open.
+    /// The limit on open file descriptors.
     pub open_files_max: Option<u64>,
-    /// Time that processors have spent on it.
+    /// The user and system CPU time.
     pub processor_time: Option<Duration>,
-    /// When it was started, since 1970.
+    /// The start time, since the Unix epoch.
     pub started: Option<Duration>,
 }
 
 impl Usage {
-    /// As it is now.
+    /// Reads the current usage.
     pub fn now() -> Self {
         let read = |name: &str| fs::read_to_string(format!("/proc/self/{name}")).unwrap_or_default();
         let (times, boot) = (times(&read("stat")), boot_time());
         Self {
             resident_bytes: field(&read("status"), "VmRSS:").map(|kibibytes| kibibytes * 1024),
-            // The folder itself is open while it is read.
+            // The directory itself is open while it is read.
             open_files: fs::read_dir("/proc/self/fd")
                 .ok()
                 .map(|files| files.count().saturating_sub(1) as u64),
@@ -38,7 +38,7 @@ impl Usage {
     }
 }
 
-/// Writes memory, open files, processor time and the time of the start.
+/// Writes the metrics for memory, file descriptors, CPU time and start time.
 pub fn write(page: &mut Page) {
     let usage = Usage::now();
     if let Some(bytes) = usage.resident_bytes {
@@ -66,19 +66,19 @@ pub fn write(page: &mut Page) {
     }
 }
 
-/// The number after a name at the beginning of a line. "unlimited" is no number.
+/// Parses the number after `name` at the start of a line. Returns `None` for "unlimited".
 fn field(text: &str, name: &str) -> Option<u64> {
     let rest = text.lines().find_map(|line| line.strip_prefix(name))?;
     rest.split_whitespace().next()?.parse().ok()
 }
 
-/// Processor time, and when the process was started after the machine. See proc_pid_stat(5).
+/// Returns the CPU time, and the start time since boot. See proc_pid_stat(5).
 fn times(stat: &str) -> Option<(Duration, Duration)> {
-    // The program's name is in parentheses and may hold anything.
+    // The command name is in parentheses and may contain any character.
     let (_, rest) = stat.rsplit_once(')')?;
     let fields: Vec<&str> = rest.split_whitespace().collect();
     let ticks = |number: usize| fields.get(number - 3)?.parse::<u64>().ok();
-    // The kernel tells of hundredths of a second, whatever its own clock does.
+    // `/proc` reports hundredths of a second, whatever the kernel's tick rate is.
     let time = |ticks: u64| Duration::from_millis(ticks.saturating_mul(10));
     Some((time(ticks(14)? + ticks(15)?), time(ticks(22)?)))
 }
