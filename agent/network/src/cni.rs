@@ -1,4 +1,4 @@
-//! Networks of CNI plugins: programs that connect containers. <https://www.cni.dev/docs/spec/>, versions 1.0 and 1.1, and older ones.
+//! The runtime side of the Container Network Interface (CNI), versions 0.1 to 1.1: <https://www.cni.dev/docs/spec/>.
 
 mod chain;
 mod configuration;

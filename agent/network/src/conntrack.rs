@@ -1,7 +1,7 @@
-//! Connections that the kernel tracks: `include/uapi/linux/netfilter/nfnetlink_conntrack.h` of Linux.
+//! Flushing of conntrack entries (`include/uapi/linux/netfilter/nfnetlink_conntrack.h` in Linux).
 //!
-//! A connection keeps the way that it was led once. Whoever gets a port or an address needs its old connections forgotten: a client
-//! that keeps its own port would else still be led to the container before.
+//! A tracked connection keeps its NAT translation. When a port or an address is reused, its old entries must be
+//! deleted. Otherwise a client that keeps its source port would still reach the previous container.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -31,12 +31,13 @@ const DESTINATION_PORT: u16 = 3;
 /// `CTA_FILTER_F_CTA_*` of the kernel's `nf_conntrack_netlink.c`
 const BY_SOURCE: u32 = 1;
 const BY_PROTOCOL: u32 = 1 << 3;
-/// How many are deleted at once.
+/// The number of entries deleted in one request.
 const DELETE_BATCH_SIZE: usize = 500;
-/// The kernel goes through its table twice for each address that it looks for. For more, the whole table is read once.
+/// Each filtered address costs the kernel two scans of its table. For more addresses than this, one full dump is
+/// cheaper.
 const FILTERED_ADDRESSES_MAX: usize = 2;
 
-/// Forgets all connections of containers: their own, and those that were led to them.
+/// Deletes the entries of connections from and to these containers.
 pub(crate) fn flush_containers(socket: &Socket, addresses: &[Ipv4Addr]) -> io::Result<()> {
     if addresses.len() <= FILTERED_ADDRESSES_MAX {
         return addresses
@@ -55,7 +56,7 @@ fn flush_container(socket: &Socket, address: Ipv4Addr) -> io::Result<()> {
         let ask = |message: Message| {
             message.with_nested(side, |tuple| {
                 tuple.with_nested(ADDRESSES, |addresses| {
-                    // The kernel reads both, and compares what the filter names.
+                    // The kernel requires both addresses, and compares only the one that the filter selects.
                     addresses
                         .with(SOURCE, &address.octets())
                         .with(DESTINATION, &address.octets())
@@ -69,7 +70,7 @@ fn flush_container(socket: &Socket, address: Ipv4Addr) -> io::Result<()> {
     Ok(())
 }
 
-/// Forgets what came to these ports by UDP, whose connections have no end that the kernel could see.
+/// Deletes the entries of UDP traffic to these ports. Unlike TCP, UDP has no close that would remove them.
 pub(crate) fn flush_udp_ports(socket: &Socket, ports: &[HostPort]) -> io::Result<()> {
     let udp = Protocol::Udp;
     let numbers = ports.iter().filter(|port| port.protocol == udp);
@@ -90,8 +91,9 @@ pub(crate) fn flush_udp_ports(socket: &Socket, ports: &[HostPort]) -> io::Result
     flush(socket, (ORIGINAL, BY_PROTOCOL), ask, matches)
 }
 
-/// Forgets connections from these containers and to these host ports that were tracked while the NAT rules were missing. They would
-/// stay untranslated for as long as their senders go on. TCP connections that got an answer are kept: they need no NAT.
+/// Deletes the entries of connections from these containers and to these host ports that were tracked while the NAT
+/// rules were missing. They would stay untranslated as long as traffic continues. TCP connections that got a reply are
+/// kept, because they need no NAT.
 pub(crate) fn flush_untranslated(
     socket: &Socket,
     is_container: impl Fn(Ipv4Addr) -> bool,
@@ -114,7 +116,7 @@ pub(crate) fn flush_untranslated(
     })
 }
 
-/// Asks for all connections.
+/// Builds a request for all entries.
 fn all() -> Message {
     Message::new(GET, 0, &IPV4)
 }
@@ -132,7 +134,7 @@ fn flush(
             .with(ORIGINAL, &flags[0].to_ne_bytes())
             .with(REPLY, &flags[1].to_ne_bytes())
     });
-    // Linux 5.8 is the first that looks through them itself.
+    // Kernels before 5.8 cannot filter, so fall back to a full dump.
     let found = socket.list(&some).or_else(|_| socket.list(&all()))?;
     delete(socket, &found, matches)
 }
@@ -153,7 +155,7 @@ fn delete(socket: &Socket, found: &[Vec<u8>], matches: impl Fn(&[u8]) -> bool) -
             )
         };
         match socket.request(some.iter().map(delete).collect()) {
-            // It has ended meanwhile.
+            // The entry has expired in the meantime.
             Err(error) if error.kind() == io::ErrorKind::NotFound => {}
             result => result?,
         }

@@ -1,8 +1,9 @@
-//! The default network: each container has an address of its own, reaches everybody whom the host reaches, and is reached at its host
-//! ports alone.
+//! The built-in default network. Each container has its own address, can reach whatever the host can reach, and is
+//! reachable only through its host ports.
 //!
-//! A container is connected by a link of two ends, without a bridge: see [`crate::links`]. The table of [`crate::nat_table`] does the rest.
-//! Nothing of the host's network changes before the first container is connected.
+//! A container is connected by a routed veth pair, without a bridge: see [`crate::links`]. The nftables table of
+//! [`crate::nat_table`] does NAT and filtering. The host's network is not changed until the first container is
+//! connected.
 
 mod inspection;
 mod repair;
@@ -27,10 +28,10 @@ use crate::ports::{HostPort, PortMapping};
 use crate::subnet::{AddressPool, Subnet};
 use crate::{conntrack, faults, links};
 
-/// Its name.
+/// The name of the default network.
 pub const DEFAULT: &str = "default";
 const FORWARDING: &str = "/proc/sys/net/ipv4/ip_forward";
-/// How many addresses of other agents are tried in a row.
+/// The number of attempts to find an address that no other agent on this host uses.
 const TRIES_MAX: u32 = 1000;
 
 #[derive(Debug)]
@@ -45,32 +46,32 @@ pub(crate) struct DefaultNetwork {
 #[derive(Debug)]
 struct State {
     addresses: AddressPool,
-    /// Where host ports lead, as it should be.
+    /// The desired port forwards.
     forwards: Forwards,
-    /// The table, once it is known to be there.
+    /// The nftables table, once it is set up.
     table: Option<Table>,
-    /// Of the containers that run.
+    /// The links of running containers.
     links: HashMap<Ipv4Addr, Link>,
-    /// Of those that have ended since the last comparison, and before it. The kernel takes a link away with its network, many at once.
-    /// But a connection that was not closed keeps a network for minutes.
+    /// The links of terminated containers: since the last reconciliation, and before it. The kernel normally removes
+    /// links in batches together with their namespaces, but an unclosed connection keeps a namespace alive for minutes.
     ended: [Vec<Link>; 2],
-    /// For each container without a link, how many comparisons in a row have found it so.
+    /// For each container, the consecutive reconciliations that found its link missing.
     unlinked: HashMap<String, u32>,
     /// The addresses of containers in CNI networks.
     exempt: HashMap<String, Vec<Ipv4Addr>>,
-    /// Whether the log says that packets of others are not forwarded.
+    /// The warning about dropped foreign packets has been logged.
     has_reported_drops: bool,
 }
 
-/// How it stands with the connections of a container that has ended.
+/// The state of the conntrack entries of a terminated container.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum ConntrackState {
     Tracked,
-    /// And nothing leads to it.
+    /// The entries and the port forwards are removed.
     Flushed,
 }
 
-/// One for each part of the kernel.
+/// The netlink sockets for routing, nftables and conntrack.
 #[derive(Debug)]
 struct Sockets {
     links: Socket,
@@ -78,7 +79,7 @@ struct Sockets {
     connections: Socket,
 }
 
-/// What is set when the agent is started.
+/// The settings that are fixed at agent start.
 #[derive(Clone, Debug)]
 pub(crate) struct DefaultNetworkConfig {
     pub(crate) table: String,
@@ -126,23 +127,23 @@ impl DefaultNetwork {
         Ok(self.sockets.get_or_init(|| sockets))
     }
 
-    /// Whether a container was connected since the process was started.
+    /// Returns true if the nftables table is set up.
     pub(crate) fn is_set_up(&self) -> bool {
         self.state.lock().table.is_some()
     }
 
-    /// An address for a container.
+    /// Allocates an address.
     pub(crate) fn take(&self) -> Result<Ipv4Addr, Error> {
         let address = self.state.lock().addresses.take();
         address.ok_or_else(|| Error::failed(DEFAULT, format!("no address left in {}", self.config.subnet)))
     }
 
-    /// Gives an address back that has no connections.
+    /// Releases an address that has no conntrack entries.
     pub(crate) fn release(&self, address: Ipv4Addr) {
         self.state.lock().addresses.release(address);
     }
 
-    /// Connects a container with this address, and leads host ports to it. None where another agent of this host has the address.
+    /// Connects a container and forwards its host ports. Returns `None` if another agent on this host uses the address.
     pub(crate) fn connect(
         &self,
         namespace: &Namespace,
@@ -169,7 +170,7 @@ impl DefaultNetwork {
         Ok(Some(()))
     }
 
-    /// A container of this agent runs with this address, so the link of its name is no other agent's.
+    /// Adopts the existing link of a recovered container.
     pub(crate) fn adopt_link(&self, address: Ipv4Addr) {
         if let Some(link) = self
             .sockets()
@@ -180,12 +181,12 @@ impl DefaultNetwork {
         }
     }
 
-    /// How often [`connect`](Self::connect) may be tried with other addresses.
+    /// Returns the attempts for calling [`connect`](Self::connect) with different addresses.
     pub(crate) fn tries() -> std::ops::Range<u32> {
         0..TRIES_MAX
     }
 
-    /// Leads host ports to a container. One may still be that of another whose traces are being removed.
+    /// Forwards host ports to a container. This replaces forwards to a container that is still being cleaned up.
     pub(crate) fn forward_ports(&self, address: Ipv4Addr, ports: &[PortMapping]) -> Result<(), Error> {
         let led = self
             .sockets()
@@ -218,7 +219,7 @@ impl DefaultNetwork {
         self.flush_conntrack(&Vec::from_iter(former))
     }
 
-    /// Takes a container out, so that another may have its address.
+    /// Disconnects a container and releases its address.
     pub(crate) fn disconnect(&self, address: Ipv4Addr, connections: ConntrackState) -> io::Result<()> {
         if connections == ConntrackState::Tracked {
             self.remove_forwards(address)?;
@@ -228,7 +229,7 @@ impl DefaultNetwork {
         Ok(())
     }
 
-    /// Forgets the connections of containers to which nothing leads any more.
+    /// Deletes the conntrack entries of containers whose forwards are removed.
     pub(crate) fn flush_conntrack(&self, addresses: &[Ipv4Addr]) -> io::Result<()> {
         match addresses.is_empty() {
             true => Ok(()),
@@ -236,7 +237,8 @@ impl DefaultNetwork {
         }
     }
 
-    /// Leads nothing to a container any more. Its link goes with its network, or by the second comparison.
+    /// Removes the port forwards of a container. Its link goes with its namespace, or at the second reconciliation from
+    /// now.
     pub(crate) fn remove_forwards(&self, address: Ipv4Addr) -> io::Result<()> {
         let sockets = self.sockets()?;
         let mut state = self.state.lock();
@@ -244,7 +246,7 @@ impl DefaultNetwork {
         let own: Forwards = own.map(|(port, to)| (*port, *to)).collect();
         if let Some(table) = &state.table {
             match table.change(&sockets.rules, &own, &Forwards::new()) {
-                // Somebody has flushed the table; the next comparison says so.
+                // The table was flushed externally. The next reconciliation reports it.
                 Err(error) if error.kind() == io::ErrorKind::NotFound => {}
                 result => result?,
             }
@@ -255,7 +257,7 @@ impl DefaultNetwork {
         Ok(())
     }
 
-    /// A container of an earlier agent process has this address and these ports.
+    /// Restores the address and ports of a recovered container.
     pub(crate) fn restore(&self, address: Ipv4Addr, ports: &[PortMapping]) {
         let mut state = self.state.lock();
         state.addresses.keep(address);
@@ -263,7 +265,7 @@ impl DefaultNetwork {
         state.forwards.extend(ports.iter().map(to));
     }
 
-    /// Lets the host forward for a container of CNI networks, which has these addresses beside those that it had.
+    /// Allows forwarding for further addresses of a container in CNI networks.
     pub(crate) fn exempt(&self, container: &str, addresses: impl Iterator<Item = Ipv4Addr>) -> io::Result<()> {
         let mut state = self.state.lock();
         state.exempt.entry(container.to_owned()).or_default().extend(addresses);
@@ -283,13 +285,14 @@ impl DefaultNetwork {
         };
         let addresses: Vec<Ipv4Addr> = state.exempt.values().flatten().copied().collect();
         match table.exempt(&self.sockets()?.rules, &addresses) {
-            // A table that was flushed drops nothing, and its repair writes them.
+            // A flushed table drops nothing, and its repair restores the exemptions.
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
             result => result,
         }
     }
 
-    /// Removes the table, when no container is left. The host forwards as little as before then, unless other agents need it.
+    /// Removes the table once no container is left. Restores the host's forwarding setting, unless other agents need
+    /// it.
     pub(crate) fn leave(&self) -> io::Result<()> {
         let mut state = self.state.lock();
         let Some(table) = state.table.clone() else {

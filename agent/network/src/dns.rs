@@ -1,4 +1,4 @@
-//! `resolv.conf`, `hosts` and `hostname` of a container.
+//! DNS configuration of containers: `resolv.conf`, `hosts` and `hostname`.
 
 use std::fmt::Write as _;
 use std::io;
@@ -9,19 +9,19 @@ use std::path::Path;
 use crate::cni::DnsConfig;
 use crate::links::HOST_ADDRESS;
 
-/// The files that a container has of its own, below `/etc`.
+/// The files in `/etc` that are generated for each container.
 pub const FILES: [&str; 3] = ["resolv.conf", "hosts", "hostname"];
 const HOST_RESOLV_CONF: &str = "/etc/resolv.conf";
-/// Where systemd keeps the servers that its own resolver asks.
+/// The upstream servers of systemd-resolved.
 const SYSTEMD_UPSTREAM_RESOLV_CONF: &str = "/run/systemd/resolve/resolv.conf";
-/// The addresses of systemd's resolver, which answers on `lo` alone.
+/// The stub addresses of systemd-resolved, which listens only on `lo`.
 const SYSTEMD_STUBS: [Ipv4Addr; 2] = [Ipv4Addr::new(127, 0, 0, 53), Ipv4Addr::new(127, 0, 0, 54)];
 pub(crate) const DNS_PORT: u16 = 53;
 
-/// Whom containers ask for names.
+/// The choice of DNS servers for containers.
 #[derive(Clone, Debug)]
 pub(crate) struct Resolver {
-    /// As the operator says; the host's where there are none.
+    /// The configured servers. If empty, the host's are used.
     named: Vec<SocketAddrV4>,
     search: Vec<String>,
 }
@@ -31,7 +31,7 @@ impl Resolver {
         Resolver { named, search }
     }
 
-    /// Whether the operator has named the servers.
+    /// Returns true if the operator configured the servers.
     pub(crate) fn is_explicit(&self) -> bool {
         !self.named.is_empty()
     }
@@ -44,7 +44,8 @@ impl Resolver {
             .or_else(|| first_ipv4(&host_config().servers))
     }
 
-    /// What a container's file says, where its network does not say it. `is_default` is whether it reaches the host's address.
+    /// Returns the DNS settings for a container whose network provides none. `is_default` is true in the default
+    /// network, where the host's address is reachable.
     pub(crate) fn names(&self, is_default: bool) -> DnsConfig {
         let mut names = host_config();
         if !self.search.is_empty() {
@@ -62,7 +63,7 @@ impl Resolver {
             if !is_default && names.servers.iter().all(IpAddr::is_loopback) {
                 names.servers = read(SYSTEMD_UPSTREAM_RESOLV_CONF).servers;
             }
-            // There is no way to servers of IPv6 in the default network.
+            // IPv6 servers are unreachable from the default network.
             let is_reached = |server: &IpAddr| !server.is_loopback() && (server.is_ipv4() || !is_default);
             servers.extend(names.servers.iter().copied().filter(is_reached));
         }
@@ -73,7 +74,7 @@ impl Resolver {
     }
 }
 
-/// The host's settings, with systemd's resolver replaced by the servers that it asks.
+/// Reads the host's settings, and replaces the systemd stub by its upstream servers.
 fn host_config() -> DnsConfig {
     let mut names = read(HOST_RESOLV_CONF);
     if first_ipv4(&names.servers).is_some_and(|first| SYSTEMD_STUBS.contains(first.ip())) {
@@ -96,7 +97,7 @@ fn first_ipv4(servers: &[IpAddr]) -> Option<SocketAddrV4> {
     })
 }
 
-/// A file of resolv.conf(5); one that cannot be read says nothing.
+/// Parses a resolv.conf(5). An unreadable file is treated as empty.
 fn read(path: &str) -> DnsConfig {
     let mut names = DnsConfig::default();
     for line in std::fs::read_to_string(path).unwrap_or_default().lines() {
@@ -134,13 +135,13 @@ pub(crate) fn write(directory: &Path, hostname: &str, addresses: &[IpAddr], name
     for (name, text) in FILES.into_iter().zip([resolver, hosts, format!("{hostname}\n")]) {
         let path = directory.join(name);
         std::fs::write(&path, text)?;
-        // Every user of the container reads them, whatever the agent's mask is.
+        // Every user of the container must be able to read them, whatever the agent's umask is.
         std::fs::set_permissions(path, PermissionsExt::from_mode(0o644))?;
     }
     Ok(())
 }
 
-/// What the host's file says of others than itself.
+/// Returns the entries of the host's file, without loopback and multicast addresses.
 fn others(hosts: &str) -> String {
     let is_other = |line: &&str| {
         let address = line.split_ascii_whitespace().next();

@@ -1,46 +1,46 @@
-//! Why a container cannot join a network.
+//! Errors of connecting a container.
 
 use std::io;
 
-/// What went wrong.
+/// A failure to connect a container.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     /// No network has this name.
     #[error("no network {name:?} on this agent; available networks: {}", .there.join(", "))]
     Unknown {
-        /// The name.
+        /// The requested name.
         name: String,
-        /// Those that there are.
+        /// The available networks.
         there: Vec<String>,
     },
-    /// A request that no network grants.
+    /// The request is invalid for this network.
     #[error("network {network}: {problem}")]
     Refused {
         /// The network.
         network: String,
-        /// What is wrong, and what would be accepted.
+        /// The reason, and how to correct the request.
         problem: String,
     },
-    /// The network cannot be used now.
+    /// The network is currently unusable.
     #[error("network {network}: {problem}")]
     Failed {
         /// The network.
         network: String,
-        /// Why.
+        /// The reason.
         problem: String,
     },
-    /// The system refused something.
+    /// A system call failed.
     #[error("network setup: failed to {attempted}")]
     System {
-        /// What was attempted.
+        /// The operation that failed.
         attempted: String,
-        /// Why it failed.
+        /// The cause.
         source: io::Error,
     },
 }
 
 impl Error {
-    /// Whether the request is at fault, and not the host.
+    /// Returns true if the request is at fault rather than the host.
     pub fn is_invalid_request(&self) -> bool {
         matches!(self, Error::Unknown { .. } | Error::Refused { .. })
     }

@@ -1,20 +1,20 @@
-//! The places at which tests make an agent fail while containers join and leave networks; see `proffer_faults`.
+//! Failpoints for connecting and disconnecting containers; see `proffer_faults`.
 
 proffer_faults::failpoints! {
-    /// A network that a container is about to join is on disk, and nothing of it is made; or what plugins made is on disk.
+    /// An attachment was recorded, either before it is set up or with the plugins' result.
     NOTED = "network-noted";
-    /// A container has its link to the default network, and no host port leads to it.
+    /// The link to the default network exists, but no host port is forwarded yet.
     LINKED = "network-linked";
-    /// A plugin runs.
+    /// A plugin is running.
     PLUGIN_STARTED = "network-plugin-started";
-    /// A plugin has connected a container, or disconnected it, and nothing on disk says so.
+    /// A plugin has finished ADD or DEL, and the result is not recorded yet.
     PLUGIN_ENDED = "network-plugin-ended";
-    /// A container is in all of its networks, and nobody was told.
+    /// All networks are connected, and the caller has not been informed.
     JOINED = "network-joined";
-    /// A container has ended, and is in all of its networks.
+    /// A terminated container is still connected to all its networks.
     LEAVING = "network-leaving";
-    /// A container has left a network, and its record says that it is there.
+    /// A network is disconnected, but is still in the record.
     LEFT = "network-left";
-    /// A container has left all networks. Its files are gone, and its record is there.
+    /// All networks are disconnected and the files are removed, but the record remains.
     FILES_REMOVED = "network-files-removed";
 }

@@ -17,7 +17,8 @@ use self::remedy::BlockingChain;
 use self::trace::Table;
 use crate::netlink::Socket;
 
-/// Which firewalls drop the traffic, with the command that allows it; none if it may pass.
+/// Returns a message that names the blocking firewalls and the command that allows the traffic, or `None` if it may
+/// pass.
 pub(crate) fn check(socket: &Socket, traffic: &Traffic<'_>) -> io::Result<Option<String>> {
     let mut blocks = Vec::new();
     for table in nftables::tables(socket)? {

@@ -1,7 +1,7 @@
-//! Networks of containers: an address of their own, and ports of the host that lead to them.
+//! Container networking: network namespaces, addresses and forwarded host ports.
 //!
-//! [`Networks`] connects a container to the default network, which needs no program, or to networks of CNI plugins. It
-//! records on disk what it did, and takes this over after a restart.
+//! [`Networks`] connects a container to the built-in default network or to CNI networks. It records each attachment on
+//! disk, and recovers it after an agent restart.
 
 mod cni;
 mod conntrack;

@@ -1,4 +1,4 @@
-//! Links, addresses and routes: rtnetlink(7).
+//! Veth links, addresses and routes of the default network: rtnetlink(7).
 
 use std::io;
 use std::net::Ipv4Addr;
@@ -9,11 +9,13 @@ use rustix::io::Errno;
 
 use crate::netlink::{ACKNOWLEDGE, CREATE, EXCLUSIVE, Message, Socket, attribute, native_number, text};
 
-/// What the host's ends of our links are called: the container's address follows, as eight digits. No name of a link is longer.
+/// The name prefix of host-side links. The container's address follows as eight hexadecimal digits, which exactly fills
+/// an interface name.
 pub(crate) const NAME_PREFIX: &str = "proffer";
-/// The host, as each container sees it.
+/// The address of the host as seen from every container.
 pub const HOST_ADDRESS: Ipv4Addr = Ipv4Addr::new(169, 254, 1, 1);
-/// The host's end has the same everywhere: each link has two ends only. Named so that no program of the host chooses another.
+/// The same for every host-side link, since each link is point-to-point. It is set explicitly, so that no host daemon
+/// assigns another.
 const HOST_MAC_ADDRESS: [u8; 6] = [0xee; 6];
 
 const NEW_LINK: u16 = 16;
@@ -50,7 +52,7 @@ const ON_LINK: u32 = 4;
 const UP: u32 = 1;
 const FAMILY_IPV4: u8 = 2;
 const FAMILY_IPV6: u8 = 10;
-/// Tables of routes: the usual one, and one that a container's network has to itself.
+/// Routing tables: the main table, and one for policy routing inside a container.
 const TABLE_MAIN: u8 = 254;
 const TABLE_OWN: u8 = 77;
 const SCOPE_UNIVERSE: u8 = 0;
@@ -58,13 +60,13 @@ const SCOPE_LINK: u8 = 253;
 /// The largest MTU of a veth pair.
 const MTU_MAX: u32 = 65535;
 
-/// A socket for links, addresses and routes of the network that the caller is in.
+/// Opens an rtnetlink socket in the caller's network namespace.
 pub(crate) fn open() -> io::Result<Socket> {
-    // `NETLINK_ROUTE` is the protocol without a number.
+    // `NETLINK_ROUTE` is protocol 0.
     Socket::open(None)
 }
 
-/// The name of the host's end of a container's link.
+/// Returns the name of a container's host-side link.
 pub(crate) fn name_of(address: Ipv4Addr) -> String {
     format!("{NAME_PREFIX}{:08x}", address.to_bits())
 }
@@ -74,8 +76,8 @@ pub(crate) fn loopback_up(socket: &Socket) -> io::Result<()> {
     socket.request(vec![up(1)])
 }
 
-/// Connects a container: a link whose ends are the host's and `interface` in the container, with an address and a way there on
-/// both sides. The kernel takes all of it away with the container's network. None where another agent of this host has the address.
+/// Creates a veth pair between the host and `interface` in the container, with addresses and routes on both sides. The
+/// kernel removes all of it with the namespace. Returns `None` if another agent on this host uses the address.
 pub(crate) fn connect(
     host: &Socket,
     container: &Socket,
@@ -103,7 +105,8 @@ pub(crate) fn connect(
         route(inside, TABLE_MAIN, Some(HOST_ADDRESS), None),
     ])?;
     match container.request(vec![route(inside, TABLE_MAIN, None, Some(HOST_ADDRESS))]) {
-        // Another network is the container's way to others; answers from this address still go the way that the questions came.
+        // Another network has the default route. Use policy routing, so that replies from this address leave through
+        // this link.
         Err(error) if error.kind() == io::ErrorKind::AlreadyExists => container.request(vec![
             route(inside, TABLE_OWN, None, Some(HOST_ADDRESS)),
             from(address, TABLE_OWN),
@@ -116,7 +119,7 @@ pub(crate) fn connect(
     }))
 }
 
-/// The host's end of a container's link. Its name may be another container's later; its index is not.
+/// The host side of a container's link. Its name may be reused by a later container, but its index is not.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Link {
     address: Ipv4Addr,
@@ -124,20 +127,20 @@ pub(crate) struct Link {
 }
 
 impl Link {
-    /// That of the container which has this address now.
+    /// Looks up the link that currently belongs to this address.
     pub(crate) fn of(socket: &Socket, address: Ipv4Addr) -> Option<Self> {
         let index = rustix::net::netdevice::name_to_index(socket.as_fd(), &name_of(address)).ok()?;
         Some(Link { address, index })
     }
 
-    /// Removes it, if it is still there.
+    /// Removes the link if it still exists.
     pub(crate) fn remove(self, socket: &Socket) -> io::Result<()> {
         let is_there = || Link::of(socket, self.address).is_some_and(|link| link.index == self.index);
         if !is_there() {
             return Ok(());
         }
         let delete = Message::new(DELETE_LINK, ACKNOWLEDGE, &link_header(self.index, 0));
-        // The kernel may be taking it away just now.
+        // The kernel may be removing it concurrently.
         socket
             .request(vec![delete])
             .or_else(|error| if is_there() { Err(error) } else { Ok(()) })
@@ -174,7 +177,7 @@ fn pair(name: &str, namespace: BorrowedFd<'_>, interface: &str, address: Ipv4Add
     let [a, b, c, d] = address.octets();
     let header = link_header(0, 0);
     let configure = |end: Message| {
-        // Unless it is told, the kernel makes a queue for each processor, and then takes all but one away again.
+        // By default the kernel creates a queue for each CPU, and then removes all but one.
         let one = 1u32.to_ne_bytes();
         let end = end.with(SENDING_QUEUES, &one).with(RECEIVING_QUEUES, &one);
         match mtu {
@@ -197,8 +200,8 @@ fn pair(name: &str, namespace: BorrowedFd<'_>, interface: &str, address: Ipv4Add
         })
 }
 
-/// What must hold before the host's end is up. It gets no address by which its container could go round the rules, which are
-/// those of IPv4.
+/// Configures the host side before it comes up. It gets no IPv6 address, with which a container could bypass the
+/// IPv4-only rules.
 fn settings(index: u32) -> Message {
     let header = link_header(index, 0);
     let has_ipv6 = Path::new("/proc/sys/net/ipv6").exists();
@@ -238,7 +241,7 @@ fn own_address(index: u32, address: Ipv4Addr) -> Message {
         .with(ADDRESS, &address.octets())
 }
 
-/// To one address on the link, or everywhere over one that is.
+/// Builds a host route to `to`, or a default route through the gateway `over`.
 fn route(index: u32, table: u8, to: Option<Ipv4Addr>, over: Option<Ipv4Addr>) -> Message {
     const BY_BOOT: u8 = 3;
     const UNICAST: u8 = 1;
@@ -258,7 +261,7 @@ fn route(index: u32, table: u8, to: Option<Ipv4Addr>, over: Option<Ipv4Addr>) ->
     message.with(INTERFACE, &index.to_ne_bytes())
 }
 
-/// Packets from an address go by another table: `struct fib_rule_hdr`.
+/// Builds a policy rule that routes packets from an address by another table: `struct fib_rule_hdr`.
 fn from(address: Ipv4Addr, table: u8) -> Message {
     const NEW_RULE: u16 = 32;
     const SOURCE: u16 = 2;

@@ -1,4 +1,4 @@
-//! Networks of containers' own: network_namespaces(7).
+//! Creation and pinning of network namespaces: network_namespaces(7).
 
 use std::fs::File;
 use std::io;
@@ -15,26 +15,28 @@ use rustix::thread::UnshareFlags;
 use crate::links;
 use crate::netlink::Socket;
 
-/// What is set in a new one, below `/proc/sys/net`. Nobody else has its ports, so every user may take any. IPv6 is there at `::1` only.
+/// The sysctls of a new namespace, below `/proc/sys/net`. Its ports are private, so any user may bind any port. IPv6 is
+/// available only on `::1`.
 const SETTINGS: [(&str, &str); 3] = [
     ("ipv4/ip_unprivileged_port_start", "0"),
     ("ipv4/ping_group_range", "0 2147483647"),
     ("ipv6/conf/default/disable_ipv6", "1"),
 ];
 
-/// A start is reported within so long after its program runs.
+/// How long to delay the next namespace after a launch, so that the launch is reported first.
 const REFILL_DELAY: Duration = Duration::from_millis(5);
 
-/// A network with nothing but `lo`. It ends with its last process, unless it is bound to a file.
+/// A network namespace with only `lo`. It is destroyed with its last process, unless it is bind-mounted.
 #[derive(Debug)]
 pub(crate) struct Namespace {
     file: File,
-    /// For its links.
+    /// An rtnetlink socket inside the namespace.
     pub(crate) links: Socket,
 }
 
 impl Namespace {
-    /// On a thread of its own, as a thread that has left its network cannot be used for anything else. To unpark it ends the pause.
+    /// Creates a namespace after `pause`, on a throwaway thread, because `unshare` moves the calling thread. Unparking
+    /// the thread skips the pause.
     fn spawn_creation(pause: Duration) -> io::Result<JoinHandle<io::Result<Self>>> {
         thread::Builder::new()
             .name("network".into())
@@ -52,7 +54,7 @@ impl Namespace {
                 };
                 for (name, value) in SETTINGS {
                     let written = std::fs::write(Path::new("/proc/sys/net").join(name), value);
-                    // A kernel without IPv6 has less to set.
+                    // A kernel without IPv6 lacks some of these files.
                     written.or_else(|error| {
                         if error.kind() == io::ErrorKind::NotFound {
                             Ok(())
@@ -66,7 +68,7 @@ impl Namespace {
             })
     }
 
-    /// Where other processes of the host find it for as long as it is open here.
+    /// Returns a path by which other processes can open the namespace while this process holds it.
     pub(crate) fn path(&self) -> PathBuf {
         format!("/proc/{}/fd/{}", std::process::id(), self.file.as_raw_fd()).into()
     }
@@ -78,9 +80,10 @@ impl AsFd for Namespace {
     }
 }
 
-/// Has the next network ready: to make one takes as long as to connect it.
+/// Keeps one spare namespace, because creating one takes as long as connecting it.
 ///
-/// The kernel does only one of the two at a time. So the next is made after a start, unless starts follow each other closely.
+/// The kernel serializes the two operations. So the spare is created after a launch, unless launches follow each other
+/// closely.
 #[derive(Debug, Default)]
 pub(crate) struct NamespacePool {
     next: Mutex<Spare>,
@@ -89,7 +92,6 @@ pub(crate) struct NamespacePool {
 
 #[derive(Debug, Default)]
 enum Spare {
-    /// Nobody has asked for a network yet.
     #[default]
     NeverRequested,
     Taken,
@@ -97,7 +99,7 @@ enum Spare {
 }
 
 impl NamespacePool {
-    /// Returns the one that is ready, or makes one.
+    /// Returns the spare namespace, or creates one.
     pub(crate) fn take(&self) -> io::Result<Namespace> {
         let next = std::mem::replace(&mut *self.next.lock(), Spare::Taken);
         let creation = match next {
@@ -116,7 +118,7 @@ impl NamespacePool {
         Ok(made)
     }
 
-    /// A program runs: the next network is made soon, if the last was taken.
+    /// Schedules the creation of a spare if the last one was taken. Called when a container has started.
     pub(crate) fn refill(&self) {
         self.refill_after(REFILL_DELAY);
     }
@@ -129,8 +131,8 @@ impl NamespacePool {
     }
 }
 
-/// Makes a directory whose files can be networks. What is unmounted there goes from wherever else the host's mounts were copied to:
-/// otherwise any program with mounts of its own would keep the networks of containers that have ended.
+/// Makes the directory for namespace files a shared mount, so that unmounts propagate. Otherwise any process with its
+/// own mount namespace would keep the networks of terminated containers alive.
 pub(crate) fn prepare(directory: &Path) -> io::Result<()> {
     crate::create_private(directory)?;
     if !is_mounted(directory) {
@@ -139,7 +141,7 @@ pub(crate) fn prepare(directory: &Path) -> io::Result<()> {
     Ok(mount_change(directory, MountPropagationFlags::SHARED)?)
 }
 
-/// Undoes [`prepare`], when no network is kept there.
+/// Undoes [`prepare`]. No namespace may be pinned there.
 pub(crate) fn unprepare(directory: &Path) -> io::Result<()> {
     while is_mounted(directory) {
         unmount(directory, UnmountFlags::DETACH)?;
@@ -147,19 +149,19 @@ pub(crate) fn unprepare(directory: &Path) -> io::Result<()> {
     Ok(())
 }
 
-/// Keeps a network at a path.
+/// Pins a namespace by bind-mounting it on a path.
 pub(crate) fn bind(namespace: &Namespace, path: &Path) -> io::Result<()> {
     File::create(path)?;
     Ok(mount_bind(namespace.path(), path)?)
 }
 
-/// Whether a network is kept there.
+/// Returns true if the path is a mount point.
 pub(crate) fn is_mounted(path: &Path) -> bool {
     let status = rustix::fs::statx(CWD, path, AtFlags::NO_AUTOMOUNT, StatxFlags::empty());
     status.is_ok_and(|status| status.stx_attributes.contains(StatxAttributes::MOUNT_ROOT))
 }
 
-/// Lets go of a network, and removes the file. One that is not there is not an error.
+/// Unmounts a pinned namespace and removes its file. Idempotent.
 pub(crate) fn release(path: &Path) -> io::Result<()> {
     while is_mounted(path) {
         unmount(path, UnmountFlags::DETACH)?;

@@ -1,7 +1,6 @@
-//! The agent's table of nftables: chains that lead host ports to containers and keep everything else from them, and the map that says
-//! which port leads where.
+//! The agent's nftables table: NAT and filter rules for the default network, and the map of port forwards.
 //!
-//! All that is done to it is one transaction of the kernel's.
+//! Changes are applied as kernel transactions.
 
 mod expression;
 
@@ -38,7 +37,7 @@ const BATCH_END: u16 = 17;
 const IPV4: [u8; 4] = [2, 0, 0, 0];
 pub(crate) const FIXED_BYTES: usize = 4;
 
-/// In messages of rules, sets and elements the table is the first attribute.
+/// The table is the first attribute in rule, set and element messages.
 pub(crate) const TABLE: u16 = 1;
 pub(crate) const RULE_CHAIN: u16 = 2;
 pub(crate) const RULE_EXPRESSIONS: u16 = 4;
@@ -50,37 +49,38 @@ pub(crate) const ELEMENT: u16 = 1;
 pub(crate) const ELEMENT_KEY: u16 = 1;
 pub(crate) const ELEMENT_DATA: u16 = 2;
 
-/// The map.
+/// The map of port forwards.
 const PORTS: &str = "ports";
-/// The set of addresses in CNI networks, which [`CONTAINERS_ONLY_RULE`] does not apply to.
+/// The set of addresses in CNI networks, which are exempt from [`CONTAINERS_ONLY_RULE`].
 const CNI: &str = "cni";
-/// What the rule is for that a host has only if it was no router before.
+/// The comment of the rule that drops foreign packets. It exists only if IP forwarding was off before the agent enabled
+/// it.
 const CONTAINERS_ONLY_RULE: &str = "the host forwards for its containers alone";
-/// How many elements one message holds.
+/// The maximum number of elements in one message.
 const ELEMENTS_MAX: usize = 500;
 
-/// Where host ports lead.
+/// Port forwards, from a host port to a container's address and port.
 pub(crate) type Forwards = BTreeMap<HostPort, SocketAddrV4>;
 
-/// What the table says, but for the map.
+/// The parameters of the table's rules.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Table {
-    /// One an agent.
+    /// Unique for each agent.
     pub(crate) name: String,
-    /// The containers' addresses.
+    /// The subnet of the containers.
     pub(crate) subnet: Subnet,
-    /// Who answers questions for names that containers ask the host.
+    /// The DNS server to which queries for [`HOST_ADDRESS`] are redirected.
     pub(crate) names: Option<SocketAddrV4>,
-    /// Whether the operator has named that server.
+    /// The operator configured that server.
     pub(crate) are_names_explicit: bool,
-    /// Where containers reach the agent at [`HOST_ADDRESS`], and where it listens.
+    /// The agent's listening address, to which connections to its port at [`HOST_ADDRESS`] are redirected.
     pub(crate) agent: Option<SocketAddrV4>,
-    /// Whether nothing but the containers' packets is forwarded: the host was no router before.
+    /// Forward only container traffic, because the host did not forward packets before.
     pub(crate) is_router: bool,
 }
 
-/// One chain: where it hangs, and its rules with what each is for. A rule that changes needs another text: by their texts the rules
-/// of an earlier version are told from those of this one.
+/// A chain with its hook and its commented rules. Rules are compared by their comments, also across versions, so a
+/// changed rule needs a new comment.
 struct Chain<'a> {
     name: &'a str,
     kind: &'a str,
@@ -89,7 +89,7 @@ struct Chain<'a> {
     rules: Vec<(String, Vec<Expression<'a>>)>,
 }
 
-/// A rule as the kernel has it.
+/// A rule read from the kernel.
 struct FoundRule {
     chain: String,
     comment: Vec<u8>,
@@ -97,7 +97,7 @@ struct FoundRule {
     packets: u64,
 }
 
-/// A socket for tables.
+/// Opens a netfilter netlink socket.
 pub(crate) fn open() -> io::Result<Socket> {
     Socket::open(Some(NETFILTER))
 }
@@ -119,7 +119,8 @@ impl Table {
             )
         };
         let (mut queries, mut arriving, mut to_host) = (Vec::new(), Vec::new(), Vec::new());
-        // Agents of one host share the address that containers ask. An explicit setting precedes the others' default.
+        // All agents of a host share the DNS address of containers. An explicit setting takes priority over the others'
+        // default.
         let (whose, queries_priority) = match self.are_names_explicit {
             true => ("--container-dns", -102),
             false => ("the host's server", -101),
@@ -235,10 +236,10 @@ impl Table {
         ]
     }
 
-    /// Makes the table anew with these forwards, in the place of what it was.
+    /// Creates or replaces the table, with these forwards.
     pub(crate) fn make(&self, socket: &Socket, forwards: &Forwards) -> io::Result<()> {
         let table = |kind| message(kind, CREATE).with_text(TABLE, &self.name);
-        // The second can only remove what is there.
+        // Deleting fails for a missing table, so create it first.
         let mut batch = vec![table(NEW_TABLE), table(DELETE_TABLE), table(NEW_TABLE), self.map()];
         if self.is_router {
             let (ipv4_address, id) = (7, 2);
@@ -285,7 +286,7 @@ impl Table {
         transact(socket, vec![table(NEW_TABLE), table(DELETE_TABLE)])
     }
 
-    /// Takes some forwards away and adds others, in one step.
+    /// Removes and adds forwards atomically.
     pub(crate) fn change(&self, socket: &Socket, without: &Forwards, with: &Forwards) -> io::Result<()> {
         let changes = [(DELETE_ELEMENTS, 0, without), (NEW_ELEMENTS, CREATE, with)];
         let mut batch = Vec::new();
@@ -299,7 +300,7 @@ impl Table {
         }
     }
 
-    /// Replaces the addresses for which the host forwards although they are not of the default network.
+    /// Replaces the set of CNI addresses for which the host forwards packets.
     pub(crate) fn exempt(&self, socket: &Socket, addresses: &[Ipv4Addr]) -> io::Result<()> {
         let set = |kind, flags| {
             message(kind, flags)
@@ -317,7 +318,7 @@ impl Table {
         transact(socket, [set(DELETE_ELEMENTS, 0)].into_iter().chain(additions).collect())
     }
 
-    /// How many packets of others the kernel's table has refused to forward; none if it has no rule for that.
+    /// Returns the number of foreign packets that the table has dropped, or `None` if it lacks that rule.
     pub(crate) fn dropped_packets(&self, socket: &Socket) -> io::Result<Option<u64>> {
         let router = comment(CONTAINERS_ONLY_RULE);
         let rule = self.rules(socket)?.into_iter().find(|rule| rule.comment == router);
@@ -332,7 +333,7 @@ impl Table {
         Ok(rules.iter().filter_map(|rule| read_rule(rule, &self.name)).collect())
     }
 
-    /// Whether the table has all its rules, and no others.
+    /// Returns true if the kernel's table has exactly the expected rules.
     pub(crate) fn is_intact(&self, socket: &Socket) -> io::Result<bool> {
         let found = self.rules(socket)?.into_iter();
         let mut found: Vec<_> = found.map(|rule| (rule.chain, rule.comment)).collect();
@@ -347,7 +348,7 @@ impl Table {
         Ok(found == wanted)
     }
 
-    /// Where the host ports lead now; none where there is no table.
+    /// Reads the forwards from the kernel. Returns `None` if the table is missing.
     pub(crate) fn forwards(&self, socket: &Socket) -> io::Result<Option<Forwards>> {
         let asked = message(GET_ELEMENTS, 0)
             .with_text(TABLE, &self.name)
@@ -370,7 +371,7 @@ impl Table {
     /// `type inet_proto . inet_service : ipv4_addr . inet_service`
     fn map(&self) -> Message {
         const MAP: u32 = 8;
-        // As the program nft numbers types, six bits each; the kernel only keeps them for it.
+        // The type ids of the `nft` program, six bits each. The kernel only stores them.
         const PROTOCOL_AND_PORT: u32 = 12 << 6 | 13;
         const ADDRESS_AND_PORT: u32 = 7 << 6 | 13;
         let numbers = [
@@ -411,7 +412,7 @@ impl Table {
     }
 }
 
-/// Whether this kernel has tables, and why it may not.
+/// Checks that the kernel supports nftables, and that this process may use it.
 pub(crate) fn check_support(socket: &Socket) -> io::Result<()> {
     socket.list(&message(GET_TABLE, 0)).map(drop)
 }
@@ -427,7 +428,7 @@ fn message(kind: u16, flags: u16) -> Message {
     Message::new(SUBSYSTEM << 8 | kind, flags, &IPV4)
 }
 
-/// All or nothing.
+/// Sends the messages as one atomic transaction.
 fn transact(socket: &Socket, mut messages: Vec<Message>) -> io::Result<()> {
     let [high, low] = SUBSYSTEM.to_be_bytes();
     let edge = |kind| Message::new(kind, 0, &[0, 0, high, low]);
@@ -439,7 +440,7 @@ fn transact(socket: &Socket, mut messages: Vec<Message>) -> io::Result<()> {
     socket.request(messages)
 }
 
-/// Two values of a key or of what it leads to, four bytes each.
+/// Encodes a concatenation of two values, padded to four bytes each.
 fn pair(first: [u8; 4], port: u16) -> [u8; 8] {
     let ([a, b, c, d], [high, low]) = (first, port.to_be_bytes());
     [a, b, c, d, high, low, 0, 0]
@@ -457,7 +458,7 @@ fn read_element(element: &[u8]) -> Option<(HostPort, SocketAddrV4)> {
     Some((port, to))
 }
 
-/// None for a rule of another table.
+/// Returns `None` for a rule of another table.
 fn read_rule(rule: &[u8], table: &str) -> Option<FoundRule> {
     let rule = rule.get(FIXED_BYTES..)?;
     let found = FoundRule {
@@ -470,7 +471,7 @@ fn read_rule(rule: &[u8], table: &str) -> Option<FoundRule> {
     (text(attribute(rule, &[TABLE]))? == table).then_some(found)
 }
 
-/// As the program nft keeps comments: a kind, a length, and a text with its NUL.
+/// Encodes a comment as the `nft` program does: type, length, and NUL-terminated text.
 fn comment(text: &str) -> Vec<u8> {
     let mut comment = vec![0, u8::try_from(text.len() + 1).unwrap_or(u8::MAX)];
     comment.extend(text.bytes().take(usize::from(u8::MAX) - 1));

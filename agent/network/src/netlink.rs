@@ -1,4 +1,4 @@
-//! Messages to the kernel over netlink sockets: `Documentation/userspace-api/netlink/intro.rst` of Linux.
+//! A netlink client (`Documentation/userspace-api/netlink/intro.rst` in Linux).
 
 mod message;
 
@@ -26,20 +26,20 @@ const ERROR: u16 = 2;
 const DONE: u16 = 3;
 /// `struct nlmsghdr`
 const HEADER_BYTES: usize = 16;
-/// The kernel fills no larger buffers.
+/// The largest buffer that the kernel fills.
 const RECEIVE_BYTES: usize = 64 << 10;
-/// As much as every kernel lets a process have; one request must fit.
+/// The send buffer size that every kernel allows. A whole batch must fit.
 const SEND_BYTES: usize = 212_992;
-/// The kernel answers at once; this is for what nobody foresaw.
+/// A safety net; the kernel normally responds immediately.
 const TIMEOUT: Duration = Duration::from_secs(10);
-/// How often a list that changed while it was read is read anew.
+/// The number of attempts for a dump that is interrupted by changes.
 const READS_MAX: u32 = 20;
 
-/// A socket to one part of the kernel. It stays in the network namespace in which it was made.
+/// A netlink socket. It stays in the network namespace in which it was created.
 #[derive(Debug)]
 pub(crate) struct Socket {
     file: OwnedFd,
-    /// The number of the next message. Held during an exchange.
+    /// The next sequence number. The lock is held for a whole exchange.
     next: Mutex<u32>,
 }
 
@@ -58,10 +58,10 @@ impl Socket {
         self.file.as_fd()
     }
 
-    /// Sends messages at once. The last acknowledgement that one of them asks for ends the exchange.
+    /// Sends messages in one datagram, and waits for the last requested acknowledgement.
     ///
     /// # Errors
-    /// The first message that was refused. The kernel carries the others out, unless they are a batch.
+    /// The error of the first rejected message. The kernel still applies the others, unless they form a batch.
     pub(crate) fn request(&self, mut messages: Vec<Message>) -> io::Result<()> {
         let mut next = self.next.lock();
         let first = *next;
@@ -79,14 +79,14 @@ impl Socket {
             let response = self.receive(&mut buffer)?;
             for response in Responses(response) {
                 let index = response.sequence.wrapping_sub(first) as usize;
-                // Of an exchange that was given up.
+                // A leftover of an abandoned exchange.
                 if response.kind != ERROR || index > last {
                     continue;
                 }
                 if let Some(error) = error_of(response.payload) {
                     refused.get_or_insert(error);
                 }
-                // A batch that is refused as a whole is answered at its first message, and no other may be.
+                // If a whole batch is rejected, only its first message may get a response.
                 let is_over = index == last || (index == 0 && refused.is_some());
                 if is_over {
                     return refused.map_or(Ok(()), Err);
@@ -95,12 +95,12 @@ impl Socket {
         }
     }
 
-    /// Lists things: the payload of each, without its header.
+    /// Runs a dump request, and returns the payload of each object.
     pub(crate) fn list(&self, message: &Message) -> io::Result<Vec<Vec<u8>>> {
         self.query(message, DUMP)
     }
 
-    /// Gets one thing: its payload.
+    /// Returns the payload of a single object.
     pub(crate) fn get(&self, message: &Message) -> io::Result<Vec<u8>> {
         let response = self.query(message, ACKNOWLEDGE)?.pop();
         response.ok_or_else(|| io::Error::other("empty netlink response"))
@@ -123,7 +123,7 @@ impl Socket {
         ))
     }
 
-    /// None when it changed meanwhile.
+    /// Returns `None` if the dump was interrupted by a change.
     fn read_list(&self, sequence: u32) -> io::Result<Option<Vec<Vec<u8>>>> {
         let mut buffer = vec![0; RECEIVE_BYTES];
         let (mut list, mut is_whole) = (Vec::new(), true);
@@ -162,7 +162,7 @@ impl Socket {
     }
 }
 
-/// What an answer of the kind [`ERROR`] or [`DONE`] says; none for success.
+/// Returns the error in an [`ERROR`] or [`DONE`] message, or `None` for success.
 fn error_of(payload: &[u8]) -> Option<io::Error> {
     let errno = payload.first_chunk().map_or(0, |bytes| i32::from_ne_bytes(*bytes));
     (errno < 0).then(|| io::Error::from_raw_os_error(errno.saturating_neg()))
@@ -175,7 +175,7 @@ struct Response<'a> {
     payload: &'a [u8],
 }
 
-/// The messages in what was received.
+/// An iterator over the messages of a datagram.
 struct Responses<'a>(&'a [u8]);
 
 impl<'a> Iterator for Responses<'a> {

@@ -1,7 +1,7 @@
-//! All networks of an agent's containers.
+//! The life cycle of container networks: connect, recover, reconcile and disconnect.
 //!
-//! Life of a container's: record -> connected, one network after the other -> its program joins -> it ends -> disconnected -> the record is
-//! removed. What fails on the way, or is interrupted, is undone by the record.
+//! Each attachment is recorded on disk before it is set up. The record is removed after the container is disconnected.
+//! A failed or interrupted setup is rolled back from the record.
 
 mod disconnect;
 
@@ -27,44 +27,44 @@ use crate::ports::PortMapping;
 use crate::record::{Attachment, Plugins, Record, Records};
 use crate::subnet::Subnet;
 
-/// How long plugins may take to let go of a container whose host ports another one needs, or when the agent leaves.
+/// How long to wait for plugins to disconnect a container, when its host ports are needed or the agent shuts down.
 const DISCONNECT_TIMEOUT: Duration = Duration::from_secs(10);
-/// What Marathon calls the network of containers with host ports, where the operator has none of this name.
+/// Marathon's name for its bridge network. It is an alias of the default network, unless a CNI network has this name.
 const MARATHON_NETWORK: &str = "mesos-bridge";
-/// The file by which a network is kept without processes.
+/// The file on which a namespace is pinned.
 const NAMESPACE_FILE: &str = "net";
 
-/// What the operator says.
+/// The network settings of an agent.
 #[derive(Clone, Debug)]
 pub struct Settings {
-    /// Where records are; it survives a boot.
+    /// The directory of the records. It must survive a reboot.
     pub records: PathBuf,
-    /// Where the files of running containers are; it need not.
+    /// The directory for the files of running containers. It need not survive a reboot.
     pub runtime: PathBuf,
-    /// Names the table of nftables; no other agent of this host has the same. It begins with `proffer`.
+    /// The name of the nftables table. It begins with `proffer`, and is unique among the agents of this host.
     pub table: String,
     /// The addresses of the default network.
     pub subnet: Subnet,
-    /// Whom containers ask for names; nobody for those whom the host asks.
+    /// The DNS servers for containers. If empty, the host's are used.
     pub names: Vec<SocketAddrV4>,
-    /// The domains in which they look for names; none for the host's.
+    /// The DNS search domains. If empty, the host's are used.
     pub search: Vec<String>,
-    /// Where the agent listens; 0.0.0.0 for all of the host's addresses.
+    /// The agent's listening address. 0.0.0.0 means all addresses of the host.
     pub agent: Option<SocketAddrV4>,
-    /// The MTU of containers in the default network; none for that of the host's default route.
+    /// The MTU in the default network. `None` uses that of the host's default route.
     pub mtu: Option<u16>,
-    /// Whether the host forwards everybody's packets after the agent has enabled forwarding, and not only those of containers.
+    /// After the agent enables IP forwarding, forward all packets and not only those of containers.
     pub forwards_for_others: bool,
-    /// Whether a firewall that drops packets of containers turns the default network off. Otherwise it is only logged.
+    /// Disable the default network if a firewall drops container traffic. Otherwise this is only logged.
     pub enforces_firewall_check: bool,
-    /// The files that describe networks of CNI plugins.
+    /// The directory of CNI configuration files.
     pub cni_configurations: PathBuf,
-    /// Where the plugins are.
+    /// The directories of CNI plugins.
     pub cni_plugins: Vec<PathBuf>,
 }
 
 impl Default for Settings {
-    /// The default network of a host without plugins, for which nothing is kept.
+    /// Returns the settings for the default network, without directories or CNI plugins.
     fn default() -> Self {
         Settings {
             records: PathBuf::new(),
@@ -83,77 +83,77 @@ impl Default for Settings {
     }
 }
 
-/// What a container asks for.
+/// The network requirements of a container.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Request {
-    /// The networks, of which the first is `eth0`. Without any it has nothing but `lo`.
+    /// The networks to join; the first becomes `eth0`. If empty, the container has only `lo`.
     pub networks: Vec<NetworkRequest>,
-    /// The container's name in its network.
+    /// The container's host name.
     pub hostname: String,
-    /// Whether the network stays while no process is in it, as a pod's does.
+    /// Keep the namespace alive while it has no processes, as a pod needs.
     pub is_kept: bool,
 }
 
-/// One network.
+/// A request to join one network.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct NetworkRequest {
-    /// Its name.
+    /// The network's name.
     pub name: String,
-    /// Host ports that lead to the container.
+    /// The host ports to forward to the container.
     pub ports: Vec<PortMapping>,
-    /// The addresses that it wants to have.
+    /// The requested addresses.
     pub addresses: Vec<IpAddr>,
-    /// What plugins are told beside, as `args`.
+    /// The `args` for CNI plugins.
     pub arguments: Value,
 }
 
-/// What a container got.
+/// The network setup of a connected container.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Network {
-    /// Where its processes find it. Without [`Request::is_kept`] only until [`Networks::started`].
+    /// The path of the namespace. Without [`Request::is_kept`] it is valid only until [`Networks::started`].
     pub namespace: PathBuf,
-    /// The directory with its own [`dns::FILES`].
+    /// The directory with the generated [`FILES`](crate::FILES).
     pub files: PathBuf,
-    /// Its name there.
+    /// The container's host name.
     pub hostname: String,
-    /// Its networks, as they were asked for.
+    /// The joined networks, in the requested order.
     pub joined: Vec<Joined>,
 }
 
-/// One network that a container is in.
+/// A network that a container has joined.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Joined {
     /// The network's name.
     pub name: String,
     /// The container's addresses there.
     pub addresses: Vec<IpAddr>,
-    /// The host ports that lead to it.
+    /// The forwarded host ports.
     pub ports: Vec<PortMapping>,
 }
 
-/// Whose an address is.
+/// The owner of a source address.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Origin {
-    /// None of the containers', as far as is known.
+    /// Not a known container address.
     Elsewhere,
-    /// That of this container, or of those that share its network. Nobody else can have it.
+    /// This container, or one that shares its network. The address cannot be spoofed.
     Container(String),
-    /// Of some container.
+    /// Some container, which cannot be identified.
     Somebody,
 }
 
-/// Which networks containers can join.
+/// The networks that containers can join.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Availability {
     /// Their names.
     pub names: Vec<String>,
-    /// Why the default network is not among them, with the remedy.
+    /// Why the default network is unavailable, with the remedy.
     pub obstacle: Option<String>,
-    /// Whether containers have joined the default network.
+    /// True if containers have joined the default network.
     pub is_default_in_use: bool,
 }
 
-/// The handle; cheap to clone. Methods block.
+/// The networks of an agent. Cheap to clone. Methods block.
 #[derive(Clone, Debug)]
 pub struct Networks(Arc<Inner>);
 
@@ -166,7 +166,7 @@ struct Inner {
     namespace_pool: NamespacePool,
     sweep: Sweep,
     containers: Mutex<HashMap<String, ContainerEntry>>,
-    /// A container is connected, or gone.
+    /// Signalled when a container is connected or removed.
     changed: Condvar,
 }
 
@@ -175,16 +175,16 @@ struct ContainerEntry {
     record: Record,
     /// Open until the program runs.
     namespace: Option<Namespace>,
-    /// Whether it is connected.
+    /// The container is fully connected.
     is_ready: bool,
-    /// Whether it is being disconnected, or that is owed.
+    /// A disconnect is in progress or must be retried.
     is_disconnecting: bool,
-    /// It leaves together with others.
+    /// The container waits for a batched disconnect.
     awaits_sweep: bool,
 }
 
 impl Networks {
-    /// Changes nothing on the host.
+    /// Creates the handle. Changes nothing on the host.
     pub fn new(settings: Settings) -> Self {
         let resolver = Resolver::new(settings.names.clone(), settings.search.clone());
         let config = DefaultNetworkConfig {
@@ -219,10 +219,10 @@ impl Networks {
         }
     }
 
-    /// Makes a container's network. One that has its network already, as a pod has from its first task on, keeps it.
+    /// Creates and connects a container's network namespace. Idempotent, so all tasks of a pod get the same one.
     ///
     /// # Errors
-    /// What could not be made; nothing of it is left then.
+    /// The setup failed, and was rolled back.
     pub fn connect(&self, container: &str, request: &Request) -> Result<Network, Error> {
         let inner = &self.0;
         if let Some(network) = inner.begin(container, request)? {
@@ -239,17 +239,17 @@ impl Networks {
         Ok(inner.network(entry))
     }
 
-    /// The networks of a container that was connected.
+    /// Returns the network setup of a connected container.
     pub fn of(&self, container: &str) -> Option<Network> {
         let containers = self.0.containers.lock();
         let entry = containers.get(container).filter(|entry| entry.is_ready);
         entry.map(|entry| self.0.network(entry))
     }
 
-    /// Leads further host ports to a container in the default network. Those that lead there already stay.
+    /// Forwards additional host ports to a container in the default network. Existing forwards are kept.
     ///
     /// # Errors
-    /// The kernel refuses it.
+    /// The record or the nftables table cannot be updated.
     pub fn forward_ports(&self, container: &str, ports: &[PortMapping]) -> Result<(), Error> {
         let mut containers = self.0.containers.lock();
         let networks = containers.get_mut(container).map(|entry| &mut entry.record.networks);
@@ -273,7 +273,7 @@ impl Networks {
         self.0.default.forward_ports(address, &new)
     }
 
-    /// The container's program runs, or never will.
+    /// Releases the agent's handle to the namespace, once the container has started or has failed to.
     pub fn started(&self, container: &str) {
         let namespace = self
             .0
@@ -285,7 +285,8 @@ impl Networks {
         self.0.namespace_pool.refill();
     }
 
-    /// Takes over what an earlier process of the agent left; before any other call. Returns the networks of those containers that run.
+    /// Recovers the state of the previous agent process. Call it before any other method. Returns the networks of the
+    /// containers that still run.
     ///
     /// # Errors
     /// The records cannot be read.
@@ -334,7 +335,7 @@ impl Networks {
         Ok(running)
     }
 
-    /// Looks whether somebody has changed what should be there, and repairs it. Tries again what plugins could not undo.
+    /// Repairs external changes to the default network, and retries failed disconnects.
     pub fn reconcile(&self) {
         let (mut addresses, mut owed) = (HashMap::new(), Vec::new());
         for (container, entry) in self.0.containers.lock().iter() {
@@ -354,7 +355,7 @@ impl Networks {
             .for_each(|record| self.0.leave(record, ConntrackState::Tracked));
     }
 
-    /// Whose an address is.
+    /// Returns the owner of an address.
     pub fn origin(&self, address: IpAddr) -> Origin {
         let containers = self.0.containers.lock();
         let has = |network: &Attachment| network.addresses.iter().any(|own| own.address == address);
@@ -372,10 +373,10 @@ impl Networks {
         }
     }
 
-    /// The agent leaves the host, with all of its containers ended.
+    /// Removes the agent's network setup from the host. All containers must have terminated.
     ///
     /// # Errors
-    /// The kernel refuses it.
+    /// The table or the runtime directory's mount cannot be removed.
     pub fn leave(&self) -> io::Result<()> {
         self.0.sweep();
         let until = Instant::now() + DISCONNECT_TIMEOUT;
@@ -383,7 +384,7 @@ impl Networks {
         while !containers.is_empty() {
             let left = until.saturating_duration_since(Instant::now());
             if left.is_zero() {
-                // The next agent on this host goes on with them.
+                // The next agent on this host finishes the cleanup.
                 return Ok(());
             }
             self.0.changed.wait_for(&mut containers, left);
@@ -394,10 +395,10 @@ impl Networks {
     }
 }
 
-/// A network that was found by its name.
+/// A requested network with its configuration.
 struct ResolvedNetwork {
     wanted: NetworkRequest,
-    /// None for the default network.
+    /// `None` for the default network.
     configuration: Option<Configuration>,
 }
 
@@ -416,7 +417,7 @@ impl Inner {
             .collect()
     }
 
-    /// Where a container's files are.
+    /// Returns the runtime directory of a container.
     fn directory(&self, container: &str) -> PathBuf {
         self.settings.runtime.join(container)
     }
@@ -425,7 +426,7 @@ impl Inner {
         self.directory(container).join(NAMESPACE_FILE)
     }
 
-    /// Reserves the container's place, or waits until somebody else has connected it.
+    /// Registers the container. If it is already registered, waits until it is connected and returns its network.
     fn begin(&self, container: &str, request: &Request) -> Result<Option<Network>, Error> {
         let mut containers = self.containers.lock();
         while let Some(entry) = containers.get(container) {
@@ -502,7 +503,8 @@ impl Inner {
         Ok(chosen)
     }
 
-    /// Plugins do not lead a port to two containers: that of one that leaves is free when they are done with it.
+    /// Waits until terminated containers have released the requested host ports. CNI plugins cannot forward a port to
+    /// two containers.
     fn wait_for_ports(&self, chosen: &[ResolvedNetwork]) -> Result<(), Error> {
         let ports = chosen.iter().flat_map(|chosen| &chosen.wanted.ports);
         let ports: Vec<_> = ports.map(|port| port.host_port()).collect();
@@ -695,7 +697,7 @@ impl Inner {
         Ok(outcome.names)
     }
 
-    /// Adds a network to a container's record, on disk before anything is made.
+    /// Adds an attachment to a container's record, and writes it to disk.
     fn record_attachment(&self, container: &str, network: Attachment) -> Result<(), Error> {
         let mut containers = self.containers.lock();
         let Some(entry) = containers.get_mut(container) else {
@@ -715,7 +717,7 @@ fn disconnected_error(container: &str) -> Error {
     Error::failed(container, "the container has been disconnected")
 }
 
-/// What plugins are told that know these capabilities.
+/// Builds the `runtimeConfig` values, which plugins receive if they declare the capability.
 fn runtime(wanted: &NetworkRequest, names: &DnsConfig) -> Map<String, Value> {
     let mut runtime = Map::new();
     if !wanted.ports.is_empty() {

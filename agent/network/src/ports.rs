@@ -1,10 +1,10 @@
-//! Ports of the host that lead into containers.
+//! Port mappings from the host to containers.
 
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-/// What a port belongs to.
+/// A transport protocol.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Protocol {
@@ -22,7 +22,7 @@ impl Protocol {
             .find(|protocol| text.eq_ignore_ascii_case(&protocol.to_string()))
     }
 
-    /// Its number in IP packets.
+    /// Returns the IP protocol number.
     pub(crate) fn number(self) -> u8 {
         match self {
             Protocol::Tcp => 6,
@@ -53,14 +53,14 @@ pub(crate) struct HostPort {
     pub(crate) port: u16,
 }
 
-/// A port of the host that leads to one of a container's.
+/// A host port that is forwarded to a container port.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PortMapping {
-    /// What both belong to.
+    /// The protocol.
     pub protocol: Protocol,
-    /// The host's.
+    /// The host port.
     pub host: u16,
-    /// The container's.
+    /// The container port.
     pub container: u16,
 }
 

@@ -1,4 +1,5 @@
-//! What is kept of each container's networks: what is made is written down before, and what removes it with it.
+//! On-disk records of container networks. An attachment is recorded before it is set up, with everything needed to undo
+//! it.
 
 use std::fs::File;
 use std::io::{self, Write};
@@ -15,7 +16,7 @@ use crate::ports::PortMapping;
 pub(crate) struct Record {
     pub(crate) container: String,
     pub(crate) hostname: String,
-    /// Whether the network stays without processes.
+    /// The namespace is pinned, so it outlives its processes.
     pub(crate) is_kept: bool,
     pub(crate) networks: Vec<Attachment>,
 }
@@ -27,11 +28,11 @@ pub(crate) struct Attachment {
     pub(crate) interface: String,
     pub(crate) ports: Vec<PortMapping>,
     pub(crate) addresses: Vec<Address>,
-    /// None for the default network.
+    /// `None` for the default network.
     pub(crate) plugins: Option<Plugins>,
 }
 
-/// An address with its family, for those who read the file.
+/// An address. The family is stored for readers of the file.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub(crate) struct Address {
     family: Family,
@@ -52,19 +53,19 @@ impl From<IpAddr> for Address {
     }
 }
 
-/// All that plugins need to undo what they did.
+/// The input for CNI DEL.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Plugins {
-    /// The text of the file that describes the network.
+    /// The network configuration at the time of ADD.
     pub(crate) configuration: String,
     pub(crate) version: String,
     pub(crate) runtime: Map<String, Value>,
     pub(crate) arguments: Value,
-    /// None before they have returned it.
+    /// The result of ADD, once it has returned.
     pub(crate) result: Option<Value>,
 }
 
-/// The directory of the records, a file each.
+/// The record directory, with one file per container.
 #[derive(Debug)]
 pub(crate) struct Records(PathBuf);
 
@@ -77,7 +78,7 @@ impl Records {
         self.0.join(format!("{container}.json"))
     }
 
-    /// Writes a record, in the place of the one before. What plugins did outlives the machine, and so does their record.
+    /// Replaces a record atomically. It is synced if it has CNI attachments, whose effects can survive a reboot.
     pub(crate) fn write(&self, record: &Record) -> io::Result<()> {
         let path = self.path(&record.container);
         let new = path.with_extension("new");
@@ -100,7 +101,7 @@ impl Records {
         }
     }
 
-    /// One that is not there is not an error.
+    /// Removes a record. Idempotent.
     pub(crate) fn remove(&self, container: &str) -> io::Result<()> {
         match std::fs::remove_file(self.path(container)) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
@@ -108,7 +109,8 @@ impl Records {
         }
     }
 
-    /// All records. One that cannot be read is of a container that was never connected, as a record is whole before that.
+    /// Reads all records, and deletes unreadable ones. Their containers were never connected, because a record is
+    /// complete before that.
     pub(crate) fn read_all(&self) -> io::Result<Vec<Record>> {
         let entries = match std::fs::read_dir(&self.0) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),

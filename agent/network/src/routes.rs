@@ -28,7 +28,7 @@ const LOCAL: u8 = 2;
 #[derive(Debug)]
 pub(crate) struct Routes {
     routes: Vec<Route>,
-    /// The interfaces that lead to other hosts: those of default routes, and all other routed ones but local bridges.
+    /// The interfaces that reach other hosts: those of default routes, and all other routed ones except local bridges.
     pub(crate) uplinks: Vec<Interface>,
 }
 
@@ -58,7 +58,8 @@ impl Routes {
         Ok(Routes { routes, uplinks })
     }
 
-    /// A route within the subnet that is no container's: its destination, and the name of its interface.
+    /// Finds a conflicting route: one within the subnet that does not belong to a container. Returns its destination
+    /// and interface name.
     pub(crate) fn within(&self, socket: &Socket, subnet: Subnet) -> io::Result<Option<(Subnet, String)>> {
         for route in self.routes.iter().filter(|route| subnet.holds(route.destination)) {
             let Some(index) = route.interfaces.first() else {
@@ -74,7 +75,7 @@ impl Routes {
         Ok(None)
     }
 
-    /// Whether the address is one of the host's.
+    /// Returns true if the address belongs to the host.
     pub(crate) fn is_local(&self, address: Ipv4Addr) -> bool {
         let mut local = self.routes.iter().filter(|route| route.kind == LOCAL);
         local.any(|route| route.destination.contains(address))

@@ -32,7 +32,7 @@ fn request(own: SocketAddr, other: SocketAddr) -> Vec<u8> {
         AddressFamily::INET6
     };
     bytes.extend([family.as_raw() as u8, IPPROTO_TCP, 0, 0]);
-    // In any state.
+    // Match any TCP state.
     bytes.extend(u32::MAX.to_ne_bytes());
     for address in [own, other] {
         bytes.extend(address.port().to_be_bytes());

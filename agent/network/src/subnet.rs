@@ -1,11 +1,11 @@
-//! A range of IPv4 addresses, and who has which of them.
+//! IPv4 subnets and address allocation.
 
 use std::collections::HashSet;
 use std::fmt;
 use std::net::Ipv4Addr;
 use std::str::FromStr;
 
-/// `ADDRESS/BITS`, where no bit beyond the first `BITS` is set.
+/// An IPv4 subnet in CIDR notation. The host bits are zero.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Subnet {
     address: Ipv4Addr,
@@ -13,13 +13,13 @@ pub struct Subnet {
 }
 
 impl Subnet {
-    /// None where it is no subnet.
+    /// Returns `None` if the prefix is too long or a host bit is set.
     pub fn new(address: Ipv4Addr, bits: u8) -> Option<Self> {
         let subnet = Subnet { address, bits };
         (bits <= 32 && address.to_bits() & !subnet.mask().to_bits() == 0).then_some(subnet)
     }
 
-    /// The bits that all its addresses share.
+    /// Returns the netmask.
     pub fn mask(self) -> Ipv4Addr {
         Ipv4Addr::from_bits(u32::MAX.checked_shl(32 - u32::from(self.bits)).unwrap_or(0))
     }
@@ -34,17 +34,17 @@ impl Subnet {
         self.bits
     }
 
-    /// Whether an address is one of it.
+    /// Returns true if the address is in the subnet.
     pub fn contains(self, address: Ipv4Addr) -> bool {
         address & self.mask() == self.address
     }
 
-    /// Whether all of another are of it.
+    /// Returns true if `other` lies entirely within the subnet.
     pub fn holds(self, other: Subnet) -> bool {
         other.bits >= self.bits && self.contains(other.address)
     }
 
-    /// How many containers can have an address: neither the first nor the last one is given to any.
+    /// Returns the number of usable addresses, which excludes the first and the last.
     fn size(self) -> u32 {
         u32::MAX.checked_shr(self.bits.into()).unwrap_or(0).saturating_sub(1)
     }
@@ -70,17 +70,17 @@ impl FromStr for Subnet {
     }
 }
 
-/// The addresses of a subnet. One that is given back is given out again as late as possible.
+/// A round-robin address allocator. A released address is reused as late as possible.
 #[derive(Debug)]
 pub(crate) struct AddressPool {
     subnet: Subnet,
     taken: HashSet<Ipv4Addr>,
-    /// Where the search begins.
+    /// The offset at which the next search starts.
     next: u32,
 }
 
 impl AddressPool {
-    /// None are taken. Agents of one host begin at different places, so that they seldom try each other's.
+    /// Creates an empty pool. Agents on one host start at different offsets, so they rarely collide.
     pub(crate) fn new(subnet: Subnet, start: u32) -> Self {
         AddressPool {
             subnet,
@@ -89,7 +89,7 @@ impl AddressPool {
         }
     }
 
-    /// A free one, if there is any.
+    /// Allocates a free address.
     pub(crate) fn take(&mut self) -> Option<Ipv4Addr> {
         let size = self.subnet.size();
         for _ in 0..size {
@@ -102,7 +102,7 @@ impl AddressPool {
         None
     }
 
-    /// Somebody has this one.
+    /// Marks an address as allocated.
     pub(crate) fn keep(&mut self, address: Ipv4Addr) {
         self.taken.insert(address);
     }

@@ -1,4 +1,4 @@
-//! Loads cgroup programs of the kernel's BPF machine and attaches them: `bpf(2)`.
+//! Loading and attaching of cgroup BPF programs: `bpf(2)`.
 
 pub mod map;
 
@@ -16,7 +16,7 @@ const PROG_TYPE_CGROUP_SOCK_ADDR: u32 = 18;
 const FLAG_ALLOW_MULTI: u32 = 1 << 1;
 const FLAG_REPLACE: u32 = 1 << 2;
 
-/// Where a program is run.
+/// The attach point of a program.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Hook {
     /// `bind(2)` of an IPv4 socket.
@@ -115,17 +115,17 @@ pub fn load(hook: Hook, name: &str, instructions: &[[u8; 8]]) -> io::Result<Owne
     self::name(&mut attributes.prog_name, name);
     // SAFETY: `insns` and `license` point to memory that outlives the call and is only read.
     let descriptor = unsafe { bpf(PROG_LOAD, &mut attributes) }?;
-    // SAFETY: a successful load returns a new descriptor that nobody else owns.
+    // SAFETY: a successful load returns a new descriptor, which has no other owner.
     Ok(unsafe { OwnedFd::from_raw_fd(descriptor) })
 }
 
-/// One instruction: its code, its registers (the source above the destination), its offset and its number.
+/// Encodes an instruction. `registers` has the source in its upper four bits and the destination in the lower.
 pub fn instruction(code: u8, registers: u8, offset: i16, immediate: i32) -> [u8; 8] {
     let ([low, high], [a, b, c, d]) = (offset.to_le_bytes(), immediate.to_le_bytes());
     [code, registers, low, high, a, b, c, d]
 }
 
-/// Attaches a program to a cgroup beside others; with `replaced`, in place of that program, in one step.
+/// Attaches a program to a cgroup in addition to others. With `replaced`, it atomically replaces that program.
 pub fn attach(
     cgroup: BorrowedFd<'_>,
     hook: Hook,
@@ -143,7 +143,8 @@ pub fn attach(
     unsafe { bpf(PROG_ATTACH, &mut attributes) }.map(|_| ())
 }
 
-/// The programs of a name that are attached to the cgroup itself (at most 64 in all): others have theirs, systemd for one.
+/// Returns the programs with this name that are attached directly to the cgroup. Other software, such as systemd,
+/// attaches its own. At most 64 are examined.
 pub fn attached(cgroup: BorrowedFd<'_>, hook: Hook, name: &str) -> io::Result<Vec<OwnedFd>> {
     let mut wanted = [0; 16];
     self::name(&mut wanted, name);
@@ -181,7 +182,7 @@ fn by_id(id: u32) -> io::Result<OwnedFd> {
     };
     // SAFETY: the attributes hold integers only.
     let descriptor = unsafe { bpf(PROG_GET_FD_BY_ID, &mut attributes) }?;
-    // SAFETY: a new descriptor that nobody else owns.
+    // SAFETY: the descriptor is new and has no other owner.
     Ok(unsafe { OwnedFd::from_raw_fd(descriptor) })
 }
 

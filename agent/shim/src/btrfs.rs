@@ -1,4 +1,4 @@
-//! Subvolumes of btrfs and their quota groups: `linux/btrfs.h`, `linux/btrfs_tree.h`.
+//! btrfs subvolumes and their quota groups: `linux/btrfs.h`, `linux/btrfs_tree.h`.
 
 use std::ffi::CStr;
 use std::io;
@@ -69,28 +69,28 @@ struct Search {
     buffer: [u8; BUFFER_BYTES],
 }
 
-/// Makes an empty subvolume in a directory; its root belongs to the caller.
+/// Creates an empty subvolume, owned by the caller.
 pub fn create(parent: BorrowedFd<'_>, name: &CStr) -> io::Result<()> {
     let mut arguments = named(name)?;
     control(parent, CREATE, &mut arguments)
 }
 
-/// Removes a subvolume of a directory with all that it holds, at once; the disk is freed in the background.
+/// Deletes a subvolume and its contents immediately. The kernel frees the space in the background.
 pub fn destroy(parent: BorrowedFd<'_>, name: &CStr) -> io::Result<()> {
     let mut arguments = named(name)?;
     control(parent, DESTROY, &mut arguments)
 }
 
-/// The number of the subvolume in which a directory lies.
+/// Returns the id of the subvolume that contains a directory.
 pub fn number(directory: BorrowedFd<'_>) -> io::Result<u64> {
-    // SAFETY: zeros are values of all its fields.
+    // SAFETY: all zeroes is a valid value of this struct.
     let mut arguments: LookUp = unsafe { zeroed() };
     arguments.object = ROOT_NUMBER;
     control(directory, LOOK_UP, &mut arguments)?;
     Ok(arguments.tree)
 }
 
-/// Sets how much a subvolume may refer to, in bytes. An error where the file system has no quotas.
+/// Limits the bytes that a subvolume may reference. Fails if quotas are disabled.
 pub fn set_limit(directory: BorrowedFd<'_>, number: u64, bytes: u64) -> io::Result<()> {
     let mut arguments = GroupLimit {
         group: number,
@@ -102,9 +102,9 @@ pub fn set_limit(directory: BorrowedFd<'_>, number: u64, bytes: u64) -> io::Resu
     control(directory, GROUP_LIMIT, &mut arguments)
 }
 
-/// How much a subvolume refers to, in bytes, as of the last transaction; none where nobody counts.
+/// Returns the bytes that a subvolume references as of the last transaction, or `None` if it has no quota group.
 pub fn used(directory: BorrowedFd<'_>, number: u64) -> io::Result<Option<u64>> {
-    // SAFETY: zeros are values of all its fields.
+    // SAFETY: all zeroes is a valid value of this struct.
     let mut arguments: Search = unsafe { zeroed() };
     arguments.tree = QUOTA_TREE;
     arguments.offsets = [number, number];
@@ -115,13 +115,13 @@ pub fn used(directory: BorrowedFd<'_>, number: u64) -> io::Result<Option<u64>> {
     if arguments.items == 0 {
         return Ok(None);
     }
-    // The generation, and then what is referred to.
+    // The item starts with the generation, followed by the referenced bytes.
     let at = HEADER_BYTES + 8;
     let bytes = arguments.buffer[at..at + 8].try_into();
     Ok(bytes.ok().map(u64::from_le_bytes))
 }
 
-/// Forgets the quota group of a subvolume that is gone.
+/// Removes the quota group of a deleted subvolume.
 pub fn forget(directory: BorrowedFd<'_>, number: u64) -> io::Result<()> {
     let mut arguments = GroupCreate {
         create: 0,

@@ -1,9 +1,9 @@
-//! Finds a cgroup of the unified tree by the number that the kernel knows it by.
+//! Lookup of a cgroup v2 directory by cgroup id.
 
 use std::io;
 use std::os::fd::{AsRawFd, BorrowedFd, FromRawFd, OwnedFd};
 
-/// `FILEID_KERNFS`: a handle is the number alone.
+/// `FILEID_KERNFS`: the file handle is just the id.
 const KERNFS: i32 = 0xfe;
 
 /// `struct file_handle`
@@ -14,14 +14,15 @@ struct Handle {
     id: u64,
 }
 
-/// Opens the directory of a cgroup, by a directory of the same tree; `ESTALE` where there is none of this number.
+/// Opens the directory of a cgroup. `tree` is any directory of the hierarchy. Fails with `ESTALE` for an unknown id.
 pub fn open(tree: BorrowedFd<'_>, id: u64) -> io::Result<OwnedFd> {
     let mut handle = Handle {
         bytes: 8,
         kind: KERNFS,
         id,
     };
-    // SAFETY: the kernel reads a handle of the length that it names, which lives; the descriptor is open while it is borrowed.
+    // SAFETY: the handle has the length that it declares and outlives the call; the descriptor is open while it is
+    // borrowed.
     let opened = unsafe {
         libc::syscall(
             libc::SYS_open_by_handle_at,
@@ -31,7 +32,7 @@ pub fn open(tree: BorrowedFd<'_>, id: u64) -> io::Result<OwnedFd> {
         )
     };
     match i32::try_from(opened) {
-        // SAFETY: the kernel has just made it, for nobody else.
+        // SAFETY: the descriptor is new and has no other owner.
         Ok(opened) if opened >= 0 => Ok(unsafe { OwnedFd::from_raw_fd(opened) }),
         _ => Err(io::Error::last_os_error()),
     }

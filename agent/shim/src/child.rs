@@ -1,8 +1,8 @@
-//! The child: carries out the plan's steps and becomes the program.
+//! The container's child process: executes the steps of the plan, and then calls `execve`.
 //!
-//! The supervisor stands still until the child has executed the program or ended (`CLONE_VFORK`), and finds in a page that both
-//! share how far it came. Where there is a unified tree the child is created inside its cgroup (`CLONE_INTO_CGROUP`), which is
-//! much cheaper than moving it there.
+//! The supervisor is suspended until the child has called `execve` or exited (`CLONE_VFORK`). It then reads the outcome
+//! from a shared page. With cgroup v2 the child is created inside its cgroup (`CLONE_INTO_CGROUP`), which is much
+//! cheaper than moving it there.
 
 use std::ffi::CStr;
 use std::ptr;
@@ -18,10 +18,10 @@ use crate::volumes;
 const PATH_BYTES: usize = 4096;
 const PATH_DEFAULT: &[u8] = b"/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
 
-/// The mount that all containers share, if there is one; the program's standard error takes its place.
+/// The mount that all containers share, if there is one. The program's standard error later replaces this descriptor.
 const SHARED: Descriptor = Descriptor(2);
 
-/// What the child leaves behind, in memory shared by both. Written by the child while the supervisor stands still.
+/// The child's progress, in shared memory. The child writes it while the supervisor is suspended.
 #[derive(Default)]
 struct Outcome {
     stage: AtomicU32,
@@ -30,19 +30,18 @@ struct Outcome {
     start_time: AtomicU64,
 }
 
-/// What the steps need besides their paths; -1 where there is none.
+/// The descriptors that steps use. An absent one is -1.
 #[derive(Clone, Copy)]
 pub(crate) struct InheritedDescriptors {
-    /// A pidfd of the main process of the container that is entered.
+    /// A pidfd of the main process of the container to enter.
     pub(crate) container: Descriptor,
     /// The standard streams.
     pub(crate) streams: [Descriptor; 3],
-    /// The socket over which the supervisor gets the other side of a terminal.
+    /// The socket over which the terminal's master side is sent to the supervisor.
     pub(crate) console: Descriptor,
 }
 
 impl InheritedDescriptors {
-    /// Nothing.
     pub(crate) const NONE: InheritedDescriptors = InheritedDescriptors {
         container: Descriptor(-1),
         streams: [Descriptor(-1); 3],
@@ -50,10 +49,10 @@ impl InheritedDescriptors {
     };
 }
 
-/// What the child needs.
+/// The input of the child.
 pub(crate) struct Task<'a> {
     plan: &'a Plan<'static>,
-    /// Where the record of the start goes; none for a process that enters a container, of which there is no record.
+    /// The directory for the `state` record. `None` for a process that enters a container, which has no record.
     state_dir: Option<Descriptor>,
     inherited: InheritedDescriptors,
     shim: Process,
@@ -99,7 +98,7 @@ impl<'a> Task<'a> {
         })
     }
 
-    /// The main process, as the agent names it.
+    /// Returns the main process, with its pid in the agent's namespace.
     pub(crate) fn process(&self) -> Process {
         Process {
             pid: self.outcome.pid.load(Relaxed),
@@ -112,7 +111,7 @@ impl<'a> Task<'a> {
     }
 }
 
-/// Creates the task; returns when its program has been executed, with its pid as the supervisor names it.
+/// Creates the child, and returns after its `execve`. The pid is in the supervisor's namespace.
 pub(crate) fn start(task: &Task<'_>) -> Result<i32, (Stage, Errno)> {
     task.stage(Stage::Clone);
     task.inherited.streams.into_iter().for_each(share_pipe);
@@ -140,9 +139,9 @@ pub(crate) fn start(task: &Task<'_>) -> Result<i32, (Stage, Errno)> {
         return Ok(pid);
     }
     let mut status = 0;
-    // SAFETY: `status` is a valid place for the answer.
+    // SAFETY: `status` is valid for writing.
     unsafe { libc::waitpid(pid, &mut status, libc::__WALL) };
-    // Killed before its program ran: the memory limit was too small even for that, or someone was quicker.
+    // Without an errno the child was killed before `execve`, usually because its memory limit is too small.
     Err((stage, if errno == 0 { libc::ENOMEM } else { errno }))
 }
 
@@ -177,8 +176,8 @@ fn run(task: &Task<'_>) -> Result<(), Errno> {
     execute(task)
 }
 
-/// Says who runs before anything does. An agent that has given this container up has left a file of that name, and then nothing is
-/// run.
+/// Writes the `state` record before anything runs. An agent that has abandoned this launch has already created that
+/// file, so the write fails and the program never starts.
 fn record(task: &Task<'_>) -> Result<(), Errno> {
     let process = syscalls::current_process()?;
     task.outcome.pid.store(process.pid, Relaxed);
@@ -199,7 +198,7 @@ fn record(task: &Task<'_>) -> Result<(), Errno> {
     syscalls::write_record(state_dir, (c"state.tmp", c"state"), text.as_bytes(), (false, false))
 }
 
-/// What is in hand between two steps.
+/// The descriptors that one step opens for a later step.
 struct StepState {
     directory: Option<Descriptor>,
     rules: Option<Descriptor>,
@@ -289,7 +288,7 @@ fn apply(task: &Task<'_>, step: &Step<'_>, held: &mut StepState) -> Result<(), E
                 rlim_max: hard,
             };
             let none = ptr::null_mut::<libc::rlimit64>();
-            // SAFETY: the new limit is valid for the call, the old one is not asked for.
+            // SAFETY: the new limit is valid for the call, and the old limit is not requested.
             check(unsafe { libc::syscall(libc::SYS_prlimit64, 0, resource, &limit, none) }).map(drop)
         }
         Step::WriteFile { path, text } => syscalls::write_file(path, text.to_bytes()),
@@ -307,7 +306,7 @@ fn mount(source: &CStr, target: &CStr, kind: &CStr, flags: u64, data: &CStr) -> 
     check(unsafe { libc::mount(source, target.as_ptr(), kind, flags, data.cast()) }).map(drop)
 }
 
-/// `mount_setattr`, Linux 5.12: the mount and all below it in one step.
+/// Makes a mount read-only recursively, with `mount_setattr` (Linux 5.12).
 fn read_only(path: &CStr) -> Result<(), Errno> {
     let attributes = libc::mount_attr {
         attr_set: libc::MOUNT_ATTR_RDONLY,
@@ -329,7 +328,7 @@ fn read_only(path: &CStr) -> Result<(), Errno> {
     .map(drop)
 }
 
-/// pivot_root(2), "pivot_root(".", ".")": the former root lies on the new one until it is let go of.
+/// See "pivot_root(".", ".")" in pivot_root(2): the old root is stacked on the new one until it is unmounted.
 fn change_root(path: &CStr) -> Result<(), Errno> {
     syscalls::change_directory(path)?;
     let here = c".".as_ptr();
@@ -345,7 +344,7 @@ fn hold(path: &CStr) -> Result<Descriptor, Errno> {
     copy(Descriptor(libc::AT_FDCWD), path, libc::AT_RECURSIVE)
 }
 
-/// A copy of a mount, attached nowhere.
+/// Returns a detached clone of a mount.
 fn copy(directory: Descriptor, path: &CStr, flags: libc::c_int) -> Result<Descriptor, Errno> {
     let flags = libc::OPEN_TREE_CLONE | libc::OPEN_TREE_CLOEXEC | flags as libc::c_uint;
     // SAFETY: the path is a C string.
@@ -375,8 +374,9 @@ fn detach(path: &CStr) -> Result<(), Errno> {
 }
 
 fn become_user(uid: u32, gid: u32, groups: &[u8]) -> Result<(), Errno> {
-    // SAFETY: the kernel copies `groups.len() / 4` numbers from within the slice, at any alignment; the rest are numbers. Raw
-    // calls, because the C library's change every thread, and there is one.
+    // SAFETY: the kernel copies `groups.len() / 4` numbers from within the slice, at any alignment; the rest are
+    // numbers. Raw system calls suffice: the libc wrappers only add synchronization between threads, and there is one
+    // thread.
     unsafe {
         check(libc::syscall(libc::SYS_setgroups, groups.len() / 4, groups.as_ptr()))?;
         check(libc::syscall(libc::SYS_setresgid, gid, gid, gid))?;
@@ -384,7 +384,7 @@ fn become_user(uid: u32, gid: u32, groups: &[u8]) -> Result<(), Errno> {
     }
 }
 
-/// A fifo in the file's place is not waited for.
+/// Opens a file as a standard stream. Does not block if the path is a FIFO.
 fn redirect(descriptor: u32, path: &CStr) -> Result<(), Errno> {
     let flags = if descriptor == 0 {
         libc::O_RDONLY
@@ -413,7 +413,8 @@ fn open_stream(path: &CStr, flags: libc::c_int) -> Result<Descriptor, Errno> {
     Ok(file)
 }
 
-/// By the user, whose terminal it then is. What it shows goes to the file `log`, through the supervisor.
+/// Creates a pseudo-terminal. It runs as the task's user, who then owns the terminal. The supervisor copies its output
+/// to `log`.
 fn make_terminal(console: Descriptor, rows: u16, columns: u16, log: &CStr) -> Result<(), Errno> {
     let kept = syscalls::open(c"/dev/ptmx", libc::O_RDWR | libc::O_NOCTTY | libc::O_NONBLOCK, 0)?;
     let flags = libc::O_RDWR | libc::O_NOCTTY | libc::O_CLOEXEC;
@@ -441,7 +442,7 @@ fn make_terminal(console: Descriptor, rows: u16, columns: u16, log: &CStr) -> Re
     }
 }
 
-/// Looks a name without a slash up in `PATH`, as shells do.
+/// Calls `execve`. A name without a slash is searched in `PATH`, as shells do.
 fn execute(task: &Task<'_>) -> Result<(), Errno> {
     let name = task.program.to_bytes();
     if name.contains(&b'/') {
@@ -452,7 +453,7 @@ fn execute(task: &Task<'_>) -> Result<(), Errno> {
         let mut file = Text::<PATH_BYTES>::default();
         let directory = if directory.is_empty() { b"." } else { directory };
         file.push(directory).push(b"/").push(name).push(b"\0");
-        // None when it did not fit.
+        // The path is too long.
         let Ok(file) = CStr::from_bytes_with_nul(file.as_bytes()) else {
             continue;
         };

@@ -1,7 +1,7 @@
-//! What a supervisor holds open so that agents, one after the other, can attach to its container.
+//! Standard input and terminals of containers. The supervisor holds them open, so that a restarted agent can attach.
 //!
-//! A task with a terminal outlives the agent, so the other side of the terminal cannot be the agent's: the supervisor has it, and
-//! writes what the task shows to the file of its standard output. An agent takes a copy of the descriptor (`pidfd_getfd`) to type.
+//! A task outlives the agent, so the supervisor owns the terminal's master side, and copies its output to the stdout
+//! file. An agent duplicates the descriptor with `pidfd_getfd` to send input.
 
 use proffer_shim::plan::{CONSOLE, INPUT_PIPE, INPUT_TERMINAL, Plan};
 
@@ -9,17 +9,17 @@ use crate::child::InheritedDescriptors;
 use crate::log_rotation;
 use crate::syscalls::{self, Descriptor, Errno};
 
-/// All that a terminal holds at most, in reads.
+/// Enough reads to drain a full terminal buffer.
 const READS_MAX: u32 = 32;
 
-/// Between the creation of the task and its program.
+/// The stdin pipe or terminal socket, from before the fork until `execve`.
 pub(crate) struct StdinSetup {
-    /// The child's end, and ours.
+    /// The child's end, and the supervisor's.
     ends: Option<[Descriptor; 2]>,
     terminal: bool,
 }
 
-/// A terminal whose output is written down.
+/// A terminal and the log file for its output.
 #[derive(Clone, Copy)]
 pub(crate) struct Console {
     pub(crate) terminal: Descriptor,
@@ -37,7 +37,7 @@ impl StdinSetup {
         Ok(StdinSetup { ends, terminal })
     }
 
-    /// For the child.
+    /// Returns the descriptors for the child.
     pub(crate) fn inherited(&self) -> InheritedDescriptors {
         match self.ends {
             Some([theirs, _]) if self.terminal => InheritedDescriptors {
@@ -52,7 +52,7 @@ impl StdinSetup {
         }
     }
 
-    /// The program has been executed: keeps what is needed under the number that agents know.
+    /// After `execve`, moves the supervisor's end to the descriptor number that agents expect.
     pub(crate) fn keep(self) -> Option<Console> {
         let [theirs, ours] = self.ends?;
         syscalls::close(theirs);
@@ -74,11 +74,11 @@ impl StdinSetup {
 }
 
 impl Console {
-    /// Writes down what the terminal shows now; false when no program has it open any more. Output that does not fit on the
-    /// disk is counted as lost: the task does not wait.
+    /// Copies the available terminal output to the log. Returns false once no process has the terminal open. Output
+    /// that does not fit on the disk is counted as lost, and does not block the task.
     pub(crate) fn pump(&self) -> bool {
         let mut buffer = [0; 4096];
-        // More is looked for after signals were.
+        // The loop is bounded, so that signals are handled between bursts.
         for _ in 0..READS_MAX {
             match syscalls::read(self.terminal, &mut buffer) {
                 Ok(length @ 1..) => {
@@ -94,7 +94,7 @@ impl Console {
     }
 }
 
-/// Whoever fed the task has come to the end: no agent can attach any more.
+/// Closes the stdin pipe, so that the task sees end of file. No agent can attach afterwards.
 pub(crate) fn close_stdin(plan: &Plan<'_>) {
     if plan.input == INPUT_PIPE {
         syscalls::close(Descriptor(CONSOLE));

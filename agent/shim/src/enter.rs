@@ -1,9 +1,9 @@
-//! The supervisor of a program that enters a container which runs already.
+//! The supervisor of an exec session: a program that enters a running container.
 //!
-//! It lives in the container's pid namespace, so that what its program leaves behind becomes its own child, and for the rest outside
-//! the container: in the host's other namespaces and the agent's cgroup. Its child joins the cgroups and the namespaces. It leaves no
-//! record: it ends, with all that descends from it, when the program ends, when the agent asks for it or is gone, and when the
-//! container ends.
+//! It runs in the container's pid namespace, so that it adopts the program's orphans. Otherwise it stays outside: in
+//! the host's other namespaces and the agent's cgroup. Its child joins the container's cgroups and namespaces. It
+//! writes no record. It kills all its descendants and exits when the program exits, when the agent requests it or dies,
+//! or when the container terminates.
 
 use std::ffi::CStr;
 
@@ -15,15 +15,15 @@ use crate::starter::{failure, read_plan};
 use crate::supervise::{self, supervise};
 use crate::syscalls::{self, Descriptor, Errno};
 
-/// Forks inside the pid namespace of the container; the caller itself stays where it is. It says who was made before that one goes
-/// on: whatever becomes of it, the agent must take note of its end, without which the container's namespace cannot end.
+/// Forks into the pid namespace of the container, and then returns the caller to its own. The new pid is reported
+/// before the child continues: the agent must always reap it, or the container's pid namespace cannot terminate.
 pub(crate) fn fork(container: Descriptor, own_pids: Descriptor, report_pipe: Descriptor) -> Result<i64, Errno> {
     let [wait, go] = syscalls::pair(true)?;
     let joined = syscalls::join(container, libc::CLONE_NEWPID);
     let forked = joined.and_then(|()| syscalls::fork(libc::CLONE_PARENT));
     if forked == Ok(0) {
         syscalls::close(go);
-        // Until the caller closes its end.
+        // Blocks until the parent closes its end.
         let _ = syscalls::read(wait, &mut [0]);
         syscalls::close(wait);
         return forked;
@@ -38,13 +38,13 @@ pub(crate) fn fork(container: Descriptor, own_pids: Descriptor, report_pipe: Des
     syscalls::close(wait);
     syscalls::close(go);
     if joined.is_ok() && syscalls::join(own_pids, libc::CLONE_NEWPID).is_err() {
-        // Whatever it made from here on would be a part of that container; the agent starts another.
+        // Later forks would land in that container. Exit, and the agent starts a new starter.
         syscalls::exit(1);
     }
     forked
 }
 
-/// Returns never.
+/// Runs the supervisor of an exec session.
 pub(crate) fn run(plan: Descriptor, report_pipe: Descriptor, inherited: InheritedDescriptors) -> ! {
     let shim = syscalls::current_process().unwrap_or_default();
     let failed = |report_pipe: Descriptor, stage: Stage, errno: Errno| -> ! {
@@ -69,7 +69,7 @@ pub(crate) fn run(plan: Descriptor, report_pipe: Descriptor, inherited: Inherite
         Ok(pid) => pid,
         Err((stage, errno)) => failed(crate::REPORT, stage, errno),
     };
-    // Their other ends are to see the end of what the program wrote.
+    // Close our copies, so that readers see end of file when the program exits.
     inherited.streams.iter().for_each(|stream| syscalls::close(*stream));
     crate::report(Report {
         errno: 0,
@@ -83,7 +83,7 @@ pub(crate) fn run(plan: Descriptor, report_pipe: Descriptor, inherited: Inherite
     syscalls::exit(0)
 }
 
-/// The cgroup of its own holds all; without one all are its descendants.
+/// Kills the session through its cgroup, or without one by killing the supervisor's children.
 fn kill_all(plan: &Plan<'_>) {
     if !plan.cgroup_kill().is_empty() && syscalls::write_file(plan.cgroup_kill(), b"1").is_ok() {
         return;
@@ -98,7 +98,7 @@ fn kill_all(plan: &Plan<'_>) {
     let Ok(path) = CStr::from_bytes_with_nul(path.as_bytes()) else {
         return;
     };
-    // Those that are left, or become its children meanwhile, are met when one of these is reaped.
+    // Children that are missed, or are adopted later, are killed after the next one is reaped.
     let Ok(children) = syscalls::read_file(path, &mut buffer) else {
         return;
     };

@@ -1,10 +1,10 @@
-//! What the kernel knows of landlock.
+//! Detection of Landlock support.
 
 use std::io;
 
 const VERSION: libc::c_int = 1;
 
-/// The version of landlock that the kernel has; an error where it has none.
+/// Returns the kernel's Landlock ABI version. Fails if Landlock is unavailable.
 pub fn version() -> io::Result<u32> {
     let none = std::ptr::null::<libc::c_void>();
     // SAFETY: with this flag the kernel reads no attributes.

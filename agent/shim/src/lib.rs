@@ -1,7 +1,7 @@
-//! What the agent and its launcher share: the plan of a container, the records that the launcher leaves, and safe
-//! wrappers of raw system calls that no other crate offers.
+//! The interface between the agent and the shim: the launch plan, the records that the shim writes, and safe wrappers
+//! for system calls that no other crate offers.
 //!
-//! This is the only crate with `unsafe`. Nothing here allocates when the launcher uses it.
+//! This is the only crate with `unsafe`. The code that the shim uses does not allocate.
 
 pub mod bpf;
 pub mod btrfs;

@@ -1,4 +1,4 @@
-//! The container's output: two pipes that the supervisor drains into rotating files.
+//! Log rotation: the supervisor drains the container's stdout and stderr pipes into rotating files.
 //!
 //! A full file becomes `stdout.1`, the one before it `stdout.2`, and so on; the last is removed. Rotation happens at the end of a line,
 //! so only lines longer than [`MARGIN_BYTES`] are cut. The files belong to the task's user, who may change them: the supervisor opens
@@ -18,11 +18,11 @@ use proffer_shim::record::{Acknowledgement, Text};
 
 use crate::syscalls::{self, Descriptor, Errno};
 
-/// How far before the end of a file the end of a line is looked for.
+/// The distance from the size limit within which a file is rotated at the next line end.
 const MARGIN_BYTES: u64 = 64 << 10;
-/// What is read at once: a full pipe.
+/// The size of one read, which is the capacity of a pipe.
 const BUFFER_BYTES: usize = 64 << 10;
-/// How often a pipe is read before the supervisor looks at other things.
+/// The number of reads from one pipe before the supervisor handles other events.
 const READS_MAX: usize = 16;
 const NAMES: [&CStr; 2] = [c"stdout", c"stderr"];
 const TEMPORARY_NAME: &CStr = c".output.tmp";
@@ -33,28 +33,28 @@ static LOST_BYTES: AtomicU64 = AtomicU64::new(0);
 /// Both streams of a container.
 pub(crate) struct Logs {
     streams: [Log; 2],
-    /// The task's ends, until it has them.
+    /// The write ends, until the task has started.
     task: [Descriptor; 2],
     /// [`BUFFER_BYTES`] for each stream.
     buffers: &'static mut [u8],
-    /// The pipe from the agent; only of an attached container.
+    /// The pipe from the agent. Only an attached container has it.
     acknowledgements: Option<Descriptor>,
 }
 
 /// One stream.
 struct Log {
-    /// None when nobody can write to it any more.
+    /// `None` after end of file.
     pipe: Option<Descriptor>,
     /// The part of the buffer that was read and not yet written.
     pending: Range<usize>,
     directory: Descriptor,
     name: &'static CStr,
-    /// None when none could be made.
+    /// `None` if the file could not be created.
     file: Option<Descriptor>,
     size: u64,
-    /// Where in all the output the file begins.
+    /// The offset of this file in the whole stream.
     start: u64,
-    /// Whether the file is due for rotation.
+    /// The file is due for rotation.
     is_full: bool,
     limits: Limits,
     reader: Option<Reader>,
@@ -78,7 +78,7 @@ struct Limits {
 }
 
 impl Logs {
-    /// Makes pipes and files; none where the plan wants none.
+    /// Creates the pipes and files. Returns `None` if the plan has no log directory.
     pub(crate) fn open(plan: &Plan<'_>) -> Result<Option<Self>, Errno> {
         if plan.logs().is_empty() {
             return Ok(None);
@@ -93,7 +93,7 @@ impl Logs {
         let [output, errors] = [syscalls::pipe()?, syscalls::pipe()?];
         for (ours, tasks) in [output, errors] {
             syscalls::set_nonblocking(ours)?;
-            // So that it may open `/dev/stdout` again.
+            // Lets the task reopen `/dev/stdout`.
             syscalls::change_owner(tasks, limits.uid, limits.gid)?;
         }
         let log = |pipe, name| -> Result<Log, Errno> {
@@ -113,7 +113,7 @@ impl Logs {
                 }),
                 unreported_loss: 0,
             };
-            // What was fetched may have brought one along.
+            // A fetched artifact may have the same name.
             log.rotate()?;
             Ok(log)
         };
@@ -125,12 +125,12 @@ impl Logs {
         }))
     }
 
-    /// The ends that the task writes to: standard output and standard error.
+    /// Returns the write ends for standard output and standard error.
     pub(crate) fn task(&self) -> [Descriptor; 2] {
         self.task
     }
 
-    /// The task has its ends.
+    /// Closes the supervisor's copies of the write ends.
     pub(crate) fn started(&self) {
         self.task.iter().for_each(|end| syscalls::close(*end));
     }
@@ -169,7 +169,7 @@ impl Logs {
         }
     }
 
-    /// The bytes stored of both streams, if a reader is attached that can compare them with what it got.
+    /// Returns the bytes stored from both streams, if an attached reader can compare them with what it received.
     pub(crate) fn stored_bytes(&self) -> Option<u64> {
         self.acknowledgements.map(|_| self.streams.iter().map(Log::end).sum())
     }
@@ -197,7 +197,7 @@ pub(crate) fn lost_bytes() -> Option<u64> {
     Some(LOST_BYTES.load(Relaxed)).filter(|bytes| *bytes > 0)
 }
 
-/// Returns the read end, and keeps the write end under the number that agents know.
+/// Returns the read end, and moves the write end to the descriptor number that agents expect.
 fn acknowledgement_pipe() -> Result<Descriptor, Errno> {
     let (ours, agents) = syscalls::pipe()?;
     syscalls::set_nonblocking(ours)?;
@@ -220,12 +220,12 @@ impl Log {
         self.reader.filter(|reader| Instant::now() < reader.lease_end)
     }
 
-    /// Whether the output before an offset may be removed.
+    /// Returns true if the output before an offset may be removed.
     fn may_remove(&self, before: u64) -> bool {
         self.reader().is_none_or(|reader| reader.acknowledged >= before)
     }
 
-    /// Whether there may be more.
+    /// Copies a bounded amount from the pipe to the file. Returns true if more may be available.
     fn take(&mut self, buffer: &mut [u8], may_block: bool) -> bool {
         self.flush(buffer, may_block);
         for _ in 0..READS_MAX {
@@ -280,7 +280,7 @@ impl Log {
         }
     }
 
-    /// How much goes into this file, and whether it is full then.
+    /// Returns how many bytes go into the current file, and whether it is full afterwards.
     fn part(&self, bytes: &[u8]) -> (usize, bool) {
         let (limit, length) = (self.limits.bytes, bytes.len() as u64);
         let soft = limit - MARGIN_BYTES.min(limit / 2);
@@ -291,7 +291,7 @@ impl Log {
         let from = (soft.saturating_sub(self.size) as usize).min(room).saturating_sub(1);
         match bytes[from..room].iter().position(|byte| *byte == b'\n') {
             Some(at) => (from + at + 1, true),
-            // The line goes on; a line without end is cut.
+            // No line end in range. A line that reaches the limit is split.
             None => (room, room < bytes.len() || self.size + room as u64 >= limit),
         }
     }
@@ -341,7 +341,7 @@ impl Log {
         is_acknowledged
     }
 
-    /// Gives the file its first number, and those before it their next; the last is replaced.
+    /// Shifts the numbered files by one, dropping the oldest, and creates a new current file.
     fn rotate(&mut self) -> Result<(), Errno> {
         if let Some(file) = self.file.take() {
             syscalls::close(file);
@@ -356,14 +356,15 @@ impl Log {
                 self.numbered(number + 1).name(),
             );
             if number == 0 && !matches!(renamed, Ok(()) | Err(libc::ENOENT)) {
-                // Somebody put something else in its way. It must not grow for ever.
+                // The task put something in the way. Delete the file, so that it cannot grow without limit.
                 let _ = syscalls::unlink(self.directory, self.name);
             }
         }
         self.create().map(drop)
     }
 
-    /// A later file gets its name only when it has its start offset: a reader would take it for a truncated first file.
+    /// Creates the current file. A later file gets its name only after its start offset is set, or a reader would
+    /// mistake it for a truncated first file.
     fn create(&mut self) -> Result<Descriptor, Errno> {
         let name = if self.start == 0 { self.name } else { TEMPORARY_NAME };
         let flags = libc::O_WRONLY | libc::O_APPEND | libc::O_CREAT | libc::O_EXCL | libc::O_NOFOLLOW;
@@ -388,7 +389,7 @@ impl Log {
         let mut text = Text::<20>::default();
         text.number(self.start);
         if syscalls::set_attribute(file, LOG_START_ATTRIBUTE, text.as_bytes()).is_err() {
-            // Without the offset a reader cannot get to this file, and the task would wait for ever.
+            // Without the offset a reader cannot find this file, and the task would block forever.
             self.reader = None;
         }
         syscalls::rename(self.directory, TEMPORARY_NAME, self.name)

@@ -9,7 +9,7 @@ const GET_FREE: libc::Ioctl = 0x4c82;
 const CONFIGURE: libc::Ioctl = 0x4c0a;
 const READ_ONLY: u32 = 1;
 const AUTOCLEAR: u32 = 4;
-/// How often another device is tried because somebody was faster.
+/// The number of attempts when another process takes the free device first.
 const TRIES_MAX: u32 = 64;
 
 /// `struct loop_info64`
@@ -32,16 +32,16 @@ struct Configuration {
     reserved: [u64; 8],
 }
 
-/// A device that is given back when the last who uses it, as a mount does, lets go of it.
+/// A loop device. The kernel detaches it when its last user, such as a mount, closes it.
 #[derive(Debug)]
 pub struct Loopback {
-    /// Its number: `/dev/loop<number>`.
+    /// The number in `/dev/loop<number>`.
     pub number: u32,
-    /// Held until it is used.
+    /// Keeps the device attached until it is mounted.
     pub device: File,
 }
 
-/// Makes a file a block device.
+/// Attaches a file to a free loop device.
 pub fn attach(image: BorrowedFd<'_>, read_only: bool) -> io::Result<Loopback> {
     let control = OpenOptions::new().read(true).write(true).open("/dev/loop-control")?;
     for _ in 0..TRIES_MAX {
@@ -52,12 +52,12 @@ pub fn attach(image: BorrowedFd<'_>, read_only: bool) -> io::Result<Loopback> {
             .read(true)
             .write(!read_only)
             .open(format!("/dev/loop{number}"))?;
-        // SAFETY: zeros are values of all its fields.
+        // SAFETY: all zeroes is a valid value of this struct.
         let mut configuration: Configuration = unsafe { zeroed() };
         configuration.descriptor = image.as_raw_fd().unsigned_abs();
         configuration.block_bytes = 4096;
         configuration.information.flags = AUTOCLEAR | if read_only { READ_ONLY } else { 0 };
-        // SAFETY: the kernel reads a structure of this size and layout, which lives.
+        // SAFETY: the struct has the kernel's size and layout, and outlives the call.
         match unsafe { libc::ioctl(device.as_raw_fd(), CONFIGURE, &configuration) } {
             -1 => {
                 let error = io::Error::last_os_error();

@@ -1,16 +1,16 @@
-//! Tells network namespaces apart.
+//! Identification of network namespaces.
 
 use std::io;
 use std::mem::size_of;
 use std::net::UdpSocket;
 use std::os::fd::AsRawFd;
 
-/// The number that programs of the kernel's BPF machine know the caller's network by (Linux 5.14).
+/// Returns the cookie by which BPF programs identify the caller's network namespace (Linux 5.14).
 pub fn network_cookie() -> io::Result<u64> {
     let socket = UdpSocket::bind("0.0.0.0:0")?;
     let mut cookie = 0u64;
     let mut length = size_of::<u64>() as libc::socklen_t;
-    // SAFETY: the kernel writes as many bytes as `length` says, to a place of that size; the socket is open.
+    // SAFETY: the kernel writes at most `length` bytes, which is the size of `cookie`; the socket is open.
     let result = unsafe {
         libc::getsockopt(
             socket.as_raw_fd(),

@@ -14,8 +14,8 @@ pub fn signal(process: BorrowedFd<'_>, signal: i32) -> io::Result<()> {
     }
 }
 
-/// Sends a signal to the process group of the process, which leads it. Before Linux 6.9 by the group's number, which the caller
-/// gives; the process must be known to live then, since its pid keeps the number from being used again.
+/// Sends a signal to the process group that the process leads. Before Linux 6.9 this uses the numeric `group`. The
+/// process must then be known to be alive, because only its pid prevents reuse of that number.
 pub fn signal_group(process: BorrowedFd<'_>, group: u32, signal: i32) -> io::Result<()> {
     let Err(error) = send(process, signal, SIGNAL_PROCESS_GROUP) else {
         return Ok(());

@@ -1,7 +1,9 @@
-//! The plan of one container: what the launcher is told, as a flat list of bytes that it reads without allocating.
+//! The launch plan: the agent's instructions for one container, in a flat format that the shim reads without
+//! allocating.
 //!
-//! Little-endian integers; a string is its length (u32), its bytes and a NUL that the length does not count. The agent writes a plan
-//! with [`encode`] and [`Steps`]; the launcher reads it with [`Plan::parse`], which checks every length before anything is used.
+//! Integers are little-endian. A string is its length (u32), its bytes, and a NUL that the length does not count. The
+//! agent writes a plan with [`encode`] and [`Steps`]. The shim reads it with [`Plan::parse`], which checks every length
+//! before anything is used.
 
 mod read;
 mod step;
@@ -16,8 +18,8 @@ pub use self::step::{NETWORK_FILES, NETWORK_SLOT, OWN_SLOT, SLOTS, Step};
 pub use self::write::Steps;
 use self::write::{put_text, put_u32};
 
-/// Names what the agent and the launcher agree on: a hash of the sources that say it. A plan begins with it, and the agent's
-/// build finds it in the launcher that it embeds.
+/// The version of the protocol between agent and shim: a hash of the source files that define it. A plan starts with
+/// it, and the agent's build checks it in the embedded shim.
 pub const FORMAT: u64 = hash_all(&[
     include_bytes!("plan.rs"),
     include_bytes!("plan/step.rs"),
@@ -25,55 +27,55 @@ pub const FORMAT: u64 = hash_all(&[
     include_bytes!("plan/read.rs"),
     include_bytes!("record.rs"),
 ]);
-/// How the launcher's binary says its [`FORMAT`].
+/// The marker by which the shim binary declares its [`FORMAT`].
 pub const FORMAT_MARK: [u8; FORMAT_MARK_PREFIX.len() + 8] = mark();
 const FORMAT_MARK_PREFIX: &[u8; 24] = b"proffer-shim plan-format";
-/// The byte of an order for a container with a pid namespace of its own.
+/// The order to start a container in its own pid namespace.
 pub const ORDER_OWN_PIDS: u8 = 1;
-/// The byte of any other order.
+/// The order to start a container in the host's pid namespace.
 pub const ORDER_HOST_PIDS: u8 = 0;
-/// The byte of an order to enter a container that runs: a plan, the pipe for what is said, a pidfd of the container's main process,
-/// and the three standard streams. The first that is said is a report with the supervisor, at the stage of that name.
+/// The order to enter a running container. It carries the plan, the report pipe, a pidfd of the container's main
+/// process, and the three standard streams. The first report has the stage `Supervisor` and the supervisor's pid.
 pub const ORDER_ENTER: u8 = 2;
-/// The byte of an order for a supervisor that waits, in a pid namespace of its own, for the plan of a container: a socket over which
-/// it will come, and the pipe for what is said, which begins with a report as that of [`ORDER_ENTER`].
+/// The order to pre-fork a supervisor in its own pid namespace. It carries a socket over which the plan will arrive,
+/// and the report pipe. The first report is the same as for [`ORDER_ENTER`].
 pub const ORDER_WAIT: u8 = 3;
 /// Standard input is a file.
 pub const INPUT_NONE: u32 = 0;
-/// Standard input is a pipe whose other end the supervisor holds as [`CONSOLE`], until it gets `SIGUSR1`.
+/// Standard input is a pipe. The supervisor holds the write end as [`CONSOLE`] until it receives `SIGUSR1`.
 pub const INPUT_PIPE: u32 = 1;
-/// The standard streams are a terminal whose other side the supervisor holds as [`CONSOLE`], and writes what comes to the file of
-/// standard output.
+/// The standard streams are a terminal. The supervisor holds the master side as [`CONSOLE`], and copies its output to
+/// the stdout file.
 pub const INPUT_TERMINAL: u32 = 2;
-/// The number of the supervisor's descriptor that an agent takes to attach.
+/// The supervisor's descriptor that an agent duplicates to attach.
 pub const CONSOLE: i32 = 100;
-/// The launcher's argument, followed by a hexadecimal number: no plan leaves a container other capabilities than these.
+/// The shim's argument for the hexadecimal mask of capabilities that any plan may keep.
 pub const CAPABILITIES_ARGUMENT: &str = "--capabilities=";
-/// The launcher's argument to make a user namespace.
+/// The shim's argument for creating a user namespace.
 pub const USERS_ARGUMENT: &str = "--users";
-/// The attribute of a file of output that says at which byte of all the output it begins, as a decimal number. The first has none.
+/// The extended attribute with a log file's decimal offset in the whole stream. The first file does not have it.
 pub const LOG_START_ATTRIBUTE: &CStr = c"user.proffer.start";
-/// The longest plan; `execve` itself takes about 2 MiB of arguments.
+/// The size limit of a plan. `execve` itself accepts about 2 MiB of arguments.
 pub const PLAN_BYTES_MAX: usize = 8 << 20;
-/// The most steps, arguments or variables.
+/// The maximum number of steps, arguments or variables.
 const COUNT_MAX: u32 = 1 << 20;
-/// How many of the settings are texts.
+/// The number of string settings.
 const TEXTS: usize = 12;
 
-/// How the container is supervised.
+/// The supervisor's settings.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Settings<'a> {
-    /// The supervisor is the first process of a pid namespace of the container's own; the order says the same.
+    /// The supervisor is pid 1 of a new pid namespace. Must match the order.
     pub pid_namespace: bool,
-    /// Further `CLONE_NEW*` flags for the task alone.
+    /// Additional `CLONE_NEW*` flags for the task only.
     pub clone_flags: u64,
-    /// What the supervisor holds open for those who attach: one of `INPUT_*`.
+    /// The kind of standard input: one of `INPUT_*`.
     pub input: u32,
-    /// The boot that the records belong to.
+    /// The boot id to write to the records.
     pub boot_id: &'a [u8],
-    /// The directory of the records; absolute.
+    /// The absolute path of the record directory.
     pub state_dir: &'a [u8],
-    /// The directory of the unified tree's cgroup, in which the task is created; or empty.
+    /// The cgroup v2 directory in which the task is created, or empty.
     pub cgroup: &'a [u8],
     /// `cgroup.kill`, or empty.
     pub cgroup_kill: &'a [u8],
@@ -89,21 +91,21 @@ pub struct Settings<'a> {
     pub memory_limit: &'a [u8],
     /// The file with the peak of memory use, or empty.
     pub memory_peak: &'a [u8],
-    /// The unified tree's `cpu.stat`, or empty.
+    /// cgroup v2 `cpu.stat`, or empty.
     pub cpu_stat: &'a [u8],
-    /// The directory in which the supervisor keeps the files of the task's output, or empty.
+    /// The directory for the rotating log files, or empty.
     pub logs: &'a [u8],
-    /// The most bytes of one such file.
+    /// The size limit of one log file.
     pub log_bytes: u64,
-    /// How many such files there are of each stream.
+    /// The number of log files per stream.
     pub log_files: u32,
-    /// The user and the group to whom they belong.
+    /// The uid and gid that own the log files.
     pub log_owner: (u32, u32),
-    /// Whether the output waits for a reader's [acknowledgements](crate::record::Acknowledgement).
+    /// Output is retained until a reader [acknowledges](crate::record::Acknowledgement) it.
     pub attached: bool,
 }
 
-/// A text with a NUL inside, which no system call takes.
+/// The error for a string that contains NUL, which system calls cannot accept.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct InteriorNul;
 
@@ -115,7 +117,7 @@ impl fmt::Display for InteriorNul {
 
 impl std::error::Error for InteriorNul {}
 
-/// Writes a whole plan.
+/// Encodes a plan.
 pub fn encode(
     settings: &Settings<'_>,
     argv: &[&[u8]],
@@ -198,14 +200,14 @@ const fn mark() -> [u8; FORMAT_MARK_PREFIX.len() + 8] {
     mark
 }
 
-/// A plan as the launcher reads it.
+/// A parsed plan.
 #[derive(Clone, Copy, Debug)]
 pub struct Plan<'a> {
-    /// Whether the launcher becomes the first process of a pid namespace.
+    /// [`Settings::pid_namespace`].
     pub pid_namespace: bool,
     /// [`Settings::input`].
     pub input: u32,
-    /// Further `CLONE_NEW*` flags for the task.
+    /// [`Settings::clone_flags`].
     pub clone_flags: u64,
     /// [`Settings::log_bytes`].
     pub log_bytes: u64,
@@ -219,7 +221,7 @@ pub struct Plan<'a> {
     texts: [&'a CStr; TEXTS],
     /// The program and its arguments.
     pub argv: Texts<'a>,
-    /// `NAME=value` each.
+    /// Entries of the form `NAME=value`.
     pub environment: Texts<'a>,
     steps: Reader<'a>,
     steps_count: u32,
@@ -260,7 +262,7 @@ settings! {
 }
 
 impl<'a> Plan<'a> {
-    /// Reads a plan; none when it is not one, whole.
+    /// Parses and validates a plan. Returns `None` if it is malformed or has another format.
     pub fn parse(bytes: &'a [u8]) -> Option<Self> {
         if bytes.len() > PLAN_BYTES_MAX {
             return None;

@@ -1,4 +1,4 @@
-//! Project quotas of XFS and ext4: what carries a project's number counts together. `ioctl_xfs_fsgetxattr(2)`, `quotactl_fd(2)`.
+//! XFS and ext4 project quotas: `ioctl_xfs_fsgetxattr(2)`, `quotactl_fd(2)`.
 
 use std::io;
 use std::mem::zeroed;
@@ -6,7 +6,7 @@ use std::os::fd::{AsRawFd, BorrowedFd};
 
 const GET_ATTRIBUTES: libc::Ioctl = 0x801c_581f_u32 as libc::Ioctl;
 const SET_ATTRIBUTES: libc::Ioctl = 0x401c_5820_u32 as libc::Ioctl;
-/// What is made in the directory belongs to the same project.
+/// `FS_XFLAG_PROJINHERIT`: new files inherit the directory's project.
 const INHERIT: u32 = 0x200;
 
 /// `QCMD(Q_X…, PRJQUOTA)`
@@ -51,7 +51,7 @@ struct DiskQuota {
     rest: [u64; 7],
 }
 
-/// `struct fs_quota_statv`, with room for what it may become.
+/// `struct fs_quota_statv`, with padding for future fields.
 #[repr(C)]
 struct QuotaState {
     version: i8,
@@ -60,42 +60,42 @@ struct QuotaState {
     rest: [u64; 40],
 }
 
-/// What a project has.
+/// The limit and usage of a project.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Quota {
-    /// How much it may have, in bytes; zero for no limit.
+    /// The limit, or zero if there is none.
     pub limit_bytes: u64,
-    /// How much it has.
+    /// The usage.
     pub used_bytes: u64,
 }
 
-/// The project of a file or directory, whose descriptor must be open for reading; zero for none.
+/// Returns the project id of a file or directory, or zero if it has none. The descriptor must be open for reading.
 pub fn project(file: BorrowedFd<'_>) -> io::Result<u32> {
     Ok(attributes(file)?.project)
 }
 
-/// Puts an empty directory, and all that will be in it, into a project.
+/// Assigns an empty directory and its future contents to a project.
 pub fn set_project(directory: BorrowedFd<'_>, project: u32) -> io::Result<()> {
     let mut attributes = attributes(directory)?;
     attributes.project = project;
     attributes.flags |= INHERIT;
-    // SAFETY: the kernel reads a structure of this size and layout, which lives.
+    // SAFETY: the struct has the kernel's size and layout, and outlives the call.
     let result = unsafe { libc::ioctl(directory.as_raw_fd(), SET_ATTRIBUTES, &attributes) };
     check(result.into())
 }
 
-/// Whether the file system keeps projects within their limits.
+/// Returns true if the file system enforces project quotas.
 pub fn enforced(file: BorrowedFd<'_>) -> io::Result<bool> {
-    // SAFETY: zeros are values of all its fields.
+    // SAFETY: all zeroes is a valid value of this struct.
     let mut state: QuotaState = unsafe { zeroed() };
     state.version = 1;
     call(file, GET_STATE, 0, &mut state)?;
     Ok(state.flags & ENFORCED != 0)
 }
 
-/// What a project has; none where the file system does not know it.
+/// Returns the quota of a project, or `None` if the file system does not know the project.
 pub fn get(file: BorrowedFd<'_>, project: u32) -> io::Result<Option<Quota>> {
-    // SAFETY: zeros are values of all its fields.
+    // SAFETY: all zeroes is a valid value of this struct.
     let mut quota: DiskQuota = unsafe { zeroed() };
     match call(file, GET_QUOTA, project, &mut quota) {
         Ok(()) => Ok(Some(Quota {
@@ -107,9 +107,9 @@ pub fn get(file: BorrowedFd<'_>, project: u32) -> io::Result<Option<Quota>> {
     }
 }
 
-/// Sets what a project may have, in bytes; zero for no limit.
+/// Sets the limit of a project in bytes. Zero removes it.
 pub fn set_limit(file: BorrowedFd<'_>, project: u32, bytes: u64) -> io::Result<()> {
-    // SAFETY: zeros are values of all its fields.
+    // SAFETY: all zeroes is a valid value of this struct.
     let mut quota: DiskQuota = unsafe { zeroed() };
     quota.version = 1;
     quota.flags = PROJECT;
@@ -121,9 +121,9 @@ pub fn set_limit(file: BorrowedFd<'_>, project: u32, bytes: u64) -> io::Result<(
 }
 
 fn attributes(file: BorrowedFd<'_>) -> io::Result<Attributes> {
-    // SAFETY: zeros are values of all its fields.
+    // SAFETY: all zeroes is a valid value of this struct.
     let mut attributes: Attributes = unsafe { zeroed() };
-    // SAFETY: the kernel writes a structure of this size and layout, which lives.
+    // SAFETY: the struct has the kernel's size and layout, and outlives the call.
     let result = unsafe { libc::ioctl(file.as_raw_fd(), GET_ATTRIBUTES, &mut attributes) };
     check(result.into())?;
     Ok(attributes)

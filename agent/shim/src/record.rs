@@ -1,16 +1,17 @@
-//! What the launcher says: the report over the pipe to the agent that started it, and the two files that it leaves for any agent.
+//! The shim's output: the launch report to its own agent, and the `state` and `exit` records that any later agent can
+//! read.
 //!
-//! `state` appears, by a rename that never replaces, before the program is executed. `exit` appears when every process of the
-//! container has ended. Both are a few lines of text that end with `end`, so that a torn file is known as one.
+//! `state` is created before `execve`, by a rename that never replaces. `exit` is created when every process of the
+//! container has exited. Both are a few lines of text that finish with `end`, so a torn file is detectable.
 
 use std::time::Duration;
 
-/// The file that says who runs.
+/// The name of the record with the container's pids.
 pub const STATE_FILE: &str = "state";
-/// The file that says how it ended.
+/// The name of the record with the exit status.
 pub const EXIT_FILE: &str = "exit";
 
-/// A process, so named that no other process is ever mistaken for it.
+/// A process identity that is safe against pid reuse.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Process {
     /// The pid in the agent's namespace.
@@ -19,31 +20,31 @@ pub struct Process {
     pub start_time: u64,
 }
 
-/// Where launching had arrived.
+/// The stage of a launch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Stage {
-    /// The plan was read and checked.
+    /// Reading and validating the plan.
     Plan,
-    /// The directory of the records was opened.
+    /// Opening the record directory.
     StateDirectory,
-    /// The supervisor was created, in its pid namespace.
+    /// Forking the supervisor into its pid namespace.
     Supervisor,
-    /// The supervisor looked itself up and prepared to watch.
+    /// Setting up the supervisor's signal and OOM notifications.
     Watch,
-    /// The files of the task's output were made.
+    /// Creating the log files.
     Logs,
-    /// The task's process was created, in its namespaces.
+    /// Cloning the child into its namespaces.
     Clone,
-    /// The `state` file was written.
+    /// Writing the `state` record.
     Record,
     /// A step of the plan, by its index.
     Step(u32),
-    /// The program was executed.
+    /// Executing the program.
     Exec,
 }
 
 impl Stage {
-    /// The stage as a number.
+    /// Encodes the stage.
     pub fn to_u32(self) -> u32 {
         match self {
             Stage::Step(index) => index,
@@ -58,7 +59,7 @@ impl Stage {
         }
     }
 
-    /// The stage of a number.
+    /// Decodes a stage.
     pub fn from_u32(number: u32) -> Self {
         [
             Stage::Plan,
@@ -76,12 +77,12 @@ impl Stage {
     }
 }
 
-/// The one message over the pipe.
+/// The launch report from the supervisor to the agent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Report {
-    /// Zero when the program was executed.
+    /// Zero if `execve` succeeded.
     pub errno: i32,
-    /// Where launching ended.
+    /// The last stage that the launch reached.
     pub stage: Stage,
     /// The supervisor.
     pub shim: Process,
@@ -90,10 +91,10 @@ pub struct Report {
 }
 
 impl Report {
-    /// How long the message is.
+    /// The encoded length.
     pub const BYTES: usize = 32;
 
-    /// The message.
+    /// Encodes the report.
     pub fn to_bytes(self) -> [u8; Self::BYTES] {
         let mut bytes = [0; Self::BYTES];
         bytes[0..4].copy_from_slice(&self.errno.to_le_bytes());
@@ -105,7 +106,7 @@ impl Report {
         bytes
     }
 
-    /// Reads the message.
+    /// Decodes a report.
     pub fn from_bytes(bytes: [u8; Self::BYTES]) -> Self {
         let short = |at: usize| u32::from_le_bytes([bytes[at], bytes[at + 1], bytes[at + 2], bytes[at + 3]]);
         let long = |at: usize| u64::from(short(at)) | u64::from(short(at + 4)) << 32;
@@ -124,31 +125,31 @@ impl Report {
     }
 }
 
-/// The agent's message to the supervisor of an attached container: the reader has a stream of output up to an offset.
+/// The agent's message to the supervisor of an attached container: the reader has received a stream up to an offset.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Acknowledgement {
-    /// Whether the stream is standard error.
+    /// True for standard error, false for standard output.
     pub is_stderr: bool,
     /// The output before this offset may be removed.
     pub offset: u64,
-    /// How long the later output is kept without another acknowledgement.
+    /// How long later output is retained without another acknowledgement.
     pub lease_millis: u32,
 }
 
 impl Acknowledgement {
-    /// The number of the supervisor's descriptor that an agent takes and writes the message to.
+    /// The supervisor's descriptor that an agent duplicates and writes the message to.
     pub const DESCRIPTOR: i32 = 101;
     /// The length of the message.
     pub const BYTES: usize = 16;
     /// The lease that a container starts with, and that agents grant.
     pub const LEASE: Duration = Duration::from_secs(60);
 
-    /// The message.
+    /// Encodes the message.
     pub fn to_bytes(self) -> [u8; Self::BYTES] {
         (u128::from(self.offset) | u128::from(self.lease_millis) << 64 | u128::from(self.is_stderr) << 96).to_le_bytes()
     }
 
-    /// Reads the message.
+    /// Decodes a message.
     pub fn from_bytes(bytes: [u8; Self::BYTES]) -> Self {
         let bits = u128::from_le_bytes(bytes);
         Acknowledgement {
@@ -171,7 +172,7 @@ pub struct State {
 }
 
 impl State {
-    /// Reads the file; none when it is torn or of another version.
+    /// Parses the file. Returns `None` if it is torn or has another version.
     pub fn parse(text: &str) -> Option<Self> {
         let lines = Lines::new(text, "proffer-state 1")?;
         Some(State {
@@ -182,21 +183,21 @@ impl State {
     }
 }
 
-/// Whether, and why, the kernel killed for want of memory.
+/// The cause of an out-of-memory (OOM) kill.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Oom {
-    /// It did not.
+    /// There was no OOM kill.
     None,
     /// The container had reached its limit.
     Limit,
-    /// The host had run out of memory, or what holds the container.
+    /// The host or a parent cgroup ran out of memory.
     Outside,
 }
 
 impl Oom {
-    /// By what the launcher saw and the kernel counts. `kills` are those by any OOM killer; `failures` are the times that the limit was
-    /// reached, which version 1 does not count: there the launcher sees them (Linux, Documentation/admin-guide/cgroup-v2.rst,
-    /// `memory.events`, and cgroup-v1/memory.rst, section 10).
+    /// Classifies an exit. `kills` counts kills by any OOM killer. `failures` counts how often the limit was hit;
+    /// cgroup v1 does not count that, so there the supervisor sets `seen` (Linux,
+    /// Documentation/admin-guide/cgroup-v2.rst, `memory.events`, and cgroup-v1/memory.rst, section 10).
     pub fn of(seen: bool, failures: Option<u64>, kills: Option<u64>) -> Self {
         match (seen || failures.unwrap_or(0) > 0, kills.unwrap_or(0)) {
             (true, 1..) => Oom::Limit,
@@ -212,13 +213,13 @@ impl Oom {
 pub struct Exit {
     /// The exit code.
     pub code: Option<i32>,
-    /// The signal that ended it.
+    /// The terminating signal.
     pub signal: Option<i32>,
-    /// The error number of a launch that failed; neither `code` nor `signal` then.
+    /// The errno of a failed launch. `code` and `signal` are then absent.
     pub failed: Option<i32>,
-    /// Whether the kernel killed as the container had reached its memory limit.
+    /// The container was OOM-killed at its own memory limit.
     pub oom: bool,
-    /// The same as the host had no memory left.
+    /// The container was OOM-killed because the host ran out of memory.
     pub oom_outside: bool,
     /// The memory limit at the end, bytes.
     pub limit: Option<u64>,
@@ -226,14 +227,14 @@ pub struct Exit {
     pub peak: Option<u64>,
     /// CPU time, microseconds.
     pub cpu: Option<u64>,
-    /// Output that was stored, bytes; only of an attached container.
+    /// The bytes of output stored. Only for an attached container.
     pub output: Option<u64>,
     /// Output that could not be stored, bytes.
     pub output_lost: Option<u64>,
 }
 
 impl Exit {
-    /// Reads the file; none when it is torn or of another version.
+    /// Parses the file. Returns `None` if it is torn or has another version.
     pub fn parse(text: &str) -> Option<Self> {
         let lines = Lines::new(text, "proffer-exit 1")?;
         let exit = Exit {
@@ -281,7 +282,7 @@ impl<'a> Lines<'a> {
     }
 }
 
-/// Field 22 of the text of `/proc/PID/stat`; the name in field 2 may hold anything.
+/// Parses field 22 of `/proc/PID/stat`. The command name in field 2 may contain any character.
 pub fn start_time(stat: &[u8]) -> Option<u64> {
     let after_name = stat.iter().rposition(|byte| *byte == b')')? + 1;
     let field = stat
@@ -292,7 +293,7 @@ pub fn start_time(stat: &[u8]) -> Option<u64> {
     number(field)
 }
 
-/// A decimal number at the start of a text, after blanks; none without a digit or beyond 64 bits.
+/// Parses a leading decimal number, after white space. Returns `None` if there is no digit or it overflows.
 pub fn number(text: &[u8]) -> Option<u64> {
     let text = text.trim_ascii_start();
     let digits = text.iter().take_while(|byte| byte.is_ascii_digit()).count();
@@ -307,8 +308,8 @@ pub fn keyed(text: &[u8], key: &[u8]) -> Option<u64> {
         .and_then(number)
 }
 
-/// A text of a fixed capacity, for records written without allocating. What does not fit is dropped with all that follows, and the
-/// record is then known as torn.
+/// A fixed-capacity buffer for writing records without allocating. After an overflow all further input is dropped, so
+/// the record reads as torn.
 #[derive(Debug)]
 pub struct Text<const N: usize> {
     bytes: [u8; N],
@@ -327,7 +328,7 @@ impl<const N: usize> Default for Text<N> {
 }
 
 impl<const N: usize> Text<N> {
-    /// What was written.
+    /// Returns the contents.
     pub fn as_bytes(&self) -> &[u8] {
         &self.bytes[..self.length]
     }
@@ -359,7 +360,7 @@ impl<const N: usize> Text<N> {
         self.push(&digits[at..])
     }
 
-    /// Appends a line of a key and a number, if there is one.
+    /// Appends the line `key value`, if there is a value.
     pub fn line(&mut self, key: &[u8], value: Option<u64>) -> &mut Self {
         match value {
             Some(value) => self.push(key).push(b" ").number(value).push(b"\n"),

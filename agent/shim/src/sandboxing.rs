@@ -1,4 +1,4 @@
-//! The steps by which the child gives up what it could do: capabilities, files (landlock), system calls (seccomp).
+//! Sandboxing steps of the child: capabilities, Landlock and seccomp.
 
 use std::ffi::CStr;
 
@@ -43,7 +43,7 @@ pub(crate) fn bound_capabilities(kept: u64) -> Result<(), Errno> {
     Ok(())
 }
 
-/// What is not ambient is lost when a program of an ordinary user is executed.
+/// Sets the capabilities, including the ambient set. Without that, a non-root user would lose them at `execve`.
 pub(crate) fn keep_capabilities(kept: u64) -> Result<(), Errno> {
     let mut header = CapabilityHeader {
         version: CAPABILITY_VERSION,
@@ -65,7 +65,7 @@ pub(crate) fn keep_capabilities(kept: u64) -> Result<(), Errno> {
     Ok(())
 }
 
-/// `struct landlock_ruleset_attr`; a kernel that does not know the later fields takes them as long as they are zero.
+/// `struct landlock_ruleset_attr`. An older kernel accepts the later fields if they are zero.
 #[repr(C)]
 struct RulesetAttributes {
     handled_access_fs: u64,
@@ -80,7 +80,7 @@ struct PathBeneath {
 }
 
 const RULE_PATH_BENEATH: libc::c_int = 1;
-/// `EXECUTE`, `WRITE_FILE`, `READ_FILE`, `TRUNCATE`, `IOCTL_DEV`: all that can be allowed of what is no directory.
+/// `EXECUTE`, `WRITE_FILE`, `READ_FILE`, `TRUNCATE` and `IOCTL_DEV`: the access rights that apply to non-directories.
 const RIGHTS_OF_FILES: u64 = 0b111 | 1 << 14 | 1 << 15;
 
 pub(crate) fn rules(files: u64, scoped: u64) -> Result<Descriptor, Errno> {

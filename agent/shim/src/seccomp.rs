@@ -1,8 +1,8 @@
-//! What the kernel knows of seccomp.
+//! Detection of seccomp support.
 
 use std::io;
 
-/// An error where the kernel has no filters.
+/// Fails if the kernel does not support seccomp filters.
 pub fn available() -> io::Result<()> {
     let action = libc::SECCOMP_RET_ERRNO;
     // SAFETY: the kernel reads one number, which outlives the call.

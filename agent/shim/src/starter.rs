@@ -1,9 +1,9 @@
-//! The starter: takes the agent's orders and creates a supervisor for each.
+//! The starter: the shim's resident process, which forks a supervisor for each order from the agent.
 //!
-//! An order is one message: a byte that says whether the container has a pid namespace of its own, and two descriptors, the plan
-//! and the pipe for what the supervisor says. A third kind of order enters a container that runs, whose pid namespace the starter
-//! joins for the moment of the fork ([`crate::enter`]), and a fourth one creates a supervisor before there is a plan. Orders that are
-//! still under way when the agent dies are carried out; the records decide whether their programs run.
+//! An order is one message: a byte for its kind, and descriptors. A launch order carries the plan and the report pipe.
+//! Another kind enters a running container, whose pid namespace the starter joins for the fork ([`crate::enter`]). A
+//! last kind pre-forks a supervisor before there is a plan. Orders that are in flight when the agent dies are still
+//! executed; the `state` record decides whether their programs run.
 
 use proffer_shim::plan::{ORDER_ENTER, ORDER_HOST_PIDS, ORDER_WAIT, PLAN_BYTES_MAX, Plan};
 use proffer_shim::record::{Process, Report, Stage};
@@ -12,19 +12,19 @@ use crate::child::InheritedDescriptors;
 use crate::syscalls::{self, Descriptor, Errno};
 use crate::{REPORT, enter, supervise};
 
-/// The socket of the orders, and in a supervisor the plan, or before it the socket over which it comes.
+/// The order socket. In a supervisor this becomes the plan, or the socket over which the plan arrives.
 const INPUT: Descriptor = Descriptor(0);
 
-/// Ends with the agent, whose end of the socket is closed then. `capabilities` are those that a plan may leave, where the agent
-/// says so: the bounding set, which limits programs and not this one, is then brought down to them once for all.
+/// Serves orders until the agent closes the socket. If `capabilities` is given, the bounding set is reduced to it once,
+/// instead of in every child. The bounding set limits executed programs, not the starter itself.
 pub(crate) fn run(capabilities: Option<u64>) -> ! {
-    // Inherited by all: a signal to the agent's process group is none of theirs.
+    // All descendants inherit this, so signals to the agent's process group do not affect them.
     syscalls::reset_signals();
     syscalls::close_from(3);
-    // No directory may be kept in use.
+    // Do not keep any mount busy.
     let _ = syscalls::change_directory(c"/");
     if let Some(kept) = capabilities {
-        // Otherwise each child tries, and says why it failed.
+        // On failure each child tries again, and reports the error.
         let _ = syscalls::bound_capabilities(kept);
     }
     let own_pids = syscalls::open(c"/proc/self/ns/pid", libc::O_RDONLY, 0);
@@ -63,7 +63,7 @@ fn report_fork_failure(report_pipe: Descriptor, forked: Result<i64, Errno>) {
     }
 }
 
-/// `input` is the plan, or the socket over which it comes.
+/// Runs a supervisor. `input` is the plan, or the socket over which it arrives.
 fn supervisor(input: Descriptor, report_pipe: Descriptor, waits: bool) -> ! {
     let shim = syscalls::current_process().unwrap_or_default();
     match start(input, report_pipe, waits, shim) {
@@ -75,7 +75,7 @@ fn supervisor(input: Descriptor, report_pipe: Descriptor, waits: bool) -> ! {
     }
 }
 
-/// Lets go of the starter's descriptors, waits for the plan where it has to, and reads it.
+/// Closes the starter's descriptors, waits for the plan if necessary, and parses it.
 fn start(
     input: Descriptor,
     report_pipe: Descriptor,
@@ -93,7 +93,7 @@ fn start(
                 syscalls::duplicate(plan, INPUT).map_err(|errno| (Stage::Plan, errno))?;
                 syscalls::close(plan);
             }
-            // The agent needs it no more.
+            // The agent no longer needs this supervisor.
             _ => syscalls::exit(0),
         }
     }
@@ -103,13 +103,13 @@ fn start(
     Ok((plan, state_dir, signals))
 }
 
-/// Puts plan and pipe in their places, and reads the plan.
+/// Installs the plan and the report pipe, and parses the plan.
 pub(crate) fn read_plan(plan: Descriptor, report_pipe: Descriptor) -> Result<Plan<'static>, Errno> {
     install_descriptors(plan, report_pipe)?;
     map_plan()
 }
 
-/// The pipe first: what fails from then on can be said.
+/// Installs the report pipe first, so that later failures can be reported.
 fn install_descriptors(input: Descriptor, report_pipe: Descriptor) -> Result<(), Errno> {
     syscalls::duplicate(report_pipe, REPORT)?;
     syscalls::duplicate(input, INPUT)

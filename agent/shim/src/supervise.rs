@@ -1,7 +1,8 @@
-//! The supervisor: creates the task, waits for the container to end, and leaves the record of it.
+//! The supervisor: starts the task, waits for the container to terminate, and writes the exit record.
 //!
-//! When the main process has ended, what is left is killed. After the stop signal, which the agent announces by SIGUSR2, all to whom it was sent
-//! have the grace period: the main process may be a shell that the signal ends at once, and the server behind it not.
+//! When the main process exits, the remaining processes are killed. The exception is a graceful stop, which the agent
+//! announces with SIGUSR2: the whole process group then gets the grace period. The main process may be a shell that
+//! exits immediately, while the server behind it still shuts down.
 
 use std::ffi::CStr;
 
@@ -13,15 +14,15 @@ use crate::console::{Console, StdinSetup, close_stdin};
 use crate::log_rotation::{Logs, lost_bytes};
 use crate::syscalls::{self, Descriptor, Errno, check};
 
-/// How often it is looked whether somebody is left to whom SIGTERM was sent.
+/// How often to check for remaining members of the process group during a graceful stop.
 const GROUP_POLL_MILLISECONDS: libc::c_int = 100;
 
-/// What the supervisor waits on.
+/// The descriptors that the supervisor polls.
 pub(crate) struct Watch {
     signals: Descriptor,
-    /// An eventfd that the kernel raises when a v1 memory cgroup runs out.
+    /// An eventfd for OOM notifications from cgroup v1.
     oom: Option<Descriptor>,
-    /// The pipe to the agent, whose end ends all; none where the container outlives the agent.
+    /// The pipe to the agent. When it closes, all processes are killed. `None` if the container outlives the agent.
     pub(crate) agent: Option<Descriptor>,
 }
 
@@ -75,8 +76,8 @@ pub(crate) fn run(plan: &Plan<'static>, state_dir: Descriptor, signals: Descript
         logs.finish();
     }
     let text = exit_record(plan, status, oom_seen || is_out_of_memory(&watch), logs.as_ref());
-    // While the agent that started this container lives it hears of the exit at once and makes it durable itself, so the disk is
-    // not waited for twice. The record is for those that come after it.
+    // If the agent that started this container is alive, it receives the exit and makes it durable itself, so a second
+    // sync is unnecessary. The record is for later agents.
     let durable = syscalls::write(crate::REPORT, text.as_bytes()).is_err();
     let _ = syscalls::write_record(state_dir, (c"exit.tmp", c"exit"), text.as_bytes(), (durable, true));
     syscalls::exit(0)
@@ -98,17 +99,17 @@ fn fail(state_dir: Descriptor, mut report: Report, errno: Errno) -> ! {
     syscalls::exit(1)
 }
 
-/// Holds the task's mounts open: they are then taken down when this process ends, and the end of the task is not heard only after
-/// that.
+/// Holds the task's mount namespace open. It is then torn down when the supervisor exits, instead of delaying the
+/// task's exit.
 fn keep_mounts(task: Process) -> Option<Descriptor> {
     let mut path = Text::<64>::default();
     path.push(b"/proc/").number(task.pid.into()).push(b"/ns/mnt\0");
     let path = CStr::from_bytes_with_nul(path.as_bytes()).ok()?;
-    // A task that has ended already has none.
+    // Fails if the task has already exited.
     syscalls::open(path, libc::O_RDONLY, 0).ok()
 }
 
-/// Makes the caller a session of its own that adopts what its children leave behind; returns where its signals can be read.
+/// Starts a new session and becomes a subreaper. Returns a signalfd.
 pub(crate) fn detach() -> Result<Descriptor, Errno> {
     // SAFETY: plain system calls with numbers; the signal set is initialised before it is used.
     unsafe {
@@ -150,7 +151,8 @@ fn watch_oom(plan: &Plan<'_>) -> Result<Descriptor, Errno> {
     Ok(Descriptor(event))
 }
 
-/// Returns when no process of the container is left: the wait status of the main one, and whether memory ran out.
+/// Runs until no process of the container is left. Returns the main process's wait status, and whether an OOM event was
+/// seen.
 pub(crate) fn supervise(
     plan: &Plan<'_>,
     watch: &Watch,
@@ -193,12 +195,12 @@ pub(crate) fn supervise(
         let mut timeout = logs.as_ref().and_then(Logs::timeout).unwrap_or(-1);
         match status {
             Some(status) if !children_left => return (status, oom_seen),
-            // What was announced before it ended is heard before the others are killed.
+            // Read pending signals once more, so that an announced graceful stop is seen before the rest are killed.
             Some(_) if !has_ended => {
                 has_ended = true;
                 continue;
             }
-            // Not everybody's end is told to us.
+            // Poll, because members of the group that are not our children send no SIGCHLD.
             Some(_) if is_stopping && syscalls::has_group(main) => timeout = GROUP_POLL_MILLISECONDS,
             Some(_) => kill_all(plan),
             None if !children_left => return (libc::SIGKILL, oom_seen),
@@ -217,11 +219,11 @@ pub(crate) fn supervise(
     }
 }
 
-/// Whether children are left.
+/// Reaps exited children. Returns true if any children remain.
 fn reap(main: i32, main_status: &mut Option<i32>) -> bool {
     loop {
         let mut status = 0;
-        // SAFETY: `status` is a valid place for the answer.
+        // SAFETY: `status` is valid for writing.
         match unsafe { libc::waitpid(-1, &mut status, libc::WNOHANG | libc::__WALL) } {
             0 => return true,
             pid if pid > 0 => {
@@ -242,12 +244,12 @@ fn wait(
     milliseconds: libc::c_int,
 ) {
     let watched = |descriptor: Option<Descriptor>, events| libc::pollfd {
-        // A negative descriptor is passed over.
+        // `poll` ignores a negative descriptor.
         fd: descriptor.map_or(-1, |descriptor| descriptor.0),
         events,
         revents: 0,
     };
-    // That the agent is gone is told without being asked for.
+    // `poll` reports a closed pipe to the agent without any requested event.
     let mut all = [
         watched(Some(watch.signals), libc::POLLIN),
         watched(watch.oom, libc::POLLIN),
@@ -275,7 +277,8 @@ pub(crate) fn kill_all(plan: &Plan<'_>) {
     }
 }
 
-/// Kernels before 5.14 have no `cgroup.kill`. What is forked meanwhile is met when it is reaped or at the next child's end.
+/// The fallback for kernels before 5.14, which lack `cgroup.kill`. Processes forked in the meantime are killed after
+/// the next child exits.
 fn kill_listed(procs: &CStr) {
     let mut buffer = [0; 4096];
     let Ok(text) = syscalls::read_file(procs, &mut buffer) else {
@@ -289,7 +292,7 @@ fn kill_listed(procs: &CStr) {
     }
 }
 
-/// The kernel may have been quicker than we.
+/// Checks for an OOM event that arrived after the last poll.
 fn is_out_of_memory(watch: &Watch) -> bool {
     watch
         .oom
@@ -335,7 +338,7 @@ fn agent_is_gone() -> bool {
     is_gone(crate::REPORT)
 }
 
-/// Whether the agent, which holds the other end of the pipe for as long as it lives, is gone.
+/// Returns true if the agent has closed its end of the pipe, which it holds as long as it lives.
 fn is_gone(pipe: Descriptor) -> bool {
     let mut pipe = [libc::pollfd {
         fd: pipe.0,

@@ -1,7 +1,7 @@
-//! Raw system calls on descriptors and C strings, as `Result`s of an error number.
+//! Thin wrappers around system calls, which return an errno on failure.
 //!
-//! Every wrapper is safe: descriptors are plain numbers that the kernel checks, strings end with a NUL by their type, buffers are
-//! slices.
+//! Every wrapper is safe: descriptors are plain numbers that the kernel checks, strings are NUL-terminated by their
+//! type, and buffers are slices.
 
 use std::ffi::CStr;
 use std::ptr;
@@ -12,7 +12,7 @@ use proffer_shim::record::{self, Process};
 /// An error number.
 pub(crate) type Errno = libc::c_int;
 
-/// An open file. Closed with the process.
+/// A raw file descriptor. It is not closed on drop.
 #[derive(Clone, Copy)]
 pub(crate) struct Descriptor(pub(crate) libc::c_int);
 
@@ -22,7 +22,7 @@ pub(crate) fn errno() -> Errno {
     unsafe { *libc::__errno_location() }
 }
 
-/// The result of a system call that says -1 for an error.
+/// Converts a negative return value into the errno.
 pub(crate) fn check<N: PartialOrd + Default>(result: N) -> Result<N, Errno> {
     if result < N::default() {
         Err(errno())
@@ -32,14 +32,15 @@ pub(crate) fn check<N: PartialOrd + Default>(result: N) -> Result<N, Errno> {
 }
 
 pub(crate) fn exit(code: libc::c_int) -> ! {
-    // SAFETY: ends the process without running anything of it.
+    // SAFETY: `_exit` terminates the process without running any handlers.
     unsafe { libc::_exit(code) }
 }
 
-/// Blocks every signal and gives each its default action; what the agent ignores is not inherited by the program.
+/// Blocks every signal and resets its disposition, so that the program does not inherit signals that the agent ignores.
 pub(crate) fn reset_signals() {
-    // SAFETY: the set is initialised before it is used. The raw call, because the C library hides two signals, reads a `struct
-    // sigaction` of the kernel's layout, for which four zeroes are `SIG_DFL`; the kernel refuses what cannot be set.
+    // SAFETY: the set is initialised before it is used. The raw system call is needed because libc hides two signals.
+    // It reads the kernel's `struct sigaction`, for which four zeroes mean `SIG_DFL`; the kernel rejects signals that
+    // cannot be set.
     unsafe {
         let mut all: libc::sigset_t = std::mem::zeroed();
         libc::sigfillset(&mut all);
@@ -57,9 +58,9 @@ pub(crate) fn reset_signals() {
     }
 }
 
-/// Whether somebody is in the process group of that number.
+/// Returns true if the process group has any member.
 pub(crate) fn has_group(group: i32) -> bool {
-    // SAFETY: a plain system call with numbers, which sends nothing.
+    // SAFETY: signal 0 only checks for existence.
     group > 1 && unsafe { libc::kill(-group, 0) } == 0
 }
 
@@ -86,8 +87,7 @@ fn length(file: Descriptor) -> Result<usize, Errno> {
     usize::try_from(status.st_size).map_err(|_| libc::EINVAL)
 }
 
-/// No program that is executed from here on has other capabilities than these. Every capability costs a call, so what was
-/// dropped is remembered.
+/// Limits the capability bounding set. Each capability costs a system call, so those already dropped are skipped.
 pub(crate) fn bound_capabilities(kept: u64) -> Result<(), Errno> {
     let present = BOUNDING_SET.load(Relaxed);
     for capability in (0..64).filter(|capability| (present & !kept) >> capability & 1 == 1) {
@@ -103,12 +103,12 @@ pub(crate) fn bound_capabilities(kept: u64) -> Result<(), Errno> {
     Ok(())
 }
 
-/// What may be left in the bounding set of this process and those that it forks.
+/// The capabilities that may still be in the bounding set. Forked processes inherit it.
 static BOUNDING_SET: AtomicU64 = AtomicU64::new(u64::MAX);
 
-/// Maps a whole file; an empty one or one beyond `bytes_max` is an error.
+/// Maps a whole file. Fails if it is empty or larger than `bytes_max`.
 pub(crate) fn map(file: Descriptor, bytes_max: usize) -> Result<&'static [u8], Errno> {
-    // SAFETY: the mapping is private, never unmapped, and the agent does not write to the file once the launcher has it.
+    // SAFETY: the mapping is private and never unmapped, and the agent does not write to the file once the shim has it.
     unsafe {
         let length = length(file)?;
         if length == 0 || length > bytes_max {
@@ -145,7 +145,7 @@ pub(crate) fn pointers(count: usize) -> Result<&'static mut [*const libc::c_char
     }
 }
 
-/// Memory that is not there before it is written to.
+/// Maps a zeroed buffer. Its pages use no memory until they are written.
 pub(crate) fn buffer(bytes: usize) -> Result<&'static mut [u8], Errno> {
     // SAFETY: a fresh anonymous mapping is zeroed, exclusively ours and never unmapped.
     unsafe {
@@ -196,7 +196,7 @@ pub(crate) fn close(file: Descriptor) {
     unsafe { libc::close(file.0) };
 }
 
-/// Writes all bytes at once; less is an error.
+/// Writes all bytes in one call. A short write is an error.
 pub(crate) fn write(file: Descriptor, bytes: &[u8]) -> Result<(), Errno> {
     // SAFETY: the pointer and the length are a slice's.
     let written = check(unsafe { libc::write(file.0, bytes.as_ptr().cast(), bytes.len()) })?;
@@ -207,7 +207,7 @@ pub(crate) fn write(file: Descriptor, bytes: &[u8]) -> Result<(), Errno> {
     }
 }
 
-/// The most descriptors of one message.
+/// The maximum number of descriptors in one message.
 const DESCRIPTORS_MAX: usize = 6;
 
 /// The descriptors that came with a message.
@@ -223,13 +223,13 @@ impl Descriptors {
     }
 }
 
-/// Writes what can be written at once.
+/// Writes once, and returns the number of bytes written.
 pub(crate) fn write_some(file: Descriptor, bytes: &[u8]) -> Result<usize, Errno> {
     // SAFETY: the pointer and the length are a slice's.
     check(unsafe { libc::write(file.0, bytes.as_ptr().cast(), bytes.len()) }).map(|length| length as usize)
 }
 
-/// A pipe: where it is read, and where it is written.
+/// Creates a pipe, and returns its read and write ends.
 pub(crate) fn pipe() -> Result<(Descriptor, Descriptor), Errno> {
     let mut ends = [0; 2];
     // SAFETY: the array has room for both ends.
@@ -262,11 +262,11 @@ pub(crate) fn unlink(directory: Descriptor, name: &CStr) -> Result<(), Errno> {
     check(unsafe { libc::unlinkat(directory.0, name.as_ptr(), 0) }).map(drop)
 }
 
-/// The next message of a socket, cut to the buffer, with the descriptors that come along; none when the other end is closed.
-/// What comes without any is passed over.
+/// Receives the next message that carries descriptors, and skips others. The data is truncated to the buffer. Returns
+/// `None` when the peer has closed the socket.
 pub(crate) fn receive(socket: Descriptor, buffer: &mut [u8]) -> Result<Option<Descriptors>, Errno> {
     loop {
-        // As the kernel aligns it.
+        // `u64` gives the alignment that control messages need.
         let mut control = [0u64; 8];
         // SAFETY: all zeroes is valid for a message header. The pointers and lengths are those of the buffers, which outlive the
         // call; the header of a control message is read only where the kernel says that a whole one is, and its data have
@@ -304,7 +304,7 @@ pub(crate) fn receive(socket: Descriptor, buffer: &mut [u8]) -> Result<Option<De
 /// Sends descriptors over a socket.
 pub(crate) fn send(socket: Descriptor, files: [Descriptor; 2]) -> Result<(), Errno> {
     const BYTES: libc::c_uint = size_of::<[libc::c_int; 2]>() as libc::c_uint;
-    // As the kernel aligns it.
+    // `u64` gives the alignment that control messages need.
     let mut control = [0u64; 8];
     let mut byte = 0u8;
     // SAFETY: all zeroes is valid for a message header. The pointers and lengths are those of the buffers, which outlive the call;
@@ -332,7 +332,7 @@ pub(crate) fn send(socket: Descriptor, files: [Descriptor; 2]) -> Result<(), Err
     }
 }
 
-/// Two sockets that are connected, or the two ends of a pipe: the first is read.
+/// Creates a socket pair, or a pipe with its read end first.
 pub(crate) fn pair(pipe: bool) -> Result<[Descriptor; 2], Errno> {
     let mut ends = [-1; 2];
     // SAFETY: the array has room for the two descriptors.
@@ -347,7 +347,7 @@ pub(crate) fn pair(pipe: bool) -> Result<[Descriptor; 2], Errno> {
     Ok(ends.map(Descriptor))
 }
 
-/// Gives a descriptor another number, closed on `execve`.
+/// Moves a descriptor to another number, with close-on-exec.
 pub(crate) fn renumber(file: Descriptor, to: Descriptor) -> Result<(), Errno> {
     // SAFETY: a plain system call with numbers.
     check(unsafe { libc::dup3(file.0, to.0, libc::O_CLOEXEC) })?;
@@ -355,33 +355,33 @@ pub(crate) fn renumber(file: Descriptor, to: Descriptor) -> Result<(), Errno> {
     Ok(())
 }
 
-/// Joins namespaces of a process (`CLONE_NEW*`), which a pidfd holds, or the one that a file of `/proc/PID/ns` is.
+/// Calls `setns` with a pidfd or a file in `/proc/PID/ns`. `kinds` are `CLONE_NEW*` flags.
 pub(crate) fn join(namespaces: Descriptor, kinds: libc::c_int) -> Result<(), Errno> {
     // SAFETY: a plain system call with numbers.
     check(unsafe { libc::setns(namespaces.0, kinds) }).map(drop)
 }
 
-/// Joins a user namespace, in which nothing was taken from the caller's capabilities yet.
+/// Joins a user namespace, which resets the bounding set to all capabilities.
 pub(crate) fn join_users(namespace: Descriptor) -> Result<(), Errno> {
     join(namespace, libc::CLONE_NEWUSER)?;
     BOUNDING_SET.store(u64::MAX, Relaxed);
     Ok(())
 }
 
-/// Becomes the first process of a new user namespace.
+/// Moves the process into a new user namespace.
 pub(crate) fn unshare_users() -> Result<(), Errno> {
     // SAFETY: a plain system call with numbers.
     check(unsafe { libc::unshare(libc::CLONE_NEWUSER) }).map(drop)
 }
 
-/// Kills a process by its directory in `/proc`, whatever its number is in the caller's namespace.
+/// Kills a process through its `/proc` directory, which works across pid namespaces.
 pub(crate) fn kill(process: Descriptor) {
     let none = ptr::null::<libc::siginfo_t>();
     // SAFETY: a null `siginfo` is allowed; the rest are numbers.
     unsafe { libc::syscall(libc::SYS_pidfd_send_signal, process.0, libc::SIGKILL, none, 0) };
 }
 
-/// Makes `to` another descriptor of the file; it is not closed on `execve`.
+/// Duplicates a descriptor to `to`, without close-on-exec.
 pub(crate) fn duplicate(file: Descriptor, to: Descriptor) -> Result<(), Errno> {
     // SAFETY: a plain system call with numbers.
     check(unsafe { libc::dup2(file.0, to.0) }).map(drop)
@@ -400,7 +400,7 @@ pub(crate) fn write_file(path: &CStr, bytes: &[u8]) -> Result<(), Errno> {
     result
 }
 
-/// Reads the start of a small file of the kernel's.
+/// Reads the start of a small kernel file.
 pub(crate) fn read_file<'a>(path: &CStr, buffer: &'a mut [u8]) -> Result<&'a [u8], Errno> {
     let file = open(path, libc::O_RDONLY, 0)?;
     let result = read(file, buffer);
@@ -413,17 +413,17 @@ pub(crate) fn change_directory(path: &CStr) -> Result<(), Errno> {
     check(unsafe { libc::chdir(path.as_ptr()) }).map(drop)
 }
 
-/// `fork` with further flags, and without what a C library does around it.
+/// Forks with additional clone flags, bypassing libc.
 pub(crate) fn fork(flags: libc::c_int) -> Result<i64, Errno> {
     let null = ptr::null::<libc::c_void>();
     // SAFETY: without `CLONE_VM` the child runs on a copy of this stack; this process has one thread.
     check(unsafe { libc::syscall(libc::SYS_clone, flags | libc::SIGCHLD, null, null, null, null) })
 }
 
-/// Beyond the 32 bits that the C library's binding has for it.
+/// The constant in `libc` is truncated to 32 bits.
 const CLONE_INTO_CGROUP: u64 = 1 << 33;
 
-/// `clone3(2)` of a child with its own memory, in namespaces and perhaps a cgroup of its own.
+/// Forks with `clone3(2)`, optionally directly into a cgroup.
 pub(crate) fn clone(flags: u64, cgroup: Option<Descriptor>) -> Result<i64, Errno> {
     // SAFETY: all zeroes is valid and means "none" for every argument.
     let mut arguments: libc::clone_args = unsafe { std::mem::zeroed() };
@@ -438,7 +438,7 @@ pub(crate) fn clone(flags: u64, cgroup: Option<Descriptor>) -> Result<i64, Errno
     check(unsafe { libc::syscall(libc::SYS_clone3, &arguments, size_of::<libc::clone_args>()) })
 }
 
-/// The caller, as the processes outside its pid namespace name it: `/proc` is still the host's.
+/// Returns the caller's identity in the host's pid namespace. `/proc` is still the host's.
 pub(crate) fn current_process() -> Result<Process, Errno> {
     let mut buffer = [0; 1024];
     // SAFETY: the pointer and the length are an array's.
@@ -452,7 +452,7 @@ pub(crate) fn current_process() -> Result<Process, Errno> {
     })
 }
 
-/// Leaves a record under its name only when it is whole.
+/// Writes a record atomically through a temporary file.
 pub(crate) fn write_record(
     directory: Descriptor,
     (temporary, name): (&CStr, &CStr),
@@ -461,8 +461,8 @@ pub(crate) fn write_record(
 ) -> Result<(), Errno> {
     let file = open_at(directory, temporary, libc::O_WRONLY | libc::O_CREAT, 0o644)?;
     write(file, bytes)?;
-    // The agent leaves used files under the temporary name, since new ones are dear. They are cut afterwards: some file systems
-    // write a file that was emptied to the disk at once when it is closed.
+    // The agent recycles used files under the temporary name, because creating one is expensive. Truncate after
+    // writing: some file systems flush a file on close if it was truncated to zero.
     if length(file)? != bytes.len() {
         // SAFETY: a plain system call with numbers.
         check(unsafe { libc::ftruncate(file.0, bytes.len() as libc::off_t) })?;

@@ -1,8 +1,8 @@
-//! A user namespace for containers of images. A process with several threads, as the agent, cannot make one.
+//! Creation of the user namespace for image containers. The agent cannot do this itself, because it is multi-threaded.
 
 use crate::syscalls::{self, Descriptor};
 
-/// Makes it, says so by a byte or by an error number, and ends with its standard input.
+/// Creates the namespace, writes the errno or zero to standard output, and exits when standard input closes.
 pub(crate) fn hold() -> ! {
     let made = syscalls::unshare_users().err().unwrap_or(0);
     let _ = syscalls::write(Descriptor(1), &made.to_le_bytes());

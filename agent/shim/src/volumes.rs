@@ -1,21 +1,19 @@
-//! Volumes: mounts that are taken from one place and attached at another. Both are resolved by the kernel beneath a directory that
-//! nobody but the operator or the agent can replace, so that no link of a task leads anywhere else.
+//! Volume mounts: cloned from a source and attached at a target. The kernel resolves both paths beneath a directory
+//! that only the operator or the agent can replace, so a task's symbolic links cannot redirect them.
 
 use std::ffi::CStr;
 
 use crate::syscalls::{self, Descriptor, Errno, check};
 use proffer_shim::plan::SLOTS;
 
-/// The most that are in hand at once.
 pub(crate) const COUNT_MAX: usize = SLOTS as usize;
 
-/// Those in hand.
+/// The cloned mounts, by slot.
 pub(crate) type MountSlots = [Option<Descriptor>; COUNT_MAX];
 
-/// None are.
 pub(crate) const NONE: MountSlots = [const { None }; COUNT_MAX];
 
-/// Takes a copy of what is at a path, with all that is mounted below it, in hand.
+/// Clones the mount at a path recursively into a slot.
 pub(crate) fn hold(held: &mut MountSlots, slot: u32, root: &CStr, path: &CStr, resolve: u64) -> Result<(), Errno> {
     let slot = held.get_mut(slot as usize).ok_or(libc::EBADF)?;
     let place = open(root, path, resolve)?;
@@ -28,8 +26,8 @@ pub(crate) fn hold(held: &mut MountSlots, slot: u32, root: &CStr, path: &CStr, r
     Ok(())
 }
 
-/// Attaches what is in hand: without devices and privileged programs, and read-only where asked. With `users` its files belong to those
-/// of that namespace (mount_setattr(2), "ID-mapped mounts").
+/// Attaches the mount in a slot with `nodev` and `nosuid`, and optionally read-only. With `users` it becomes an
+/// ID-mapped mount of that namespace (mount_setattr(2)).
 pub(crate) fn attach(
     held: &mut MountSlots,
     slot: u32,
@@ -43,7 +41,7 @@ pub(crate) fn attach(
     let attributes = libc::mount_attr {
         attr_set: set | if users.is_some() { libc::MOUNT_ATTR_IDMAP } else { 0 },
         attr_clr: 0,
-        // The copy was a peer of the host's mount: what is mounted inside it would appear on the host.
+        // The clone is a peer of the host's mount. Without this, mounts inside it would propagate to the host.
         propagation: libc::MS_SLAVE,
         userns_fd: users.map_or(0, |users| users.0 as u64),
     };

@@ -1,4 +1,4 @@
-//! The plugins of one network, one after the other.
+//! CNI plugin chains: runs the plugins of one network in order for ADD, and in reverse for DEL.
 
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
@@ -9,35 +9,35 @@ use serde_json::{Map, Value, json};
 use super::{Configuration, orphans, plugin, version};
 use crate::faults;
 
-/// Where a container is connected.
+/// The container and interface that a chain operates on.
 #[derive(Clone, Debug)]
 pub(crate) struct AttachTarget<'a> {
-    /// The directory of the records of whoever connects it, by which plugins that outlive their agent are known.
+    /// The agent's record directory. It identifies plugin processes that outlive their agent.
     pub(crate) records: &'a Path,
     pub(crate) container: &'a str,
-    /// None when it is gone.
+    /// `None` if the network namespace no longer exists.
     pub(crate) namespace: Option<&'a Path>,
     pub(crate) interface: &'a str,
 }
 
-/// A network with the plugins that are there.
+/// A network configuration with its resolved plugin executables.
 #[derive(Debug)]
 pub(crate) struct Chain<'a> {
     configuration: &'a Configuration,
     programs: Vec<(PathBuf, &'a str)>,
-    /// Where plugins look for others.
+    /// The value of `CNI_PATH`.
     path: OsString,
-    /// The version that all of them speak.
+    /// The negotiated CNI version.
     pub(crate) version: String,
-    /// Less than the usual time, in tests.
+    /// Overrides the plugin timeout in tests.
     pub(crate) timeout: Option<Duration>,
 }
 
 impl<'a> Chain<'a> {
-    /// Finds the plugins, and asks which version they speak unless that is known.
+    /// Finds the plugins, and negotiates the CNI version unless it is given.
     ///
     /// # Errors
-    /// A plugin that is not there, or speaks no version that the configuration names.
+    /// A plugin is missing, or supports none of the configured versions.
     pub(crate) fn open(
         configuration: &'a Configuration,
         path: &[PathBuf],
@@ -78,10 +78,10 @@ impl<'a> Chain<'a> {
         version::choose(named, &supported).map(str::to_owned)
     }
 
-    /// Connects a container; what the last plugin returns. After a failure nothing is left.
+    /// Runs ADD, and returns the result of the last plugin. Rolls back on failure.
     ///
     /// # Errors
-    /// The plugin's name and what it says.
+    /// A plugin failed. The message names it.
     pub(crate) fn add(
         &self,
         target: &AttachTarget<'_>,
@@ -91,7 +91,7 @@ impl<'a> Chain<'a> {
         let mut result = None;
         for index in 0..self.programs.len() {
             match self.run("ADD", index, target, (runtime, arguments), result.as_ref()) {
-                // One that says nothing changes nothing.
+                // Empty output keeps the previous result.
                 Ok(answer) if answer.is_empty() && result.is_some() => {}
                 Ok(answer) => result = Some(Value::Object(answer)),
                 Err(problem) => {
@@ -109,10 +109,10 @@ impl<'a> Chain<'a> {
         Ok(result.unwrap_or_default())
     }
 
-    /// Undoes it, by all plugins, whatever some of them say.
+    /// Runs DEL on every plugin, even if some fail.
     ///
     /// # Errors
-    /// The first plugin that failed: the whole may be tried again.
+    /// The first failure. DEL is idempotent, so the caller can retry.
     pub(crate) fn delete(
         &self,
         target: &AttachTarget<'_>,

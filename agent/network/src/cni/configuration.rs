@@ -1,4 +1,4 @@
-//! Files that describe networks: lists of plugins, and old files with one.
+//! CNI configuration files: plugin lists, and legacy files with a single plugin.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -8,20 +8,21 @@ use serde_json::{Map, Value};
 const EXTENSIONS: [&str; 3] = ["conf", "conflist", "json"];
 const FILE_BYTES_MAX: u64 = 1 << 20;
 
-/// A network.
+/// The configuration of one CNI network.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Configuration {
     pub(crate) name: String,
-    /// Any of these versions will do.
+    /// The acceptable CNI versions.
     pub(crate) versions: Vec<String>,
     pub(crate) plugins: Vec<Map<String, Value>>,
-    /// The file as it was, with the plugins of its directory: what is removed later is removed by it.
+    /// The configuration text, including the plugins of its directory. It is recorded, so that DEL uses the same
+    /// configuration as ADD.
     pub(crate) text: String,
 }
 
 impl Configuration {
     /// # Errors
-    /// What is wrong with it.
+    /// The configuration is invalid.
     pub(crate) fn parse(text: &str) -> Result<Self, String> {
         let mut file: Map<String, Value> = serde_json::from_str(text).map_err(|error| error.to_string())?;
         let texts = |value: Option<&Value>| -> Vec<String> {
@@ -57,7 +58,7 @@ impl Configuration {
         })
     }
 
-    /// Reads a network's file. A list is followed by the plugins in the directory that has the network's name (CNI 1.1).
+    /// Reads a network's file, and appends the plugins in the directory that is named after the network (CNI 1.1).
     fn load(path: &Path) -> Result<Self, String> {
         let text = read(path).map_err(|error| error.to_string())?;
         let mut file: Map<String, Value> = serde_json::from_str(&text).map_err(|error| error.to_string())?;
@@ -81,7 +82,8 @@ impl Configuration {
         Self::parse(&Value::Object(file).to_string())
     }
 
-    /// Whether a plugin implements port mappings. That of Mesos takes them from `args`, and declares no capability.
+    /// Returns true if a plugin implements port mappings. The Mesos port mapper reads them from `args`, and declares no
+    /// capability.
     pub(crate) fn maps_ports(&self) -> bool {
         self.plugins.iter().any(|plugin| {
             plugin
@@ -99,7 +101,7 @@ fn as_object(value: Value) -> Option<Map<String, Value>> {
     }
 }
 
-/// The files of a directory that have one of these extensions, sorted. A directory that is not there has none.
+/// Returns the sorted files with one of these extensions. A missing directory is treated as empty.
 fn files(directory: &Path, extensions: &[&str]) -> Vec<PathBuf> {
     let mut files: Vec<PathBuf> = std::fs::read_dir(directory)
         .into_iter()
@@ -114,7 +116,7 @@ fn files(directory: &Path, extensions: &[&str]) -> Vec<PathBuf> {
     files
 }
 
-/// All networks of a directory: the first of each name.
+/// Reads all valid networks. The first file wins if two have the same network name.
 fn read_all(directory: &Path) -> Vec<Configuration> {
     let mut all: Vec<Configuration> = Vec::new();
     for found in files(directory, &EXTENSIONS)
@@ -128,7 +130,7 @@ fn read_all(directory: &Path) -> Vec<Configuration> {
     all
 }
 
-/// Logs the files that describe no network.
+/// Logs the invalid files.
 pub(crate) fn report_invalid(directory: &Path) {
     for path in files(directory, &EXTENSIONS) {
         if let Err(problem) = Configuration::load(&path) {
@@ -144,7 +146,7 @@ fn read(path: &Path) -> io::Result<String> {
     }
 }
 
-/// The network of a name, read from its files each time.
+/// Looks up a network by name. The files are read on each call.
 pub(crate) fn find(directory: &Path, name: &str) -> Option<Configuration> {
     read_all(directory).into_iter().find(|network| network.name == name)
 }

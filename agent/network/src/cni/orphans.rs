@@ -1,4 +1,5 @@
-//! Plugins whose agent was killed: they go on, and would connect a container that the next agent is taking from its networks.
+//! Cleanup of orphaned CNI plugin processes. A plugin that outlives its agent could connect a container while the next
+//! agent disconnects it.
 
 use std::collections::HashSet;
 use std::os::unix::ffi::OsStrExt as _;
@@ -8,12 +9,12 @@ use std::time::{Duration, Instant};
 
 use rustix::process::{Pid, Signal, getpgid, getpgrp, kill_process_group};
 
-/// Tells plugins apart by their agent: another one on this host has other records.
+/// The environment variable that marks a plugin with its agent's record directory.
 pub(super) const VARIABLE: &str = "PROFFER_NETWORKS";
-/// A process that the kernel does not let go of is not waited for any longer.
+/// How long to wait for a process that does not die.
 const TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Ends the plugins that agents with these records started, with all that they started in turn.
+/// Kills the process groups of the plugins that were started with this record directory.
 pub(crate) fn kill_orphans(records: &Path) {
     let until = Instant::now() + TIMEOUT;
     while Instant::now() < until {
@@ -22,14 +23,14 @@ pub(crate) fn kill_orphans(records: &Path) {
             return;
         }
         for group in groups {
-            // It may have ended meanwhile.
+            // It may have exited in the meantime.
             let _ = kill_process_group(group, Signal::KILL);
         }
         thread::sleep(Duration::from_millis(1));
     }
 }
 
-/// The groups of their processes. One that has ended shows no variables.
+/// Returns the process groups of the marked processes. A zombie has an empty environment.
 fn groups(records: &Path) -> HashSet<Pid> {
     let variable = [VARIABLE.as_bytes(), b"=", records.as_os_str().as_bytes()].concat();
     let processes = std::fs::read_dir("/proc").into_iter().flatten().flatten();

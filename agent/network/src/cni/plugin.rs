@@ -1,4 +1,4 @@
-//! Runs one plugin, within limits.
+//! Execution of one CNI plugin, with a timeout and an output limit.
 
 use std::ffi::OsString;
 use std::io::{self, Read, Write};
@@ -14,15 +14,14 @@ use serde_json::{Map, Value};
 
 use crate::faults;
 
-/// What a plugin may take at most.
 const TIMEOUT: Duration = Duration::from_secs(60);
 const OUTPUT_BYTES_MAX: u64 = 1 << 20;
-/// How much of what a plugin says is repeated.
+/// The length of the plugin output that is quoted in errors.
 const EXCERPT_CHARS_MAX: usize = 300;
 
-/// The file of a plugin.
+/// Finds the executable of a plugin.
 pub(super) fn find(path: &[PathBuf], kind: &str) -> Result<PathBuf, String> {
-    // It comes from a file of the operator's, and names a file of theirs: but no other than the directories have.
+    // The type must be a plain file name, so that it cannot escape the plugin directories.
     let is_name = !kind.is_empty() && !kind.contains('/') && kind != "." && kind != "..";
     let mut files = path.iter().filter(|_| is_name).map(|directory| directory.join(kind));
     files.find(|file| file.is_file()).ok_or_else(|| {
@@ -31,10 +30,10 @@ pub(super) fn find(path: &[PathBuf], kind: &str) -> Result<PathBuf, String> {
     })
 }
 
-/// Runs it and reads the object that it returns; an empty one for no word.
+/// Runs a plugin and parses its JSON output. No output counts as an empty object.
 ///
 /// # Errors
-/// What the plugin says, or why it did not.
+/// The plugin failed, timed out, or printed invalid output.
 pub(super) fn run(
     program: &Path,
     environment: &[(&str, OsString)],
@@ -55,7 +54,7 @@ pub(super) fn run(
     let (output, errors) = (child.stdout.take(), child.stderr.take());
     let text = input.to_string();
     if let Some(mut to) = child.stdin.take() {
-        // One that does not read is not waited for.
+        // Write on a thread, so that a plugin that does not read cannot block the agent.
         thread::spawn(move || to.write_all(text.as_bytes()));
     }
     faults::PLUGIN_STARTED.pass();
@@ -81,7 +80,7 @@ pub(super) fn run(
     }
 }
 
-/// A file that was just written may be held open by a process that is being started elsewhere.
+/// Retries on `ETXTBSY`: a concurrent fork may briefly hold a newly written executable open.
 fn spawn(command: &mut Command) -> io::Result<Child> {
     for _ in 0..50 {
         match command.spawn() {
@@ -92,7 +91,7 @@ fn spawn(command: &mut Command) -> io::Result<Child> {
     command.spawn()
 }
 
-/// Reads to the end, or to what is too much.
+/// Reads a stream on a thread, up to one byte past the limit.
 fn read(from: Option<impl Read + Send + 'static>) -> Receiver<Vec<u8>> {
     let (tell, told) = channel();
     thread::spawn(move || {
@@ -112,7 +111,7 @@ fn wait(child: &mut Child, output: &Receiver<Vec<u8>>, timeout: Duration) -> Res
     if stdout.len() as u64 > OUTPUT_BYTES_MAX {
         return Err("output is larger than 1 MiB".into());
     }
-    // It has closed its output, and so is about to end.
+    // The plugin has closed its output, so it is about to exit.
     let mut pause = Duration::from_micros(50);
     loop {
         match child.try_wait() {
@@ -125,7 +124,7 @@ fn wait(child: &mut Child, output: &Receiver<Vec<u8>>, timeout: Duration) -> Res
     }
 }
 
-/// `7 Invalid Configuration: …`
+/// Formats a CNI error as `7 Invalid Configuration: …`.
 fn failure(answer: &Map<String, Value>) -> String {
     let text = |key: &str| answer.get(key).and_then(Value::as_str).unwrap_or_default();
     let code = answer.get("code").and_then(Value::as_u64);

@@ -1,17 +1,17 @@
-//! What plugins return, in all versions of the protocol.
+//! Parsing of CNI results, in all protocol versions.
 
 use std::net::IpAddr;
 
 use serde_json::Value;
 
-/// What a container got.
+/// The addresses and DNS settings that the plugins assigned.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct CniResult {
     pub(crate) addresses: Vec<IpAddr>,
     pub(crate) names: DnsConfig,
 }
 
-/// How its names are resolved.
+/// The contents of a `resolv.conf`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct DnsConfig {
     pub(crate) servers: Vec<IpAddr>,
@@ -23,7 +23,7 @@ impl CniResult {
     pub(crate) fn read(result: &Value) -> Self {
         let list = |value: &Value| value.as_array().cloned().unwrap_or_default();
         let interfaces = list(&result["interfaces"]);
-        // What is the host's has no sandbox.
+        // Host-side interfaces have no `sandbox`.
         let is_inside = |address: &Value| {
             let interface = address["interface"]
                 .as_u64()
@@ -59,7 +59,7 @@ impl CniResult {
     }
 }
 
-/// Without the length of its prefix.
+/// Parses an address, ignoring its prefix length.
 fn ip(text: &str) -> Option<IpAddr> {
     text.split('/').next()?.parse().ok()
 }

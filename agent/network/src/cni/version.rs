@@ -1,13 +1,13 @@
-//! Versions of the protocol.
+//! CNI version negotiation.
 
 use serde_json::{Map, Value};
 
-/// Those that we speak, oldest first.
+/// The supported versions, oldest first.
 const SUPPORTED: [&str; 7] = ["0.1.0", "0.2.0", "0.3.0", "0.3.1", "0.4.0", "1.0.0", "1.1.0"];
-/// The first that shows a plugin at DEL what ADD had returned.
+/// The first version in which DEL receives the result of ADD.
 const FIRST_WITH_RESULT_AT_DELETE: &str = "0.4.0";
 
-/// The newest that a configuration names and all plugins speak.
+/// Returns the newest version that the configuration lists and all plugins support.
 pub(super) fn choose<'a>(named: &'a [String], plugins: &[(String, Vec<String>)]) -> Result<&'a str, String> {
     let rank = |version: &str| SUPPORTED.iter().position(|spoken| *spoken == version);
     let spoken = named.iter().filter(|version| rank(version).is_some());
@@ -30,14 +30,14 @@ pub(super) fn choose<'a>(named: &'a [String], plugins: &[(String, Vec<String>)])
     })
 }
 
-/// What a plugin answers to VERSION.
+/// Parses the response to VERSION.
 pub(super) fn read(answer: &Map<String, Value>) -> Vec<String> {
     let versions = answer.get("supportedVersions").and_then(Value::as_array);
     let versions = versions.into_iter().flatten().filter_map(Value::as_str);
     versions.map(str::to_owned).collect()
 }
 
-/// What those speak that know no VERSION.
+/// Returns the versions assumed for a plugin without VERSION.
 pub(super) fn oldest() -> Vec<String> {
     vec![SUPPORTED[0].to_owned()]
 }

@@ -1,4 +1,4 @@
-//! The check of the host for obstacles to the default network. It changes nothing, and runs periodically and before launches.
+//! Read-only checks of whether the host supports the default network. They run periodically and before launches.
 
 use std::io;
 use std::net::{IpAddr, SocketAddrV4};
@@ -20,15 +20,15 @@ const REUSE_MAX: Duration = Duration::from_secs(1);
 #[derive(Debug, Default)]
 pub(super) struct Inspection {
     obstacle: Option<String>,
-    /// A problem that stops no launch.
+    /// A problem that does not block launches.
     warning: Option<String>,
-    /// That of the host's uplinks.
+    /// The MTU of the host's uplinks.
     mtu: Option<u32>,
     reused_until: Option<Instant>,
 }
 
 impl DefaultNetwork {
-    /// Why containers cannot use the network on this host, with the remedy. Logs each change of the answer.
+    /// Returns why the default network is unavailable, with the remedy. Logs each change.
     pub(crate) fn obstacle(&self, has_cni: bool) -> Option<String> {
         let mut last = self.inspection.lock();
         let start = Instant::now();
@@ -50,7 +50,7 @@ impl DefaultNetwork {
         last.obstacle.clone()
     }
 
-    /// Whether an inspection found no obstacle so recently that a launch needs no other.
+    /// Returns true if a successful inspection is recent enough for a launch to reuse.
     pub(crate) fn was_inspected_recently(&self) -> bool {
         self.inspection
             .lock()
@@ -63,7 +63,7 @@ impl DefaultNetwork {
         self.config.mtu.map(u32::from).or_else(|| self.inspection.lock().mtu)
     }
 
-    /// Returns the obstacle, and notes the rest in `found`.
+    /// Returns the obstacle, and stores the warning and the MTU in `found`.
     fn inspect(&self, has_cni: bool, found: &mut Inspection) -> io::Result<Option<String>> {
         let sockets = self.sockets()?;
         match nat_table::check_support(&sockets.rules) {

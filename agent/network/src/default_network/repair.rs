@@ -1,4 +1,5 @@
-//! Set-up and repair of the table and of forwarding. Both take the same path, so a repair does all that the set-up did.
+//! Setup and repair of the nftables table and of IP forwarding. Both use the same code, so a repair restores
+//! everything.
 
 use std::collections::HashMap;
 use std::io;
@@ -11,11 +12,11 @@ use crate::nat_table::{Forwards, Table};
 use crate::ports::HostPort;
 
 impl DefaultNetwork {
-    /// Takes over what an earlier process left.
+    /// Recovers the state that the previous agent process left.
     pub(crate) fn recover(&self) -> io::Result<()> {
         let sockets = self.sockets()?;
         let mut state = self.state.lock();
-        // The marker may be older than a boot, unless a container has survived with it.
+        // The marker may predate a reboot, unless a container has survived with it.
         let is_marked = !state.links.is_empty() && self.config.forwarding_marker.exists();
         let has_containers = !state.links.is_empty() || !state.forwards.is_empty();
         let is_there = || matches!(self.table(false).forwards(&sockets.rules), Ok(Some(_)));
@@ -25,7 +26,8 @@ impl DefaultNetwork {
         }
     }
 
-    /// Sets the host up before the first container, and repairs it before a later one. Only the periodic comparison reads the map.
+    /// Sets up the host before the first container, and repairs it before later ones. Only the periodic reconciliation
+    /// compares the port map.
     pub(super) fn prepare(&self, sockets: &Sockets) -> io::Result<()> {
         let mut state = self.state.lock();
         match &state.table {
@@ -35,7 +37,8 @@ impl DefaultNetwork {
         }
     }
 
-    /// Compares the host with what should be there, and repairs it. `containers` are the addresses of those that run.
+    /// Compares the host with the desired state, and repairs it. `containers` maps the addresses of running containers
+    /// to their ids.
     pub(crate) fn reconcile(&self, containers: &HashMap<Ipv4Addr, String>) -> io::Result<()> {
         let mut state = self.state.lock();
         let Some(table) = state.table.clone() else {
@@ -61,7 +64,7 @@ impl DefaultNetwork {
         overdue.into_iter().try_for_each(|link| link.remove(&sockets.links))
     }
 
-    /// The table as it should be now: the host's name server may have changed.
+    /// Returns the desired table. It is recomputed, because the host's DNS server may have changed.
     fn table(&self, is_router: bool) -> Table {
         Table {
             name: self.config.table.clone(),
@@ -100,7 +103,7 @@ impl DefaultNetwork {
         Ok(())
     }
 
-    /// Makes the kernel's table equal to this one; returns whether it differed.
+    /// Makes the kernel's table match `table`. Returns true if it differed.
     fn apply(&self, sockets: &Sockets, state: &mut State, table: Table) -> io::Result<bool> {
         let differs = match table.forwards(&sockets.rules)? {
             Some(found) if table.is_intact(&sockets.rules)? => {
@@ -143,7 +146,7 @@ impl DefaultNetwork {
     }
 }
 
-/// Returns whether it was off. The table must be there before, with its rule that drops the packets of others.
+/// Returns true if forwarding was off. The table must already exist, with its rule that drops foreign packets.
 fn enable_forwarding() -> io::Result<bool> {
     let is_off = !is_forwarding()?;
     if is_off {
@@ -152,8 +155,8 @@ fn enable_forwarding() -> io::Result<bool> {
     Ok(is_off)
 }
 
-/// Warns once for each container that has no link at two comparisons in a row. One is not enough: the kernel removes the link when
-/// the container's last process exits, which the agent learns a moment later.
+/// Warns once for each container whose link is missing in two consecutive reconciliations. One is not enough: the
+/// kernel removes the link when the container's last process exits, and the agent notices that slightly later.
 fn report_lost_links(sockets: &Sockets, state: &mut State, containers: &HashMap<Ipv4Addr, String>) {
     let before = std::mem::take(&mut state.unlinked);
     for (address, container) in containers {

@@ -12,7 +12,7 @@ use crate::subnet::Subnet;
 
 const TABLE: &str = "filter";
 
-/// None unless the table is in use on this host.
+/// Reads the table. Returns `None` if it is not in use on this host.
 pub(super) fn table() -> io::Result<Option<Table<'static>>> {
     let names = std::fs::read_to_string("/proc/thread-self/net/ip_tables_names").unwrap_or_default();
     if !names.lines().any(|name| name == TABLE) {
@@ -71,7 +71,7 @@ fn parse(text: &str) -> Table<'static> {
     }
 }
 
-/// Splits a line at spaces outside of quotes. The quotes are kept, so that the text of a comment is never an option.
+/// Splits a line at unquoted spaces. Quotes are kept, so that the text of a comment is never parsed as an option.
 fn words(line: &str) -> Vec<String> {
     let (mut is_quoted, mut is_escaped) = (false, false);
     let words = line.split(|character| {
@@ -96,7 +96,7 @@ fn matches(conditions: &[String], packet: &Packet) -> Match {
     all
 }
 
-/// None if it cannot be decided.
+/// Evaluates one match option. Returns `None` if it is undecidable.
 fn condition(option: &str, value: &str, packet: &Packet) -> Option<bool> {
     match option {
         "--comment" => Some(true),

@@ -1,4 +1,5 @@
-//! The filter tables of nftables, which include those of iptables-nft: `include/uapi/linux/netfilter/nf_tables.h` of Linux.
+//! Reading of nftables filter tables, including those of iptables-nft (`include/uapi/linux/netfilter/nf_tables.h` in
+//! Linux).
 
 mod evaluation;
 
@@ -30,7 +31,7 @@ const FAMILIES: [(u8, &str); 2] = [(1, "inet"), (2, "ip")];
 /// The table with which firewalld pauses new connections during a reload.
 const RELOADING: &str = "firewalld_policy_drop";
 
-/// The active tables that filter IPv4 packets, but for those of agents.
+/// Reads the active tables that filter IPv4 packets, except those of agents.
 pub(super) fn tables(socket: &Socket) -> io::Result<Vec<Table<'_>>> {
     let mut tables = Vec::new();
     for (family, family_name) in FAMILIES {
@@ -63,7 +64,7 @@ impl<'a> KernelTable<'a> {
             base_chains.extend(base_chain(&name, &chain));
             chains.insert(name, Vec::new());
         }
-        // Tables for NAT can be very large.
+        // Skip the rules of pure NAT tables, which can be very large.
         if !base_chains.is_empty() {
             for rule in self.list(GET_RULE)? {
                 let chain = text(attribute(&rule, &[RULE_CHAIN])).unwrap_or_default();
@@ -99,7 +100,8 @@ impl<'a> KernelTable<'a> {
         number(attribute(set.get(FIXED_BYTES..)?, &[SET_KEY_BYTES])).map(|bytes| bytes as usize)
     }
 
-    /// Looks a key up in the kernel, so that large sets are not copied. Returns the element's data, which is empty unless it is a map's.
+    /// Looks up a key in the kernel, so that large sets are not copied. Returns the element's data, which is empty
+    /// unless the set is a map.
     fn look_up(&self, set: &str, key: &[u8]) -> io::Result<Option<Vec<u8>>> {
         let get = |fill: &dyn Fn(Message) -> Message| {
             let request = self.request(GET_ELEMENTS).with_text(SET_NAME, set);
@@ -124,7 +126,7 @@ fn request(family: u8, kind: u16) -> Message {
     Message::new(SUBSYSTEM << 8 | kind, 0, &[family, 0, 0, 0])
 }
 
-/// The attributes of each answer.
+/// Runs a dump request, and returns the attributes of each object.
 fn list(socket: &Socket, request: &Message) -> io::Result<Vec<Vec<u8>>> {
     let answers = socket.list(request)?;
     let attributes = answers.iter().filter_map(|answer| answer.get(FIXED_BYTES..));

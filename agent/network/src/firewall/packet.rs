@@ -1,4 +1,4 @@
-//! The packets that containers depend on, as a firewall sees them.
+//! Sample packets of the traffic that containers need, for tracing through a firewall.
 
 use std::net::{Ipv4Addr, SocketAddrV4};
 
@@ -17,13 +17,13 @@ pub(super) enum Hook {
     Output,
 }
 
-/// A packet after destination NAT. A field that is none may have any value.
+/// A packet after destination NAT. A field that is `None` may have any value.
 #[derive(Clone, Debug)]
 pub(super) struct Packet {
     pub(super) protocol: Protocol,
     pub(super) from: Endpoint,
     pub(super) to: Endpoint,
-    /// It belongs to an established connection. Otherwise it opens one.
+    /// True for an established connection, false for the first packet.
     pub(super) is_reply: bool,
     pub(super) is_dnat: bool,
 }
@@ -36,12 +36,12 @@ pub(super) struct Endpoint {
     pub(super) port: Option<u16>,
 }
 
-/// What the default network must carry.
+/// The traffic that the default network must carry.
 #[derive(Debug)]
 pub(crate) struct Traffic<'a> {
     pub(crate) subnet: Subnet,
     pub(crate) uplinks: &'a [Interface],
-    /// The host's servers that containers use, each with whether they reach it by destination NAT.
+    /// The host's servers that containers use. The flag is true if they are reached by destination NAT.
     pub(crate) servers: Vec<(Protocol, SocketAddrV4, bool)>,
 }
 

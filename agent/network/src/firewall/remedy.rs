@@ -1,4 +1,4 @@
-//! The message for the operator: which firewall drops what, and the command that allows it.
+//! Firewall diagnostics: names the firewall that drops container traffic, and the command that allows it.
 
 use super::packet::Hook;
 use super::trace::{BaseChain, Table};
@@ -17,7 +17,7 @@ pub(super) struct BlockingChain {
     firewall: String,
     hook: Hook,
     commands: Vec<String>,
-    /// What to do if the commands do not outlast a reboot.
+    /// Advice for commands that do not survive a reboot.
     persistence: Option<&'static str>,
 }
 
@@ -75,7 +75,7 @@ impl BlockingChain {
     }
 }
 
-/// One line that ends with one shell command for all blocks.
+/// Formats one line that ends with a single shell command for all blocking chains.
 pub(super) fn describe(blocks: &[BlockingChain]) -> Option<String> {
     let causes = distinct(blocks.iter().map(|block| &block.firewall))
         .into_iter()
@@ -99,7 +99,7 @@ pub(super) fn describe(blocks: &[BlockingChain]) -> Option<String> {
     (!blocks.is_empty()).then(|| format!("{}; run: {}", sentences.join("; "), commands.join(" && ")))
 }
 
-/// The first of each, in order.
+/// Removes duplicates, keeping the order.
 fn distinct<T: PartialEq>(all: impl Iterator<Item = T>) -> Vec<T> {
     all.fold(Vec::new(), |mut seen, one| {
         if !seen.contains(&one) {

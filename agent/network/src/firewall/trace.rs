@@ -1,6 +1,6 @@
-//! The path of a packet through the chains of a table.
+//! Tracing of a packet through the chains of a firewall table.
 //!
-//! A condition that cannot be decided is followed both ways. A packet counts as dropped only if no path accepts it.
+//! An undecidable condition is followed both ways. A packet counts as dropped only if no path accepts it.
 
 use std::collections::HashMap;
 
@@ -9,7 +9,7 @@ use super::packet::{Hook, Packet};
 /// How deep jumps are followed. The limit of nftables is 16.
 const DEPTH_MAX: usize = 64;
 
-/// Whether a condition holds. The smaller of two is their conjunction.
+/// A three-valued match result. `min` is the conjunction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Match {
     No,
@@ -18,7 +18,7 @@ pub(super) enum Match {
 }
 
 impl Match {
-    /// `Maybe` for none.
+    /// Maps `None` to `Maybe`.
     pub(super) fn of(holds: Option<bool>) -> Self {
         holds.map_or(Match::Maybe, |holds| if holds { Match::Yes } else { Match::No })
     }
@@ -32,7 +32,7 @@ impl Match {
     }
 }
 
-/// What a rule does with a packet that matches.
+/// The action of a rule for a matching packet.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Verdict {
     Continue,
@@ -48,7 +48,7 @@ pub(super) type Rule<'a> = Box<dyn Fn(&Packet) -> (Match, Verdict) + 'a>;
 
 /// A table of nftables or of iptables-legacy.
 pub(super) struct Table<'a> {
-    /// `ip` or `inet`; none for iptables-legacy.
+    /// `ip` or `inet`, or `None` for iptables-legacy.
     pub(super) family: Option<&'static str>,
     pub(super) name: String,
     pub(super) base_chains: Vec<BaseChain>,
@@ -71,7 +71,7 @@ struct Exits {
 }
 
 impl Table<'_> {
-    /// Whether the chain is certain to drop or reject the packet.
+    /// Returns true if the chain is certain to drop or reject the packet.
     pub(super) fn drops(&self, chain: &BaseChain, packet: &Packet) -> bool {
         let exits = self.exits(&chain.name, packet, 0, &mut HashMap::new());
         !(exits.accepts || exits.returns && chain.accepts_by_policy)

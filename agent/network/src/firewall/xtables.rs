@@ -6,18 +6,18 @@ use super::trace::{Match, Verdict};
 /// `XT_CONNTRACK_STATE_DNAT`
 const STATE_DNAT: u16 = 1 << 7;
 
-/// The verdict of a target that is no chain.
+/// Returns the verdict of a built-in target.
 pub(super) fn target(name: &str) -> Verdict {
     match name {
         "DROP" | "REJECT" => Verdict::Drop,
         "RETURN" => Verdict::Return,
-        // Whoever gets the packet may accept it.
+        // The queue's consumer or the proxy may accept the packet.
         "ACCEPT" | "NFQUEUE" | "QUEUE" | "SYNPROXY" => Verdict::Accept,
         _ => Verdict::Continue,
     }
 }
 
-/// Whether the connection has one of these states.
+/// Matches if the connection has one of these states.
 fn has_state(packet: &Packet, states: u16) -> Match {
     let own = packet.state() | if packet.is_dnat { STATE_DNAT } else { 0 };
     Match::of(Some(own & states != 0))

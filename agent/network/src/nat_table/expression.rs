@@ -1,11 +1,11 @@
-//! The parts of a rule: `include/uapi/linux/netfilter/nf_tables.h` of Linux.
+//! Encoding of nftables rule expressions (`include/uapi/linux/netfilter/nf_tables.h` in Linux).
 //!
-//! An expression puts something into a register, changes one, or compares one and leaves the rule where it differs.
+//! An expression loads a register, modifies one, or compares one. A failed comparison ends the rule.
 
 use crate::netlink::{Attributes, Message, attribute};
 use crate::subnet::Subnet;
 
-/// The register of verdicts, and two of 16 bytes. The second half of a pair of values goes to [`SECOND`].
+/// The verdict register, and two data registers. The second value of a concatenation goes to [`SECOND`].
 const VERDICT: u32 = 0;
 const FIRST: u32 = 1;
 const SECOND: u32 = 9;
@@ -21,32 +21,32 @@ const DATA_VERDICT: u16 = 2;
 pub(super) const TCP: u8 = 6;
 pub(super) const UDP: u8 = 17;
 
-/// One thing that a rule says.
+/// A match or an action. The `bool` of a match is false for its negation.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Expression<'a> {
     /// The destination is an address of this host.
     LocalDestination,
-    /// The source is in a subnet, or is not.
+    /// The source is in a subnet.
     From(Subnet, bool),
-    /// The destination is in a subnet, or is not.
+    /// The destination is in a subnet.
     To(Subnet, bool),
-    /// The name of the link that the packet came over begins so, or does not.
+    /// The name of the input interface has this prefix.
     InputInterface(&'a str, bool),
-    /// The same of the link that it goes over.
+    /// The name of the output interface has this prefix.
     OutputInterface(&'a str, bool),
-    /// The protocol above IP.
+    /// The transport protocol.
     Protocol(u8),
-    /// The port at the destination.
+    /// The destination port.
     Port(u16),
-    /// The packet belongs to a connection that is known.
+    /// The connection is established or related.
     Established,
-    /// The destination of the connection was translated.
+    /// The connection's destination was translated (DNAT).
     Forwarded,
-    /// Leads to what a map says of protocol and port; leaves the rule where it says nothing.
+    /// DNAT by looking up protocol and port in a map. Does not match if there is no entry.
     ForwardBy(&'a str),
-    /// Leads to an address and a port.
+    /// DNAT to a fixed address and port.
     ForwardTo(std::net::SocketAddrV4),
-    /// Takes the address of the link that the packet goes over.
+    /// SNAT to the address of the output interface.
     Masquerade,
     /// Replaces the source address with the destination address.
     FromDestination,
@@ -60,7 +60,7 @@ pub(super) enum Expression<'a> {
 }
 
 impl Expression<'_> {
-    /// Appends what the kernel knows it as, which may be several.
+    /// Appends the equivalent kernel expressions.
     pub(super) fn put(self, rule: Message) -> Message {
         match self {
             Expression::LocalDestination => {
@@ -109,7 +109,7 @@ impl Expression<'_> {
     }
 }
 
-/// The packets that the counter among a rule's expressions has seen.
+/// Returns the packet count of a rule's counter.
 pub(super) fn counted(expressions: &[u8]) -> Option<u64> {
     let mut expressions = Attributes(expressions).map(|(_, expression)| expression);
     let counter = expressions.find(|expression| attribute(expression, &[NAME]) == Some(b"counter\0"))?;
@@ -145,7 +145,7 @@ fn one(rule: Message, name: &str, fill: impl FnOnce(Message) -> Message) -> Mess
     rule.with_nested(ELEMENT, |element| element.with_text(NAME, name).with_nested(DATA, fill))
 }
 
-/// Numbers are in the network's order.
+/// Appends a `u32` attribute in network byte order.
 fn word(message: Message, kind: u16, number: u32) -> Message {
     message.with(kind, &number.to_be_bytes())
 }
@@ -171,7 +171,7 @@ fn compare(rule: Message, is_equal: bool, value: &[u8]) -> Message {
     })
 }
 
-/// Leaves the bits of a mask in the register.
+/// Masks the first register.
 fn mask(rule: Message, mask: [u8; 4]) -> Message {
     one(rule, "bitwise", |bitwise| {
         word(word(word(bitwise, 1, FIRST), 2, FIRST), 3, 4)
@@ -185,7 +185,7 @@ fn in_subnet(rule: Message, offset: u32, subnet: Subnet, is_in: bool) -> Message
     compare(rule, is_in, &subnet.address().octets())
 }
 
-/// Something about the connection has one of these bits.
+/// Matches if a conntrack field has one of these bits.
 fn connection(rule: Message, key: u32, bits: u32) -> Message {
     let rule = one(rule, "ct", |connection| word(word(connection, 1, FIRST), 2, key));
     compare(mask(rule, bits.to_ne_bytes()), false, &[0; 4])
@@ -197,7 +197,7 @@ fn immediate(rule: Message, register: u32, value: &[u8]) -> Message {
     })
 }
 
-/// To the address in the first register and the port in the second.
+/// DNAT to the address in the first register and the port in the second.
 fn forward(rule: Message) -> Message {
     let (destination, ipv4) = (1, 2);
     one(rule, "nat", |nat| {

@@ -1,4 +1,4 @@
-//! One message: a header, a fixed part and attributes, which may hold others.
+//! Encoding and decoding of netlink messages: a header, a fixed part, and nested attributes.
 
 use super::{ACKNOWLEDGE, HEADER_BYTES, REQUEST};
 
@@ -14,7 +14,7 @@ pub(crate) struct Message {
 }
 
 impl Message {
-    /// A request of this kind with its fixed part.
+    /// Creates a request with its type, flags and fixed part.
     pub(crate) fn new(kind: u16, flags: u16, fixed: &[u8]) -> Self {
         let mut bytes = vec![0; HEADER_BYTES];
         bytes[4..6].copy_from_slice(&kind.to_ne_bytes());
@@ -28,7 +28,7 @@ impl Message {
         self.bytes[6..8].copy_from_slice(&flags.to_ne_bytes());
     }
 
-    /// Whether it asks for an answer.
+    /// Returns true if the message requests an acknowledgement.
     pub(super) fn is_acknowledged(&self) -> bool {
         u16::from_ne_bytes([self.bytes[6], self.bytes[7]]) & ACKNOWLEDGE != 0
     }
@@ -39,12 +39,12 @@ impl Message {
         self
     }
 
-    /// Appends a text, with the NUL that ends it.
+    /// Appends a NUL-terminated string attribute.
     pub(crate) fn with_text(self, kind: u16, text: &str) -> Self {
         self.with(kind, &[text.as_bytes(), b"\0"].concat())
     }
 
-    /// Appends attributes within one.
+    /// Appends a nested attribute.
     pub(crate) fn with_nested(mut self, kind: u16, fill: impl FnOnce(Message) -> Message) -> Self {
         let start = self.bytes.len();
         self.put(kind | NESTED, &[]);
@@ -63,13 +63,13 @@ impl Message {
         self.bytes.resize(self.bytes.len().next_multiple_of(4), 0);
     }
 
-    /// Appends bytes as they are: the fixed part of an attribute.
+    /// Appends raw bytes, such as the fixed part of an attribute.
     pub(crate) fn with_bytes(mut self, bytes: &[u8]) -> Self {
         self.bytes.extend(bytes);
         self
     }
 
-    /// The whole message, with its number.
+    /// Sets the length and the sequence number, and returns the bytes.
     pub(super) fn finish(&mut self, sequence: u32) -> Vec<u8> {
         let length = self.bytes.len() as u32;
         self.bytes[..4].copy_from_slice(&length.to_ne_bytes());
@@ -78,7 +78,7 @@ impl Message {
     }
 }
 
-/// The attributes in some bytes: kind and value of each.
+/// An iterator over the type and value of each attribute.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Attributes<'a>(pub(crate) &'a [u8]);
 
@@ -94,7 +94,7 @@ impl<'a> Iterator for Attributes<'a> {
     }
 }
 
-/// The value at a path of attributes, each within the one before.
+/// Returns the value at a path of nested attributes.
 pub(crate) fn attribute<'a>(bytes: &'a [u8], path: &[u16]) -> Option<&'a [u8]> {
     path.iter().try_fold(bytes, |bytes, wanted| {
         let mut attributes = Attributes(bytes);
@@ -102,17 +102,17 @@ pub(crate) fn attribute<'a>(bytes: &'a [u8], path: &[u16]) -> Option<&'a [u8]> {
     })
 }
 
-/// A number of four bytes in the network's order, as netfilter has them.
+/// Reads a `u32` in network byte order, as netfilter uses.
 pub(crate) fn number(bytes: Option<&[u8]>) -> Option<u32> {
     bytes?.first_chunk().map(|bytes| u32::from_be_bytes(*bytes))
 }
 
-/// A number of four bytes in the host's order, as rtnetlink has them.
+/// Reads a `u32` in host byte order, as rtnetlink uses.
 pub(crate) fn native_number(bytes: Option<&[u8]>) -> Option<u32> {
     bytes?.first_chunk().map(|bytes| u32::from_ne_bytes(*bytes))
 }
 
-/// A string, without the NUL that ends it.
+/// Reads a NUL-terminated string.
 pub(crate) fn text(bytes: Option<&[u8]>) -> Option<String> {
     Some(String::from_utf8_lossy(bytes?).trim_end_matches('\0').to_owned())
 }

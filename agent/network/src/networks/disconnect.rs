@@ -1,7 +1,7 @@
-//! Containers leave their networks.
+//! Disconnecting containers and cleaning up their networks.
 //!
-//! To find a container's connections, the kernel goes through all that it could track. That keeps a processor for 10 ms and more, and
-//! starts of other containers wait for it. So containers that end within a second have their connections forgotten together.
+//! To find a container's conntrack entries, the kernel scans its whole table. That takes 10 ms of CPU or more, and
+//! blocks other launches. So containers that terminate within one second are flushed in one batch.
 
 use std::io;
 use std::net::Ipv4Addr;
@@ -19,24 +19,25 @@ use crate::{faults, namespace};
 
 const BATCH_WINDOW: Duration = Duration::from_secs(1);
 
-/// The next time that containers leave together.
+/// The state of the batched disconnect.
 #[derive(Debug, Default)]
 pub(super) struct Sweep {
-    /// A thread waits for it.
+    /// A thread is waiting to run the next batch.
     is_due: AtomicBool,
-    /// Held while they do.
+    /// Held while a batch runs.
     running: Mutex<()>,
 }
 
 impl Networks {
-    /// Takes a container that has ended from its networks. Plugins do their part in the background, again and again until they succeed.
+    /// Disconnects a terminated container. CNI plugins run in the background, and are retried until they succeed.
     pub fn disconnect(&self, container: &str) {
         if let Some((record, _)) = self.0.begin_disconnect(container, false) {
             self.disconnect_unbatched(record);
         }
     }
 
-    /// The same for less: its host ports of the default network are free at once, and all else goes within a second.
+    /// A cheaper, batched [`disconnect`](Self::disconnect). Host ports of the default network are freed immediately,
+    /// and the rest within a second.
     pub fn disconnect_soon(&self, container: &str) {
         let Some((record, awaits_sweep)) = self.0.begin_disconnect(container, true) else {
             return;
@@ -44,7 +45,7 @@ impl Networks {
         if !awaits_sweep {
             return self.disconnect_unbatched(record);
         }
-        // What fails here is tried again with the rest, and said then.
+        // The batch retries and logs a failure.
         let _ = addresses(&record).try_for_each(|address| self.0.default.remove_forwards(address));
         if !self.0.sweep.is_due.swap(true, Ordering::SeqCst) {
             let this = self.clone();
@@ -75,7 +76,8 @@ fn addresses(record: &Record) -> impl Iterator<Item = Ipv4Addr> {
 }
 
 impl Inner {
-    /// The record of a container, unless it is leaving already, and whether it waits for others.
+    /// Marks a container as disconnecting. Returns its record and whether it joins the batch, or `None` if it is
+    /// already marked.
     fn begin_disconnect(&self, container: &str, may_wait: bool) -> Option<(Record, bool)> {
         let mut containers = self.containers.lock();
         let entry = containers.get_mut(container).filter(|entry| !entry.is_disconnecting)?;
@@ -85,7 +87,7 @@ impl Inner {
         Some((entry.record.clone(), entry.awaits_sweep))
     }
 
-    /// Lets all leave that wait for it.
+    /// Disconnects all containers of the batch.
     pub(super) fn sweep(&self) {
         let _alone = self.sweep.running.lock();
         let containers = self.containers.lock();
@@ -98,7 +100,7 @@ impl Inner {
             .try_for_each(|address| self.default.remove_forwards(*address));
         let connections = match unled.and_then(|()| self.default.flush_conntrack(&all)) {
             Ok(()) => ConntrackState::Flushed,
-            // Each tries it again, and says why it fails.
+            // Each container retries on its own, and logs its failure.
             Err(_) => ConntrackState::Tracked,
         };
         for record in records {
@@ -109,7 +111,7 @@ impl Inner {
         }
     }
 
-    /// Undoes what a record says. What cannot be undone is owed, and tried again by [`Networks::reconcile`].
+    /// Undoes the attachments of a record. Failures are retried by [`Networks::reconcile`].
     pub(super) fn leave(&self, record: &Record, connections: ConntrackState) {
         let container = &record.container;
         let mut is_done = true;

@@ -1,5 +1,4 @@
-//! Counters that a program keeps for each cgroup that it is attached to: a map of the kind `BPF_MAP_TYPE_CGROUP_STORAGE`, with the
-//! id of the cgroup for its key.
+//! Per-cgroup BPF counters: a `BPF_MAP_TYPE_CGROUP_STORAGE` map, keyed by cgroup id.
 
 use std::io;
 use std::os::fd::{AsRawFd, BorrowedFd, FromRawFd, OwnedFd};
@@ -12,7 +11,7 @@ const MAP_GET_FD_BY_ID: libc::c_int = 14;
 const OBJ_GET_INFO_BY_FD: libc::c_int = 15;
 const MAP_TYPE_CGROUP_STORAGE: u32 = 19;
 
-/// How many counters a cgroup has.
+/// The number of counters per cgroup.
 pub const COUNTERS: usize = 4;
 
 /// `union bpf_attr` for `BPF_MAP_CREATE`, up to `map_name`.
@@ -67,7 +66,7 @@ struct ProgramInfo {
     name: [u8; 16],
 }
 
-/// Makes a map. `name` is as for programs.
+/// Creates a map. `name` has the same limits as a program name.
 pub fn create(name: &str) -> io::Result<OwnedFd> {
     let mut attributes = Create {
         map_type: MAP_TYPE_CGROUP_STORAGE,
@@ -78,11 +77,11 @@ pub fn create(name: &str) -> io::Result<OwnedFd> {
     super::name(&mut attributes.map_name, name);
     // SAFETY: the attributes hold numbers only.
     let descriptor = unsafe { bpf(MAP_CREATE, &mut attributes) }?;
-    // SAFETY: a new descriptor that nobody else owns.
+    // SAFETY: the descriptor is new and has no other owner.
     Ok(unsafe { OwnedFd::from_raw_fd(descriptor) })
 }
 
-/// The counters of a cgroup, named by its id.
+/// Reads the counters of a cgroup by its id.
 pub fn read(map: BorrowedFd<'_>, cgroup: u64) -> io::Result<[u64; COUNTERS]> {
     let mut counters = [0; COUNTERS];
     let mut attributes = Lookup {
@@ -97,7 +96,7 @@ pub fn read(map: BorrowedFd<'_>, cgroup: u64) -> io::Result<[u64; COUNTERS]> {
     Ok(counters)
 }
 
-/// The map that a program made by us uses; none when it uses none.
+/// Returns the map of one of our programs, or `None` if it does not use exactly one.
 pub fn of_program(program: BorrowedFd<'_>) -> io::Result<Option<OwnedFd>> {
     let mut ids = [0u32; 1];
     let mut info = ProgramInfo {
@@ -115,7 +114,7 @@ pub fn of_program(program: BorrowedFd<'_>) -> io::Result<Option<OwnedFd>> {
     };
     // SAFETY: the attributes hold numbers only.
     let descriptor = unsafe { bpf(MAP_GET_FD_BY_ID, &mut attributes) }?;
-    // SAFETY: a new descriptor that nobody else owns.
+    // SAFETY: the descriptor is new and has no other owner.
     Ok(Some(unsafe { OwnedFd::from_raw_fd(descriptor) }))
 }
 

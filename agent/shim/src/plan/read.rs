@@ -1,4 +1,4 @@
-//! Bytes as steps, without allocating: the launcher's side of a plan.
+//! Allocation-free decoding of a plan, used by the shim.
 
 use std::ffi::CStr;
 
@@ -7,7 +7,7 @@ use super::{COUNT_MAX, Step};
 /// A list of strings inside a plan.
 #[derive(Clone, Copy, Debug)]
 pub struct Texts<'a> {
-    /// How many there are.
+    /// The number of strings.
     pub count: u32,
     reader: Reader<'a>,
 }

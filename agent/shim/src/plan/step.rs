@@ -1,27 +1,27 @@
-//! What the child of a launcher does before it becomes the task.
+//! The steps that the child executes before `execve`.
 
 use std::ffi::CStr;
 use std::fmt;
 
-/// The first of the places in hand that no volume of a task takes, of which there are up to 32.
+/// The first mount slot for the agent's own mounts. The 32 slots before it are for task volumes.
 pub const OWN_SLOT: u32 = 32;
-/// The first of the places for the files that go with a network.
+/// The first mount slot for the network's name resolution files.
 pub const NETWORK_SLOT: u32 = 40;
-/// How many such files there are.
+/// The number of those files.
 pub const NETWORK_FILES: u32 = 3;
-/// How many places there are.
+/// The total number of mount slots.
 pub const SLOTS: u32 = NETWORK_SLOT + NETWORK_FILES;
 
-/// One step of the child between its creation and `execve`, carried out in order.
+/// A setup step of the child. Steps run in order between the fork and `execve`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Step<'a> {
     /// Joins the cgroup with this `cgroup.procs`.
     JoinCgroup(&'a CStr),
     /// `mount(2)`; an empty string stands for a null pointer.
     Mount {
-        /// What is mounted.
+        /// The source.
         source: &'a CStr,
-        /// Where.
+        /// The mount point.
         target: &'a CStr,
         /// The file system's type.
         kind: &'a CStr,
@@ -30,20 +30,20 @@ pub enum Step<'a> {
         /// Options of the file system.
         data: &'a CStr,
     },
-    /// Makes a mount, and all below it, read-only.
+    /// Makes a mount read-only, recursively.
     ReadOnly(&'a CStr),
-    /// Creates a directory; one that exists is left as it is.
+    /// Creates a directory, unless it exists.
     Directory {
         /// Its path.
         path: &'a CStr,
-        /// Its permissions, not masked.
+        /// Its mode. The umask does not apply.
         mode: u32,
     },
     /// Creates a device node.
     Device {
         /// Its path.
         path: &'a CStr,
-        /// Its type (`S_IFCHR` or `S_IFBLK`) and permissions, not masked.
+        /// Its type (`S_IFCHR` or `S_IFBLK`) and mode. The umask does not apply.
         mode: u32,
         /// The major number.
         major: u32,
@@ -52,18 +52,18 @@ pub enum Step<'a> {
     },
     /// Creates a symbolic link.
     Symlink {
-        /// What it says.
+        /// Its target.
         text: &'a CStr,
         /// Its path.
         path: &'a CStr,
     },
-    /// Keeps a directory in hand, to be attached elsewhere after its path was covered.
+    /// Clones the mount at a path, so that it can be attached after that path is hidden.
     Hold(&'a CStr),
-    /// Attaches the directory in hand.
+    /// Attaches the mount that [`Step::Hold`] cloned.
     Attach(&'a CStr),
-    /// Keeps what is at a path below a directory in hand.
+    /// Clones the mount at a path beneath a directory into a slot.
     HoldBeneath {
-        /// Its place among those in hand.
+        /// The slot.
         slot: u32,
         /// The directory.
         root: &'a CStr,
@@ -72,9 +72,9 @@ pub enum Step<'a> {
         /// `RESOLVE_*`.
         resolve: u64,
     },
-    /// Attaches what is in hand at a path below a directory, without devices and privileged programs.
+    /// Attaches the mount in a slot at a path beneath a directory, with `nodev` and `nosuid`.
     AttachBeneath {
-        /// Its place among those in hand.
+        /// The slot.
         slot: u32,
         /// The directory.
         root: &'a CStr,
@@ -82,27 +82,28 @@ pub enum Step<'a> {
         path: &'a CStr,
         /// `RESOLVE_*`.
         resolve: u64,
-        /// Whether nothing in it can be changed.
+        /// Mount it read-only.
         read_only: bool,
-        /// Whether its files belong to the users of the namespace in hand who have the numbers that are on the disk.
+        /// Make it an ID-mapped mount of the user namespace from [`Step::HoldUsers`].
         shifted: bool,
     },
-    /// Makes a mount the root, and lets go of all that the former root held.
+    /// Pivots the root to a mount, and detaches the old root.
     ChangeRoot(&'a CStr),
-    /// Keeps the user namespace that a file of `/proc` leads to in hand.
+    /// Opens the user namespace at a `/proc` path for later steps.
     HoldUsers(&'a CStr),
-    /// Joins the user namespace in hand, or that of the container that is entered. The caller has every capability in it.
+    /// Joins the opened user namespace, or else that of the container being entered. The child then has all
+    /// capabilities in it.
     JoinUsers,
-    /// Attaches a copy of the mount that the launcher was started with.
+    /// Attaches a clone of the mount that the starter inherited.
     AttachShared(&'a CStr),
-    /// Takes all but these from the capability bounding set, and empties the inheritable and the ambient set. What is left
-    /// outlives the change of the user.
+    /// Limits the capability bounding set to this mask, and clears the inheritable and ambient sets. The remaining
+    /// capabilities survive the change of user.
     BoundCapabilities(u64),
-    /// Leaves these capabilities only, and hands them on to the program.
+    /// Keeps only these capabilities, and passes them on to the program.
     Capabilities(u64),
-    /// No program gains privileges any more.
+    /// Sets `no_new_privs`.
     NoNewPrivileges,
-    /// Becomes a user; `groups` are little-endian u32s.
+    /// Switches the user and groups. `groups` are little-endian u32s.
     Credentials {
         /// The user id.
         uid: u32,
@@ -113,7 +114,8 @@ pub enum Step<'a> {
     },
     /// Changes the working directory.
     WorkingDirectory(&'a CStr),
-    /// Opens a file as descriptor 0, 1 or 2, never through a symbolic link; anything else than 0 is created and appended to.
+    /// Opens a file as descriptor 0, 1 or 2, without following a symbolic link. An output file is created and appended
+    /// to.
     Stdio {
         /// The descriptor.
         descriptor: u32,
@@ -122,19 +124,19 @@ pub enum Step<'a> {
     },
     /// Joins these namespaces (`CLONE_NEW*`) of the container that the order names.
     Enter(u64),
-    /// Joins the network namespace that is at a path.
+    /// Joins the network namespace at a path.
     JoinNetwork(&'a CStr),
-    /// Detaches what is mounted on a path, with all below it; nothing where nothing is.
+    /// Lazily unmounts a path, if it is mounted.
     Detach(&'a CStr),
-    /// Makes the standard stream of this number the one that came with the order.
+    /// Redirects this standard stream to the descriptor that came with the order.
     Stream(u32),
     /// Makes standard input the controlling terminal.
     Terminal,
-    /// Makes the standard streams a new terminal of this size, and gives the supervisor its other side and the log file.
+    /// Connects the standard streams to a new terminal, and sends its master side and the log file to the supervisor.
     Console {
-        /// Lines.
+        /// The height.
         rows: u16,
-        /// Characters a line.
+        /// The width.
         columns: u16,
         /// The file that gets the terminal's output.
         log: &'a CStr,
@@ -148,31 +150,30 @@ pub enum Step<'a> {
         /// The hard limit.
         hard: u64,
     },
-    /// Writes a text to a file of the kernel's.
+    /// Writes to an existing kernel file, such as one in `/proc`.
     WriteFile {
         /// The file.
         path: &'a CStr,
-        /// What is written.
+        /// The content.
         text: &'a CStr,
     },
-    /// Begins a set of landlock rules: none of these rights to files (`LANDLOCK_ACCESS_FS_*`) is left but where
-    /// [`Step::Allow`] says so, and nothing outside is reached in these ways (`LANDLOCK_SCOPE_*`).
+    /// Creates a Landlock ruleset.
     Rules {
-        /// The rights to files.
+        /// The access rights (`LANDLOCK_ACCESS_FS_*`) that are denied unless a [`Step::Allow`] grants them.
         files: u64,
-        /// The ways.
+        /// The IPC scopes (`LANDLOCK_SCOPE_*`) that are confined to the sandbox.
         scoped: u64,
     },
-    /// Leaves rights to what is at or below a path.
+    /// Adds a Landlock rule that allows access at and beneath a path.
     Allow {
-        /// The path; of a file only rights that a file can have count.
+        /// The path. For a file, directory rights are ignored.
         path: &'a CStr,
-        /// The rights.
+        /// The access rights.
         files: u64,
     },
-    /// Puts the rules into effect.
+    /// Enforces the Landlock ruleset.
     Restrict,
-    /// Puts a filter of system calls into effect: `struct sock_filter`s.
+    /// Installs a seccomp filter, given as an array of `struct sock_filter`.
     FilterCalls(&'a [u8]),
 }
 

@@ -1,4 +1,4 @@
-//! Steps as bytes: the agent's side of a plan.
+//! Encoding of plan steps, used by the agent.
 
 use std::ffi::CStr;
 

@@ -1,4 +1,4 @@
-//! An interpreter for the expressions of one nftables rule, on a packet of which only a part is known.
+//! An interpreter that evaluates one nftables rule on a partially known packet.
 //!
 //! The numbers of attributes are those of `enum nft_*_attributes` in `nf_tables.h`.
 
@@ -12,7 +12,7 @@ use crate::nat_table::VALUE;
 use crate::netlink::{Attributes, attribute, number, text};
 use crate::ports::Protocol;
 
-/// The register of verdicts.
+/// The verdict register.
 const VERDICT: u32 = 0;
 /// `NFTA_DATA_VERDICT`
 const DATA_VERDICT: u16 = 2;
@@ -21,10 +21,10 @@ const REGISTER_BYTES: usize = 80;
 /// `IFNAMSIZ`: the longest value that `meta` or `ct` load.
 const NAME_BYTES: usize = 16;
 
-/// A byte is none where it is unknown.
+/// Register contents. `None` is an unknown byte.
 type Bytes = Vec<Option<u8>>;
 
-/// Whether the rule matches, and its verdict.
+/// Returns whether the rule matches, and its verdict.
 pub(super) fn evaluate(expressions: &[u8], packet: &Packet, table: &KernelTable<'_>) -> (Match, Verdict) {
     let mut rule = Evaluation {
         packet,
@@ -73,7 +73,7 @@ struct Evaluation<'a> {
 }
 
 impl Evaluation<'_> {
-    /// None for an expression that is not understood.
+    /// Evaluates one expression. Returns `None` if it is unsupported.
     fn step(&mut self, name: &str, data: Expression<'_>) -> Option<Match> {
         match name {
             "counter" | "log" => Some(Match::Yes),
@@ -101,7 +101,7 @@ impl Evaluation<'_> {
             }
             "target" => self.decide(xtables::target(&data.text(1)?)),
             "reject" => self.decide(Verdict::Drop),
-            // Whoever gets the packet may accept it.
+            // The queue's consumer or the proxy may accept the packet.
             "queue" | "synproxy" => self.decide(Verdict::Accept),
             _ => None,
         }
@@ -149,7 +149,7 @@ impl Evaluation<'_> {
         })
     }
 
-    /// The form with a mask and an exclusive or; shifts have no mask.
+    /// Supports only the mask-and-xor form, not shifts.
     fn bitwise(&mut self, data: Expression<'_>) -> Option<Match> {
         let (mask, xor) = (data.value(4)?, data.value(5)?);
         let bytes = self.register(data.number(1)?, mask.len())?.iter().zip(mask).zip(xor);
