@@ -14,7 +14,6 @@ use crate::local::FileRange;
 use crate::manifest;
 use crate::tar::Reader;
 
-/// The maximum depth of dependencies.
 const DEPTH_MAX: u32 = 16;
 
 /// An AppC image archive.
@@ -79,9 +78,6 @@ pub(crate) fn file_of(directory: &Path, name: &str, version: Option<&str>) -> Re
 }
 
 /// Reads an archive and its dependencies, lowest first. Dependencies are looked up in `directory`.
-///
-/// # Errors
-/// An archive is missing or invalid.
 pub(crate) fn read(path: &Path, directory: Option<&Path>) -> Result<Vec<Aci>, String> {
     let mut images = Vec::new();
     read_onto(path, directory, &mut images, 0)?;

@@ -115,7 +115,6 @@ impl Image {
         &self.id
     }
 
-    /// Returns the runtime defaults.
     pub fn config(&self) -> &Config {
         &self.record.config
     }
@@ -140,9 +139,6 @@ impl Image {
     }
 
     /// Returns true if a path exists in the image.
-    ///
-    /// # Errors
-    /// The layers cannot be read.
     pub fn has(&self, path: &Path) -> io::Result<bool> {
         Ok(self.stack().find(path, true)?.is_some())
     }

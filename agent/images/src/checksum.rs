@@ -69,7 +69,6 @@ impl fmt::Debug for Checksum {
     }
 }
 
-/// An incremental SHA-256 hasher.
 #[derive(Clone)]
 pub struct Hasher(Context);
 
@@ -80,17 +79,14 @@ impl Default for Hasher {
 }
 
 impl Hasher {
-    /// Creates an empty hasher.
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// Adds bytes.
     pub fn update(&mut self, bytes: &[u8]) {
         self.0.update(bytes);
     }
 
-    /// Returns the digest.
     pub fn finish(self) -> Checksum {
         let mut bytes = [0; SHA256_OUTPUT_LEN];
         bytes.copy_from_slice(self.0.finish().as_ref());
@@ -98,7 +94,6 @@ impl Hasher {
     }
 }
 
-/// Returns the digest of a byte slice.
 pub fn of(text: &[u8]) -> Checksum {
     let mut hasher = Hasher::new();
     hasher.update(text);
@@ -106,9 +101,6 @@ pub fn of(text: &[u8]) -> Checksum {
 }
 
 /// Copies a stream and returns its digest. `each` is called with the total bytes so far.
-///
-/// # Errors
-/// Reading, writing or `each` failed.
 pub fn copy(
     from: &mut impl Read,
     to: &mut impl io::Write,

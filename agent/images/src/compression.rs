@@ -10,16 +10,13 @@ use ruzstd::decoding::{BlockDecodingStrategy, FrameDecoder};
 /// The memory limit for a decompression window.
 const WINDOW_BYTES_MAX: u64 = 128 << 20;
 
-/// A compression format.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Compression {
-    /// Uncompressed.
     None,
     /// RFC 1952.
     Gzip,
     /// RFC 8878.
     Zstd,
-    /// The xz format.
     Xz,
     /// The bzip2 format, which is detected but not supported.
     Bzip2,
@@ -40,9 +37,6 @@ impl Compression {
     }
 
     /// Wraps a stream in the decompressor.
-    ///
-    /// # Errors
-    /// The format is bzip2.
     pub fn read<'a>(self, input: impl BufRead + 'a) -> io::Result<Box<dyn Read + 'a>> {
         Ok(match self {
             Compression::None => Box::new(input),
@@ -58,9 +52,6 @@ impl Compression {
 }
 
 /// Detects the format of a stream and decompresses it.
-///
-/// # Errors
-/// The stream cannot be read, or the format is bzip2.
 pub fn decompress<'a>(mut input: impl BufRead + 'a) -> io::Result<Box<dyn Read + 'a>> {
     let mut head = Vec::new();
     (&mut input).take(6).read_to_end(&mut head)?;

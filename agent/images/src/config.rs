@@ -29,7 +29,6 @@ pub struct Config {
 }
 
 impl Config {
-    /// Returns the absolute working directory.
     pub fn working_directory(&self) -> PathBuf {
         Path::new("/").join(&self.directory)
     }

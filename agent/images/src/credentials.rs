@@ -17,7 +17,6 @@ const HELPER_TIMEOUT: Duration = Duration::from_secs(10);
 /// The user name with which a credential helper marks an identity token.
 const TOKEN_USER: &str = "<token>";
 
-/// Credentials for a registry.
 #[derive(Clone, PartialEq, Eq)]
 pub(crate) enum Login {
     Password {
@@ -81,9 +80,6 @@ impl From<Login> for Credentials {
 
 impl Credentials {
     /// Returns the login, or `None` for anonymous access. A helper runs at each call, because its result may expire.
-    ///
-    /// # Errors
-    /// The helper failed.
     pub(crate) async fn login(&self) -> Result<Option<Login>, String> {
         let helped = match &self.helper {
             Some((helper, host)) => run_helper(helper, host).await?,
@@ -133,9 +129,6 @@ impl Logins {
     }
 
     /// Reads the agent's file.
-    ///
-    /// # Errors
-    /// The file cannot be read or parsed.
     pub(crate) fn of_agent(path: Option<&Path>) -> Result<Self, String> {
         let Some(path) = path else { return Ok(Logins::default()) };
         let failed = |error: &dyn fmt::Display| format!("--docker-config {}: {error}", path.display());
@@ -144,9 +137,6 @@ impl Logins {
     }
 
     /// The credentials for a repository.
-    ///
-    /// # Errors
-    /// Its entry is malformed.
     pub(crate) fn credentials(&self, host: &str, repository: &str) -> Result<Credentials, String> {
         let mut helpers = self.cred_helpers.iter();
         let helper = helpers.find(|(key, _)| specificity(key, host, repository).is_some());
@@ -160,9 +150,6 @@ impl Logins {
 
     /// Returns the login stored in the file itself. The entry with the longest matching path wins
     /// (containers-auth.json(5)).
-    ///
-    /// # Errors
-    /// That entry is malformed.
     pub(crate) fn written(&self, host: &str, repository: &str) -> Result<Option<Login>, String> {
         let entry = |(key, auth): (&String, &Auth)| Some((specificity(key, host, repository)?, auth.login(key)?));
         let best = self

@@ -13,7 +13,6 @@ use crate::compression::Compression;
 use crate::manifest::{self, Descriptor, Document};
 use crate::name::Name;
 
-/// A byte range of a file.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct FileRange {
     pub(crate) path: PathBuf,
@@ -40,7 +39,6 @@ pub(crate) struct LocalImage {
 /// The configuration and layers of a local image.
 #[derive(Debug)]
 pub(crate) struct ImageContents {
-    /// The configuration.
     pub(crate) config: Vec<u8>,
     /// The digest of the manifest, or of the configuration if there is no manifest.
     pub(crate) digest: Checksum,
@@ -86,8 +84,6 @@ pub(crate) fn find(directory: &Path, name: &Name) -> Option<(PathBuf, String)> {
 }
 
 impl LocalImage {
-    /// # Errors
-    /// The path is not a directory or an uncompressed tar archive.
     pub(crate) fn open(path: &Path) -> Result<Self, String> {
         let contents = match path.is_dir() {
             true => None,
@@ -100,9 +96,6 @@ impl LocalImage {
     }
 
     /// Reads the image with this name, or the only image.
-    ///
-    /// # Errors
-    /// A part of the image is missing or corrupt.
     pub(crate) fn describe(&self, name: &Name) -> Result<ImageContents, String> {
         if self.part("manifest.json").is_some() {
             return self.describe_saved(name);
@@ -258,7 +251,6 @@ fn contents(path: &Path) -> io::Result<HashMap<String, FileRange>> {
     Ok(found)
 }
 
-/// Normalizes a path by removing `.` and `..`.
 fn plain(path: &Path) -> String {
     let mut parts: Vec<String> = Vec::new();
     for part in path.components() {

@@ -43,7 +43,6 @@ pub(crate) struct Manifest {
     pub(crate) layers: Vec<Descriptor>,
 }
 
-/// A manifest or an index.
 #[derive(Debug)]
 pub(crate) enum Document {
     Manifest(Manifest),

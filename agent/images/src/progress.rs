@@ -46,12 +46,10 @@ impl Progress {
         }
     }
 
-    /// Returns the log lines from index `first` on.
     pub(crate) fn notes_from(&self, first: usize) -> Vec<String> {
         self.notes.lock().get(first..).unwrap_or_default().to_vec()
     }
 
-    /// Returns the number of bytes downloaded.
     pub(crate) fn bytes_received(&self) -> u64 {
         self.bytes_received.load(Relaxed)
     }

@@ -34,10 +34,8 @@ const PRIVATE: &str = "private";
 /// The number of attempts of a pull that runs out of space. Other pulls may take the space that was freed.
 const ATTEMPTS_MAX: u32 = 3;
 
-/// The settings of the store.
 #[derive(Debug, Clone)]
 pub struct Settings {
-    /// The cache directory.
     pub directory: PathBuf,
     /// The mapping of image users to host ids. `None` is the identity mapping.
     pub ids: Option<Ids>,
@@ -47,13 +45,10 @@ pub struct Settings {
     pub retry_timeout: Duration,
     /// The directory of local archives and OCI layouts, which take precedence over registries.
     pub local: Option<PathBuf>,
-    /// The registries file.
     pub registries: Option<PathBuf>,
     /// The agent's `config.json` with registry credentials.
     pub docker_config: Option<PathBuf>,
-    /// The HTTP settings.
     pub transport: transport::Settings,
-    /// The kernel's boot id.
     pub boot_id: String,
 }
 
@@ -66,10 +61,8 @@ pub enum Source {
     Appc(String, Option<String>),
 }
 
-/// A request for an image.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ImageRequest {
-    /// The image.
     pub source: Source,
     /// Use a cached image without checking whether its tag has changed.
     pub cached: bool,
@@ -78,7 +71,6 @@ pub struct ImageRequest {
 }
 
 impl ImageRequest {
-    /// Returns the cache key.
     pub fn key(&self) -> String {
         match &self.source {
             Source::Docker(name) => {
@@ -90,10 +82,8 @@ impl ImageRequest {
     }
 }
 
-/// The result of a request.
 #[derive(Debug, Clone)]
 pub struct Pulled {
-    /// The image.
     pub image: Arc<Image>,
     /// The digest that the name resolved to.
     pub digest: String,
@@ -110,7 +100,6 @@ impl From<VersionedImage> for Pulled {
     }
 }
 
-/// The metrics of the store.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct StoreMetrics {
     /// Cached images.
@@ -169,9 +158,6 @@ struct Request {
 
 impl Store {
     /// Opens the store, and removes incomplete layers and images.
-    ///
-    /// # Errors
-    /// The directory cannot be read or written.
     pub fn open(settings: Settings) -> io::Result<Arc<Self>> {
         let mut caches = HashMap::new();
         caches.insert(String::new(), open_cache(&settings, "")?);
@@ -202,7 +188,6 @@ impl Store {
         let _ = self.other_data.set(other_data);
     }
 
-    /// Returns the mapping of image users to host ids.
     pub fn ids(&self) -> Option<Ids> {
         self.settings.ids
     }
@@ -219,7 +204,6 @@ impl Store {
         is_same.then(|| Pulled::from(known))
     }
 
-    /// Looks up an image by its id.
     pub fn find(&self, id: &str) -> Option<Arc<Image>> {
         let (cache, digits) = id.rsplit_once('/').unwrap_or(("", id));
         let cache = Arc::clone(self.caches.lock().get(cache)?);
@@ -228,9 +212,6 @@ impl Store {
 
     /// Returns an image, pulling it if necessary. Gives up when `wanted` returns false. `report` receives progress and
     /// warnings. Blocks, so do not call it on a runtime thread.
-    ///
-    /// # Errors
-    /// The pull failed or was cancelled. The message is meant for the user.
     pub fn get(
         self: &Arc<Self>,
         order: &ImageRequest,
@@ -284,15 +265,11 @@ impl Store {
 
     /// Garbage-collects unused images, and returns their number. `is_wanted` can keep an image; it receives the idle
     /// time and the image's names.
-    ///
-    /// # Errors
-    /// A file could not be removed.
     pub fn sweep(&self, is_wanted: &dyn Fn(Duration, &[&str]) -> bool) -> io::Result<u64> {
         let caches = self.caches();
         caches.iter().map(|cache| cache.sweep(is_wanted)).sum()
     }
 
-    /// Returns the metrics.
     pub fn figures(&self) -> StoreMetrics {
         let caches = self.caches();
         let counts = caches.iter().map(|cache| cache.count());
@@ -509,7 +486,6 @@ impl Store {
         context.sources(name, own)
     }
 
-    /// Downloads a URL to a file.
     async fn fetch(&self, url: &str, to: &Path, budget: &Budget) -> Result<(), transport::Error> {
         let failed = |error: io::Error| {
             budget.stop_if_disk_is_full(&error);

@@ -26,7 +26,6 @@ const CA_BUNDLES: [&str; 5] = [
     "/etc/ssl/cert.pem",
 ];
 
-/// Download settings.
 #[derive(Debug, Clone)]
 pub struct Settings {
     /// CA certificates that replace the system bundle.
@@ -37,7 +36,6 @@ pub struct Settings {
     pub stall: Duration,
     /// The delay before the first retry. It quadruples with each further retry.
     pub pause: Duration,
-    /// The HTTP proxies.
     pub proxies: Proxies,
 }
 
@@ -70,7 +68,6 @@ pub struct Downloader {
 }
 
 impl Downloader {
-    /// Creates a client with an empty connection pool.
     pub fn new(settings: &Settings) -> Self {
         let owned = settings.clone();
         let tls = LazyTls::new(CA_SETTINGS, move || owned.load_tls());
@@ -82,9 +79,6 @@ impl Downloader {
 
     /// Sends a request and follows redirects, from https to http only with `allow_downgrade`. `Authorization` is never sent to
     /// another origin.
-    ///
-    /// # Errors
-    /// There is no response, or a redirect is invalid.
     pub async fn request(
         &self,
         method: &Method,
@@ -147,7 +141,6 @@ impl Downloader {
 /// A response whose body has not been read yet.
 #[derive(Debug)]
 pub struct Download {
-    /// The headers and the body.
     pub response: Response<Incoming>,
     /// The server that responded, after redirects.
     pub(crate) origin: Origin,
@@ -170,9 +163,6 @@ impl Download {
     }
 
     /// Returns the next chunk of the body, or `None` at its end.
-    ///
-    /// # Errors
-    /// The connection fails, or the stall timeout expires.
     pub async fn next_chunk(&mut self) -> Result<Option<Bytes>, Error> {
         let timeout = self.stall_timeout;
         let stalled = |_| Error::Transient(format!("received no data for {} s", timeout.as_secs_f64()));
@@ -188,7 +178,6 @@ impl Download {
         }
     }
 
-    /// Reads the whole body into memory.
     pub(crate) async fn read_to_end(mut self, bytes_max: usize) -> Result<Vec<u8>, Error> {
         let mut bytes = Vec::new();
         while let Some(data) = self.next_chunk().await? {

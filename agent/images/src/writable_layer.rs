@@ -11,7 +11,6 @@ use rustix::fs::Mode;
 use crate::layer::Ids;
 use crate::layer_stack::LayerStack;
 
-/// The type of a mount point.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum MountPoint {
     /// A directory, with the mode to use if it is created.
@@ -86,9 +85,6 @@ impl WritableLayer {
     }
 
     /// Creates the overlayfs directories `upper` and `work`, in a parent that only root can enter.
-    ///
-    /// # Errors
-    /// A directory already exists or cannot be created.
     pub fn make(&self) -> io::Result<()> {
         DirBuilder::new().mode(0o700).create(&self.directory)?;
         for name in ["upper", "work"] {
@@ -98,9 +94,6 @@ impl WritableLayer {
     }
 
     /// Creates the standard mount points and the working directory, where the image lacks them.
-    ///
-    /// # Errors
-    /// As [`WritableLayer::create_mount_point`], with the path.
     pub fn create_mount_points(&self, working_directory: &Path) -> io::Result<()> {
         for (path, mount_point) in mount_points(working_directory) {
             let made = self.create_mount_point(&path, mount_point);
@@ -110,9 +103,6 @@ impl WritableLayer {
     }
 
     /// Returns the metadata of a path. Links are followed within the image.
-    ///
-    /// # Errors
-    /// A layer cannot be read.
     pub fn metadata(&self, path: &Path) -> io::Result<Option<fs::Metadata>> {
         Ok(self.stack.find(path, true)?.map(|seen| seen.metadata))
     }

@@ -127,7 +127,6 @@ impl DefaultNetwork {
         Ok(self.sockets.get_or_init(|| sockets))
     }
 
-    /// Returns true if the nftables table is set up.
     pub(crate) fn is_set_up(&self) -> bool {
         self.state.lock().table.is_some()
     }
@@ -272,7 +271,6 @@ impl DefaultNetwork {
         self.write_exemptions(&state)
     }
 
-    /// Undoes [`exempt`](Self::exempt).
     pub(crate) fn revoke_exemption(&self, container: &str) -> io::Result<()> {
         let mut state = self.state.lock();
         state.exempt.remove(container);

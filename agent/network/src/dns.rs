@@ -116,7 +116,6 @@ fn read(path: &str) -> DnsConfig {
     names
 }
 
-/// Writes the files to a directory.
 pub(crate) fn write(directory: &Path, hostname: &str, addresses: &[IpAddr], names: &DnsConfig) -> io::Result<()> {
     let mut resolver = String::new();
     for server in &names.servers {

@@ -2,13 +2,10 @@
 
 use std::io;
 
-/// A failure to connect a container.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// No network has this name.
     #[error("no network {name:?} on this agent; available networks: {}", .there.join(", "))]
     Unknown {
-        /// The requested name.
         name: String,
         /// The available networks.
         there: Vec<String>,
@@ -16,7 +13,6 @@ pub enum Error {
     /// The request is invalid for this network.
     #[error("network {network}: {problem}")]
     Refused {
-        /// The network.
         network: String,
         /// The reason, and how to correct the request.
         problem: String,
@@ -24,9 +20,7 @@ pub enum Error {
     /// The network is currently unusable.
     #[error("network {network}: {problem}")]
     Failed {
-        /// The network.
         network: String,
-        /// The reason.
         problem: String,
     },
     /// A system call failed.
@@ -34,7 +28,6 @@ pub enum Error {
     System {
         /// The operation that failed.
         attempted: String,
-        /// The cause.
         source: io::Error,
     },
 }

@@ -71,7 +71,6 @@ pub(crate) fn name_of(address: Ipv4Addr) -> String {
     format!("{NAME_PREFIX}{:08x}", address.to_bits())
 }
 
-/// Brings `lo` up.
 pub(crate) fn loopback_up(socket: &Socket) -> io::Result<()> {
     socket.request(vec![up(1)])
 }

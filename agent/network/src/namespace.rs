@@ -155,7 +155,6 @@ pub(crate) fn bind(namespace: &Namespace, path: &Path) -> io::Result<()> {
     Ok(mount_bind(namespace.path(), path)?)
 }
 
-/// Returns true if the path is a mount point.
 pub(crate) fn is_mounted(path: &Path) -> bool {
     let status = rustix::fs::statx(CWD, path, AtFlags::NO_AUTOMOUNT, StatxFlags::empty());
     status.is_ok_and(|status| status.stx_attributes.contains(StatxAttributes::MOUNT_ROOT))

@@ -280,7 +280,6 @@ impl Table {
         })
     }
 
-    /// Removes the table.
     pub(crate) fn remove(&self, socket: &Socket) -> io::Result<()> {
         let table = |kind| message(kind, CREATE).with_text(TABLE, &self.name);
         transact(socket, vec![table(NEW_TABLE), table(DELETE_TABLE)])
@@ -417,7 +416,6 @@ pub(crate) fn check_support(socket: &Socket) -> io::Result<()> {
     socket.list(&message(GET_TABLE, 0)).map(drop)
 }
 
-/// The names of IPv4 tables.
 pub(crate) fn tables(socket: &Socket) -> io::Result<Vec<String>> {
     let tables = socket.list(&message(GET_TABLE, 0))?;
     let name = |table: &Vec<u8>| text(attribute(table.get(FIXED_BYTES..)?, &[TABLE]));

@@ -34,7 +34,6 @@ const MARATHON_NETWORK: &str = "mesos-bridge";
 /// The file on which a namespace is pinned.
 const NAMESPACE_FILE: &str = "net";
 
-/// The network settings of an agent.
 #[derive(Clone, Debug)]
 pub struct Settings {
     /// The directory of the records. It must survive a reboot.
@@ -88,20 +87,16 @@ impl Default for Settings {
 pub struct Request {
     /// The networks to join; the first becomes `eth0`. If empty, the container has only `lo`.
     pub networks: Vec<NetworkRequest>,
-    /// The container's host name.
     pub hostname: String,
     /// Keep the namespace alive while it has no processes, as a pod needs.
     pub is_kept: bool,
 }
 
-/// A request to join one network.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct NetworkRequest {
-    /// The network's name.
     pub name: String,
     /// The host ports to forward to the container.
     pub ports: Vec<PortMapping>,
-    /// The requested addresses.
     pub addresses: Vec<IpAddr>,
     /// The `args` for CNI plugins.
     pub arguments: Value,
@@ -114,7 +109,6 @@ pub struct Network {
     pub namespace: PathBuf,
     /// The directory with the generated [`FILES`](crate::FILES).
     pub files: PathBuf,
-    /// The container's host name.
     pub hostname: String,
     /// The joined networks, in the requested order.
     pub joined: Vec<Joined>,
@@ -123,11 +117,8 @@ pub struct Network {
 /// A network that a container has joined.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Joined {
-    /// The network's name.
     pub name: String,
-    /// The container's addresses there.
     pub addresses: Vec<IpAddr>,
-    /// The forwarded host ports.
     pub ports: Vec<PortMapping>,
 }
 
@@ -145,7 +136,6 @@ pub enum Origin {
 /// The networks that containers can join.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Availability {
-    /// Their names.
     pub names: Vec<String>,
     /// Why the default network is unavailable, with the remedy.
     pub obstacle: Option<String>,
@@ -175,7 +165,6 @@ struct ContainerEntry {
     record: Record,
     /// Open until the program runs.
     namespace: Option<Namespace>,
-    /// The container is fully connected.
     is_ready: bool,
     /// A disconnect is in progress or must be retried.
     is_disconnecting: bool,
@@ -247,9 +236,6 @@ impl Networks {
     }
 
     /// Forwards additional host ports to a container in the default network. Existing forwards are kept.
-    ///
-    /// # Errors
-    /// The record or the nftables table cannot be updated.
     pub fn forward_ports(&self, container: &str, ports: &[PortMapping]) -> Result<(), Error> {
         let mut containers = self.0.containers.lock();
         let networks = containers.get_mut(container).map(|entry| &mut entry.record.networks);
@@ -287,9 +273,6 @@ impl Networks {
 
     /// Recovers the state of the previous agent process. Call it before any other method. Returns the networks of the
     /// containers that still run.
-    ///
-    /// # Errors
-    /// The records cannot be read.
     pub fn recover(&self, runs: impl Fn(&str) -> bool) -> io::Result<Vec<(String, Network)>> {
         let inner = &self.0;
         cni::report_invalid(&inner.settings.cni_configurations);
@@ -374,9 +357,6 @@ impl Networks {
     }
 
     /// Removes the agent's network setup from the host. All containers must have terminated.
-    ///
-    /// # Errors
-    /// The table or the runtime directory's mount cannot be removed.
     pub fn leave(&self) -> io::Result<()> {
         self.0.sweep();
         let until = Instant::now() + DISCONNECT_TIMEOUT;

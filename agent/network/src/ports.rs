@@ -4,13 +4,10 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-/// A transport protocol.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Protocol {
-    /// TCP.
     Tcp,
-    /// UDP.
     Udp,
 }
 
@@ -46,7 +43,6 @@ impl fmt::Display for Protocol {
     }
 }
 
-/// A port of the host.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) struct HostPort {
     pub(crate) protocol: Protocol,
@@ -56,11 +52,8 @@ pub(crate) struct HostPort {
 /// A host port that is forwarded to a container port.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PortMapping {
-    /// The protocol.
     pub protocol: Protocol,
-    /// The host port.
     pub host: u16,
-    /// The container port.
     pub container: u16,
 }
 

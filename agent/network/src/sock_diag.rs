@@ -15,9 +15,6 @@ const INET_DIAG_CGROUP_ID: u16 = 21;
 const RESPONSE_BYTES: usize = 72;
 
 /// Returns the id of the cgroup in which a socket was created. `own` is the socket's local address, and `other` its peer.
-///
-/// # Errors
-/// There is no such socket, or the kernel is too old.
 pub fn socket_cgroup(own: SocketAddr, other: SocketAddr) -> io::Result<u64> {
     let message = Message::new(SOCK_DIAG_BY_FAMILY, 0, &request(own, other));
     parse(&Socket::open(Some(SOCK_DIAG))?.get(&message)?)

@@ -19,7 +19,6 @@ impl Subnet {
         (bits <= 32 && address.to_bits() & !subnet.mask().to_bits() == 0).then_some(subnet)
     }
 
-    /// Returns the netmask.
     pub fn mask(self) -> Ipv4Addr {
         Ipv4Addr::from_bits(u32::MAX.checked_shl(32 - u32::from(self.bits)).unwrap_or(0))
     }
@@ -29,12 +28,10 @@ impl Subnet {
         self.address
     }
 
-    /// The length of the prefix.
     pub(crate) fn bits(self) -> u8 {
         self.bits
     }
 
-    /// Returns true if the address is in the subnet.
     pub fn contains(self, address: Ipv4Addr) -> bool {
         address & self.mask() == self.address
     }

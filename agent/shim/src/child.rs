@@ -35,7 +35,6 @@ struct Outcome {
 pub(crate) struct InheritedDescriptors {
     /// A pidfd of the main process of the container to enter.
     pub(crate) container: Descriptor,
-    /// The standard streams.
     pub(crate) streams: [Descriptor; 3],
     /// The socket over which the terminal's master side is sent to the supervisor.
     pub(crate) console: Descriptor,

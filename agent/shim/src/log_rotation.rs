@@ -41,7 +41,6 @@ pub(crate) struct Logs {
     acknowledgements: Option<Descriptor>,
 }
 
-/// One stream.
 struct Log {
     /// `None` after end of file.
     pipe: Option<Descriptor>,
@@ -187,7 +186,6 @@ impl Logs {
     }
 }
 
-/// Counts output that could not be stored.
 pub(crate) fn count_lost(bytes: usize) {
     LOST_BYTES.fetch_add(bytes as u64, Relaxed);
 }

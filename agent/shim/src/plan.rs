@@ -59,10 +59,8 @@ pub const LOG_START_ATTRIBUTE: &CStr = c"user.proffer.start";
 pub const PLAN_BYTES_MAX: usize = 8 << 20;
 /// The maximum number of steps, arguments or variables.
 const COUNT_MAX: u32 = 1 << 20;
-/// The number of string settings.
 const TEXTS: usize = 12;
 
-/// The supervisor's settings.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Settings<'a> {
     /// The supervisor is pid 1 of a new pid namespace. Must match the order.
@@ -71,7 +69,6 @@ pub struct Settings<'a> {
     pub clone_flags: u64,
     /// The kind of standard input: one of `INPUT_*`.
     pub input: u32,
-    /// The boot id to write to the records.
     pub boot_id: &'a [u8],
     /// The absolute path of the record directory.
     pub state_dir: &'a [u8],
@@ -117,7 +114,6 @@ impl fmt::Display for InteriorNul {
 
 impl std::error::Error for InteriorNul {}
 
-/// Encodes a plan.
 pub fn encode(
     settings: &Settings<'_>,
     argv: &[&[u8]],
@@ -200,22 +196,14 @@ const fn mark() -> [u8; FORMAT_MARK_PREFIX.len() + 8] {
     mark
 }
 
-/// A parsed plan.
 #[derive(Clone, Copy, Debug)]
 pub struct Plan<'a> {
-    /// [`Settings::pid_namespace`].
     pub pid_namespace: bool,
-    /// [`Settings::input`].
     pub input: u32,
-    /// [`Settings::clone_flags`].
     pub clone_flags: u64,
-    /// [`Settings::log_bytes`].
     pub log_bytes: u64,
-    /// [`Settings::log_files`].
     pub log_files: u32,
-    /// [`Settings::log_owner`].
     pub log_owner: (u32, u32),
-    /// [`Settings::attached`].
     pub attached: bool,
     /// The other settings, in the order of [`Settings`].
     texts: [&'a CStr; TEXTS],
@@ -235,29 +223,17 @@ macro_rules! settings {
     };
 }
 settings! {
-    /// [`Settings::boot_id`].
     boot_id = 0;
-    /// [`Settings::state_dir`].
     state_dir = 1;
-    /// [`Settings::cgroup`].
     cgroup = 2;
-    /// [`Settings::cgroup_kill`].
     cgroup_kill = 3;
-    /// [`Settings::cgroup_procs`].
     cgroup_procs = 4;
-    /// [`Settings::oom_control`].
     oom_control = 5;
-    /// [`Settings::oom_event_control`].
     oom_event_control = 6;
-    /// [`Settings::oom_events`].
     oom_events = 7;
-    /// [`Settings::memory_limit`].
     memory_limit = 8;
-    /// [`Settings::memory_peak`].
     memory_peak = 9;
-    /// [`Settings::cpu_stat`].
     cpu_stat = 10;
-    /// [`Settings::log_rotation`].
     logs = 11;
 }
 
@@ -303,7 +279,6 @@ impl<'a> Plan<'a> {
         whole.then_some(plan)
     }
 
-    /// The steps, in order.
     pub fn steps(&self) -> impl Iterator<Item = Step<'a>> + use<'a> {
         let mut reader = self.steps;
         (0..self.steps_count).map_while(move |_| reader.step())

@@ -65,7 +65,6 @@ struct QuotaState {
 pub struct Quota {
     /// The limit, or zero if there is none.
     pub limit_bytes: u64,
-    /// The usage.
     pub used_bytes: u64,
 }
 

@@ -44,7 +44,6 @@ pub enum Stage {
 }
 
 impl Stage {
-    /// Encodes the stage.
     pub fn to_u32(self) -> u32 {
         match self {
             Stage::Step(index) => index,
@@ -59,7 +58,6 @@ impl Stage {
         }
     }
 
-    /// Decodes a stage.
     pub fn from_u32(number: u32) -> Self {
         [
             Stage::Plan,
@@ -91,10 +89,8 @@ pub struct Report {
 }
 
 impl Report {
-    /// The encoded length.
     pub const BYTES: usize = 32;
 
-    /// Encodes the report.
     pub fn to_bytes(self) -> [u8; Self::BYTES] {
         let mut bytes = [0; Self::BYTES];
         bytes[0..4].copy_from_slice(&self.errno.to_le_bytes());
@@ -106,7 +102,6 @@ impl Report {
         bytes
     }
 
-    /// Decodes a report.
     pub fn from_bytes(bytes: [u8; Self::BYTES]) -> Self {
         let short = |at: usize| u32::from_le_bytes([bytes[at], bytes[at + 1], bytes[at + 2], bytes[at + 3]]);
         let long = |at: usize| u64::from(short(at)) | u64::from(short(at + 4)) << 32;
@@ -139,17 +134,14 @@ pub struct Acknowledgement {
 impl Acknowledgement {
     /// The supervisor's descriptor that an agent duplicates and writes the message to.
     pub const DESCRIPTOR: i32 = 101;
-    /// The length of the message.
     pub const BYTES: usize = 16;
     /// The lease that a container starts with, and that agents grant.
     pub const LEASE: Duration = Duration::from_secs(60);
 
-    /// Encodes the message.
     pub fn to_bytes(self) -> [u8; Self::BYTES] {
         (u128::from(self.offset) | u128::from(self.lease_millis) << 64 | u128::from(self.is_stderr) << 96).to_le_bytes()
     }
 
-    /// Decodes a message.
     pub fn from_bytes(bytes: [u8; Self::BYTES]) -> Self {
         let bits = u128::from_le_bytes(bytes);
         Acknowledgement {
@@ -186,7 +178,6 @@ impl State {
 /// The cause of an out-of-memory (OOM) kill.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Oom {
-    /// There was no OOM kill.
     None,
     /// The container had reached its limit.
     Limit,
@@ -211,7 +202,6 @@ impl Oom {
 /// The `exit` file.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Exit {
-    /// The exit code.
     pub code: Option<i32>,
     /// The terminating signal.
     pub signal: Option<i32>,
@@ -328,12 +318,10 @@ impl<const N: usize> Default for Text<N> {
 }
 
 impl<const N: usize> Text<N> {
-    /// Returns the contents.
     pub fn as_bytes(&self) -> &[u8] {
         &self.bytes[..self.length]
     }
 
-    /// Appends bytes.
     pub fn push(&mut self, bytes: &[u8]) -> &mut Self {
         match self.bytes.get_mut(self.length..self.length + bytes.len()) {
             Some(room) if !self.full => {

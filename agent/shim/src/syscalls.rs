@@ -9,7 +9,6 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 use proffer_shim::record::{self, Process};
 
-/// An error number.
 pub(crate) type Errno = libc::c_int;
 
 /// A raw file descriptor. It is not closed on drop.

@@ -84,7 +84,6 @@ impl LayerDirectory {
         Ok(path)
     }
 
-    /// Sets the owner and mode of the layer's root.
     pub(super) fn set_root_metadata(&self, entry: &Entry) -> io::Result<()> {
         let (uid, gid) = self.owner(entry.uid, entry.gid);
         rustix::fs::chown(&self.path, Some(uid), Some(gid))?;

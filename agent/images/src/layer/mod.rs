@@ -113,9 +113,6 @@ impl Budget {
 }
 
 /// Unpacks an archive into an empty directory. With a `prefix`, only the entries below it are unpacked.
-///
-/// # Errors
-/// An entry is invalid or cannot be created. The error names it.
 pub(crate) fn unpack(
     input: impl Read,
     directory: &Path,
@@ -333,7 +330,6 @@ fn normalize_path(name: &[u8]) -> io::Result<PathBuf> {
     Ok(path)
 }
 
-/// Adds the name of the entry to an error.
 fn with_entry_name(name: &[u8], error: &io::Error) -> io::Error {
     let shown: String = String::from_utf8_lossy(name).chars().take(200).collect();
     io::Error::new(error.kind(), format!("entry `{}`: {error}", shown.escape_debug()))

@@ -35,9 +35,6 @@ impl PendingLayer {
     }
 
     /// Completes the layer from the lower layers.
-    ///
-    /// # Errors
-    /// The target of a hard link does not exist.
     pub(crate) fn finish(mut self, below: &LayerStack) -> io::Result<()> {
         for path in std::mem::take(&mut self.directory.implicit_directories) {
             let Some(seen) = below.find(&path, false)?.filter(|seen| seen.metadata.is_dir()) else {

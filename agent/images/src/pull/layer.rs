@@ -42,7 +42,6 @@ impl LayerLocks {
     }
 }
 
-/// The result of unpacking a layer.
 pub(super) enum UnpackedLayer {
     Complete(Arc<Layer>),
     /// The layer still needs the lower layers.
@@ -82,7 +81,6 @@ impl Drop for StagingDirectory {
     }
 }
 
-/// The reason why a layer failed.
 enum LayerError {
     /// The digest does not match. A retry may succeed.
     Corrupt(String),
@@ -251,7 +249,6 @@ impl Pull {
     }
 }
 
-/// The state of a blob download.
 struct BlobDownload {
     /// `None` once unpacking has failed. The digest then shows whether the download was corrupt.
     to: Option<mpsc::Sender<Bytes>>,

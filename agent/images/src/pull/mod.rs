@@ -33,7 +33,6 @@ const UNPACKED_SIZE_FACTOR: u64 = 3;
 /// An image, and the digest or file version that its name resolved to.
 pub(crate) type VersionedImage = (Arc<Image>, String);
 
-/// The state of one pull.
 #[derive(Debug)]
 pub(crate) struct Pull {
     pub(crate) cache: Arc<ImageCache>,

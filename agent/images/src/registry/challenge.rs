@@ -4,7 +4,6 @@
 use http::HeaderMap;
 use http::header::WWW_AUTHENTICATE;
 
-/// An authentication challenge.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Challenge {
     /// User and password with each request.

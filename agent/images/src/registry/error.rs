@@ -7,7 +7,6 @@ use http::{StatusCode, header};
 
 use crate::transport::{self, Download};
 
-/// A failed registry request.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum RegistryError {
     /// The image does not exist. Contains the registry's error code.
@@ -22,7 +21,6 @@ pub(crate) enum RegistryError {
     },
     /// A connection failed.
     Broken(String),
-    /// The credential helper failed.
     Helper(String),
     /// A permanent error response. The text is appended to the registry's name.
     Refused(String),

@@ -7,7 +7,6 @@ use serde::Deserialize;
 use serde_json::Value;
 use toml::de::{DeTable, DeValue};
 
-/// The parsed file.
 #[derive(Debug, Default)]
 pub(crate) struct Hosts(BTreeMap<String, Host>);
 
@@ -29,9 +28,6 @@ pub(crate) struct Host {
 
 impl Hosts {
     /// Reads the file. It is not cached, because it may change at any time.
-    ///
-    /// # Errors
-    /// The file cannot be read or is invalid.
     pub(crate) fn read(path: Option<&Path>) -> Result<Self, String> {
         let Some(path) = path else { return Ok(Hosts::default()) };
         let failed = |error: &dyn std::fmt::Display| format!("--registries {}: {error}", path.display());

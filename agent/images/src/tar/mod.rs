@@ -19,22 +19,16 @@ const EXTENSION_BYTES_MAX: u64 = 1 << 20;
 /// The limit on data after the end marker, where tar pads its last record.
 const TRAILER_BYTES_MAX: u64 = 16 << 20;
 
-/// The type of an entry.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Kind {
-    /// A regular file.
     File,
-    /// A directory.
     Directory,
     /// A symbolic link to [`Entry::link`].
     Symlink,
     /// A hard link to [`Entry::link`].
     HardLink,
-    /// A character device.
     CharacterDevice,
-    /// A block device.
     BlockDevice,
-    /// A named pipe.
     Fifo,
     /// An unsupported type.
     Other,
@@ -47,13 +41,10 @@ pub struct Entry {
     pub name: Vec<u8>,
     /// The target of a link.
     pub link: Vec<u8>,
-    /// The type.
     pub kind: Kind,
     /// Permissions, with setuid, setgid and sticky.
     pub mode: u32,
-    /// The owner.
     pub uid: u64,
-    /// The group.
     pub gid: u64,
     /// The modification time, in seconds and nanoseconds since the Unix epoch.
     pub modified: (i64, u32),
@@ -61,9 +52,7 @@ pub struct Entry {
     pub size: u64,
     /// The major and the minor number of a device.
     pub device: (u32, u32),
-    /// Extended attributes.
     pub attributes: Vec<(Vec<u8>, Vec<u8>)>,
-    /// The sparse map, if the file is sparse.
     pub sparse: Option<Sparse>,
 }
 
@@ -94,7 +83,6 @@ pub struct Reader<R> {
 }
 
 impl<R: Read> Reader<R> {
-    /// Creates a reader.
     pub fn new(input: R) -> Self {
         Reader {
             input,
@@ -115,9 +103,6 @@ impl<R: Read> Reader<R> {
     }
 
     /// Returns the next entry, or `None` at the end. Skips the unread content of the previous entry.
-    ///
-    /// # Errors
-    /// The archive is corrupt or cannot be read.
     pub fn next_entry(&mut self) -> io::Result<Option<Entry>> {
         let mut extensions = Extensions::default();
         while let Some(header) = self.next_header()? {
@@ -135,9 +120,6 @@ impl<R: Read> Reader<R> {
     }
 
     /// Reads the input to its end, because decompressors verify their checksums only there.
-    ///
-    /// # Errors
-    /// The input cannot be read, or has too much trailing data.
     pub fn finish(mut self) -> io::Result<()> {
         let rest = io::copy(&mut (&mut self.input).take(TRAILER_BYTES_MAX), &mut io::sink())?;
         match rest {

@@ -6,7 +6,6 @@ use ::tar::{GnuExtSparseHeader, Header};
 
 use super::{Reader, number};
 
-/// The maximum number of segments in a file.
 const PARTS_MAX: u64 = 1_000_000;
 
 /// The map of a sparse file. The archive stores only its data segments.

@@ -35,9 +35,6 @@ pub(crate) struct Chain<'a> {
 
 impl<'a> Chain<'a> {
     /// Finds the plugins, and negotiates the CNI version unless it is given.
-    ///
-    /// # Errors
-    /// A plugin is missing, or supports none of the configured versions.
     pub(crate) fn open(
         configuration: &'a Configuration,
         path: &[PathBuf],
@@ -79,9 +76,6 @@ impl<'a> Chain<'a> {
     }
 
     /// Runs ADD, and returns the result of the last plugin. Rolls back on failure.
-    ///
-    /// # Errors
-    /// A plugin failed. The message names it.
     pub(crate) fn add(
         &self,
         target: &AttachTarget<'_>,

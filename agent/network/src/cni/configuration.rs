@@ -21,8 +21,6 @@ pub(crate) struct Configuration {
 }
 
 impl Configuration {
-    /// # Errors
-    /// The configuration is invalid.
     pub(crate) fn parse(text: &str) -> Result<Self, String> {
         let mut file: Map<String, Value> = serde_json::from_str(text).map_err(|error| error.to_string())?;
         let texts = |value: Option<&Value>| -> Vec<String> {
@@ -130,7 +128,6 @@ fn read_all(directory: &Path) -> Vec<Configuration> {
     all
 }
 
-/// Logs the invalid files.
 pub(crate) fn report_invalid(directory: &Path) {
     for path in files(directory, &EXTENSIONS) {
         if let Err(problem) = Configuration::load(&path) {
@@ -151,7 +148,6 @@ pub(crate) fn find(directory: &Path, name: &str) -> Option<Configuration> {
     read_all(directory).into_iter().find(|network| network.name == name)
 }
 
-/// The names of all networks.
 pub(crate) fn names(directory: &Path) -> Vec<String> {
     read_all(directory).into_iter().map(|network| network.name).collect()
 }

@@ -31,9 +31,6 @@ pub(super) fn find(path: &[PathBuf], kind: &str) -> Result<PathBuf, String> {
 }
 
 /// Runs a plugin and parses its JSON output. No output counts as an empty object.
-///
-/// # Errors
-/// The plugin failed, timed out, or printed invalid output.
 pub(super) fn run(
     program: &Path,
     environment: &[(&str, OsString)],

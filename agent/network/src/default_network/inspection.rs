@@ -16,7 +16,6 @@ use crate::routes::Routes;
 const REUSE_FACTOR: u32 = 20;
 const REUSE_MAX: Duration = Duration::from_secs(1);
 
-/// The result of the last inspection.
 #[derive(Debug, Default)]
 pub(super) struct Inspection {
     obstacle: Option<String>,

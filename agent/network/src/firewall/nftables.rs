@@ -47,7 +47,6 @@ pub(super) fn tables(socket: &Socket) -> io::Result<Vec<Table<'_>>> {
     Ok(tables)
 }
 
-/// A table in the kernel.
 #[derive(Clone)]
 struct KernelTable<'a> {
     socket: &'a Socket,
@@ -94,7 +93,6 @@ impl<'a> KernelTable<'a> {
         Ok(all)
     }
 
-    /// The length of a set's keys.
     fn key_bytes(&self, set: &str) -> Option<usize> {
         let set = self.socket.get(&self.request(GET_SET).with_text(SET_NAME, set)).ok()?;
         number(attribute(set.get(FIXED_BYTES..)?, &[SET_KEY_BYTES])).map(|bytes| bytes as usize)

@@ -28,7 +28,6 @@ pub(super) struct Packet {
     pub(super) is_dnat: bool,
 }
 
-/// One side of a packet.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Endpoint {
     pub(super) interface: Option<Interface>,

@@ -11,7 +11,6 @@ const SAVE_IPTABLES: &str =
 const SAVE_NFTABLES: &str =
     "to keep the new rules after a reload or a reboot, also add them to the table's file, such as /etc/nftables.conf";
 
-/// A chain that drops packets of containers.
 #[derive(Debug)]
 pub(super) struct BlockingChain {
     firewall: String,

@@ -18,7 +18,6 @@ pub(super) enum Match {
 }
 
 impl Match {
-    /// Maps `None` to `Maybe`.
     pub(super) fn of(holds: Option<bool>) -> Self {
         holds.map_or(Match::Maybe, |holds| if holds { Match::Yes } else { Match::No })
     }
@@ -52,7 +51,6 @@ pub(super) struct Table<'a> {
     pub(super) family: Option<&'static str>,
     pub(super) name: String,
     pub(super) base_chains: Vec<BaseChain>,
-    /// The rules of every chain.
     pub(super) chains: HashMap<String, Vec<Rule<'a>>>,
 }
 

@@ -34,9 +34,7 @@ pub(super) enum Expression<'a> {
     InputInterface(&'a str, bool),
     /// The name of the output interface has this prefix.
     OutputInterface(&'a str, bool),
-    /// The transport protocol.
     Protocol(u8),
-    /// The destination port.
     Port(u16),
     /// The connection is established or related.
     Established,

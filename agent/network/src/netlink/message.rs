@@ -7,7 +7,6 @@ const NESTED: u16 = 0x8000;
 /// Without `NLA_F_NESTED` and `NLA_F_NET_BYTEORDER`.
 const KIND: u16 = 0x3fff;
 
-/// A message under construction.
 #[derive(Clone, Debug)]
 pub(crate) struct Message {
     bytes: Vec<u8>,
@@ -33,7 +32,6 @@ impl Message {
         u16::from_ne_bytes([self.bytes[6], self.bytes[7]]) & ACKNOWLEDGE != 0
     }
 
-    /// Appends an attribute.
     pub(crate) fn with(mut self, kind: u16, value: &[u8]) -> Self {
         self.put(kind, value);
         self
@@ -44,7 +42,6 @@ impl Message {
         self.with(kind, &[text.as_bytes(), b"\0"].concat())
     }
 
-    /// Appends a nested attribute.
     pub(crate) fn with_nested(mut self, kind: u16, fill: impl FnOnce(Message) -> Message) -> Self {
         let start = self.bytes.len();
         self.put(kind | NESTED, &[]);

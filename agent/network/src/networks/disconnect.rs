@@ -19,7 +19,6 @@ use crate::{faults, namespace};
 
 const BATCH_WINDOW: Duration = Duration::from_secs(1);
 
-/// The state of the batched disconnect.
 #[derive(Debug, Default)]
 pub(super) struct Sweep {
     /// A thread is waiting to run the next batch.

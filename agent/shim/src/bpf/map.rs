@@ -11,7 +11,6 @@ const MAP_GET_FD_BY_ID: libc::c_int = 14;
 const OBJ_GET_INFO_BY_FD: libc::c_int = 15;
 const MAP_TYPE_CGROUP_STORAGE: u32 = 19;
 
-/// The number of counters per cgroup.
 pub const COUNTERS: usize = 4;
 
 /// `union bpf_attr` for `BPF_MAP_CREATE`, up to `map_name`.
@@ -118,7 +117,6 @@ pub fn of_program(program: BorrowedFd<'_>) -> io::Result<Option<OwnedFd>> {
     Ok(Some(unsafe { OwnedFd::from_raw_fd(descriptor) }))
 }
 
-/// The name of a program.
 pub(super) fn program_name(program: BorrowedFd<'_>) -> io::Result<[u8; 16]> {
     let mut info = ProgramInfo::default();
     query_program_info(program, &mut info)?;

@@ -7,13 +7,11 @@ use super::{COUNT_MAX, Step};
 /// A list of strings inside a plan.
 #[derive(Clone, Copy, Debug)]
 pub struct Texts<'a> {
-    /// The number of strings.
     pub count: u32,
     reader: Reader<'a>,
 }
 
 impl<'a> Texts<'a> {
-    /// The strings, in order.
     pub fn iter(&self) -> impl Iterator<Item = &'a CStr> + use<'a> {
         let mut reader = self.reader;
         (0..self.count).map_while(move |_| reader.text())

@@ -19,9 +19,7 @@ pub enum Step<'a> {
     JoinCgroup(&'a CStr),
     /// `mount(2)`; an empty string stands for a null pointer.
     Mount {
-        /// The source.
         source: &'a CStr,
-        /// The mount point.
         target: &'a CStr,
         /// The file system's type.
         kind: &'a CStr,
@@ -34,27 +32,21 @@ pub enum Step<'a> {
     ReadOnly(&'a CStr),
     /// Creates a directory, unless it exists.
     Directory {
-        /// Its path.
         path: &'a CStr,
         /// Its mode. The umask does not apply.
         mode: u32,
     },
     /// Creates a device node.
     Device {
-        /// Its path.
         path: &'a CStr,
         /// Its type (`S_IFCHR` or `S_IFBLK`) and mode. The umask does not apply.
         mode: u32,
-        /// The major number.
         major: u32,
-        /// The minor number.
         minor: u32,
     },
-    /// Creates a symbolic link.
     Symlink {
         /// Its target.
         text: &'a CStr,
-        /// Its path.
         path: &'a CStr,
     },
     /// Clones the mount at a path, so that it can be attached after that path is hidden.
@@ -63,26 +55,19 @@ pub enum Step<'a> {
     Attach(&'a CStr),
     /// Clones the mount at a path beneath a directory into a slot.
     HoldBeneath {
-        /// The slot.
         slot: u32,
-        /// The directory.
         root: &'a CStr,
-        /// The path.
         path: &'a CStr,
         /// `RESOLVE_*`.
         resolve: u64,
     },
     /// Attaches the mount in a slot at a path beneath a directory, with `nodev` and `nosuid`.
     AttachBeneath {
-        /// The slot.
         slot: u32,
-        /// The directory.
         root: &'a CStr,
-        /// The path.
         path: &'a CStr,
         /// `RESOLVE_*`.
         resolve: u64,
-        /// Mount it read-only.
         read_only: bool,
         /// Make it an ID-mapped mount of the user namespace from [`Step::HoldUsers`].
         shifted: bool,
@@ -101,25 +86,19 @@ pub enum Step<'a> {
     BoundCapabilities(u64),
     /// Keeps only these capabilities, and passes them on to the program.
     Capabilities(u64),
-    /// Sets `no_new_privs`.
     NoNewPrivileges,
     /// Switches the user and groups. `groups` are little-endian u32s.
     Credentials {
-        /// The user id.
         uid: u32,
-        /// The primary group.
         gid: u32,
         /// The supplementary groups.
         groups: &'a [u8],
     },
-    /// Changes the working directory.
     WorkingDirectory(&'a CStr),
     /// Opens a file as descriptor 0, 1 or 2, without following a symbolic link. An output file is created and appended
     /// to.
     Stdio {
-        /// The descriptor.
         descriptor: u32,
-        /// The file.
         path: &'a CStr,
     },
     /// Joins these namespaces (`CLONE_NEW*`) of the container that the order names.
@@ -134,27 +113,20 @@ pub enum Step<'a> {
     Terminal,
     /// Connects the standard streams to a new terminal, and sends its master side and the log file to the supervisor.
     Console {
-        /// The height.
         rows: u16,
-        /// The width.
         columns: u16,
         /// The file that gets the terminal's output.
         log: &'a CStr,
     },
-    /// Sets a resource limit.
     ResourceLimit {
         /// `RLIMIT_*`.
         resource: u32,
-        /// The soft limit.
         soft: u64,
-        /// The hard limit.
         hard: u64,
     },
     /// Writes to an existing kernel file, such as one in `/proc`.
     WriteFile {
-        /// The file.
         path: &'a CStr,
-        /// The content.
         text: &'a CStr,
     },
     /// Creates a Landlock ruleset.
@@ -168,7 +140,6 @@ pub enum Step<'a> {
     Allow {
         /// The path. For a file, directory rights are ignored.
         path: &'a CStr,
-        /// The access rights.
         files: u64,
     },
     /// Enforces the Landlock ruleset.

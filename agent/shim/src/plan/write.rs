@@ -12,7 +12,6 @@ pub struct Steps {
 }
 
 impl Steps {
-    /// Appends a step.
     pub fn push(&mut self, step: &Step<'_>) {
         self.count += 1;
         let bytes = &mut self.bytes;
@@ -120,7 +119,6 @@ impl Steps {
         }
     }
 
-    /// Appends other steps.
     pub fn append(&mut self, other: &Steps) {
         self.bytes.extend(&other.bytes);
         self.count += other.count;
