@@ -22,8 +22,8 @@
 /// Authorization: the permissions that calls require.
 pub mod access {
     pub use crate::calls::authorization::{
-        ALL, METHODS, Permissions, Refusal, RequiredPermission, WITHOUT_CREDENTIAL, agent_operator, covers, executor,
-        method, operator_need, permit, right_name, scheduler_need, user_of,
+        ALL, METHODS, Permissions, Refusal, RequiredPermission, WITHOUT_CREDENTIAL, covers, executor, method,
+        operator_need, permit, right_name, scheduler_need, user_of,
     };
 }
 mod allocation;

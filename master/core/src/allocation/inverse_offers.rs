@@ -9,9 +9,9 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use proffer_proto::Rejection;
+use proffer_proto::v1;
 use proffer_proto::v1::allocator::InverseOfferStatus;
 use proffer_proto::v1::allocator::inverse_offer_status::Status;
-use proffer_proto::v1::{self, TimeInfo};
 
 use crate::allocation::Allocation;
 use crate::state::call_error::CallError;
@@ -253,9 +253,7 @@ pub(crate) fn statuses(allocation: &Allocation, on: impl Fn(AgentSlot) -> bool) 
         }
         .into(),
         framework_id: allocation.frameworks[key.1].id.clone(),
-        timestamp: TimeInfo {
-            nanoseconds: asked.at.as_nanos_i64(),
-        },
+        timestamp: asked.at.to_wire(),
     };
     asked
         .filter(|(key, _)| key.2 == Cause::Maintenance && on(key.0))

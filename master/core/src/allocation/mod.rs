@@ -51,7 +51,7 @@ use revocable::RevocableState;
 pub(crate) use cycle::{review, set_timers};
 
 /// The allocation state. It contains the [`BaseState`] and dereferences to it.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct Allocation {
     pub(crate) base: BaseState,
     allocator: HierarchicalAllocator,
@@ -93,19 +93,7 @@ impl Allocation {
         Allocation {
             base,
             allocator,
-            agent_usage: SideTable::default(),
-            framework_allocations: SideTable::default(),
-            offers: BTreeMap::new(),
-            offer_clock: OfferClock::default(),
-            parked: BTreeMap::new(),
-            gangs: Gangs::default(),
-            inverse: InverseOffers::default(),
-            evacuations: Evacuations::default(),
-            hoarding: Hoarding::default(),
-            revocable: RevocableState::default(),
-            optimistic: OptimisticOffers::default(),
-            recovered_capacity: RecoveredCapacity::default(),
-            decisions: Vec::new(),
+            ..Self::default()
         }
     }
 
@@ -120,7 +108,8 @@ impl Allocation {
             evacuations: self.evacuations.clone(),
             revocable: self.revocable.snapshot(),
             optimistic: self.optimistic.snapshot(),
-            ..Allocation::new(self.base.snapshot(), &Config::default())
+            base: self.base.snapshot(),
+            ..Self::default()
         }
     }
 

@@ -42,7 +42,7 @@ const STRIKES_MAX: u32 = 6;
 const STRIKE_RESET_AFTER: Duration = Duration::from_secs(600);
 
 /// The state of the search for hoarded offers.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct Hoarding {
     /// All offers up to this number are older than the contended offer timeout.
     aged: OfferNumber,
@@ -54,18 +54,6 @@ pub(crate) struct Hoarding {
     trial_ends: Option<Timestamp>,
     /// The earliest start of the next trial.
     next_trial: Timestamp,
-}
-
-impl Default for Hoarding {
-    fn default() -> Self {
-        Hoarding {
-            aged: OfferNumber(0),
-            demand_changed: false,
-            next: Timestamp::default(),
-            trial_ends: None,
-            next_trial: Timestamp::default(),
-        }
-    }
 }
 
 /// A framework's hoarding record.

@@ -144,9 +144,7 @@ pub(crate) fn wire(allocation: &Allocation, number: OfferNumber, offer: &Offer) 
         deadline: offer.deadline.map(Timestamp::to_wire),
         patient_until: offer.patient_until.map(Timestamp::to_wire),
         shared: optimistic::is_shared(allocation, offer.framework_role).then_some(true),
-        lent_until: offer.backfill.map(|backfill| v1::TimeInfo {
-            nanoseconds: backfill.until.as_nanos_i64(),
-        }),
+        lent_until: offer.backfill.map(|backfill| backfill.until.to_wire()),
     }
 }
 
@@ -156,26 +154,28 @@ pub(crate) fn id(allocation: &Allocation, number: OfferNumber) -> v1::OfferId {
 
 /// Parses an offer id. Returns `None` unless it belongs to this leadership term.
 pub(crate) fn number(allocation: &Allocation, wanted: &v1::OfferId) -> Option<OfferNumber> {
-    let (incarnation, number) = wanted.value.rsplit_once("-O")?;
-    let canonical = number.parse::<u64>().ok().filter(|parsed| parsed.to_string() == number);
-    canonical
-        .filter(|_| incarnation == allocation.incarnation)
-        .map(OfferNumber)
+    let (incarnation, number) = parse_id(wanted)?;
+    (incarnation == allocation.incarnation).then_some(number)
+}
+
+/// Splits an offer id into its incarnation and its number, which must be in canonical form.
+fn parse_id(id: &v1::OfferId) -> Option<(&str, OfferNumber)> {
+    let (incarnation, number) = id.value.rsplit_once("-O")?;
+    let canonical = number
+        .parse::<u64>()
+        .ok()
+        .filter(|parsed| parsed.to_string() == number)?;
+    Some((incarnation, OfferNumber(canonical)))
 }
 
 /// Looks up an offer by the id in a call.
 pub(crate) fn find(allocation: &Allocation, framework: FrameworkSlot, wanted: &v1::OfferId) -> OfferLookup {
-    let Some((incarnation, number)) = wanted.value.rsplit_once("-O") else {
-        return OfferLookup::Unknown;
-    };
-    let canonical = number.parse::<u64>().ok().filter(|parsed| parsed.to_string() == number);
-    let Some(number) = canonical.map(OfferNumber) else {
-        return OfferLookup::Unknown;
-    };
-    if incarnation != allocation.incarnation {
+    let number = match parse_id(wanted) {
+        None => return OfferLookup::Unknown,
         // Made by another master, or by this one in an earlier term.
-        return OfferLookup::Stale;
-    }
+        Some((incarnation, _)) if incarnation != allocation.incarnation => return OfferLookup::Stale,
+        Some((_, number)) => number,
+    };
     match allocation.offers.get(&number) {
         Some(offer) if offer.framework == framework => OfferLookup::Open(number),
         None if number.0 > 0 && number.0 <= allocation.made.offers => OfferLookup::Stale,

@@ -34,7 +34,7 @@ use roles::RoleUpdates;
 
 /// All state that a leader has besides the registry: the [`Cluster`] and the pending calls. It is rebuilt after an
 /// election, from the registry and from reconnecting agents and schedulers.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct LeaderState {
     pub(crate) cluster: Cluster,
     /// The pending proposals of calls.
@@ -64,12 +64,7 @@ impl LeaderState {
     pub(crate) fn new(cluster: Cluster) -> Self {
         LeaderState {
             cluster,
-            pending: BTreeMap::new(),
-            roles: RoleUpdates::default(),
-            state: StateCalls::default(),
-            subscribers: Subscribers::default(),
-            access: Access::default(),
-            forwarded: ForwardedRequests::default(),
+            ..Self::default()
         }
     }
 }

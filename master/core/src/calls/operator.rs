@@ -7,6 +7,7 @@ use proffer_proto::v1::master::{Call, Response, response};
 use crate::calls::view::{self, View, ViewContext, Visibility, VisibilityFilter};
 use crate::calls::{LeaderState, authorization, explain, kill, operations, request_forwarding, roles};
 use crate::cluster::drain::{self, DrainRequest};
+use crate::cluster::maintenance::MaintenanceRequest;
 use crate::cluster::proposals::Removal;
 use crate::cluster::{agents, frameworks, maintenance};
 use crate::state::caller::Caller;
@@ -45,107 +46,87 @@ fn dispatch(
     }
     match kind {
         Type::Teardown => {
-            let payload = call.teardown.ok_or_else(|| Rejection::missing("teardown"))?;
+            let payload = required(call.teardown, "teardown")?;
             let slot = frameworks::find(leader, step, &payload.framework_id);
             let slot = slot.map_err(|rejection| rejection.within("teardown"))?;
             frameworks::remove(leader, step, slot, Removal::Operator(request));
-            return Ok(());
         }
         Type::MarkAgentGone => {
-            let payload = call
-                .mark_agent_gone
-                .ok_or_else(|| Rejection::missing("mark_agent_gone"))?;
+            let payload = required(call.mark_agent_gone, "mark_agent_gone")?;
             agents::mark_gone(leader, step, &payload.agent_id, Some(request));
-            return Ok(());
         }
         Type::DrainAgent => {
-            let payload = call.drain_agent.ok_or_else(|| Rejection::missing("drain_agent"))?;
+            let payload = required(call.drain_agent, "drain_agent")?;
             let config = drain::config(&payload).map_err(|rejection| rejection.within("drain_agent"))?;
             drain::order(leader, step, &payload.agent_id, DrainRequest::Drain(config), request);
-            return Ok(());
         }
         Type::DeactivateAgent => {
-            let payload = call
-                .deactivate_agent
-                .ok_or_else(|| Rejection::missing("deactivate_agent"))?;
+            let payload = required(call.deactivate_agent, "deactivate_agent")?;
             drain::order(leader, step, &payload.agent_id, DrainRequest::Deactivate, request);
-            return Ok(());
         }
         Type::ReactivateAgent => {
-            let payload = call
-                .reactivate_agent
-                .ok_or_else(|| Rejection::missing("reactivate_agent"))?;
+            let payload = required(call.reactivate_agent, "reactivate_agent")?;
             drain::order(leader, step, &payload.agent_id, DrainRequest::Reactivate, request);
-            return Ok(());
         }
         Type::KillTask => {
-            let payload = call.kill_task.ok_or_else(|| Rejection::missing("kill_task"))?;
+            let payload = required(call.kill_task, "kill_task")?;
             kill::by_operator(leader, step, request, payload);
-            return Ok(());
         }
         Type::Ask => {
-            let payload = call.ask.ok_or_else(|| Rejection::missing("ask"))?;
+            let payload = required(call.ask, "ask")?;
             let asked = request_forwarding::ask(leader, step, request, caller, payload);
-            return asked.map_err(|rejection| rejection.within("ask"));
+            asked.map_err(|rejection| rejection.within("ask"))?;
         }
         Type::UpdateMaintenanceSchedule => {
-            let payload = call.update_maintenance_schedule;
-            let payload = payload.ok_or_else(|| Rejection::missing("update_maintenance_schedule"))?;
-            maintenance::order(
-                leader,
-                step,
-                maintenance::MaintenanceRequest::Update(payload.schedule),
-                request,
-            );
-            return Ok(());
+            let payload = required(call.update_maintenance_schedule, "update_maintenance_schedule")?;
+            maintenance::order(leader, step, MaintenanceRequest::Update(payload.schedule), request);
         }
         Type::StartMaintenance => {
-            let payload = call
-                .start_maintenance
-                .ok_or_else(|| Rejection::missing("start_maintenance"))?;
-            maintenance::order(
-                leader,
-                step,
-                maintenance::MaintenanceRequest::Start(payload.machines),
-                request,
-            );
-            return Ok(());
+            let payload = required(call.start_maintenance, "start_maintenance")?;
+            maintenance::order(leader, step, MaintenanceRequest::Start(payload.machines), request);
         }
         Type::StopMaintenance => {
-            let payload = call
-                .stop_maintenance
-                .ok_or_else(|| Rejection::missing("stop_maintenance"))?;
-            maintenance::order(
-                leader,
-                step,
-                maintenance::MaintenanceRequest::Stop(payload.machines),
-                request,
-            );
-            return Ok(());
+            let payload = required(call.stop_maintenance, "stop_maintenance")?;
+            maintenance::order(leader, step, MaintenanceRequest::Stop(payload.machines), request);
         }
-        _ => {}
+        _ => match order_about_roles(kind, &call)? {
+            Some(order) => roles::order(leader, step, order, request),
+            None => {
+                let response = query(leader, step, caller, kind, &call)?;
+                step.effects.answer(request, Answer::Response(Box::new(response)));
+            }
+        },
     }
+    Ok(())
+}
+
+fn required<T>(payload: Option<T>, field: &str) -> Result<T, Rejection> {
+    payload.ok_or_else(|| Rejection::missing(field))
+}
+
+/// Responds to a read-only call.
+fn query(
+    leader: &LeaderState,
+    step: &Step<'_>,
+    caller: &Caller,
+    kind: Type,
+    call: &Call,
+) -> Result<Response, Rejection> {
     let visibility = Visibility::of(&step.registry.access, caller);
     if kind == Type::Explain {
-        let payload = call.explain.ok_or_else(|| Rejection::missing("explain"))?;
+        let payload = required(call.explain.as_ref(), "explain")?;
         let filter = VisibilityFilter {
             visibility: &visibility,
             allocation: leader,
             registry: &step.registry.image(),
             access: &step.registry.access,
         };
-        let response = Response {
+        return Ok(Response {
             r#type: Some(response::Type::Explain as i32),
-            explain: Some(explain::explain(leader, step, filter, &payload)?),
+            explain: Some(explain::explain(leader, step, filter, payload)?),
             incomplete: view::incomplete(leader),
             ..Response::default()
-        };
-        step.effects.answer(request, Answer::Response(Box::new(response)));
-        return Ok(());
-    }
-    if let Some(order) = order_about_roles(kind, &call)? {
-        roles::order(leader, step, order, request);
-        return Ok(());
+        });
     }
     let known = ViewContext {
         config: step.config,
@@ -154,7 +135,7 @@ fn dispatch(
         now: step.now,
     };
     let view = View::new(leader, &known).with_visibility(visibility);
-    let response = match kind {
+    Ok(match kind {
         // Waiting for the next event is up to the transport.
         Type::GetEvents => Response {
             r#type: Some(response::Type::GetEvents as i32),
@@ -162,30 +143,24 @@ fn dispatch(
             ..Response::default()
         },
         _ => view.read(kind)?,
-    };
-    step.effects.answer(request, Answer::Response(Box::new(response)));
-    Ok(())
+    })
 }
 
 /// Parses the calls that set quotas and weights.
 #[allow(deprecated)]
 fn order_about_roles(kind: Type, call: &Call) -> Result<Option<roles::RoleUpdate>, Rejection> {
-    let missing = |field: &str| Rejection::missing(field);
     let order = match kind {
-        Type::UpdateQuota => {
-            let payload = call.update_quota.as_ref().ok_or_else(|| missing("update_quota"))?;
-            roles::of_update(payload)?
-        }
+        Type::UpdateQuota => roles::of_update(required(call.update_quota.as_ref(), "update_quota")?)?,
         Type::SetQuota => {
-            let payload = call.set_quota.as_ref().ok_or_else(|| missing("set_quota"))?;
+            let payload = required(call.set_quota.as_ref(), "set_quota")?;
             roles::of_request(&payload.quota_request)?
         }
         Type::RemoveQuota => {
-            let payload = call.remove_quota.as_ref().ok_or_else(|| missing("remove_quota"))?;
+            let payload = required(call.remove_quota.as_ref(), "remove_quota")?;
             roles::of_removal(&payload.role)?
         }
         Type::UpdateWeights => {
-            let payload = call.update_weights.as_ref().ok_or_else(|| missing("update_weights"))?;
+            let payload = required(call.update_weights.as_ref(), "update_weights")?;
             roles::weights(&payload.weight_infos)?
         }
         _ => return Ok(None),

@@ -7,6 +7,7 @@ use proffer_proto::{Rejection, v1};
 use crate::allocation::allocator::{Quantities, Shape};
 use crate::allocation::demand::{self, RequestedShape};
 use crate::calls::LeaderState;
+use crate::cluster::agents;
 use crate::state::effect::Answer;
 use crate::state::input::RequestId;
 use crate::state::slots::FrameworkSlot;
@@ -62,16 +63,8 @@ fn check(leader: &LeaderState, slot: FrameworkSlot, request: &v1::Request) -> Re
             "a role of the framework",
         ));
     }
-    let agent = match &request.agent_id {
-        None => None,
-        Some(id) => match leader.agent_ids.get(id) {
-            Some(agent) => Some(*agent),
-            None => {
-                let problem = format!("is {:?}, which is not a known agent", id.value);
-                return Err(Rejection::new("agent_id", problem, "the id of an admitted agent"));
-            }
-        },
-    };
+    let agent = request.agent_id.as_ref().map(|id| agents::find(leader, id));
+    let agent = agent.transpose()?;
     if request.count() == 0 {
         return Err(Rejection::new("count", "is 0", "1 or more"));
     }

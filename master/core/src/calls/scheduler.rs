@@ -9,7 +9,7 @@ use crate::calls::{
     LeaderState, accept, authorization, decline, kill, publish, report_event, request_forwarding, resource_request,
 };
 use crate::cluster::proposals::Removal;
-use crate::cluster::{frameworks, operation_status, reconcile, status_updates};
+use crate::cluster::{agents, frameworks, operation_status, reconcile, status_updates};
 use crate::state::call_error::CallError;
 use crate::state::config::PlantedBug;
 use crate::state::effect::Answer;
@@ -148,34 +148,16 @@ fn dispatch(
             return Err(Rejection::new("type", "is UNKNOWN", "a type of the scheduler API").into());
         }
         Type::AcceptInverseOffers => {
-            let payload = call
-                .accept_inverse_offers
-                .ok_or_else(|| missing("accept_inverse_offers"))?;
-            answer_inverse(
-                leader,
-                step,
-                slot,
-                request,
-                &payload.inverse_offer_ids,
-                true,
-                payload.filters.as_ref(),
-            )
-            .map_err(|error| error.within("accept_inverse_offers"))?;
+            let field = "accept_inverse_offers";
+            let payload = call.accept_inverse_offers.ok_or_else(|| missing(field))?;
+            let (ids, filters) = (&payload.inverse_offer_ids, payload.filters.as_ref());
+            answer_inverse(leader, step, slot, request, ids, true, filters).map_err(|error| error.within(field))?;
         }
         Type::DeclineInverseOffers => {
-            let payload = call
-                .decline_inverse_offers
-                .ok_or_else(|| missing("decline_inverse_offers"))?;
-            answer_inverse(
-                leader,
-                step,
-                slot,
-                request,
-                &payload.inverse_offer_ids,
-                false,
-                payload.filters.as_ref(),
-            )
-            .map_err(|error| error.within("decline_inverse_offers"))?;
+            let field = "decline_inverse_offers";
+            let payload = call.decline_inverse_offers.ok_or_else(|| missing(field))?;
+            let (ids, filters) = (&payload.inverse_offer_ids, payload.filters.as_ref());
+            answer_inverse(leader, step, slot, request, ids, false, filters).map_err(|error| error.within(field))?;
         }
         Type::AcknowledgeOperationStatus => {
             let field = "acknowledge_operation_status";
@@ -263,14 +245,8 @@ fn suppress(leader: &mut LeaderState, slot: FrameworkSlot, framework_roles: &[Fr
 
 /// Returns the connection of the named agent, or `None` while it is disconnected.
 fn connection_of(leader: &LeaderState, id: &v1::AgentId) -> Result<Option<ConnectionId>, CallError> {
-    match leader.agent_ids.get(id) {
-        Some(agent) => Ok(leader.agents[*agent].connection()),
-        None => {
-            let problem = format!("is {:?}, which is not a known agent", id.value);
-            let rejection = Rejection::new("agent_id", problem, "the id of an admitted agent");
-            Err(CallError::NoEffect(rejection))
-        }
-    }
+    let slot = agents::find(leader, id).map_err(CallError::NoEffect)?;
+    Ok(leader.agents[slot].connection())
 }
 
 fn message(

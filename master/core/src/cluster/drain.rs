@@ -70,10 +70,9 @@ pub(crate) fn order(
     if let Err(why) = feature_level::check(step, "draining or deactivating an agent") {
         return step.effects.answer(request, Answer::Refused(why));
     }
-    let Some(&slot) = cluster.agent_ids.get(id) else {
-        let problem = format!("is {:?}, which is not a known agent", id.value);
-        let rejection = Rejection::new("agent_id", problem, "the id of an admitted agent");
-        return step.effects.answer(request, Answer::Rejected(rejection));
+    let slot = match agents::find(cluster, id) {
+        Ok(slot) => slot,
+        Err(unknown) => return step.effects.answer(request, Answer::Rejected(unknown)),
     };
     let agent = &mut cluster.agents[slot];
     if agent.in_flight {

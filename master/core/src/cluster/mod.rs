@@ -40,7 +40,7 @@ const RECONNECT: Duration = Duration::from_secs(10);
 
 /// The life cycle state of agents and frameworks, with their pending registry changes. It contains the [`Allocation`]
 /// and dereferences to it.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct Cluster {
     pub(crate) allocation: Allocation,
     /// The ids of agents whose admission is proposed.
@@ -81,17 +81,7 @@ impl Cluster {
     pub(crate) fn new(allocation: Allocation) -> Self {
         Cluster {
             allocation,
-            admitting: BTreeSet::new(),
-            streams: BTreeMap::new(),
-            proposals: BTreeMap::new(),
-            agent_queues: Queues::default(),
-            due: VecDeque::new(),
-            framework_queues: Queues::default(),
-            replays: BTreeMap::new(),
-            draining: BTreeMap::new(),
-            maintenance: Maintenance::default(),
-            reregistration: ReregistrationCount::default(),
-            timeouts_resume: Timestamp::default(),
+            ..Self::default()
         }
     }
 

@@ -28,6 +28,7 @@ use crate::state::slots::{AgentSlot, FrameworkSlot, TaskSlot};
 use crate::state::step::Step;
 use crate::state::task::Task;
 use crate::state::task_record::{self, TaskRecord};
+use crate::state::time::Timestamp;
 use crate::state::{scheduler_events, send};
 
 /// Handles RECONCILE for the named tasks, or for all non-terminal ones if none is named.
@@ -172,9 +173,7 @@ fn unknown(
     let state = cluster.frameworks[slot].compatible_state(state);
     Some(TaskStatus {
         agent_id: agent_id.cloned(),
-        unreachable_time: since.map(|at| v1::TimeInfo {
-            nanoseconds: at.as_nanos_i64(),
-        }),
+        unreachable_time: since.map(Timestamp::to_wire),
         ..scheduler_events::by_master(step.now, task_id, state, Some(Reason::Reconciliation), message)
     })
 }

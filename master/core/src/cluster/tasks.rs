@@ -102,9 +102,7 @@ pub(crate) fn unreachable_status(cluster: &Cluster, now: Timestamp, slot: TaskSl
     let state = cluster.frameworks[task.framework].compatible_state(TaskState::TaskUnreachable);
     let mut status = TaskStatus {
         agent_id: Some(cluster.agents[task.agent].id.clone()),
-        unreachable_time: Some(v1::TimeInfo {
-            nanoseconds: since.as_nanos_i64(),
-        }),
+        unreachable_time: Some(since.to_wire()),
         ..scheduler_events::by_master(now, &task.record.id(), state, None, "the agent is unreachable")
     };
     task.record.describe(&mut status);
@@ -242,21 +240,9 @@ fn kill_orphan(cluster: &Cluster, step: &mut Step<'_>, agent: AgentSlot, wire: &
 
 /// Sends the kills that were requested while the agent was disconnected.
 fn send_kills(cluster: &mut Cluster, step: &mut Step<'_>, agent: AgentSlot) {
-    let base = &mut cluster.base;
-    let Some(connection) = base.agents[agent].connection() else {
-        return;
-    };
-    for slot in &base.agents[agent].tasks {
-        let task = &mut base.tasks[*slot];
-        if let Some(kill_policy) = task.kill.take() {
-            let kill = link::Kill {
-                framework_id: base.frameworks[task.framework].id.clone(),
-                task_id: task.record.id(),
-                kill_policy: *kill_policy,
-                drain: None,
-            };
-            step.effects
-                .send_agent(connection, link::master_message::Body::Kill(kill));
+    for slot in cluster.agents[agent].tasks.clone() {
+        if let Some(kill_policy) = cluster.tasks[slot].kill.take() {
+            send::kill(cluster, step, slot, *kill_policy);
         }
     }
 }

@@ -43,7 +43,7 @@ use time::Timestamp;
 use timers::Timers;
 
 /// The leader's tables of agents, frameworks and tasks.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct BaseState {
     pub(crate) incarnation: String,
     pub(crate) elected: Timestamp,
@@ -79,16 +79,15 @@ impl BaseState {
             incarnation,
             elected,
             made,
-            agents: Slots::default(),
-            agent_ids: Lookup::default(),
-            connections: Lookup::default(),
-            frameworks: Slots::default(),
-            framework_ids: Lookup::default(),
-            framework_roles: Slots::default(),
-            tasks: Slots::default(),
-            timers: Timers::default(),
-            changes: ChangeTracker::default(),
+            ..Self::default()
         }
+    }
+
+    /// Returns the roles of these frameworks that are subscribed and not suppressed.
+    pub(crate) fn wanting_offers<'a>(&self, frameworks: impl Iterator<Item = &'a Framework>) -> Vec<FrameworkRoleSlot> {
+        let slots = frameworks.flat_map(|framework| framework.framework_roles.values().copied());
+        let wants = |role: &FrameworkRole| role.subscribed && !role.suppressed;
+        slots.filter(|slot| wants(&self.framework_roles[*slot])).collect()
     }
 
     /// Returns a cheap snapshot for read-only views. Large tables are shared.

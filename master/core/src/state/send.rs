@@ -1,11 +1,15 @@
 //! Helpers that send messages to connected schedulers and agents.
 
+use std::time::Duration;
+
 use proffer_proto::link::{self, master_message};
 use proffer_proto::v1::{self, KillPolicy, scheduler};
 
 use crate::state::BaseState;
 use crate::state::slots::{AgentSlot, FrameworkSlot, TaskSlot};
 use crate::state::step::Step;
+
+const PREEMPTION_GRACE_MAX: Duration = Duration::from_secs(3);
 
 /// Sends to a framework if it is connected.
 pub(crate) fn event(base: &BaseState, step: &mut Step<'_>, slot: FrameworkSlot, event: scheduler::Event) {
@@ -37,6 +41,16 @@ pub(crate) fn kill(base: &mut BaseState, step: &mut Step<'_>, slot: TaskSlot, ki
         drain: None,
     };
     step.effects.send_agent(connection, master_message::Body::Kill(kill));
+}
+
+/// Kills a preempted task. Its grace period is that of its kill policy, but at most [`PREEMPTION_GRACE_MAX`].
+pub(crate) fn kill_preempted(base: &mut BaseState, step: &mut Step<'_>, slot: TaskSlot) {
+    let own = base.tasks[slot].record.task().kill_policy;
+    let most = PREEMPTION_GRACE_MAX.as_nanos() as i64;
+    let own = own.and_then(|policy| policy.grace_period);
+    let nanoseconds = own.map_or(most, |own| own.nanoseconds.clamp(0, most));
+    let grace_period = Some(v1::DurationInfo { nanoseconds });
+    kill(base, step, slot, Some(KillPolicy { grace_period }));
 }
 
 /// Asks an agent to kill all tasks of a framework.

@@ -1,7 +1,7 @@
 //! Sequence numbers, which restart in each incarnation of a leader.
 
 /// Identifies an offer, or a copy of an optimistic offer.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
 pub(crate) struct OfferNumber(pub(crate) u64);
 
 /// Identifies parked resources.

@@ -93,7 +93,7 @@ impl Agent {
 /// - track what a framework role holds with `charge` and `credit`. A decision is already charged, so credit an offer
 ///   when it ends, and charge the tasks launched from it;
 /// - set quotas and weights once they are committed, even for roles that no framework uses yet.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct HierarchicalAllocator {
     order: AgentOrder,
     region: Option<String>,
@@ -137,44 +137,13 @@ pub struct HierarchicalAllocator {
     pub(super) grants: Vec<(Stage, Decision)>,
 }
 
-impl Default for HierarchicalAllocator {
-    fn default() -> Self {
-        HierarchicalAllocator::new(Policy::default(), AgentOrder::default())
-    }
-}
-
 impl HierarchicalAllocator {
     /// Creates an empty allocator.
     pub fn new(policy: Policy, order: AgentOrder) -> Self {
         HierarchicalAllocator {
             order,
-            region: None,
-            kinds: ResourceKinds::default(),
-            agents: Vec::new(),
-            total: ResourceVector::default(),
-            available: ResourceVector::default(),
-            lent: ResourceVector::default(),
-            framework_roles: Vec::new(),
-            active: BitSet::default(),
-            borrowers: BitSet::default(),
-            gpus: BitSet::default(),
-            regions: BitSet::default(),
-            constrained: BitSet::default(),
-            with_minimum: BitSet::default(),
             roles: RoleTree::new(policy),
-            filters: OfferFilters::default(),
-            dirty: BitSet::default(),
-            idle: BitSet::default(),
-            awake: BitSet::default(),
-            last: BitSet::default(),
-            once: BitSet::default(),
-            demand_changed: false,
-            withheld: false,
-            surplus_when_withheld: ResourceVector::default(),
-            candidates: BitSet::default(),
-            visited: Vec::new(),
-            #[cfg(test)]
-            grants: Vec::new(),
+            ..Self::default()
         }
     }
 

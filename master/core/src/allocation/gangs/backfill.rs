@@ -10,8 +10,8 @@ use std::time::Duration;
 
 use proffer_proto::Rejection;
 use proffer_proto::resources::Resources;
+use proffer_proto::v1;
 use proffer_proto::v1::framework_info::capability::Type as Capability;
-use proffer_proto::v1::{self, KillPolicy};
 
 use super::{GangNumber, placement, schedule};
 use crate::allocation::allocator::Decision;
@@ -27,8 +27,6 @@ use crate::state::{scheduler_events, send};
 const MARGIN: Duration = Duration::from_secs(5);
 /// The shortest period for which resources are lent.
 const LEASE_MIN: Duration = Duration::from_secs(5);
-/// The grace period of a preempted task, unless its kill policy is shorter.
-const GRACE_MAX: Duration = Duration::from_secs(3);
 
 /// Marks an offer as backfill: the gang that lends the resources, and the end time.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -127,13 +125,7 @@ fn borrowers(allocation: &Allocation) -> Vec<FrameworkRoleSlot> {
     let frameworks = allocation.frameworks.iter().map(|(_, framework)| framework);
     let willing = frameworks
         .filter(|framework| framework.stream().is_some() && !framework.removing && framework.has(Capability::Backfill));
-    let framework_roles = willing.flat_map(|framework| framework.framework_roles.values().copied());
-    framework_roles
-        .filter(|framework_role| {
-            allocation.framework_roles[*framework_role].subscribed
-                && !allocation.framework_roles[*framework_role].suppressed
-        })
-        .collect()
+    allocation.wanting_offers(willing)
 }
 
 fn lend_on(
@@ -240,14 +232,8 @@ fn preempt_on(allocation: &mut Allocation, step: &mut Step<'_>, agent: AgentSlot
         }
         missing = without(missing, &task.resources);
         if lent == BackfillState::Running {
-            let own = task.record.task().kill_policy.and_then(|policy| policy.grace_period);
-            let most = GRACE_MAX.as_nanos() as i64;
-            let grace = own.map_or(most, |own| own.nanoseconds.clamp(0, most));
             allocation.tasks[slot].lent = Some(BackfillState::Preempting);
-            let policy = KillPolicy {
-                grace_period: Some(v1::DurationInfo { nanoseconds: grace }),
-            };
-            send::kill(allocation, step, slot, Some(policy));
+            send::kill_preempted(allocation, step, slot);
         }
     }
 }

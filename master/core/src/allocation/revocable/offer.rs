@@ -75,13 +75,7 @@ fn returning(allocation: &Allocation, step: &Step<'_>) -> Vec<FrameworkRoleSlot>
         };
         !framework.removing && step.now < left.plus(step.config.idle_after)
     });
-    let framework_roles = away.flat_map(|framework| framework.framework_roles.values().copied());
-    framework_roles
-        .filter(|framework_role| {
-            allocation.framework_roles[*framework_role].subscribed
-                && !allocation.framework_roles[*framework_role].suppressed
-        })
-        .collect()
+    allocation.wanting_offers(away)
 }
 
 fn lend_on(

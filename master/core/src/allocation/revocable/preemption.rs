@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use proffer_proto::resources::Resources;
-use proffer_proto::v1::{self, DurationInfo, KillPolicy, TimeInfo, Unavailability};
+use proffer_proto::v1::{self, Unavailability};
 
 use super::backing::bare;
 use super::{preemption_rate, update_lent};
@@ -24,9 +24,6 @@ use crate::state::time::Timestamp;
 use crate::state::timers::Timer;
 use crate::state::{scheduler_events, send};
 
-/// The kill grace period of a preempted task, unless its kill policy is shorter. The inverse offer has already given
-/// notice.
-const KILL_GRACE_MAX: Duration = Duration::from_secs(3);
 /// The retry interval for kills, which can be lost with a connection.
 const KILL_RETRY_INTERVAL: Duration = Duration::from_secs(10);
 
@@ -308,9 +305,7 @@ fn begin(
 fn send_inverse_offers(allocation: &mut Allocation, step: &mut Step<'_>, agent: AgentSlot) {
     let preemption = &allocation.revocable.preemptions[&agent];
     let window = Unavailability {
-        start: TimeInfo {
-            nanoseconds: preemption.deadline.as_nanos_i64(),
-        },
+        start: preemption.deadline.to_wire(),
         duration: None,
     };
     let mut asked: BTreeMap<FrameworkSlot, Vec<v1::Resource>> = BTreeMap::new();
@@ -349,15 +344,8 @@ pub(crate) fn due(allocation: &mut Allocation, step: &mut Step<'_>, agent: Agent
         totals.returned += (all - left.len()) as u64;
     }
     for slot in left {
-        let task = &mut allocation.tasks[slot];
-        task.preempted = true;
-        let own = task.record.task().kill_policy.and_then(|policy| policy.grace_period);
-        let most = KILL_GRACE_MAX.as_nanos() as i64;
-        let grace = own.map_or(most, |own| own.nanoseconds.clamp(0, most));
-        let policy = KillPolicy {
-            grace_period: Some(DurationInfo { nanoseconds: grace }),
-        };
-        send::kill(allocation, step, slot, Some(policy));
+        allocation.tasks[slot].preempted = true;
+        send::kill_preempted(allocation, step, slot);
     }
     allocation
         .timers

@@ -5,9 +5,8 @@
 #![allow(deprecated)]
 
 use proffer_proto::access::{Right, call as access};
-use proffer_proto::agent_rights::right_for;
 use proffer_proto::state::call as state;
-use proffer_proto::v1::{agent, executor, master, scheduler};
+use proffer_proto::v1::{executor, master, scheduler};
 
 use super::required_permission::RequiredPermission;
 
@@ -165,17 +164,6 @@ pub(super) fn access(body: &access::Body) -> RequiredPermission {
         | access::Body::Renew(_)
         | access::Body::Apply(_)
         | access::Body::Switch(_) => RequiredPermission::Cluster(Right::Admin),
-    }
-}
-
-/// Returns the required permission of a call of the agent's operator API. It applies to the task's role.
-pub fn agent_operator(kind: agent::call::Type) -> RequiredPermission {
-    match right_for(kind) {
-        None if kind == agent::call::Type::GetHealth => RequiredPermission::Nothing,
-        None => RequiredPermission::Known,
-        Some(Right::Operate) => RequiredPermission::Cluster(Right::Operate),
-        Some(Right::List) => RequiredPermission::Some(Right::List),
-        Some(right) => RequiredPermission::EachOrOwn(right),
     }
 }
 

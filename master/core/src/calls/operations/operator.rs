@@ -17,6 +17,7 @@ use crate::allocation::parked_resources::{self, ParkedResources};
 use crate::allocation::{agent_usage, offers};
 use crate::calls::LeaderState;
 use crate::calls::pending_calls::{Pending, propose};
+use crate::cluster::agents;
 use crate::cluster::deferred::{Continuation, Deferred, OperatorOperation};
 use crate::cluster::resource_layout;
 use crate::state::effect::Answer;
@@ -91,10 +92,13 @@ pub(crate) fn order(call: &Call, request: RequestId) -> Result<Option<(v1::Agent
 impl OperatorOperation {
     /// Starts the operation, or queues it behind the agent's pending change.
     pub(crate) fn start(self, leader: &mut LeaderState, step: &mut Step<'_>, agent: &v1::AgentId) {
-        let Some(&slot) = leader.agent_ids.get(agent) else {
-            let problem = format!("is {:?}, which is not a known agent", agent.value);
-            let rejection = Rejection::new("agent_id", problem, "the id of an admitted agent").within(self.field);
-            return step.effects.answer(self.request, Answer::Rejected(rejection));
+        let slot = match agents::find(leader, agent) {
+            Ok(slot) => slot,
+            Err(unknown) => {
+                return step
+                    .effects
+                    .answer(self.request, Answer::Rejected(unknown.within(self.field)));
+            }
         };
         let state = &mut leader.agents[slot];
         if state.connection().is_none() {

@@ -3,7 +3,7 @@
 use proffer_proto::resources::Resources;
 use proffer_proto::v1::master::response::{get_agents, get_executors, get_frameworks};
 use proffer_proto::v1::resource::AllocationInfo;
-use proffer_proto::v1::{Resource, TimeInfo, value};
+use proffer_proto::v1::{Resource, value};
 use proffer_proto::{link, registry as wire, secrets};
 
 use super::View;
@@ -15,12 +15,6 @@ use crate::state::executor::Executor;
 use crate::state::framework;
 use crate::state::slots::{AgentSlot, FrameworkSlot};
 use crate::state::time::Timestamp;
-
-fn time(at: Timestamp) -> TimeInfo {
-    TimeInfo {
-        nanoseconds: at.as_nanos_i64(),
-    }
-}
 
 impl View {
     pub(super) fn agent_message(&self, slot: AgentSlot) -> get_agents::Agent {
@@ -47,7 +41,7 @@ impl View {
         self.filter().framework_info(&mut framework_info);
         get_frameworks::Framework {
             framework_info,
-            unregistered_time: Some(time(Timestamp::from_millis_i64(removed.removed_ms))),
+            unregistered_time: Some(Timestamp::from_millis_i64(removed.removed_ms).to_wire()),
             ..get_frameworks::Framework::default()
         }
     }
@@ -81,16 +75,16 @@ fn agent_holding(allocation: &Allocation, slot: AgentSlot, held: Resources) -> g
         deactivated: Some(agent.standing.deactivated()),
         disk_full: agent.disk_full.then_some(true),
         drain_info: drain.as_ref().map(|(info, _)| *info),
-        estimated_drain_start_time: drain.map(|(_, started)| time(started)),
+        estimated_drain_start_time: drain.map(|(_, started)| started.to_wire()),
         version: agent.version.clone(),
         pid: (!agent.address.is_empty()).then(|| agent.address.clone()),
-        registered_time: Some(time(agent.registered)),
-        reregistered_time: agent.reregistered.map(time),
+        registered_time: Some(agent.registered.to_wire()),
+        reregistered_time: agent.reregistered.map(Timestamp::to_wire),
         total_resources: agent.total.to_wire(),
         allocated_resources: sums.allocated.to_wire(),
         offered_resources: sums.offered.to_wire(),
         capabilities: agent.capabilities.clone(),
-        unreachable_time: agent.unreachable_since().map(time),
+        unreachable_time: agent.unreachable_since().map(Timestamp::to_wire),
         resources_in_use: agent.usage.iter().flat_map(measured_usage).collect(),
     }
 }
@@ -134,8 +128,8 @@ fn framework_holding(allocation: &Allocation, slot: FrameworkSlot, held: Resourc
         active: connected && !framework.removing,
         connected,
         recovered: framework.phase == framework::Phase::Away { recovered: true },
-        registered_time: Some(time(framework.registered)),
-        reregistered_time: framework.reregistered.map(time),
+        registered_time: Some(framework.registered.to_wire()),
+        reregistered_time: framework.reregistered.map(Timestamp::to_wire),
         offers: framework_allocation
             .offers
             .iter()

@@ -164,29 +164,9 @@ impl<'a> Agent<'a> {
         drain::info(&self.agent.standing)
     }
 
-    /// The remote address as `ip:port`. Empty until the agent connects.
-    pub fn address(self) -> &'a str {
-        &self.agent.address
-    }
-
-    /// The agent's version.
-    pub fn version(self) -> &'a str {
-        &self.agent.version
-    }
-
     /// The admission time, as far as this master knows it.
     pub fn registered(self) -> Timestamp {
         self.agent.registered
-    }
-
-    /// The time of the last reregistration.
-    pub fn reregistered(self) -> Option<Timestamp> {
-        self.agent.reregistered
-    }
-
-    /// The total resources.
-    pub fn total(self) -> &'a Resources {
-        &self.agent.total
     }
 
     /// The offered and allocated resources.
@@ -248,30 +228,9 @@ impl<'a> Framework<'a> {
         self.framework.stream().is_some()
     }
 
-    /// Returns true if the framework has not resubscribed since the election.
-    pub fn is_recovered(self) -> bool {
-        self.framework.phase == framework::Phase::Away { recovered: true }
-    }
-
-    /// Returns true if the framework is being removed.
-    pub fn is_ending(self) -> bool {
-        self.framework.removing
-    }
-
-    /// Returns true if the framework is penalized for hoarding offers, or paused for reading events too slowly.
-    pub fn is_held_back(self) -> bool {
-        let trust = &self.view.allocation.framework_allocations[self.slot].trust;
-        self.framework.is_behind || trust.last_until().is_some()
-    }
-
     /// The time of the first subscription.
     pub fn registered(self) -> Timestamp {
         self.framework.registered
-    }
-
-    /// The time of the last resubscription.
-    pub fn reregistered(self) -> Option<Timestamp> {
-        self.framework.reregistered
     }
 
     /// The time of disconnection, if the framework is disconnected and this master saw it happen.
@@ -337,16 +296,6 @@ impl<'a> FrameworkRole<'a> {
         &self.framework_role.role
     }
 
-    /// Returns true if the framework currently has the role.
-    pub fn is_subscribed(self) -> bool {
-        self.framework_role.subscribed
-    }
-
-    /// Returns true if offers for the role are suppressed.
-    pub fn is_suppressed(self) -> bool {
-        self.framework_role.suppressed
-    }
-
     /// The number of non-terminal tasks.
     pub fn active_tasks(self) -> u64 {
         self.view.task_totals().of_framework_role(self.slot).active
@@ -397,11 +346,6 @@ impl<'a> Task<'a> {
         &self.task.resources
     }
 
-    /// Returns true while the resources count as in use.
-    pub fn is_held(self) -> bool {
-        self.task.held
-    }
-
     /// The message for GET_TASKS.
     pub fn message(self) -> v1::Task {
         self.view.task(Entry::of_task(self.slot)).unwrap_or_default()
@@ -440,15 +384,5 @@ impl<'a> Offer<'a> {
     /// The offered resources.
     pub fn resources(self) -> &'a Resources {
         &self.offer.resources
-    }
-
-    /// The time at which the offer was made.
-    pub fn made(self) -> Timestamp {
-        self.offer.made
-    }
-
-    /// The time at which the offer is rescinded unconditionally.
-    pub fn deadline(self) -> Option<Timestamp> {
-        self.offer.deadline
     }
 }

@@ -17,7 +17,7 @@ mod removal;
 mod timeout;
 
 use proffer_proto::registry::change::Body;
-use proffer_proto::{registry as wire, v1};
+use proffer_proto::{Rejection, registry as wire, v1};
 
 use crate::allocation::{self, agent_usage, offers, quota};
 use crate::cluster::deferred::Deferred;
@@ -36,6 +36,14 @@ pub(crate) use disconnection::{check_timeout, disconnected, heard, ping, unreach
 pub(crate) use registration::{Origin, Registration, admitted, close, register, returned};
 pub(crate) use removal::{gone, leave, left, mark_gone};
 pub(crate) use timeout::ReregistrationCount;
+
+/// Looks up an agent by the `agent_id` of a call.
+pub(crate) fn find(cluster: &Cluster, id: &v1::AgentId) -> Result<AgentSlot, Rejection> {
+    cluster.agent_ids.get(id).copied().ok_or_else(|| {
+        let problem = format!("is {:?}, which is not a known agent", id.value);
+        Rejection::new("agent_id", problem, "the id of an admitted agent")
+    })
+}
 
 /// Loads the agents from the registry after an election.
 pub(crate) fn recover(cluster: &mut Cluster, step: &mut Step<'_>) {

@@ -1,9 +1,9 @@
 //! Permanent removal of agents: marked gone by an operator, or shut down gracefully.
 
+use proffer_proto::registry as wire;
 use proffer_proto::registry::change::Body;
 use proffer_proto::v1::task_status::Reason;
 use proffer_proto::v1::{self, TaskState};
-use proffer_proto::{Rejection, registry as wire};
 
 use super::registration;
 use crate::allocation::inverse_offers::{self, Cause};
@@ -21,21 +21,18 @@ use crate::state::{scheduler_events, send};
 
 /// Proposes to mark an agent gone, for MARK_AGENT_GONE or at the end of a drain with `mark_gone`.
 pub(crate) fn mark_gone(cluster: &mut Cluster, step: &mut Step<'_>, id: &v1::AgentId, request: Option<RequestId>) {
-    let Some(&slot) = cluster.agent_ids.get(id) else {
-        let answer = if step.registry.is_gone(id) {
-            Answer::Accepted
-        } else {
-            let problem = format!("is {:?}, which is not a known agent", id.value);
-            Answer::Rejected(Rejection::new(
-                "mark_agent_gone.agent_id",
-                problem,
-                "the id of an admitted agent",
-            ))
-        };
-        if let Some(request) = request {
-            step.effects.answer(request, answer);
+    let slot = match super::find(cluster, id) {
+        Ok(slot) => slot,
+        Err(unknown) => {
+            let answer = match step.registry.is_gone(id) {
+                true => Answer::Accepted,
+                false => Answer::Rejected(unknown.within("mark_agent_gone")),
+            };
+            if let Some(request) = request {
+                step.effects.answer(request, answer);
+            }
+            return;
         }
-        return;
     };
     let agent = &mut cluster.agents[slot];
     if agent.in_flight {

@@ -99,6 +99,12 @@ pub(super) struct RoleTree {
     needs_grew: bool,
 }
 
+impl Default for RoleTree {
+    fn default() -> Self {
+        RoleTree::new(Policy::default())
+    }
+}
+
 impl RoleTree {
     pub(super) fn new(policy: Policy) -> Self {
         let mut nodes = Slots::default();

@@ -53,11 +53,7 @@ impl QuotaState {
 
 impl RoleTree {
     /// Sets or removes a role's guarantees and its limits by resource kind.
-    pub(in crate::allocation::allocator) fn set_quota(
-        &mut self,
-        role: &str,
-        quota: Option<(ResourceVector, Vec<(usize, u64)>)>,
-    ) {
+    pub(crate) fn set_quota(&mut self, role: &str, quota: Option<(ResourceVector, Vec<(usize, u64)>)>) {
         let node = match (self.find(role), &quota) {
             (Some(node), _) => node,
             (None, Some(_)) => self.role(role),
@@ -92,7 +88,7 @@ impl RoleTree {
     }
 
     /// Counts an agent's reservation as consumption of the role.
-    pub(in crate::allocation::allocator) fn reserve(&mut self, role: &str, amounts: &ResourceVector) {
+    pub(crate) fn reserve(&mut self, role: &str, amounts: &ResourceVector) {
         let node = self.role(role);
         self.retain_node(node);
         self.update_path(node, |node| node.consumed.add(amounts));
@@ -100,25 +96,25 @@ impl RoleTree {
     }
 
     /// Reverses `reserve`.
-    pub(in crate::allocation::allocator) fn unreserve(&mut self, role: &str, amounts: &ResourceVector) {
+    pub(crate) fn unreserve(&mut self, role: &str, amounts: &ResourceVector) {
         let Some(node) = self.find(role) else { return };
         self.update_path(node, |node| node.consumed.subtract(amounts));
         self.consumed_changed(node, true);
         self.release_node(node);
     }
 
-    pub(in crate::allocation::allocator) fn has_quota(&self) -> bool {
+    pub(crate) fn has_quota(&self) -> bool {
         self.quotas > 0
     }
 
     /// Returns a role's quota consumption.
-    pub(in crate::allocation::allocator) fn consumed(&self, role: &str) -> ResourceVector {
+    pub(crate) fn consumed(&self, role: &str) -> ResourceVector {
         let node = self.find(role);
         node.map(|node| self.nodes[node].consumed.clone()).unwrap_or_default()
     }
 
     /// Returns the headroom: the amounts that must stay free to meet every guarantee.
-    pub(in crate::allocation::allocator) fn required(&self) -> Option<&ResourceVector> {
+    pub(crate) fn required(&self) -> Option<&ResourceVector> {
         self.nodes[self.root]
             .quota_state
             .as_ref()
@@ -126,17 +122,17 @@ impl RoleTree {
     }
 
     /// Returns the active framework roles under an unmet guarantee.
-    pub(in crate::allocation::allocator) fn under_guarantee(&self) -> &BitSet {
+    pub(crate) fn under_guarantee(&self) -> &BitSet {
         &self.under_guarantee
     }
 
     /// Returns the active framework roles whose limits leave less than the default minimum offer size.
-    pub(in crate::allocation::allocator) fn exhausted(&self) -> &BitSet {
+    pub(crate) fn exhausted(&self) -> &BitSet {
         &self.exhausted
     }
 
     /// Returns the unmet guarantees that the framework role is entitled to.
-    pub(in crate::allocation::allocator) fn entitled(&self, framework_role: FrameworkRoleSlot) -> ResourceVector {
+    pub(crate) fn entitled(&self, framework_role: FrameworkRoleSlot) -> ResourceVector {
         let mut entitled = ResourceVector::default();
         for quota_state in self
             .quota_states(framework_role)
@@ -148,21 +144,13 @@ impl RoleTree {
     }
 
     /// Returns true if the framework role's role or an ancestor has a guarantee for this resource kind.
-    pub(in crate::allocation::allocator) fn is_guaranteed(
-        &self,
-        framework_role: FrameworkRoleSlot,
-        kind: usize,
-    ) -> bool {
+    pub(crate) fn is_guaranteed(&self, framework_role: FrameworkRoleSlot, kind: usize) -> bool {
         self.quota_states(framework_role)
             .any(|(_, quota_state)| quota_state.guarantees.get(kind) > 0)
     }
 
     /// Returns the room under the framework role's limits, for the first `kinds` resource kinds.
-    pub(in crate::allocation::allocator) fn left(
-        &self,
-        framework_role: FrameworkRoleSlot,
-        kinds: usize,
-    ) -> ResourceVector {
+    pub(crate) fn left(&self, framework_role: FrameworkRoleSlot, kinds: usize) -> ResourceVector {
         let mut left = ResourceVector::filled(kinds, u64::MAX);
         for (node, quota_state) in self.quota_states(framework_role) {
             for (kind, limit) in &quota_state.limits {
@@ -174,11 +162,7 @@ impl RoleTree {
     }
 
     /// Returns the role on the path whose limit leaves the least of a resource kind. A tie goes to the outermost role.
-    pub(in crate::allocation::allocator) fn tightest(
-        &self,
-        framework_role: FrameworkRoleSlot,
-        kind: usize,
-    ) -> Option<String> {
+    pub(crate) fn tightest(&self, framework_role: FrameworkRoleSlot, kind: usize) -> Option<String> {
         let left = |(node, quota_state): &(&Node, &QuotaState)| quota_state.left(&node.consumed, kind);
         let limited = self.quota_states(framework_role).filter(|entry| left(entry).is_some());
         let tightest = limited.min_by_key(|entry| (left(entry), entry.0.depth))?;
@@ -200,7 +184,7 @@ impl RoleTree {
     }
 
     /// Records that a limit held the framework role back, so that it is woken when there is more room.
-    pub(in crate::allocation::allocator) fn mark_limited(&mut self, framework_role: FrameworkRoleSlot) {
+    pub(crate) fn mark_limited(&mut self, framework_role: FrameworkRoleSlot) {
         let Some(leaf) = self.leaf(framework_role) else { return };
         self.update_path(leaf, |node| {
             if let Some(quota_state) = node.quota_state.as_deref_mut() {
@@ -210,7 +194,7 @@ impl RoleTree {
     }
 
     /// Moves the framework roles whose limit was eased into `into`. Returns true if there were any.
-    pub(in crate::allocation::allocator) fn take_eased(&mut self, into: &mut BitSet) -> bool {
+    pub(crate) fn take_eased(&mut self, into: &mut BitSet) -> bool {
         let any = !self.eased.is_empty();
         if any {
             into.extend(&self.eased);
@@ -220,12 +204,12 @@ impl RoleTree {
     }
 
     /// Returns true if an unmet guarantee grew since the last call.
-    pub(in crate::allocation::allocator) fn take_needs_grew(&mut self) -> bool {
+    pub(crate) fn take_needs_grew(&mut self) -> bool {
         std::mem::take(&mut self.needs_grew)
     }
 
     /// Restores the flag after a dry run.
-    pub(in crate::allocation::allocator) fn set_needs_grew(&mut self, grew: bool) {
+    pub(crate) fn set_needs_grew(&mut self, grew: bool) {
         self.needs_grew = grew;
     }
 
