@@ -55,7 +55,6 @@ const NETWORKS: &str = "networks";
 /// The time allowed for the last messages to the master.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// The shutdown mode.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Stop {
     /// The tasks keep running, and the next agent process recovers them.
@@ -67,24 +66,18 @@ pub enum Stop {
 /// A fatal error of the agent.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// A setting is invalid.
     #[error(transparent)]
     Config(#[from] config::Error),
-    /// The work directory is unusable.
     #[error(transparent)]
     Checkpoint(#[from] checkpoint::Error),
     /// The containerizer failed to start or to recover.
     #[error(transparent)]
     Containerizer(#[from] containerizer::Error),
-    /// The port cannot be bound.
     #[error("failed to listen on {address}")]
     Listen {
-        /// The address.
         address: std::net::SocketAddr,
-        /// The cause.
         source: io::Error,
     },
-    /// The certificate or the join token is unusable.
     #[error(transparent)]
     Identity(#[from] identity::Error),
     /// Another system call failed.
@@ -92,7 +85,6 @@ pub enum Error {
     System {
         /// The operation, as a verb phrase.
         action: String,
-        /// The cause.
         source: io::Error,
     },
     /// The configured resources are less than running tasks use.
@@ -131,9 +123,6 @@ pub fn main_with(args: Args) -> ExitCode {
 }
 
 /// Runs the agent until `stop` delivers a request or the agent fails. Dropping the sender does not stop it.
-///
-/// # Errors
-/// Startup failed, or the journal did.
 pub async fn run(config: Config, mut stop: mpsc::Receiver<Stop>) -> Result<(), Error> {
     for (name, value) in config.flags() {
         tracing::info!(name, value, "setting");

@@ -47,7 +47,6 @@ struct Executors {
     held: VecDeque<(u64, Effect)>,
 }
 
-/// The loop's state.
 pub(crate) struct Driver {
     core: Core,
     launcher: Arc<Launcher>,
@@ -506,7 +505,6 @@ impl Clock {
     }
 }
 
-/// Generates IDs from random UUIDs.
 #[derive(Debug)]
 pub(crate) struct RandomIds;
 

@@ -107,7 +107,6 @@ async fn connect(search: &LeaderSearch, identity: &mut Identity) -> Result<Chann
     }
 }
 
-/// Runs one stream until it ends.
 async fn attach(
     channel: Channel,
     session: u64,

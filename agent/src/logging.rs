@@ -33,7 +33,6 @@ struct Level {
     changes: u64,
 }
 
-/// Starts logging to standard error.
 pub(crate) fn start(args: &Args) {
     let lines = tracing_subscriber::fmt()
         .with_env_filter(EnvFilter::new(&args.log_level))
@@ -67,7 +66,6 @@ pub(crate) fn start(args: &Args) {
     }
 }
 
-/// Returns the current level.
 pub(crate) fn level() -> u32 {
     LOG.get().map_or(0, |log| log.level.lock().now)
 }

@@ -18,7 +18,6 @@ use serde::{Deserialize, Serialize};
 pub struct ContainerId(pub String);
 
 impl ContainerId {
-    /// The maximum length.
     pub const LENGTH_MAX: usize = 128;
 
     /// Returns true if the ID is safe to use as a path component.
@@ -47,7 +46,6 @@ impl ContainerId {
         id.is_valid().then_some(id)
     }
 
-    /// Converts the ID to its v1 API form.
     pub fn to_wire(&self) -> proffer_proto::v1::ContainerId {
         let (pod, own) = match self.0.rsplit_once('.') {
             Some((pod, own)) => (Some(pod), own),
@@ -59,7 +57,6 @@ impl ContainerId {
         }
     }
 
-    /// Returns the ID as a string.
     pub fn as_str(&self) -> &str {
         &self.0
     }
@@ -74,9 +71,7 @@ impl fmt::Display for ContainerId {
 /// The credentials of a container's processes.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct User {
-    /// The user id.
     pub uid: u32,
-    /// The primary group.
     pub gid: u32,
     /// The whole list of supplementary groups; replaces the agent's.
     pub groups: Vec<u32>,
@@ -88,7 +83,6 @@ const REVOCABLE_WEIGHT_DIVISOR: u64 = 100;
 /// The upper limit of a resource.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Limit {
-    /// Equal to the request.
     #[default]
     Requested,
     /// Up to this amount, in the unit of the request.
@@ -97,7 +91,6 @@ pub enum Limit {
     Unlimited,
 }
 
-/// A container's resource requests and limits.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Resources {
     /// CPU in thousandths of one: weight and, unless `cpus_limit` says otherwise, quota.
@@ -113,7 +106,6 @@ pub struct Resources {
     pub memory_limit: Limit,
     /// The limit on processes and threads; `None` for the agent's default.
     pub pids_max: Option<u64>,
-    /// The sandbox's disk quota, if any.
     #[serde(default)]
     pub disk_bytes: Option<u64>,
     /// The ports that may be bound, both ends included.
@@ -131,13 +123,11 @@ impl Resources {
     }
 }
 
-/// A container's standard input.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ContainerInput {
     /// `/dev/null`.
     #[default]
     Empty,
-    /// A pipe that the agent can attach to.
     Pipe,
     /// A terminal of this size that the agent can attach to. Its output also goes to the file `stdout`.
     Terminal(WindowSize),
@@ -146,23 +136,19 @@ pub enum ContainerInput {
 /// The size of a terminal, in characters.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct WindowSize {
-    /// The height.
     pub rows: u16,
-    /// The width.
     pub columns: u16,
 }
 
 /// The complete description of a container to launch.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ContainerSpec {
-    /// Its ID.
     pub id: ContainerId,
     /// The program and its arguments; a shell command is `["/bin/sh", "-c", value]`. A program without a `/` is
     /// searched in the `PATH` of `environment`. The first element is both the file and `argv[0]`.
     pub argv: Vec<String>,
     /// The whole environment; nothing is inherited from the agent.
     pub environment: Vec<(String, String)>,
-    /// The user to run as.
     pub user: User,
     /// True if the operator allows uid 0. Otherwise a spec with uid 0 is rejected.
     pub root_allowed: bool,
@@ -174,7 +160,6 @@ pub struct ContainerSpec {
     /// Its requested deviations from the default confinement.
     #[serde(default)]
     pub confinement: Confinement,
-    /// Its standard input.
     pub input: ContainerInput,
     /// True if its output is subject to backpressure from a reader's acknowledgements.
     #[serde(default)]
@@ -182,7 +167,6 @@ pub struct ContainerSpec {
     /// The directory that it shares with the other tasks of its pod; none outside a pod.
     #[serde(default)]
     pub shared: Option<PathBuf>,
-    /// The volumes to mount.
     #[serde(default)]
     pub volumes: Vec<Volume>,
     /// Its hostname, if it differs from the host's.
@@ -199,11 +183,9 @@ pub struct ContainerSpec {
 /// An image as a container's root file system. Changes are stored in the sandbox.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ImageRoot {
-    /// The directory of the layers.
     pub directory: PathBuf,
     /// The layers' names in that directory, topmost first.
     pub layers: Vec<String>,
-    /// The program's working directory.
     pub working_directory: PathBuf,
     /// True if the layers are known to contain the working directory and the standard mount points.
     #[serde(default)]
@@ -221,7 +203,6 @@ impl ImageRoot {
     /// The sandbox directory that holds the writable layer. Only root can enter it.
     pub const OWN: &str = ".image";
 
-    /// Returns the writable layer in a sandbox.
     pub(crate) fn upper(&self, sandbox: &Path) -> WritableLayer {
         let layers = self.layers.iter().map(|name| self.directory.join(name));
         WritableLayer::new(&sandbox.join(Self::OWN), layers, self.ids)
@@ -281,36 +262,28 @@ impl ContainerSpec {
 /// An existing network namespace for a container to join.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct JoinedNetwork {
-    /// The path of the namespace.
     pub namespace: PathBuf,
     /// Files to mount over their namesakes in `/etc`.
     pub files: Vec<PathBuf>,
 }
 
-/// A mount in a container.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Volume {
-    /// The source.
     pub source: VolumeSource,
     /// The mount point, without `.` or `..`: a path in the sandbox, which is created, or an existing absolute path.
     pub target: PathBuf,
-    /// True for a read-only mount.
     pub read_only: bool,
 }
 
-/// The source of a volume.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum VolumeSource {
     /// A host path under a directory that the operator allows.
     Host {
-        /// The allowed directory, absolute.
         allowed: PathBuf,
-        /// The path below it.
         path: PathBuf,
     },
     /// A directory in the sandbox, created if missing.
     Sandbox {
-        /// The path below the sandbox.
         path: PathBuf,
     },
     /// A directory in the pod's sandbox, which all its tasks may mount.
@@ -320,7 +293,6 @@ pub enum VolumeSource {
     },
     /// A persistent volume, a directory of the agent.
     Persistent {
-        /// The directory.
         path: PathBuf,
     },
     /// A file with these bytes.
@@ -333,12 +305,10 @@ pub enum VolumeSource {
 pub struct SecretBytes(Vec<u8>);
 
 impl SecretBytes {
-    /// Wraps a secret.
     pub fn new(bytes: Vec<u8>) -> Self {
         SecretBytes(bytes)
     }
 
-    /// Exposes the secret.
     pub fn bytes(&self) -> &[u8] {
         &self.0
     }
@@ -368,13 +338,10 @@ pub struct Confinement {
 pub struct ResourceLimit {
     /// `RLIMIT_*`.
     pub resource: u32,
-    /// The soft limit.
     pub soft: u64,
-    /// The hard limit.
     pub hard: u64,
 }
 
-/// The limits of a container's log rotation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LogLimits {
     /// The total size of each stream's files, in bytes.
@@ -383,7 +350,6 @@ pub struct LogLimits {
     pub files: u32,
 }
 
-/// The operator's security policy for containers.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Policy {
     /// True if the operator named the isolators. An unavailable optional isolator is then an error instead of a
@@ -408,7 +374,6 @@ pub struct Policy {
 /// A device that is assigned to one container at a time.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct DeviceUnit {
-    /// The name of its resource.
     pub resource: String,
     /// Its nodes. Several units may share a node.
     pub nodes: Vec<PathBuf>,
@@ -427,13 +392,9 @@ impl fmt::Display for DeviceUnit {
 pub struct IoMax {
     /// `major:minor`.
     pub device: String,
-    /// Bytes read.
     pub read_bytes: Option<u64>,
-    /// Bytes written.
     pub write_bytes: Option<u64>,
-    /// Read operations.
     pub read_operations: Option<u64>,
-    /// Write operations.
     pub write_operations: Option<u64>,
 }
 
@@ -465,7 +426,6 @@ pub(crate) const CAPABILITY_ENUM_BASE: i32 = 1000;
 pub struct Launched {
     /// The main process, in the agent's pid namespace.
     pub pid: u32,
-    /// The shim that supervises it.
     pub shim_pid: u32,
 }
 
@@ -478,7 +438,6 @@ pub struct Oom {
     pub used_bytes: u64,
 }
 
-/// The exit status of a container.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Exit {
     /// The exit code of the main process, if it exited normally.
@@ -544,7 +503,6 @@ pub struct Usage {
     pub cpu_throttled_usec: Option<u64>,
     /// Memory charged now.
     pub memory_bytes: Option<u64>,
-    /// Anonymous memory.
     pub memory_anon_bytes: Option<u64>,
     /// Page cache.
     pub memory_file_bytes: Option<u64>,
@@ -552,37 +510,23 @@ pub struct Usage {
     pub memory_peak_bytes: Option<u64>,
     /// The hard limit.
     pub memory_limit_bytes: Option<u64>,
-    /// Memory of mapped files.
     pub memory_mapped_bytes: Option<u64>,
     /// Memory that cannot be reclaimed.
     pub memory_unevictable_bytes: Option<u64>,
-    /// Swap.
     pub memory_swap_bytes: Option<u64>,
-    /// Processes.
     pub processes: Option<u64>,
     /// Threads, which is what `pids_max` limits.
     pub pids: Option<u64>,
-    /// Bytes read from disks.
     pub io_read_bytes: Option<u64>,
-    /// Bytes written to disks.
     pub io_written_bytes: Option<u64>,
-    /// Reads from disks.
     pub io_reads: Option<u64>,
-    /// Writes to disks.
     pub io_writes: Option<u64>,
-    /// Bytes received.
     pub network_received_bytes: Option<u64>,
-    /// Packets received.
     pub network_received_packets: Option<u64>,
-    /// Bytes sent.
     pub network_sent_bytes: Option<u64>,
-    /// Packets sent.
     pub network_sent_packets: Option<u64>,
-    /// Stalls on CPU.
     pub cpu_pressure: Option<Pressure>,
-    /// Stalls on memory.
     pub memory_pressure: Option<Pressure>,
-    /// Stalls on I/O.
     pub io_pressure: Option<Pressure>,
 }
 
@@ -602,7 +546,6 @@ pub struct Pressure {
 /// A report on how one isolator is enforced on this host.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct EnforcementNote {
-    /// The isolator's name.
     pub isolator: &'static str,
     /// The mechanism, or what is missing, for the operator.
     pub text: String,

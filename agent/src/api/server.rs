@@ -51,11 +51,9 @@ pub(crate) struct Api {
     pub(crate) inputs: Arc<TaskInputs>,
     /// The agent's start time, in seconds since the Unix epoch.
     pub(crate) started: f64,
-    /// The allowed `Host` names.
     pub(crate) hosts: Hosts,
     /// The agent's token, which callers without a scoped token need for exec and attach.
     pub(crate) secret: AgentToken,
-    /// The cluster's access policy.
     pub(crate) access: Access,
     pub(crate) meter: UsageSampler,
 }

@@ -48,9 +48,6 @@ struct ReceivedPolicy {
 
 impl Access {
     /// Loads the stored policy.
-    ///
-    /// # Errors
-    /// The file is unreadable or invalid.
     pub(crate) fn open(file: PathBuf) -> io::Result<Self> {
         let access = match std::fs::read(&file) {
             Ok(bytes) => link::Access::decode_from(&bytes)?,
@@ -66,7 +63,6 @@ impl Access {
         })))
     }
 
-    /// Installs the agent's certificate.
     pub(crate) fn certify(&self, credential: &Credential) {
         if let Some(inspector) = ScopedTokenVerifier::new(credential) {
             let settings = server::of_agent(credential);
@@ -119,9 +115,6 @@ impl Access {
     }
 
     /// Verifies a scoped token.
-    ///
-    /// # Errors
-    /// The token is invalid or expired.
     pub(crate) fn pass(&self, text: &str) -> Result<ScopedToken, ScopedTokenError> {
         let certificate = self.0.certificate.lock().clone().ok_or(ScopedTokenError::Unknown)?;
         let now_ms = self.0.policy.lock().now_ms();

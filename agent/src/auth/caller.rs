@@ -66,7 +66,6 @@ impl Caller {
         *self.locate(tree, networks) != CallerOrigin::Outside
     }
 
-    /// Returns true if the connection uses TLS.
     pub(crate) fn is_encrypted(&self) -> bool {
         self.is_encrypted
     }

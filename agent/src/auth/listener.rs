@@ -39,9 +39,6 @@ pub(crate) enum Connection {
 
 impl DualListener {
     /// Starts accepting connections, until the result is dropped. TLS is served once the agent has a certificate.
-    ///
-    /// # Errors
-    /// The local address is unavailable.
     pub(crate) fn open(listener: TcpListener, access: Access) -> io::Result<Self> {
         let address = listener.local_addr()?;
         let (served, ready) = mpsc::channel(READY_MAX);

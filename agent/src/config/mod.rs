@@ -462,9 +462,6 @@ impl std::error::Error for Error {}
 
 impl Config {
     /// Validates the flags, detects the unspecified values, and creates the work directory.
-    ///
-    /// # Errors
-    /// An invalid flag, with what would be accepted.
     pub fn resolve(args: Args) -> Result<Self, Error> {
         let origins = args.origins.clone();
         Self::resolve_here(args).map_err(|error| error.at(&origins))

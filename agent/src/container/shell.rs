@@ -12,9 +12,6 @@ const SHELL: &str = "/bin/sh";
 const BASH: &str = "/bin/bash";
 
 /// Builds `argv` for an exec in a container. With an image, the image's shell is used.
-///
-/// # Errors
-/// As [`argv`].
 pub(crate) fn argv_in(container: &ContainerSpec, command: &v1::CommandInfo) -> Result<Vec<String>, String> {
     match container.image {
         Some(_) => Ok(images::argv_of_task(command).unwrap_or_else(|| command.arguments.clone())),

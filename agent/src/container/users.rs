@@ -4,7 +4,6 @@ use std::path::Path;
 
 use crate::spec::User;
 
-/// A failed user lookup.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum Error {
     #[error("user `{}` does not exist on this agent's host; create it, or start the agent with --default-user", .0.escape_debug())]
@@ -14,9 +13,6 @@ pub(crate) enum Error {
 }
 
 /// Returns the user with all its groups. Falls back to `default` if the name is empty or unknown.
-///
-/// # Errors
-/// There is no such user.
 pub(crate) fn find(name: &str, default: Option<&str>) -> Result<User, Error> {
     let (passwd, group) = (read("/etc/passwd")?, read("/etc/group")?);
     let names = std::iter::once(name).chain(default).filter(|name| !name.is_empty());

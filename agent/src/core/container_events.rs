@@ -10,7 +10,6 @@ use super::{Core, Effect, FailureKind, LaunchFailure, Phase, TaskName, Timestamp
 use crate::spec::{ContainerId, Exit, Oom, output_labels};
 use crate::storage::checkpoint::record::Cause;
 
-/// Handles the result of a launch.
 pub(super) fn launched(
     core: &mut Core,
     now: Timestamp,
@@ -61,7 +60,6 @@ pub(super) fn preparing(core: &mut Core, now: Timestamp, name: &TaskName, draft:
     }
 }
 
-/// Handles the exit of a task's container.
 pub(super) fn exited(
     core: &mut Core,
     now: Timestamp,

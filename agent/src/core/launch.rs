@@ -13,7 +13,6 @@ use crate::storage::checkpoint::layout as paths;
 use crate::storage::checkpoint::record::{Fact, Launch};
 use crate::storage::fetcher::Artifact;
 
-/// Handles a launch message from the master.
 pub(super) fn launch(core: &mut Core, now: Timestamp, launch: link::Launch, effects: &mut Vec<Effect>) {
     let Some(framework_id) = launch.framework.id.clone().map(|id| id.value) else {
         tracing::warn!("ignored a launch without a framework id");

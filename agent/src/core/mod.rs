@@ -70,32 +70,25 @@ impl Timestamp {
     }
 }
 
-/// The core's configuration.
 #[derive(Debug, Clone)]
 pub struct Settings {
     /// The `AgentInfo` to register with. Its ID comes from the [`Core`].
     pub agent: v1::AgentInfo,
     /// The host's address, which its containers share.
     pub address: std::net::IpAddr,
-    /// The kernel's boot ID.
     pub boot_id: String,
     /// The grace period of a task without a kill policy.
     pub kill_grace: std::time::Duration,
-    /// Executor timeouts.
     pub executors: Timeouts,
 }
 
 /// The source of random IDs, which tests replace.
 pub trait IdGenerator: Send {
-    /// Returns a new status update UUID.
     fn update(&mut self) -> [u8; 16];
-    /// Returns a new container ID.
     fn container(&mut self) -> String;
-    /// Returns a new executor token.
     fn token(&mut self) -> String;
 }
 
-/// An input of the state machine.
 #[derive(Debug)]
 #[allow(clippy::large_enum_variant, reason = "inputs are moved once, and most are messages")]
 pub enum Input {
@@ -119,13 +112,11 @@ pub enum Input {
     Found(ContainerId, Recovered),
     /// A container or pod has joined these networks. Arrives before its program starts.
     Joined(ContainerId, Vec<v1::NetworkInfo>),
-    /// The agent's current attributes.
     Attributes(Vec<v1::Attribute>),
     /// The result of a check of the task in this container.
     Checked(ContainerId, checks::CheckKind, checks::CheckResult),
     /// This container, or this pod's shared directory, has exceeded its disk limit.
     DiskExceeded(ContainerId),
-    /// The result of [`Effect::ApplyVolumes`].
     VolumesApplied(VolumesApplied),
     /// A call from an executor, to be answered by [`Effect::Respond`].
     Executor(ExecutorCall),
@@ -180,10 +171,8 @@ pub enum Effect {
     Stop,
 }
 
-/// A request to launch a container.
 #[derive(Debug, Clone, PartialEq)]
 pub struct LaunchRequest {
-    /// The container's id.
     pub container: ContainerId,
     /// The framework, which supplies the default user.
     pub framework: v1::FrameworkInfo,
@@ -200,7 +189,6 @@ pub use volumes::{VolumeMount, VolumesApplied};
 /// The executor-related part of a launch request.
 #[derive(Debug, Clone, PartialEq)]
 pub struct ExecutorLaunchInfo {
-    /// The executor.
     pub info: v1::ExecutorInfo,
     /// Whether to start the executor or a task in its pod.
     pub start: Start,
@@ -220,9 +208,7 @@ pub enum Start {
 /// A request to set the resources of an executor's container or a pod.
 #[derive(Debug, Clone, PartialEq)]
 pub struct ResizeRequest {
-    /// The executor.
     pub executor: ExecutorName,
-    /// The container's id.
     pub container: ContainerId,
     /// Resources and limits of the executor and of each of its tasks.
     pub parts: Vec<ResourceShare>,
@@ -231,33 +217,27 @@ pub struct ResizeRequest {
 /// The resources of one task, or of an executor without its tasks.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct ResourceShare {
-    /// The requests.
     pub resources: Vec<v1::Resource>,
     /// The limits, where they differ from the requests.
     pub limits: BTreeMap<String, v1::value::Scalar>,
 }
 
-/// The failure of a launch.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LaunchFailure {
     /// Determines the task's terminal state.
     pub kind: FailureKind,
-    /// The failed step and its cause.
     pub message: String,
 }
 
-/// The kind of a launch failure.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum FailureKind {
     /// The host or the program failed.
     Failed,
     /// The task requests something that it is not allowed.
     Unauthorized,
-    /// The task's definition is invalid.
     Invalid,
 }
 
-/// The agent's state.
 pub struct Core {
     settings: Settings,
     ids: Box<dyn IdGenerator>,
@@ -386,7 +366,6 @@ impl Core {
         )
     }
 
-    /// Returns when the next [`Input::Tick`] is due.
     pub fn wake(&self) -> Option<Timestamp> {
         let timer = self.timers.first().map(|(at, _)| *at);
         timer.into_iter().chain(self.checks.wake()).min()

@@ -9,7 +9,6 @@ use proffer_proto::v1::agent_info::{Capability, capability};
 use super::{Core, Effect, Session, Timestamp, send, status_updates, terminate};
 use crate::storage::checkpoint::record::Fact;
 
-/// The version of the master-agent protocol.
 const PROTOCOL: u32 = 1;
 
 pub(crate) const CAPABILITIES: [capability::Type; 5] = [

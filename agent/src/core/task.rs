@@ -14,9 +14,7 @@ use crate::storage::checkpoint::record::{Cause, Launch};
 pub struct Task {
     /// The task as the framework described it.
     pub info: v1::TaskInfo,
-    /// Its container.
     pub container: ContainerId,
-    /// Its life cycle phase.
     pub phase: Phase,
     /// When the agent accepted it.
     pub launched_at: Timestamp,
@@ -38,7 +36,6 @@ pub struct Task {
     pub(super) timer: Option<Timestamp>,
 }
 
-/// The life cycle phase of a task.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Phase {
     /// Restored from the journal; its container has not been recovered yet.
@@ -53,7 +50,6 @@ pub enum Phase {
     },
     /// Its program runs.
     Running {
-        /// The main process.
         pid: u32,
     },
     /// It is being terminated.
@@ -69,7 +65,6 @@ pub enum Phase {
     Ended,
 }
 
-/// Whether a task was sent to its executor.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum SentToExecutor {
     /// It is queued until the executor subscribes.
@@ -81,18 +76,14 @@ pub enum SentToExecutor {
 /// A kill that was forwarded to an executor.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Kill {
-    /// The grace period.
     pub grace: Duration,
-    /// The cause.
     pub cause: Cause,
 }
 
 /// A termination in progress.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Ending {
-    /// The main process.
     pub pid: u32,
-    /// The cause.
     pub cause: Cause,
     /// When `SIGKILL` is due; `None` once it was sent.
     pub force_at: Option<Timestamp>,

@@ -13,29 +13,23 @@ use crate::storage::checkpoint::record::{Fact, Volume, VolumeFailure, Volumes};
 /// The number of failures to keep.
 const FAILURES_MAX: usize = 64;
 
-/// The result of applying a volume layout.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct VolumesApplied {
     /// The requested layout.
     pub wanted: Volumes,
-    /// The operations that failed.
     pub failures: Vec<VolumeFailure>,
     /// The volumes from `going` whose data was removed.
     pub gone: Vec<Volume>,
 }
 
-/// A mount of a persistent volume.
 #[derive(Debug, Clone, PartialEq)]
 pub struct VolumeMount {
-    /// The volume.
     pub volume: Volume,
     /// The path in the container, as the task specifies it.
     pub container_path: String,
-    /// True for a read-only mount.
     pub read_only: bool,
 }
 
-/// Handles a volume layout from the master.
 pub(super) fn wanted(core: &mut Core, layout: link::Layout, effects: &mut Vec<Effect>) {
     let same = core.volumes.as_ref().filter(|known| known.lineage == layout.lineage);
     if same.is_some_and(|known| known.version > layout.version) {

@@ -26,7 +26,6 @@ const MODE: u32 = 0o750;
 /// The mode of a new volume, and of a parent that keeps host users out.
 const ROOT_ONLY: u32 = 0o700;
 
-/// The volumes of one agent.
 #[derive(Debug)]
 pub(crate) struct PersistentVolumes {
     disk: Disk,
@@ -36,9 +35,6 @@ pub(crate) struct PersistentVolumes {
 
 impl PersistentVolumes {
     /// Chooses the quota back end, and logs unknown volumes.
-    ///
-    /// # Errors
-    /// The named back end is unusable, or a directory cannot be created.
     pub(crate) fn open(layout: &Layout, choice: Choice, known: Option<&Volumes>) -> io::Result<Self> {
         let disk = Disk::open_for_volumes(&layout.volumes(), layout.volume_images(), choice)?;
         let known = known.iter().flat_map(|known| known.volumes.iter().chain(&known.going));
@@ -57,7 +53,6 @@ impl PersistentVolumes {
         })
     }
 
-    /// Returns the quota back end.
     pub(crate) fn disk(&self) -> &Disk {
         &self.disk
     }
@@ -110,9 +105,6 @@ impl PersistentVolumes {
     }
 
     /// Prepares a volume for a container, with the owner and mode that its task needs.
-    ///
-    /// # Errors
-    /// The volume cannot be created or chowned, or its mount path is invalid.
     pub(crate) fn mount(
         &self,
         layout: &Layout,

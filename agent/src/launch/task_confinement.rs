@@ -9,9 +9,6 @@ use crate::core::{FailureKind, LaunchFailure};
 use crate::spec::{CAPABILITY_ENUM_BASE, Confinement, Policy, ResourceLimit};
 
 /// Returns the confinement that a task requests.
-///
-/// # Errors
-/// The request is invalid, unsupported, or denied by the operator's policy.
 pub(crate) fn of(task: &v1::TaskInfo, policy: &Policy) -> Result<Confinement, LaunchFailure> {
     let Some(container) = &task.container else {
         return Ok(Confinement::default());

@@ -16,15 +16,12 @@ const PORT_VARIABLES_MAX: usize = 64;
 /// The agent's inputs to a container spec, besides the task.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct HostContext<'a> {
-    /// The agent's host name.
     pub hostname: &'a str,
     /// The host's address, which the task shares.
     pub address: IpAddr,
     /// The role that the task's resources are allocated to.
     pub role: &'a str,
-    /// The task's sandbox.
     pub sandbox: &'a Path,
-    /// The user to run as.
     pub user: &'a User,
     /// The name of that user.
     pub user_name: &'a str,
@@ -40,9 +37,7 @@ pub(crate) struct HostContext<'a> {
     pub size: Option<&'a Resources>,
     /// The additional variables of an executor; empty for a task.
     pub executor_variables: &'a [(&'static str, String)],
-    /// What is mounted.
     pub volumes: &'a [Volume],
-    /// The image that it runs from.
     pub image: Option<&'a ContainerImage>,
 }
 

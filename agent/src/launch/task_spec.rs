@@ -23,9 +23,6 @@ pub(crate) const EXECUTOR_DISK_BYTES_MIN: u64 = 8 << 20;
 const EXECUTOR_CPUS_THOUSANDTHS_MIN: u64 = 10;
 
 /// Builds the spec, without the network, hostname and pod directory.
-///
-/// # Errors
-/// A message that names the invalid resource.
 pub(crate) fn container(
     id: &ContainerId,
     framework_id: &str,
@@ -108,9 +105,6 @@ pub(crate) fn role<'a>(resources: &'a [v1::Resource], framework: &'a v1::Framewo
 }
 
 /// Sums the resources of an executor and its tasks. One unlimited share makes the sum unlimited.
-///
-/// # Errors
-/// A message that names the invalid resource.
 pub(crate) fn sum(parts: &[ResourceShare], pids_max: u64, devices: &[DeviceUnit]) -> Result<Resources, String> {
     let mut sum = Resources::default();
     let mut limits = (Some(0), Some(0));
@@ -192,9 +186,6 @@ fn limited(mut resources: Resources, limits: &BTreeMap<String, v1::value::Scalar
 }
 
 /// Returns a task's sandbox limit, if it requests `disk`. Persistent volumes are excluded.
-///
-/// # Errors
-/// The amount is invalid.
 pub(crate) fn disk_bytes(resources: &[v1::Resource]) -> Result<Option<u64>, String> {
     let own = resources
         .iter()
@@ -208,9 +199,6 @@ pub(crate) fn disk_bytes(resources: &[v1::Resource]) -> Result<Option<u64>, Stri
 }
 
 /// Returns an executor's sandbox limit, if it or one of its tasks requests `disk`.
-///
-/// # Errors
-/// The amount is invalid.
 pub(crate) fn disk_bytes_of(parts: &[ResourceShare]) -> Result<Option<u64>, String> {
     let mut total: Option<u64> = None;
     for part in parts {

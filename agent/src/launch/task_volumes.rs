@@ -9,15 +9,11 @@ use proffer_proto::v1::volume::source::{Type, sandbox_path};
 use crate::core::{FailureKind, LaunchFailure};
 use crate::spec::{Policy, SecretBytes, Volume, VolumeSource};
 
-/// The maximum number of volumes per task.
 const COUNT_MAX: usize = 32;
 /// Directories that a volume must not cover.
 const COVERED: [&str; 3] = ["/proc", "/sys", "/dev"];
 
 /// Returns the mounts that a task requests.
-///
-/// # Errors
-/// The request is invalid, unsupported, or denied by the operator's policy.
 pub(crate) fn of(task: &v1::TaskInfo, policy: &Policy, in_pod: bool) -> Result<Vec<Volume>, LaunchFailure> {
     let wanted = task.container.as_ref().map_or(&[][..], |container| &container.volumes);
     if wanted.len() > COUNT_MAX {

@@ -87,7 +87,6 @@ pub(crate) async fn collect_garbage(launcher: Arc<Launcher>, events: mpsc::Sende
     }
 }
 
-/// Logs a change of the disk's state.
 fn log_disk_state(work_dir: &Path, is_full: bool) {
     let free_mebibytes = gc::room(work_dir).unwrap_or_default().free_bytes >> 20;
     let disk = work_dir.display();

@@ -64,7 +64,6 @@ pub(crate) struct UsageHistory {
     pub(crate) containers: BTreeMap<ContainerId, History<UsageSample>>,
 }
 
-/// One usage sample.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize)]
 pub(crate) struct UsageSample {
     /// The number of busy CPUs.
@@ -85,7 +84,6 @@ type Counters = BTreeMap<ContainerId, Counter>;
 /// The raw counters of a container.
 #[derive(Clone, Debug, Default)]
 struct Counter {
-    /// Its CPU time in microseconds.
     cpu_usec: u64,
     mem_bytes: u64,
     disk_bytes: u64,

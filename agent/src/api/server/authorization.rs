@@ -47,14 +47,11 @@ pub(super) enum CallerPermissions {
     Owner,
     /// A token that may read only metrics.
     MetricsOnly,
-    /// A scoped token.
     ScopedToken(Arc<ScopedToken>),
 }
 
-/// The object of a call.
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum CallTarget {
-    /// The whole agent.
     Agent,
     /// One executor or command task.
     Executor { framework: String, executor: String },
@@ -179,7 +176,6 @@ fn sandbox(path: &str) -> CallTarget {
 }
 
 impl Api {
-    /// Authorizes a call of the operator API.
     pub(super) async fn authorize(&self, permit: &CallerPermissions, call: &Call) -> Result<(), Status> {
         let kind = call.r#type();
         let right = right_for(kind);
@@ -207,7 +203,6 @@ impl Api {
         permit.check(right, &subject)
     }
 
-    /// Authorizes an input stream for its container.
     pub(super) async fn authorize_input(&self, permit: &CallerPermissions, container: &WireId) -> Result<(), Status> {
         match permit {
             CallerPermissions::ScopedToken(_) => permit.check(Some(Right::Exec), &self.subject(container).await?),

@@ -18,7 +18,6 @@ use crate::core::{Core, Executor, ExecutorName, Task, TaskName};
 use crate::spec::ContainerId;
 use crate::storage::checkpoint::layout::{InvalidId, Layout};
 
-/// The query parameters of `/containers`.
 #[derive(Debug, Default, serde::Deserialize)]
 pub(super) struct QueryParameters {
     container_id: Option<String>,

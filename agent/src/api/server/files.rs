@@ -34,7 +34,6 @@ const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// The minimum interval between reads of a file that changes constantly.
 const POLL_INTERVAL_MIN: Duration = Duration::from_millis(5);
 
-/// The query parameters of the file endpoints.
 #[derive(Debug, serde::Deserialize)]
 pub(super) struct QueryParameters {
     path: String,
@@ -327,7 +326,6 @@ async fn look<T: Send + 'static>(
     result.map_err(|status| refusal(&status))
 }
 
-/// Converts a file error to a gRPC status.
 pub(super) fn status(error: files::Error) -> Status {
     let text = error.to_string();
     match error {

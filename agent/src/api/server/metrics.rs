@@ -34,7 +34,6 @@ pub(super) async fn snapshot(State(api): State<Api>) -> Response {
 /// The resources that have metrics.
 const RESOURCES: [&str; 4] = ["cpus", "gpus", "mem", "disk"];
 
-/// A snapshot of the core's metrics.
 #[derive(Debug, Default)]
 pub(super) struct CoreMetrics {
     pub(super) is_registered: bool,

@@ -25,7 +25,6 @@ pub(super) async fn page(State(api): State<Api>) -> Response {
     }
 }
 
-/// A snapshot of all metrics.
 #[derive(Default)]
 struct MetricsSnapshot {
     figures: CoreMetrics,

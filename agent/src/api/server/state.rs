@@ -45,7 +45,6 @@ fn flags(api: &Api) -> BTreeMap<String, String> {
     flags.map(|(name, value)| (name.replace('-', "_"), value)).collect()
 }
 
-/// A snapshot of the core's state.
 struct StateSnapshot {
     agent: v1::AgentInfo,
     frameworks: Vec<v1::FrameworkInfo>,

@@ -21,7 +21,6 @@ const RECORDIO: &str = "application/recordio";
 /// The size limit of an input record.
 const RECORD_BYTES_MAX: usize = 1 << 20;
 
-/// A gRPC output stream.
 pub(super) type Messages = Pin<Box<dyn Stream<Item = Result<ProcessIo, Status>> + Send>>;
 
 pub(super) fn messages(outbound: Outbound) -> Messages {

@@ -34,7 +34,6 @@ impl Channel {
         }
     }
 
-    /// Writes all bytes.
     pub(super) async fn write_all(&self, mut bytes: &[u8]) -> io::Result<()> {
         while !bytes.is_empty() {
             let mut ready = self.0.writable().await?;

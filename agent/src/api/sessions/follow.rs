@@ -60,7 +60,6 @@ pub(crate) fn follow(containerizer: Containerizer, container: ContainerId, sandb
     stream
 }
 
-/// The stream is closed.
 struct Closed;
 
 struct Followed {

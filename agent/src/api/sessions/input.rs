@@ -55,7 +55,6 @@ impl Reader {
         }
     }
 
-    /// Signals EOF.
     fn end(&self) {
         if let Reader::Task(task) = self {
             task.end();

@@ -69,7 +69,6 @@ impl Target {
     }
 }
 
-/// All sessions of the agent.
 #[derive(Debug)]
 pub(crate) struct Sessions {
     held: Mutex<SessionTable>,
@@ -103,7 +102,6 @@ pub(crate) struct Session {
 }
 
 impl Session {
-    /// Waits for its exit.
     pub(crate) async fn wait(&self) -> Exit {
         self.program.wait().await
     }

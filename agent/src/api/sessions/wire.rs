@@ -14,7 +14,6 @@ use crate::spec::{ContainerId, WindowSize};
 /// The default terminal size.
 const WINDOW: WindowSize = WindowSize { rows: 24, columns: 80 };
 
-/// The ID of an exec session.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub(crate) struct NestedName {
     /// The container of the task.
@@ -53,7 +52,6 @@ pub(crate) fn names(id: &v1::ContainerId) -> Result<(ContainerId, Option<NestedN
     }
 }
 
-/// Validates a session's command.
 pub(super) fn check_command(command: &v1::CommandInfo, task: &v1::TaskInfo) -> Result<(), Status> {
     let refuse = |field: &str, problem: &str| Err(Status::invalid_argument(format!("command.{field}: {problem}")));
     let value = command.value.as_deref().unwrap_or_default();
@@ -97,7 +95,6 @@ pub(super) fn streams(container: Option<&v1::ContainerInfo>) -> Result<Streams, 
     })
 }
 
-/// Builds an output message.
 pub(super) fn data(kind: process_io::data::Type, bytes: &[u8]) -> ProcessIo {
     let mut message = ProcessIo::default();
     message.set_type(process_io::Type::Data);
@@ -110,7 +107,6 @@ pub(super) fn data(kind: process_io::data::Type, bytes: &[u8]) -> ProcessIo {
     message
 }
 
-/// Builds a heartbeat message.
 pub(super) fn heartbeat(interval: Duration) -> ProcessIo {
     let mut message = ProcessIo::default();
     message.set_type(process_io::Type::Control);

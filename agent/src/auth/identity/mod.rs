@@ -22,7 +22,6 @@ use crate::auth::access::Access;
 /// The agent's credentials for masters.
 #[derive(Debug)]
 pub(crate) struct Identity {
-    /// The certificate file.
     file: PathBuf,
     credentials: Credentials,
     /// A certificate under the cluster's next key, during a key rotation.
@@ -41,23 +40,18 @@ enum Credentials {
     Certified(Pin, Arc<ClientConfig>),
 }
 
-/// An error loading the agent's identity.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     /// The certificate file is unreadable.
     #[error("failed to read {}", path.display())]
     Read {
-        /// The file.
         path: PathBuf,
-        /// The cause.
         source: io::Error,
     },
     /// The file is not a certificate.
     #[error("{}; without this file the agent joins again, with a new token", path.display())]
     Damaged {
-        /// The file.
         path: PathBuf,
-        /// The cause.
         source: NotACredential,
     },
     /// The join token is missing or malformed.
@@ -116,9 +110,6 @@ impl Identity {
     }
 
     /// Gets a certificate from a master, if the agent has a token and no certificate yet.
-    ///
-    /// # Errors
-    /// The master is unreachable or rejects the token.
     pub(crate) async fn join(&mut self, endpoint: &Endpoint) -> Result<(), JoinError> {
         let Credentials::Joining(token) = &self.credentials else {
             return Ok(());
@@ -133,9 +124,6 @@ impl Identity {
     }
 
     /// Connects to a master, over TLS if the agent has a certificate. See [`client::for_leader`] for `wants_leader`.
-    ///
-    /// # Errors
-    /// A description of the failure.
     pub(crate) async fn connect(&mut self, endpoint: &Endpoint, wants_leader: bool) -> Result<Channel, String> {
         let (pin, settings) = match &self.credentials {
             Credentials::Certified(pin, settings) if wants_leader => (*pin, client::for_leader(settings)),

@@ -10,7 +10,6 @@ use proffer_identity::client;
 use rustls::ClientConfig;
 use tonic::transport::{Channel, Endpoint};
 
-/// A failed TLS connection.
 #[derive(Debug)]
 pub(super) struct ConnectError {
     pub(super) reason: String,

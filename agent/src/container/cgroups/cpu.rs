@@ -14,7 +14,6 @@ const PERIOD_USEC: u64 = 100_000;
 /// The kernel's minimum quota.
 const QUOTA_USEC_MIN: u64 = 1_000;
 
-/// The `cpu` controller.
 #[derive(Debug)]
 pub struct Cpu {
     hierarchy: Arc<Hierarchy>,

@@ -18,7 +18,6 @@ const ENTERED_PREFIX: &str = "enter-";
 /// How long a cgroup may stay busy after its last process has exited.
 const REMOVE_WAIT: Duration = Duration::from_secs(5);
 
-/// The cgroup version.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Version {
     /// One hierarchy per controller.
@@ -30,9 +29,7 @@ pub enum Version {
 /// A cgroup hierarchy, with the agent's root cgroup open.
 #[derive(Debug)]
 pub struct Hierarchy {
-    /// The cgroup version.
     pub version: Version,
-    /// The mount point.
     mount: PathBuf,
     /// The agent's root cgroup, the parent of all container cgroups.
     root: PathBuf,
@@ -99,14 +96,12 @@ impl Hierarchy {
         }
     }
 
-    /// Opens a container's cgroup directory.
     pub fn open_container(&self, container: &ContainerId) -> Result<OwnedFd, Error> {
         let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::CLOEXEC;
         rustix::fs::openat(&self.directory, container.cgroup(), flags, Mode::empty())
             .map_err(|errno| self.error("open".into(), container, "", errno.into()))
     }
 
-    /// Writes one value.
     pub fn write(&self, container: &ContainerId, file: &str, value: &str) -> Result<(), Error> {
         let write = || -> io::Result<()> {
             let name = format!("{}/{file}", container.cgroup());
@@ -168,7 +163,6 @@ impl Hierarchy {
         remove_tree(&self.root.join(container.cgroup()), Instant::now() + REMOVE_WAIT)
     }
 
-    /// Returns the path of the agent's root cgroup.
     pub fn root(&self) -> &Path {
         &self.root
     }

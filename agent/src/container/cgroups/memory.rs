@@ -21,7 +21,6 @@ const SWAP: &str = "memory.swap.max";
 /// allocating.
 const MARGIN_BYTES: u64 = 16 << 20;
 
-/// The `memory` controller.
 #[derive(Debug)]
 pub struct Memory {
     hierarchy: Arc<Hierarchy>,
@@ -92,7 +91,6 @@ impl Memory {
         }
     }
 
-    /// Sets the hard limit.
     fn set(&self, container: &ContainerId, limit: Option<u64>) -> Result<(), Error> {
         match self.hierarchy.version {
             Version::V1 => self.set_v1(container, &limit.map_or("-1".into(), |limit| limit.to_string())),

@@ -33,7 +33,6 @@ pub(crate) use unified::pressure;
 
 use crate::spec::{ContainerId, Resources};
 
-/// A cgroup error.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     /// An operation on a cgroup file or directory failed.
@@ -41,15 +40,12 @@ pub enum Error {
     File {
         /// The operation, such as `write 1 to` or `create`.
         verb: String,
-        /// The file.
         path: String,
-        /// The cause.
         source: std::io::Error,
     },
     /// A hierarchy is missing or unusable on this host.
     #[error("{what}: {reason}")]
     Missing {
-        /// The controller.
         what: &'static str,
         /// What is missing, and how to get it.
         reason: String,
@@ -66,7 +62,6 @@ pub enum UpdateOutcome {
 }
 
 impl UpdateOutcome {
-    /// Combines two results.
     pub fn and(self, other: UpdateOutcome) -> UpdateOutcome {
         match self {
             UpdateOutcome::Complete => other,

@@ -12,7 +12,6 @@ use rustix::mount::{MountFlags, mount};
 /// Shared by all agents of a host.
 const MOUNT_POINT: &str = "/run/proffer/cgroup2";
 
-/// Returns the mount point.
 pub(crate) fn mount_unified() -> io::Result<PathBuf> {
     std::fs::create_dir_all(MOUNT_POINT)?;
     let flags = MountFlags::NOSUID | MountFlags::NODEV | MountFlags::NOEXEC;

@@ -8,12 +8,10 @@ use super::stat_reader::StatReader;
 use super::{Controller, Cpu, Error, Hierarchy, Io, Memory, Pids, Unified, Version};
 use crate::spec::{ContainerId, Usage};
 
-/// The mounted hierarchies.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Mounted {
     /// Version 1: controller and mount point.
     pub v1: Vec<(String, PathBuf)>,
-    /// The mount point of the unified hierarchy.
     pub v2: Option<PathBuf>,
 }
 
@@ -75,13 +73,9 @@ pub fn parse_mounts(mountinfo: &str) -> Mounted {
 /// The hierarchies that the containers use.
 #[derive(Debug)]
 pub struct Cgroups {
-    /// The `cpu` controller, if enabled.
     pub cpu: Option<Arc<Cpu>>,
-    /// The `memory` controller, if enabled.
     pub memory: Option<Arc<Memory>>,
-    /// The `pids` controller, if enabled.
     pub pids: Option<Arc<Pids>>,
-    /// The `io` controller, if enabled.
     pub io: Option<Arc<Io>>,
     /// The unified hierarchy, if the host has one.
     pub unified: Option<Arc<Unified>>,

@@ -9,7 +9,6 @@ use super::stat_reader::{StatFile, lines};
 use super::{Error, Hierarchy};
 use crate::spec::{ContainerId, Pressure, Usage};
 
-/// The unified hierarchy.
 #[derive(Debug)]
 pub struct Unified {
     hierarchy: Arc<Hierarchy>,
@@ -20,7 +19,6 @@ impl Unified {
         Unified { hierarchy }
     }
 
-    /// Returns the underlying hierarchy.
     pub fn hierarchy(&self) -> &Arc<Hierarchy> {
         &self.hierarchy
     }

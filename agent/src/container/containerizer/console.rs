@@ -18,7 +18,6 @@ use crate::spec::{ContainerId, WindowSize};
 pub struct Console {
     /// The write end of the container's standard input.
     pub input: OwnedFd,
-    /// True if it is a terminal.
     pub terminal: bool,
 }
 

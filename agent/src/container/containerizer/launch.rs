@@ -140,7 +140,6 @@ pub(super) fn check(spec: &ContainerSpec) -> Result<(), (&'static str, String)> 
     Ok(())
 }
 
-/// Rejects a spec that needs a disabled isolator.
 fn check_isolators(inner: &Inner, spec: &ContainerSpec) -> Result<(), (&'static str, String)> {
     let asked = &spec.confinement;
     let needed = [
@@ -256,7 +255,6 @@ pub(super) fn join_cgroups(inner: &Inner, spec: &ContainerSpec, steps: &mut Step
     Ok(())
 }
 
-/// Serializes the launch plan.
 pub(super) fn encode_plan(settings: &Settings<'_>, spec: &ContainerSpec, steps: &Steps) -> io::Result<Vec<u8>> {
     let variables: Vec<String> = spec
         .environment
@@ -272,7 +270,6 @@ pub(super) fn encode_plan(settings: &Settings<'_>, spec: &ContainerSpec, steps: 
     Ok(bytes)
 }
 
-/// Writes the plan to a memfd.
 pub(super) fn write_plan(plan: &[u8]) -> io::Result<File> {
     let mut file = File::from(rustix::fs::memfd_create("proffer-plan", MemfdFlags::CLOEXEC)?);
     file.write_all(plan)?;

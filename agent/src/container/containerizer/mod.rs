@@ -55,7 +55,6 @@ const SUPERVISOR_SECONDS: i64 = 10;
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("container {id}: failed to {stage}: {reason}")]
 pub struct LaunchError {
-    /// The container.
     pub id: ContainerId,
     /// The failed step as a verb phrase, for example `execute /bin/nothing`.
     pub stage: String,
@@ -73,10 +72,8 @@ pub enum Error {
     /// An unknown name in [`Config::isolation`].
     #[error("isolation: unknown isolator {name:?}, expected one of {ISOLATORS:?}")]
     UnknownIsolator {
-        /// The unknown name.
         name: String,
     },
-    /// No such container.
     #[error("unknown container {0}")]
     UnknownContainer(ContainerId),
     /// The container has not exited.
@@ -95,18 +92,15 @@ pub enum Error {
     /// [`Config::cgroup_root`] is not a relative path of plain names.
     #[error("cgroup_root: {0:?} is not a relative path of names of [A-Za-z0-9._@:-]")]
     CgroupRoot(String),
-    /// An isolator or a cgroup failed.
     #[error(transparent)]
     Isolation(isolators::Error),
     /// Some limits could not be changed. The others were applied.
     #[error("{}", .0.iter().map(|error| with_causes(error)).collect::<Vec<_>>().join("; "))]
     Limits(Vec<isolators::Error>),
-    /// A system call failed.
     #[error("failed to {attempted}")]
     System {
         /// The operation, as a verb phrase.
         attempted: String,
-        /// The cause.
         source: std::io::Error,
     },
 }

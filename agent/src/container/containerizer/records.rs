@@ -25,7 +25,6 @@ const SPARE_PREFIX: &str = ".spare-";
 /// Enough to outlast a live supervisor, which writes each of its two files once, under two names.
 const REMOVALS_MAX: usize = 8;
 
-/// The records of all containers.
 #[derive(Debug)]
 pub(super) struct Records {
     containers: PathBuf,

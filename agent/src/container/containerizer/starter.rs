@@ -23,7 +23,6 @@ use rustix::pipe::{PipeFlags, pipe_with};
 /// The starter's arguments.
 #[derive(Debug)]
 pub(super) struct StarterSettings {
-    /// The shim binary.
     pub(super) program: PathBuf,
     /// The capability bounding set shared by all containers.
     pub(super) capabilities: Option<u64>,
@@ -41,7 +40,6 @@ pub(super) struct Starter {
 }
 
 impl Starter {
-    /// Spawns the starter process.
     pub(super) fn open(settings: StarterSettings) -> io::Result<Self> {
         let running = Mutex::new(StarterProcess::start(&settings)?);
         Ok(Starter {
@@ -138,7 +136,6 @@ impl Drop for StandbySupervisor {
     }
 }
 
-/// Reads a supervisor's next report.
 pub(super) fn read_report(reports: &mut File) -> io::Result<Report> {
     let mut message = [0; Report::BYTES];
     reports.read_exact(&mut message)?;

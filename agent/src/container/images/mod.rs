@@ -27,7 +27,6 @@ use crate::spec::{ContainerId, ImageRoot, User};
 /// The maximum number of tasks that wait for images at once, each on its own thread.
 const WAITING_MAX: usize = 256;
 
-/// The images of an agent's containers.
 #[derive(Debug)]
 pub(crate) struct Images {
     store: Arc<Store>,
@@ -80,7 +79,6 @@ impl ContainerImage {
         argv.map_err(|problem| format!("image {}: {problem}", self.run.name))
     }
 
-    /// Returns the image's environment variables.
     pub(crate) fn environment(&self) -> impl Iterator<Item = (String, String)> {
         let pairs = self
             .run
@@ -120,7 +118,6 @@ impl ContainerImage {
 }
 
 impl Images {
-    /// Opens the store.
     pub(crate) fn open(directory: &Path, settings: Settings) -> io::Result<Self> {
         let checkpoint_dir = directory.join("containers");
         let store = Store::open(settings)?;
@@ -150,9 +147,6 @@ impl Images {
 
     /// Pulls the task's image if necessary, and pins it for the container. `on_progress` receives progress messages.
     /// Does nothing for a task without an image.
-    ///
-    /// # Errors
-    /// A message for the task's status.
     pub(crate) fn prepare(
         &self,
         container: &ContainerId,
@@ -191,9 +185,6 @@ impl Images {
     }
 
     /// Checkpoints a container's image settings before its program starts. Does nothing without an image.
-    ///
-    /// # Errors
-    /// A message for the task's status.
     pub(crate) fn checkpoint(&self, container: &ContainerId) -> Result<(), String> {
         let Some(running) = self.of(container) else {
             return Ok(());
@@ -208,7 +199,6 @@ impl Images {
         })
     }
 
-    /// Returns a container's image, if it has one.
     pub(crate) fn of(&self, container: &ContainerId) -> Option<Arc<ContainerImage>> {
         self.running.lock().get(container).cloned()
     }
@@ -266,9 +256,6 @@ impl Images {
     }
 
     /// Removes all unused images except `excluded`.
-    ///
-    /// # Errors
-    /// An invalid image name, or a failed removal.
     pub(crate) fn prune(&self, excluded: &[v1::Image]) -> Result<u64, String> {
         let names = excluded.iter().filter_map(|image| image.docker.as_ref());
         let kept = names.map(|docker| request::named(&docker.name, true).map(|order| order.key()));

@@ -5,9 +5,6 @@ use proffer_proto::v1::container_info::{DockerInfo, Type};
 use proffer_proto::{redact, secrets, v1};
 
 /// Returns the pull request and the display name of a container's image, or `None` without an image.
-///
-/// # Errors
-/// An invalid or unsupported field.
 pub(crate) fn of(container: &v1::ContainerInfo) -> Result<Option<(ImageRequest, String)>, String> {
     let image = container.mesos.as_ref().and_then(|mesos| mesos.image.as_ref());
     match (container.r#type(), &container.docker, image) {

@@ -18,9 +18,7 @@ pub struct Config {
     pub isolation: Vec<String>,
     /// The default limit on a container's processes and threads.
     pub pids_max_default: u64,
-    /// The operator's security policy.
     pub policy: Policy,
-    /// The limits of log rotation.
     pub logs: LogLimits,
 }
 

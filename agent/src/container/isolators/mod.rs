@@ -30,26 +30,20 @@ use crate::spec::{ContainerId, ContainerSpec, EnforcementNote, Resources, Usage}
 
 pub use config::{Config, ISOLATORS};
 
-/// An isolator error.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// A cgroup operation failed.
     #[error(transparent)]
     Cgroup(#[from] cgroups::Error),
-    /// A system call failed.
     #[error("failed to {attempted}")]
     System {
         /// The operation, as a verb phrase.
         attempted: String,
-        /// The cause.
         source: std::io::Error,
     },
     /// The host cannot enforce the isolator.
     #[error("isolation: {isolator} cannot be enforced on this host: {reason}")]
     Unenforceable {
-        /// The isolator.
         isolator: &'static str,
-        /// What is missing.
         reason: String,
     },
     /// The container spec is invalid or not allowed.
@@ -101,16 +95,13 @@ pub struct LaunchPlan {
     pub writable: Vec<CString>,
 }
 
-/// A device node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DeviceNode {
     /// The path, on the host and in the container.
     pub path: CString,
     /// True for a block device, false for a character device.
     pub block: bool,
-    /// The major number.
     pub major: u32,
-    /// The minor number.
     pub minor: u32,
 }
 
@@ -123,9 +114,7 @@ pub struct WatchedFiles {
     pub oom_event_control: String,
     /// v2 `memory.events`.
     pub oom_events: String,
-    /// The memory limit.
     pub memory_limit: String,
-    /// The peak of memory use.
     pub memory_peak: String,
 }
 

@@ -18,9 +18,6 @@ const HOSTNAME_BYTES_MAX: usize = 63;
 pub(crate) type OptionalRequest = Option<Request>;
 
 /// Returns the network request of a task with these resources.
-///
-/// # Errors
-/// A message that names the invalid field.
 pub(crate) fn of_task(
     container: Option<&v1::ContainerInfo>,
     resources: &[v1::Resource],
@@ -29,9 +26,6 @@ pub(crate) fn of_task(
 }
 
 /// Returns the network request of an executor or pod, which also maps the ports of its tasks.
-///
-/// # Errors
-/// As [`of_task`].
 pub(crate) fn of_group(
     container: Option<&v1::ContainerInfo>,
     resources: &[&[v1::Resource]],
@@ -230,9 +224,6 @@ pub(crate) fn needs_plugins(container: Option<&v1::ContainerInfo>) -> bool {
 }
 
 /// Returns the requested hostname, if any.
-///
-/// # Errors
-/// The hostname is invalid.
 pub(crate) fn hostname(container: &v1::ContainerInfo) -> Result<Option<&str>, String> {
     let Some(name) = container.hostname.as_deref() else {
         return Ok(None);

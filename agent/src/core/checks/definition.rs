@@ -14,7 +14,6 @@ const INTERVAL_MIN: Duration = Duration::from_millis(100);
 /// Also applies to checks without a timeout.
 const TIMEOUT_MAX: Duration = Duration::from_secs(3600);
 
-/// A parsed check definition.
 #[derive(Debug, Clone, PartialEq)]
 pub(super) struct CheckDefinition {
     pub(super) probe: Probe,
@@ -34,7 +33,6 @@ pub enum Probe {
     Http {
         /// Use TLS. Certificates are not verified.
         tls: bool,
-        /// The target.
         address: (IpAddr, u16),
         /// The path, with its query.
         path: String,
@@ -43,12 +41,10 @@ pub enum Probe {
     },
     /// Connects to a port.
     Tcp {
-        /// The target.
         address: (IpAddr, u16),
     },
     /// Calls the gRPC health checking service.
     Grpc {
-        /// The target.
         address: (IpAddr, u16),
         /// Empty for the server as a whole.
         service: String,

@@ -35,7 +35,6 @@ const STARTING_INTERVAL: Duration = Duration::from_secs(1);
 /// health checks.
 const STARTING_MAX: Duration = Duration::from_secs(10);
 
-/// The kind of a check.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum CheckKind {
     /// `TaskInfo.health_check`.
@@ -44,31 +43,23 @@ pub enum CheckKind {
     Status,
 }
 
-/// A request to run a check.
 #[derive(Debug, Clone, PartialEq)]
 pub struct CheckRequest {
-    /// The task's container.
     pub container: ContainerId,
     /// The task's framework, which supplies the default user.
     pub framework: v1::FrameworkInfo,
-    /// The task.
     pub task: v1::TaskInfo,
-    /// The kind of check.
     pub kind: CheckKind,
     /// The sequence number, returned with the result.
     pub number: u64,
-    /// The probe to run.
     pub probe: Probe,
-    /// The probe's timeout.
     pub timeout: Duration,
 }
 
-/// The result of a check.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct CheckResult {
     /// The sequence number of the request.
     pub number: u64,
-    /// The probe's outcome.
     pub seen: ProbeOutcome,
     /// A description of the outcome, visible to callers with the `list` permission.
     pub message: String,
@@ -76,12 +67,9 @@ pub struct CheckResult {
     pub output: String,
 }
 
-/// The outcome of a probe.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ProbeOutcome {
-    /// The command exited with this code.
     ExitCode(i32),
-    /// The server responded with this HTTP status.
     HttpStatus(u16),
     /// True if the port accepted the connection.
     Connected(bool),
@@ -91,7 +79,6 @@ pub enum ProbeOutcome {
     Nothing,
 }
 
-/// The checks of all tasks.
 #[derive(Debug, Default)]
 pub(super) struct Checks {
     tasks: BTreeMap<TaskName, TaskChecks>,
@@ -99,13 +86,11 @@ pub(super) struct Checks {
     number: u64,
 }
 
-/// The checks of one task.
 #[derive(Debug)]
 struct TaskChecks {
     started_at: Timestamp,
     health: Option<Check>,
     status: Option<Check>,
-    /// Consecutive failures.
     failures: u32,
     now: CheckState,
     /// The state last reported to the framework.
@@ -143,7 +128,6 @@ struct CheckState {
 }
 
 impl Checks {
-    /// Returns when the next check is due.
     pub(super) fn wake(&self) -> Option<Timestamp> {
         self.timers.first().map(|(at, ..)| *at)
     }
@@ -287,7 +271,6 @@ pub(super) fn resume(core: &mut Core, now: Timestamp, name: &TaskName) {
     }
 }
 
-/// Runs the checks that are due.
 pub(super) fn tick(core: &mut Core, now: Timestamp, effects: &mut Vec<Effect>) {
     while let Some((at, ..)) = core.checks.timers.first()
         && *at <= now
@@ -322,7 +305,6 @@ fn order(core: &mut Core, name: &TaskName, kind: CheckKind, effects: &mut Vec<Ef
     })));
 }
 
-/// Handles the result of a check.
 pub(super) fn done(
     core: &mut Core,
     now: Timestamp,

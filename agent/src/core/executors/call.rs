@@ -22,7 +22,6 @@ const UUID_BYTES: usize = 16;
 /// The limit for one task's unacknowledged updates. Small and terminal updates are exempt.
 const PENDING_BYTES_MAX: usize = 16 << 20;
 
-/// A call from an executor.
 #[derive(Debug, Clone)]
 pub struct ExecutorCall {
     /// The request ID, for the response.
@@ -33,11 +32,9 @@ pub struct ExecutorCall {
     pub token: String,
     /// The caller's container, if the kernel reports it.
     pub container: Option<ContainerId>,
-    /// The call.
     pub call: Call,
 }
 
-/// The rejection of an executor call.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Rejection {
     /// Determines the status code.
@@ -46,7 +43,6 @@ pub struct Rejection {
     pub message: String,
 }
 
-/// The kind of a rejection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum RejectionKind {
     /// The caller lacks the executor's token. HTTP 401.
@@ -57,7 +53,6 @@ pub enum RejectionKind {
     Invalid,
 }
 
-/// Handles a call from an executor.
 pub(in crate::core) fn call(core: &mut Core, now: Timestamp, incoming: ExecutorCall, effects: &mut Vec<Effect>) {
     let request = incoming.request;
     if let Err(rejection) = dispatch(core, now, incoming, effects) {
@@ -148,7 +143,6 @@ fn authenticate(token: &str, container: Option<&ContainerId>, executor: &Executo
     is_own && !executor.is_pod()
 }
 
-/// Compares in constant time.
 fn constant_time_eq(token: &str, own: &str) -> bool {
     let pairs = token.bytes().zip(own.bytes());
     let differ = pairs.fold(0, |differ, (shown, own)| differ | (shown ^ own));
@@ -328,7 +322,6 @@ fn repeat_kills(core: &Core, name: &ExecutorName, stream: u64, effects: &mut Vec
     }
 }
 
-/// Handles a status update from an executor.
 fn handle_update(
     core: &mut Core,
     now: Timestamp,

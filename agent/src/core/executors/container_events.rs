@@ -9,7 +9,6 @@ use super::super::{Core, Effect, ExecutorName, LaunchFailure, Timestamp, contain
 use super::{Phase, task_name, terminate};
 use crate::spec::{Exit, Recovered};
 
-/// Handles the result of the executor's launch.
 pub(in crate::core) fn launched(
     core: &mut Core,
     now: Timestamp,
@@ -99,7 +98,6 @@ pub(in crate::core) fn found(
     }
 }
 
-/// Handles the exit of the executor's container.
 pub(in crate::core) fn exited(
     core: &mut Core,
     now: Timestamp,

@@ -14,7 +14,6 @@ use crate::container::networks;
 use crate::storage::checkpoint::layout;
 use crate::storage::checkpoint::record::{ExecutorLaunch, Fact, Launch};
 
-/// Handles a launch with an executor.
 pub(in crate::core) fn launch(
     core: &mut Core,
     now: Timestamp,

@@ -37,7 +37,6 @@ pub(super) use container_events::{exited, found, launched};
 pub(super) use launch::launch;
 pub(super) use terminate::{disk_exceeded, end_group, end_task, expire, shut_all_down, shutdown, task_ended};
 
-/// Executor timeouts.
 #[derive(Debug, Clone, Copy)]
 pub struct Timeouts {
     /// The time to subscribe after the launch.
@@ -68,24 +67,20 @@ pub struct Executor {
     pub info: v1::ExecutorInfo,
     /// Its container, or its pod.
     pub container: ContainerId,
-    /// Its life cycle phase.
     pub phase: Phase,
     /// Its non-terminal tasks.
     pub tasks: BTreeSet<String>,
     /// The tasks to send when it subscribes, oldest first.
     queue: Vec<String>,
-    /// Its authentication token.
     token: String,
     /// The event stream, while it is subscribed.
     stream: Option<u64>,
-    /// True if it has ever subscribed.
     subscribed: bool,
     /// The deadline for subscribing.
     subscribe_by: Option<Timestamp>,
     timer: Option<Timestamp>,
 }
 
-/// The life cycle phase of an executor.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Phase {
     /// The default executor, which has no process.
@@ -102,7 +97,6 @@ pub enum Phase {
     },
     /// Its program runs.
     Running {
-        /// The main process.
         pid: u32,
     },
     /// It is being terminated.
@@ -143,12 +137,10 @@ impl Executor {
         executor
     }
 
-    /// Returns true for the default executor.
     pub fn is_pod(&self) -> bool {
         self.phase == Phase::Pod
     }
 
-    /// Returns true if it has an open event stream.
     pub fn is_subscribed(&self) -> bool {
         self.stream.is_some()
     }

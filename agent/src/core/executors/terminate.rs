@@ -305,7 +305,6 @@ pub(super) fn resize(core: &Core, name: &ExecutorName, effects: &mut Vec<Effect>
     }
 }
 
-/// Removes a terminated executor.
 pub(super) fn forget(core: &mut Core, name: &ExecutorName, effects: &mut Vec<Effect>) {
     let Some(executor) = core.executors.remove(name) else {
         return;

@@ -38,7 +38,6 @@ impl Endpoint {
 /// The maximum backoff between an executor's attempts to resubscribe.
 const SUBSCRIPTION_BACKOFF_MAX: Duration = Duration::from_secs(2);
 
-/// The input of [`Launcher::container_spec`].
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct SpecRequest<'a> {
     pub(crate) container: &'a ContainerId,

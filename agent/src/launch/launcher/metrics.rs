@@ -35,13 +35,11 @@ impl LaunchMetrics {
         self.failures.load(Ordering::Relaxed)
     }
 
-    /// Records the start of a launch.
     pub(crate) fn begin(&self, container: &ContainerId) {
         let mut begun = self.begun.lock();
         begun.insert(container.clone(), Instant::now());
     }
 
-    /// Records the result of a launch.
     pub(crate) fn end(&self, container: &ContainerId, runs: bool) {
         let begun = self.begun.lock().remove(container);
         match (begun, runs) {

@@ -48,23 +48,19 @@ pub enum Error {
     Io {
         /// The operation.
         action: &'static str,
-        /// The file.
         path: PathBuf,
-        /// The cause.
         source: io::Error,
     },
     /// The file is not a journal.
     #[error("{} is not a journal of this version: it does not start with {:?}; restore it, or move it away to start \
      with a new agent ID, which kills the tasks that run here", path.display(), String::from_utf8_lossy(MAGIC))]
     Magic {
-        /// The file.
         path: PathBuf,
     },
     /// Durable data is damaged.
     #[error("{} is corrupt: synced data at byte {offset} is damaged; restore the file, or move it away to start with a \
      new agent ID, which kills the tasks that run here", path.display())]
     Corrupt {
-        /// The file.
         path: PathBuf,
         /// The offset of the damaged header or record.
         offset: u64,
@@ -98,9 +94,6 @@ pub struct Journal {
 
 impl Journal {
     /// Opens or creates the journal, and truncates a torn tail.
-    ///
-    /// # Errors
-    /// A file operation failed, or the journal is corrupt.
     pub fn open(layout: &Layout) -> Result<Self, Error> {
         let (path, path_new) = (layout.journal(), layout.journal_new());
         match std::fs::remove_file(&path_new) {

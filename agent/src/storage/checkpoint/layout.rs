@@ -53,7 +53,6 @@ pub struct InvalidId {
     value: String,
 }
 
-/// The paths in the work directory.
 #[derive(Debug, Clone)]
 pub struct Layout {
     work: PathBuf,
@@ -65,22 +64,18 @@ impl Layout {
         Self { work: work.into() }
     }
 
-    /// The work directory.
     pub fn work_dir(&self) -> &Path {
         &self.work
     }
 
-    /// The socket of the executor API.
     pub fn executors_socket(&self) -> PathBuf {
         self.work.join("executors.sock")
     }
 
-    /// The file that the running agent keeps locked.
     pub fn lock(&self) -> PathBuf {
         self.work.join("lock")
     }
 
-    /// The agent's certificate, with its private key.
     pub fn certificate(&self) -> PathBuf {
         self.work.join("certificate")
     }
@@ -90,7 +85,6 @@ impl Layout {
         self.work.join("access")
     }
 
-    /// The journal.
     pub fn journal(&self) -> PathBuf {
         self.work.join("journal")
     }
@@ -154,9 +148,6 @@ impl Layout {
     }
 
     /// The data directory of a volume that was created by layout `version` during the agent's admission `lineage`.
-    ///
-    /// # Errors
-    /// An ID is not a valid directory name.
     pub fn volume(&self, role: &str, id: &str, lineage: i64, version: u64) -> Result<PathBuf, InvalidId> {
         let role = role.replace('%', "%25").replace('/', "%2F");
         let role = self.volumes().join(component("role", &role)?);
@@ -164,15 +155,11 @@ impl Layout {
         Ok(volume.join(format!("{lineage}-{version}")))
     }
 
-    /// The parent of all sandboxes.
     pub fn sandboxes(&self) -> PathBuf {
         self.work.join("sandboxes")
     }
 
     /// The parent of all sandboxes of one task.
-    ///
-    /// # Errors
-    /// An ID is not a valid directory name.
     pub fn task(&self, framework: &str, task: &str) -> Result<PathBuf, InvalidId> {
         let framework = component("framework_id", framework)?;
         let task = component("task_id", task)?;
@@ -180,18 +167,12 @@ impl Layout {
     }
 
     /// The sandbox of a task in a pod.
-    ///
-    /// # Errors
-    /// An ID is not a valid directory name.
     pub fn task_in_pod(&self, framework: &str, executor: &str, pod: &str, task: &str) -> Result<PathBuf, InvalidId> {
         let tasks = self.sandbox(framework, executor, pod)?.join(TASKS);
         Ok(tasks.join(component("task_id", task)?))
     }
 
     /// The sandbox of one container.
-    ///
-    /// # Errors
-    /// An ID is not a valid directory name.
     pub fn sandbox(&self, framework: &str, task: &str, container: &str) -> Result<PathBuf, InvalidId> {
         Ok(self.task(framework, task)?.join(component("container_id", container)?))
     }

@@ -39,24 +39,19 @@ const FULL_RETRY: Duration = Duration::from_millis(500);
 /// A full disk is logged once per this many retries.
 const FULL_LOG_INTERVAL: u32 = 20;
 
-/// An error opening the checkpoint.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     /// A directory or file could not be created.
     #[error("failed to prepare {path}")]
     Prepare {
-        /// The path.
         path: String,
-        /// The cause.
         source: io::Error,
     },
     /// Another process holds the work directory.
     #[error("another agent uses the work directory {path}: stop it, or give this one a --work-dir of its own")]
     InUse {
-        /// The work directory.
         path: String,
     },
-    /// The journal failed.
     #[error(transparent)]
     Journal(#[from] journal::Error),
     /// The thread could not be started.
@@ -114,9 +109,6 @@ struct Batch {
 impl Checkpoint {
     /// Locks the work directory, reads the journal, and starts the writer thread. `durable` receives the tickets of
     /// completed batches in order, or a fatal error.
-    ///
-    /// # Errors
-    /// The work directory is in use, cannot be written, or its journal is corrupt.
     pub fn open(layout: &Layout, durable: Tickets) -> Result<(Self, SavedState), Error> {
         let prepare = |path: &Path| {
             let path = path.display().to_string();
@@ -179,7 +171,6 @@ impl Checkpoint {
         }
     }
 
-    /// Returns when [`Checkpoint::flush`] is due.
     pub fn flush_at(&self) -> Option<Instant> {
         self.flush_at
     }

@@ -4,7 +4,6 @@
 
 use proffer_proto::v1;
 
-/// One journal record.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct Record {
     /// Unset if a newer version wrote a kind that this one does not know.
@@ -12,7 +11,6 @@ pub struct Record {
     pub fact: Option<Fact>,
 }
 
-/// The kinds of records.
 #[derive(Clone, PartialEq, prost::Oneof)]
 #[allow(clippy::large_enum_variant, reason = "records are only encoded and dropped")]
 pub enum Fact {
@@ -60,7 +58,6 @@ pub enum Fact {
     Volumes(Volumes),
 }
 
-/// The agent's identity.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct Agent {
     /// Unset when the agent has none.
@@ -77,10 +74,8 @@ pub struct Volumes {
     /// The admission of the agent that the layout belongs to.
     #[prost(int64, required, tag = "1")]
     pub lineage: i64,
-    /// The version of the layout.
     #[prost(uint64, required, tag = "2")]
     pub version: u64,
-    /// The volumes.
     #[prost(message, repeated, tag = "3")]
     pub volumes: Vec<Volume>,
     /// Destroyed volumes whose data may still exist.
@@ -100,7 +95,6 @@ pub struct Volume {
     /// Its id, unique within the role.
     #[prost(string, required, tag = "2")]
     pub id: String,
-    /// Its size limit.
     #[prost(uint64, required, tag = "3")]
     pub bytes: u64,
     /// The admission during which it was created.
@@ -117,21 +111,17 @@ pub struct Volume {
 /// A failed operation on a volume.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct VolumeFailure {
-    /// The role of the volume.
     #[prost(string, required, tag = "1")]
     pub role: String,
-    /// The id of the volume.
     #[prost(string, required, tag = "2")]
     pub id: String,
     /// The version of the layout that requested the operation.
     #[prost(uint64, required, tag = "3")]
     pub version: u64,
-    /// The error.
     #[prost(string, required, tag = "4")]
     pub message: String,
 }
 
-/// A boot of the machine.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct Boot {
     /// From `/proc/sys/kernel/random/boot_id`.
@@ -139,13 +129,10 @@ pub struct Boot {
     pub id: String,
 }
 
-/// The key of a task.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, prost::Message)]
 pub struct TaskName {
-    /// The framework's id.
     #[prost(string, required, tag = "1")]
     pub framework: String,
-    /// The task's id.
     #[prost(string, required, tag = "2")]
     pub task: String,
 }
@@ -153,13 +140,11 @@ pub struct TaskName {
 /// A task and its container.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct Launch {
-    /// The framework's id.
     #[prost(string, required, tag = "1")]
     pub framework: String,
     /// The task as the framework described it.
     #[prost(message, required, tag = "2")]
     pub task: v1::TaskInfo,
-    /// The container's id.
     #[prost(string, required, tag = "3")]
     pub container: String,
     /// When the task was accepted, nanoseconds since the Unix epoch.
@@ -179,13 +164,10 @@ pub struct Launch {
     pub seen: Vec<Vec<u8>>,
 }
 
-/// The key of an executor.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, prost::Message)]
 pub struct ExecutorName {
-    /// The framework's id.
     #[prost(string, required, tag = "1")]
     pub framework: String,
-    /// The executor's id.
     #[prost(string, required, tag = "2")]
     pub executor: String,
 }
@@ -193,30 +175,24 @@ pub struct ExecutorName {
 /// An executor and its container.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct ExecutorLaunch {
-    /// The framework's id.
     #[prost(string, required, tag = "1")]
     pub framework: String,
     /// The executor as the framework described it.
     #[prost(message, required, tag = "2")]
     pub info: v1::ExecutorInfo,
-    /// The container's id.
     #[prost(string, required, tag = "3")]
     pub container: String,
-    /// The executor's authentication token.
     #[prost(string, required, tag = "4")]
     pub token: String,
 }
 
-/// The termination of an executor.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct ExecutorEnding {
-    /// The executor.
     #[prost(message, required, tag = "1")]
     pub executor: ExecutorName,
     /// The deadline for `SIGKILL`, in nanoseconds since the Unix epoch.
     #[prost(uint64, required, tag = "2")]
     pub force_at: u64,
-    /// The cause.
     #[prost(enumeration = "Cause", required, tag = "3")]
     pub cause: i32,
 }
@@ -224,7 +200,6 @@ pub struct ExecutorEnding {
 /// An update in the queue of its task.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct Update {
-    /// The framework's id.
     #[prost(string, required, tag = "1")]
     pub framework: String,
     /// The update; its task id names the task.
@@ -232,24 +207,19 @@ pub struct Update {
     pub status: v1::TaskStatus,
 }
 
-/// The termination of a task.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct Ending {
-    /// The task.
     #[prost(message, required, tag = "1")]
     pub task: TaskName,
     /// The deadline for `SIGKILL`, in nanoseconds since the Unix epoch.
     #[prost(uint64, required, tag = "2")]
     pub force_at: u64,
-    /// The cause.
     #[prost(enumeration = "Cause", required, tag = "3")]
     pub cause: i32,
 }
 
-/// The check results of a task.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct Checked {
-    /// The task.
     #[prost(message, required, tag = "1")]
     pub task: TaskName,
     /// When its program started, in nanoseconds since the Unix epoch.

@@ -12,14 +12,11 @@ use super::record::{
 /// The number of acknowledged update UUIDs kept per executor task, for deduplication.
 pub const SEEN_MAX: usize = 64;
 
-/// The state of an agent on disk.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct SavedState {
-    /// The agent's identity.
     pub agent: Agent,
     /// The boot in which the agent last ran.
     pub boot: Option<String>,
-    /// The frameworks, by id.
     pub frameworks: BTreeMap<String, v1::FrameworkInfo>,
     /// The tasks that were not removed.
     pub tasks: BTreeMap<TaskName, SavedTask>,
@@ -29,19 +26,15 @@ pub struct SavedState {
     pub volumes: Option<Volumes>,
 }
 
-/// The state of an executor on disk.
 #[derive(Debug, Clone, PartialEq)]
 pub struct SavedExecutor {
-    /// The executor and its container.
     pub launch: ExecutorLaunch,
     /// The kill deadline and the cause, if it is being terminated.
     pub ending: Option<(u64, Cause)>,
 }
 
-/// The state of a task on disk.
 #[derive(Debug, Clone, PartialEq)]
 pub struct SavedTask {
-    /// The task and its container.
     pub launch: Launch,
     /// The updates that are not acknowledged, oldest first.
     pub updates: VecDeque<v1::TaskStatus>,

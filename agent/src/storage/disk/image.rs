@@ -30,7 +30,6 @@ use super::{BackEnd, Limit, Unusable, is_mounted, is_writable, make_plain, open_
 use crate::storage::checkpoint::layout::{NAME_BYTES_MAX, SHARED, TASKS};
 
 const BLOCK_BYTES: u64 = 4096;
-/// The file name suffix of images.
 const SUFFIX: &str = ".ext4";
 /// The suffix for the image of a pod's shared directory.
 const SHARED_SUFFIX: &str = ".shared";

@@ -91,10 +91,8 @@ pub struct Disk {
     note: String,
 }
 
-/// The disk limit of a sandbox.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Limit {
-    /// The current limit.
     pub bytes: u64,
     /// The highest limit that a resize may set. At least `bytes`.
     pub bytes_max: u64,
@@ -133,7 +131,6 @@ impl fmt::Display for Choice {
 }
 
 impl Choice {
-    /// Parses `auto` or the name of a back end.
     pub fn parse(text: &str) -> Option<Self> {
         if text == "auto" {
             return Some(Choice::Best);
@@ -145,17 +142,11 @@ impl Choice {
 
 impl Disk {
     /// Creates the directory `sandboxes` and chooses a back end for it. `images` is the directory for disk images.
-    ///
-    /// # Errors
-    /// The named back end is unusable, or a directory cannot be created.
     pub fn open(sandboxes: &Path, images: PathBuf, choice: Choice) -> io::Result<Self> {
         Self::choose(sandboxes, Box::new(image::SandboxImages::new(images)), choice)
     }
 
     /// Like [`Self::open`], for persistent volumes. They survive a power loss and are never cleaned up automatically.
-    ///
-    /// # Errors
-    /// The named back end is unusable, or a directory cannot be created.
     pub fn open_for_volumes(volumes: &Path, images: PathBuf, choice: Choice) -> io::Result<Self> {
         let images = volume_image::VolumeImages::new(images, volumes.to_owned());
         Self::choose(volumes, Box::new(images), choice)
@@ -208,7 +199,6 @@ impl Disk {
         Ok(disk)
     }
 
-    /// Describes how limits are enforced.
     pub fn note(&self) -> &str {
         &self.note
     }
@@ -244,9 +234,6 @@ impl Disk {
     }
 
     /// Creates a directory with a limit, or resizes the existing one. The parent must exist.
-    ///
-    /// # Errors
-    /// The creation or the resize failed.
     pub fn ensure(&self, directory: &Path, bytes: u64) -> io::Result<()> {
         match std::fs::symlink_metadata(directory) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => self.make_atomically(directory, bytes),
@@ -269,9 +256,6 @@ impl Disk {
     }
 
     /// Returns a sandbox's usage, if that is known without a scan.
-    ///
-    /// # Errors
-    /// The query failed.
     pub fn used(&self, sandbox: &Path) -> io::Result<Option<u64>> {
         self.of(sandbox).map_or(Ok(None), |back_end| back_end.used(sandbox))
     }
@@ -292,27 +276,18 @@ impl Disk {
     }
 
     /// Unmounts a directory until the next [`Self::ensure`].
-    ///
-    /// # Errors
-    /// The unmount failed.
     pub fn release_mounts(&self, directory: &Path) -> io::Result<()> {
         self.of(directory)
             .map_or(Ok(()), |back_end| back_end.release_mounts(directory))
     }
 
     /// Makes a sandbox's files readable, by mounting its image if necessary.
-    ///
-    /// # Errors
-    /// The mount failed.
     pub fn mount_for_reading(&self, sandbox: &Path) -> io::Result<()> {
         self.of(sandbox)
             .map_or(Ok(()), |back_end| back_end.mount_for_reading(sandbox))
     }
 
     /// Removes a sandbox and its contents.
-    ///
-    /// # Errors
-    /// Part of it could not be removed.
     pub fn remove(&self, sandbox: &Path) -> io::Result<()> {
         match self.of(sandbox) {
             Some(back_end) => back_end.remove(sandbox),

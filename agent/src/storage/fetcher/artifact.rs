@@ -27,7 +27,6 @@ pub(crate) struct Artifact {
     pub(crate) unpack: Option<Format>,
     /// True to use the fetcher's cache.
     pub(crate) cache: bool,
-    /// The expected checksum.
     pub(crate) checksum: Option<Checksum>,
 }
 
@@ -35,11 +34,9 @@ pub(crate) struct Artifact {
 pub(crate) enum Source {
     /// A file of the agent's host.
     Local(PathBuf),
-    /// An HTTP or HTTPS URL.
     Remote(http::Uri),
 }
 
-/// A supported archive format.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Format {
     Tar,
@@ -68,9 +65,6 @@ const REFUSED: [&str; 3] = [".tar.bz2", ".tbz2", ".bz2"];
 
 impl Artifact {
     /// Parses a URI.
-    ///
-    /// # Errors
-    /// The problem, and what would be accepted.
     pub(crate) fn parse(uri: &Uri) -> Result<Self, String> {
         let shown: String = redact::uri(&uri.value).chars().take(200).collect();
         let failed = |problem: String| format!("command.uris: `{}`: {problem}", shown.escape_debug());

@@ -70,7 +70,6 @@ pub(super) struct Metadata {
     version: Version,
 }
 
-/// The size of the cache.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct CacheUsage {
     pub(crate) entries: u64,

@@ -37,12 +37,9 @@ pub(crate) use self::artifact::Artifact;
 pub(crate) use self::cache::CacheUsage;
 pub(crate) use self::progress::{FILE as LOG_FILE, Progress};
 
-/// The fetcher's configuration.
 #[derive(Debug, Clone)]
 pub(crate) struct Settings {
-    /// The cache directory.
     pub(crate) directory: PathBuf,
-    /// The size limit of the cache.
     pub(crate) cache_bytes: u64,
     /// The limit on a task's artifacts, after extraction.
     pub(crate) bytes_max: u64,
@@ -57,7 +54,6 @@ pub(crate) struct Settings {
     pub(crate) parallel: usize,
 }
 
-/// Fetches artifacts for all tasks of the agent.
 #[derive(Debug)]
 pub(crate) struct Fetcher {
     settings: Settings,
@@ -78,26 +74,19 @@ struct Counts {
 
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct FetcherMetrics {
-    /// Tasks that are fetching now.
     pub(crate) running: u64,
-    /// Tasks whose fetch succeeded.
     pub(crate) succeeded: u64,
-    /// Tasks whose fetch failed.
     pub(crate) failed: u64,
-    /// Bytes downloaded.
     pub(crate) bytes: u64,
     /// The size of the cache.
     pub(crate) held: CacheUsage,
 }
 
-/// A request to fetch one task's artifacts.
 pub(crate) struct FetchRequest<'a> {
     pub(crate) uris: &'a [Uri],
     /// Its sandbox, which exists.
     pub(crate) sandbox: &'a Path,
-    /// Its user.
     pub(crate) user: &'a User,
-    /// Its disk limit, if any.
     pub(crate) disk_bytes: Option<u64>,
     /// Becomes true when the launch is cancelled.
     pub(crate) cancelled: watch::Receiver<bool>,
@@ -127,7 +116,6 @@ struct TaskFetch<'a> {
 }
 
 impl Fetcher {
-    /// Opens the cache.
     pub(crate) fn open(settings: Settings) -> io::Result<Self> {
         Ok(Fetcher {
             connection: transport::Settings {
@@ -161,9 +149,6 @@ impl Fetcher {
     }
 
     /// Fetches all artifacts of a task. Blocks; must not be called on a thread of the runtime.
-    ///
-    /// # Errors
-    /// A message that names the failed artifact.
     pub(crate) fn fetch(&self, task: &FetchRequest<'_>, runtime: &Handle) -> Result<(), String> {
         let counts = &self.counts;
         counts.running.fetch_add(1, Relaxed);

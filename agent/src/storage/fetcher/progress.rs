@@ -36,7 +36,6 @@ impl Progress {
         self.said = Instant::now();
     }
 
-    /// Writes a line.
     pub(crate) fn say(&mut self, text: &str) {
         let line = format!(
             "[{:8.3} s] {}: {text}\n",

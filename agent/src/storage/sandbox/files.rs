@@ -47,7 +47,6 @@ pub(crate) enum Error {
     },
 }
 
-/// The result of a read.
 #[derive(Debug)]
 pub(crate) struct FileChunk {
     /// The file's size. For task output, the total ever written.
@@ -59,9 +58,6 @@ pub(crate) struct FileChunk {
 }
 
 /// Reads up to `length` bytes, and no more than [`READ_BYTES_MAX`].
-///
-/// # Errors
-/// The path is not that of a regular file in a sandbox.
 pub(crate) fn read(layout: &Layout, path: &str, offset: u64, length: Option<u64>) -> Result<FileChunk, Error> {
     let (sandbox, inner) = resolve(layout, path)?;
     let length = length.unwrap_or(READ_BYTES_MAX).min(READ_BYTES_MAX);
@@ -105,9 +101,6 @@ fn output(
 }
 
 /// Lists a directory of a sandbox.
-///
-/// # Errors
-/// The path is not that of a directory in a sandbox.
 pub(crate) fn list(layout: &Layout, path: &str) -> Result<Vec<v1::FileInfo>, Error> {
     let (sandbox, inner) = resolve(layout, path)?;
     let directory = open_any(&sandbox, Path::new(inner), OFlags::RDONLY | OFlags::DIRECTORY, path)?;
@@ -145,9 +138,6 @@ pub(crate) fn list(layout: &Layout, path: &str) -> Result<Vec<v1::FileInfo>, Err
 }
 
 /// Reads what a task wrote to `stdout` or `stderr`.
-///
-/// # Errors
-/// The file is missing or not regular.
 pub(crate) fn written(sandbox: &Path, name: &str, offset: u64, length: u64) -> Result<FileChunk, Error> {
     output(name, offset, length.min(READ_BYTES_MAX), |inner| {
         open_in(sandbox, inner, name)
@@ -155,18 +145,12 @@ pub(crate) fn written(sandbox: &Path, name: &str, offset: u64, length: u64) -> R
 }
 
 /// Opens a file for repeated reads. For task output, this is the current file.
-///
-/// # Errors
-/// The path is not that of a regular file in a sandbox.
 pub(crate) fn open(layout: &Layout, path: &str) -> Result<File, Error> {
     let (sandbox, inner) = resolve(layout, path)?;
     open_in(&sandbox, Path::new(inner), path)
 }
 
 /// Returns the container or pod whose sandbox contains the path.
-///
-/// # Errors
-/// The path is not in a sandbox.
 pub(crate) fn container(layout: &Layout, path: &str) -> Result<ContainerId, Error> {
     let (run, _) = run(layout, path)?;
     let name = run.file_name().unwrap_or_default();
@@ -174,9 +158,6 @@ pub(crate) fn container(layout: &Layout, path: &str) -> Result<ContainerId, Erro
 }
 
 /// Mounts the sandbox that contains the path, if necessary.
-///
-/// # Errors
-/// The path is not in a sandbox, or the mount failed.
 pub(crate) fn mount_for_reading(layout: &Layout, disk: &Disk, path: &str) -> Result<(), Error> {
     let (sandbox, _) = resolve(layout, path)?;
     disk.mount_for_reading(&sandbox).map_err(|error| Error::Refused {

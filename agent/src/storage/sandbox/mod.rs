@@ -18,7 +18,6 @@ use crate::storage::checkpoint::layout::{SHARED, TASKS};
 use crate::storage::disk::{Disk, Limit};
 use crate::storage::file_modes::UNLISTED;
 
-/// A failed step of creating a sandbox.
 #[derive(Debug, thiserror::Error)]
 #[error("failed to {action} {}: {source}", path.display())]
 pub(crate) struct Error {
@@ -37,9 +36,6 @@ pub(crate) enum Parent {
 }
 
 /// Creates a sandbox with a limit, owned by the user. Fails if it exists, because a container is launched only once.
-///
-/// # Errors
-/// The step that failed.
 pub(crate) fn make(
     sandbox: &Path,
     parent: Parent,
@@ -62,9 +58,6 @@ pub(crate) fn make(
 
 /// Opens a sandbox to every user in its container, but not to other host users. Only for a container with an image,
 /// which reaches its sandbox through a mount.
-///
-/// # Errors
-/// A mode or group cannot be changed.
 pub(crate) fn share(spec: &ContainerSpec) -> io::Result<()> {
     let chmod = |path: &Path, mode| rustix::fs::chmod(path, Mode::from_raw_mode(mode));
     let Some(pod) = spec.shared.as_deref().and_then(Path::parent) else {
@@ -96,9 +89,6 @@ fn set_parent(sandbox: &Path, wanted: Parent, user: &User) -> io::Result<()> {
 }
 
 /// Changes the owner of a sandbox and of one file in it. No process of the user may have run yet.
-///
-/// # Errors
-/// The step that failed.
 pub(crate) fn give(sandbox: &Path, file: &Path, user: &User) -> Result<(), Error> {
     let failed = |source| Error {
         action: "set the owner of",
@@ -117,9 +107,6 @@ pub(crate) fn give(sandbox: &Path, file: &Path, user: &User) -> Result<(), Error
 
 /// Creates a pod's sandbox and its shared directory, to which `limit` applies. The agent owns both, and the tasks'
 /// group may enter them. Idempotent, but calls for one pod must not overlap.
-///
-/// # Errors
-/// The step that failed.
 pub(crate) fn make_pod(
     sandbox: &Path,
     parent: Parent,

@@ -17,7 +17,6 @@ const FILES_MAX: u32 = 1000;
 /// The maximum number of rescans after concurrent rotations.
 const SCANS_MAX: u32 = 32;
 
-/// The result of a read.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Read {
     /// The end offset of the stream.
@@ -28,7 +27,6 @@ pub(super) struct Read {
     pub(super) data: Vec<u8>,
 }
 
-/// One rotated file.
 struct LogFile {
     file: File,
     /// Its device and inode number.

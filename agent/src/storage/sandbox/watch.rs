@@ -16,9 +16,6 @@ pub(crate) struct Watch(AsyncFd<OwnedFd>);
 
 impl Watch {
     /// Creates an empty watch. Must be called on the runtime.
-    ///
-    /// # Errors
-    /// The user's inotify limit is reached.
     #[allow(
         deprecated,
         reason = "the replacement is unsafe for borrowed descriptors; this one is owned"
@@ -29,9 +26,6 @@ impl Watch {
     }
 
     /// Adds a file. Idempotent.
-    ///
-    /// # Errors
-    /// The user's inotify limit is reached.
     pub(crate) fn add(&self, file: &File) -> io::Result<()> {
         // By descriptor, because a task may have replaced the name.
         let path = format!("/proc/self/fd/{}", file.as_raw_fd());

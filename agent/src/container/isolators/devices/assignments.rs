@@ -47,12 +47,10 @@ impl DeviceAssignments {
         })
     }
 
-    /// Lists the containers that have devices.
     pub(super) fn containers(&self) -> Vec<ContainerId> {
         self.held.lock().keys().cloned().collect()
     }
 
-    /// Returns a container's devices.
     pub(super) fn of(&self, container: &ContainerId) -> Vec<DeviceUnit> {
         self.held.lock().get(container).cloned().unwrap_or_default()
     }
@@ -96,7 +94,6 @@ impl DeviceAssignments {
         Ok(units)
     }
 
-    /// Releases all devices of a container.
     pub(super) fn release(&self, container: &ContainerId) {
         let mut held = self.held.lock();
         if held.remove(container).is_some() {

@@ -51,7 +51,6 @@ const TTY_GID: u32 = 5;
 #[derive(Debug)]
 pub(super) struct Dev {
     shared: Option<OwnedFd>,
-    /// True if the kernel has POSIX message queues.
     mqueue: bool,
 }
 

@@ -60,7 +60,6 @@ fn set_durable_options(context: &OwnedFd) -> io::Result<()> {
     Ok(fsconfig_set_flag(context.as_fd(), c"nodiscard")?)
 }
 
-/// Mounts an image read-only.
 pub(super) fn mount_to_read(image: &File, directory: &Path) -> io::Result<()> {
     let device = loopback::attach(image.as_fd(), true)?;
     let flags = MountFlags::NOSUID | MountFlags::NODEV | MountFlags::NOATIME | MountFlags::RDONLY;

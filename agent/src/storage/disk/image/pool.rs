@@ -231,7 +231,6 @@ impl PooledImage {
     }
 }
 
-/// A file that is removed on drop.
 #[derive(Debug)]
 struct TemporaryFile(PathBuf);
 

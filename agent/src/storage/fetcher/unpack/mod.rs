@@ -17,13 +17,9 @@ use proffer_images::compression::Compression;
 use super::artifact::Format;
 use crate::storage::confined_path::Destination;
 
-/// The maximum number of entries.
 const ENTRIES_MAX: u64 = 1_000_000;
 
 /// Extracts an archive and charges its contents to `budget`. The task must not be able to modify `file`.
-///
-/// # Errors
-/// A message that names the failed entry.
 pub(super) fn unpack(
     file: &mut File,
     format: Format,
@@ -70,12 +66,10 @@ impl<'a> Budget<'a> {
         }
     }
 
-    /// Returns the remaining bytes.
     pub(super) fn left(&self) -> u64 {
         self.bytes_left
     }
 
-    /// Charges one entry.
     fn entry(&mut self) -> io::Result<()> {
         self.entries_left = self
             .entries_left
@@ -84,7 +78,6 @@ impl<'a> Budget<'a> {
         self.go_on()
     }
 
-    /// Charges bytes.
     pub(super) fn take(&mut self, bytes: u64) -> io::Result<()> {
         self.bytes_left = self.bytes_left.checked_sub(bytes).ok_or_else(|| {
             io::Error::other("is larger than the task's fetch limit, which its `disk` and --fetch-bytes-max set")

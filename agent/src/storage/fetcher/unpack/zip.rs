@@ -20,7 +20,6 @@ const CENTRAL: [u8; 4] = *b"PK\x01\x02";
 const LOCAL: [u8; 4] = *b"PK\x03\x04";
 /// The end record and the longest comment after it.
 const END_BYTES_MAX: u64 = 22 + 0xffff;
-/// The maximum length of a symlink target.
 const LINK_BYTES_MAX: u64 = 4096;
 
 pub(super) fn unpack(file: &File, destination: &Destination, budget: &mut Budget<'_>) -> io::Result<()> {
