@@ -59,15 +59,10 @@ pub struct FetchArgs {
 /// The validated settings.
 #[derive(Debug, Clone)]
 pub struct Fetch {
-    /// See [`FetchArgs::fetch_cache_bytes`].
     pub cache_bytes: u64,
-    /// See [`FetchArgs::fetch_bytes_max`].
     pub bytes_max: u64,
-    /// See [`FetchArgs::fetch_stall_timeout`].
     pub stall: Duration,
-    /// See [`FetchArgs::fetch_ca_file`].
     pub ca_file: Option<PathBuf>,
-    /// See [`FetchArgs::fetch_parallel`].
     pub parallel: u64,
     /// The proxies from the environment.
     pub proxies: Proxies,

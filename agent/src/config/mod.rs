@@ -361,15 +361,12 @@ pub enum LogFormat {
 pub struct Config {
     /// `HOST:PORT` of the masters.
     pub masters: Vec<String>,
-    /// See [`Args::join_token`].
     pub join_token: Option<String>,
-    /// The listening address.
     pub listen: SocketAddr,
     /// The host name in offers.
     pub hostname: String,
     /// The IP address of the host, which tasks share.
     pub address: IpAddr,
-    /// See [`Args::allowed_hosts`].
     pub allowed_hosts: Vec<String>,
     /// The port in offers, if it differs from the listening port.
     pub advertise_port: Option<u16>,
@@ -383,43 +380,28 @@ pub struct Config {
     pub resources: Vec<v1::Resource>,
     /// True if `disk` was auto-detected.
     pub disk_is_detected: bool,
-    /// Its attributes.
     pub attributes: Vec<v1::Attribute>,
-    /// Its fault domain.
     pub domain: Option<v1::DomainInfo>,
     /// The containerizer's isolators in use.
     pub isolation: Vec<String>,
-    /// The disk quota back end.
     pub disk: Choice,
-    /// True if tasks may run as root.
     pub allow_root_tasks: bool,
-    /// The security policy for containers.
     pub policy: Policy,
     /// The user for tasks whose own user does not exist.
     pub default_user: Option<String>,
-    /// See [`Args::kill_grace`].
     pub kill_grace: Duration,
-    /// Executor timeouts.
     pub executors: Timeouts,
-    /// See [`Args::gc_delay`].
     pub gc_delay: Duration,
-    /// See [`Args::gc_headroom`].
     pub gc_headroom: f64,
     /// See [`Args::max_log_bytes`] and [`Args::log_files`].
     pub logs: LogLimits,
-    /// The fetcher's settings.
     pub fetch: Fetch,
-    /// The settings of container images.
     pub images: Images,
-    /// The settings of container networks.
     pub network: Network,
-    /// See [`Args::pids_max`].
     pub pids_max: u64,
-    /// See [`Args::stop_tasks_on_exit`].
     pub stop_tasks_on_exit: bool,
-    /// See [`Args::address_file`].
     pub address_file: Option<PathBuf>,
-    /// See [`Args::token_file`]; absolute.
+    /// An absolute path.
     pub token_file: PathBuf,
 }
 

@@ -85,21 +85,13 @@ pub struct NetworkArgs {
 /// The validated settings.
 #[derive(Debug, Clone)]
 pub struct Network {
-    /// See [`NetworkArgs::container_subnet`].
     pub subnet: Subnet,
-    /// See [`NetworkArgs::container_dns`].
     pub names: Vec<SocketAddrV4>,
-    /// See [`NetworkArgs::container_search`].
     pub search: Vec<String>,
-    /// See [`NetworkArgs::container_mtu`].
     pub mtu: Option<u16>,
-    /// See [`NetworkArgs::firewall_check`].
     pub enforces_firewall_check: bool,
-    /// See [`NetworkArgs::host_forwarding`].
     pub forwards_for_others: bool,
-    /// See [`NetworkArgs::cni_config_dir`].
     pub cni_configurations: PathBuf,
-    /// See [`NetworkArgs::cni_plugin_dir`].
     pub cni_plugins: Vec<PathBuf>,
 }
 

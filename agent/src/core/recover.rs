@@ -12,7 +12,7 @@ use proffer_proto::v1::task_status::Reason;
 
 use super::executors::{self, Executor};
 use super::status_updates::{self, StatusDraft};
-use super::task::{Ending, Kill, SentToExecutor, Task, is_terminal};
+use super::task::{Ending, Kill, SentToExecutor, Task};
 use super::{
     Core, Effect, ExecutorName, IdGenerator, Owner, Phase, Session, Settings, TaskName, Timestamp, checks,
     container_events,
@@ -140,7 +140,7 @@ fn restore(saved: SavedTask) -> Task {
     task.latest = saved.latest().unwrap_or(v1::TaskState::TaskStaging);
     task.updates = saved.updates;
     task.muted = saved.muted;
-    task.phase = if is_terminal(task.latest) {
+    task.phase = if task.latest.is_terminal() {
         Phase::Ended
     } else if task.is_delegated() {
         Phase::Delegated {

@@ -6,7 +6,7 @@ use std::time::Duration;
 use proffer_proto::link::{Acknowledge, Freed, StatusUpdate, agent_message};
 use proffer_proto::{redact, v1};
 
-use super::task::{Delivery, is_terminal};
+use super::task::Delivery;
 use super::{Core, Effect, Session, TaskName, Timestamp, send};
 use crate::storage::checkpoint::record::{Fact, Update};
 use crate::storage::checkpoint::state::remember;
@@ -108,10 +108,10 @@ pub(super) fn record_state(
     };
     task.latest = state;
     let muted = task.muted;
-    if is_terminal(state) {
+    if state.is_terminal() {
         *core.ended.entry(state).or_default() += 1;
     }
-    if muted && is_terminal(state) {
+    if muted && state.is_terminal() {
         remove_muted(core, now, name, effects);
     }
     muted
@@ -136,13 +136,13 @@ pub(super) fn push_status(
         status: status.clone(),
     };
     let record = Fact::Update(update).into();
-    effects.push(match is_terminal(state) {
+    effects.push(match state.is_terminal() {
         true => Effect::Checkpoint(record),
         false => Effect::Write(record),
     });
     task.updates.push_back(status);
     // A terminal state frees resources at the master, so resend the update in flight with it as `latest_state`.
-    if task.updates.len() == 1 || is_terminal(state) {
+    if task.updates.len() == 1 || state.is_terminal() {
         task.delivery = Delivery::default();
         send_head(core, now, name, effects);
     }
@@ -199,7 +199,7 @@ pub(super) fn acknowledge(core: &mut Core, now: Timestamp, acknowledge: Acknowle
         return;
     }
     let head = task.updates.pop_front();
-    let over = head.as_ref().is_some_and(|status| is_terminal(status.state()));
+    let over = head.as_ref().is_some_and(|status| status.state().is_terminal());
     if let (Some(_), Some(uuid)) = (&task.executor, head.and_then(|status| status.uuid)) {
         remember(&mut task.seen, uuid);
     }

@@ -49,9 +49,7 @@ pub enum Phase {
         cancelled: Option<Cause>,
     },
     /// Its program runs.
-    Running {
-        pid: u32,
-    },
+    Running { pid: u32 },
     /// It is being terminated.
     Ending(Ending),
     /// A custom executor runs it, inside the executor's container.
@@ -194,8 +192,4 @@ impl Task {
         let retry = self.delivery.retry_at.filter(|_| registered);
         phase.into_iter().chain(retry).min()
     }
-}
-
-pub(super) fn is_terminal(state: v1::TaskState) -> bool {
-    state.is_terminal()
 }

@@ -24,9 +24,10 @@ use crate::config::Config;
 use crate::container::containerizer::{Containerizer, LaunchError};
 use crate::container::images::Images;
 use crate::container::users;
-use crate::core::{FailureKind, Input, LaunchFailure, LaunchRequest, ResourceShare, Start};
+use crate::core::{Input, LaunchFailure, LaunchRequest, ResourceShare, Start};
 use crate::event::Event;
 use crate::faults;
+use crate::launch::failure::{failed, invalid};
 use crate::launch::persistent_volumes::PersistentVolumes;
 use crate::launch::task_spec;
 use crate::spec::{ContainerId, ContainerSpec, Resources, User};
@@ -310,18 +311,4 @@ fn image_failure(spec: &ContainerSpec, error: &LaunchError) -> String {
         _ => &error.reason,
     };
     format!("{}: {problem}", spec.argv[0])
-}
-
-fn failed(message: String) -> LaunchFailure {
-    LaunchFailure {
-        kind: FailureKind::Failed,
-        message,
-    }
-}
-
-fn invalid(message: String) -> LaunchFailure {
-    LaunchFailure {
-        kind: FailureKind::Invalid,
-        message,
-    }
 }

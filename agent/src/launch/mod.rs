@@ -1,5 +1,6 @@
 //! The launch path, from a `TaskInfo` to a running container.
 
+mod failure;
 pub(crate) mod launcher;
 pub(crate) mod persistent_volumes;
 pub(crate) mod task_confinement;

@@ -14,7 +14,8 @@ use proffer_errors::with_causes;
 use rustix::fs::Mode;
 
 use crate::container::containerizer;
-use crate::core::{FailureKind, LaunchFailure, VolumeMount};
+use crate::core::{LaunchFailure, VolumeMount};
+use crate::launch::failure::{failed, invalid};
 use crate::launch::task_volumes;
 use crate::spec::{ContainerSpec, VolumeSource};
 use crate::storage::checkpoint::layout::Layout;
@@ -111,16 +112,13 @@ impl PersistentVolumes {
         mount: &VolumeMount,
         spec: &ContainerSpec,
     ) -> Result<containerizer::Volume, LaunchFailure> {
-        let failed = |message: String| LaunchFailure {
-            kind: FailureKind::Failed,
-            message: format!("the persistent volume `{}`: {message}", mount.volume.id),
-        };
+        let failed = |message: String| failed(format!("the persistent volume `{}`: {message}", mount.volume.id));
         let target = task_volumes::target(&mount.container_path)?;
         if spec.volumes.iter().any(|other| other.target == target) {
-            return Err(LaunchFailure {
-                kind: FailureKind::Invalid,
-                message: format!("container_path: another volume is mounted at `{}`", target.display()),
-            });
+            return Err(invalid(format!(
+                "container_path: another volume is mounted at `{}`",
+                target.display()
+            )));
         }
         let path = volume_path(layout, &mount.volume).map_err(failed)?;
         match self.ensure(&path, mount.volume.bytes) {

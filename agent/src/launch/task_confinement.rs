@@ -5,7 +5,8 @@ use proffer_proto::v1::linux_info::IpcMode;
 use proffer_proto::v1::r_limit_info::r_limit::Type;
 use rustix::process::Resource;
 
-use crate::core::{FailureKind, LaunchFailure};
+use crate::core::LaunchFailure;
+use crate::launch::failure::{invalid, unauthorized};
 use crate::spec::{CAPABILITY_ENUM_BASE, Confinement, Policy, ResourceLimit};
 
 /// Returns the confinement that a task requests.
@@ -130,25 +131,12 @@ fn resource_limit(limit: &v1::r_limit_info::RLimit) -> Result<ResourceLimit, Str
     }
 }
 
-fn invalid(message: String) -> LaunchFailure {
-    LaunchFailure {
-        kind: FailureKind::Invalid,
-        message,
-    }
-}
-
-fn unauthorized(message: String) -> LaunchFailure {
-    LaunchFailure {
-        kind: FailureKind::Unauthorized,
-        message,
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use proffer_proto::v1::capability_info::Capability;
 
     use super::*;
+    use crate::core::FailureKind;
 
     fn ask(container: v1::ContainerInfo, policy: &Policy) -> Result<Confinement, (FailureKind, String)> {
         let task = v1::TaskInfo {

@@ -6,7 +6,8 @@ use proffer_proto::secrets;
 use proffer_proto::v1;
 use proffer_proto::v1::volume::source::{Type, sandbox_path};
 
-use crate::core::{FailureKind, LaunchFailure};
+use crate::core::LaunchFailure;
+use crate::launch::failure::{invalid, unauthorized};
 use crate::spec::{Policy, SecretBytes, Volume, VolumeSource};
 
 const COUNT_MAX: usize = 32;
@@ -148,13 +149,10 @@ fn host(field: &str, path: &str, policy: &Policy) -> Result<VolumeSource, Launch
         } else {
             shown.join(", ")
         };
-        return Err(LaunchFailure {
-            kind: FailureKind::Unauthorized,
-            message: format!(
-                "{field}: tasks of this agent may not mount `{}`; allowed directories: {shown} (--host-volumes)",
-                path.escape_debug()
-            ),
-        });
+        return Err(unauthorized(format!(
+            "{field}: tasks of this agent may not mount `{}`; allowed directories: {shown} (--host-volumes)",
+            path.escape_debug()
+        )));
     };
     let inner = place.strip_prefix(allowed).unwrap_or(place);
     Ok(VolumeSource::Host {
@@ -166,13 +164,6 @@ fn host(field: &str, path: &str, policy: &Policy) -> Result<VolumeSource, Launch
 /// Returns true if the path has no `..`.
 fn is_plain(path: &Path) -> bool {
     !path.components().any(|part| part == Component::ParentDir)
-}
-
-fn invalid(message: String) -> LaunchFailure {
-    LaunchFailure {
-        kind: FailureKind::Invalid,
-        message,
-    }
 }
 
 #[cfg(test)]

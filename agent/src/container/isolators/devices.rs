@@ -18,7 +18,7 @@ use proffer_shim::bpf::{self, Hook};
 use rustix::fs::{FileType, Mode, OFlags, ResolveFlags};
 
 use self::assignments::DeviceAssignments;
-use super::{Config, DeviceNode, Error, Isolator, LaunchPlan, text};
+use super::{Config, DeviceNode, Error, Isolator, LaunchPlan, failed, text};
 use crate::container::cgroups::{Cgroups, Unified, UpdateOutcome};
 use crate::spec::{ContainerId, ContainerSpec, DeviceUnit, EnforcementNote, Resources};
 
@@ -192,13 +192,6 @@ impl Isolator for DevicesIsolator {
 
     fn cleanup(&self, container: &ContainerId) {
         self.assignments.release(container);
-    }
-}
-
-fn failed(attempted: &'static str) -> impl Fn(io::Error) -> Error {
-    move |source| Error::System {
-        attempted: attempted.into(),
-        source,
     }
 }
 

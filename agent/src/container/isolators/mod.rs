@@ -42,10 +42,7 @@ pub enum Error {
     },
     /// The host cannot enforce the isolator.
     #[error("isolation: {isolator} cannot be enforced on this host: {reason}")]
-    Unenforceable {
-        isolator: &'static str,
-        reason: String,
-    },
+    Unenforceable { isolator: &'static str, reason: String },
     /// The container spec is invalid or not allowed.
     #[error("{field}: {reason}")]
     Rejected {
@@ -65,6 +62,13 @@ impl Error {
             }
             _ => 0,
         }
+    }
+}
+
+fn failed(attempted: &'static str) -> impl Fn(std::io::Error) -> Error {
+    move |source| Error::System {
+        attempted: attempted.into(),
+        source,
     }
 }
 

@@ -12,7 +12,7 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 use proffer_shim::bpf::{self, Hook, map};
 
-use super::{Error, Isolator, LaunchPlan, missed_sockets};
+use super::{Error, Isolator, LaunchPlan, failed, missed_sockets};
 use crate::container::cgroups::{Cgroups, Unified};
 use crate::spec::{ContainerId, ContainerSpec, EnforcementNote, Usage};
 
@@ -112,13 +112,6 @@ impl Isolator for NetworkIsolator {
 
     fn cleanup(&self, container: &ContainerId) {
         self.counters.lock().remove(container);
-    }
-}
-
-fn failed(attempted: &'static str) -> impl Fn(io::Error) -> Error {
-    move |source| Error::System {
-        attempted: attempted.into(),
-        source,
     }
 }
 

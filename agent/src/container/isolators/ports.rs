@@ -17,7 +17,7 @@ use parking_lot::Mutex;
 use proffer_shim::bpf::{self, Hook};
 use proffer_shim::namespace;
 
-use super::{Error, Isolator, LaunchPlan, missed_sockets};
+use super::{Error, Isolator, LaunchPlan, failed, missed_sockets};
 use crate::container::cgroups::{Cgroups, Unified, UpdateOutcome};
 use crate::spec::{ContainerId, ContainerSpec, EnforcementNote, Resources};
 
@@ -162,13 +162,6 @@ fn load(ranges: &[RangeInclusive<u16>], allow: i32, host: Option<u64>) -> io::Re
         .iter()
         .map(|hook| bpf::load(*hook, PROGRAM_NAME, &program))
         .collect()
-}
-
-fn failed(attempted: &'static str) -> impl Fn(io::Error) -> Error {
-    move |source| Error::System {
-        attempted: attempted.into(),
-        source,
-    }
 }
 
 /// Sorts and merges the ranges, and drops empty ones and port 0.

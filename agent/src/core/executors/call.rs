@@ -9,7 +9,7 @@ use proffer_proto::v1::executor::{Call, Event, call, event};
 use proffer_proto::{abridge, v1};
 use prost::Message as _;
 
-use super::super::task::{Kill, SentToExecutor, is_terminal};
+use super::super::task::{Kill, SentToExecutor};
 use super::super::{
     Core, Effect, ExecutorName, Phase as TaskPhase, Session, TaskName, Timestamp, container_events, send,
     status_updates,
@@ -360,7 +360,7 @@ fn handle_update(
     let state = status.state();
     let member = Member::of(core, &task_name);
     let status = complete(core, now, &task_name, name, status);
-    if is_terminal(state)
+    if state.is_terminal()
         && let Some(task) = core.tasks.get_mut(&task_name)
     {
         task.phase = TaskPhase::Ended;
@@ -369,7 +369,7 @@ fn handle_update(
         status_updates::push_status(core, now, &task_name, status, effects);
     }
     effects.extend(stream.map(|stream| send_event(stream, acknowledged(task_id, uuid))));
-    if let (true, Some(member)) = (is_terminal(state), member) {
+    if let (true, Some(member)) = (state.is_terminal(), member) {
         terminate::task_ended(core, now, &member, true, effects);
     }
     Ok(())
@@ -378,7 +378,7 @@ fn handle_update(
 fn check_update_size(status: &v1::TaskStatus, pending: &VecDeque<v1::TaskStatus>) -> Result<(), Rejection> {
     let bytes = check_size(status, "a status", DESCRIPTION_BYTES_MAX);
     let bytes = bytes.map_err(|rejection| invalid(rejection.within("update.status").to_string()))?;
-    if bytes <= abridge::STATUS_BYTES_MAX || is_terminal(status.state()) {
+    if bytes <= abridge::STATUS_BYTES_MAX || status.state().is_terminal() {
         return Ok(());
     }
     let waiting: usize = pending.iter().map(v1::TaskStatus::encoded_len).sum();
@@ -565,7 +565,10 @@ mod tests {
         );
         let pending = VecDeque::from(vec![status(TaskRunning, 3 << 20); 5]);
         let rejection = check_update_size(&status(TaskRunning, 3 << 20), &pending).unwrap_err();
-        assert!(rejection.message.ends_with("the limit is 16 MiB in total"), "{rejection:?}");
+        assert!(
+            rejection.message.ends_with("the limit is 16 MiB in total"),
+            "{rejection:?}"
+        );
         assert_eq!(check_update_size(&status(TaskFinished, 3 << 20), &pending), Ok(()));
         assert_eq!(check_update_size(&status(TaskRunning, 100_000), &pending), Ok(()));
     }

@@ -9,7 +9,8 @@ use proffer_proto::{permissions, v1};
 
 use super::{Launcher, invalid};
 use crate::container::images;
-use crate::core::{FailureKind, LaunchFailure, LaunchRequest, ResourceShare, Start};
+use crate::core::{LaunchFailure, LaunchRequest, ResourceShare, Start};
+use crate::launch::failure::unauthorized;
 use crate::launch::{task_confinement, task_environment, task_spec, task_volumes};
 use crate::spec::{ContainerId, ContainerSpec, JoinedNetwork};
 use crate::storage::checkpoint::layout::{InvalidId, Layout, SHARED};
@@ -106,23 +107,19 @@ impl Launcher {
             }
         };
         if user.uid == 0 && !config.allow_root_tasks {
-            return Err(LaunchFailure {
-                kind: FailureKind::Unauthorized,
-                message: "user: tasks may not run as root here; name another user, or start the agent with \
-                          --allow-root-tasks"
+            return Err(unauthorized(
+                "user: tasks may not run as root here; name another user, or start the agent with \
+                 --allow-root-tasks"
                     .into(),
-            });
+            ));
         }
         if user.uid == 0 && framework.not_as_root() {
             let (named, principal) = (named.escape_debug(), framework.principal());
             let word = permissions::shell_word(principal);
-            return Err(LaunchFailure {
-                kind: FailureKind::Unauthorized,
-                message: format!(
-                    "user: `{named}` is root on this host, and tasks of {principal} may not run as root; an administrator can run \
-                     \"proffer access grant {word} --user root\""
-                ),
-            });
+            return Err(unauthorized(format!(
+                "user: `{named}` is root on this host, and tasks of {principal} may not run as root; an administrator can run \
+                 \"proffer access grant {word} --user root\""
+            )));
         }
         let confinement = task_confinement::of(task, &config.policy)?;
         let volumes = task_volumes::of(task, &config.policy, container.pod().is_some())?;

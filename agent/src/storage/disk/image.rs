@@ -133,7 +133,7 @@ impl BackEnd for SandboxImages {
                 .create(directory)
                 .map_err(|error| format!("failed to create {}: {error}", directory.display()))?;
         }
-        let output = sizing::program()
+        let output = super::program("mkfs.ext4")
             .arg("-V")
             .output()
             .map_err(|error| format!("disk images need mkfs.ext4 (package e2fsprogs): {error}"))?;

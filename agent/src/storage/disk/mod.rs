@@ -8,18 +8,17 @@
 
 mod btrfs;
 pub(crate) mod du;
-mod ext4;
 mod image;
 mod project_quota;
 pub(crate) mod remove;
 mod shared_mount;
 mod volume_image;
-mod xfs;
 
 use std::fmt;
 use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
 
 use rustix::fs::{Mode, OFlags};
 use rustix::mount::UnmountFlags;
@@ -155,8 +154,8 @@ impl Disk {
     fn choose(sandboxes: &Path, images: Box<dyn BackEnd>, choice: Choice) -> io::Result<Self> {
         std::fs::create_dir_all(sandboxes)?;
         let back_ends: Vec<Box<dyn BackEnd>> = vec![
-            Box::new(xfs::Xfs),
-            Box::new(ext4::Ext4),
+            Box::new(project_quota::XFS),
+            Box::new(project_quota::EXT4),
             Box::new(btrfs::Btrfs),
             images,
             Box::new(du::Du),
@@ -321,6 +320,15 @@ fn with_parents(sandbox: &Path, make: impl Fn() -> io::Result<()>) -> io::Result
 fn make_plain(sandbox: &Path) -> io::Result<()> {
     use std::os::unix::fs::DirBuilderExt;
     std::fs::DirBuilder::new().mode(0o700).create(sandbox)
+}
+
+/// Returns a command from e2fsprogs, which is not always in a service's `PATH`.
+fn program(name: &str) -> Command {
+    let mut command = Command::new(name);
+    command
+        .env("PATH", "/usr/sbin:/sbin:/usr/local/sbin:/usr/bin:/bin")
+        .stdin(Stdio::null());
+    command
 }
 
 fn open_directory(path: &Path) -> io::Result<std::os::fd::OwnedFd> {

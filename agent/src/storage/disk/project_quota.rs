@@ -1,4 +1,4 @@
-//! Project quotas, shared by the XFS and ext4 back ends.
+//! The XFS and ext4 back ends: a project quota for each sandbox.
 //!
 //! A sandbox's project ID is a hash of its path, incremented while it is taken, because other agents and programs may
 //! use projects on the same file system.
@@ -9,37 +9,106 @@ use std::path::Path;
 
 use proffer_shim::quota;
 
-use super::{file_system, make_plain, open_directory};
+use super::{BackEnd, Limit, Unusable, file_system, make_plain, open_directory};
 
 /// The agent's range of project IDs.
 const FIRST: u32 = 0x5000_0000;
 const COUNT: u32 = 0x1000_0000;
 const TRIES_MAX: u32 = 1000;
 
-/// Checks that project quotas are enforced under a directory. The error is empty if it is on a different kind of file
-/// system.
-pub(super) fn probe(directory: &Path, magic: i64, advice: &str) -> Result<(), String> {
-    if file_system(directory) != magic {
-        return Err(String::new());
-    }
-    let enforced = open_directory(directory).and_then(|directory| quota::enforced(directory.as_fd()));
-    match enforced {
-        Ok(true) => Ok(()),
-        Ok(false) => Err(advice.into()),
-        Err(error) => Err(format!("{advice}: {error}")),
+/// Writes beyond the quota fail with `ENOSPC`, even for root.
+pub(super) const XFS: ProjectQuota = ProjectQuota {
+    name: "xfs",
+    magic: 0x5846_5342,
+    advice: "xfs enforces limits if it is mounted with `prjquota`",
+    note: "project quotas, enforced by the kernel",
+};
+
+/// Writes beyond the quota fail with `EDQUOT`, except with `CAP_SYS_RESOURCE`, which tasks lack unless the operator
+/// allows it.
+pub(super) const EXT4: ProjectQuota = ProjectQuota {
+    name: "ext4",
+    magic: 0xef53,
+    advice: "ext4 enforces limits itself if it is created with `-O project,quota` and mounted with `prjquota`",
+    note: "project quotas, enforced by the kernel for all without CAP_SYS_RESOURCE",
+};
+
+#[derive(Debug)]
+pub(super) struct ProjectQuota {
+    name: &'static str,
+    /// The file system type, as in statfs(2).
+    magic: i64,
+    advice: &'static str,
+    note: &'static str,
+}
+
+impl ProjectQuota {
+    /// Returns a sandbox's project ID, if it is in the agent's range and on this kind of file system.
+    fn project(&self, sandbox: &Path) -> Option<u32> {
+        if file_system(sandbox) != self.magic {
+            return None;
+        }
+        let project = quota::project(open_directory(sandbox).ok()?.as_fd()).ok()?;
+        (FIRST..FIRST + COUNT).contains(&project).then_some(project)
     }
 }
 
-pub(super) fn make(sandbox: &Path, bytes: u64) -> io::Result<()> {
-    make_plain(sandbox)?;
-    let limited = limit(sandbox, bytes);
-    if limited.is_err() {
-        let _ = std::fs::remove_dir(sandbox);
+impl BackEnd for ProjectQuota {
+    fn name(&self) -> &'static str {
+        self.name
     }
-    limited
+
+    fn probe(&self, sandboxes: &Path) -> Result<String, Unusable> {
+        if file_system(sandboxes) != self.magic {
+            return Err(String::new());
+        }
+        let enforced = open_directory(sandboxes).and_then(|directory| quota::enforced(directory.as_fd()));
+        match enforced {
+            Ok(true) => Ok(self.note.into()),
+            Ok(false) => Err(self.advice.into()),
+            Err(error) => Err(format!("{}: {error}", self.advice)),
+        }
+    }
+
+    fn make(&self, sandbox: &Path, limit: Limit) -> io::Result<()> {
+        make_plain(sandbox)?;
+        let assigned = assign_project(sandbox, limit.bytes);
+        if assigned.is_err() {
+            let _ = std::fs::remove_dir(sandbox);
+        }
+        assigned
+    }
+
+    fn resize(&self, sandbox: &Path, bytes: u64) -> io::Result<()> {
+        match self.project(sandbox) {
+            Some(project) => quota::set_limit(open_directory(sandbox)?.as_fd(), project, bytes.max(512)),
+            None => Ok(()),
+        }
+    }
+
+    fn has(&self, sandbox: &Path) -> bool {
+        self.project(sandbox).is_some()
+    }
+
+    fn used(&self, sandbox: &Path) -> io::Result<Option<u64>> {
+        let Some(project) = self.project(sandbox) else {
+            return Ok(None);
+        };
+        let quota = quota::get(open_directory(sandbox)?.as_fd(), project)?;
+        Ok(quota.map(|quota| quota.used_bytes))
+    }
+
+    fn remove(&self, sandbox: &Path) -> io::Result<()> {
+        let project = self.project(sandbox);
+        super::remove::remove(sandbox)?;
+        match (project, sandbox.parent()) {
+            (Some(project), Some(parent)) => quota::set_limit(open_directory(parent)?.as_fd(), project, 0),
+            _ => Ok(()),
+        }
+    }
 }
 
-fn limit(sandbox: &Path, bytes: u64) -> io::Result<()> {
+fn assign_project(sandbox: &Path, bytes: u64) -> io::Result<()> {
     let directory = open_directory(sandbox)?;
     let first = crc32c::crc32c(sandbox.as_os_str().as_encoded_bytes());
     for step in 0..TRIES_MAX {
@@ -53,37 +122,4 @@ fn limit(sandbox: &Path, bytes: u64) -> io::Result<()> {
         return quota::set_project(directory.as_fd(), project);
     }
     Err(io::Error::other("no project ID is free on the file system"))
-}
-
-pub(super) fn resize(sandbox: &Path, bytes: u64, magic: i64) -> io::Result<()> {
-    match of(sandbox, magic) {
-        Some(project) => quota::set_limit(open_directory(sandbox)?.as_fd(), project, bytes.max(512)),
-        None => Ok(()),
-    }
-}
-
-/// Returns a sandbox's project ID, if it is in the agent's range and on this kind of file system.
-pub(super) fn of(sandbox: &Path, magic: i64) -> Option<u32> {
-    if file_system(sandbox) != magic {
-        return None;
-    }
-    let project = quota::project(open_directory(sandbox).ok()?.as_fd()).ok()?;
-    (FIRST..FIRST + COUNT).contains(&project).then_some(project)
-}
-
-pub(super) fn used(sandbox: &Path, magic: i64) -> io::Result<Option<u64>> {
-    let Some(project) = of(sandbox, magic) else {
-        return Ok(None);
-    };
-    let quota = quota::get(open_directory(sandbox)?.as_fd(), project)?;
-    Ok(quota.map(|quota| quota.used_bytes))
-}
-
-pub(super) fn remove(sandbox: &Path, magic: i64) -> io::Result<()> {
-    let project = of(sandbox, magic);
-    super::remove::remove(sandbox)?;
-    match (project, sandbox.parent()) {
-        (Some(project), Some(parent)) => quota::set_limit(open_directory(parent)?.as_fd(), project, 0),
-        _ => Ok(()),
-    }
 }

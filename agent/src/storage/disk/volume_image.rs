@@ -17,14 +17,14 @@ use std::io;
 use std::os::fd::OwnedFd;
 use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
+use std::process::Command;
 use std::time::{Duration, Instant};
 
 use rustix::fs::{AtFlags, CWD, FallocateFlags, Mode, OFlags, fallocate};
 use rustix::mount::{MoveMountFlags, move_mount};
 
 use super::image::loop_mount::{self, MountDurability};
-use super::{BackEnd, Limit, Unusable, is_mounted, is_writable, make_plain, shared_mount, unmount};
+use super::{BackEnd, Limit, Unusable, is_mounted, is_writable, make_plain, program, shared_mount, unmount};
 
 const BLOCK_BYTES: u64 = 4096;
 /// The usual bytes-per-inode ratio.
@@ -418,15 +418,6 @@ fn base(image: &Path) -> PathBuf {
 /// Returns the temporary name of an incomplete image.
 fn making(image: &Path) -> PathBuf {
     image.with_extension("making")
-}
-
-/// Returns a command from e2fsprogs, which is not always in a service's `PATH`.
-fn program(name: &str) -> Command {
-    let mut command = Command::new(name);
-    command
-        .env("PATH", "/usr/sbin:/sbin:/usr/local/sbin:/usr/bin:/bin")
-        .stdin(Stdio::null());
-    command
 }
 
 fn run(command: &mut Command, name: &str, successes: &[i32]) -> io::Result<()> {

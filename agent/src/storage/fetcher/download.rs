@@ -1,7 +1,7 @@
-//! Downloads a file: redirects, retries, and going on where a connection broke.
+//! Downloads a file, with redirects, retries and resumption.
 //!
-//! What has come is kept over a broken connection. The rest is asked for with `Range` and `If-Range`, so that a file that changed
-//! meanwhile comes anew from its beginning (RFC 9110, sections 13.1.5 and 14).
+//! An interrupted download resumes with `Range` and `If-Range`, so it restarts if the file has changed (RFC 9110,
+//! sections 13.1.5 and 14).
 
 use std::fs::File;
 use std::io::{Seek, Write};
@@ -13,19 +13,18 @@ use proffer_images::transport::{Download, Downloader, Error, Settings};
 
 use super::progress::Progress;
 
-/// How often it is tried without a byte of progress.
+/// The maximum number of attempts without progress.
 const ATTEMPTS_MAX: u32 = 5;
-/// The same when the cache has a version to fall back on, and the server has not begun to send a newer one.
+/// The maximum if a cached version exists and the server has not started to send a newer one.
 const CACHED_ATTEMPTS_MAX: u32 = 2;
 
-/// What a server says of the version of a file.
+/// The HTTP cache validators of a file.
 #[derive(Debug, Clone, Default, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub(super) struct Version {
     pub(super) etag: Option<String>,
     pub(super) last_modified: Option<String>,
 }
 
-/// A file that has come.
 #[derive(Debug)]
 pub(super) struct Downloaded {
     pub(super) checksum: Checksum,
@@ -33,28 +32,27 @@ pub(super) struct Downloaded {
     pub(super) version: Version,
 }
 
-/// What is to be downloaded, and where to.
 pub(super) struct Order<'a> {
     pub(super) url: &'a Uri,
     pub(super) to: &'a mut File,
     pub(super) bytes_max: u64,
-    /// The version that is here already.
+    /// The cached version.
     pub(super) have: Option<&'a Version>,
-    /// Whether another server may be asked without encryption in between.
+    /// True to follow redirects to plain HTTP.
     pub(super) plain_redirects: bool,
 }
 
-/// The part that has come.
+/// A partial download.
 struct Part<'a> {
     to: &'a mut File,
     hasher: Hasher,
     bytes: u64,
     version: Version,
-    /// What promises that the rest is of the same file, if anything does.
+    /// The value of `If-Range`; `None` if the download cannot resume.
     validator: Option<String>,
 }
 
-/// Downloads; none when the version that is here is still the newest.
+/// Returns `None` if the cached version is current.
 pub(super) async fn download(
     settings: &Settings,
     order: Order<'_>,
@@ -70,10 +68,10 @@ pub(super) async fn download(
     let (mut failures, downloader) = (0, Downloader::new(settings));
     loop {
         let before = part.bytes;
-        let headers = ask_for(&part, order.have);
-        let asked = downloader.request(&Method::GET, order.url, &headers, order.plain_redirects);
-        let outcome = match asked.await {
-            Ok(answer) => receive(answer, &mut part, order.bytes_max, progress).await,
+        let headers = request_headers(&part, order.have);
+        let request = downloader.request(&Method::GET, order.url, &headers, order.plain_redirects);
+        let outcome = match request.await {
+            Ok(response) => receive(response, &mut part, order.bytes_max, progress).await,
             Err(error) => Err(error),
         };
         let error = match outcome {
@@ -98,7 +96,7 @@ pub(super) async fn download(
     }
 }
 
-fn ask_for(part: &Part<'_>, have: Option<&Version>) -> HeaderMap {
+fn request_headers(part: &Part<'_>, have: Option<&Version>) -> HeaderMap {
     let mut headers = HeaderMap::new();
     let mut set = |name, value: Option<&str>| {
         if let Some(value) = value.and_then(|value| HeaderValue::from_str(value).ok()) {
@@ -121,14 +119,14 @@ fn ask_for(part: &Part<'_>, have: Option<&Version>) -> HeaderMap {
     headers
 }
 
-/// Takes the body in; none when nothing changed.
+/// Receives the body. Returns `None` on `304 Not Modified`.
 async fn receive(
-    mut answer: Download,
+    mut download: Download,
     part: &mut Part<'_>,
     bytes_max: u64,
     progress: &mut Progress,
 ) -> Result<Option<()>, Error> {
-    let (status, headers) = (answer.response.status(), answer.response.headers());
+    let (status, headers) = (download.response.status(), download.response.headers());
     match status {
         StatusCode::NOT_MODIFIED => return Ok(None),
         StatusCode::PARTIAL_CONTENT if part.bytes > 0 && starts_at(headers, part.bytes) => {}
@@ -136,11 +134,11 @@ async fn receive(
             part.restart()?;
             (part.version, part.validator) = (Version::default(), None);
             return Err(Error::Transient(format!(
-                "the server answers {status} to what was not asked"
+                "the server responded with an unexpected {status}"
             )));
         }
         _ => {
-            answer.check_status()?;
+            download.check_status()?;
             part.restart()?;
             part.version = version(headers);
             part.validator = validator(headers);
@@ -158,7 +156,7 @@ async fn receive(
     if total.is_some_and(|total| total > bytes_max) {
         return Err(too_large());
     }
-    while let Some(data) = answer.next_chunk().await? {
+    while let Some(data) = download.next_chunk().await? {
         if part.bytes + data.len() as u64 > bytes_max {
             return Err(too_large());
         }
@@ -193,8 +191,8 @@ fn version(headers: &HeaderMap) -> Version {
     }
 }
 
-/// A strong tag; or, where there is no tag at all, a date before that of the answer: a file may change twice in a second (RFC 9110,
-/// sections 8.8.2.2 and 13.1.5).
+/// Returns a strong ETag or, without any ETag, a modification date before that of the response, because a file may
+/// change twice in a second (RFC 9110, sections 8.8.2.2 and 13.1.5).
 fn validator(headers: &HeaderMap) -> Option<String> {
     let text = |name| headers.get(name)?.to_str().ok();
     let validator = match text(header::ETAG) {
@@ -204,7 +202,7 @@ fn validator(headers: &HeaderMap) -> Option<String> {
     validator.map(str::to_owned)
 }
 
-/// Whether the part that comes is the one that was asked for.
+/// Returns true if `Content-Range` starts at `offset`.
 fn starts_at(headers: &HeaderMap, offset: u64) -> bool {
     let range = headers.get(header::CONTENT_RANGE).and_then(|range| range.to_str().ok());
     let start = range.and_then(|range| range.strip_prefix("bytes ")?.split_once('-')?.0.trim().parse().ok());

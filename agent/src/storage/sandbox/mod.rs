@@ -26,6 +26,11 @@ pub(crate) struct Error {
     source: io::Error,
 }
 
+fn failed(action: &'static str, path: &Path) -> impl FnOnce(io::Error) -> Error {
+    let path = path.to_owned();
+    move |source| Error { action, path, source }
+}
+
 /// Access to the parent directory of a sandbox.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Parent {
@@ -43,10 +48,6 @@ pub(crate) fn make(
     disk: &Disk,
     limit: Option<Limit>,
 ) -> Result<(), Error> {
-    let failed = |action, path: &Path| {
-        let path = path.to_owned();
-        move |source| Error { action, path, source }
-    };
     disk.make(sandbox, limit).map_err(failed("create", sandbox))?;
     set_parent(sandbox, parent, user).map_err(failed("set the mode of the parent of", sandbox))?;
     // The owner changes last, so that only the agent can touch the directory until then.
@@ -90,11 +91,7 @@ fn set_parent(sandbox: &Path, wanted: Parent, user: &User) -> io::Result<()> {
 
 /// Changes the owner of a sandbox and of one file in it. No process of the user may have run yet.
 pub(crate) fn give(sandbox: &Path, file: &Path, user: &User) -> Result<(), Error> {
-    let failed = |source| Error {
-        action: "set the owner of",
-        path: sandbox.to_owned(),
-        source,
-    };
+    let failed = |source: io::Error| failed("set the owner of", sandbox)(source);
     let directory = File::open(sandbox).map_err(failed)?;
     let (uid, gid) = (rustix::fs::Uid::from_raw(user.uid), rustix::fs::Gid::from_raw(user.gid));
     let flags = rustix::fs::AtFlags::SYMLINK_NOFOLLOW;
@@ -114,10 +111,6 @@ pub(crate) fn make_pod(
     disk: &Disk,
     limit: Option<Limit>,
 ) -> Result<(), Error> {
-    let failed = |action, path: &Path| {
-        let path = path.to_owned();
-        move |source| Error { action, path, source }
-    };
     // Running tasks of a pod from an older agent may need the path's current mode.
     if let Some(directory) = sandbox.parent().filter(|_| parent == Parent::Open || !sandbox.exists()) {
         std::fs::create_dir_all(directory).map_err(failed("create the parent of", sandbox))?;

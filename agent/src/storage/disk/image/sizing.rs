@@ -4,11 +4,10 @@ use std::fs::File;
 use std::io;
 use std::os::fd::{AsFd, BorrowedFd};
 use std::path::Path;
-use std::process::{Command, Stdio};
 
 use rustix::fs::{AtFlags, Mode, OFlags};
 
-use super::super::Limit;
+use super::super::{Limit, program};
 use super::BLOCK_BYTES;
 
 /// The usual bytes-per-inode ratio.
@@ -39,7 +38,7 @@ impl ImageSize {
     /// Formats the empty file at `path`. There is no journal, because a sandbox need not survive a power loss.
     pub(super) fn make(self, file: &File, path: &Path) -> io::Result<()> {
         file.set_len(self.length())?;
-        let output = program()
+        let output = program("mkfs.ext4")
             .args(["-q", "-F", "-b", "4096", "-m", "0"])
             .args(["-I", &FILE_RECORD_BYTES.to_string(), "-N", &self.files().to_string()])
             .args(["-O", "^has_journal,^resize_inode"])
@@ -74,13 +73,4 @@ pub(super) fn reserve_surplus(root: impl AsFd, device: &Path, bytes: u64) -> io:
         .ok_or_else(|| io::Error::other("the limit exceeds the size of the sandbox's file system"))?;
     let control = Path::new("/sys/fs/ext4").join(device).join("reserved_clusters");
     std::fs::write(control, (kept / BLOCK_BYTES).to_string())
-}
-
-/// Returns the `mkfs.ext4` command, which is not always in a service's `PATH`.
-pub(super) fn program() -> Command {
-    let mut command = Command::new("mkfs.ext4");
-    command
-        .env("PATH", "/usr/sbin:/sbin:/usr/local/sbin:/usr/bin:/bin")
-        .stdin(Stdio::null());
-    command
 }
