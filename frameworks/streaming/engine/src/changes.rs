@@ -64,7 +64,6 @@ pub fn split(mut batch: RecordBatch) -> (RecordBatch, Option<Int8Array>) {
     (batch, operations)
 }
 
-/// Builds a changelog batch from its data columns and operations.
 pub(crate) fn batch(
     schema: &SchemaRef,
     mut columns: Vec<ArrayRef>,

@@ -86,7 +86,6 @@ fn hash_columns<'a>(columns: impl Iterator<Item = &'a ArrayRef>, rows: usize, ha
     }
 }
 
-/// Returns true if a column of this type can be part of a key.
 pub(crate) fn can_be_key(data_type: &DataType) -> bool {
     matches!(
         data_type,

@@ -428,7 +428,6 @@ impl Local {
         Ok(())
     }
 
-    /// The name of the latest committed snapshot.
     fn current(&self) -> Result<Option<String>, LocalError> {
         self.note("current")
     }
@@ -437,7 +436,6 @@ impl Local {
         self.set_note("current", manifest)
     }
 
-    /// Allocates a new attempt number.
     fn next_attempt(&self) -> Result<u64, LocalError> {
         let last: u64 = self.note("attempt")?.and_then(|last| last.parse().ok()).unwrap_or(0);
         self.set_note("attempt", &(last + 1).to_string())?;

@@ -12,7 +12,6 @@ use std::time::Duration;
 use crate::batch::SchemaRef;
 use crate::connect::{self, OptionError};
 use crate::dataflow::{Body, Edge, EventTimes, Graph, Route, Vertex, rejected_schema};
-use crate::expr::Expr;
 use crate::format::Columns;
 use crate::operators::Operator;
 use crate::operators::aggregate::{LATE, WindowAggregate};
@@ -27,7 +26,7 @@ use crate::operators::stateless::{Assign, Compute, Filter, Project, Union};
 use crate::operators::top::TopN;
 use crate::operators::unnest::Unnest;
 use crate::operators::upsert::UpsertMaterializer;
-use crate::plan::{JoinKind, Kind, LowerError, Node, Plan, SinkSpec, SourceSpec, Window};
+use crate::plan::{JoinKind, Kind, LowerError, Node, Plan, SinkSpec, SourceSpec, Window, any_join};
 
 /// The output port of a source for records that could not be decoded.
 const REJECTED: usize = 1;
@@ -156,11 +155,7 @@ impl Lowering<'_> {
                 };
                 self.places.insert(place, OutputPort { vertex, port: REJECTED });
             }
-            Kind::IntervalJoin { .. }
-            | Kind::WindowJoin { .. }
-            | Kind::Join { .. }
-            | Kind::VersionJoin { .. }
-            | Kind::TableJoin { .. } => {
+            any_join!(_, _, _, _) => {
                 let (join, routes) = self.join(node);
                 self.vertex(place, node, routes.map(Route::ByKey).into(), join, &[]);
             }
@@ -256,79 +251,52 @@ impl Lowering<'_> {
     /// Returns the join operator, and the partitioning columns of each side.
     fn join(&self, node: &Node) -> (Box<dyn Operator>, [Vec<usize>; 2]) {
         let input = |port: usize| Arc::clone(&self.plan.nodes[node.inputs[port]].schema);
-        let shape = |left: &[usize], right: &[usize], outer: JoinKind, condition: &Option<Expr>| Shape {
+        let any_join!(left_keys, right_keys, outer, condition) = &node.kind else {
+            unreachable!("the caller matched a join")
+        };
+        let mut shape = Shape {
             inputs: [input(0), input(1)],
             schema: Arc::clone(&node.schema),
-            keys: [left.to_vec(), right.to_vec()],
-            outer,
+            keys: [left_keys.clone(), right_keys.clone()],
+            outer: *outer,
             condition: condition.clone(),
         };
         match &node.kind {
             Kind::IntervalJoin {
-                left_keys,
-                right_keys,
                 left_time,
                 right_time,
                 lower_ms,
                 upper_ms,
-                outer,
-                condition,
+                ..
             } => {
-                let shape = shape(left_keys, right_keys, *outer, condition);
-                let near = TimeBounds {
+                let bounds = TimeBounds {
                     times: [*left_time, *right_time],
                     lower_ms: *lower_ms,
                     upper_ms: *upper_ms,
                 };
-                let join = StreamJoin::new(&shape, Some(near), node.watermark_delay_ms());
+                let join = StreamJoin::new(&shape, Some(bounds), node.watermark_delay_ms());
                 (Box::new(join), shape.keys)
             }
             Kind::WindowJoin {
-                left_keys,
-                right_keys,
                 left_window,
                 right_window,
-                outer,
-                condition,
+                ..
             } => {
-                let join = WindowJoin::new(
-                    &shape(left_keys, right_keys, *outer, condition),
-                    [*left_window, *right_window],
-                );
+                let join = WindowJoin::new(&shape, [*left_window, *right_window]);
                 let routes = [route(left_keys, *left_window), route(right_keys, *right_window)];
                 (Box::new(join), routes)
             }
-            Kind::Join {
-                left_keys,
-                right_keys,
-                condition,
-                ..
-            } => {
-                let shape = shape(left_keys, right_keys, JoinKind::Inner, condition);
-                (Box::new(StreamJoin::new(&shape, None, 0)), shape.keys)
-            }
-            Kind::TableJoin {
-                left_keys,
-                right_keys,
-                outer,
-                condition,
-            } => {
-                let shape = shape(left_keys, right_keys, *outer, condition);
-                (Box::new(LookupJoin::new(&shape)), shape.keys)
-            }
+            Kind::TableJoin { .. } => (Box::new(LookupJoin::new(&shape)), shape.keys),
             Kind::VersionJoin {
-                left_keys,
-                right_keys,
-                left_time,
-                right_time,
-                outer,
-                condition,
+                left_time, right_time, ..
             } => {
-                let shape = shape(left_keys, right_keys, *outer, condition);
                 let join = TemporalJoin::new(&shape, [*left_time, *right_time]);
                 (Box::new(join), shape.keys)
             }
-            _ => unreachable!("the caller matched a join"),
+            _ => {
+                shape.outer = JoinKind::Inner;
+                (Box::new(StreamJoin::new(&shape, None, 0)), shape.keys)
+            }
         }
     }
 

@@ -51,7 +51,6 @@ impl DecodeError {
         DecodeError(reason.into())
     }
 
-    /// A value that is not of its column's type.
     pub(crate) fn mistyped(column: &str, data_type: impl std::fmt::Display) -> DecodeError {
         DecodeError::new(format!("{column}{MISTYPED}{data_type}"))
     }

@@ -93,7 +93,6 @@ pub(super) fn is_active() -> bool {
     BUDGET.get().is_some()
 }
 
-/// Records the script position for a budget error.
 pub(crate) fn at(location: Location) {
     if location.line > 0 {
         update(|budget| budget.at = location);

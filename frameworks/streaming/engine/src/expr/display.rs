@@ -184,7 +184,6 @@ impl Unit {
 }
 
 impl Function {
-    /// Returns true if the function is written as an operator.
     fn is_operator(&self) -> bool {
         use Function::{
             Add, And, Compare, Distinct, Divide, In, Is, IsNull, Join, Matches, Modulo, Multiply, Negate, Not, Or,
@@ -211,7 +210,6 @@ impl Function {
         }
     }
 
-    /// The operator symbol or function name.
     pub(super) fn sign(&self) -> &'static str {
         match self {
             Function::Add => "+",

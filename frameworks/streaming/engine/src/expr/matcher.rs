@@ -76,7 +76,6 @@ impl Matcher {
         })
     }
 
-    /// Compiles an unanchored regular expression.
     pub(super) fn regex(pattern: &str) -> Result<Matcher, String> {
         Ok(Matcher {
             word: "REGEXP",

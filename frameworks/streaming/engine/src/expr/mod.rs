@@ -139,7 +139,6 @@ impl Expr {
         }
     }
 
-    /// Returns the function and its arguments if this is a call.
     pub(crate) fn as_call(&self) -> Option<(&Function, &[Expr])> {
         match &self.kind {
             Kind::Call { function, arguments } => Some((function, arguments)),
@@ -157,7 +156,6 @@ impl Expr {
         }
     }
 
-    /// Calls `each` for every column reference.
     pub(crate) fn each_column(&self, each: &mut impl FnMut(usize)) {
         match &self.kind {
             Kind::Column { index, .. } => each(*index),
@@ -166,7 +164,6 @@ impl Expr {
         }
     }
 
-    /// The number of nodes in the expression tree.
     pub(crate) fn size(&self) -> usize {
         match &self.kind {
             Kind::Column { .. } | Kind::Literal(_) => 1,

@@ -47,13 +47,11 @@ impl<'a> Replacement<'a> {
         Ok(())
     }
 
-    /// The number of group references.
     pub(super) fn groups(&self) -> usize {
         let groups = self.0.iter().filter(|part| matches!(part, Part::Group(_)));
         groups.count()
     }
 
-    /// Appends the replacement for a match.
     pub(super) fn expand(&self, found: &Captures<'_>, into: &mut String) {
         for part in &self.0 {
             into.push_str(match part {

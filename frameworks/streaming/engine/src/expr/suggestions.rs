@@ -81,7 +81,6 @@ fn distance(known: &str, name: &str) -> Option<usize> {
     }
 }
 
-/// The Levenshtein distance.
 fn edit_distance(one: &[u8], other: &[u8]) -> usize {
     let mut row: Vec<usize> = (0..=other.len()).collect();
     for (place, letter) in one.iter().enumerate() {

@@ -55,7 +55,6 @@ pub enum Value {
 pub const INTERVAL: DataType = DataType::Duration(TimeUnit::Millisecond);
 
 impl Value {
-    /// The heap memory of the value.
     pub(super) fn heap_bytes(&self) -> usize {
         match self {
             Value::Text(text) => text.len(),

@@ -27,9 +27,6 @@ impl PartialEq for Zone {
 
 impl Zone {
     /// Parses a zone name such as `Europe/Vienna`, or a UTC offset such as `+02:00`.
-    ///
-    /// # Errors
-    /// The zone is unknown.
     pub fn new(name: &str) -> Result<Zone, String> {
         let bundled = jiff::tz::TimeZoneDatabase::bundled();
         let zone = offset(name).or_else(|| bundled.get(name.trim()).ok());

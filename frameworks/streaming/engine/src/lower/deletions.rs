@@ -56,7 +56,6 @@ impl Lowering<'_> {
         self.add(place, vertex);
     }
 
-    /// Counts the nodes that read the deletes of a table.
     pub(super) fn deletion_readers(&self, place: usize) -> usize {
         let reads = |node: &&Node| match &node.kind {
             Kind::Changing(changing) => changing.step == Step::Deletions && node.inputs[0] == place,

@@ -125,7 +125,6 @@ impl Changing {
 }
 
 impl NodeDescription<'_> {
-    /// Describes a changelog node.
     pub(super) fn changing(&self, f: &mut fmt::Formatter<'_>, changing: &Changing) -> fmt::Result {
         match &changing.step {
             Step::Group { keys, aggregates, .. } => {

@@ -27,7 +27,6 @@ impl fmt::Display for Endless {
 }
 
 impl Kind {
-    /// Returns true if the node emits only at the end of its input.
     pub(crate) fn waits_for_the_end(&self) -> bool {
         match self {
             Kind::Aggregate { window, aggregates, .. } => {

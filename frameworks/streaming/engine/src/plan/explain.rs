@@ -2,7 +2,7 @@
 
 use std::fmt::{self, Write};
 
-use super::{Aggregate, Descending, Due, Function, JoinKind, Kind, Node, Plan, SourceSpec, Window};
+use super::{Aggregate, Descending, Due, Function, JoinKind, Kind, Node, Plan, SourceSpec, Window, any_join};
 use crate::batch::{Field, Schema};
 use crate::changes;
 use crate::expr::{Expr, type_name};
@@ -210,66 +210,31 @@ impl fmt::Display for NodeDescription<'_> {
             }
             Kind::Late => f.write_str("late rows"),
             Kind::Rejected => f.write_str("rejected records"),
-            Kind::IntervalJoin {
-                left_keys,
-                right_keys,
-                left_time,
-                right_time,
-                lower_ms,
-                upper_ms,
-                outer,
-                condition,
-            } => {
-                write!(f, "{}interval join", outer.prefix())?;
+            any_join!(left_keys, right_keys, outer, condition) => {
+                let name = match self.node.kind {
+                    Kind::IntervalJoin { .. } => "interval join",
+                    Kind::WindowJoin { .. } => "window join",
+                    Kind::Join { .. } => "join",
+                    _ => "table join",
+                };
+                write!(f, "{}{name}", outer.prefix())?;
                 on(f, &self.equal(left_keys, right_keys), condition.as_ref())?;
-                let (left, right) = (self.column(0, *left_time), self.column(1, *right_time));
-                write!(
-                    f,
-                    ", right {right} from {} to {}",
-                    after(*lower_ms, left),
-                    after(*upper_ms, left)
-                )
-            }
-            Kind::WindowJoin {
-                left_keys,
-                right_keys,
-                outer,
-                condition,
-                ..
-            } => {
-                write!(f, "{}window join", outer.prefix())?;
-                on(f, &self.equal(left_keys, right_keys), condition.as_ref())
-            }
-            Kind::Join {
-                left_keys,
-                right_keys,
-                outer,
-                condition,
-            } => {
-                write!(f, "{}join", outer.prefix())?;
-                on(f, &self.equal(left_keys, right_keys), condition.as_ref())?;
-                f.write_str(" (unbounded state on both sides)")
-            }
-            Kind::TableJoin {
-                left_keys,
-                right_keys,
-                outer,
-                condition,
-            } => {
-                write!(f, "{}table join", outer.prefix())?;
-                on(f, &self.equal(left_keys, right_keys), condition.as_ref())
-            }
-            Kind::VersionJoin {
-                left_keys,
-                right_keys,
-                left_time,
-                outer,
-                condition,
-                ..
-            } => {
-                write!(f, "{}table join", outer.prefix())?;
-                on(f, &self.equal(left_keys, right_keys), condition.as_ref())?;
-                write!(f, ", as of {}", self.column(0, *left_time))
+                match self.node.kind {
+                    Kind::IntervalJoin {
+                        left_time,
+                        right_time,
+                        lower_ms,
+                        upper_ms,
+                        ..
+                    } => {
+                        let (left, right) = (self.column(0, left_time), self.column(1, right_time));
+                        let (from, to) = (after(lower_ms, left), after(upper_ms, left));
+                        write!(f, ", right {right} from {from} to {to}")
+                    }
+                    Kind::Join { .. } => f.write_str(" (unbounded state on both sides)"),
+                    Kind::VersionJoin { left_time, .. } => write!(f, ", as of {}", self.column(0, left_time)),
+                    _ => Ok(()),
+                }
             }
             Kind::TopN {
                 partition,

@@ -235,6 +235,42 @@ pub enum Kind {
     Sink(SinkSpec),
 }
 
+/// A pattern for every join [`Kind`], which binds the fields that they share.
+macro_rules! any_join {
+    ($left:pat, $right:pat, $outer:pat, $condition:pat) => {
+        Kind::IntervalJoin {
+            left_keys: $left,
+            right_keys: $right,
+            outer: $outer,
+            condition: $condition,
+            ..
+        } | Kind::WindowJoin {
+            left_keys: $left,
+            right_keys: $right,
+            outer: $outer,
+            condition: $condition,
+            ..
+        } | Kind::Join {
+            left_keys: $left,
+            right_keys: $right,
+            outer: $outer,
+            condition: $condition,
+        } | Kind::VersionJoin {
+            left_keys: $left,
+            right_keys: $right,
+            outer: $outer,
+            condition: $condition,
+            ..
+        } | Kind::TableJoin {
+            left_keys: $left,
+            right_keys: $right,
+            outer: $outer,
+            condition: $condition,
+        }
+    };
+}
+pub(crate) use any_join;
+
 /// The declaration of a source.
 #[derive(Debug, Clone, PartialEq)]
 pub struct SourceSpec {
@@ -343,7 +379,6 @@ pub enum Window {
 }
 
 impl Window {
-    /// The event time column, for event-time windows.
     pub(crate) fn time(mut self) -> Option<usize> {
         self.time_mut().copied()
     }

@@ -137,7 +137,6 @@ impl OverFunction {
         }
     }
 
-    /// The function and the frame of an aggregate.
     pub(crate) fn aggregate(self) -> Option<(Function, Frame)> {
         match self {
             OverFunction::Aggregate(function, frame) | OverFunction::Distinct(function, frame) => {
@@ -173,7 +172,6 @@ impl OverCall {
         call
     }
 
-    /// The input columns that the call reads.
     pub(crate) fn columns(&self) -> impl Iterator<Item = usize> {
         let time = match self.function.aggregate() {
             Some((_, Frame::Span { time, .. })) => Some(time),
@@ -184,7 +182,6 @@ impl OverCall {
 }
 
 impl Due {
-    /// The column with the time.
     pub(crate) fn column(&mut self) -> Option<&mut usize> {
         match self {
             Due::Time(column) | Due::Window(column) => Some(column),

@@ -2,7 +2,7 @@
 //!
 //! The matches here are exhaustive, so a new kind of node must state how it treats upserts and which keys it has.
 
-use super::{JoinKind, Kind, Node, Step, Window};
+use super::{JoinKind, Kind, Node, Step, Window, any_join};
 use crate::capabilities;
 use crate::changes;
 use crate::expr::Expr;
@@ -114,7 +114,6 @@ impl Properties {
         }
     }
 
-    /// Returns true if these columns contain a unique key.
     pub(crate) fn is_unique_by(&self, columns: &[usize]) -> bool {
         contains_key(&self.keys, columns)
     }
@@ -204,7 +203,7 @@ fn keys(node: &Node, nodes: &[Node], inputs: &[&Properties]) -> Vec<Key> {
     match &node.kind {
         Kind::Source(spec) if spec.primary_key.is_empty() => Vec::new(),
         Kind::Source(spec) => vec![spec.primary_key.clone()],
-        Kind::Filter(_) | Kind::TableJoin { .. } | Kind::VersionJoin { .. } => inputs[0].keys.clone(),
+        Kind::Filter(_) => inputs[0].keys.clone(),
         Kind::Over { .. } => inputs[0].row_keys().to_vec(),
         Kind::Project(exprs) => inputs[0].keys.iter().filter_map(|key| projected(key, exprs)).collect(),
         Kind::Aggregate { window, keys, .. } => match window {
@@ -226,24 +225,10 @@ fn keys(node: &Node, nodes: &[Node], inputs: &[&Properties]) -> Vec<Key> {
             let bounds = window.iter().flat_map(|(start, end)| [start, end]);
             top(partition.iter().chain(bounds).copied().collect(), *n, *number)
         }
-        Kind::Join {
-            left_keys,
-            right_keys,
-            outer,
-            ..
-        }
-        | Kind::IntervalJoin {
-            left_keys,
-            right_keys,
-            outer,
-            ..
-        }
-        | Kind::WindowJoin {
-            left_keys,
-            right_keys,
-            outer,
-            ..
-        } => joined(left_keys, right_keys, *outer),
+        any_join!(left_keys, right_keys, outer, _) => match node.kind {
+            Kind::TableJoin { .. } | Kind::VersionJoin { .. } => inputs[0].keys.clone(),
+            _ => joined(left_keys, right_keys, *outer),
+        },
         Kind::Changing(changing) => match &changing.step {
             Step::Group { keys, .. } => leading(keys.len()),
             Step::Latest { keys } => vec![keys.clone()],

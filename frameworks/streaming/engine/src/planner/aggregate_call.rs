@@ -283,7 +283,6 @@ impl Composer<'_> {
         Ok(bits)
     }
 
-    /// Adds a condition to the FILTER.
     fn restrict(&mut self, condition: Expr) -> Result<(), CallError> {
         self.given.filter = Some(match self.given.filter.take() {
             Some(filter) => Expr::and(filter, condition)?,
@@ -302,7 +301,6 @@ impl Composer<'_> {
         Ok((self.column)(wanted.map_err(CallError::new)?))
     }
 
-    /// Collects the values into an array.
     fn array_of(&mut self, value: Expr) -> Result<Expr, CallError> {
         let (name, CallArguments { order, distinct, .. }) = (self.name, &self.given);
         if !compat::is_stored_v1_job() {

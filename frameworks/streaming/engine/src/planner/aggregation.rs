@@ -327,17 +327,10 @@ impl Planner {
             .columns
             .iter()
             .filter(|column| !uses(&column.expr, |column| column >= WINDOW_START));
-        let relation = Relation {
-            node: late,
-            columns: known.cloned().collect(),
-            windows: Windows::None,
-            ranking: None,
-            table: Vec::new(),
-        };
+        let relation = Relation::new(late, known.cloned().collect(), Windows::None);
         self.write_side_output(relation, sink, &name)
     }
 
-    /// Removes duplicate rows.
     pub(super) fn distinct(&mut self, relation: &mut Relation, scope: &str) -> Result<(), PlanError> {
         relation
             .columns
@@ -360,7 +353,6 @@ impl Planner {
     }
 }
 
-/// The arguments and filters of aggregates.
 fn inputs(wanted: &[NamedAggregate]) -> impl Iterator<Item = &Expr> {
     wanted
         .iter()

@@ -33,7 +33,6 @@ pub(super) struct Binder<'a> {
 }
 
 impl<'a> Binder<'a> {
-    /// Creates a binder that allows no aggregates, OVER calls or subqueries.
     pub(super) fn new(columns: &'a [Column]) -> Binder<'a> {
         Binder {
             columns,
@@ -44,7 +43,6 @@ impl<'a> Binder<'a> {
         }
     }
 
-    /// Binds an expression that must be BOOLEAN.
     pub(super) fn condition(&mut self, ast: &Ast) -> Result<Expr, PlanError> {
         let expr = self.bind(ast)?;
         match expr.data_type() {
@@ -570,7 +568,6 @@ impl<'a> Binder<'a> {
         })
     }
 
-    /// Binds an ORDER BY item and appends it to `order`.
     pub(super) fn ordered(&mut self, by: &OrderByExpr, order: &mut Vec<(Expr, Descending)>) -> Result<(), PlanError> {
         let expr = self.bind(&by.expr)?;
         add_order(expr, by, order)
@@ -638,9 +635,7 @@ impl AtArgument for Result<Expr, CallError> {
 
 fn negate(negated: bool, expr: Expr) -> Result<Expr, PlanError> {
     match negated {
-        true => expr
-            .opposite()
-            .map_err(|error| PlanError::new(Span::empty(), error.message)),
+        true => Ok(expr.opposite()?),
         false => Ok(expr),
     }
 }

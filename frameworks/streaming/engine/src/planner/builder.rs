@@ -143,7 +143,6 @@ impl Planner {
         changelog::apply(&plan, &roots, &self.settings)
     }
 
-    /// Returns true if another node, a sink or a query without a sink reads the node.
     fn is_read(&self, node: usize) -> bool {
         let steps = self.nodes.iter().map(|node| &node.inputs);
         let inputs = steps.chain(self.sinks.iter().map(|sink| &sink.inputs));
@@ -303,7 +302,6 @@ impl Planner {
         }
     }
 
-    /// Returns the output schema of a node.
     pub(super) fn schema(&self, node: usize) -> SchemaRef {
         Arc::clone(&self.nodes[node].schema)
     }
@@ -384,7 +382,6 @@ impl Planner {
         Ok((node, places))
     }
 
-    /// Adds a filter for the conjunction of `conditions`.
     pub(super) fn filter(&mut self, node: usize, mut conditions: Vec<Expr>, scope: &str) -> Result<usize, PlanError> {
         let node = self.store_copied(node, &mut conditions, scope)?;
         let Some(condition) = all(conditions) else {
@@ -554,14 +551,12 @@ fn default_column_name(expr: &Expr) -> String {
     }
 }
 
-/// Combines conditions with AND.
 pub(super) fn all(conditions: Vec<Expr>) -> Option<Expr> {
     let mut conditions = conditions.into_iter();
     let first = conditions.next()?;
     Some(conditions.fold(first, |all, next| Expr::and(all.clone(), next).unwrap_or(all)))
 }
 
-/// Splits a condition at its ANDs.
 pub(super) fn conjuncts(condition: Expr, parts: &mut Vec<Expr>) {
     match condition.as_call() {
         Some((Function::And, both)) => both.iter().for_each(|part| conjuncts(part.clone(), parts)),

@@ -90,7 +90,6 @@ impl Planner {
         Ok(true)
     }
 
-    /// Binds the first argument, the event time.
     fn time_of(&self, given: &mut WindowArguments<'_>, relation: &Relation, usage: &str) -> Result<Expr, PlanError> {
         let ast = given.next("time").ok_or_else(|| PlanError::new(given.span, usage))?;
         let node = &self.nodes[relation.node];

@@ -224,7 +224,6 @@ impl<'a> ChangelogPlanner<'a> {
         }
     }
 
-    /// Connects a node that accepts no retractions to append-only inputs.
     fn append_only(&mut self, node: Node) -> Result<Node, PlanError> {
         let inputs = node
             .inputs
@@ -234,7 +233,6 @@ impl<'a> ChangelogPlanner<'a> {
         Ok(Node { inputs, ..node })
     }
 
-    /// Returns an unbounded source upstream of a node of the old plan.
     fn unbounded(&self, old: usize) -> Option<&'a str> {
         Some(&self.plan.nodes[self.old[old].unbounded?].name)
     }
@@ -423,7 +421,6 @@ impl<'a> ChangelogPlanner<'a> {
         }
     }
 
-    /// Returns true if a column is the processing time.
     fn is_arrival(&self, old: usize, column: usize) -> bool {
         let node = &self.plan.nodes[old];
         match &node.kind {
@@ -570,7 +567,6 @@ impl<'a> ChangelogPlanner<'a> {
         self.changing(&old, vec![input], "", step, None)
     }
 
-    /// Checks that the input of an upsert sink is unique by the sink's key.
     fn check_unique_key(&self, input: usize, keys: &[usize], sink: &str) -> Result<(), String> {
         if self.properties[input].is_unique_by(keys) {
             return Ok(());
@@ -592,7 +588,6 @@ impl<'a> ChangelogPlanner<'a> {
         ))
     }
 
-    /// Builds the error for a changelog that reaches an append-only consumer.
     fn append_only_error(&self, place: usize, source: &str, consumer: &str) -> String {
         let mut node = &self.nodes[place];
         while matches!(

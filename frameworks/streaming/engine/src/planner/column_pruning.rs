@@ -7,7 +7,7 @@ use std::sync::Arc;
 use super::predicate_pushdown::push;
 use crate::batch::{Field, Schema, SchemaRef};
 use crate::expr::Expr;
-use crate::plan::{Aggregate, Kind, Node, Plan, SourceSpec, Watermark, Window};
+use crate::plan::{Aggregate, Kind, Node, Plan, SourceSpec, Watermark, Window, any_join};
 
 /// Optimizes a plan. `roots` are the nodes whose output is needed besides the sinks; their new indexes are returned.
 pub(super) fn trim(mut plan: Plan, roots: &[usize]) -> (Plan, Vec<usize>) {
@@ -79,6 +79,15 @@ fn columns_of(expr: &Expr, columns: &mut Columns) {
     });
 }
 
+fn index_of(columns: &[usize], column: usize) -> usize {
+    columns.iter().position(|known| *known == column).unwrap_or(0)
+}
+
+fn chosen(node: &Node, columns: &[usize]) -> SchemaRef {
+    let fields = columns.iter().map(|column| Arc::clone(&node.schema.fields()[*column]));
+    Arc::new(Schema::new(fields.collect::<Vec<_>>()))
+}
+
 impl Pruning {
     fn new(plan: &Plan, roots: &BTreeSet<usize>) -> Pruning {
         let count = plan.nodes.len();
@@ -137,12 +146,10 @@ impl Pruning {
         }
     }
 
-    /// Returns the new index of a column.
     fn moved(&self, node: usize, column: usize) -> usize {
-        self.left[node].iter().position(|left| *left == column).unwrap_or(0)
+        index_of(&self.left[node], column)
     }
 
-    /// Adds a node to the new plan.
     fn add(&mut self, place: usize, old: &Node, schema: SchemaRef, left: Vec<usize>, kind: Kind) {
         let event_time = old
             .event_time
@@ -165,19 +172,11 @@ impl Pruning {
             return self.source(place, node);
         };
         let expr = |pruning: &Pruning, expr: &Expr| expr.moved(&|column| pruning.moved(first, column));
-        let window = |pruning: &Pruning, window: &Window| {
-            let mut window = *window;
+        let window = |pruning: &Pruning, mut window: Window| {
             if let Some(time) = window.time_mut() {
                 *time = pruning.moved(first, *time);
             }
             window
-        };
-        let chosen = |node: &Node, left: &[usize]| {
-            let fields: Vec<Arc<Field>> = left
-                .iter()
-                .map(|column| Arc::clone(&node.schema.fields()[*column]))
-                .collect();
-            Arc::new(Schema::new(fields))
         };
         match &node.kind {
             Kind::Source(_) | Kind::Changing(_) => {
@@ -206,7 +205,7 @@ impl Pruning {
                 let count = node.schema.fields().len();
                 let mut left = self.left[first].clone();
                 left.extend([count - 2, count - 1]);
-                let kind = Kind::Assign(window(self, of));
+                let kind = Kind::Assign(window(self, *of));
                 self.add(place, node, chosen(node, &left), left, kind);
             }
             Kind::Unnest {
@@ -234,7 +233,7 @@ impl Pruning {
                 late,
             } => {
                 let kind = Kind::Aggregate {
-                    window: window(self, of),
+                    window: window(self, *of),
                     keys: keys.iter().map(|key| self.moved(first, *key)).collect(),
                     aggregates: aggregates
                         .iter()
@@ -256,48 +255,8 @@ impl Pruning {
                 self.add(place, node, chosen(node, &wanted), wanted, Kind::Union);
                 self.nodes.last_mut().expect("a node was just added").inputs = inputs;
             }
-            Kind::TopN { .. } => self.first_rows(plan, place, node, chosen),
-            Kind::Over {
-                partition,
-                order,
-                due,
-                calls,
-            } => {
-                let width = plan.nodes[first].schema.fields().len();
-                let needs = needs_of(plan, node, &self.needs[place]).remove(0);
-                let wanted: Vec<usize> = needs.into_iter().collect();
-                let narrow = self.narrow(plan, first, &wanted, node);
-                let at = |column: usize| wanted.iter().position(|known| *known == column).unwrap_or(0);
-                let mut due = *due;
-                if let Some(column) = due.column() {
-                    *column = at(*column);
-                }
-                let kind = Kind::Over {
-                    partition: partition.iter().map(|column| at(*column)).collect(),
-                    order: order.iter().map(|(column, by)| (at(*column), *by)).collect(),
-                    due,
-                    calls: calls.iter().map(|call| call.moved(&at)).collect(),
-                };
-                let mut left = wanted.clone();
-                left.extend(width..node.schema.fields().len());
-                self.add(place, node, chosen(node, &left), left, kind);
-                self.nodes.last_mut().expect("a node was just added").inputs = vec![narrow];
-            }
-            Kind::Latest { keys } => {
-                let wanted: Vec<usize> = needs_of(plan, node, &self.needs[place]).remove(0).into_iter().collect();
-                let narrow = self.narrow(plan, first, &wanted, node);
-                let at = |key: &usize| wanted.iter().position(|known| known == key).unwrap_or(0);
-                let keys = keys.iter().map(at).collect();
-                self.add(place, node, chosen(node, &wanted), wanted, Kind::Latest { keys });
-                self.nodes.last_mut().expect("a node was just added").inputs = vec![narrow];
-            }
-            Kind::IntervalJoin { .. }
-            | Kind::WindowJoin { .. }
-            | Kind::Join { .. }
-            | Kind::VersionJoin { .. }
-            | Kind::TableJoin { .. } => {
-                self.join(plan, place, node, chosen);
-            }
+            Kind::TopN { .. } | Kind::Over { .. } | Kind::Latest { .. } => self.keyed(plan, place, node),
+            any_join!(_, _, _, _) => self.join(plan, place, node),
         }
     }
 
@@ -325,7 +284,7 @@ impl Pruning {
             .map(|column| schema.field(self.moved(input, *column)).clone())
             .collect();
         let event_time = plan.nodes[input].event_time;
-        let port = user.inputs.iter().position(|known| *known == input).unwrap_or(0);
+        let port = index_of(&user.inputs, input);
         let mut name = format!("{}.{}", user.name, ["left", "right"].get(port).unwrap_or(&"more"));
         while self.nodes.iter().any(|node| node.name == name) {
             name.push('+');
@@ -340,39 +299,52 @@ impl Pruning {
         self.nodes.len() - 1
     }
 
-    fn first_rows(&mut self, plan: &Plan, place: usize, node: &Node, chosen: impl Fn(&Node, &[usize]) -> SchemaRef) {
-        let Kind::TopN {
-            partition,
-            order,
-            n,
-            window,
-            number,
-        } = &node.kind
-        else {
-            return;
-        };
+    /// Prunes a node that stores its input rows, which are narrowed first.
+    fn keyed(&mut self, plan: &Plan, place: usize, node: &Node) {
         let input = node.inputs[0];
-        let needs = needs_of(plan, node, &self.needs[place]).remove(0);
-        let wanted: Vec<usize> = needs.into_iter().collect();
-        let narrow = self.narrow(plan, input, &wanted, node);
-        let at = |column: usize| wanted.iter().position(|known| *known == column).unwrap_or(0);
-        let kind = Kind::TopN {
-            partition: partition.iter().map(|column| at(*column)).collect(),
-            order: order
-                .iter()
-                .map(|(column, descending)| (at(*column), *descending))
-                .collect(),
-            n: *n,
-            window: window.map(|(start, end)| (at(start), at(end))),
-            number: *number,
+        let mut left: Vec<usize> = needs_of(plan, node, &self.needs[place]).remove(0).into_iter().collect();
+        let narrow = self.narrow(plan, input, &left, node);
+        let at = |column: usize| index_of(&left, column);
+        let remap = |column: &mut usize| *column = at(*column);
+        let width = node.schema.fields().len();
+        let mut kind = node.kind.clone();
+        let appended = match &mut kind {
+            Kind::TopN {
+                partition,
+                order,
+                window,
+                number,
+                ..
+            } => {
+                partition.iter_mut().for_each(remap);
+                order.iter_mut().for_each(|(column, _)| remap(column));
+                *window = window.map(|(start, end)| (at(start), at(end)));
+                usize::from(*number)
+            }
+            Kind::Over {
+                partition,
+                order,
+                due,
+                calls,
+            } => {
+                partition.iter_mut().for_each(remap);
+                order.iter_mut().for_each(|(column, _)| remap(column));
+                due.column().into_iter().for_each(remap);
+                *calls = calls.iter().map(|call| call.moved(&at)).collect();
+                width - plan.nodes[input].schema.fields().len()
+            }
+            Kind::Latest { keys } => {
+                keys.iter_mut().for_each(remap);
+                0
+            }
+            _ => 0,
         };
-        let mut left = wanted.clone();
-        left.extend(number.then(|| node.schema.fields().len() - 1));
+        left.extend(width - appended..width);
         self.add(place, node, chosen(node, &left), left, kind);
         self.nodes.last_mut().expect("a node was just added").inputs = vec![narrow];
     }
 
-    fn join(&mut self, plan: &Plan, place: usize, node: &Node, chosen: impl Fn(&Node, &[usize]) -> SchemaRef) {
+    fn join(&mut self, plan: &Plan, place: usize, node: &Node) {
         let first = plan.nodes[node.inputs[0]].schema.fields().len();
         let needs = needs_of(plan, node, &self.needs[place]);
         let sides: Vec<Vec<usize>> = needs.into_iter().map(|needs| needs.into_iter().collect()).collect();
@@ -385,7 +357,7 @@ impl Pruning {
             .copied()
             .chain(sides[1].iter().map(|column| column + first))
             .collect();
-        let at = |side: usize, column: usize| sides[side].iter().position(|known| *known == column).unwrap_or(0);
+        let at = |side: usize, column: usize| index_of(&sides[side], column);
         let all =
             |side: usize, columns: &mut Vec<usize>| columns.iter_mut().for_each(|column| *column = at(side, *column));
         let mut kind = node.kind.clone();
@@ -406,40 +378,10 @@ impl Pruning {
             }
             _ => {}
         }
-        if let Kind::IntervalJoin {
-            left_keys,
-            right_keys,
-            condition,
-            ..
-        }
-        | Kind::WindowJoin {
-            left_keys,
-            right_keys,
-            condition,
-            ..
-        }
-        | Kind::Join {
-            left_keys,
-            right_keys,
-            condition,
-            ..
-        }
-        | Kind::VersionJoin {
-            left_keys,
-            right_keys,
-            condition,
-            ..
-        }
-        | Kind::TableJoin {
-            left_keys,
-            right_keys,
-            condition,
-            ..
-        } = &mut kind
-        {
+        if let any_join!(left_keys, right_keys, _, condition) = &mut kind {
             all(0, left_keys);
             all(1, right_keys);
-            let moved = |column: usize| left.iter().position(|known| *known == column).unwrap_or(0);
+            let moved = |column: usize| index_of(&left, column);
             *condition = condition.as_ref().map(|condition| condition.moved(&moved));
         }
         self.add(place, node, chosen(node, &left), left, kind);
@@ -468,7 +410,7 @@ impl Pruning {
             needs.insert(small.unwrap_or(0));
         }
         let left: Vec<usize> = needs.into_iter().collect();
-        let at = |column: usize| left.iter().position(|known| *known == column).unwrap_or(0);
+        let at = |column: usize| index_of(&left, column);
         let computed = spec
             .computed
             .iter()
@@ -496,11 +438,7 @@ impl Pruning {
             }),
             primary_key: spec.primary_key.iter().map(|column| at(*column)).collect(),
         };
-        let fields: Vec<Arc<Field>> = left
-            .iter()
-            .map(|column| Arc::clone(&node.schema.fields()[*column]))
-            .collect();
-        self.add(place, node, Arc::new(Schema::new(fields)), left, Kind::Source(trimmed));
+        self.add(place, node, chosen(node, &left), left, Kind::Source(trimmed));
         if !self.timed[place] {
             self.nodes.last_mut().expect("a node was just added").event_time = None;
         }
@@ -585,37 +523,7 @@ fn needs_of(plan: &Plan, node: &Node, own: &Columns) -> Vec<Columns> {
         }
         Kind::Join { .. } | Kind::TableJoin { .. } => {}
     }
-    if let Kind::IntervalJoin {
-        left_keys,
-        right_keys,
-        condition,
-        ..
-    }
-    | Kind::WindowJoin {
-        left_keys,
-        right_keys,
-        condition,
-        ..
-    }
-    | Kind::Join {
-        left_keys,
-        right_keys,
-        condition,
-        ..
-    }
-    | Kind::VersionJoin {
-        left_keys,
-        right_keys,
-        condition,
-        ..
-    }
-    | Kind::TableJoin {
-        left_keys,
-        right_keys,
-        condition,
-        ..
-    } = &node.kind
-    {
+    if let any_join!(left_keys, right_keys, _, condition) = &node.kind {
         let mut both = own.clone();
         condition.iter().for_each(|condition| columns_of(condition, &mut both));
         let first = width(0);

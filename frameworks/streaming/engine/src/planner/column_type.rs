@@ -5,7 +5,6 @@ use sqlparser::ast::{ArrayElemTypeDef, DataType as SqlType, ExactNumberInfo, Str
 use crate::batch::{DataType, EVENT_TIME, Field, TIME};
 use crate::expr::{INTERVAL, list_of};
 
-/// Resolves the type name in a column definition or CAST.
 pub(super) fn data_type(data_type: &SqlType) -> Result<DataType, String> {
     let decimal = |precision: u64, scale: i64| {
         let fits = (1..=38).contains(&precision) && (0..=precision as i64).contains(&scale);
@@ -76,7 +75,6 @@ pub(super) fn data_type(data_type: &SqlType) -> Result<DataType, String> {
     })
 }
 
-/// Returns true if a column can have this type.
 pub(super) fn storable(data_type: &DataType) -> bool {
     *data_type != INTERVAL && *data_type != DataType::Null
 }

@@ -14,7 +14,7 @@ use sqlparser::ast::{
 use super::binder::Binder;
 use super::builder::Planner;
 use super::error::PlanError;
-use super::relation::{Column, Relation, uses};
+use super::relation::{Column, Relation, inlined, uses};
 use super::select::{Ctes, has_limit, limit, offset, order_of};
 use super::subquery_domain::{Dependent, outer_column};
 use super::subquery_lookup::Lookup;
@@ -127,13 +127,11 @@ pub(super) fn same_key(outer: Expr, key: Expr, is_null_safe: bool) -> Result<Exp
     })
 }
 
-/// Returns the column name of the key with this index.
 pub(super) fn key_name(key: usize) -> String {
     format!("key {}", key + 1)
 }
 
 impl Planner {
-    /// Decorrelates a subquery in an expression over a relation.
     pub(super) fn decorrelate(
         &mut self,
         query: &Query,
@@ -148,7 +146,6 @@ impl Planner {
         }
     }
 
-    /// Decorrelates a subquery into rows with keys.
     pub(super) fn decorrelate_rows(
         &mut self,
         query: &Query,
@@ -241,7 +238,7 @@ impl Planner {
             if row.is_none() && !has_no_domain {
                 return Ok(None);
             }
-            let empty = row.map(|row| over(&rows.relation.columns[0].expr, &row));
+            let empty = row.map(|row| inlined(&rows.relation.columns[0].expr, &row));
             rows.empty = empty.filter(|empty| empty.as_literal() != Some(&Value::Null));
         }
         Ok(Some(Decorrelated::keyed(rows, outer)))
@@ -354,7 +351,7 @@ impl Planner {
             }
             Kind::Project(exprs) => {
                 let row = self.empty_row(node.inputs[0])?;
-                Some(exprs.iter().map(|expr| over(expr, &row)).collect())
+                Some(exprs.iter().map(|expr| inlined(expr, &row)).collect())
             }
             Kind::TopN { number: false, .. } => self.empty_row(node.inputs[0]),
             _ => None,
@@ -379,10 +376,6 @@ fn is_plain_item(item: &SelectItem) -> bool {
 
 fn is_grouping_sets(ast: &Ast) -> bool {
     matches!(ast, Ast::Rollup(_) | Ast::Cube(_) | Ast::GroupingSets(_))
-}
-
-fn over(expr: &Expr, row: &[Expr]) -> Expr {
-    expr.replaced(&mut |part| row.get(part.as_column()?).cloned())
 }
 
 fn visible(mut relation: Relation) -> Relation {

@@ -59,7 +59,6 @@ impl PlanError {
         }
     }
 
-    /// Marks the error as caused by an unresolved column name.
     pub(super) fn unresolved(mut self, path: &[Ident]) -> PlanError {
         self.unresolved = Some(path.to_vec());
         self
@@ -73,7 +72,6 @@ impl PlanError {
         self
     }
 
-    /// Converts to the error that users see.
     pub(super) fn shown(self, script: &str) -> SqlError {
         let lines = script.split('\n').count();
         let line = (self.at.line as usize).clamp(1, lines);

@@ -299,7 +299,6 @@ fn option<'a>(key: &str, value: &str, role: Role, value_of: &dyn Fn(&str) -> Opt
     }
 }
 
-/// Translates a format name.
 fn format(name: &str) -> &str {
     match name {
         "debezium-json" | "debezium_json" => "debezium",
@@ -326,7 +325,6 @@ fn login(text: &str) -> Translation {
     }
 }
 
-/// Splits a text into a number and its unit.
 fn with_unit(text: &str) -> Option<(u64, String)> {
     let digits = text.trim().bytes().take_while(u8::is_ascii_digit).count();
     let (number, unit) = text.trim().split_at(digits);

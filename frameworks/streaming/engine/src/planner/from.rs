@@ -92,7 +92,6 @@ impl Planner {
         Ok(tables.parts)
     }
 
-    /// Plans a parenthesized join.
     fn nested(&mut self, joins: &TableWithJoins, ctes: &Ctes, scope: &str) -> Result<Relation, PlanError> {
         let parts = self.parts_of(std::slice::from_ref(joins), None, ctes, scope)?;
         self.joined(parts, None, scope)
@@ -154,7 +153,6 @@ impl Planner {
         Ok(())
     }
 
-    /// Joins UNNEST to the preceding tables.
     fn join_elements(
         &mut self,
         tables: &mut FromList<'_>,
@@ -236,7 +234,6 @@ impl Planner {
             .map_err(|error| error.or_at(span))
     }
 
-    /// Applies WHERE to a single relation.
     fn filter_single(
         &mut self,
         relation: Relation,
@@ -382,8 +379,7 @@ impl Planner {
             (None, relation::Shape::Session) => 1,
         };
         let end = Expr::column(&self.schema(node), bounds.end);
-        let start = Expr::arithmetic(Function::Subtract, end, Expr::literal(Value::Interval(start)));
-        let start = start.map_err(|error| PlanError::new(Span::empty(), error.message))?;
+        let start = Expr::arithmetic(Function::Subtract, end, Expr::literal(Value::Interval(start)))?;
         let (node, places) = self.as_columns(node, &[start], scope)?;
         Ok((node, places[0]))
     }
@@ -469,7 +465,6 @@ impl Planner {
     }
 }
 
-/// The columns of all tables.
 fn columns_of(parts: &[FromItem<'_>]) -> Vec<Column> {
     let columns = parts.iter().flat_map(|part| part.relation.columns.iter().cloned());
     columns.collect()
@@ -523,16 +518,7 @@ fn split_join_conditions(parts: &[FromItem<'_>]) -> Vec<(usize, Option<Ast>, Vec
 /// Binds FOR SYSTEM_TIME AS OF against the preceding columns `before`. Returns `None` for processing time.
 fn as_of(moment: &Ast, before: &[Column], table: &Relation) -> Result<Option<Expr>, PlanError> {
     // Number the preceding columns consecutively, as in the join's output.
-    let numbered = before.iter().enumerate().map(|(place, column)| Column {
-        expr: Expr::column_of(
-            place,
-            &column.name,
-            column.expr.data_type().clone(),
-            column.expr.nullable(),
-        ),
-        ..column.clone()
-    });
-    let time = Binder::new(&numbered.collect::<Vec<_>>()).bind(moment)?;
+    let time = Binder::new(&subquery_predicate::numbered(before, 0)).bind(moment)?;
     // A column that is computed as PROCTIME() also means processing time.
     let meant = time.as_column().and_then(|place| before.get(place));
     match meant.map_or(&time, |column| &column.expr).as_call() {

@@ -18,7 +18,6 @@ use crate::expr::{Expr, type_name};
 use crate::plan::{Kind, SinkSpec};
 
 impl Planner {
-    /// Writes the rows of a query to a sink.
     pub(super) fn write(&mut self, sink: &Ident, columns: &[Ident], query: &Query) -> Result<(), PlanError> {
         let place = self.sink_of(sink)?;
         let scope = self.insert_scope(&self.sinks[place].spec.name, self.sinks[place].inputs.len());
@@ -34,7 +33,6 @@ impl Planner {
         }
     }
 
-    /// Prints the rows of a query as a table.
     pub(super) fn print(&mut self, query: &Query, at: Location) -> Result<(), PlanError> {
         let number = self.sinks.len() + 1;
         let names = ["query".to_owned()].into_iter();
@@ -197,13 +195,7 @@ impl Planner {
         let name = format!("{}.rejected", self.nodes[source].name);
         let node = self.push(&name, vec![source], Arc::clone(&schema), None, Kind::Rejected)?;
         let column = |place: usize| Column::new(schema.field(place).name(), Expr::column(&schema, place));
-        let relation = Relation {
-            node,
-            columns: (0..schema.fields().len()).map(column).collect(),
-            windows: Windows::None,
-            ranking: None,
-            table: Vec::new(),
-        };
+        let relation = Relation::new(node, (0..schema.fields().len()).map(column).collect(), Windows::None);
         self.write_side_output(relation, sink, &name)
     }
 }

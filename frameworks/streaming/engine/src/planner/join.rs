@@ -7,7 +7,7 @@ use sqlparser::tokenizer::Span;
 
 use super::builder::{Planner, all};
 use super::error::{PlanError, listed};
-use super::relation::{Bounds, Relation, Windows, uses};
+use super::relation::{Bounds, Column, Relation, Windows, inlined, uses};
 use super::{disjunction, join_keys, volatile};
 use crate::batch::{EVENT_TIME, Field, Schema};
 use crate::expr::{Comparison, Expr, Function, Value, compat};
@@ -38,7 +38,7 @@ impl Joined {
 
     /// Rewrites an expression over the numbered columns to one over the node's columns.
     pub(super) fn over(&self, expr: &Expr) -> Expr {
-        expr.replaced(&mut |part| self.exprs.get(part.as_column()?).cloned())
+        inlined(expr, &self.exprs)
     }
 
     fn bounds(&self) -> Option<Bounds> {
@@ -136,13 +136,8 @@ impl Planner {
         }
         let keys = std::mem::take(&mut side.table);
         let name = format!("{}.latest", self.nodes[side.node].name);
-        side.node = self.push(
-            &name,
-            vec![side.node],
-            self.schema(side.node),
-            None,
-            Kind::Latest { keys },
-        )?;
+        let schema = self.schema(side.node);
+        side.node = self.push(&name, vec![side.node], schema, None, Kind::Latest { keys })?;
         Ok(())
     }
 
@@ -167,11 +162,7 @@ impl Planner {
         });
         let table = Relation {
             node: left.node,
-            columns: left
-                .exprs
-                .into_iter()
-                .map(|expr| super::relation::Column::new("", expr))
-                .collect(),
+            columns: left.exprs.into_iter().map(|expr| Column::new("", expr)).collect(),
             windows: left.windows,
             ranking: None,
             table: left.table,
@@ -340,13 +331,8 @@ impl Planner {
             outer,
             condition: all(self.rest(left, right, &condition.rest)),
         };
-        let node = self.push(
-            &format!("{scope}.join"),
-            vec![left.node, right.node],
-            schema,
-            event_time,
-            kind,
-        )?;
+        let inputs = vec![left.node, right.node];
+        let node = self.push(&format!("{scope}.join"), inputs, schema, event_time, kind)?;
         Ok((node, windows))
     }
 
@@ -387,13 +373,8 @@ impl Planner {
             condition: all(rest),
         };
         let (schema, event_time) = (self.both(left, right, outer), self.nodes[left.node].event_time);
-        let node = self.push(
-            &format!("{scope}.join"),
-            vec![left.node, right.node],
-            schema,
-            event_time,
-            kind,
-        )?;
+        let inputs = vec![left.node, right.node];
+        let node = self.push(&format!("{scope}.join"), inputs, schema, event_time, kind)?;
         Ok((node, left.windows.clone()))
     }
 
@@ -451,7 +432,6 @@ impl Planner {
         Ok(joined)
     }
 
-    /// The union of one inner join for each condition.
     fn union_join(
         &mut self,
         left: &mut Joined,
@@ -492,7 +472,6 @@ impl Planner {
         time_bounds.lower_ms.is_some() && time_bounds.upper_ms.is_some()
     }
 
-    /// Rejects a cross join of two unbounded streams.
     fn check_keyless(
         &self,
         left: &Joined,

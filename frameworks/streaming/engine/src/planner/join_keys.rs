@@ -26,7 +26,6 @@ pub(super) fn null_safe(left: Expr, right: Expr) -> Option<Vec<(Expr, Expr)>> {
     Some(vec![values, (left.is_null(), right.is_null())])
 }
 
-/// Returns an arbitrary non-NULL value of a type.
 fn filler(data_type: &DataType) -> Option<Expr> {
     let value = match data_type {
         DataType::Boolean => Value::Boolean(false),
@@ -46,13 +45,11 @@ pub(super) fn constant(can_match: bool) -> (Expr, Expr) {
     (key(1), key(i32::from(can_match)))
 }
 
-/// Returns true if a condition is constantly FALSE or NULL.
 pub(super) fn never_holds(condition: &Expr) -> bool {
     matches!(condition.as_literal(), Some(Value::Boolean(false) | Value::Null))
 }
 
 impl Planner {
-    /// Returns true if all sources of a node are bounded.
     pub(super) fn is_bounded(&self, node: usize) -> bool {
         let is_unbounded = |spec: &SourceSpec| !capabilities::has_end(&spec.options);
         self.find_source(node, |_| true, is_unbounded).is_none()

@@ -17,9 +17,10 @@ use super::error::PlanError;
 use super::join::Joined;
 use super::join_keys::equated;
 use super::relation::{self, Column, Relation};
+use super::subquery_predicate::equal;
 use super::volatile::is_random;
 use crate::batch::EVENT_TIME;
-use crate::expr::{Comparison, Expr, Function, compat};
+use crate::expr::{Expr, Function, compat};
 use crate::plan::JoinKind;
 
 /// A table, and how it is joined to those before it.
@@ -130,7 +131,7 @@ impl Numbering {
                 .or_else(|_| self.find(0..begin, name))?;
             let right = self.find(begin..end, name)?;
             let both = [left, right].map(|place| self.columns[place].expr.clone());
-            on.push(equal(&both[0], &both[1], name.span)?);
+            on.push(equal(both[0].clone(), both[1].clone(), name.span)?);
             match part.outer {
                 JoinKind::Inner | JoinKind::Left => self.columns[right].hidden = true,
                 JoinKind::Right => self.columns[left].hidden = true,
@@ -154,7 +155,6 @@ impl Numbering {
         Ok(places.start + place.unwrap_or_default())
     }
 
-    /// The numbers of a table's columns.
     fn numbers(&self, table: usize) -> Range<usize> {
         table.checked_sub(1).map_or(0, |before| self.ends[before])..self.ends[table]
     }
@@ -184,10 +184,6 @@ impl Numbering {
         let filters = conjunct.tables.iter().filter_map(of);
         filters.map(|expr| self.conjunct(expr)).collect()
     }
-}
-
-fn equal(one: &Expr, other: &Expr, span: Span) -> Result<Expr, PlanError> {
-    Expr::compare(Comparison::Equal, one.clone(), other.clone()).map_err(|error| PlanError::new(span, error.message))
 }
 
 /// A conjunct over the numbered columns, and the tables that it references.
@@ -376,12 +372,6 @@ impl Planner {
             expr: over(&column.expr),
             ..column.clone()
         });
-        Ok(Relation {
-            node,
-            columns: columns.collect(),
-            windows: left.windows.clone(),
-            ranking: None,
-            table: Vec::new(),
-        })
+        Ok(Relation::new(node, columns.collect(), left.windows.clone()))
     }
 }

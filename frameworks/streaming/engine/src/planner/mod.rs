@@ -131,7 +131,6 @@ pub(crate) fn query(script: &str, connectors: &'static dyn Connectors) -> Result
     .map_err(|error| error.shown(script))
 }
 
-/// Plans a script and formats the plan as a tree.
 pub(crate) fn explain(script: &str, connectors: &'static dyn Connectors) -> Result<String, SqlError> {
     on_large_stack(|| {
         let script = parse::parse(script)?;

@@ -64,14 +64,12 @@ impl BoundOver {
         }
     }
 
-    /// All input expressions of the call.
     pub(super) fn exprs(&mut self) -> impl Iterator<Item = &mut Expr> {
         let order = self.order.iter_mut().map(|(by, _)| by);
         self.partition.iter_mut().chain(order).chain(&mut self.arguments)
     }
 }
 
-/// Returns true if the function requires OVER.
 pub(super) fn requires_over(name: &str) -> bool {
     NAMES.contains(&name)
 }
@@ -183,7 +181,6 @@ impl Binder<'_> {
         Ok(relation::number())
     }
 
-    /// The partition and the order of a window.
     fn ranking_of(&mut self, spec: &WindowSpec, span: Span) -> Result<Ranking, PlanError> {
         let partition = spec.partition_by.iter().map(|expr| self.bind(expr));
         let (partition, mut order) = (partition.collect::<Result<_, _>>()?, Vec::new());
@@ -315,7 +312,6 @@ fn due(
 }
 
 impl Planner {
-    /// Plans the OVER calls that the columns of a relation use.
     pub(super) fn overs_of(
         &mut self,
         relation: &mut Relation,
@@ -334,7 +330,6 @@ impl Planner {
         Ok(())
     }
 
-    /// Plans the deferred ROW_NUMBER of a relation, if it has one.
     pub(super) fn numbered(&mut self, relation: &mut Relation, scope: &str) -> Result<(), PlanError> {
         let Some(ranking) = relation.ranking.take() else {
             return Ok(());

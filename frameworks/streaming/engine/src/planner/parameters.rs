@@ -82,7 +82,6 @@ pub fn substitute(script: &str, values: &BTreeMap<String, String>) -> Result<Str
     }
 }
 
-/// Returns the name of the parameter at the start of `text`.
 fn parameter(text: &str) -> Option<&str> {
     let text = text.strip_prefix("${")?;
     let end = text.find(|character: char| !character.is_ascii_alphanumeric() && character != '_')?;

@@ -13,7 +13,7 @@ use sqlparser::tokenizer::{Location, Token, TokenWithSpan, Tokenizer};
 use self::tokens::{charge_budget, check_list_lengths, check_nesting_depth, drop_emit_changes, drop_table_keyword};
 use super::dialect_hints::with_dialect_hint;
 use super::error::{PlanError, listed};
-use super::type_parser::parse_type;
+use super::type_parser::{self, parse_type};
 use crate::expr::compat;
 
 pub(super) const BYTES_MAX: usize = 1 << 20;
@@ -273,10 +273,7 @@ impl ScriptParser<'_> {
 
     /// Peeks at an unquoted word, in upper case. Returns an empty string for any other token.
     fn word(&self, place: usize) -> String {
-        match &self.parser.peek_nth_token_ref(place).token {
-            Token::Word(word) if word.quote_style.is_none() => word.value.to_ascii_uppercase(),
-            _ => String::new(),
-        }
+        type_parser::word(&self.parser, place)
     }
 
     fn ended(&self) -> Result<(), PlanError> {
@@ -288,11 +285,7 @@ impl ScriptParser<'_> {
 
     /// Consumes these words if they come next.
     fn skip(&mut self, words: &[&str]) -> bool {
-        let there = words.iter().enumerate().all(|(place, word)| self.word(place) == *word);
-        if there {
-            words.iter().for_each(|_| drop(self.parser.next_token()));
-        }
-        there
+        type_parser::skip(&mut self.parser, words)
     }
 
     fn statement(&mut self) -> Result<Statement, PlanError> {
@@ -422,7 +415,6 @@ impl ScriptParser<'_> {
         Ok(declaration)
     }
 
-    /// Parses a parenthesized list of options.
     fn settings(&mut self) -> Result<Vec<Setting>, PlanError> {
         let mut settings = Vec::new();
         self.token(&Token::LParen, "(")?;
@@ -438,7 +430,6 @@ impl ScriptParser<'_> {
         }
     }
 
-    /// Parses a column, a watermark or a primary key.
     fn element(&mut self, declaration: &mut Declaration) -> Result<(), PlanError> {
         let at = self.here();
         if self.skip(&["CONSTRAINT"]) {
@@ -613,7 +604,6 @@ impl ScriptParser<'_> {
         Ok((key, value))
     }
 
-    /// Parses an optional parenthesized list of names.
     fn names(&mut self) -> Result<Vec<Ident>, PlanError> {
         let mut names = Vec::new();
         if !self.parser.consume_token(&Token::LParen) {

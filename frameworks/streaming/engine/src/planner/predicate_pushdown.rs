@@ -152,7 +152,6 @@ impl Pushdown {
         }
     }
 
-    /// Sorts the nodes topologically.
     fn ordered(self, roots: &mut BTreeSet<usize>) -> Plan {
         let mut places = vec![None; self.nodes.len()];
         let mut nodes = Vec::with_capacity(self.nodes.len());

@@ -86,7 +86,6 @@ pub(super) struct Bounds {
 }
 
 impl Bounds {
-    /// Returns true if an expression is the window start.
     pub(super) fn is_start(&self, expr: &Expr) -> bool {
         match (self.start, self.shape, expr.as_call()) {
             (Some(start), ..) => expr.as_column() == Some(start),
@@ -135,12 +134,20 @@ pub(super) struct Ranking {
 }
 
 impl Relation {
-    /// The visible columns.
+    pub(super) fn new(node: usize, columns: Vec<Column>, windows: Windows) -> Relation {
+        Relation {
+            node,
+            columns,
+            windows,
+            ranking: None,
+            table: Vec::new(),
+        }
+    }
+
     pub(super) fn shown(&self) -> impl Iterator<Item = &Column> + Clone {
         self.columns.iter().filter(|column| !column.hidden)
     }
 
-    /// Sets the table name of all columns.
     pub(super) fn named(mut self, table: &str) -> Relation {
         for column in &mut self.columns {
             column.table = Some(table.to_owned());
@@ -162,17 +169,19 @@ impl Relation {
     }
 }
 
-/// The start of a deferred window.
+/// Replaces each column reference by the expression at its index in `columns`.
+pub(super) fn inlined(expr: &Expr, columns: &[Expr]) -> Expr {
+    expr.replaced(&mut |part| columns.get(part.as_column()?).cloned())
+}
+
 pub(super) fn window_start() -> Expr {
     Expr::column_of(WINDOW_START, "window_start", EVENT_TIME, false)
 }
 
-/// The end of a deferred window.
 pub(super) fn window_end() -> Expr {
     Expr::column_of(WINDOW_END, "window_end", EVENT_TIME, false)
 }
 
-/// Returns the last millisecond of a window.
 pub(super) fn last_millisecond(end: Expr) -> Expr {
     let last = Expr::arithmetic(Function::Subtract, end, Expr::literal(Value::Interval(1)));
     last.unwrap_or_else(|_| Expr::null(EVENT_TIME))
@@ -188,7 +197,6 @@ pub(super) fn is_last_millisecond(expr: &Expr, end: usize) -> bool {
     }
 }
 
-/// The value of a deferred ROW_NUMBER.
 pub(super) fn number() -> Expr {
     Expr::column_of(NUMBER, "row_number", DataType::Int64, false)
 }

@@ -90,7 +90,6 @@ fn innermost(expr: &Expr, found: &mut Vec<Expr>) -> bool {
 }
 
 impl Binder<'_> {
-    /// Binds a scalar subquery.
     pub(super) fn single(&mut self, query: &Query) -> Result<Expr, PlanError> {
         self.subquery(Usage::Scalar, query, Vec::new())
     }
@@ -130,7 +129,6 @@ impl Binder<'_> {
     }
 }
 
-/// Returns the unplanned subqueries that `bind` encounters.
 pub(super) fn queries_in<T>(
     columns: &[Column],
     bind: impl FnOnce(&mut Binder<'_>) -> Result<T, PlanError>,
@@ -144,7 +142,6 @@ pub(super) fn queries_in<T>(
 }
 
 impl Planner {
-    /// Filters by a condition that has subqueries.
     pub(super) fn filter_by_queries(
         &mut self,
         relation: Relation,
@@ -206,7 +203,6 @@ impl Planner {
         }
     }
 
-    /// Returns true if a node emits at most one row.
     pub(super) fn has_one_row(&self, node: usize) -> bool {
         let node = &self.nodes[node];
         match &node.kind {
@@ -296,7 +292,6 @@ impl Planner {
         }
     }
 
-    /// Joins a scalar subquery, and returns its value.
     fn join_scalar(
         &mut self,
         relation: &mut Relation,
@@ -426,7 +421,6 @@ impl Planner {
     }
 }
 
-/// Returns the same node with other columns.
 pub(super) fn with_columns(relation: &Relation, exprs: &[Expr]) -> Relation {
     Relation {
         columns: exprs.iter().map(|expr| Column::new("", expr.clone())).collect(),

@@ -325,7 +325,6 @@ struct Selected {
     outer: Option<items::Outer>,
 }
 
-/// Returns true if an expression uses an OVER call.
 fn has_over(expr: &Expr) -> bool {
     uses(expr, |column| column == NUMBER || (OVERS..SUBQUERIES).contains(&column))
 }
@@ -337,7 +336,6 @@ fn is_unique_by_number(relation: &Relation) -> bool {
     ranking.is_some_and(|ranking| is_shown(&number()) && ranking.partition.iter().all(is_shown))
 }
 
-/// Rejects the clauses of other SQL dialects.
 fn reject_unsupported_clauses(select: &Select) -> Result<(), PlanError> {
     // Hints do not affect results. The flags only record the order of the clauses.
     let Select {
@@ -388,12 +386,10 @@ fn reject_unsupported_clauses(select: &Select) -> Result<(), PlanError> {
 /// The error for an invalid LIMIT.
 const LIMIT: &str = "LIMIT requires a positive integer and an ORDER BY";
 
-/// Returns true if a query has LIMIT, OFFSET or FETCH.
 pub(super) fn has_limit(query: &Query) -> bool {
     query.limit_clause.is_some() || query.fetch.is_some()
 }
 
-/// Returns the ORDER BY items of a query.
 pub(super) fn order_of(query: &Query) -> Result<&[OrderByExpr], PlanError> {
     let Some(order) = &query.order_by else { return Ok(&[]) };
     let OrderBy { kind, interpolate } = order;
@@ -422,7 +418,6 @@ fn limit_and_offset(query: &Query) -> Option<(Option<&Ast>, Option<&Ast>)> {
     }
 }
 
-/// The number of rows that LIMIT or FETCH FIRST asks for.
 pub(super) fn limit(query: &Query) -> Option<usize> {
     let rows = match (limit_and_offset(query)?.0, &query.fetch) {
         (Some(limit), None) => whole_number(limit)?,
@@ -440,7 +435,6 @@ pub(super) fn limit(query: &Query) -> Option<usize> {
     (rows > 0).then_some(rows)
 }
 
-/// The number of rows that OFFSET skips.
 pub(super) fn offset(query: &Query) -> Option<usize> {
     limit_and_offset(query)?.1.map_or(Some(0), whole_number)
 }
@@ -455,7 +449,6 @@ pub(super) fn whole_number(ast: &Ast) -> Option<usize> {
     }
 }
 
-/// Returns the name of the hidden column for a sort key.
 fn sort_column_name(ast: &Ast) -> String {
     format!("ORDER BY {ast}")
 }
@@ -486,7 +479,6 @@ fn resolve_sort_key(relation: &Relation, ast: &Ast) -> Result<Expr, PlanError> {
     }
 }
 
-/// Removes the hidden sort columns.
 fn without_sort_columns(mut relation: Relation) -> Relation {
     relation.columns.retain(|column| !is_sort_column(column));
     relation
@@ -496,7 +488,6 @@ pub(super) fn is_sort_column(column: &Column) -> bool {
     column.hidden && column.name.starts_with("ORDER BY ")
 }
 
-/// Returns a name without quotes.
 pub(super) fn plain_text(name: &ObjectName) -> String {
     let part = |part: &sqlparser::ast::ObjectNamePart| match part.as_ident() {
         Some(ident) => ident.value.clone(),

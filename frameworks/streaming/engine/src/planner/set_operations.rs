@@ -213,13 +213,11 @@ impl Planner {
             Kind::Union,
         )?;
         let column = |(place, field): (usize, &Arc<Field>)| Column::new(field.name(), Expr::column(&schema, place));
-        Ok(Relation {
+        Ok(Relation::new(
             node,
-            columns: schema.fields().iter().enumerate().map(column).collect(),
+            schema.fields().iter().enumerate().map(column).collect(),
             windows,
-            ranking: None,
-            table: Vec::new(),
-        })
+        ))
     }
 
     fn windows_of(&self, parts: &[Relation], inputs: &[usize]) -> Windows {

@@ -47,7 +47,6 @@ pub(super) fn packed(value: &Expr) -> Expr {
     }
 }
 
-/// The inverse of [`packed`].
 pub(super) fn unpacked(value: Expr, data_type: &DataType) -> Expr {
     value.cast_to(data_type)
 }

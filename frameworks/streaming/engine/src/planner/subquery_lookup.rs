@@ -58,7 +58,6 @@ impl Lookup {
         conditions.map(|part| self.shifted(part, arguments)).collect()
     }
 
-    /// The comparisons of the operands with the values.
     fn comparisons(&self, usage: Usage, arguments: &[Expr]) -> Result<Vec<Expr>, PlanError> {
         let Usage::Any(comparison) = usage else {
             return Ok(Vec::new());
@@ -75,7 +74,6 @@ impl Lookup {
 }
 
 impl Planner {
-    /// Tries to plan a top-level conjunct of WHERE as a lookup.
     pub(super) fn filter_lookup(
         &self,
         within: &SubqueryPredicate<'_>,
@@ -95,7 +93,6 @@ impl Planner {
         Some(plan)
     }
 
-    /// Tries to plan a subquery in an expression as a lookup.
     pub(super) fn expression_lookup(
         &self,
         query: &Query,
@@ -211,7 +208,6 @@ impl Planner {
         ))
     }
 
-    /// Joins a scalar lookup and returns its value.
     pub(super) fn lookup_value(
         &mut self,
         relation: &mut Relation,

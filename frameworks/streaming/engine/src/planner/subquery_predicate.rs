@@ -46,7 +46,6 @@ pub(super) fn split_subquery_predicates(condition: &Ast) -> (Vec<SubqueryPredica
     }
 }
 
-/// Matches a subquery predicate.
 pub(super) fn predicate(ast: &Ast) -> Option<SubqueryPredicate<'_>> {
     let (usage, left, query, negated) = match ast {
         Ast::Nested(inner) => return predicate(inner),
@@ -113,7 +112,6 @@ fn comparisons(operator: &BinaryOperator) -> Option<(Comparison, Comparison)> {
 }
 
 impl Planner {
-    /// Filters a relation by a predicate with a subquery.
     pub(super) fn filter_by_predicate(
         &mut self,
         relation: Relation,
@@ -450,7 +448,6 @@ pub(super) fn not(condition: Expr) -> Result<Expr, PlanError> {
     }
 }
 
-/// Splits a condition at its ANDs.
 pub(super) fn conjuncts<'a>(condition: &'a Ast, parts: &mut Vec<&'a Ast>) {
     match condition {
         Ast::Nested(inner) => conjuncts(inner, parts),
@@ -463,7 +460,6 @@ pub(super) fn conjuncts<'a>(condition: &'a Ast, parts: &mut Vec<&'a Ast>) {
     }
 }
 
-/// The conjunction of some conditions, if there are any.
 pub(super) fn all_of(conditions: impl IntoIterator<Item = Ast>) -> Option<Ast> {
     conditions.into_iter().reduce(|left, right| Ast::BinaryOp {
         left: Box::new(left),

@@ -255,7 +255,6 @@ impl<'a> Alias<'a> {
     }
 }
 
-/// The kind and the condition of a join.
 pub(super) fn join_of(join: &Join) -> Result<(JoinKind, Constraint<'_>), PlanError> {
     // GLOBAL is only a placement hint for other engines.
     let Join {

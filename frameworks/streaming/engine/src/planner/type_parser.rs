@@ -13,14 +13,14 @@ pub(super) fn parse_type(parser: &mut Parser<'_>) -> Result<DataType, ParserErro
     }
 }
 
-fn word(parser: &Parser<'_>, place: usize) -> String {
+pub(super) fn word(parser: &Parser<'_>, place: usize) -> String {
     match &parser.peek_nth_token_ref(place).token {
         Token::Word(word) if word.quote_style.is_none() => word.value.to_ascii_uppercase(),
         _ => String::new(),
     }
 }
 
-fn skip(parser: &mut Parser<'_>, words: &[&str]) -> bool {
+pub(super) fn skip(parser: &mut Parser<'_>, words: &[&str]) -> bool {
     let there = (0..).zip(words).all(|(place, known)| word(parser, place) == *known);
     if there {
         words.iter().for_each(|_| drop(parser.next_token()));

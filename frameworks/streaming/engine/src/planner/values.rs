@@ -47,13 +47,12 @@ impl Planner {
         }
         Ok(Relation {
             columns: found,
-            ..empty_relation(node)
+            ..Relation::new(node, Vec::new(), Windows::None)
         })
     }
 
-    /// Adds a source of one row without columns.
     pub(super) fn one_row(&mut self, scope: &str) -> Result<Relation, PlanError> {
-        Ok(empty_relation(self.numbers(1, scope)?.0))
+        Ok(Relation::new(self.numbers(1, scope)?.0, Vec::new(), Windows::None))
     }
 
     /// Adds a source of `rows` rows. Returns it and its column of row numbers, from 0.
@@ -79,16 +78,6 @@ impl Planner {
             spec.name = name;
         }
         Ok((node, number))
-    }
-}
-
-fn empty_relation(node: usize) -> Relation {
-    Relation {
-        node,
-        columns: Vec::new(),
-        windows: Windows::None,
-        ranking: None,
-        table: Vec::new(),
     }
 }
 

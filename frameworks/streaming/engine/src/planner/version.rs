@@ -110,7 +110,6 @@ fn state_version() -> Option<PlannerVersion> {
     SCOPE.get()?.version
 }
 
-/// Records that the job uses a plan of this version.
 fn record(script: PlannerVersion) {
     let Some(mut scope) = SCOPE.get() else { return };
     let state = *scope.version.get_or_insert(script);

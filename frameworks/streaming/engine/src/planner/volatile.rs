@@ -43,7 +43,6 @@ fn is_volatile_call(expr: &Expr) -> bool {
     is_random_call(expr) || matches!(expr.as_call(), Some((Function::Now, [])))
 }
 
-/// Returns all occurrences of volatile calls.
 fn calls<'a>(exprs: impl IntoIterator<Item = &'a Expr>) -> Vec<&'a Expr> {
     let (mut found, mut open): (Vec<&Expr>, Vec<&Expr>) = (Vec::new(), exprs.into_iter().collect());
     while let Some(expr) = open.pop() {
@@ -57,7 +56,6 @@ fn calls<'a>(exprs: impl IntoIterator<Item = &'a Expr>) -> Vec<&'a Expr> {
     found
 }
 
-/// Returns true if an expression calls RAND() or UUID().
 pub(super) fn is_random(expr: &Expr) -> bool {
     calls([expr]).into_iter().any(is_random_call)
 }
@@ -82,7 +80,6 @@ pub(super) fn copied<'a>(exprs: impl IntoIterator<Item = &'a Expr>) -> Vec<Expr>
         .collect()
 }
 
-/// Returns the distinct volatile calls.
 fn distinct_calls<'a>(exprs: impl IntoIterator<Item = &'a Expr>) -> Vec<Expr> {
     let mut found: Vec<Expr> = Vec::new();
     for call in calls(exprs).into_iter().filter(|_| !compat::is_version_1()) {

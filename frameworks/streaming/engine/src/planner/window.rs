@@ -87,7 +87,6 @@ impl<'a> WindowArguments<'a> {
         named.map(|(_, ast)| *ast).or_else(|| self.unnamed.get(1).copied())
     }
 
-    /// Checks that nothing is left.
     pub(super) fn finish(&self, usage: &str) -> Result<(), PlanError> {
         let left = self.named.first().map(|(name, _)| name.span);
         match left.or_else(|| self.unnamed.front().map(|ast| ast.span())) {

@@ -122,9 +122,6 @@ impl Job {
     }
 
     /// Builds the dataflow graph, which is the same on every worker. Does no I/O.
-    ///
-    /// # Errors
-    /// The job definition is invalid.
     pub fn graph(&self) -> Result<Graph, JobError> {
         let flow = Flow {
             nodes: Shared::default(),
@@ -135,17 +132,11 @@ impl Job {
     }
 
     /// Runs the job in this process on `workers` threads, without snapshots, until its input ends.
-    ///
-    /// # Errors
-    /// The job definition is invalid, or the job failed.
     pub fn run(&self, workers: usize) -> Result<Outcome, RunError> {
         self.run_in(Local::new(&*self.name, workers), &Handle::default())
     }
 
     /// Runs the job in this process with the settings of `local`, until its input ends or it is stopped.
-    ///
-    /// # Errors
-    /// The job definition is invalid, or the job failed.
     pub fn run_in(&self, local: Local, handle: &Handle) -> Result<Outcome, RunError> {
         self.graph()?;
         let job = self.clone();

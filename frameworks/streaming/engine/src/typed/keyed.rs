@@ -49,7 +49,6 @@ pub(super) fn key_columns<K: Record>() -> Route {
     Route::ByKey((0..K::WIDTH).collect())
 }
 
-/// Adds a stateful step.
 pub(super) fn stateful<U>(
     nodes: &Shared,
     kind: &'static str,
@@ -144,7 +143,6 @@ impl<K: Record, T: Record, F: FnMut(&T) -> K + 'static> Keyed<K, T, F> {
         )
     }
 
-    /// Prefixes each record with its key.
     pub(super) fn with_key(self) -> Stream<(K, T)> {
         let Keyed { stream, mut key, .. } = self;
         stream.stateless("key", false, move |_| {

@@ -122,7 +122,6 @@ impl Nodes {
         self.error.get_or_insert(error);
     }
 
-    /// Returns the stream of all dead letters.
     pub(super) fn letters(&mut self) -> StepOutput {
         let node = match self.letters {
             Some(node) => node,
@@ -152,7 +151,6 @@ impl Nodes {
         }
     }
 
-    /// Assigns a unique name to each step.
     fn names(&self) -> Result<Vec<String>, JobError> {
         let mut taken: HashSet<&str> = HashSet::new();
         for name in self.nodes.iter().filter_map(|node| node.name.as_deref()) {
@@ -194,7 +192,6 @@ impl Nodes {
         first.into_iter().chain(later).collect()
     }
 
-    /// Builds the dataflow graph.
     pub(super) fn graph(self) -> Result<Graph, JobError> {
         if let Some(error) = &self.error {
             return Err(error.clone());
@@ -328,7 +325,6 @@ impl Lowering {
         self.vertices.push((vertex, has_dead_letters));
     }
 
-    /// Adds the vertices of a query.
     fn query(&mut self, place: usize, planned: PlannedQuery) {
         let before = self.vertices.len();
         self.timeless.extend(planned.timeless);

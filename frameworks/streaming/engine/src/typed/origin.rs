@@ -38,7 +38,6 @@ impl<T> fmt::Debug for Origin<T> {
     }
 }
 
-/// Sets a connector option.
 pub(super) fn with(options: &mut BTreeMap<String, String>, key: &str, value: &dyn ToString) {
     options.insert(key.to_owned(), value.to_string());
 }

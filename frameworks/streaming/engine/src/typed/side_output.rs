@@ -168,7 +168,6 @@ impl Sides {
         }
     }
 
-    /// Emits the buffered rows.
     pub(super) fn flush(&self, output: &mut Output) {
         let Sides::Named(named) = self else { return };
         for (place, named) in named.borrow_mut().iter_mut().enumerate() {

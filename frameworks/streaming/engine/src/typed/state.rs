@@ -17,15 +17,9 @@ use crate::state::codec::Reader as Bytes;
 )]
 pub trait State: Default + 'static {
     /// Serializes the state.
-    ///
-    /// # Errors
-    /// The state cannot be serialized.
     fn put(&self, bytes: &mut Vec<u8>) -> Result<(), String>;
 
     /// Deserializes state that this or an earlier version of the program wrote.
-    ///
-    /// # Errors
-    /// The bytes do not match the type.
     fn get(bytes: &[u8]) -> Result<Self, String>;
 }
 

@@ -52,7 +52,6 @@ impl de::Error for FormatError {
     }
 }
 
-/// Appends a value.
 pub(super) fn write<T: Serialize>(value: &T, bytes: &mut Vec<u8>) -> Result<(), FormatError> {
     value.serialize(&mut Writer(bytes))
 }

@@ -47,7 +47,6 @@ impl<T> Stream<T> {
 }
 
 impl<T: Record> Stream<T> {
-    /// Adds a stateless step.
     pub(super) fn stateless<U: Record>(
         &self,
         kind: &'static str,

@@ -173,7 +173,6 @@ pub(super) fn rounding(name: &str, number: Expr, places: Option<Expr>) -> Result
     Ok(Expr::typed(function, vec![number], data_type, true))
 }
 
-/// Returns an integer as an INT if it fits, and otherwise as a BIGINT.
 pub(crate) fn whole(value: i64) -> Value {
     i32::try_from(value).map_or(Value::BigInt(value), Value::Int)
 }

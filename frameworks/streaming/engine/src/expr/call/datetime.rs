@@ -136,7 +136,6 @@ pub(super) fn call(name: &str, mut given: impl Iterator<Item = Expr>) -> Result<
 }
 
 impl Expr {
-    /// Converts a UTC timestamp to the local time of a zone.
     pub(crate) fn in_zone(self, zone: Zone) -> Result<Expr, CallError> {
         let moment = ArgumentType::Time.take(self, 0, "AT TIME ZONE")?;
         if zone.is_utc() {
@@ -145,7 +144,6 @@ impl Expr {
         Ok(Expr::typed(Function::Clock(zone), vec![moment], EVENT_TIME, true))
     }
 
-    /// Converts the local time of a zone to a UTC timestamp.
     pub(crate) fn out_of_zone(self, zone: Zone) -> Expr {
         if zone.is_utc() {
             return self;
@@ -153,7 +151,6 @@ impl Expr {
         Expr::typed(Function::Moment(zone), vec![self], EVENT_TIME, true)
     }
 
-    /// Truncates a timestamp to a unit.
     pub(crate) fn floored(self, unit: Unit) -> Result<Expr, CallError> {
         if self.data_type == TIME {
             return time_of_day::truncated(self, unit);
@@ -173,7 +170,6 @@ impl Expr {
         }
     }
 
-    /// Extracts a field of a timestamp.
     pub(crate) fn part(self, part: Part) -> Result<Expr, CallError> {
         if self.data_type == TIME {
             return time_of_day::part(self, part);
@@ -182,7 +178,6 @@ impl Expr {
         Ok(Expr::typed(Function::Part(part), vec![moment], DataType::Int64, true))
     }
 
-    /// Adds `count` units to a timestamp.
     pub(crate) fn plus(self, count: Expr, unit: Unit) -> Result<Expr, CallError> {
         let times = |length: i64| Expr::arithmetic(Function::Multiply, count, Expr::literal(Value::BigInt(length)));
         match unit.length() {
@@ -201,7 +196,6 @@ impl Expr {
     }
 }
 
-/// Parses the name of a time unit, in singular or plural.
 pub(crate) fn unit(name: &str) -> Option<Unit> {
     let name = name.to_ascii_uppercase();
     let name = name.strip_suffix('S').unwrap_or(&name);
@@ -211,7 +205,6 @@ pub(crate) fn unit(name: &str) -> Option<Unit> {
         .map(|(_, unit)| *unit)
 }
 
-/// The names of all units.
 pub(crate) fn unit_names() -> String {
     Unit::ALL.map(|(name, _)| name).join(", ")
 }
@@ -226,7 +219,6 @@ fn constant_unit(expr: &Expr, name: &str) -> Result<Unit, CallError> {
     })
 }
 
-/// Formats a timestamp with a pattern.
 fn formatted(moment: Expr, pattern: &str) -> Result<Expr, CallError> {
     let pattern = Expr::literal(Value::Text(pattern.to_owned()));
     Expr::call("DATE_FORMAT", vec![moment, pattern])

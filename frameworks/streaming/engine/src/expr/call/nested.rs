@@ -65,7 +65,6 @@ pub(in crate::expr) const NAMES: [&str; 13] = [
     "ARRAY_PERCENTILE",
 ];
 
-/// Returns the array type with this element type.
 pub(crate) fn list_of(element: DataType) -> DataType {
     DataType::List(Arc::new(Field::new_list_field(element, true)))
 }
@@ -155,7 +154,6 @@ fn made(name: &str, arguments: &[Expr]) -> Result<Expr, CallError> {
     }
 }
 
-/// Returns the percentile of an array's elements.
 pub(crate) fn percentile(list: Expr, fraction: f64) -> Result<Expr, CallError> {
     let element = element_type(&list, "a percentile")?;
     match is_number(&element) && (0.0..=1.0).contains(&fraction) {
@@ -182,9 +180,6 @@ fn nested(function: Nested, arguments: Vec<Expr>, data_type: DataType) -> Expr {
 
 impl Expr {
     /// `ARRAY[a, b, ...]`
-    ///
-    /// # Errors
-    /// The elements have no type in common.
     pub(crate) fn array(elements: Vec<Expr>) -> Result<Expr, CallError> {
         let mut common = DataType::Null;
         for (place, element) in elements.iter().enumerate() {
@@ -228,9 +223,6 @@ impl Expr {
     }
 
     /// `list[n]`, from 1. NULL where there is no such element.
-    ///
-    /// # Errors
-    /// `list` is not an array, or the index is not an integer.
     pub(crate) fn element(list: Expr, place: Expr) -> Result<Expr, CallError> {
         let element = element_type(&list, "[...]")?;
         if !matches!(place.data_type(), DataType::Int32 | DataType::Int64) {
@@ -243,7 +235,6 @@ impl Expr {
         ))
     }
 
-    /// A field of a row, by its name.
     pub(crate) fn field(self, name: &str, exact: bool) -> Option<Expr> {
         let DataType::Struct(fields) = self.data_type() else {
             return None;

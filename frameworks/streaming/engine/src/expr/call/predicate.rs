@@ -12,9 +12,6 @@ use crate::expr::{Expr, compat};
 
 impl Expr {
     /// Binds a comparison such as `left = right`.
-    ///
-    /// # Errors
-    /// The operands cannot be compared.
     pub fn compare(comparison: Comparison, left: Expr, right: Expr) -> Result<Expr, CallError> {
         let (left, right) = comparable(left, right)?;
         let nullable = left.nullable || right.nullable;
@@ -27,9 +24,6 @@ impl Expr {
     }
 
     /// `left IS DISTINCT FROM right` or, with `not`, IS NOT DISTINCT FROM. NULL equals NULL.
-    ///
-    /// # Errors
-    /// The operands cannot be compared.
     pub fn distinct(not: bool, left: Expr, right: Expr) -> Result<Expr, CallError> {
         let (left, right) = comparable(left, right)?;
         Ok(Expr::typed(
@@ -41,17 +35,11 @@ impl Expr {
     }
 
     /// `left AND right`.
-    ///
-    /// # Errors
-    /// An operand is not BOOLEAN.
     pub fn and(left: Expr, right: Expr) -> Result<Expr, CallError> {
         Expr::both(Function::And, left, right)
     }
 
     /// `left OR right`.
-    ///
-    /// # Errors
-    /// An operand is not BOOLEAN.
     pub fn or(left: Expr, right: Expr) -> Result<Expr, CallError> {
         Expr::both(Function::Or, left, right)
     }
@@ -71,9 +59,6 @@ impl Expr {
     }
 
     /// `NOT self`.
-    ///
-    /// # Errors
-    /// The operand is not BOOLEAN.
     pub fn opposite(self) -> Result<Expr, CallError> {
         let condition = self.condition(0, &Function::Not)?;
         let nullable = condition.nullable;
@@ -97,9 +82,6 @@ impl Expr {
     }
 
     /// `self IS TRUE`, or `self IS FALSE`.
-    ///
-    /// # Errors
-    /// The operand is not BOOLEAN.
     pub fn is(self, truth: bool) -> Result<Expr, CallError> {
         let condition = self.condition(0, &Function::Is(truth))?;
         Ok(Expr::typed(
@@ -111,9 +93,6 @@ impl Expr {
     }
 
     /// `self IN (list)`.
-    ///
-    /// # Errors
-    /// The values cannot be compared.
     pub fn in_list(self, list: Vec<Expr>) -> Result<Expr, CallError> {
         let mut common = self.data_type.clone();
         for (place, item) in list.iter().enumerate() {
@@ -148,9 +127,6 @@ impl Expr {
     }
 
     /// `CASE WHEN condition THEN result ... ELSE otherwise END`.
-    ///
-    /// # Errors
-    /// A condition is not BOOLEAN, or the results have no common type.
     pub fn case(branches: Vec<(Expr, Expr)>, otherwise: Option<Expr>) -> Result<Expr, CallError> {
         let otherwise = otherwise.unwrap_or_else(|| Expr::literal(Value::Null));
         let results = branches.iter().map(|(_, result)| result).chain([&otherwise]);

@@ -43,7 +43,6 @@ impl Operand {
         Operand { array, one: true }
     }
 
-    /// Converts to the operand type of Arrow's kernels.
     fn datum(&self) -> Box<dyn Datum> {
         match self.one {
             true => Box::new(Scalar::new(Arc::clone(&self.array))),
@@ -61,7 +60,6 @@ impl Operand {
             .unwrap_or_else(|_| new_null_array(self.array.data_type(), rows))
     }
 
-    /// Returns true for a scalar NULL.
     fn is_null(&self) -> bool {
         self.one && self.array.is_null(0)
     }
@@ -190,7 +188,6 @@ pub(super) fn call(function: &Function, operands: &[Operand], rows: usize, data_
     }
 }
 
-/// Evaluates RAND() or UUID().
 fn random(function: &Function, rows: usize) -> ArrayRef {
     let ids = (0..rows).map(|_| uuid::Uuid::new_v4());
     match function {

@@ -3,7 +3,6 @@
 use arrow_array::{Array, BooleanArray};
 use arrow_buffer::{BooleanBuffer, NullBuffer};
 
-/// Marks the rows where a condition has this value. NULL has neither.
 pub(super) fn is(condition: &BooleanArray, truth: bool) -> BooleanBuffer {
     let values = match truth {
         true => condition.values().clone(),
@@ -15,7 +14,6 @@ pub(super) fn is(condition: &BooleanArray, truth: bool) -> BooleanBuffer {
     }
 }
 
-/// Marks the rows that are not NULL.
 pub(super) fn is_known(array: &dyn Array) -> BooleanBuffer {
     let nulls = array.logical_nulls();
     nulls.map_or_else(|| BooleanBuffer::new_set(array.len()), NullBuffer::into_inner)

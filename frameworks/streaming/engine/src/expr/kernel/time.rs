@@ -86,7 +86,6 @@ fn between(unit: Unit, from: i64, to: i64) -> Option<i64> {
     Some(count / months)
 }
 
-/// Formats timestamps in SQL syntax.
 pub(super) fn texts(array: &ArrayRef) -> ArrayRef {
     let values = array.as_primitive::<TimestampMillisecondType>();
     let value = |row| values.is_valid(row).then(|| values.value(row));

@@ -18,7 +18,6 @@ fn origin(plan: &Plan, mut place: usize) -> usize {
 }
 
 impl ChangelogPlanner<'_> {
-    /// Returns true if some node needs the current rows of this one.
     pub(super) fn is_normalized(&self, old: usize) -> bool {
         let reads = |node: &Node| matches!(node.kind, Kind::Latest { .. }) && origin(self.plan, node.inputs[0]) == old;
         self.plan.nodes.iter().any(reads)

@@ -92,7 +92,6 @@ impl ChangelogPlanner<'_> {
         Some((Node { kind, ..node.clone() }, inputs))
     }
 
-    /// Adds the window assignment for the input of an aggregate.
     fn assigned(&mut self, aggregate: &Node, window: Window) -> usize {
         let mut fields = self.plan.nodes[aggregate.inputs[0]].schema.fields().to_vec();
         fields.extend(["window_start", "window_end"].map(|name| Arc::new(Field::new(name, EVENT_TIME, false))));

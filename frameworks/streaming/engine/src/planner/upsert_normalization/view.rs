@@ -5,14 +5,12 @@
 
 use std::sync::Arc;
 
-use sqlparser::tokenizer::Span;
-
 use crate::batch::{Field, Schema};
 use crate::expr::{CallError, Expr, compat};
 use crate::plan::{JoinKind, Kind, projected};
 use crate::planner::builder::{Planner, all};
 use crate::planner::error::PlanError;
-use crate::planner::relation::{Relation, Windows};
+use crate::planner::relation::{Relation, Windows, inlined};
 use crate::planner::volatile::is_random;
 
 /// Inlining can double an expression at each node. A view with a larger expression is joined like any other query.
@@ -23,10 +21,6 @@ struct View {
     table: usize,
     columns: Vec<Expr>,
     conditions: Vec<Expr>,
-}
-
-fn inlined(expr: &Expr, columns: &[Expr]) -> Expr {
-    expr.replaced(&mut |part| columns.get(part.as_column()?).cloned())
 }
 
 impl Planner {
@@ -128,7 +122,7 @@ impl Planner {
         if is_outer {
             let key = Expr::column(&schema, width + right_keys[0]);
             for column in &mut columns[width..] {
-                *column = null_without(&key, column).map_err(|error| PlanError::new(Span::empty(), error.message))?;
+                *column = null_without(&key, column)?;
             }
         }
         join.inputs[1] = view.table;
