@@ -112,12 +112,12 @@ fn amount(resources: &[v1::Resource], name: &str) -> f64 {
 
 impl Api {
     pub(super) async fn metrics(&self) -> Result<Vec<v1::Metric>, Status> {
-        let figures = self.inspect(CoreMetrics::of).await?;
+        let stats = self.inspect(CoreMetrics::of).await?;
         let work_dir = self.launcher.layout.work_dir().to_owned();
         let room = blocking(move || gc::room(&work_dir)).await?;
-        let mut metrics = of_core(&figures);
-        metrics.extend(of_fetcher(self.launcher.fetcher.figures()));
-        metrics.extend(of_images(self.launcher.images.figures()));
+        let mut metrics = of_core(&stats);
+        metrics.extend(of_fetcher(self.launcher.fetcher.stats()));
+        metrics.extend(of_images(self.launcher.images.stats()));
         metrics.extend(
             room.ok()
                 .map(|room| metric("agent/disk_free_bytes", room.free_bytes as f64)),
@@ -139,16 +139,16 @@ fn metric(name: &str, value: f64) -> v1::Metric {
     }
 }
 
-fn of_core(figures: &CoreMetrics) -> Vec<v1::Metric> {
-    let registered = f64::from(u8::from(figures.is_registered));
-    let alive: usize = figures.tasks.values().sum();
+fn of_core(stats: &CoreMetrics) -> Vec<v1::Metric> {
+    let registered = f64::from(u8::from(stats.is_registered));
+    let alive: usize = stats.tasks.values().sum();
     let mut metrics = vec![
         metric("agent/registered", registered),
         metric("agent/tasks_alive", alive as f64),
-        metric("agent/tasks_known", figures.tasks_known as f64),
-        metric("agent/updates_unacknowledged", figures.updates_waiting as f64),
+        metric("agent/tasks_known", stats.tasks_known as f64),
+        metric("agent/updates_unacknowledged", stats.updates_waiting as f64),
         metric("slave/registered", registered),
-        metric("slave/frameworks_active", figures.frameworks as f64),
+        metric("slave/frameworks_active", stats.frameworks as f64),
     ];
     let tasks = |name: &str, count: f64| metric(&format!("slave/tasks_{name}"), count);
     for (name, state) in [
@@ -157,7 +157,7 @@ fn of_core(figures: &CoreMetrics) -> Vec<v1::Metric> {
         ("running", TaskState::TaskRunning),
         ("killing", TaskState::TaskKilling),
     ] {
-        metrics.push(tasks(name, figures.tasks.get(&state).copied().unwrap_or(0) as f64));
+        metrics.push(tasks(name, stats.tasks.get(&state).copied().unwrap_or(0) as f64));
     }
     for (name, state) in [
         ("finished", TaskState::TaskFinished),
@@ -167,12 +167,12 @@ fn of_core(figures: &CoreMetrics) -> Vec<v1::Metric> {
         ("error", TaskState::TaskError),
         ("gone", TaskState::TaskGone),
     ] {
-        metrics.push(tasks(name, figures.ended.get(&state).copied().unwrap_or(0) as f64));
+        metrics.push(tasks(name, stats.ended.get(&state).copied().unwrap_or(0) as f64));
     }
-    for (name, count) in ["registering", "running", "terminating"].iter().zip(figures.executors) {
+    for (name, count) in ["registering", "running", "terminating"].iter().zip(stats.executors) {
         metrics.push(metric(&format!("slave/executors_{name}"), count as f64));
     }
-    for (name, (total, used)) in &figures.resources {
+    for (name, (total, used)) in &stats.resources {
         let percent = if *total > 0.0 { used / total } else { 0.0 };
         metrics.push(metric(&format!("slave/{name}_total"), *total));
         metrics.push(metric(&format!("slave/{name}_used"), *used));
@@ -181,13 +181,13 @@ fn of_core(figures: &CoreMetrics) -> Vec<v1::Metric> {
     metrics
 }
 
-fn of_fetcher(figures: fetcher::FetcherMetrics) -> Vec<v1::Metric> {
-    let held = figures.held;
+fn of_fetcher(stats: fetcher::FetcherMetrics) -> Vec<v1::Metric> {
+    let held = stats.held;
     [
-        ("containerizer/fetcher/task_fetches_running", figures.running),
-        ("containerizer/fetcher/task_fetches_succeeded", figures.succeeded),
-        ("containerizer/fetcher/task_fetches_failed", figures.failed),
-        ("containerizer/fetcher/downloaded_bytes", figures.bytes),
+        ("containerizer/fetcher/task_fetches_running", stats.running),
+        ("containerizer/fetcher/task_fetches_succeeded", stats.succeeded),
+        ("containerizer/fetcher/task_fetches_failed", stats.failed),
+        ("containerizer/fetcher/downloaded_bytes", stats.bytes),
         ("containerizer/fetcher/cache_entries", held.entries),
         ("containerizer/fetcher/cache_size_used_bytes", held.bytes),
         ("containerizer/fetcher/cache_size_total_bytes", held.bytes_max),
@@ -196,14 +196,14 @@ fn of_fetcher(figures: fetcher::FetcherMetrics) -> Vec<v1::Metric> {
     .to_vec()
 }
 
-fn of_images(figures: proffer_images::StoreMetrics) -> Vec<v1::Metric> {
+fn of_images(stats: proffer_images::StoreMetrics) -> Vec<v1::Metric> {
     [
-        ("agent/images", figures.images),
-        ("agent/image_layers", figures.layers),
-        ("agent/image_pulls_running", figures.pulling),
-        ("agent/image_pulls_succeeded", figures.pulled),
-        ("agent/image_pulls_failed", figures.failed),
-        ("agent/image_downloaded_bytes", figures.bytes),
+        ("agent/images", stats.images),
+        ("agent/image_layers", stats.layers),
+        ("agent/image_pulls_running", stats.pulling),
+        ("agent/image_pulls_succeeded", stats.pulled),
+        ("agent/image_pulls_failed", stats.failed),
+        ("agent/image_downloaded_bytes", stats.bytes),
     ]
     .map(|(name, value)| metric(name, value as f64))
     .to_vec()
