@@ -46,7 +46,6 @@ pub struct Master {
 }
 
 impl Master {
-    /// Creates a follower with an empty registry.
     pub fn new(config: Config) -> Self {
         Master {
             config,
@@ -60,7 +59,6 @@ impl Master {
         }
     }
 
-    /// Returns the configuration.
     pub fn config(&self) -> &Config {
         &self.config
     }
@@ -125,7 +123,6 @@ impl Master {
         self.registry.level()
     }
 
-    /// Returns true if this master is the leader.
     pub fn is_leader(&self) -> bool {
         self.leader.is_some()
     }
@@ -271,7 +268,6 @@ fn arm(leader: &mut LeaderState, step: &mut Step<'_>) {
     }
 }
 
-/// Runs all due timers.
 fn tick(leader: &mut LeaderState, step: &mut Step<'_>) {
     leader.timers.tick(step.now);
     while let Some(timer) = leader.timers.pop_due(step.now) {

@@ -22,16 +22,13 @@ pub type Amounts = BTreeMap<String, u64>;
 /// A drain is late once it lasts this much longer than its grace period.
 const DRAIN_LATE: Duration = Duration::from_secs(60);
 
-/// The leader's metrics at one point in time.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct ClusterMetrics {
-    /// Agent counts by state.
     pub agents: AgentCounts,
     /// The time of the measurement.
     pub at: Timestamp,
     /// Agents that do not respond but are not yet unreachable, and since when.
     pub silent: Vec<(AgentId, Timestamp)>,
-    /// Framework counts by state.
     pub frameworks: FrameworkCounts,
     /// The frameworks counted in [`FrameworkCounts::held_back`].
     pub held_back: Vec<FrameworkId>,
@@ -62,7 +59,6 @@ pub struct ClusterMetrics {
 /// Agent counts. The first four are disjoint and cover all agents.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct AgentCounts {
-    /// Connected.
     pub connected: u64,
     /// Disconnected, and not yet timed out.
     pub disconnected: u64,
@@ -76,7 +72,6 @@ pub struct AgentCounts {
     pub network_failed: u64,
     /// With a full disk.
     pub disk_full: u64,
-    /// Draining.
     pub draining: u64,
     /// Draining for more than a minute beyond the grace period.
     pub draining_late: u64,
@@ -85,9 +80,7 @@ pub struct AgentCounts {
 /// Framework counts. The first three are disjoint and cover all frameworks.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct FrameworkCounts {
-    /// Connected.
     pub connected: u64,
-    /// Disconnected.
     pub disconnected: u64,
     /// Not resubscribed since the election.
     pub recovered: u64,
@@ -104,9 +97,7 @@ pub struct RoleMetrics {
     pub offered: Amounts,
     /// Quota consumption, including descendants. Empty without quota.
     pub consumed: Amounts,
-    /// The quota guarantees.
     pub guarantees: Amounts,
-    /// The quota limits.
     pub limits: Amounts,
     /// The number of frameworks that want offers in this role and have none.
     pub waiting: u64,

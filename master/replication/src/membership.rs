@@ -1,7 +1,6 @@
 //! Membership changes and their rejections. A member joins as a learner, a voter is replaced by joint consensus, and
 //! the leader never removes itself.
 
-/// A membership change.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum GroupChange {
     /// Adds a learner, which receives the log but does not vote. Its id must be new: a member with a removed id would
@@ -9,16 +8,13 @@ pub enum GroupChange {
     AddLearner(u64),
     /// Promotes a learner that has caught up. It can replace a voter in the same change.
     Promote {
-        /// The learner.
         id: u64,
         /// The voter to remove.
         replaces: Option<u64>,
     },
-    /// Removes a member.
     Remove(u64),
 }
 
-/// The reason why a membership change is rejected.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum GroupRefusal {
     /// Only the leader changes the group.
@@ -42,7 +38,6 @@ pub enum GroupRefusal {
     /// The learner lags too far behind to vote.
     #[error("member {id} still lacks {behind} entries; try again when it has caught up")]
     Behind {
-        /// The learner.
         id: u64,
         /// The number of entries that it lacks.
         behind: u64,

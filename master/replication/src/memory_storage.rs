@@ -20,7 +20,6 @@ pub(crate) struct MemoryStorage {
     conf_state: ConfState,
     /// Members that need a snapshot but are missing from the current one's configuration.
     snapshot_waiters: RefCell<Vec<u64>>,
-    /// A planted bug.
     #[cfg(feature = "planted-bugs")]
     pub(crate) hands_out_any: bool,
 }
@@ -54,7 +53,6 @@ impl MemoryStorage {
         self.conf_state = state;
     }
 
-    /// Returns true in a joint configuration.
     pub(crate) fn is_joint(&self) -> bool {
         !self.conf_state.voters_outgoing.is_empty()
     }

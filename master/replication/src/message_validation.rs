@@ -11,7 +11,6 @@ use crate::wire::Refusal;
 /// The bound for terms and indices, so that arithmetic cannot overflow.
 const NUMBER_MAX: u64 = 1 << 62;
 
-/// The result of validating a message.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Verdict {
     /// Pass the message to raft.

@@ -21,24 +21,18 @@ pub enum Outcome {
     SnapshotWanted,
     /// An entry is committed. `proposal` is set if this member proposed it in its current term.
     Committed {
-        /// The log index.
         index: u64,
-        /// The proposal number.
         proposal: Option<u64>,
-        /// The proposed data.
         data: Bytes,
     },
     /// A proposal's outcome is unknown: it may or may not be in the log.
     Dropped {
-        /// The proposal number.
         proposal: u64,
     },
     /// This member is the leader, and has delivered everything committed before its term.
     Led {
-        /// The term.
         term: u64,
     },
-    /// This member is no longer the leader.
     LostLeadership,
     /// The known leader has changed.
     Leader {
@@ -47,36 +41,30 @@ pub enum Outcome {
     },
     /// A durable snapshot from the leader replaces everything delivered so far.
     Restored {
-        /// The snapshot's log index.
         index: u64,
         /// The state of the application.
         data: Bytes,
     },
     /// Everything committed before the read was requested has been delivered.
     Readable {
-        /// The read's number.
         read: u64,
     },
     /// The read failed, because this member is not the leader.
     Unreadable {
-        /// The read's number.
         read: u64,
     },
     /// A new configuration is committed and applied here.
     GroupChanged {
-        /// The log index of the change.
         index: u64,
         /// True for a joint configuration, which the leader ends automatically.
         joint: bool,
     },
     /// A membership change that was requested here is complete.
     ChangeDone {
-        /// The change's number.
         change: u64,
     },
     /// The outcome of a membership change is unknown: it may or may not take effect.
     ChangeDropped {
-        /// The change's number.
         change: u64,
     },
     /// This member was removed from the group. It has emitted its last write, and does nothing more.
@@ -100,7 +88,6 @@ pub struct Write {
 }
 
 impl Write {
-    /// Returns the position of its snapshot.
     pub fn snapshot_position(&self) -> Option<Position> {
         self.snapshot.as_ref().map(crate::snapshot::position)
     }

@@ -27,7 +27,6 @@ impl Proposals {
         Some(proposal)
     }
 
-    /// Removes all pending proposals.
     pub(crate) fn drain(&mut self) -> impl Iterator<Item = u64> {
         self.waiting.drain(..).map(|(_, proposal)| proposal)
     }

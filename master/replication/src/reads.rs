@@ -9,7 +9,6 @@ use std::collections::VecDeque;
 
 use crate::output::Outcome;
 
-/// The pending reads.
 #[derive(Debug, Default)]
 pub(crate) struct Reads {
     gathering: Vec<u64>,
@@ -86,7 +85,6 @@ impl Reads {
         }
     }
 
-    /// Fails all reads.
     pub(crate) fn fail(&mut self, outcomes: &mut Vec<Outcome>) {
         let confirmed = self.confirmed.drain(..).flat_map(|(_, reads)| reads);
         let round = self.round.take().map(|round| round.reads);

@@ -5,9 +5,7 @@ use raft::eraftpb::{ConfState, Snapshot};
 /// A position in the log: an entry's index and term.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Position {
-    /// The entry's index.
     pub index: u64,
-    /// The entry's term.
     pub term: u64,
 }
 
@@ -48,7 +46,6 @@ pub fn bootstrap(voters: &[u64], data: Vec<u8>) -> Snapshot {
     snapshot
 }
 
-/// Returns a snapshot's log position.
 pub fn position(snapshot: &Snapshot) -> Position {
     Position {
         index: snapshot.get_metadata().index,

@@ -6,7 +6,6 @@ use raft::eraftpb::Message;
 /// The reason why a message is rejected. The sender has a bug, belongs to another group, or is not a master.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Refusal {
-    /// It cannot be decoded.
     #[error("the message cannot be decoded: {0}")]
     Undecodable(String),
     /// It is for another member.
@@ -18,12 +17,10 @@ pub enum Refusal {
     /// The message is inconsistent.
     #[error("the message is invalid: {0}")]
     Wrong(&'static str),
-    /// This member was removed.
     #[error("this member was removed from the group")]
     Removed,
 }
 
-/// Encodes a message.
 pub fn encode(message: &Message) -> Vec<u8> {
     // Encoding cannot fail: eraftpb has no required fields, and the writer is a vector.
     message.write_to_bytes().unwrap_or_default()

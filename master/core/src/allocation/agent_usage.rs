@@ -15,7 +15,6 @@ use crate::allocation::{Allocation, revocable};
 use crate::state::sequence_numbers::{OfferNumber, ParkedNumber};
 use crate::state::slots::{AgentSlot, FrameworkRoleSlot};
 
-/// The resources in use on one agent.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct AgentUsage {
     /// The sum of the agent's offers, tasks that hold resources, executors, orphans and parked resources.

@@ -16,7 +16,6 @@ pub(crate) struct Demand {
     wanted: Vec<RequestedShape>,
 }
 
-/// One requested shape.
 #[derive(Debug, Clone)]
 pub(crate) struct RequestedShape {
     /// Restricts the shape to one role.
@@ -50,7 +49,6 @@ pub(crate) fn wanted(allocation: &Allocation, framework_role: FrameworkRoleSlot)
     )
 }
 
-/// Replaces the framework's demand.
 pub(crate) fn declare(allocation: &mut Allocation, slot: FrameworkSlot, wanted: Vec<RequestedShape>) {
     allocation.framework_allocations[slot].demand = (!wanted.is_empty()).then_some(Demand { wanted });
     framework_roles::refresh_preferences(allocation, slot);

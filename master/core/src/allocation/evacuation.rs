@@ -21,12 +21,10 @@ pub(crate) struct Evacuations {
 }
 
 impl Evacuations {
-    /// Returns an agent's maintenance window.
     pub(crate) fn window(&self, agent: AgentSlot) -> Option<v1::Unavailability> {
         self.windows.get(&agent).copied()
     }
 
-    /// Returns true if no maintenance is scheduled.
     pub(crate) fn is_empty(&self) -> bool {
         self.windows.is_empty()
     }
@@ -102,7 +100,6 @@ pub(crate) fn review(allocation: &mut Allocation, step: &mut Step<'_>) {
     }
 }
 
-/// Drops the state of a removed agent.
 pub(crate) fn forget_agent(allocation: &mut Allocation, step: &mut Step<'_>, agent: AgentSlot) {
     inverse_offers::rescind_agent(allocation, step, agent, Cause::Maintenance);
     allocation.evacuations.windows.remove(&agent);

@@ -13,7 +13,6 @@ use crate::state::framework::FrameworkRole;
 use crate::state::sequence_numbers::OfferNumber;
 use crate::state::slots::{FrameworkRoleSlot, FrameworkSlot};
 
-/// The allocation state of one framework.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct FrameworkAllocation {
     pub(crate) offers: BTreeSet<OfferNumber>,
@@ -63,7 +62,6 @@ pub(crate) fn describe(
     refresh(allocation, slot);
 }
 
-/// Returns the framework role, creating it if necessary.
 pub(crate) fn framework_role(allocation: &mut Allocation, slot: FrameworkSlot, role: &str) -> FrameworkRoleSlot {
     if let Some(framework_role) = allocation.frameworks[slot].framework_roles.get(role) {
         return *framework_role;

@@ -23,7 +23,6 @@ use crate::state::time::Timestamp;
 use crate::state::timers::Timer;
 use crate::state::{scheduler_events, send};
 
-/// The cause of an inverse offer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Cause {
     /// The agent has a maintenance window.
@@ -53,7 +52,6 @@ enum State {
     Declined,
 }
 
-/// The inverse offers of one leader.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct InverseOffers {
     made: u64,

@@ -108,7 +108,6 @@ impl Launcher {
         info
     }
 
-    /// Sends the launch message to the agent.
     pub(crate) fn send(&mut self, allocation: &Allocation, step: &mut Step<'_>, launch: link::Launch) {
         if launch.tasks.is_empty() {
             return;

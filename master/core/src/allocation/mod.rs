@@ -119,7 +119,6 @@ impl Allocation {
     }
 }
 
-/// Adds an agent that is in the registry.
 pub(crate) fn add_agent(allocation: &mut Allocation, agent: Agent) -> AgentSlot {
     let id = agent.id.clone();
     let slot = allocation.agents.insert(agent);
@@ -169,7 +168,6 @@ pub(crate) fn remove_agent(allocation: &mut Allocation, slot: AgentSlot) -> Opti
     Some(agent)
 }
 
-/// Adds a framework that is in the registry.
 pub(crate) fn add_framework(allocation: &mut Allocation, framework: Framework) -> FrameworkSlot {
     let id = framework.id.clone();
     let slot = allocation.frameworks.insert(framework);

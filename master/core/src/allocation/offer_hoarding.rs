@@ -41,7 +41,6 @@ const STRIKES_MAX: u32 = 6;
 /// A framework's strikes are reset once it has been trusted for this long.
 const STRIKE_RESET_AFTER: Duration = Duration::from_secs(600);
 
-/// The state of the search for hoarded offers.
 #[derive(Debug, Default)]
 pub(crate) struct Hoarding {
     /// All offers up to this number are older than the contended offer timeout.
@@ -260,7 +259,6 @@ fn oldest_unaged(allocation: &Allocation) -> Option<(&OfferNumber, &Offer)> {
     allocation.offers.range(after).next()
 }
 
-/// Offers that have exceeded the contended offer timeout.
 #[derive(Debug, Default)]
 pub(super) struct HoardedOffers {
     by_agent: BTreeMap<AgentSlot, Vec<OfferNumber>>,

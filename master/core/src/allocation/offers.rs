@@ -20,7 +20,6 @@ use crate::state::step::Step;
 use crate::state::time::Timestamp;
 use crate::state::{scheduler_events, send};
 
-/// An outstanding offer.
 #[derive(Debug, Clone)]
 pub(crate) struct Offer {
     pub(crate) framework: FrameworkSlot,
@@ -42,7 +41,6 @@ pub(crate) struct Offer {
 /// The offers made in this step, which are sent at its end.
 pub(crate) type NewOffers = BTreeMap<FrameworkSlot, Vec<v1::Offer>>;
 
-/// The result of looking up an offer id.
 pub(crate) enum OfferLookup {
     Open(OfferNumber),
     /// The id is plausible, but the offer has ended.
@@ -91,7 +89,6 @@ pub(crate) fn is_held_for(allocation: &Allocation, step: &Step<'_>, offer: &Offe
     offer.made.plus(age) <= step.now && allocation.offer_clock.has_passed(step.config, offer.made_reading, age)
 }
 
-/// Rescinds the offers that have reached their deadline.
 pub(crate) fn expire(allocation: &mut Allocation, step: &mut Step<'_>) {
     // All offers have the same timeout, so the oldest expires first.
     while let Some((number, offer)) = allocation.offers.first_key_value()
@@ -123,7 +120,6 @@ pub(crate) fn lend(
     (offer.framework, wire(allocation, number, offer))
 }
 
-/// Builds the offer's protobuf message.
 pub(crate) fn wire(allocation: &Allocation, number: OfferNumber, offer: &Offer) -> v1::Offer {
     let agent = &allocation.agents[offer.agent];
     let role = &allocation.framework_roles[offer.framework_role].role;
@@ -168,7 +164,6 @@ fn parse_id(id: &v1::OfferId) -> Option<(&str, OfferNumber)> {
     Some((incarnation, OfferNumber(canonical)))
 }
 
-/// Looks up an offer by the id in a call.
 pub(crate) fn find(allocation: &Allocation, framework: FrameworkSlot, wanted: &v1::OfferId) -> OfferLookup {
     let number = match parse_id(wanted) {
         None => return OfferLookup::Unknown,
@@ -207,7 +202,6 @@ pub(crate) fn release_all(allocation: &mut Allocation, numbers: Vec<OfferNumber>
     }
 }
 
-/// Rescinds an offer and notifies the framework.
 pub(crate) fn rescind(allocation: &mut Allocation, step: &mut Step<'_>, number: OfferNumber) {
     let Some(offer) = take(allocation, number) else { return };
     if !step.config.plants(PlantedBug::RescindedStaysInUse) {
@@ -218,14 +212,12 @@ pub(crate) fn rescind(allocation: &mut Allocation, step: &mut Step<'_>, number: 
     send::event(allocation, step, offer.framework, rescinded);
 }
 
-/// Rescinds all offers of an agent.
 pub(crate) fn rescind_agent(allocation: &mut Allocation, step: &mut Step<'_>, slot: AgentSlot) {
     for number in allocation.agent_usage[slot].offers.clone() {
         rescind(allocation, step, number);
     }
 }
 
-/// Rescinds all offers to a framework.
 pub(crate) fn rescind_framework(allocation: &mut Allocation, step: &mut Step<'_>, slot: FrameworkSlot) {
     for number in allocation.framework_allocations[slot].offers.clone() {
         rescind(allocation, step, number);
@@ -266,7 +258,6 @@ pub(crate) fn refuse(
     allocation.allocator.refuse(framework_role, agent, resources, until);
 }
 
-/// Removes expired offer filters.
 pub(crate) fn expire_filters(allocation: &mut Allocation, now: Timestamp) {
     allocation.allocator.expire(now);
 }

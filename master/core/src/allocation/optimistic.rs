@@ -36,7 +36,6 @@ const CHECKS_MAX: usize = 2048;
 /// Larger scans run at most once in this interval.
 const SCAN_INTERVAL: Duration = Duration::from_millis(250);
 
-/// The state of optimistic offers.
 #[derive(Debug, Default)]
 pub(crate) struct OptimisticOffers {
     /// The framework roles that opted in.
@@ -151,7 +150,6 @@ pub(crate) fn withdraw(allocation: &mut Allocation, slot: FrameworkSlot) {
     optimistic.detached.retain(|_, copy| copy.framework != slot);
 }
 
-/// Drops the state of a removed framework.
 pub(crate) fn forget(allocation: &mut Allocation, slot: FrameworkSlot) {
     withdraw(allocation, slot);
     for framework_role in allocation.base.frameworks[slot].framework_roles.values() {

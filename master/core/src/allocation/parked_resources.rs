@@ -22,7 +22,6 @@ pub(crate) struct ParkedResources {
     pub(crate) owner: Option<(FrameworkSlot, FrameworkRoleSlot)>,
     /// The resources, without an allocation role.
     pub(crate) resources: Resources,
-    /// The ids of the pending operations.
     pub(crate) operations: Vec<v1::OperationId>,
     /// The waiting tasks, in groups that are launched atomically.
     pub(crate) waiting: Vec<Vec<v1::TaskId>>,
@@ -38,7 +37,6 @@ impl ParkedResources {
     }
 }
 
-/// Parks free resources.
 pub(crate) fn park(allocation: &mut Allocation, parked: ParkedResources) -> ParkedNumber {
     allocation.made.parked += 1;
     let number = ParkedNumber(allocation.made.parked);

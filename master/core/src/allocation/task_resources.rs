@@ -82,7 +82,6 @@ pub(crate) fn hold(allocation: &mut Allocation, agent: AgentSlot, tasks: &[TaskS
     agent_usage::refresh(allocation, agent);
 }
 
-/// Frees the resources of a task.
 pub(crate) fn release(allocation: &mut Allocation, slot: TaskSlot) {
     let task = &mut allocation.base.tasks[slot];
     if !task.held {
@@ -96,7 +95,6 @@ pub(crate) fn release(allocation: &mut Allocation, slot: TaskSlot) {
     evacuation::touch(allocation, agent);
 }
 
-/// Returns the role that the resources are allocated to.
 pub(crate) fn allocation_role(resources: &Resources) -> Option<String> {
     let mut roles = resources.iter().filter_map(|entry| entry.key().allocation_role());
     roles.next().map(str::to_owned)

@@ -16,7 +16,6 @@ use crate::state::step::Step;
 
 /// The default for a missing or negative `Filters.refuse_seconds`.
 const REFUSE_DEFAULT: Duration = Duration::from_secs(5);
-/// The maximum filter duration.
 const REFUSE_MAX: Duration = Duration::from_secs(365 * 24 * 3600);
 
 /// Handles DECLINE. An offer that has already ended is not an error.

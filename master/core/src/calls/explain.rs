@@ -27,7 +27,6 @@ use crate::state::time::Timestamp;
 /// The maximum number of agent and framework role pairs per call, which bounds the length of the step.
 const EVALUATIONS_MAX: usize = 500_000;
 
-/// Handles EXPLAIN.
 pub(crate) fn explain(
     leader: &LeaderState,
     step: &Step<'_>,
@@ -152,7 +151,6 @@ fn framework_role_of(leader: &LeaderState, slot: FrameworkRoleSlot, now: Timesta
 /// Groups agents by reason: the kind, and for a limit its role and resource.
 type Key = (i32, Option<(String, String)>);
 
-/// The details of the reason for one agent.
 #[derive(Default)]
 struct Detail {
     /// The resources that could be offered otherwise.
@@ -310,7 +308,6 @@ impl Holder {
     }
 }
 
-/// The summary of all agents with one reason.
 #[derive(Default)]
 struct ReasonSummary {
     agents: u32,

@@ -48,7 +48,6 @@ pub(crate) fn kill(leader: &mut LeaderState, step: &mut Step<'_>, slot: Framewor
     }
 }
 
-/// Handles an operator's KILL_TASK.
 pub(crate) fn by_operator(
     leader: &mut LeaderState,
     step: &mut Step<'_>,

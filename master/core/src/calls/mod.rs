@@ -37,7 +37,6 @@ use roles::RoleUpdates;
 #[derive(Debug, Default)]
 pub(crate) struct LeaderState {
     pub(crate) cluster: Cluster,
-    /// The pending proposals of calls.
     pub(crate) pending: BTreeMap<ProposalId, Pending>,
     pub(crate) roles: RoleUpdates,
     pub(crate) state: StateCalls,

@@ -15,7 +15,6 @@ use crate::state::effect::Answer;
 use crate::state::input::RequestId;
 use crate::state::step::Step;
 
-/// Authorizes and handles an operator call.
 pub(crate) fn call(leader: &mut LeaderState, step: &mut Step<'_>, request: RequestId, caller: &Caller, call: Call) {
     if let Err(refusal) = authorization::operator(leader, step, caller, &call) {
         return step.effects.answer(request, refusal);
@@ -104,7 +103,6 @@ fn required<T>(payload: Option<T>, field: &str) -> Result<T, Rejection> {
     payload.ok_or_else(|| Rejection::missing(field))
 }
 
-/// Responds to a read-only call.
 fn query(
     leader: &LeaderState,
     step: &Step<'_>,

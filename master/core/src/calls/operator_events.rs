@@ -19,7 +19,6 @@ use crate::state::step::Step;
 /// The limit for concurrent streams, each of which may buffer many unread events.
 const STREAMS_MAX: usize = 100;
 
-/// The open operator event streams.
 #[derive(Debug, Default)]
 pub(crate) struct Subscribers(BTreeSet<StreamId>);
 
@@ -53,7 +52,6 @@ pub(crate) fn subscribe(
     leader.changes.enabled = true;
 }
 
-/// Handles the end of an operator's stream.
 pub(crate) fn left(leader: &mut LeaderState, stream: StreamId) {
     leader.subscribers.0.remove(&stream);
     leader.access.forget(stream);

@@ -38,7 +38,6 @@ impl Pending {
     }
 }
 
-/// Proposes a change for a call.
 pub(crate) fn propose(
     leader: &mut LeaderState,
     step: &mut Step<'_>,

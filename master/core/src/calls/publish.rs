@@ -22,7 +22,6 @@ const NAME_BYTES_MAX: usize = 255;
 const SUBJECT_BYTES_MAX: usize = 64 << 10;
 const FRAMEWORK_BYTES_MAX: usize = 16 << 20;
 
-/// Handles PUBLISH.
 pub(crate) fn publish(
     leader: &mut LeaderState,
     step: &mut Step<'_>,

@@ -19,7 +19,6 @@ const KIND_BYTES_MAX: usize = 32;
 const SUBJECT_BYTES_MAX: usize = 255;
 const MESSAGE_BYTES_MAX: usize = 1024;
 
-/// The burst size of the rate limit.
 const BURST: u32 = 100;
 /// The interval at which one more event is allowed.
 const INTERVAL: Duration = Duration::from_secs(1);

@@ -24,7 +24,6 @@ use crate::state::timers::Timer;
 
 const PATH_BYTES_MAX: usize = 8 << 10;
 const BODY_BYTES_MAX: usize = 2 << 20;
-/// The maximum number of pending requests per scheduler.
 const WAITING_MAX: usize = 256;
 /// The size limit for their bodies. A larger backlog would get the scheduler disconnected.
 const WAITING_BYTES_MAX: usize = 8 << 20;
@@ -58,14 +57,12 @@ struct PendingRequest {
 }
 
 impl ForwardedRequests {
-    /// Returns the requests of all waiting callers.
     pub(crate) fn waiting(&self) -> impl Iterator<Item = RequestId> {
         let all = self.open.values().flat_map(|open| open.waiting.values());
         all.map(|waiting| waiting.request)
     }
 }
 
-/// Handles an operator's ASK.
 pub(crate) fn ask(
     leader: &mut LeaderState,
     step: &mut Step<'_>,
@@ -213,7 +210,6 @@ pub(crate) fn review(leader: &mut LeaderState, step: &mut Step<'_>) {
     });
 }
 
-/// Fails the requests that have timed out.
 pub(crate) fn expire(leader: &mut LeaderState, step: &mut Step<'_>) {
     let mut next: Option<Timestamp> = None;
     leader.forwarded.open.retain(|_, open| {

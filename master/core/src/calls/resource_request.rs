@@ -16,7 +16,6 @@ use crate::state::step::Step;
 /// The limit per framework, because every shape is checked against every agent.
 const SHAPES_MAX: usize = 64;
 
-/// Handles REQUEST.
 pub(crate) fn request(
     leader: &mut LeaderState,
     step: &mut Step<'_>,

@@ -30,7 +30,6 @@ use crate::state::time::Timestamp;
 use crate::state::timers::Timer;
 use crate::state::{executor, feature_level};
 
-/// An operator's request about an agent.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) enum DrainRequest {
     Drain(DrainConfig),
@@ -38,7 +37,6 @@ pub(crate) enum DrainRequest {
     Reactivate,
 }
 
-/// Validates a DRAIN_AGENT call.
 pub(crate) fn config(call: &DrainAgent) -> Result<DrainConfig, Rejection> {
     let grace = call.max_grace_period.map(|grace| {
         let negative = grace.seconds < 0 || grace.nanos < 0 || grace.nanos >= 1_000_000_000;
@@ -59,7 +57,6 @@ pub(crate) fn config(call: &DrainAgent) -> Result<DrainConfig, Rejection> {
     })
 }
 
-/// Handles a drain, deactivation or reactivation.
 pub(crate) fn order(
     cluster: &mut Cluster,
     step: &mut Step<'_>,
@@ -104,7 +101,6 @@ pub(crate) fn order(
     put(cluster, step, slot, wanted, Some(request));
 }
 
-/// The progress of a drain.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct Draining {
     /// True once the executors were asked to shut down.
@@ -162,7 +158,6 @@ pub(crate) fn dropped(cluster: &mut Cluster, step: &mut Step<'_>, slot: AgentSlo
     }
 }
 
-/// Ends the retry delay.
 pub(crate) fn retry(cluster: &mut Cluster, slot: AgentSlot) {
     if let Some(draining) = cluster.draining.get_mut(&slot) {
         draining.retry_pending = false;

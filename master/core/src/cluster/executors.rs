@@ -49,7 +49,6 @@ fn remove(cluster: &mut Cluster, agent: AgentSlot, key: &Key) {
     agent_usage::release_for(cluster, agent, executor.framework_role, &executor.resources);
 }
 
-/// Handles an agent's report that an executor exited.
 pub(crate) fn exited(cluster: &mut Cluster, step: &mut Step<'_>, agent: AgentSlot, exited: link::ExecutorExited) {
     let key = (exited.framework_id, exited.executor_id);
     remove(cluster, agent, &key);

@@ -17,7 +17,6 @@ use crate::state::slots::{AgentSlot, FrameworkSlot};
 use crate::state::step::Step;
 use crate::state::{scheduler_events, send};
 
-/// An ACCEPT in progress.
 #[derive(Debug)]
 pub(crate) struct PendingAccept {
     pub(crate) launcher: Launcher,

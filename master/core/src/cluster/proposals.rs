@@ -52,14 +52,10 @@ pub(crate) enum Proposal {
     NoFollowUp,
 }
 
-/// The reason for a framework's removal.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Removal {
-    /// The scheduler called TEARDOWN.
     Teardown(RequestId),
-    /// An operator called TEARDOWN.
     Operator(RequestId),
-    /// The failover timeout expired.
     Timeout,
 }
 
@@ -72,7 +68,6 @@ impl Removal {
     }
 }
 
-/// Proposes a change.
 pub(crate) fn propose(cluster: &mut Cluster, step: &mut Step<'_>, body: Body, proposal: Proposal) {
     let event = event_recording::event_of(cluster, step, &body, &proposal);
     let id = step.propose(body, event);

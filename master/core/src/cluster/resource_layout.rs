@@ -100,7 +100,6 @@ pub(crate) fn take(cluster: &mut Cluster, step: &mut Step<'_>, slot: AgentSlot) 
 }
 
 impl Agent {
-    /// Sets the layout and recomputes the total.
     pub(crate) fn set_layout(&mut self, layout: Option<&wire::Layout>) {
         self.layout = layout.cloned().unwrap_or_default();
         self.converted = Resources::from_wire(&self.layout.resources).unwrap_or_default();

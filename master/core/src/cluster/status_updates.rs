@@ -122,7 +122,6 @@ fn unknown_task(
     send::event(cluster, step, framework, scheduler_events::update(status));
 }
 
-/// Handles ACKNOWLEDGE.
 pub(crate) fn acknowledge(
     cluster: &mut Cluster,
     step: &mut Step<'_>,

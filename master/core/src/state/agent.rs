@@ -57,7 +57,6 @@ pub(crate) struct Agent {
     pub(crate) usage: Option<link::Usage>,
 }
 
-/// The connection state of an agent.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Phase {
     /// Loaded from the registry, and not reregistered since the election.
@@ -117,7 +116,6 @@ impl Agent {
         }
     }
 
-    /// Returns the agent's connection, if it is attached.
     pub(crate) fn connection(&self) -> Option<ConnectionId> {
         match &self.phase {
             Phase::Attached(link) => Some(link.connection),
@@ -143,7 +141,6 @@ impl Agent {
         self.is_offered() && !self.disk_full
     }
 
-    /// Sets the remote address of the agent's connection.
     pub(crate) fn set_address(&mut self, address: String) {
         let parsed: Option<SocketAddr> = address.parse().ok();
         self.ip = parsed.map(|address| address.ip().to_canonical().to_string());

@@ -11,7 +11,6 @@ use proffer_proto::v1;
 pub enum Caller {
     /// An unauthenticated caller and its address. It has all permissions unless authentication is required.
     Unknown(Option<IpAddr>),
-    /// A named principal.
     Principal(Arc<str>),
     /// The local administrator: anyone who can read a master's work directory. It has all permissions.
     Administrator,
@@ -22,11 +21,8 @@ pub enum Caller {
 /// The part of the framework state that a task may access.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TaskScope {
-    /// The task's framework.
     pub framework: v1::FrameworkId,
-    /// The namespace.
     pub namespace: String,
-    /// The keys in the namespace.
     pub keys: Vec<String>,
 }
 
@@ -37,7 +33,6 @@ impl Default for Caller {
 }
 
 impl Caller {
-    /// Returns true if the caller is unauthenticated.
     pub fn is_unknown(&self) -> bool {
         matches!(self, Caller::Unknown(_))
     }

@@ -14,26 +14,18 @@ pub enum Effect {
     Propose {
         /// Identifies the proposal in the result.
         id: ProposalId,
-        /// The registry change.
         change: Box<registry::Change>,
     },
     /// Send a message to an agent. Ignored if the stream has ended.
     SendAgent {
-        /// The stream.
         connection: ConnectionId,
-        /// The message.
         message: Box<link::MasterMessage>,
     },
     /// Close an agent's stream after all earlier messages.
-    CloseAgent {
-        /// The stream.
-        connection: ConnectionId,
-    },
+    CloseAgent { connection: ConnectionId },
     /// Send an event to a scheduler. Ignored if the stream has ended.
     SendEvent {
-        /// The stream.
         stream: StreamId,
-        /// The event.
         event: Box<scheduler::Event>,
     },
     /// Confirm leadership for a linearizable read. The result arrives as `Input::Readable` or `Input::Unreadable`. No
@@ -43,53 +35,29 @@ pub enum Effect {
         read: ReadId,
     },
     /// Send an event to a watch of the framework state. Ignored if the stream has ended.
-    SendState {
-        /// The stream.
-        stream: StreamId,
-        /// The event.
-        event: Box<state::Event>,
-    },
+    SendState { stream: StreamId, event: Box<state::Event> },
     /// Send an event to a subscribed operator. Ignored if the stream has ended.
     SendOperator {
-        /// The stream.
         stream: StreamId,
-        /// The event.
         event: Box<master::Event>,
     },
     /// Send `Input::Continue` once the scheduler has read most of this stream's backlog, unless the stream ends first.
-    Continue {
-        /// The stream.
-        stream: StreamId,
-    },
+    Continue { stream: StreamId },
     /// Close the stream of a scheduler or a watch after all earlier events.
-    CloseStream {
-        /// The stream.
-        stream: StreamId,
-    },
+    CloseStream { stream: StreamId },
     /// Respond to a call. Every `RequestId` gets exactly one response, possibly in a later step.
-    Answer {
-        /// The call.
-        request: RequestId,
-        /// The response.
-        answer: Answer,
-    },
+    Answer { request: RequestId, answer: Answer },
     /// Send `Input::Tick` at this time. The driver has one timer, so this replaces the previous time.
-    Wake {
-        /// The time of the tick.
-        at: Timestamp,
-    },
+    Wake { at: Timestamp },
 }
 
-/// The response to a call.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Answer {
     /// Success without a body. HTTP 202, or 200 for SUBSCRIBE, UPDATE_FRAMEWORK and operator calls.
     Accepted,
     /// The result of an operator call. HTTP 200.
     Response(Box<master::Response>),
-    /// The result of a framework state call.
     State(Box<state::Answer>),
-    /// The result of an access management call.
     Access(Box<access::Answer>),
     /// Authentication is required. HTTP 401, gRPC UNAUTHENTICATED.
     Unidentified,
@@ -122,7 +90,6 @@ pub struct Effects {
 }
 
 impl Effects {
-    /// Creates an empty buffer.
     pub fn new() -> Self {
         Self::default()
     }
@@ -132,17 +99,14 @@ impl Effects {
         self.list.drain(..)
     }
 
-    /// Iterates over the effects.
     pub fn iter(&self) -> std::slice::Iter<'_, Effect> {
         self.list.iter()
     }
 
-    /// Returns true if there are no effects.
     pub fn is_empty(&self) -> bool {
         self.list.is_empty()
     }
 
-    /// Returns the number of effects.
     pub fn len(&self) -> usize {
         self.list.len()
     }

@@ -12,7 +12,6 @@ use proffer_proto::v1::master::call::GetEvents;
 use proffer_proto::v1::master::response::{self, get_events};
 use prost::Message as _;
 
-/// The maximum number of events.
 const EVENTS_MAX: usize = 5000;
 /// The approximate size limit of all events.
 const BYTES_MAX: usize = 2 << 20;

@@ -7,7 +7,6 @@ use proffer_proto::v1;
 
 use crate::state::slots::FrameworkRoleSlot;
 
-/// An executor on an agent.
 #[derive(Debug, Clone)]
 pub(crate) struct Executor {
     /// Includes the framework id, and resources with an allocation role.
@@ -19,8 +18,6 @@ pub(crate) struct Executor {
     pub(crate) resources: Resources,
 }
 
-/// The executors on one agent.
 pub(crate) type Executors = BTreeMap<Key, Executor>;
 
-/// Identifies an executor on an agent.
 pub(crate) type Key = (v1::FrameworkId, v1::ExecutorId);

@@ -49,7 +49,6 @@ pub(crate) struct Framework {
     pub(crate) takes_requests: bool,
 }
 
-/// The connection state of a framework.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Phase {
     Connected(StreamId),

@@ -73,12 +73,10 @@ pub enum Input {
         index: u64,
         /// Set if this master proposed the change in its current term.
         proposal: Option<ProposalId>,
-        /// The registry change.
         change: registry::Change,
     },
     /// A proposal will not be committed, because leadership was lost or the log rejected it.
     ProposalDropped {
-        /// The dropped proposal.
         proposal: ProposalId,
     },
     /// This master became the leader, and has applied everything committed before its term.
@@ -87,13 +85,10 @@ pub enum Input {
         /// character set as a task id.
         incarnation: String,
     },
-    /// This master is no longer the leader.
     LostLeadership,
     /// The first message of an agent's link stream.
     AgentRegister {
-        /// The stream.
         connection: ConnectionId,
-        /// The registration message.
         register: Box<link::Register>,
         /// The remote address as `ip:port`, for display.
         address: String,
@@ -102,121 +97,91 @@ pub enum Input {
     },
     /// Any later message of an agent's link stream.
     AgentMessage {
-        /// The stream.
         connection: ConnectionId,
-        /// The message.
         message: Box<link::AgentMessage>,
     },
     /// An agent's link stream ended. Not needed, but harmless, after `Effect::CloseAgent`.
     AgentDisconnected {
-        /// The stream.
         connection: ConnectionId,
     },
     /// A scheduler's SUBSCRIBE. Events on `stream` follow only after `Answer::Accepted`. After any other response the
     /// stream counts as never opened.
     Subscribe {
-        /// Identifies the response.
         request: RequestId,
-        /// The stream for the events.
         stream: StreamId,
         /// The API dialect of this subscription.
         dialect: Dialect,
-        /// The caller.
         caller: Caller,
         /// The call. The core checks its type.
         call: Box<scheduler::Call>,
     },
     /// Any other call of a scheduler.
     SchedulerCall {
-        /// Identifies the response.
         request: RequestId,
         /// The stream named by `mesos-stream-id`. `None` if the header is missing or the stream is not open.
         stream: Option<StreamId>,
-        /// The call.
         call: Box<scheduler::Call>,
     },
     /// A scheduler's event stream ended. Not needed, but harmless, after `Effect::CloseStream`.
     SchedulerDisconnected {
-        /// The stream.
         stream: StreamId,
     },
     /// Backpressure: the scheduler lags behind this stream. Its offers are paused until `Continue`.
     Behind {
-        /// The stream.
         stream: StreamId,
     },
     /// The reader has consumed most of the stream's backlog. Follows `Effect::Continue` or `Behind`.
     Continue {
-        /// The stream.
         stream: StreamId,
     },
     /// An operator's SUBSCRIBE. After `Answer::Accepted`, `stream` gets the changes that follow the view that
     /// `Master::view` returns at that moment. After any other response the stream counts as never opened.
     OperatorSubscribe {
-        /// Identifies the response.
         request: RequestId,
-        /// The caller.
         caller: Caller,
-        /// The stream for the events.
         stream: StreamId,
     },
     /// An operator's event stream ended. Not needed, but harmless, after `Effect::CloseStream`.
     OperatorLeft {
-        /// The stream.
         stream: StreamId,
     },
     /// An operator's call. SUBSCRIBE is rejected here.
     Operator {
-        /// Identifies the response.
         request: RequestId,
-        /// The caller.
         caller: Caller,
-        /// The call.
         call: Box<master::Call>,
     },
     /// An access management call: principals, tokens and permissions.
     Access {
-        /// Identifies the response.
         request: RequestId,
-        /// The caller.
         caller: Caller,
-        /// The call.
         call: Box<access::Call>,
     },
     /// A call to the framework state store.
     State {
-        /// Identifies the response.
         request: RequestId,
-        /// The caller.
         caller: Caller,
-        /// The call.
         call: Box<state::Call>,
     },
     /// Starts a watch of the framework state. Events on `stream` follow only after `Answer::Accepted`. After any other
     /// response the stream counts as never opened.
     Watch {
-        /// Identifies the response.
         request: RequestId,
-        /// The caller.
         caller: Caller,
-        /// The stream for the events.
         stream: StreamId,
         /// The keys to watch.
         watch: Box<state::Watch>,
     },
     /// The stream of a watch ended. Not needed, but harmless, after `Effect::CloseStream`.
     WatchEnded {
-        /// The stream.
         stream: StreamId,
     },
     /// Leadership was confirmed after `Effect::Read`, and everything committed before then is applied.
     Readable {
-        /// The confirmed read.
         read: ReadId,
     },
     /// Leadership could not be confirmed for a read.
     Unreadable {
-        /// The failed read.
         read: ReadId,
     },
     /// The master process resumed after a pause. Agents and schedulers get time to reconnect before they time out.

@@ -12,9 +12,7 @@ use std::sync::Arc;
 
 /// A typed index.
 pub trait Slot: Copy + Ord + fmt::Debug {
-    /// Creates a slot from its index.
     fn from_index(index: u32) -> Self;
-    /// Returns the index.
     fn index(self) -> usize;
 }
 
@@ -141,7 +139,6 @@ impl<K: Slot, T> Slots<K, T> {
         self.iter().map(|(key, _)| key).collect()
     }
 
-    /// Returns a read-only snapshot.
     pub(crate) fn snapshot(&self) -> Self {
         Slots {
             rows: self.rows.clone(),
@@ -222,7 +219,6 @@ impl<K: Slot, T: fmt::Debug> fmt::Debug for SideTable<K, T> {
 }
 
 impl<K: Slot, T> SideTable<K, T> {
-    /// Returns a read-only snapshot.
     pub(crate) fn snapshot(&self) -> Self {
         SideTable {
             rows: self.rows.clone(),

@@ -37,7 +37,6 @@ pub(crate) struct Task {
     pub(crate) gang: Option<GangNumber>,
 }
 
-/// The state of a backfill task.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum BackfillState {
     /// The gang needs the resources, so the task is being killed.
@@ -72,5 +71,4 @@ pub(crate) struct Orphan {
     pub(crate) role: String,
 }
 
-/// The orphans on one agent.
 pub(crate) type Orphans = BTreeMap<(v1::FrameworkId, v1::TaskId), Orphan>;

@@ -161,7 +161,6 @@ impl TaskRecord {
         (self.sent_state, self.unacknowledged) = (state, uuid);
     }
 
-    /// Marks the last update as acknowledged.
     pub(crate) fn acknowledge(&mut self) {
         self.unacknowledged = None;
     }

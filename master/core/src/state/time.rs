@@ -45,7 +45,6 @@ impl Timestamp {
         self.0 as f64 / 1000.0
     }
 
-    /// Converts to a `TimeInfo`.
     pub(crate) fn to_wire(self) -> v1::TimeInfo {
         v1::TimeInfo {
             nanoseconds: self.as_nanos_i64(),

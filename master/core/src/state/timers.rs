@@ -52,7 +52,6 @@ impl Timer {
     }
 }
 
-/// The timers that are set.
 #[derive(Debug, Default)]
 pub(crate) struct Timers {
     due: BTreeSet<(Timestamp, Timer)>,

@@ -25,7 +25,6 @@ pub(crate) struct Workloads {
     removed: VecDeque<Arc<(String, Option<String>)>>,
 }
 
-/// One published workload.
 #[derive(Debug, Clone)]
 pub(crate) struct Published {
     pub(crate) subject: Arc<Subject>,

@@ -33,29 +33,19 @@ const CONTACT_TIMEOUTS: usize = 4;
 /// A fatal replication error. The member must stop.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// raft-rs rejected an operation.
     #[error("raft failed to {action}")]
-    Raft {
-        /// The attempted operation.
-        action: &'static str,
-        /// The cause.
-        source: raft::Error,
-    },
+    Raft { action: &'static str, source: raft::Error },
     /// The log on disk has lost entries that this member acknowledged. It must not continue under its id: wipe it and
     /// let it join as a new member.
     #[error("the raft log ends with entry {last}, but entry {known} was acknowledged: its end is lost")]
     LogTooShort {
-        /// The index of the last entry.
         last: u64,
         /// The acknowledged index.
         known: u64,
     },
     /// The persisted state is inconsistent.
     #[error("the raft state on disk is inconsistent: {problem}")]
-    InconsistentState {
-        /// The inconsistency.
-        problem: &'static str,
-    },
+    InconsistentState { problem: &'static str },
 }
 
 /// The persisted state that a member starts from. A new member uses the default, and gets everything from the leader.
@@ -71,7 +61,6 @@ pub struct Start {
     pub committed: u64,
 }
 
-/// One member of the raft group.
 pub struct Member {
     pub(crate) node: RawNode<MemoryStorage>,
     pub(crate) settings: Settings,
@@ -162,7 +151,6 @@ impl Member {
         }
     }
 
-    /// Advances time by one tick.
     pub fn tick(&mut self) {
         if self.removed {
             return;
@@ -391,12 +379,10 @@ impl Member {
         state.voters == [self.settings.id] && state.learners.is_empty() && state.voters_outgoing.is_empty()
     }
 
-    /// Returns true if this member was removed from the group.
     pub fn is_removed(&self) -> bool {
         self.removed
     }
 
-    /// Returns this member's view of the group.
     pub fn status(&self) -> Status {
         status::of(self)
     }

@@ -5,29 +5,22 @@ use raft::{ProgressState, StateRole};
 
 use crate::member::Member;
 
-/// A member's raft role.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Role {
     /// A follower, with or without a known leader.
     Follower,
     /// A candidate or pre-candidate.
     Candidate,
-    /// The leader.
     Leader,
     /// Receives the log but does not vote.
     Learner,
-    /// Removed from the group.
     Removed,
 }
 
-/// A member's view of the group.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Status {
-    /// This member's id.
     pub id: u64,
-    /// Its role.
     pub role: Role,
-    /// Its term.
     pub term: u64,
     /// The known leader.
     pub leader: Option<u64>,
@@ -35,7 +28,6 @@ pub struct Status {
     pub committed: u64,
     /// The highest index delivered to the application.
     pub applied: u64,
-    /// The index of the last log entry.
     pub last: u64,
     /// The voters, sorted.
     pub voters: Vec<u64>,
@@ -58,7 +50,6 @@ impl Status {
 /// The replication progress of one member, as the leader sees it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Progress {
-    /// The member's id.
     pub id: u64,
     /// The highest index known to be replicated to it.
     pub matched: u64,
@@ -68,7 +59,6 @@ pub struct Progress {
     pub snapshot: bool,
 }
 
-/// Builds a member's status.
 pub(crate) fn of(member: &Member) -> Status {
     let raft = &member.node.raft;
     let state = member.node.store().conf_state();

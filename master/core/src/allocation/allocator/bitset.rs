@@ -1,6 +1,5 @@
 //! A growable bit set.
 
-/// A set of small integers.
 #[derive(Debug, Clone, Default)]
 pub(super) struct BitSet(Vec<u64>);
 
@@ -51,7 +50,6 @@ impl BitSet {
         self.0.iter_mut().for_each(|word| *word = 0);
     }
 
-    /// Adds all members of `other`.
     pub(super) fn extend(&mut self, other: &BitSet) {
         if self.0.len() < other.0.len() {
             self.0.resize(other.0.len(), 0);

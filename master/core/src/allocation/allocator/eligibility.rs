@@ -9,7 +9,6 @@ use super::resource_vector::{CPUS, MEM, ResourceKinds, ResourceVector, is_plain}
 use super::{AgentSlot, CPUS_MIN, FrameworkRoleSlot, MEM_MIN, OfferPreferences, Quantities, Reason, Shape, Slot};
 use crate::state::time::Timestamp;
 
-/// The two stages of allocation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Stage {
     /// Serves framework roles under an unmet guarantee, up to that guarantee.
@@ -102,7 +101,6 @@ impl FrameworkRole {
     }
 }
 
-/// Checks the default minimum offer size.
 pub(super) fn is_worth_offering(amounts: &ResourceVector) -> bool {
     amounts.get(CPUS) >= CPUS_MIN || amounts.get(MEM) >= MEM_MIN
 }

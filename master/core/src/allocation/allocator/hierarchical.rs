@@ -138,7 +138,6 @@ pub struct HierarchicalAllocator {
 }
 
 impl HierarchicalAllocator {
-    /// Creates an empty allocator.
     pub fn new(policy: Policy, order: AgentOrder) -> Self {
         HierarchicalAllocator {
             order,
@@ -169,7 +168,6 @@ impl HierarchicalAllocator {
         self.dirty.extend(&self.idle);
     }
 
-    /// Updates the agent's membership in `idle`.
     fn update_idle(&mut self, slot: AgentSlot) {
         let idle = self
             .agent(slot)
@@ -588,7 +586,6 @@ impl HierarchicalAllocator {
         self.update_idle(slot);
     }
 
-    /// Sets the free resources of an agent.
     pub fn set_free(&mut self, slot: AgentSlot, free: Resources) {
         let Some(agent) = self.agents.get_mut(slot.index()).and_then(Option::as_mut) else {
             return;
@@ -664,7 +661,6 @@ impl HierarchicalAllocator {
         self.once.set(framework_role.index(), priority == OfferPriority::Once);
     }
 
-    /// Returns the number of active framework roles.
     pub fn active_framework_roles(&self) -> usize {
         self.roles.active()
     }
@@ -783,7 +779,6 @@ impl HierarchicalAllocator {
         self.filters.next_expiry()
     }
 
-    /// Removes expired offer filters.
     pub fn expire(&mut self, now: Timestamp) {
         for agent in self.filters.expire(now) {
             self.invalidate_filters(agent);
@@ -814,7 +809,6 @@ impl HierarchicalAllocator {
         }
     }
 
-    /// Returns the free resources of an agent.
     pub fn free(&self, agent: AgentSlot) -> Option<&Resources> {
         Some(&self.agent(agent)?.free)
     }

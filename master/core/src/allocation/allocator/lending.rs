@@ -109,7 +109,6 @@ impl HierarchicalAllocator {
         grants
     }
 
-    /// Sets the amount of plain resources lent on the agent.
     pub(super) fn put_lent(&mut self, at: AgentSlot, lent: ResourceVector) {
         let Some(agent) = self.agents.get_mut(at.index()).and_then(Option::as_mut) else {
             return;

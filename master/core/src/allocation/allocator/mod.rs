@@ -67,7 +67,6 @@ const MEM_MIN: u64 = 32_000;
 /// A decision to offer free resources of an agent to a framework role.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Decision {
-    /// The agent that has the resources.
     pub agent: AgentSlot,
     /// The recipient of the offer.
     pub framework_role: FrameworkRoleSlot,
@@ -86,17 +85,14 @@ pub struct AgentDescription<'a> {
     pub hostname: &'a str,
     /// The attributes, for offer constraints.
     pub attributes: &'a [v1::Attribute],
-    /// The fault domain.
     pub domain: Option<&'a v1::DomainInfo>,
 }
 
 impl<'a> AgentDescription<'a> {
-    /// Returns the region, if the agent reported one.
     pub fn region(&self) -> Option<&'a str> {
         domain::region(self.domain?)
     }
 
-    /// Returns the zone, if the agent reported one.
     pub fn zone(&self) -> Option<&'a str> {
         domain::zone(self.domain?)
     }

@@ -26,7 +26,6 @@ struct FilterGroup {
     until: Vec<(FrameworkRoleSlot, Timestamp)>,
 }
 
-/// The offer filters of one agent.
 #[derive(Debug, Default)]
 pub(super) struct AgentFilters {
     refused: Vec<FilterGroup>,
@@ -34,7 +33,6 @@ pub(super) struct AgentFilters {
     soonest: Option<Timestamp>,
 }
 
-/// All active offer filters.
 #[derive(Debug, Default)]
 pub(super) struct OfferFilters {
     agents: Vec<AgentFilters>,
@@ -305,7 +303,6 @@ impl OfferFilters {
         agents
     }
 
-    /// Checks the internal invariants.
     pub(super) fn check(&self) -> Result<(), String> {
         let mut counts = vec![0; self.counts.len()];
         for (index, of_agent) in self.agents.iter().enumerate() {

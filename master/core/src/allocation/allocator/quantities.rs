@@ -22,7 +22,6 @@ impl Quantities {
         quantities
     }
 
-    /// Adds resources.
     pub fn add(&mut self, resources: &Resources) {
         for entry in resources {
             self.raise(entry.name(), entry.thousandths());
@@ -41,7 +40,6 @@ impl Quantities {
         }
     }
 
-    /// Returns the sum of both.
     #[must_use]
     pub fn plus(&self, other: &Self) -> Self {
         let mut sum = self.clone();

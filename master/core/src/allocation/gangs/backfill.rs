@@ -120,7 +120,6 @@ pub(super) fn lend(allocation: &mut Allocation, step: &mut Step<'_>, agents: &BT
     }
 }
 
-/// Returns the framework roles that accept backfill offers.
 fn borrowers(allocation: &Allocation) -> Vec<FrameworkRoleSlot> {
     let frameworks = allocation.frameworks.iter().map(|(_, framework)| framework);
     let willing = frameworks
@@ -243,7 +242,6 @@ fn without(resources: Resources, part: &Resources) -> Resources {
     resources.checked_sub(&resources.common(part)).unwrap_or_default()
 }
 
-/// Rescinds the outstanding backfill offers of a gang.
 pub(super) fn rescind_offers(allocation: &mut Allocation, step: &mut Step<'_>, gang: GangNumber) {
     let of = |backfill: Option<BackfillLease>| backfill.is_some_and(|backfill| backfill.gang == gang);
     let open = allocation.offers.iter().filter(|(_, offer)| of(offer.backfill));

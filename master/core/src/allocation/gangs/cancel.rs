@@ -9,7 +9,6 @@ use crate::state::slots::FrameworkSlot;
 use crate::state::step::Step;
 use crate::state::{scheduler_events, send};
 
-/// Handles the gang's deadline.
 pub(crate) fn deadline(allocation: &mut Allocation, step: &mut Step<'_>, number: GangNumber) {
     give_up(allocation, step, number);
 }

@@ -67,7 +67,6 @@ pub(crate) struct Gangs {
     cooldowns: BTreeMap<FrameworkSlot, Timestamp>,
 }
 
-/// A waiting gang.
 #[derive(Debug)]
 pub(crate) struct Gang {
     pub(crate) id: String,
@@ -87,7 +86,6 @@ pub(crate) struct Gang {
     best: usize,
 }
 
-/// One task of a gang.
 #[derive(Debug)]
 pub(crate) struct Member {
     pub(crate) info: v1::TaskInfo,
@@ -99,7 +97,6 @@ pub(crate) struct Member {
     accumulating_on: Option<AgentSlot>,
 }
 
-/// The requirements of a member.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct MemberShape {
     /// Restricts the member to one agent.
@@ -127,7 +124,6 @@ impl Gangs {
         }
     }
 
-    /// Returns the waiting gangs of a framework.
     pub(crate) fn of(&self, framework: FrameworkSlot) -> Vec<GangNumber> {
         let own = self.waiting.iter().filter(|(_, gang)| gang.framework == framework);
         own.map(|(number, _)| *number).collect()

@@ -19,7 +19,6 @@ pub(super) struct StartingGang {
     missing: BTreeSet<v1::TaskId>,
 }
 
-/// Starts tracking a launched gang.
 pub(super) fn watch(
     allocation: &mut Allocation,
     number: GangNumber,

@@ -13,7 +13,6 @@ use crate::state::agent::Phase;
 /// Thousandths by resource name.
 pub(crate) type Amounts = BTreeMap<String, u64>;
 
-/// The usage of one role.
 #[derive(Debug, Default)]
 pub(crate) struct Usage {
     /// Unreserved resources of tasks and executors.
@@ -118,12 +117,10 @@ impl Sums<'_, '_> {
     }
 }
 
-/// Returns the parent role.
 pub(crate) fn parent(role: &str) -> Option<&str> {
     role.rsplit_once('/').map(|(parent, _)| parent)
 }
 
-/// Iterates over a role and its ancestors.
 pub(super) fn self_and_ancestors(role: &str) -> impl Iterator<Item = &str> {
     std::iter::successors(Some(role), |role| parent(role))
 }

@@ -40,10 +40,8 @@ use crate::state::timers::Timer;
 
 /// The interval of full scans. Idleness and disconnection change with time alone.
 const SCAN_INTERVAL: Duration = Duration::from_secs(1);
-/// The minimum interval between full scans.
 const SCAN_INTERVAL_MIN: Duration = Duration::from_millis(250);
 
-/// The state of lending and preemption.
 #[derive(Debug, Default)]
 pub(crate) struct RevocableState {
     /// True if resources are lent, or a framework accepts revocable resources.
@@ -54,7 +52,6 @@ pub(crate) struct RevocableState {
     dirty: BTreeSet<AgentSlot>,
     /// A change may affect any agent, so a full scan is due.
     demand_changed: bool,
-    /// The time of the last full scan.
     last_full_scan: Timestamp,
     /// The agent at which the last scan for idle resources stopped.
     cursor: Option<AgentSlot>,
@@ -92,7 +89,6 @@ pub(crate) fn update_lent(allocation: &mut Allocation, agent: AgentSlot) {
     allocation.allocator.set_lent(agent, &lent);
 }
 
-/// Requests a full scan.
 pub(crate) fn request_scan(allocation: &mut Allocation) {
     allocation.revocable.demand_changed = true;
 }

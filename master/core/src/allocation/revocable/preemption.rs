@@ -27,7 +27,6 @@ use crate::state::{scheduler_events, send};
 /// The retry interval for kills, which can be lost with a connection.
 const KILL_RETRY_INTERVAL: Duration = Duration::from_secs(10);
 
-/// A preemption in progress on one agent.
 #[derive(Debug, Clone)]
 pub(super) struct Preemption {
     /// The time at which the remaining tasks are killed.
@@ -45,7 +44,6 @@ impl Preemption {
         self.promised.iter().any(|(wants, _)| *wants == framework_role)
     }
 
-    /// Returns the sum of the promised resources.
     pub(super) fn promised(&self) -> Resources {
         self.promised.iter().map(|(_, resources)| resources).sum()
     }
@@ -301,7 +299,6 @@ fn begin(
     send_inverse_offers(allocation, step, agent);
 }
 
-/// Sends inverse offers to the victims' frameworks.
 fn send_inverse_offers(allocation: &mut Allocation, step: &mut Step<'_>, agent: AgentSlot) {
     let preemption = &allocation.revocable.preemptions[&agent];
     let window = Unavailability {

@@ -61,7 +61,6 @@ pub(super) fn may_preempt(allocation: &Allocation, now: Timestamp, framework_rol
     }
 }
 
-/// Records a completed preemption.
 pub(super) fn completed(allocation: &mut Allocation, framework_role: FrameworkRoleSlot, agent: AgentSlot) {
     let rate = allocation.revocable.rates.entry(framework_role).or_default();
     rate.given.insert(agent);

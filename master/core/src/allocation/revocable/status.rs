@@ -12,7 +12,6 @@ use crate::state::time::Timestamp;
 /// Counters since the election.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct Totals {
-    /// Revocable offers made.
     pub(crate) offers: u64,
     /// Tasks chosen for preemption.
     pub(crate) recalled: u64,

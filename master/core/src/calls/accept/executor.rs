@@ -90,7 +90,6 @@ fn normalized(info: &ExecutorInfo) -> ExecutorInfo {
     normalized
 }
 
-/// Validates the executor of a standalone task.
 pub(super) fn of_task(info: &ExecutorInfo) -> Result<(), Rejection> {
     match info.r#type() {
         Type::Unknown | Type::Custom => with_command(info),
@@ -101,7 +100,6 @@ pub(super) fn of_task(info: &ExecutorInfo) -> Result<(), Rejection> {
     }
 }
 
-/// Validates the executor of a task group.
 pub(super) fn of_group(info: &ExecutorInfo) -> Result<(), Rejection> {
     match info.r#type() {
         Type::Unknown => Err(Rejection::new(
@@ -125,7 +123,6 @@ fn with_command(info: &ExecutorInfo) -> Result<(), Rejection> {
     }
 }
 
-/// The additional checks for a task in a group.
 pub(super) fn grouped_task(task: &v1::TaskInfo, executor: &ExecutorInfo) -> Result<(), Rejection> {
     if task.executor.as_deref().is_some_and(|own| !is_same(own, executor)) {
         let problem = "differs from the group's executor";

@@ -18,9 +18,7 @@ use crate::state::sequence_numbers::OfferNumber;
 use crate::state::slots::{FrameworkRoleSlot, FrameworkSlot};
 use crate::state::step::Step;
 
-/// The maximum number of members in a gang.
 const MEMBERS_MAX: usize = 10_000;
-/// The maximum number of waiting gangs per framework.
 const WAITING_MAX: usize = 64;
 
 /// Handles an ACCEPT whose gang has been taken out of `call`. `redeemed` are the offers created from optimistic copies.

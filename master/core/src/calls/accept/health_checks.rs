@@ -20,7 +20,6 @@ pub(super) fn infer_type(info: &mut v1::TaskInfo) {
     check.r#type = Some(inferred.into());
 }
 
-/// Checks `TaskInfo.health_check`.
 pub(super) fn health_check(check: &v1::HealthCheck) -> Result<(), Rejection> {
     seconds([
         ("delay_seconds", check.delay_seconds),
@@ -65,7 +64,6 @@ pub(super) fn health_check(check: &v1::HealthCheck) -> Result<(), Rejection> {
     }
 }
 
-/// Checks `TaskInfo.check`.
 pub(super) fn check(check: &v1::CheckInfo) -> Result<(), Rejection> {
     seconds([
         ("delay_seconds", check.delay_seconds),

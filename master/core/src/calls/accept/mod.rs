@@ -40,7 +40,6 @@ use crate::state::step::Step;
 
 const OPERATIONS: &str = "LAUNCH, LAUNCH_GROUP, RESERVE, UNRESERVE, CREATE, DESTROY, GROW_VOLUME or SHRINK_VOLUME";
 
-/// A validated ACCEPT.
 struct ValidatedAccept {
     filter_duration: Duration,
     offers: Vec<OfferNumber>,
@@ -48,7 +47,6 @@ struct ValidatedAccept {
     stale: Option<String>,
 }
 
-/// Handles ACCEPT.
 pub(crate) fn accept(
     leader: &mut LeaderState,
     step: &mut Step<'_>,

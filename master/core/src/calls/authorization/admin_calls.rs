@@ -30,11 +30,9 @@ use crate::state::step::Step;
 const LEVEL: u32 = 4;
 /// The maximum number of tokens per principal, including expired ones. The oldest are dropped.
 const TOKENS_MAX: usize = 8;
-/// The maximum number of principals.
 const PRINCIPALS_MAX: usize = 10_000;
 const SHA256_BYTES: usize = 32;
 
-/// The queue of access management calls.
 #[derive(Debug, Default)]
 pub(super) struct AdminQueue {
     /// True while a change is pending. Further calls wait in `queue`.
@@ -48,14 +46,12 @@ impl AdminQueue {
     }
 }
 
-/// The result of a valid call.
 enum Outcome {
     /// A response without a registry change.
     Answer(answer::Body),
     Change(Box<Body>, answer::Body),
 }
 
-/// Authorizes and handles an access management call.
 pub(crate) fn call(
     leader: &mut LeaderState,
     step: &mut Step<'_>,
@@ -147,7 +143,6 @@ pub(crate) fn committed(leader: &mut LeaderState, step: &mut Step<'_>, request: 
     run_deferred(leader, step);
 }
 
-/// Starts the next queued call.
 pub(crate) fn run_deferred(leader: &mut LeaderState, step: &mut Step<'_>) {
     leader.access.admin_queue.in_flight = false;
     while !leader.access.admin_queue.in_flight

@@ -10,7 +10,6 @@ use proffer_proto::v1::{executor, master, scheduler};
 
 use super::required_permission::RequiredPermission;
 
-/// The required permission of each gRPC method.
 pub const METHODS: &[(&str, RequiredPermission)] = &[
     ("/proffer.api.v1.Scheduler/Subscribe", RequiredPermission::Run),
     ("/proffer.api.v1.Scheduler/Submit", RequiredPermission::Stream),
@@ -117,7 +116,6 @@ pub fn operator(kind: master::call::Type) -> RequiredPermission {
     }
 }
 
-/// Returns the required permission of a scheduler call.
 pub fn scheduler(kind: scheduler::call::Type) -> RequiredPermission {
     use scheduler::call::Type;
     match kind {

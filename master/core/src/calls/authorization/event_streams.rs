@@ -57,7 +57,6 @@ impl Streams {
 }
 
 impl RevokedStreams {
-    /// Checks all streams against the current registry.
     pub(crate) fn find(leader: &LeaderState, step: &Step<'_>) -> Self {
         let mut revoked = RevokedStreams::default();
         for (_, framework) in leader.frameworks.iter() {

@@ -49,7 +49,6 @@ pub(crate) struct Access {
 }
 
 impl Access {
-    /// Returns the queued requests.
     pub(crate) fn waiting(&self) -> impl Iterator<Item = RequestId> {
         self.admin_queue.waiting()
     }
@@ -65,7 +64,6 @@ impl Access {
     }
 }
 
-/// The reason why a call is denied.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Refusal {
     /// Authentication is required.
@@ -144,7 +142,6 @@ pub fn permit(known: &RegistryAccess, caller: &Caller, need: RequiredPermission)
     }
 }
 
-/// Authorizes an operator call.
 pub(crate) fn operator(leader: &LeaderState, step: &Step<'_>, caller: &Caller, call: &Call) -> Result<(), Answer> {
     let (kind, known) = (call.r#type(), &step.registry.access);
     let need = call_table::operator(kind);

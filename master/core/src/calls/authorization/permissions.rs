@@ -22,7 +22,6 @@ pub enum Permissions<'a> {
 }
 
 impl<'a> Permissions<'a> {
-    /// Looks up a caller's permissions.
     pub fn of(access: &'a Access, caller: &'a Caller) -> Self {
         match caller {
             Caller::Unknown(_) if access.is_closed() => Permissions::None,

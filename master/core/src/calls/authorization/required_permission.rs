@@ -7,7 +7,6 @@ pub(crate) use proffer_proto::permissions::refusal;
 pub const WITHOUT_CREDENTIAL: &str = "this call needs a credential: set PROFFER_CREDENTIAL or run \"proffer login\"; an administrator \
                                       issues credentials";
 
-/// The permission that a call requires.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum RequiredPermission {
     /// None: unauthenticated callers are allowed.
@@ -34,7 +33,6 @@ pub enum RequiredPermission {
     Content,
     /// The certificate of another master.
     Master,
-    /// The certificate of an agent.
     Agent,
 }
 

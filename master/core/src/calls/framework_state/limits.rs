@@ -12,7 +12,6 @@ const KEY_BYTES_MAX: usize = 1024;
 const VALUE_BYTES_MAX: usize = 1 << 20;
 /// The size that encryption adds to a secret: a marker, a nonce and a tag.
 const SEALING_BYTES: usize = secrets::SEALED.len() + 12 + 16;
-/// The default page size of a listing.
 pub(super) const LIST_DEFAULT: usize = 1000;
 /// The size limit of one page, chosen to fit a 4 MiB message.
 pub(super) const LIST_BYTES_MAX: usize = (4 << 20) - 1024;

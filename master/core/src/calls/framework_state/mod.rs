@@ -35,17 +35,14 @@ pub(crate) struct StateCalls {
 }
 
 impl StateCalls {
-    /// Returns the requests that wait for a read.
     pub(crate) fn waiting(&self) -> impl Iterator<Item = RequestId> {
         self.reads.requests()
     }
 
-    /// Closes all watches.
     pub(crate) fn close(self, effects: &mut Effects) {
         self.watches.close(effects);
     }
 
-    /// Checks the internal invariants.
     pub(crate) fn check(&self) -> Result<(), String> {
         self.watches.check()
     }

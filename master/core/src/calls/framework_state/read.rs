@@ -23,7 +23,6 @@ pub(super) enum Read {
     Watch(RequestId, StreamId),
 }
 
-/// The waiting reads.
 #[derive(Debug, Default)]
 pub(super) struct Reads {
     /// The check in progress, and the reads that it covers.
@@ -55,7 +54,6 @@ impl Reads {
     }
 }
 
-/// Queues a read.
 pub(super) fn ask(leader: &mut LeaderState, step: &mut Step<'_>, read: Read) {
     leader.state.reads.next.push(read);
     ask_next(leader, step);

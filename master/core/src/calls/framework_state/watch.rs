@@ -117,7 +117,6 @@ pub(super) fn begin(leader: &mut LeaderState, step: &mut Step<'_>, request: Requ
     listed.insert(stream);
 }
 
-/// Handles the end of a watch's stream.
 pub(crate) fn ended(leader: &mut LeaderState, stream: StreamId) {
     leader.access.forget(stream);
     let watches = &mut leader.state.watches;
@@ -181,7 +180,6 @@ fn notify(watches: &Watches, step: &mut Step<'_>, namespace: &str, key: &str, ev
     }
 }
 
-/// Closes the watches of a deleted namespace.
 fn close_namespace(watches: &mut Watches, step: &mut Step<'_>, namespace: &str) {
     for stream in watches.by_namespace.remove(namespace).unwrap_or_default() {
         watches.streams.remove(&stream);

@@ -323,7 +323,6 @@ fn one_volume(message: &v1::Resource, requester: Requester<'_>) -> Result<(Resou
     }
 }
 
-/// Returns the volume with a new size.
 fn resized(message: &v1::Resource, size: Scalar, requester: Requester<'_>) -> Result<Resources, Rejection> {
     let resized = v1::Resource {
         scalar: Some(size.into()),

@@ -286,7 +286,6 @@ pub(crate) fn dropped(leader: &mut LeaderState, step: &mut Step<'_>, slot: Agent
     }
 }
 
-/// Resumes an ACCEPT that waited in the agent's queue.
 pub(crate) fn resume(
     leader: &mut LeaderState,
     step: &mut Step<'_>,

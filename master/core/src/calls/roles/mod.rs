@@ -42,7 +42,6 @@ pub(crate) struct RoleUpdates {
 }
 
 impl RoleUpdates {
-    /// Returns the queued requests.
     pub(crate) fn waiting(&self) -> impl Iterator<Item = RequestId> {
         self.queue.iter().map(|(_, request)| *request)
     }
@@ -154,7 +153,6 @@ pub(crate) fn committed(leader: &mut LeaderState, step: &mut Step<'_>, request: 
     run_deferred(leader, step);
 }
 
-/// Starts the next queued update.
 pub(crate) fn run_deferred(leader: &mut LeaderState, step: &mut Step<'_>) {
     leader.roles.in_flight = false;
     while !leader.roles.in_flight
@@ -164,7 +162,6 @@ pub(crate) fn run_deferred(leader: &mut LeaderState, step: &mut Step<'_>) {
     }
 }
 
-/// Validates a role name.
 fn check_role(role: &str) -> Result<(), Rejection> {
     proffer_proto::roles::check(role, "role")
 }

@@ -15,7 +15,6 @@ use crate::allocation::quota::usage;
 use crate::calls::LeaderState;
 use crate::state::step::Step;
 
-/// One violated rule.
 #[derive(Debug)]
 pub(super) struct Violation {
     role: String,

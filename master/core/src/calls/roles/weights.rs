@@ -10,7 +10,6 @@ use super::{RoleUpdate, check_role_once};
 /// The largest weight. The smallest is 0.001.
 const WEIGHT_MAX: f64 = 1_000_000.0;
 
-/// Validates the call.
 pub(crate) fn of_call(infos: &[WeightInfo]) -> Result<RoleUpdate, Rejection> {
     if infos.is_empty() {
         let rejection = Rejection::new("weight_infos", "is empty", "the weight of one role or more");

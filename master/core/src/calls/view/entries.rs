@@ -16,26 +16,17 @@ use crate::state::task_record::TaskRecord;
 /// An upper estimate of a typical entry's encoded size.
 const ENTRY_BYTES: usize = 512;
 
-/// A potentially long list in a response.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum List {
     /// `get_tasks.tasks`
     Tasks,
-    /// `get_tasks.completed_tasks`
     CompletedTasks,
-    /// `get_tasks.unreachable_tasks`
     UnreachableTasks,
-    /// `get_executors.executors`
     Executors,
-    /// `get_frameworks.frameworks`
     Frameworks,
-    /// `get_frameworks.completed_frameworks`
     CompletedFrameworks,
-    /// `get_agents.agents`
     Agents,
-    /// `get_agents.recovered_agents`
     RecoveredAgents,
-    /// `get_agents.unreachable_agents`
     UnreachableAgents,
 }
 
@@ -61,7 +52,6 @@ impl Entry {
 }
 
 impl View {
-    /// Returns the visible entries of a list, in order.
     pub fn entries(&self, list: List) -> Vec<Entry> {
         let allocation = &self.allocation;
         let agents = |is_wanted: fn(&Phase) -> bool| -> Vec<Entry> {
@@ -216,7 +206,6 @@ impl View {
         entries
     }
 
-    /// Returns the agent of an entry in an agent list.
     pub fn agent(&self, entry: Entry) -> Option<Agent<'_>> {
         match entry.0 {
             EntryKind::Agent(slot) | EntryKind::Recovered(slot) => Some(self.agent_at(slot)),

@@ -50,7 +50,6 @@ pub(crate) struct ViewContext<'a> {
     pub(crate) now: Timestamp,
 }
 
-/// A read-only snapshot of the cluster.
 #[derive(Debug, Clone)]
 pub struct View {
     visibility: Visibility,
@@ -94,7 +93,6 @@ impl View {
         }
     }
 
-    /// Returns the visibility filter.
     pub fn visibility(&self) -> &Visibility {
         &self.visibility
     }
@@ -112,7 +110,6 @@ impl View {
         self.task_totals.get_or_init(|| TaskTotals::of(&self.allocation))
     }
 
-    /// Returns the time of the snapshot.
     pub fn at(&self) -> Timestamp {
         self.at
     }
@@ -122,12 +119,10 @@ impl View {
         self.allocation.elected
     }
 
-    /// Returns this master's `MasterInfo`.
     pub fn master_info(&self) -> Option<&v1::MasterInfo> {
         self.master_info.as_ref()
     }
 
-    /// Returns the heartbeat interval of event streams.
     pub fn heartbeat_interval(&self) -> Duration {
         self.heartbeat_interval
     }
@@ -163,7 +158,6 @@ impl View {
         incomplete(&self.allocation).filter(|_| depends_on_agents(kind))
     }
 
-    /// Returns the response to GET_STATE.
     pub fn state(&self) -> response::GetState {
         response::GetState {
             get_tasks: Some(lists::tasks(self)),
@@ -173,7 +167,6 @@ impl View {
         }
     }
 
-    /// Builds the response to a read-only call.
     fn respond(&self, kind: Type) -> Result<Response, Rejection> {
         let (allocation, filter) = (&*self.allocation, self.filter());
         let of = |kind: response::Type| Response {

@@ -104,7 +104,6 @@ impl View {
     }
 }
 
-/// An agent.
 #[derive(Debug, Clone, Copy)]
 pub struct Agent<'a> {
     view: &'a View,
@@ -112,12 +111,10 @@ pub struct Agent<'a> {
     agent: &'a agent::Agent,
 }
 
-/// The connection state of an agent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum AgentState {
     /// Not reregistered since the election.
     Recovered,
-    /// Connected.
     Connected,
     /// Disconnected, and not yet timed out.
     Disconnected,
@@ -129,7 +126,6 @@ pub enum AgentState {
 }
 
 impl<'a> Agent<'a> {
-    /// The agent's id.
     pub fn id(self) -> &'a v1::AgentId {
         &self.agent.id
     }
@@ -144,7 +140,6 @@ impl<'a> Agent<'a> {
         self.view.registry.credential(&self.agent.id)
     }
 
-    /// The connection state.
     pub fn state(self) -> AgentState {
         match self.agent.phase {
             agent::Phase::Recovered => AgentState::Recovered,
@@ -154,7 +149,6 @@ impl<'a> Agent<'a> {
         }
     }
 
-    /// Returns true if an operator has deactivated the agent.
     pub fn is_deactivated(self) -> bool {
         !self.agent.is_offered()
     }
@@ -174,12 +168,10 @@ impl<'a> Agent<'a> {
         &self.view.allocation.agent_usage[self.slot].used
     }
 
-    /// The resources in outstanding offers.
     pub fn offered(self) -> Resources {
         self.offers().map(Offer::resources).sum()
     }
 
-    /// The outstanding offers.
     pub fn offers(self) -> impl Iterator<Item = Offer<'a>> {
         let numbers = self.view.allocation.agent_usage[self.slot].offers.iter();
         numbers.filter_map(move |number| self.view.offer_at(*number))
@@ -204,7 +196,6 @@ impl<'a> Agent<'a> {
     }
 }
 
-/// A framework.
 #[derive(Debug, Clone, Copy)]
 pub struct Framework<'a> {
     view: &'a View,
@@ -213,7 +204,6 @@ pub struct Framework<'a> {
 }
 
 impl<'a> Framework<'a> {
-    /// The framework's id.
     pub fn id(self) -> &'a v1::FrameworkId {
         &self.framework.id
     }
@@ -251,7 +241,6 @@ impl<'a> Framework<'a> {
             })
     }
 
-    /// The outstanding offers.
     pub fn offers(self) -> impl Iterator<Item = Offer<'a>> {
         let numbers = self.view.allocation.framework_allocations[self.slot].offers.iter();
         numbers.filter_map(move |number| self.view.offer_at(*number))
@@ -282,7 +271,6 @@ impl<'a> Framework<'a> {
     }
 }
 
-/// One role of one framework.
 #[derive(Debug, Clone, Copy)]
 pub struct FrameworkRole<'a> {
     view: &'a View,
@@ -291,23 +279,19 @@ pub struct FrameworkRole<'a> {
 }
 
 impl<'a> FrameworkRole<'a> {
-    /// The role.
     pub fn role(self) -> &'a str {
         &self.framework_role.role
     }
 
-    /// The number of non-terminal tasks.
     pub fn active_tasks(self) -> u64 {
         self.view.task_totals().of_framework_role(self.slot).active
     }
 
-    /// The number of running tasks.
     pub fn running_tasks(self) -> u64 {
         self.view.task_totals().of_framework_role(self.slot).running
     }
 }
 
-/// A task.
 #[derive(Debug, Clone, Copy)]
 pub struct Task<'a> {
     view: &'a View,
@@ -321,17 +305,14 @@ impl<'a> Task<'a> {
         self.task.record.id()
     }
 
-    /// The task's state.
     pub fn state(self) -> TaskState {
         self.task.state()
     }
 
-    /// The task's agent.
     pub fn agent(self) -> Agent<'a> {
         self.view.agent_at(self.task.agent)
     }
 
-    /// The task's framework.
     pub fn framework(self) -> Framework<'a> {
         self.view.framework_at(self.task.framework)
     }
@@ -352,7 +333,6 @@ impl<'a> Task<'a> {
     }
 }
 
-/// An outstanding offer.
 #[derive(Debug, Clone, Copy)]
 pub struct Offer<'a> {
     view: &'a View,
@@ -361,7 +341,6 @@ pub struct Offer<'a> {
 }
 
 impl<'a> Offer<'a> {
-    /// The offer's id.
     pub fn id(self) -> v1::OfferId {
         offers::id(&self.view.allocation, self.number)
     }
@@ -371,17 +350,14 @@ impl<'a> Offer<'a> {
         self.view.framework_at(self.offer.framework)
     }
 
-    /// The role that the offer is for.
     pub fn role(self) -> &'a str {
         &self.view.allocation.framework_roles[self.offer.framework_role].role
     }
 
-    /// The agent whose resources are offered.
     pub fn agent(self) -> Agent<'a> {
         self.view.agent_at(self.offer.agent)
     }
 
-    /// The offered resources.
     pub fn resources(self) -> &'a Resources {
         &self.offer.resources
     }

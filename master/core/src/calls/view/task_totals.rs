@@ -13,7 +13,6 @@ use crate::allocation::Allocation;
 use crate::state::slots::{AgentSlot, FrameworkRoleSlot, Slot as _};
 use crate::state::task::Task;
 
-/// The task totals of a view.
 #[derive(Debug, Default)]
 pub(super) struct TaskTotals {
     /// Indexed by agent slot. The resources have allocation roles.
@@ -26,7 +25,6 @@ pub(super) struct TaskTotals {
 #[derive(Debug, Default)]
 pub(super) struct TaskTotal {
     pub(super) held: Resources,
-    /// The number of non-terminal tasks.
     pub(super) active: u64,
     pub(super) running: u64,
 }

@@ -27,7 +27,6 @@ pub(super) fn await_return(cluster: &mut Cluster, step: &mut Step<'_>, slot: Age
     timeout::schedule(cluster, step, slot);
 }
 
-/// Handles the end of a link stream.
 pub(crate) fn disconnected(cluster: &mut Cluster, step: &mut Step<'_>, connection: ConnectionId) {
     if let Some(Some(slot)) = cluster.connections.remove(&connection) {
         detach(cluster, step, slot);

@@ -19,7 +19,6 @@ use crate::state::slots::AgentSlot;
 use crate::state::step::Step;
 use crate::state::timers::Timer;
 
-/// The supported version of the link protocol.
 const PROTOCOL: u32 = 1;
 
 /// The remote end of an agent's stream.
@@ -31,7 +30,6 @@ pub(crate) struct Origin {
     pub(crate) credential: Option<String>,
 }
 
-/// A validated registration.
 #[derive(Debug)]
 pub(crate) struct Registration {
     pub(crate) connection: ConnectionId,
@@ -96,7 +94,6 @@ fn check(register: &link::Register) -> Result<(), Rejection> {
     check_declared_resources(&register.agent.resources).map_err(|rejection| rejection.within("agent.resources"))
 }
 
-/// Validates the resources that an agent declares.
 pub(super) fn check_declared_resources(resources: &[v1::Resource]) -> Result<(), Rejection> {
     let declared = Resources::from_wire(resources)?;
     if declared.converted().is_empty() {
@@ -201,7 +198,6 @@ fn admit(cluster: &mut Cluster, step: &mut Step<'_>, id: v1::AgentId, registrati
     );
 }
 
-/// Handles the committed admission of a new agent.
 pub(crate) fn admitted(cluster: &mut Cluster, step: &mut Step<'_>, registration: Registration, info: v1::AgentInfo) {
     let Some(id) = info.id.clone() else { return };
     cluster.admitting.remove(&id);
@@ -223,7 +219,6 @@ pub(crate) fn admitted(cluster: &mut Cluster, step: &mut Step<'_>, registration:
     }
 }
 
-/// Handles the reregistration of a known agent.
 fn reregister(cluster: &mut Cluster, step: &mut Step<'_>, slot: AgentSlot, registration: Box<Registration>) {
     if cluster.agents[slot].in_flight {
         let queues = &mut cluster.agent_queues;

@@ -49,7 +49,6 @@ pub(crate) fn mark_gone(cluster: &mut Cluster, step: &mut Step<'_>, id: &v1::Age
     propose(cluster, step, Body::MarkGone(change), Proposal::Gone(slot, request));
 }
 
-/// Handles the committed gone mark.
 pub(crate) fn gone(cluster: &mut Cluster, step: &mut Step<'_>, slot: AgentSlot, request: Option<RequestId>) {
     if let Some(request) = request {
         step.effects.answer(request, Answer::Accepted);
@@ -88,7 +87,6 @@ pub(super) fn propose_leave(cluster: &mut Cluster, step: &mut Step<'_>, slot: Ag
     propose(cluster, step, Body::RemoveAgent(change), Proposal::Leave(slot));
 }
 
-/// Handles the committed removal of an agent that shut down.
 pub(crate) fn left(cluster: &mut Cluster, step: &mut Step<'_>, slot: AgentSlot) {
     if let Some(connection) = cluster.agents[slot].connection() {
         registration::close(cluster, step, connection);

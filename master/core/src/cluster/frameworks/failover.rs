@@ -16,7 +16,6 @@ use crate::state::step::Step;
 use crate::state::time::Timestamp;
 use crate::state::timers::Timer;
 
-/// Handles the end of a scheduler's stream.
 pub(crate) fn disconnected(cluster: &mut Cluster, step: &mut Step<'_>, stream: StreamId) {
     let slot = match cluster.streams.get_mut(&stream) {
         Some(StreamState::Opening { ended }) => {

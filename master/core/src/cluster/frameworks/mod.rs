@@ -35,7 +35,6 @@ pub(crate) use update::{Update, update, updated};
 
 const ID_ACCEPTED: &str = "the id of a framework that has not been removed; subscribe without an id to get a new one";
 
-/// The state of a scheduler's stream.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum StreamState {
     /// SUBSCRIBE has no response yet. `ended` is true if the stream has already closed.

@@ -16,7 +16,6 @@ use crate::state::step::Step;
 use crate::state::timers::Timer;
 use crate::state::{scheduler_events, send};
 
-/// Proposes the removal of a framework.
 pub(crate) fn remove(cluster: &mut Cluster, step: &mut Step<'_>, slot: FrameworkSlot, removal: Removal) {
     let framework = &mut cluster.frameworks[slot];
     if framework.in_flight {
@@ -40,7 +39,6 @@ pub(crate) fn remove(cluster: &mut Cluster, step: &mut Step<'_>, slot: Framework
     );
 }
 
-/// Handles the committed removal.
 pub(crate) fn removed(cluster: &mut Cluster, step: &mut Step<'_>, slot: FrameworkSlot, removal: Removal) {
     answer_removal(step, removal);
     allocation::framework_left(cluster, step, slot);

@@ -23,7 +23,6 @@ use crate::state::step::Step;
 use crate::state::time::Timestamp;
 use crate::state::timers::Timer;
 
-/// A validated SUBSCRIBE.
 #[derive(Debug)]
 pub(crate) struct Subscription {
     pub(crate) request: RequestId,
@@ -34,7 +33,6 @@ pub(crate) struct Subscription {
     options: SubscriptionOptions,
 }
 
-/// Handles SUBSCRIBE.
 pub(crate) fn subscribe(
     cluster: &mut Cluster,
     step: &mut Step<'_>,
@@ -191,7 +189,6 @@ fn refuse(cluster: &mut Cluster, step: &mut Step<'_>, subscription: &Subscriptio
     step.effects.answer(subscription.request, Answer::Rejected(rejection));
 }
 
-/// Handles the committed registration of a new framework.
 pub(crate) fn registered(
     cluster: &mut Cluster,
     step: &mut Step<'_>,
@@ -210,7 +207,6 @@ pub(crate) fn registered(
     connect(cluster, step, slot, subscription);
 }
 
-/// Handles the committed resubscription.
 pub(crate) fn resubscribed(
     cluster: &mut Cluster,
     step: &mut Step<'_>,

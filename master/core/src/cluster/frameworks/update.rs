@@ -16,7 +16,6 @@ use crate::state::input::RequestId;
 use crate::state::slots::{AgentSlot, FrameworkSlot};
 use crate::state::step::Step;
 
-/// A validated UPDATE_FRAMEWORK.
 #[derive(Debug)]
 pub(crate) struct Update {
     pub(crate) request: RequestId,
@@ -75,7 +74,6 @@ pub(super) fn dispatch_update(cluster: &mut Cluster, step: &mut Step<'_>, slot: 
     propose(cluster, step, change, Proposal::UpdateFramework(slot, update));
 }
 
-/// Applies the committed update.
 pub(crate) fn updated(cluster: &mut Cluster, step: &mut Step<'_>, slot: FrameworkSlot, update: Update) {
     take_update(cluster, step, slot, update);
     super::run_deferred(cluster, step, slot);

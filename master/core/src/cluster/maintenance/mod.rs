@@ -34,7 +34,6 @@ pub(crate) struct Maintenance {
 }
 
 impl Maintenance {
-    /// Returns the queued requests.
     pub(crate) fn waiting(&self) -> impl Iterator<Item = RequestId> {
         self.queue.iter().map(|(_, request)| *request)
     }

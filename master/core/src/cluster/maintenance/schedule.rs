@@ -17,7 +17,6 @@ use crate::state::input::RequestId;
 use crate::state::slots::AgentSlot;
 use crate::state::step::Step;
 
-/// An operator's maintenance request.
 #[derive(Debug, Clone)]
 pub(crate) enum MaintenanceRequest {
     /// Replaces the whole schedule.
@@ -160,7 +159,6 @@ pub(super) fn window_of(plan: &wire::Maintenance, hostname: &str, address: &str)
     window.map(|window| window.unavailability)
 }
 
-/// Applies the committed schedule.
 pub(crate) fn committed(cluster: &mut Cluster, step: &mut Step<'_>, request: RequestId) {
     step.effects.answer(request, Answer::Accepted);
     cluster.maintenance.in_flight = false;
@@ -168,7 +166,6 @@ pub(crate) fn committed(cluster: &mut Cluster, step: &mut Step<'_>, request: Req
     next(cluster, step);
 }
 
-/// Handles a dropped proposal.
 pub(crate) fn dropped(cluster: &mut Cluster, step: &mut Step<'_>) {
     cluster.maintenance.in_flight = false;
     next(cluster, step);

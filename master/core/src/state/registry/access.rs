@@ -86,7 +86,6 @@ impl Access {
         self.principals.values().map(|principal| &**principal)
     }
 
-    /// Looks up a principal by name.
     pub fn principal(&self, name: &str) -> Option<&Principal> {
         self.principals.get(name).map(|principal| &**principal)
     }

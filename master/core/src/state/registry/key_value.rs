@@ -32,7 +32,6 @@ pub(crate) struct KeyValueStore {
     bytes: u64,
 }
 
-/// The result of a write.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum WriteResult {
     Put,
@@ -156,7 +155,6 @@ impl KeyValueStore {
         keys.iter().map(|(key, _)| key.to_string()).collect()
     }
 
-    /// Checks the internal invariants.
     pub(crate) fn check(&self) -> Result<(), String> {
         let mut bytes = 0;
         for (namespace, keys) in &self.namespaces {

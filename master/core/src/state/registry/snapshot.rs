@@ -32,7 +32,6 @@ impl RegistrySnapshot {
         self.agents.get(agent)?.credential.as_deref()
     }
 
-    /// Converts the snapshot to its protobuf message.
     pub fn to_wire(&self) -> wire::Registry {
         wire::Registry {
             agents: self.agents.values().map(|agent| (**agent).clone()).collect(),

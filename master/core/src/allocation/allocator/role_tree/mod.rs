@@ -48,7 +48,6 @@ struct Rank {
 #[derive(Debug, Clone, Default)]
 struct Node {
     parent: Option<NodeSlot>,
-    /// The distance from the root.
     depth: u32,
     rank: Rank,
     weight: u64,
@@ -233,7 +232,6 @@ impl RoleTree {
             .is_some_and(|leaf| self.nodes[leaf].active > 0)
     }
 
-    /// Returns the number of active framework roles.
     pub(super) fn active(&self) -> usize {
         self.nodes[self.root].active as usize
     }
