@@ -45,10 +45,7 @@ impl Planner {
             let value = value_by_row_number(&number, values).map_err(|message| PlanError::new(span, message))?;
             found.push(Column::new(format!("column_{place}"), value));
         }
-        Ok(Relation {
-            columns: found,
-            ..Relation::new(node, Vec::new(), Windows::None)
-        })
+        Ok(Relation::new(node, found, Windows::None))
     }
 
     pub(super) fn one_row(&mut self, scope: &str) -> Result<Relation, PlanError> {

@@ -29,16 +29,9 @@ const MAP: u8 = 12;
 const VARIANT: u8 = 13;
 
 /// A serialization or deserialization error.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("{0}")]
 pub(super) struct FormatError(String);
-
-impl fmt::Display for FormatError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.0)
-    }
-}
-
-impl std::error::Error for FormatError {}
 
 impl ser::Error for FormatError {
     fn custom<T: fmt::Display>(message: T) -> FormatError {

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use crate::batch::{Field, Schema};
 use crate::expr::{CallError, Expr, compat};
-use crate::plan::{JoinKind, Kind, projected};
+use crate::plan::{JoinKind, Kind, any_join, projected};
 use crate::planner::builder::{Planner, all};
 use crate::planner::error::PlanError;
 use crate::planner::relation::{Relation, Windows, inlined};
@@ -93,19 +93,7 @@ impl Planner {
         if let Kind::VersionJoin { right_time, .. } = &mut join.kind {
             in_table(right_time);
         }
-        let (Kind::TableJoin {
-            right_keys,
-            outer,
-            condition,
-            ..
-        }
-        | Kind::VersionJoin {
-            right_keys,
-            outer,
-            condition,
-            ..
-        }) = &mut join.kind
-        else {
+        let any_join!(_, right_keys, outer, condition) = &mut join.kind else {
             return Ok(());
         };
         right_keys.iter_mut().for_each(in_table);
