@@ -96,6 +96,7 @@ mod backoff;
 mod batched_calls;
 mod caller;
 mod calls;
+pub mod clock;
 mod cluster_channel;
 mod connection;
 mod credential;

@@ -8,20 +8,16 @@ use serde::{Deserialize, Serialize};
 /// The properties of an agent that placement constraints can test.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AgentMetadata {
-    /// The id of the agent.
     pub agent_id: String,
-    /// Its host name.
     pub hostname: String,
     /// Its text and scalar attributes, plus `@region` and `@zone` if it has a fault domain.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub attributes: BTreeMap<String, String>,
 }
 
-/// Agents by id.
 pub type AgentsById = BTreeMap<String, AgentMetadata>;
 
 impl AgentMetadata {
-    /// Extracts the metadata from an offer.
     pub fn from_offer(offer: &Offer) -> Self {
         let text = |attribute: &Attribute| Some((attribute.name.clone(), text_of(attribute)?));
         let mut attributes: BTreeMap<_, _> = offer.attributes.iter().filter_map(text).collect();

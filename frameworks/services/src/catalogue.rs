@@ -28,7 +28,6 @@ pub struct Catalogue {
     /// postponed.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub outage: Option<Outage>,
-    /// The services by id.
     pub services: BTreeMap<String, ServiceStatus>,
     /// Scheduler statistics.
     pub counts: SchedulerStats,
@@ -45,17 +44,14 @@ pub struct SchedulerStats {
     pub launch_us: Vec<u64>,
 }
 
-/// The status of one service.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 pub struct ServiceStatus {
-    /// The current specification.
     pub spec: ServiceSpec,
     /// The effective role.
     pub role: String,
     /// Why no instance can start, if the scheduler's credential lacks the role.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub blocked: Option<String>,
-    /// The version of the specification.
     pub version: u64,
     /// The version that instances should run.
     pub instance_version: u64,
@@ -87,11 +83,8 @@ pub struct ServiceStatus {
 /// The location of an instance's persistent volumes.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct VolumeLocation {
-    /// The instance index.
     pub index: u32,
-    /// The agent that stores the volumes.
     pub agent_id: String,
-    /// The agent's host name.
     pub host: String,
     /// The volume ids.
     pub volumes: Vec<String>,
@@ -100,7 +93,6 @@ pub struct VolumeLocation {
 /// The progress of a rolling update.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Update {
-    /// The state of the update.
     pub state: UpdateState,
     /// The number of instances with an older version.
     pub outdated: u32,
@@ -135,9 +127,7 @@ pub enum UpdateState {
 pub struct Instance {
     /// Its index within the service.
     pub index: u32,
-    /// The life cycle state.
     pub state: State,
-    /// The id of its task.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub task_id: Option<String>,
     /// The agent of its task.
@@ -155,10 +145,8 @@ pub struct Instance {
     /// True if its agent sends no heartbeats and does not answer probes.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub silent: bool,
-    /// Its ports.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub ports: Vec<PortAssignment>,
-    /// The version of its specification.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub version: Option<u64>,
     /// The Unix time in milliseconds at which it started running.
@@ -192,7 +180,6 @@ pub struct Instance {
     /// Why it is not ready. Set only in responses about a single service.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub waits_for: Option<String>,
-    /// Its sidecars.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub sidecars: Vec<SidecarStatus>,
     /// Its persistent volumes, which pin it to their agent.
@@ -200,12 +187,9 @@ pub struct Instance {
     pub volumes: Option<VolumeLocation>,
 }
 
-/// The status of a sidecar.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct SidecarStatus {
-    /// The name of the sidecar.
     pub name: String,
-    /// The id of its task.
     pub task_id: String,
     /// The life cycle state; `missing` after it has terminated.
     pub state: State,
@@ -230,19 +214,14 @@ pub enum State {
 /// The address of one port of a ready instance.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Endpoint {
-    /// The id of the service.
     pub service: String,
-    /// The index of the instance.
     pub index: u32,
     /// The name of the port.
     pub name: String,
     /// The agent's host name, or the container's IP address if the port is not mapped to the host.
     pub host: String,
-    /// The port.
     pub port: u16,
-    /// The task.
     pub task_id: String,
-    /// Its agent.
     pub agent_id: Option<String>,
 }
 
@@ -365,7 +344,6 @@ impl ServiceStatus {
             .filter(|instance| instance.state == State::Running)
     }
 
-    /// The ready instances.
     pub fn ready(&self) -> impl Iterator<Item = &Instance> {
         self.instances.iter().filter(|instance| instance.ready)
     }

@@ -66,15 +66,9 @@ pub enum Input {
     /// An obsolete volume set was destroyed.
     Destroyed(String),
     /// A service's restart count from previous schedulers.
-    Restarted {
-        /// The id of the service.
-        service: String,
-        /// The restart count.
-        restarts: u64,
-    },
+    Restarted { service: String, restarts: u64 },
     /// A blue-green switch was stored.
     Switched {
-        /// The id of the service.
         service: String,
         /// The first index of the side that now serves.
         base: u32,
@@ -94,7 +88,6 @@ pub enum Input {
 /// The desired state of a service.
 #[derive(Clone, Debug)]
 pub struct DesiredService {
-    /// The specification.
     pub spec: ServiceSpec,
     /// Its version, which grows with every change.
     pub version: u64,
@@ -111,11 +104,9 @@ pub struct DesiredService {
 /// A task status update, reduced to what the plan needs.
 #[derive(Clone, Debug)]
 pub struct TaskUpdate {
-    /// The task id.
     pub task_id: String,
     /// The agent, if reported.
     pub agent_id: Option<String>,
-    /// The task state.
     pub state: ObservedState,
     /// The check results, if reported.
     pub checks: CheckResults,
@@ -139,7 +130,6 @@ impl TaskUpdate {
 pub enum ObservedState {
     /// Staging or starting.
     Starting,
-    /// Running.
     Running,
     /// Its agent is unreachable; the task may still be running.
     Unreachable,
@@ -161,7 +151,6 @@ impl ObservedState {
 pub enum Effect {
     /// Kill a task.
     Kill {
-        /// The task id.
         task_id: String,
         /// The grace period after SIGTERM.
         grace_ms: u64,
@@ -176,7 +165,6 @@ pub enum Effect {
     Forget(String),
     /// Store a blue-green switch before it takes effect.
     Switch {
-        /// The id of the service.
         service: String,
         /// The first index of the side with the new version.
         base: u32,
@@ -189,7 +177,6 @@ pub enum Effect {
     DeleteVolumeSet(String),
     /// An instance is being replaced. Emitted before its task is forgotten.
     Restarted {
-        /// The id of the service.
         service: String,
         /// The service's new restart count.
         restarts: u64,
@@ -197,15 +184,9 @@ pub enum Effect {
     /// The last task of a removed service terminated.
     Removed(String),
     /// An update is complete.
-    Settled {
-        /// The id of the service.
-        service: String,
-        /// The version of its specification.
-        version: u64,
-    },
+    Settled { service: String, version: u64 },
     /// An update of a service has failed.
     Stuck {
-        /// The id of the service.
         service: String,
         /// Why it failed.
         reason: String,
@@ -245,7 +226,6 @@ impl Plan {
         }
     }
 
-    /// The services by id.
     pub fn services(&self) -> &BTreeMap<String, Service> {
         &self.services
     }

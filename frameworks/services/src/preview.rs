@@ -56,7 +56,6 @@ pub struct Preview {
 /// A snapshot of the cluster from the masters.
 #[derive(Clone, Debug, Default)]
 pub struct Cluster {
-    /// Its agents.
     pub agents: Vec<Agent>,
     /// The quotas of roles.
     pub quota: QuotaStatus,
@@ -106,11 +105,8 @@ pub struct Difference {
 /// One instance that would be started.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct PlannedStart {
-    /// Its index.
     pub index: u32,
-    /// The agent.
     pub agent_id: String,
-    /// The agent's host name.
     pub host: String,
 }
 

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use proffer_proto::v1::scheduler::{Call, OfferConstraints};
 use proffer_proto::v1::{FrameworkId, InverseOffer, OperationStatus, TaskId, TaskStatus};
+use proffer_sdk::clock::Clock;
 use proffer_sdk::{Context, KnownTask, Offers, Roles, Scheduler};
 use tokio::sync::watch;
 use tokio::task::AbortHandle;
@@ -21,7 +22,6 @@ mod admission;
 mod agent_liveness;
 mod change;
 mod check_output;
-mod clock;
 mod connection_draining;
 mod demand;
 mod launching;
@@ -35,9 +35,8 @@ mod status;
 mod task;
 
 pub(crate) use agent_liveness::{poll_interval, poll_liveness};
-use change::{Deferred, desired_service};
+use change::desired_service;
 use check_output::CheckOutputs;
-use clock::Clock;
 use maintenance::InverseOffers;
 use stalls::Stalls;
 pub(crate) use stalls::heartbeats;
@@ -71,8 +70,8 @@ pub struct Services {
     draining: HashSet<String>,
     /// Effects from before the subscription.
     early: Vec<Effect>,
-    /// Writes that wait until the current step is complete.
-    deferred: VecDeque<Deferred>,
+    /// Effects that need an asynchronous write, and so wait until the current step is complete.
+    deferred: VecDeque<Effect>,
     inverse_offers: InverseOffers,
     roles: Roles,
     /// The subscribed roles that are not suppressed.
@@ -98,7 +97,7 @@ impl Services {
         roles: Roles,
         seed: u64,
     ) -> (Self, Vec<KnownTask>) {
-        let clock = Clock::new();
+        let clock = Clock::start();
         let now = clock.now();
         let services = recovered.services.iter().map(|versions| &versions.current);
         let services = services.map(|current| (&current.spec.id, current.version));
@@ -246,27 +245,17 @@ impl Services {
                         );
                     }
                 }
-                Effect::Switch { service, base } => self.deferred.push_back(Deferred::Switch { service, base }),
-                Effect::SaveVolumeSet(volume_set) => self.deferred.push_back(Deferred::VolumeSet(volume_set)),
-                Effect::SaveLaunches(launches) => self.deferred.push_back(Deferred::Launches(launches)),
-                Effect::DeleteVolumeSet(id) => self.deferred.push_back(Deferred::DeleteVolumeSet(id)),
                 Effect::Restarted { service, restarts } => self.save_restarts(&service, restarts),
                 Effect::Removed(service) => {
                     tracing::info!(service, "service removed");
                     self.check_outputs.remove(&service);
                 }
-                Effect::Settled { service, version } => {
-                    self.deferred.push_back(Deferred::Settled { service, version });
-                }
-                Effect::Stuck {
-                    service,
-                    reason,
-                    reverts,
-                } => self.deferred.push_back(Deferred::Stuck {
-                    service,
-                    reason,
-                    reverts,
-                }),
+                Effect::Switch { .. }
+                | Effect::SaveVolumeSet(_)
+                | Effect::SaveLaunches(_)
+                | Effect::DeleteVolumeSet(_)
+                | Effect::Settled { .. }
+                | Effect::Stuck { .. } => self.deferred.push_back(effect),
             }
         }
         self.suppress_idle_roles(context);

@@ -76,7 +76,6 @@ pub struct ServiceSpec {
     /// The container image. Without one, the command runs on the agent's file system.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub image: Option<String>,
-    /// The command.
     #[serde(flatten)]
     pub run: Run,
     /// Commands that run to completion, in order, before the main command.
@@ -207,13 +206,6 @@ impl ServiceSpec {
             return marathon::Applications::read(document.with_texts_as_written())?.into_single();
         }
         Self::from_value(document.value)?.check_startable()
-    }
-
-    /// Parses a specification in JSON.
-    pub fn from_json(text: &[u8]) -> Result<Self, Rejection> {
-        let value = serde_json::from_slice::<Value>(text)
-            .map_err(|error| Rejection::new("", format!("is not JSON ({error})"), "one service in JSON"))?;
-        Self::from_value(value)
     }
 
     /// Parses a specification from a JSON value.

@@ -97,7 +97,6 @@ impl ServicesProgram {
         self.dns.as_ref().map(dns::Server::address)
     }
 
-    /// Opens the store.
     async fn open(&self, turn: &LeadershipTerm) -> Result<(Store, Recovered), Error> {
         let namespace = match &self.config.state {
             StateLocation::Directory(path) => return Ok(Store::directory(path)?),

@@ -29,7 +29,6 @@ pub use replicated::Replicated;
 pub enum StateLocation {
     /// A local directory.
     Directory(PathBuf),
-    /// A namespace in the masters' state.
     Masters(Namespace),
 }
 
@@ -46,11 +45,8 @@ pub enum StoreError {
     /// A file system operation failed.
     #[error("failed to {action} {}", .path.display())]
     Io {
-        /// The operation.
         action: &'static str,
-        /// The file.
         path: PathBuf,
-        /// The cause.
         source: io::Error,
     },
     /// Another process uses the directory.
@@ -69,20 +65,12 @@ pub enum StoreError {
     Overtaken(String),
     /// A specification exceeds the masters' size limit for a value.
     #[error("the specification has {bytes} bytes as JSON, but the masters store at most {max}")]
-    TooLong {
-        /// Its size.
-        bytes: usize,
-        /// The limit.
-        max: usize,
-    },
+    TooLong { bytes: usize, max: usize },
     /// A request to the masters failed.
     #[error("failed to {action} `{key}` in the masters' state")]
     State {
-        /// The operation.
         action: &'static str,
-        /// The key.
         key: String,
-        /// The cause.
         source: StateError,
     },
 }
@@ -102,7 +90,6 @@ impl From<LeadershipError> for StoreError {
 pub struct Recovered {
     /// The framework id, once registered.
     pub framework_id: Option<String>,
-    /// The versions of the services.
     pub services: Vec<Versions>,
     /// The restart counts, by service.
     pub restarts: BTreeMap<String, u64>,
@@ -147,7 +134,6 @@ impl Store {
         Ok((Self::Masters(Box::new(replicated)), recovered))
     }
 
-    /// Stores the framework id.
     pub async fn save_framework_id(&mut self, id: &str) -> Result<(), StoreError> {
         match self {
             Self::Directory(directory) => directory.save_framework_id(id),
@@ -155,7 +141,6 @@ impl Store {
         }
     }
 
-    /// Stores the versions of a service.
     pub async fn save_service(&mut self, versions: &Versions) -> Result<(), StoreError> {
         match self {
             Self::Directory(directory) => directory.save_service(versions),
@@ -163,7 +148,6 @@ impl Store {
         }
     }
 
-    /// Deletes a service.
     pub async fn delete_service(&mut self, id: &str) -> Result<(), StoreError> {
         match self {
             Self::Directory(directory) => directory.delete_service(id),
@@ -187,7 +171,6 @@ impl Store {
         }
     }
 
-    /// Stores a volume set.
     pub async fn save_volume_set(&mut self, volume_set: &VolumeSet) -> Result<(), StoreError> {
         match self {
             Self::Directory(directory) => directory.save_volume_set(volume_set),
@@ -195,7 +178,6 @@ impl Store {
         }
     }
 
-    /// Deletes a volume set.
     pub async fn delete_volume_set(&mut self, id: &str) -> Result<(), StoreError> {
         match self {
             Self::Directory(directory) => directory.delete_volume_set(id),

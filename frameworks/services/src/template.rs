@@ -19,25 +19,19 @@ use crate::agent_metadata::{AgentMetadata, PortAssignment};
 /// The values of placeholders.
 #[derive(Clone, Copy, Debug)]
 pub struct InstanceContext<'a> {
-    /// The id of the service.
     pub service: &'a str,
-    /// The version of the specification.
     pub version: u64,
-    /// The id of the task.
     pub task: &'a str,
     /// The index of the instance.
     pub instance: u32,
     /// The desired number of instances.
     pub instances: u32,
-    /// Its agent.
     pub machine: &'a AgentMetadata,
-    /// Its ports.
     pub ports: &'a [PortAssignment],
     /// The index, host and ports of each instance, in index order. It may include this instance.
     pub peers: &'a [(u32, &'a str, &'a [PortAssignment])],
 }
 
-/// A placeholder.
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Placeholder<'a> {
     Service,

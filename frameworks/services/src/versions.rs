@@ -15,7 +15,6 @@ pub const HISTORY_MAX: usize = 20;
 /// One version of a service.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Version {
-    /// Its number.
     pub version: u64,
     /// The version that its instances carry.
     #[serde(default)]
@@ -32,14 +31,12 @@ pub struct Version {
     /// True if all its instances have been ready; `None` if an older release stored it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub done: Option<bool>,
-    /// The specification.
     pub spec: ServiceSpec,
 }
 
 /// The current version and history of a service.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Versions {
-    /// The current version.
     #[serde(flatten)]
     pub current: Version,
     /// The last version whose instances were all ready.

@@ -47,7 +47,6 @@ pub struct Entry {
     /// Its role. Empty if it comes from an older scheduler, whose services all have the scheduler's role.
     #[serde(default)]
     pub role: String,
-    /// Its labels.
     pub labels: BTreeMap<String, String>,
     /// The names of its ports, in the order of its specification.
     pub ports: Vec<String>,
@@ -66,11 +65,9 @@ pub struct Entry {
 pub struct InstanceEntry {
     /// Its index within the service.
     pub index: u32,
-    /// The id of its task.
     pub task_id: String,
     /// The id of its agent, if known.
     pub agent_id: Option<String>,
-    /// The agent's host name.
     pub host: String,
     /// The first of `addresses`, or the host name if there is none.
     pub address: String,
@@ -78,9 +75,7 @@ pub struct InstanceEntry {
     pub addresses: Vec<IpAddr>,
     /// Its ports by name.
     pub ports: BTreeMap<String, u16>,
-    /// The version of its specification.
     pub version: u64,
-    /// The life cycle state.
     pub state: State,
     /// True if it is ready for requests.
     pub ready: bool,

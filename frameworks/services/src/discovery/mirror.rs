@@ -20,10 +20,8 @@ use crate::store::FRAMEWORK_ID;
 /// The long-poll timeout, in seconds.
 const WAIT: u64 = 50;
 
-/// The request timeout.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(WAIT + 10);
 
-/// The size limit of a response.
 const RESPONSE_BYTES_MAX: usize = 256 * 1024 * 1024;
 
 /// The delay after a failed request.

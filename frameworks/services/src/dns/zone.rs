@@ -128,7 +128,6 @@ impl Zone {
         self.ttl_seconds
     }
 
-    /// The name of the name server.
     pub fn server_name(&self) -> String {
         format!("ns.{}", self.domain)
     }
@@ -138,7 +137,6 @@ impl Zone {
         &self.servers
     }
 
-    /// The name of an instance.
     pub fn instance_name(&self, view: &View, service: &str, index: u32) -> String {
         let role = view.services.get(service).map_or("", |entry| entry.role.as_str());
         format!("{index}.{service}.{}.{}", self.group_of(role), self.domain)

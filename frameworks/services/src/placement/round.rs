@@ -9,14 +9,11 @@ use crate::spec::ServiceSpec;
 
 use super::{AgentMetadata, AgentSelector, missing_network};
 
-/// The placement of one instance.
 #[derive(Clone, Debug)]
 pub struct InstancePlacement {
-    /// The index of the instance.
     pub index: u32,
     /// The offers and resources that it uses.
     pub placement: Placement,
-    /// The agent.
     pub machine: AgentMetadata,
 }
 
@@ -32,7 +29,6 @@ pub struct PlacementRound {
 }
 
 impl PlacementRound {
-    /// Starts a round.
     pub fn new(offers: &[Offer]) -> Self {
         let mut agent_indices: HashMap<&str, usize> = HashMap::new();
         let mut grouped: Vec<Vec<&Offer>> = Vec::new();

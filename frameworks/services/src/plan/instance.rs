@@ -13,7 +13,6 @@ pub type Millis = u64;
 /// One instance of a service, shown as `web.2`.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct InstanceId {
-    /// The id of the service.
     pub service: String,
     /// From 0 to one less than the number of instances.
     pub index: u32,
@@ -60,9 +59,7 @@ impl fmt::Display for InstanceId {
 pub struct Launch {
     /// The id of the main task.
     pub task_id: String,
-    /// The instance.
     pub instance: InstanceId,
-    /// The version of its specification.
     pub version: u64,
     /// The agent on which it is launched.
     #[serde(default)]
@@ -72,15 +69,12 @@ pub struct Launch {
     pub gates: ReadinessGates,
     /// Its ports, in the order of the specification.
     pub ports: Vec<PortAssignment>,
-    /// Its sidecars.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub sidecars: Vec<LaunchedSidecar>,
 }
 
-/// A sidecar in a launch.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LaunchedSidecar {
-    /// The name of the sidecar.
     pub name: String,
     /// True if the instance keeps running without it.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
@@ -88,7 +82,6 @@ pub struct LaunchedSidecar {
 }
 
 impl LaunchedSidecar {
-    /// The sidecars of a specification.
     pub fn all_of(spec: &ServiceSpec) -> Vec<Self> {
         let sidecars = spec.sidecars.iter().map(|sidecar| Self {
             name: sidecar.name.clone(),
@@ -97,7 +90,6 @@ impl LaunchedSidecar {
         sidecars.collect()
     }
 
-    /// Builds its task id from the main task's.
     pub fn task_id(&self, main: &str) -> String {
         format!("{main}.{}", self.name)
     }
@@ -148,7 +140,6 @@ pub struct ReadinessGates {
 }
 
 impl ReadinessGates {
-    /// The gates of a specification.
     pub fn of(spec: &ServiceSpec) -> Self {
         Self {
             health: spec.health.is_some(),

@@ -29,7 +29,6 @@ use super::min_ready::MinReady;
 /// The progress of an update.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Rollout {
-    /// The current state.
     pub state: RolloutState,
     /// The reason, if this update is an automatic rollback.
     pub reverts: Option<String>,
@@ -44,7 +43,6 @@ pub struct Rollout {
 /// The canary instances of a new version.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Canary {
-    /// The number of canary instances.
     pub instances: u32,
     /// The number of exits and readiness losses of the new version.
     pub failures: u32,

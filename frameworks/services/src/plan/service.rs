@@ -18,7 +18,6 @@ use proffer_sdk::restart_backoff::Jitter;
 /// The desired and actual state of one service.
 #[derive(Clone, Debug)]
 pub struct Service {
-    /// The current specification.
     pub spec: ServiceSpec,
     /// The version of the specification; grows with every change.
     pub version: u64,
@@ -34,7 +33,6 @@ pub struct Service {
     pub rollout: Rollout,
     /// Draining agents. Their instances are replaced like outdated ones.
     draining: BTreeSet<String>,
-    /// Unresponsive agents.
     unresponsive: Arc<UnresponsiveAgents>,
     sides: BlueGreen,
     /// The index ranges at the last full reconciliation.

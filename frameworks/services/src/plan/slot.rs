@@ -47,7 +47,6 @@ pub(super) struct AbandonedTask {
 /// The state of one instance index.
 #[derive(Clone, Debug)]
 pub struct Slot {
-    /// The life cycle phase.
     pub phase: Phase,
     /// Its task; present in every phase but [`Phase::Missing`].
     pub task: Option<Launch>,

@@ -36,9 +36,7 @@ pub struct VolumeSet {
     /// The role for which the volumes are reserved. Absent in older records: the scheduler's.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub role: Option<String>,
-    /// The agent.
     pub machine: AgentMetadata,
-    /// The volumes.
     pub volumes: Vec<PersistentVolume>,
     /// True once the volumes are known to exist.
     #[serde(default)]
@@ -58,7 +56,6 @@ impl VolumeSet {
     }
 }
 
-/// One persistent volume.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct PersistentVolume {
     /// Its id on the agent.
@@ -79,7 +76,6 @@ pub struct VolumeSets {
 }
 
 impl VolumeSets {
-    /// The volume set of an instance.
     pub fn of(&self, instance: &InstanceId) -> Option<&VolumeSet> {
         self.known.get(instance)
     }
@@ -149,7 +145,6 @@ impl VolumeSets {
         }
     }
 
-    /// Marks an instance's volumes as obsolete.
     pub(super) fn mark_obsolete(&mut self, now: Millis, instance: &InstanceId, effects: &mut Vec<Effect>) {
         if let Some(volume_set) = self.known.remove(instance) {
             self.mark_set_obsolete(now, volume_set, effects);

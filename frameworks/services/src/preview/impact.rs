@@ -17,12 +17,9 @@ use super::{PlannedStart, free};
 pub struct QuotaUse {
     /// The service's role, or an ancestor.
     pub role: String,
-    /// The resource.
     pub resource: String,
-    /// The quota's guarantee.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub guarantee: Option<f64>,
-    /// The quota's limit.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub limit: Option<f64>,
     /// The current usage.
@@ -36,9 +33,7 @@ pub struct QuotaUse {
 /// An agent on which revocable tasks would be preempted.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Preemption {
-    /// The agent.
     pub agent_id: String,
-    /// The agent's host name.
     pub host: String,
     /// Its revocable tasks, some of which would be killed. Empty for a caller who may not list every role.
     pub tasks: Vec<String>,

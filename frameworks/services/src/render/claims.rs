@@ -15,7 +15,6 @@ use crate::proxy_labels::{self, Claim, ClaimKind};
 /// The maximum number of host names for each service.
 const HOSTS_MAX: usize = 1_000;
 
-/// The limits of a proxy.
 pub(super) struct ProxyLimits<'a> {
     pub(super) host_bytes_max: usize,
     /// The addresses of the shared listener.

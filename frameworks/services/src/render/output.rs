@@ -17,7 +17,6 @@ const OUTPUT_BYTES_MAX: usize = 8 * 1024;
 /// A generated file and the commands that run when it changes.
 #[derive(Clone, Debug)]
 pub struct Output {
-    /// The file.
     pub path: PathBuf,
     /// A shell command that must exit with 0, or the old file is kept. `$FILE` is the path of the new file. A command
     /// that does not mention `FILE` runs with the new file already in place.
@@ -40,26 +39,14 @@ pub enum Installed {
 pub enum OutputError {
     /// The file cannot be written.
     #[error("failed to write {}", .path.display())]
-    Write {
-        /// Its path.
-        path: PathBuf,
-        /// The cause.
-        source: std::io::Error,
-    },
+    Write { path: PathBuf, source: std::io::Error },
     /// A command cannot be run.
     #[error("failed to run `{command}`")]
-    Run {
-        /// The command.
-        command: String,
-        /// The cause.
-        source: std::io::Error,
-    },
+    Run { command: String, source: std::io::Error },
     /// The check failed, and the old file was kept.
     #[error("the check `{command}` {status}, so {} was not changed: {output}", .path.display())]
     Check {
-        /// The file.
         path: PathBuf,
-        /// The command.
         command: String,
         /// Its exit status or timeout.
         status: String,
@@ -69,7 +56,6 @@ pub enum OutputError {
     /// The reload command failed.
     #[error("`{command}` {status}: {output}")]
     Reload {
-        /// The command.
         command: String,
         /// Its exit status or timeout.
         status: String,

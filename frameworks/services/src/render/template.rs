@@ -43,7 +43,6 @@ pub struct Template {
 /// A rendered template.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Rendered {
-    /// The text.
     pub text: String,
     /// Warnings about skipped claims and instances.
     pub left_out: Vec<String>,
@@ -56,19 +55,13 @@ pub struct Rendered {
 pub enum TemplateError {
     /// The file cannot be read.
     #[error("failed to read the template {name} (the built-in templates are {})", BUILT_IN.map(|(name, _)| name).join(" and "))]
-    Read {
-        /// Its name.
-        name: String,
-        /// The cause.
-        source: std::io::Error,
-    },
+    Read { name: String, source: std::io::Error },
     /// The parameter `listen_ports` is invalid.
     #[error("`listen_ports` is {0:?}; accepted: FIRST-LAST, such as 8000-8999")]
     Ports(String),
     /// A syntax error or an undefined value.
     #[error("{name}, line {line}: {text}")]
     Render {
-        /// Its name.
         name: String,
         /// The line number; 0 if unknown.
         line: usize,

@@ -26,7 +26,6 @@ impl Workers {
         }
     }
 
-    /// The PID file.
     pub fn pid_file(&self) -> &Path {
         &self.pid_file
     }

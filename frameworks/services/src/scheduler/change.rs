@@ -6,35 +6,11 @@ use proffer_sdk::{Caller, Context};
 use super::launching::OfferDecisions;
 use super::{Accepted, ChangeError, Message, Request, Services};
 use crate::plan::volume_sets::VolumeSet;
-use crate::plan::{DesiredService, Input, Launch};
+use crate::plan::{DesiredService, Effect, Input, Launch};
 use crate::proxy_labels;
 use crate::spec::{INSTANCES_MAX, OnFailure};
 use crate::store::StoreError;
 use crate::versions::{Change, Version, Versions};
-
-/// An effect that needs an asynchronous write.
-#[derive(Debug)]
-pub(super) enum Deferred {
-    /// A blue-green switch.
-    Switch {
-        service: String,
-        base: u32,
-    },
-    VolumeSet(Box<VolumeSet>),
-    /// Launches whose agents have changed.
-    Launches(Vec<Launch>),
-    /// The id of a destroyed volume set.
-    DeleteVolumeSet(String),
-    Settled {
-        service: String,
-        version: u64,
-    },
-    Stuck {
-        service: String,
-        reason: String,
-        reverts: bool,
-    },
-}
 
 impl Services {
     /// Carries out the deferred effects.
@@ -44,15 +20,15 @@ impl Services {
         }
         while let Some(deferred) = self.deferred.pop_front() {
             match deferred {
-                Deferred::Switch { service, base } => self.switch(context, service, base).await,
-                Deferred::VolumeSet(volume_set) => self.save_volume_set(&volume_set).await,
-                Deferred::Launches(launches) => {
+                Effect::Switch { service, base } => self.switch(context, service, base).await,
+                Effect::SaveVolumeSet(volume_set) => self.save_volume_set(&volume_set).await,
+                Effect::SaveLaunches(launches) => {
                     if let Err(error) = self.store.replace_launches(&launches).await {
                         let error = &error as &dyn std::error::Error;
                         tracing::warn!(error, "failed to store the new host names and attributes of agents");
                     }
                 }
-                Deferred::DeleteVolumeSet(id) => {
+                Effect::DeleteVolumeSet(id) => {
                     if let Err(error) = self.store.delete_volume_set(&id).await {
                         tracing::warn!(
                             home = id,
@@ -61,12 +37,13 @@ impl Services {
                         );
                     }
                 }
-                Deferred::Settled { service, version } => self.settled(context, &service, version).await,
-                Deferred::Stuck {
+                Effect::Settled { service, version } => self.settled(context, &service, version).await,
+                Effect::Stuck {
                     service,
                     reason,
                     reverts,
                 } => self.stuck(context, service, reason, reverts).await,
+                other => unreachable!("{other:?} is applied immediately"),
             }
         }
         self.settle(context);

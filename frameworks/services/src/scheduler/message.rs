@@ -23,14 +23,12 @@ pub enum Message {
     Remove(Caller, String, oneshot::Sender<Result<(), ChangeError>>),
     /// The drain period of an instance is over.
     Drained {
-        /// The task id.
         task_id: String,
         /// The grace period after SIGTERM.
         grace_ms: u64,
     },
     /// A blue-green switch could not be stored, so the old side still serves.
     SwitchFailed {
-        /// The id of the service.
         service: String,
         /// The first index of the serving side.
         base: u32,
@@ -50,7 +48,6 @@ pub enum Message {
 pub struct Request {
     /// The id of the service.
     pub id: String,
-    /// The change.
     pub change: Change,
     /// The required current version; 0 if the service must not exist.
     pub expected: Option<u64>,
@@ -105,7 +102,6 @@ impl From<Forbidden> for ChangeError {
 /// The result of an accepted change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize)]
 pub struct Accepted {
-    /// The version of the specification.
     pub version: u64,
     /// The last version that changed the instances themselves.
     pub instance_version: u64,

@@ -29,7 +29,6 @@ pub(crate) enum Launchable {
 }
 
 impl Launchable {
-    /// Launches it at a placement.
     pub(super) fn launch(self, context: &mut Context<Message>, placement: Placement) {
         match self {
             Self::Task(task) => drop(context.launch(placement, *task)),
@@ -105,7 +104,6 @@ pub(crate) fn build(spec: &ServiceSpec, context: &InstanceContext<'_>) -> (Launc
     (Launchable::Pod(Box::new(pod)), bytes)
 }
 
-/// Builds the main task.
 fn main(spec: &ServiceSpec, context: &InstanceContext<'_>) -> TaskInfo {
     let instance = instance(spec, context);
     TaskInfo {

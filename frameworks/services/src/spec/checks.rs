@@ -20,19 +20,14 @@ pub enum Probe {
     Command(String),
     /// An HTTP GET, which must return 200 to 399.
     Http {
-        /// The name of the port.
         port: String,
         /// The request path.
         path: String,
     },
     /// A TCP connect.
-    Tcp {
-        /// The name of the port.
-        port: String,
-    },
+    Tcp { port: String },
     /// The gRPC health checking protocol.
     Grpc {
-        /// The name of the port.
         port: String,
         /// The gRPC service; empty for the server as a whole.
         service: String,
@@ -42,7 +37,6 @@ pub enum Probe {
 /// A check that restarts a failing instance.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 pub struct HealthCheck {
-    /// The test.
     #[serde(flatten)]
     pub probe: Probe,
     /// The delay before the first probe.
@@ -60,7 +54,6 @@ pub struct HealthCheck {
 /// A check that decides whether an instance gets traffic.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 pub struct ReadinessCheck {
-    /// The test.
     #[serde(flatten)]
     pub probe: Probe,
     /// The delay before the first probe.
@@ -179,7 +172,6 @@ impl Probe {
         probe.unwrap_or_else(|| Self::Command(String::new()))
     }
 
-    /// The name of the probed port, if any.
     pub fn port(&self) -> Option<&str> {
         match self {
             Self::Command(_) => None,

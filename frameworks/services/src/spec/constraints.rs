@@ -21,7 +21,6 @@ pub const CONSTRAINTS_MAX: usize = 32;
 pub struct Constraint {
     /// An attribute of the agents, or `hostname`, `@agent`, `@region`, `@zone`.
     pub attribute: String,
-    /// The condition.
     pub operator: Operator,
 }
 
@@ -46,7 +45,6 @@ const ACCEPTED: &str = "a list such as [hostname, UNIQUE]: an attribute; UNIQUE,
  operator's argument";
 
 impl Constraint {
-    /// Creates a constraint.
     pub fn new(attribute: impl Into<String>, operator: Operator) -> Self {
         let attribute = attribute.into();
         Self { attribute, operator }

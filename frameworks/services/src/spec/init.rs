@@ -17,7 +17,6 @@ pub const INIT_MAX: usize = 16;
 pub struct InitStep {
     /// Its name, a unique DNS label.
     pub name: String,
-    /// The command.
     #[serde(flatten)]
     pub run: Run,
 }

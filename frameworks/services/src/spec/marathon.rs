@@ -28,7 +28,6 @@ pub(super) use variables::update_resource_variables;
 /// A converted application.
 #[derive(Clone, Debug)]
 pub struct Converted {
-    /// The specification.
     pub spec: ServiceSpec,
     /// The unsupported fields.
     pub unsupported: Vec<Rejection>,

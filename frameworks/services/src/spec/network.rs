@@ -24,7 +24,6 @@ pub const PORT_MAPPINGS_MAX: usize = 64;
 /// A mapping from a host port to a container port.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct PortMapping {
-    /// The name of the port.
     pub port: String,
     /// The port inside the container's network.
     pub container_port: u16,
@@ -36,10 +35,8 @@ pub struct PortMapping {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Protocol {
-    /// TCP.
     #[default]
     Tcp,
-    /// UDP.
     Udp,
 }
 

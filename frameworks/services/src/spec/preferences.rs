@@ -43,10 +43,7 @@ pub enum AffinityTo {
         like: String,
     },
     /// Agents that run instances of a service.
-    Service {
-        /// The id of the service.
-        service: String,
-    },
+    Service { service: String },
 }
 
 const WEIGHT: u32 = 50;

@@ -11,7 +11,6 @@ use super::problems::Problems;
 use super::values::{at_most, label, within};
 use super::{Artifact, HealthCheck, MOUNTS_MAX, PortSpec, Run, ServiceSpec, artifacts, env, image};
 
-/// The maximum number of sidecars.
 pub const SIDECARS_MAX: usize = 8;
 
 /// The sandbox directory that an instance shares with its sidecars.
@@ -25,7 +24,6 @@ pub struct Sidecar {
     /// The container image. Without one, the command runs on the agent's file system.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub image: Option<String>,
-    /// The command.
     #[serde(flatten)]
     pub run: Run,
     /// Its CPUs.
@@ -35,7 +33,6 @@ pub struct Sidecar {
     /// Its disk in MiB.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub disk: Option<f64>,
-    /// Its environment.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub env: BTreeMap<String, String>,
     /// Files to fetch into its own sandbox before the start.

@@ -32,7 +32,7 @@ fn yaml_and_json_read_the_same_and_come_back() {
     );
     assert_eq!(spec.constraints, [Constraint::new("hostname", Operator::Unique)]);
     let json = serde_json::to_vec(&spec).unwrap();
-    assert_eq!(ServiceSpec::from_json(&json).unwrap(), spec);
+    assert_eq!(serde_json::from_slice::<ServiceSpec>(&json).unwrap(), spec);
 }
 
 #[test]
@@ -56,7 +56,7 @@ fn an_image_needs_no_command() {
         let spec = ServiceSpec::from_yaml(text).unwrap();
         assert_eq!((spec.image.as_deref(), &spec.run), (Some("nginx:1"), &run));
         let json = serde_json::to_vec(&spec).unwrap();
-        assert_eq!(ServiceSpec::from_json(&json).unwrap(), spec);
+        assert_eq!(serde_json::from_slice::<ServiceSpec>(&json).unwrap(), spec);
     }
 }
 

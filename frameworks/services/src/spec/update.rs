@@ -29,12 +29,10 @@ pub struct UpdatePolicy {
     pub progress_deadline_seconds: f64,
     /// The reaction to a failed update.
     pub on_failure: OnFailure,
-    /// The update strategy.
     pub strategy: Strategy,
     /// Blue-green only: how long the old instances keep running after the switch.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub retire_after_seconds: Option<f64>,
-    /// The canary policy.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub canary: Option<CanaryPolicy>,
 }
@@ -62,7 +60,6 @@ pub struct CanaryPolicy {
     pub max_failures: u32,
 }
 
-/// The size of a canary.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum CanarySize {

@@ -17,22 +17,18 @@ pub const FILES_BYTES_MAX: usize = 512 * 1024;
 /// A host path or persistent volume to mount.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 pub struct VolumeSpec {
-    /// The source.
     #[serde(flatten)]
     pub source: VolumeSource,
     /// The mount point: a path in the sandbox, or an existing absolute path.
     pub path: String,
-    /// The access mode.
     pub mode: Mode,
 }
 
-/// The source of a volume.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum VolumeSource {
     /// An absolute path on the agent's host, which `--host-volumes` must allow.
     Host(String),
-    /// A persistent volume.
     Persistent(PersistentVolume),
 }
 
@@ -58,7 +54,6 @@ pub enum Mode {
 pub struct FileSpec {
     /// A path in the sandbox, or an absolute path in the image.
     pub path: String,
-    /// The content.
     pub content: String,
 }
 

@@ -71,7 +71,7 @@ impl Directory {
             framework_id: read_framework_id(&directory.join("framework-id"))?,
             services: read_services(&services)?,
             restarts: read_restarts(&restarts)?,
-            volume_sets: read_volume_sets(&volume_sets)?,
+            volume_sets: read_all(&volume_sets)?,
             launches: launches.clone(),
         };
         let path = directory.join("tasks.log");
@@ -250,10 +250,6 @@ fn read_services(directory: &Path) -> Result<Vec<Versions>, StoreError> {
     }
     services.sort_by(|a, b| a.current.spec.id.cmp(&b.current.spec.id));
     Ok(services)
-}
-
-fn read_volume_sets(directory: &Path) -> Result<Vec<VolumeSet>, StoreError> {
-    read_all(directory)
 }
 
 /// Reads the restart counts. A file that a power loss has corrupted is ignored.

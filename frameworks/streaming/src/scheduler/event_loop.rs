@@ -2,8 +2,9 @@
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
-use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, Instant};
 
+use proffer_sdk::clock::Clock;
 use proffer_sdk::proto::v1::scheduler::{Call, call};
 use proffer_sdk::proto::v1::task_status::{Reason, Source};
 use proffer_sdk::proto::v1::{FrameworkId, InverseOffer, Offer, OfferId, TaskStatus};
@@ -111,7 +112,7 @@ impl Streaming {
         recovered: Recovered,
         catalogue: watch::Sender<Arc<Catalogue>>,
     ) -> (Self, Vec<KnownTask>) {
-        let clock = Clock::new();
+        let clock = Clock::start();
         let mut known = Vec::new();
         let mut jobs = BTreeMap::new();
         for mut record in recovered.jobs {
@@ -548,8 +549,9 @@ impl Scheduler for Streaming {
     async fn tick(&mut self, context: &mut Context<Message>) {
         let now = self.now();
         // Timeouts are counted in ticks, so that workers are not blamed for a pause of this process or its event loop.
-        let late = now.saturating_sub(std::mem::replace(&mut self.ticked_at, now) + whole_millis(TICK));
-        if late > whole_millis(TICK) {
+        let tick_ms = TICK.as_millis() as Millis;
+        let late = now.saturating_sub(std::mem::replace(&mut self.ticked_at, now) + tick_ms);
+        if late > tick_ms {
             self.jobs.values_mut().for_each(|job| job.paused(now, late));
         }
         if !context.is_connected() {
@@ -587,29 +589,4 @@ impl Scheduler for Streaming {
 fn is_from_agent(status: &TaskStatus) -> bool {
     let is_masters = status.source.is_some() && status.source() == Source::Master;
     !is_masters && status.reason() != Reason::Reconciliation
-}
-
-/// Unix time in milliseconds that never goes backwards within a process.
-#[derive(Debug)]
-struct Clock {
-    begun: Instant,
-    begun_ms: Millis,
-}
-
-impl Clock {
-    fn new() -> Self {
-        let since_epoch = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-        Self {
-            begun: Instant::now(),
-            begun_ms: whole_millis(since_epoch),
-        }
-    }
-
-    fn now(&self) -> Millis {
-        self.begun_ms + whole_millis(self.begun.elapsed())
-    }
-}
-
-fn whole_millis(duration: Duration) -> Millis {
-    Millis::try_from(duration.as_millis()).unwrap_or(Millis::MAX)
 }

@@ -114,7 +114,6 @@ pub struct Job {
     slowest_start: Millis,
     /// The latest status report.
     status: Option<Box<Status>>,
-    /// The commit entry.
     current: CommitEntry,
     /// The epoch of a savepoint that was taken only for a rescale or move, and can be dropped.
     temporary_savepoint: Option<u64>,

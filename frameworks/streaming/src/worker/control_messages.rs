@@ -13,7 +13,6 @@ use super::encryption::Duplex;
 use crate::assignment::Ended;
 use crate::report::{Trouble, Vertex};
 
-/// The size limit of a message.
 const MESSAGE_BYTES_MAX: u32 = 64 << 20;
 
 /// A message to worker 0.
@@ -21,7 +20,6 @@ const MESSAGE_BYTES_MAX: u32 = 64 << 20;
 pub(super) enum ToCoordinator {
     /// A heartbeat.
     Beat,
-    /// The worker's metrics.
     Tally(WorkerMetrics),
     /// Its part of an epoch's snapshot is durable.
     Written(Report),
@@ -48,10 +46,8 @@ pub(super) enum FromCoordinator {
     Home,
 }
 
-/// The metrics of one worker.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub(super) struct WorkerMetrics {
-    /// Its current epoch.
     pub(super) epoch: u64,
     pub(super) vertices: Vec<Vertex>,
     /// Its current problems.

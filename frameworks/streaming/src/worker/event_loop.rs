@@ -49,15 +49,16 @@ pub(super) enum Input {
     Complete(u64),
     /// This worker's part of a snapshot is durable.
     Written(Report),
-    /// The dataflow has ended.
     DataflowEnded(End),
     /// A problem outside the dataflow has appeared or cleared.
-    Trouble { place: String, text: Option<String> },
+    Trouble {
+        place: String,
+        text: Option<String>,
+    },
     /// A message from a worker to worker 0; `None` if the connection was lost.
     ToCoordinator(usize, Option<ToCoordinator>),
     /// A message from worker 0; `None` if the connection was lost.
     FromCoordinator(Option<FromCoordinator>),
-    /// A snapshot was committed.
     CommittedSnapshot(CommittedSnapshot),
     /// The job's completion was committed.
     EndKnown,

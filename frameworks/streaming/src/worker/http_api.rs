@@ -38,7 +38,6 @@ pub(super) enum ControlRequest {
     Stop(Stop, oneshot::Sender<Result<(), HttpError>>),
 }
 
-/// An HTTP error.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct HttpError {
     status: StatusCode,

@@ -18,7 +18,6 @@ use crate::report::Snapshot;
 /// The reply channel of a savepoint request.
 pub(super) type SavepointAnswer = oneshot::Sender<Result<Savepoint, HttpError>>;
 
-/// A committed snapshot.
 #[derive(Debug)]
 pub(super) struct CommittedSnapshot {
     pub(super) epoch: u64,

@@ -91,7 +91,6 @@ use crate::report::Exit;
 
 /// The timeout of a request to the masters, after which it is retried and reported as a problem.
 const MASTERS_WITHIN: Duration = Duration::from_secs(3);
-/// The size limit of a token.
 const TOKEN_BYTES_MAX: usize = 32;
 
 /// A worker has no arguments. Its assignment is in its environment.

@@ -19,7 +19,6 @@ const APART: Duration = Duration::from_secs(30);
 pub(super) struct Sample {
     /// Unix time.
     pub(super) at_s: u64,
-    /// The restart count.
     pub(super) restarts: u64,
     /// The watermark lag.
     pub(super) lag_ms: i64,
@@ -81,7 +80,6 @@ impl JobHistory {
         }
     }
 
-    /// Returns true if the lag is growing.
     pub(super) fn lag_is_growing(&self) -> bool {
         self.lag_is_growing
     }
