@@ -7,23 +7,12 @@ use std::time::Duration;
 pub(crate) struct Backoff {
     min: Duration,
     max: Duration,
-    growth: f64,
     step: Duration,
 }
 
 impl Backoff {
-    /// Steps that double.
     pub(crate) fn new(min: Duration, max: Duration) -> Self {
-        Self::growing(min, max, 2.0)
-    }
-
-    pub(crate) fn growing(min: Duration, max: Duration, growth: f64) -> Self {
-        Backoff {
-            min,
-            max,
-            growth,
-            step: min,
-        }
+        Backoff { min, max, step: min }
     }
 
     pub(crate) fn reset(&mut self) {
@@ -32,7 +21,7 @@ impl Backoff {
 
     pub(crate) fn next_delay(&mut self) -> Duration {
         let half = self.step / 2;
-        self.step = self.step.mul_f64(self.growth).min(self.max);
+        self.step = self.step.saturating_mul(2).min(self.max);
         half + half.mul_f64(random_fraction())
     }
 }

@@ -8,10 +8,12 @@ use futures_util::future::BoxFuture;
 use proffer_http::leader_search::{LeaderSearch, MasterFailure, SearchPolicy};
 use tokio::sync::Mutex;
 use tokio::time::Instant;
+use tonic::{Code, Response, Status};
 
 use crate::batched_calls::CallStream;
+use crate::calls::CallError;
 use crate::cluster_channel::MasterChannel;
-use crate::masters::Masters;
+use crate::masters::{Masters, leader_of};
 use crate::state_calls::StateCalls;
 
 /// How long a master that is known to lead may take to answer. One that stands still is noticed sooner, by the keep-alive.
@@ -50,6 +52,28 @@ pub(crate) struct Connection {
     pub(crate) confirmed: bool,
     /// How long it may take to answer.
     pub(crate) response_timeout: Duration,
+}
+
+impl Connection {
+    /// Awaits an operator request on this connection, and classifies its failure.
+    pub(crate) async fn attempt<T>(
+        &self,
+        timeout: Duration,
+        request: impl Future<Output = Result<Response<T>, Status>>,
+    ) -> Result<T, (CallError, MasterFailure)> {
+        let Ok(result) = proffer_http::timeout(timeout, request).await else {
+            let error = CallError::Disconnected(format!("the request to {} timed out", self.address));
+            return Err((error, MasterFailure::TimedOut));
+        };
+        result.map(Response::into_inner).map_err(|status| {
+            let error = match status.code() {
+                // An operator has no subscription, so this is a rejection.
+                Code::FailedPrecondition => CallError::Rejected(status.message().to_owned()),
+                _ => CallError::from_status(&status),
+            };
+            (error, MasterFailure::NotLeader(leader_of(&status)))
+        })
+    }
 }
 
 impl Leader {
@@ -101,6 +125,38 @@ impl Leader {
                 }
             }
         })
+    }
+
+    /// Retries an operator request at one master after another, until the leader responds or rejects it. Returns the response and
+    /// the leader's address.
+    pub(crate) async fn call<T, F>(
+        &self,
+        timeout: Duration,
+        attempt: impl Fn(Connection) -> F,
+    ) -> Result<(T, String), CallError>
+    where
+        F: Future<Output = Result<T, (CallError, MasterFailure)>>,
+    {
+        let attempts = async {
+            loop {
+                let connection = self.connection().await;
+                match attempt(connection.clone()).await {
+                    Err((error, failure)) if !error.is_rejection() => {
+                        self.failed(&connection, failure, error.to_string()).await
+                    }
+                    result => {
+                        self.confirm(&connection).await;
+                        return result
+                            .map(|response| (response, connection.address))
+                            .map_err(|(error, _)| error);
+                    }
+                }
+            }
+        };
+        let Ok(result) = proffer_http::timeout(timeout, attempts).await else {
+            return Err(CallError::Disconnected(self.why().await));
+        };
+        result
     }
 
     /// The master has answered as the leader.

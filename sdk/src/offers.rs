@@ -523,11 +523,7 @@ pub(crate) fn accepts(launches: Vec<(Placement, Launch)>, filters: Option<Filter
 /// assert!(operation.launch.is_some());
 /// ```
 pub fn launch(task_infos: Vec<TaskInfo>) -> offer::Operation {
-    offer::Operation {
-        r#type: Some(offer::operation::Type::Launch.into()),
-        launch: Some(offer::operation::Launch { task_infos }),
-        ..Default::default()
-    }
+    crate::operations::launch(task_infos)
 }
 
 fn is_reserved(resource: &Resource) -> bool {

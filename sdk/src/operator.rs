@@ -9,13 +9,13 @@ use proffer_proto::agent_rights::right_for;
 use proffer_proto::api::agent_operator_client::AgentOperatorClient;
 use proffer_proto::api::operator_client::OperatorClient as GrpcClient;
 use proffer_proto::v1::{AgentInfo, FileInfo, FrameworkId, TaskId, agent, master};
+use tonic::Streaming;
 use tonic::metadata::{Ascii, MetadataValue};
 use tonic::transport::Channel;
-use tonic::{Code, Streaming};
 
 use crate::calls::CallError;
 use crate::leader_connection::{Connection, Leader};
-use crate::masters::{Masters, leader_of, open};
+use crate::masters::{Masters, open};
 
 mod access;
 mod agent_tokens;
@@ -109,29 +109,14 @@ impl OperatorClient {
     /// Makes any call. It is repeated at the next master where one does not lead or does not answer, so a call that
     /// changes something may be carried out although the answer is an error.
     pub async fn submit(&mut self, call: master::Call) -> Result<master::Response, CallError> {
-        let tried = proffer_http::timeout(self.timeout, async {
-            loop {
-                let connection = self.leader.connection().await;
-                match attempt(&connection, call.clone()).await {
-                    Ok(response) => {
-                        self.leader.confirm(&connection).await;
-                        self.address = Some(connection.address.clone());
-                        self.incomplete = response.incomplete;
-                        return Ok(response);
-                    }
-                    Err((error, _)) if error.is_rejection() => {
-                        self.leader.confirm(&connection).await;
-                        return Err(error);
-                    }
-                    Err((error, failed)) => self.leader.failed(&connection, failed, error.to_string()).await,
-                }
-            }
-        })
-        .await;
-        match tried {
-            Ok(answer) => answer,
-            Err(_) => Err(CallError::Disconnected(self.leader.why().await)),
-        }
+        let attempt = |connection: Connection| {
+            let call = call.clone();
+            async move { attempt_within(&connection, call, connection.response_timeout).await }
+        };
+        let (response, address) = self.leader.call(self.timeout, attempt).await?;
+        self.address = Some(address);
+        self.incomplete = response.incomplete;
+        Ok(response)
     }
 
     async fn get(&mut self, kind: master::call::Type) -> Result<master::Response, CallError> {
@@ -197,10 +182,6 @@ impl OperatorClient {
     }
 }
 
-async fn attempt(connection: &Connection, call: master::Call) -> Result<master::Response, (CallError, MasterFailure)> {
-    attempt_within(connection, call, connection.response_timeout).await
-}
-
 // Boxed, so that it is compiled here and not in each crate that awaits it.
 fn attempt_within(
     connection: &Connection,
@@ -209,22 +190,7 @@ fn attempt_within(
 ) -> BoxFuture<'_, Result<master::Response, (CallError, MasterFailure)>> {
     Box::pin(async move {
         let mut client = GrpcClient::new(connection.line.clone()).max_decoding_message_size(RESPONSE_BYTES_MAX);
-        match proffer_http::timeout(timeout, client.submit(call)).await {
-            Ok(Ok(response)) => Ok(response.into_inner()),
-            // An operator has no subscription: what fails a precondition cannot be done as things are.
-            Ok(Err(status)) if status.code() == Code::FailedPrecondition => Err((
-                CallError::Rejected(status.message().to_owned()),
-                MasterFailure::NotLeader(None),
-            )),
-            Ok(Err(status)) => Err((
-                CallError::from_status(&status),
-                MasterFailure::NotLeader(leader_of(&status)),
-            )),
-            Err(_) => {
-                let error = CallError::Disconnected(format!("the request to {} timed out", connection.address));
-                Err((error, MasterFailure::TimedOut))
-            }
-        }
+        connection.attempt(timeout, client.submit(call)).await
     })
 }
 

@@ -10,6 +10,7 @@ use proffer_proto::v1::{
 };
 
 use crate::offers::{Constraint, Placement, Strategy, TaskShape, WantedPort};
+use crate::operations::scalar;
 
 /// A task to be launched: what it runs, and what it needs.
 ///
@@ -358,12 +359,6 @@ impl Task {
                 WantedPort::Any => None,
             });
             let fixed: Vec<value::Range> = fixed.collect();
-            let scalar = |name: &str, value: f64| Resource {
-                name: name.to_owned(),
-                r#type: value::Type::Scalar.into(),
-                scalar: Some(value::Scalar { value }),
-                ..Default::default()
-            };
             let scalars = self.shape.scalars.iter();
             self.info.resources = scalars.map(|(name, value)| scalar(name, *value)).collect();
             if any > 0 {

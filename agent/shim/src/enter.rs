@@ -78,7 +78,8 @@ pub(crate) fn run(plan: Descriptor, report_pipe: Descriptor, inherited: Inherite
         task: task.process(),
     });
     let (status, _) = supervise(&plan, &watch, main, (None, &mut None), &kill_all);
-    let text = exit_record(status);
+    let mut text = supervise::begin_exit_record(status);
+    text.push(b"end\n");
     let _ = syscalls::write(crate::REPORT, text.as_bytes());
     syscalls::exit(0)
 }
@@ -113,16 +114,4 @@ fn kill_all(plan: &Plan<'_>) {
             syscalls::close(process);
         }
     }
-}
-
-fn exit_record(status: i32) -> Text<128> {
-    let mut text = Text::default();
-    text.push(b"proffer-exit 1\n");
-    if libc::WIFEXITED(status) {
-        text.line(b"code", Some(libc::WEXITSTATUS(status) as u64));
-    } else {
-        text.line(b"signal", Some(libc::WTERMSIG(status) as u64));
-    }
-    text.push(b"end\n");
-    text
 }

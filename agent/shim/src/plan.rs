@@ -216,9 +216,9 @@ pub struct Plan<'a> {
 }
 
 macro_rules! settings {
-    ($($(#[$doc:meta])* $name:ident = $index:literal;)*) => {
+    ($($name:ident = $index:literal;)*) => {
         impl<'a> Plan<'a> {
-            $($(#[$doc])* pub fn $name(&self) -> &'a CStr { self.texts[$index] })*
+            $(pub fn $name(&self) -> &'a CStr { self.texts[$index] })*
         }
     };
 }

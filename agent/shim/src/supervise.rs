@@ -299,6 +299,17 @@ fn is_out_of_memory(watch: &Watch) -> bool {
         .is_some_and(|event| syscalls::read(event, &mut [0; 8]).is_ok())
 }
 
+pub(crate) fn begin_exit_record(status: i32) -> Text<512> {
+    let mut text = Text::default();
+    text.push(b"proffer-exit 1\n");
+    if libc::WIFEXITED(status) {
+        text.line(b"code", Some(libc::WEXITSTATUS(status) as u64));
+    } else {
+        text.line(b"signal", Some(libc::WTERMSIG(status) as u64));
+    }
+    text
+}
+
 fn exit_record(plan: &Plan<'_>, status: i32, oom_seen: bool, logs: Option<&Logs>) -> Text<512> {
     let mut buffer = [0; 4096];
     let mut read_metric = |path: &CStr, key: &[u8]| -> Option<u64> {
@@ -313,13 +324,7 @@ fn exit_record(plan: &Plan<'_>, status: i32, oom_seen: bool, logs: Option<&Logs>
         read_metric(plan.oom_events(), b"oom"),
         read_metric(plan.oom_control(), b"oom_kill").or_else(|| read_metric(plan.oom_events(), b"oom_kill")),
     );
-    let mut text = Text::default();
-    text.push(b"proffer-exit 1\n");
-    if libc::WIFEXITED(status) {
-        text.line(b"code", Some(libc::WEXITSTATUS(status) as u64));
-    } else {
-        text.line(b"signal", Some(libc::WTERMSIG(status) as u64));
-    }
+    let mut text = begin_exit_record(status);
     if oom == Oom::Limit {
         text.push(b"oom\n");
         text.line(b"limit", read_metric(plan.memory_limit(), b""));

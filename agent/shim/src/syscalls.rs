@@ -126,49 +126,34 @@ pub(crate) fn pointers(count: usize) -> Result<&'static mut [*const libc::c_char
     let bytes = count
         .checked_mul(size_of::<*const libc::c_char>())
         .ok_or(libc::ENOMEM)?;
+    let address = map_anonymous(bytes, libc::MAP_PRIVATE)?;
     // SAFETY: a fresh anonymous mapping is zeroed, page-aligned, exclusively ours and never unmapped; zero is a null pointer.
-    unsafe {
-        let protection = libc::PROT_READ | libc::PROT_WRITE;
-        let address = libc::mmap(
-            ptr::null_mut(),
-            bytes,
-            protection,
-            libc::MAP_PRIVATE | libc::MAP_ANONYMOUS,
-            -1,
-            0,
-        );
-        if address == libc::MAP_FAILED {
-            return Err(errno());
-        }
-        Ok(std::slice::from_raw_parts_mut(address.cast(), count))
-    }
+    Ok(unsafe { std::slice::from_raw_parts_mut(address.cast(), count) })
 }
 
 /// Maps a zeroed buffer. Its pages use no memory until they are written.
 pub(crate) fn buffer(bytes: usize) -> Result<&'static mut [u8], Errno> {
+    let address = map_anonymous(bytes, libc::MAP_PRIVATE)?;
     // SAFETY: a fresh anonymous mapping is zeroed, exclusively ours and never unmapped.
-    unsafe {
-        let protection = libc::PROT_READ | libc::PROT_WRITE;
-        let flags = libc::MAP_PRIVATE | libc::MAP_ANONYMOUS;
-        let address = libc::mmap(ptr::null_mut(), bytes, protection, flags, -1, 0);
-        if address == libc::MAP_FAILED {
-            return Err(errno());
-        }
-        Ok(std::slice::from_raw_parts_mut(address.cast(), bytes))
+    Ok(unsafe { std::slice::from_raw_parts_mut(address.cast(), bytes) })
+}
+
+fn map_anonymous(bytes: usize, sharing: libc::c_int) -> Result<*mut libc::c_void, Errno> {
+    let protection = libc::PROT_READ | libc::PROT_WRITE;
+    // SAFETY: the kernel chooses the address, so no existing mapping is affected.
+    let address = unsafe { libc::mmap(ptr::null_mut(), bytes, protection, sharing | libc::MAP_ANONYMOUS, -1, 0) };
+    if address == libc::MAP_FAILED {
+        return Err(errno());
     }
+    Ok(address)
 }
 
 /// Moves a value to memory that stays shared with children.
 pub(crate) fn shared<T>(value: T) -> Result<&'static T, Errno> {
+    let address = map_anonymous(size_of::<T>(), libc::MAP_SHARED)?;
     // SAFETY: a fresh anonymous mapping of at least a page is large enough and aligned for what fits a page, exclusively ours
     // before it is lent out, and never unmapped.
     unsafe {
-        let protection = libc::PROT_READ | libc::PROT_WRITE;
-        let flags = libc::MAP_SHARED | libc::MAP_ANONYMOUS;
-        let address = libc::mmap(ptr::null_mut(), size_of::<T>(), protection, flags, -1, 0);
-        if address == libc::MAP_FAILED {
-            return Err(errno());
-        }
         let place = address.cast::<T>();
         place.write(value);
         Ok(&*place)
@@ -230,10 +215,7 @@ pub(crate) fn write_some(file: Descriptor, bytes: &[u8]) -> Result<usize, Errno>
 
 /// Creates a pipe, and returns its read and write ends.
 pub(crate) fn pipe() -> Result<(Descriptor, Descriptor), Errno> {
-    let mut ends = [0; 2];
-    // SAFETY: the array has room for both ends.
-    check(unsafe { libc::pipe2(ends.as_mut_ptr(), libc::O_CLOEXEC) })?;
-    Ok((Descriptor(ends[0]), Descriptor(ends[1])))
+    pair(true).map(Into::into)
 }
 
 pub(crate) fn set_nonblocking(file: Descriptor) -> Result<(), Errno> {

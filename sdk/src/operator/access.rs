@@ -3,14 +3,12 @@
 use std::time::{Duration, Instant};
 
 use futures_util::future::BoxFuture;
-use proffer_http::leader_search::MasterFailure;
 use proffer_identity::{Kind, Pin, Secret, Token, random};
 use proffer_proto::access::answer::Body as Answered;
 use proffer_proto::access::call::Body;
 use proffer_proto::access::{
-    AddPrincipal, Answer, ApplyGrants, Call, ChangeGrants, Changes, Grants, KeyRotated, Me, NamedGrants, NewToken,
-    PageCode, PassAnswer, PassRequest, RemovePrincipal, RenewToken, RotateKey, ShowAccess, State, SwitchMode,
-    TaskAccess, Whoami,
+    AddPrincipal, ApplyGrants, Call, ChangeGrants, Changes, Grants, KeyRotated, Me, NamedGrants, NewToken, PageCode,
+    PassAnswer, PassRequest, RemovePrincipal, RenewToken, RotateKey, ShowAccess, State, SwitchMode, TaskAccess, Whoami,
 };
 use proffer_proto::api::access_client::AccessClient as GrpcClient;
 use proffer_proto::api::keys_client::KeysClient;
@@ -19,7 +17,7 @@ use tonic::Code;
 
 use crate::calls::CallError;
 use crate::leader_connection::{Connection, Leader};
-use crate::masters::{Masters, leader_of};
+use crate::masters::Masters;
 
 /// Of the public part of a token.
 const ID_BYTES: usize = 10;
@@ -255,49 +253,19 @@ impl AccessClient {
     fn submit(&mut self, body: Body) -> BoxFuture<'_, Result<Answered, CallError>> {
         Box::pin(async move {
             let call = Call { body: Some(body) };
-            let tried = tokio::time::timeout(self.timeout, async {
-                loop {
-                    let connection = self.leader.connection().await;
-                    match attempt(&connection, call.clone()).await {
-                        Ok(answer) => {
-                            self.leader.confirm(&connection).await;
-                            self.address = Some(connection.address);
-                            let missing = || CallError::Disconnected("the response is empty".to_owned());
-                            return answer.body.ok_or_else(missing);
-                        }
-                        Err((error, _)) if error.is_rejection() => {
-                            self.leader.confirm(&connection).await;
-                            return Err(error);
-                        }
-                        Err((error, failed)) => self.leader.failed(&connection, failed, error.to_string()).await,
-                    }
+            let attempt = |connection: Connection| {
+                let (mut client, call) = (GrpcClient::new(connection.line.clone()), call.clone());
+                async move {
+                    connection
+                        .attempt(connection.response_timeout, client.submit(call))
+                        .await
                 }
-            })
-            .await;
-            match tried {
-                Ok(answer) => answer,
-                Err(_) => Err(CallError::Disconnected(self.leader.why().await)),
-            }
+            };
+            let (response, address) = self.leader.call(self.timeout, attempt).await?;
+            self.address = Some(address);
+            let empty = || CallError::Disconnected("the response is empty".to_owned());
+            response.body.ok_or_else(empty)
         })
-    }
-}
-
-async fn attempt(connection: &Connection, call: Call) -> Result<Answer, (CallError, MasterFailure)> {
-    let mut client = GrpcClient::new(connection.line.clone());
-    match tokio::time::timeout(connection.response_timeout, client.submit(call)).await {
-        Ok(Ok(answer)) => Ok(answer.into_inner()),
-        Ok(Err(status)) if status.code() == Code::FailedPrecondition => Err((
-            CallError::Rejected(status.message().to_owned()),
-            MasterFailure::NotLeader(None),
-        )),
-        Ok(Err(status)) => Err((
-            CallError::from_status(&status),
-            MasterFailure::NotLeader(leader_of(&status)),
-        )),
-        Err(_) => {
-            let error = CallError::Disconnected(format!("the request to {} timed out", connection.address));
-            Err((error, MasterFailure::TimedOut))
-        }
     }
 }
 

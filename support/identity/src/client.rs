@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use rustls::client::Resumption;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
-use rustls::crypto::{CryptoProvider, verify_tls12_signature, verify_tls13_signature};
+use rustls::crypto::{WebPkiSupportedAlgorithms, verify_tls12_signature, verify_tls13_signature};
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::{CertificateError, ClientConfig, DigitallySignedStruct, InvalidMessage, OtherError, SignatureScheme};
 use webpki::{EndEntityCert, KeyUsage, anchor_from_trusted_cert};
@@ -31,7 +31,7 @@ fn pinned_config(pin: Pin, machine: Option<Machine>, credential: Option<&Credent
     let verifier = Arc::new(PinnedClusterVerifier {
         pin,
         machine,
-        provider: provider(),
+        algorithms: provider().signature_verification_algorithms,
     });
     let builder = ClientConfig::builder_with_provider(provider()).with_protocol_versions(&[&rustls::version::TLS13]);
     let builder = builder
@@ -107,7 +107,7 @@ struct PinnedClusterVerifier {
     pin: Pin,
     /// The only one that is meant, if not any.
     machine: Option<Machine>,
-    provider: Arc<CryptoProvider>,
+    algorithms: WebPkiSupportedAlgorithms,
 }
 
 impl ServerCertVerifier for PinnedClusterVerifier {
@@ -127,7 +127,7 @@ impl ServerCertVerifier for PinnedClusterVerifier {
         let authority = authority.ok_or_else(other)?;
         let anchor = anchor_from_trusted_cert(authority).map_err(invalid)?;
         let certificate = EndEntityCert::try_from(end_entity).map_err(invalid)?;
-        let algorithms = self.provider.signature_verification_algorithms.all;
+        let algorithms = self.algorithms.all;
         certificate
             .verify_for_usage(algorithms, &[anchor], &[], now, KeyUsage::server_auth(), None, None)
             .map_err(invalid)?;
@@ -146,12 +146,7 @@ impl ServerCertVerifier for PinnedClusterVerifier {
         certificate: &CertificateDer<'_>,
         signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        verify_tls12_signature(
-            message,
-            certificate,
-            signature,
-            &self.provider.signature_verification_algorithms,
-        )
+        verify_tls12_signature(message, certificate, signature, &self.algorithms)
     }
 
     fn verify_tls13_signature(
@@ -160,15 +155,10 @@ impl ServerCertVerifier for PinnedClusterVerifier {
         certificate: &CertificateDer<'_>,
         signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        verify_tls13_signature(
-            message,
-            certificate,
-            signature,
-            &self.provider.signature_verification_algorithms,
-        )
+        verify_tls13_signature(message, certificate, signature, &self.algorithms)
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.provider.signature_verification_algorithms.supported_schemes()
+        self.algorithms.supported_schemes()
     }
 }
