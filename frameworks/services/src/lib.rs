@@ -8,7 +8,7 @@
 //! |---|---|
 //! | [`agent_metadata`] | pure: the host name and attributes of an agent |
 //! | [`spec`] | pure: the service specification, its validation and its JSON schema |
-//! | [`template`] | pure: placeholders and environment variables of an instance |
+//! | [`placeholders`] | pure: `{{name}}` placeholders in commands, variables and files |
 //! | [`proxy_labels`] | pure: the host names and listeners that labels claim, and the order of claims |
 //! | [`versions`] | pure: version history and rollback |
 //! | [`plan`] | pure: the reconciliation state machine: launches, kills, restarts and rolling updates |
@@ -20,7 +20,7 @@
 //! | `visibility` | pure: filters the catalogue and versions by the caller's permissions |
 //! | [`dns`] | the DNS server |
 //! | [`discovery`] | the directory of instance addresses |
-//! | [`render`] | client side: generates proxy configurations and other files from the directory |
+//! | [`proxy_config`] | client side: generates proxy configurations and other files from the directory |
 //! | `web_ui` | the data that the masters' web UI shows |
 //! | `remote` | a handle for requests to a running scheduler |
 //! | `http_api`, `rejection` | the HTTP API |
@@ -36,19 +36,19 @@ mod http_api;
 #[path = "../../../tests/imports.rs"]
 mod imports;
 mod metrics;
+pub mod placeholders;
 pub mod placement;
 pub mod plan;
 pub mod preview;
 mod program;
+pub mod proxy_config;
 pub mod proxy_labels;
 mod rejection;
 mod remote;
-pub mod render;
 mod scheduler;
 pub mod spec;
 mod startup;
 pub mod store;
-pub mod template;
 pub mod versions;
 mod visibility;
 mod web_ui;

@@ -31,8 +31,8 @@ mod publishing;
 mod roles;
 mod stalls;
 mod state_repair;
-mod status;
 mod task;
+mod task_updates;
 
 pub(crate) use agent_liveness::{poll_interval, poll_liveness};
 use change::desired_service;
@@ -390,9 +390,9 @@ impl Scheduler for Services {
     async fn update(&mut self, context: &mut Context<Message>, status: TaskStatus) {
         self.note_latency(&status);
         self.check_outputs.note(&self.plan, &status);
-        let draining = status.agent_id.as_ref().filter(|_| status::is_draining(&status));
+        let draining = status.agent_id.as_ref().filter(|_| task_updates::is_draining(&status));
         let draining = draining.map(|agent| agent.value.clone());
-        let update = status::to_task_update(status);
+        let update = task_updates::to_task_update(status);
         let task_id = update.task_id.as_str();
         match update.state {
             ObservedState::Ended | ObservedState::Vanished => {

@@ -41,7 +41,7 @@ use fields::FieldReader;
 use problems::Problems;
 use values::{text, within};
 
-use crate::template;
+use crate::placeholders;
 
 pub use artifacts::{ARTIFACTS_MAX, Artifact};
 pub use backoff::Backoff;
@@ -367,7 +367,7 @@ impl ServiceSpec {
         problems.note(self.validate_sidecars());
         let ports: Vec<&str> = self.ports.iter().map(|port| port.name.as_str()).collect();
         for (field, text) in self.templates() {
-            problems.note(template::check(&field, text, &ports));
+            problems.note(placeholders::check(&field, text, &ports));
         }
         problems.note(constraints::validate(&self.constraints));
         problems.note(preferences::validate(&self.spread, &self.affinity));

@@ -5,7 +5,9 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use proffer_errors::with_causes;
-use proffer_services::render::{BUILT_IN, Installed, Output, RenderError, Renderer, Template, TemplateError, Workers};
+use proffer_services::proxy_config::{
+    BUILT_IN, Installed, Output, RenderError, Renderer, Template, TemplateError, Workers,
+};
 use serde_json::Value;
 use tokio::signal::unix::{SignalKind, signal};
 

@@ -9,13 +9,13 @@ use proffer_sdk::offers::Placement;
 use proffer_sdk::{Context, Offers, operations};
 
 use super::{Message, Services, task};
+use crate::placeholders::InstanceContext;
 use crate::placement::{AgentMetadata, InstancePlacement, PlacementRound, volume_affinity};
 use crate::plan::volume_sets::VolumeSet;
 use crate::plan::{
     Input, InstanceId, Launch, LaunchedSidecar, ObservedState, PortAssignment, ReadinessGates, Service, TaskUpdate,
 };
 use crate::spec::ServiceSpec;
-use crate::template::InstanceContext;
 
 /// The size limit of the tasks in one call for an agent. gRPC's default message limit is 4 MiB.
 const LAUNCH_BYTES_MAX: usize = 3 << 20;

@@ -14,10 +14,10 @@ use proffer_sdk::{Context, Pod, Task, operations, pod};
 use prost::Message as _;
 
 use super::Message;
+use crate::placeholders::{InstanceContext, fill};
 use crate::plan::{InstanceId, LaunchedSidecar, PortAssignment};
 use crate::spec::env::secret_of;
 use crate::spec::{self, Artifact, Mode, Probe, Run, SHARED, ServiceSpec, Sidecar, VolumeSource};
-use crate::template::{InstanceContext, fill};
 
 /// The task or pod of an instance.
 #[derive(Debug)]

@@ -3,7 +3,7 @@
 use proffer_proto::Rejection;
 
 use super::ServiceSpec;
-use crate::template;
+use crate::placeholders;
 
 /// The maximum number of placeholders in one service.
 const PLACEHOLDERS_MAX: usize = 10_000;
@@ -17,7 +17,7 @@ impl ServiceSpec {
     pub(crate) fn check_expansion(&self) -> Result<(), Rejection> {
         let (mut placeholders, mut peers) = (0, 0);
         for (field, text) in self.templates() {
-            let (all, of_peers) = template::count(text);
+            let (all, of_peers) = placeholders::count(text);
             placeholders += all;
             peers += of_peers;
             if placeholders > PLACEHOLDERS_MAX {

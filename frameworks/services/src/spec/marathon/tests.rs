@@ -360,7 +360,7 @@ fn two_braces_mean_themselves() {
     let text = r#"{"id": "a", "cmd": "docker inspect -f '{{.State}}' {{{x}}}", "env": {"F": "{{host}}"},
         "healthChecks": [{"protocol": "COMMAND", "command": {"value": "test {{service}}"}}]}"#;
     let spec = ServiceSpec::from_yaml(text).unwrap();
-    let facts = crate::template::InstanceContext {
+    let facts = crate::placeholders::InstanceContext {
         service: "a",
         version: 1,
         task: "a.0.x",
@@ -374,7 +374,7 @@ fn two_braces_mean_themselves() {
         ports: &[],
         peers: &[],
     };
-    let filled = |text: &str| crate::template::fill(text, &facts);
+    let filled = |text: &str| crate::placeholders::fill(text, &facts);
     let Run::Command(cmd) = &spec.run else {
         panic!("{:?}", spec.run)
     };

@@ -8,11 +8,11 @@
 mod claims;
 mod listener;
 mod output;
+mod reload_check;
 mod renderer;
 mod template;
-mod workers;
 
 pub use output::{Installed, Output, OutputError};
+pub use reload_check::Workers;
 pub use renderer::{RenderError, Renderer};
 pub use template::{BUILT_IN, Rendered, Template, TemplateError};
-pub use workers::Workers;

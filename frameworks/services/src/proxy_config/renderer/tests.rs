@@ -7,7 +7,7 @@ use std::process::{Child, Command};
 use tempfile::TempDir;
 
 use super::*;
-use crate::render::BUILT_IN;
+use crate::proxy_config::BUILT_IN;
 
 struct Bench {
     renderer: Renderer,

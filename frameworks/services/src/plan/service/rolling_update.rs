@@ -1,0 +1,134 @@
+//! The batches of a rolling update: which outdated instances to kill next, and when a blue-green update switches.
+
+use super::{Service, progress_timeout};
+use crate::plan::rollout::{InstanceCounts, RolloutState, UpdateBounds};
+use crate::plan::{Effect, Millis};
+
+impl Service {
+    /// Advances the update, killing outdated instances as allowed. Returns true if the index ranges changed.
+    pub(in crate::plan) fn roll(&mut self, now: Millis, effects: &mut Vec<Effect>) -> bool {
+        if self.removed {
+            return false;
+        }
+        let ready_since = self.counters.ready_since.first().zip(self.counters.ready_since.last());
+        let count = InstanceCounts {
+            wanted: self.wanted(),
+            renewed: self.counters.renewed,
+            ready: self.counters.current,
+            outdated: self.outdated(),
+            outdated_ready: u32::try_from(self.counters.outdated_ready.len()).unwrap_or(u32::MAX),
+            version: self.instance_version,
+            ready_since: ready_since.map(|(first, last)| (first.0, last.0)),
+        };
+        self.start_strategy();
+        if self.unresponsive.outage {
+            // No instance can report readiness during an outage.
+            self.rollout.extend(now.saturating_add(progress_timeout(&self.spec)));
+        }
+        if self.rollout.evaluate(now, progress_timeout(&self.spec), count) {
+            let failure = self.last_failure();
+            if let (RolloutState::Stuck { reason }, Some(failure)) = (&mut self.rollout.state, failure) {
+                reason.push_str(&failure);
+            }
+            let (service, version) = (self.spec.id.clone(), self.version);
+            match &self.rollout.state {
+                RolloutState::Rolling { .. } => {}
+                RolloutState::Done => effects.push(Effect::Settled { service, version }),
+                RolloutState::Stuck { reason } => effects.push(Effect::Stuck {
+                    service,
+                    reason: reason.clone(),
+                    reverts: self.rollout.reverts.is_some(),
+                }),
+            }
+        }
+        if self.rollout.is_rolling() {
+            if self.sides.is_awaiting() {
+                self.advance_blue_green(effects);
+            } else if self.sides.retires_at().is_none() {
+                self.replace(effects);
+            }
+        }
+        self.indices() != self.ranges
+    }
+
+    /// Describes the last failure of the instance that failed most often.
+    fn last_failure(&self) -> Option<String> {
+        let slots = self.slots.iter();
+        let failed = slots.filter(|(_, slot)| slot.failures > 0 || !slot.recent_restarts.is_empty());
+        let (index, slot) = failed.max_by_key(|(_, slot)| (slot.failures, slot.last_end_at))?;
+        let end = slot.last_end.as_deref().filter(|end| !end.is_empty())?;
+        Some(match slot.failures {
+            ..=1 => format!("; instance {index} failed with {end}"),
+            failures => format!("; instance {index} failed {failures} times in a row, most recently with {end}"),
+        })
+    }
+
+    /// Kills as many outdated instances as the minimum allows, unready ones first. Tasks from a previous scheduler are
+    /// spared until they are reconciled.
+    fn replace(&mut self, effects: &mut Vec<Effect>) {
+        let least = UpdateBounds::of(&self.spec).least;
+        let observed = if self.rollout.is_observing() {
+            self.counters.current
+        } else {
+            0
+        };
+        while self.canary_allows_more()
+            && let Some(index) = self
+                .counters
+                .outdated_unready
+                .first()
+                .filter(|_| self.counters.alive > least)
+                .or_else(|| {
+                    self.counters
+                        .outdated_ready
+                        .first()
+                        .filter(|_| self.counters.ready > least + observed)
+                })
+                .copied()
+        {
+            if let Some(slot) = self.slots.get_mut(&index) {
+                slot.kill(&self.spec, effects);
+            }
+            self.count(index);
+        }
+    }
+
+    /// Returns true if another instance may get the new version. A canary limits this until it has passed.
+    fn canary_allows_more(&self) -> bool {
+        let renewed = self.slots.len() - self.outdated() as usize;
+        self.rollout
+            .watched()
+            .is_none_or(|canary| renewed < canary.instances as usize)
+    }
+
+    /// Advances a blue-green update: kills leftovers on the new side, and switches when all new instances are ready.
+    fn advance_blue_green(&mut self, effects: &mut Vec<Effect>) {
+        let aside = |index: &&u32| !self.sides.serves(**index);
+        let older = self
+            .counters
+            .outdated_unready
+            .iter()
+            .chain(&self.counters.outdated_ready);
+        let older: Vec<u32> = older.filter(aside).copied().collect();
+        for index in older {
+            if let Some(slot) = self.slots.get_mut(&index) {
+                slot.kill(&self.spec, effects);
+            }
+            self.count(index);
+        }
+        let is_current = |index: u32| {
+            self.counters
+                .summaries
+                .get(&index)
+                .is_some_and(|summary| summary.current)
+        };
+        let all = self.sides.aside(self.wanted()).all(is_current);
+        if all && !self.rollout.is_observing() && !self.sides.is_switching() {
+            self.sides.begin_switch();
+            effects.push(Effect::Switch {
+                service: self.spec.id.clone(),
+                base: self.sides.other(),
+            });
+        }
+    }
+}
