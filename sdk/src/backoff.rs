@@ -1,8 +1,8 @@
-//! Waits that grow from attempt to attempt.
+//! Exponential backoff with jitter.
 
 use std::time::Duration;
 
-/// Exponential back-off; each delay is drawn from the upper half of its step.
+/// Each delay is drawn from the upper half of the current step.
 #[derive(Debug, Clone)]
 pub(crate) struct Backoff {
     min: Duration,

@@ -1,5 +1,5 @@
-//! Calls at one master, on one stream: while a message of calls is under way, what comes waits for the next one and leaves in
-//! it together. The more callers there are, the less each costs; one alone never waits.
+//! Batching of calls to one master on a single stream. Calls made while a batch is in flight are sent together in the
+//! next one, so concurrent callers share the cost, and a lone call is never delayed.
 
 use std::collections::{HashMap, VecDeque};
 use std::fmt;
@@ -15,55 +15,49 @@ use tonic::{Code, Status, Streaming};
 
 use crate::masters::LEADER_METADATA;
 
-/// The largest message of calls, but for one call alone. Masters take 1024 calls and 4 MiB.
+/// Batch size limits. A single call may exceed the byte limit. Masters accept 1024 calls and 4 MiB.
 const CALLS_MAX: usize = 1024;
 const CALLS_BYTES_MAX: usize = 512 << 10;
-/// A larger call would end the stream for all. Masters say what they accept when it is made alone.
+/// A larger call could abort the stream for every caller, so it is sent as a separate request.
 pub(crate) const CALL_BYTES_MAX: usize = 2 << 20;
-/// So many messages may be under way of which no call was answered, if those after the first are of at least so many calls:
-/// a caller with much to say does not wait for the way there and back, and one with little says it in few messages.
+/// Further batches are pipelined only when they are full. A busy caller thus avoids waiting for a round trip, and a
+/// quiet one sends few messages.
 const BATCHES_IN_FLIGHT_MAX: usize = 8;
 const FULL_BATCH_CALLS: usize = 256;
 
-/// What the calls of a stream are about.
+/// The message types of one kind of call stream.
 pub(crate) trait CallProtocol: fmt::Debug + Send + Sync + 'static {
-    /// One call.
     type Call: fmt::Debug + Send;
-    /// Its answer.
     type Answer: fmt::Debug + Send;
-    /// A message of numbered calls.
+    /// A batch of numbered calls.
     type Calls: Send + 'static;
-    /// A message of numbered answers.
+    /// A batch of numbered responses.
     type Answers: Send + 'static;
 
-    /// About how many bytes a call takes.
+    /// Returns the approximate encoded size, in bytes.
     fn size(call: &Self::Call) -> usize;
-    /// Whether masters take the call alone only.
+    /// Returns true if masters accept the call only as a separate request.
     fn is_unbatched(call: &Self::Call) -> bool;
     fn message(calls: Vec<(u64, Self::Call)>) -> Self::Calls;
     fn answers(message: Self::Answers) -> Vec<(u64, Result<Self::Answer, Refusal>)>;
-    /// Opens the stream.
     fn open(&self, outgoing: Outgoing<Self>) -> impl Future<Output = Result<Streaming<Self::Answers>, Status>> + Send
     where
         Self: Sized;
 }
 
-/// Why a call has no answer.
 #[derive(Debug)]
 pub(crate) enum BatchError {
-    /// The master refuses it.
     Refused(Status),
-    /// The stream broke after it was sent.
+    /// The stream broke after the call was sent.
     Broken(Status),
-    /// The stream broke before it was sent.
+    /// The stream broke before the call was sent.
     Unsent(Status),
-    /// It is to be made alone: the master takes no streams of calls, being of an older version, or the call is too large for one.
+    /// The call needs a separate request: it is too large, or the master predates call streams.
     Unbatched,
 }
 
 type Reply<A> = oneshot::Sender<Result<A, BatchError>>;
 
-/// The answer to a call that has its place among those that wait.
 #[derive(Debug)]
 pub(crate) struct ResponseFuture<A>(oneshot::Receiver<Result<A, BatchError>>);
 
@@ -76,7 +70,7 @@ impl<A> Future for ResponseFuture<A> {
     }
 }
 
-/// The stream to one master, opened by the first call. It ends when this is dropped.
+/// The call stream to one master. The first call opens it, and dropping this closes it.
 #[derive(Debug)]
 pub(crate) struct CallStream<K: CallProtocol> {
     kind: Arc<K>,
@@ -88,15 +82,15 @@ struct Queue<K: CallProtocol>(Mutex<State<K>>);
 
 #[derive(Debug)]
 struct State<K: CallProtocol> {
-    /// Calls that were not sent, with their sizes.
+    /// Unsent calls with their sizes.
     waiting: VecDeque<(usize, K::Call, Reply<K::Answer>)>,
-    /// Calls without answers, by their numbers.
+    /// Calls awaiting a response, by number.
     sent: HashMap<u64, Reply<K::Answer>>,
-    /// The first numbers of messages of which no call was answered.
+    /// The first call number of each batch that has no response yet.
     batches_in_flight: VecDeque<u64>,
     next_number: u64,
     is_open: bool,
-    /// Something was answered: the master takes streams of calls.
+    /// True after the first response, which proves that the master supports call streams.
     is_answered: bool,
     end: Option<StreamEnd>,
     waker: Option<Waker>,
@@ -104,7 +98,6 @@ struct State<K: CallProtocol> {
 
 #[derive(Debug, Clone)]
 enum StreamEnd {
-    /// Nobody calls any more.
     Dropped,
     Unsupported,
     Broken(Status),
@@ -118,7 +111,7 @@ impl<K: CallProtocol> CallStream<K> {
         }
     }
 
-    /// Puts a call behind those that wait; the answer may be awaited later. [`BatchError::Unbatched`] where it cannot be made here.
+    /// Queues a call. The response can be awaited later.
     pub(crate) fn submit(&self, call: K::Call) -> Result<ResponseFuture<K::Answer>, BatchError> {
         let size = K::size(&call);
         if size > CALL_BYTES_MAX || K::is_unbatched(&call) {
@@ -131,12 +124,12 @@ impl<K: CallProtocol> CallStream<K> {
         Ok(ResponseFuture(answered))
     }
 
-    /// Whether calls have been answered here: what is sent now is not sent back as [`BatchError::Unbatched`].
+    /// Returns true once the master has responded. From then on queued calls cannot fail with
+    /// [`BatchError::Unbatched`].
     pub(crate) fn is_answered(&self) -> bool {
         self.queue.lock().is_answered
     }
 
-    /// Whether a call has to be made alone, being too large or of such a kind.
     pub(crate) fn is_unbatched(call: &K::Call) -> bool {
         K::is_unbatched(call) || K::size(call) > CALL_BYTES_MAX
     }
@@ -148,9 +141,8 @@ impl<K: CallProtocol> Drop for CallStream<K> {
     }
 }
 
-/// Carries the stream until it ends.
 async fn run<K: CallProtocol>(kind: Arc<K>, queue: Arc<Queue<K>>) {
-    // Where the runtime stops, nobody else would tell those who wait.
+    // Wakes the callers even if the runtime shuts down.
     let _end = EndOnDrop(queue.clone());
     let status = match kind.open(Outgoing(queue.clone())).await {
         Err(status) => status,
@@ -163,7 +155,7 @@ async fn run<K: CallProtocol>(kind: Arc<K>, queue: Arc<Queue<K>>) {
         },
     };
     queue.end(match status.code() {
-        // Nothing was carried out then.
+        // No call was executed.
         Code::Unimplemented => StreamEnd::Unsupported,
         _ => StreamEnd::Broken(status),
     });
@@ -191,7 +183,7 @@ impl<K: CallProtocol> Queue<K> {
         }))
     }
 
-    /// True where the stream is to be opened.
+    /// Returns true if the caller must open the stream.
     fn push(&self, size: usize, call: K::Call, reply: Reply<K::Answer>) -> Result<bool, BatchError> {
         let mut state = self.lock();
         if let Some(end) = &state.end {
@@ -204,7 +196,7 @@ impl<K: CallProtocol> Queue<K> {
         Ok(!std::mem::replace(&mut state.is_open, true))
     }
 
-    /// Hands answers to those who wait for them, and lets them call again before the next message leaves.
+    /// Delivers responses, then yields so that the callers' next calls join the next batch.
     async fn answered(&self, answers: Vec<(u64, Result<K::Answer, Refusal>)>) {
         let Some(last) = answers.iter().map(|(number, _)| *number).max() else {
             return;
@@ -214,7 +206,7 @@ impl<K: CallProtocol> Queue<K> {
             state.is_answered = true;
             for (number, answer) in answers {
                 if let Some(reply) = state.sent.remove(&number) {
-                    // Whoever called may have given up.
+                    // The caller may have been cancelled.
                     let _ = reply.send(answer.map_err(|refusal| BatchError::Refused(status(refusal))));
                 }
             }
@@ -227,7 +219,6 @@ impl<K: CallProtocol> Queue<K> {
         state.wake();
     }
 
-    /// Nothing is sent or answered any more.
     fn end(&self, end: StreamEnd) {
         let mut state = self.lock();
         let end = state.end.get_or_insert(end).clone();
@@ -242,7 +233,7 @@ impl<K: CallProtocol> Queue<K> {
         }
     }
 
-    /// Nothing panics while it holds this lock, so a poisoned one is as good as any.
+    /// Ignores poisoning, because nothing panics under this lock.
     fn lock(&self) -> MutexGuard<'_, State<K>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -260,7 +251,7 @@ impl<K: CallProtocol> State<K> {
         self.batches_in_flight.is_empty() || (is_full && self.batches_in_flight.len() < BATCHES_IN_FLIGHT_MAX)
     }
 
-    /// The next message, if there is one to be sent now.
+    /// Takes the next batch, if one may be sent now.
     fn next(&mut self) -> Option<K::Calls> {
         if !self.may_send() {
             return None;
@@ -277,7 +268,7 @@ impl<K: CallProtocol> State<K> {
             let Some((_, call, reply)) = self.waiting.pop_front() else {
                 break;
             };
-            // Who gave up wants nothing done any more.
+            // Skip cancelled calls.
             if reply.is_closed() {
                 continue;
             }
@@ -311,7 +302,7 @@ impl StreamEnd {
     }
 }
 
-/// The messages of calls, for the connection.
+/// The request body: a stream of batches.
 #[derive(Debug)]
 pub(crate) struct Outgoing<K: CallProtocol>(Arc<Queue<K>>);
 
@@ -349,7 +340,7 @@ mod tests {
 
     type Answer = oneshot::Receiver<Result<u64, BatchError>>;
 
-    /// Calls that are a name and a size, and answers that are numbers.
+    /// A call is a name and a size, and a response is a number.
     #[derive(Debug)]
     struct Toy;
 
@@ -387,7 +378,7 @@ mod tests {
         answered
     }
 
-    /// The numbers and names of the next message.
+    /// Returns the numbers and names in the next batch.
     fn next(queue: &Queue<Toy>) -> Vec<String> {
         queue.lock().next().unwrap_or_default()
     }
@@ -415,7 +406,7 @@ mod tests {
         assert_eq!(version(&mut first), 100);
         assert_eq!(next(&queue), ["1:b", "2:c", "3:d"]);
         let _more = push(&queue, "e", 1);
-        // One answer says that the message has arrived.
+        // One response confirms the whole batch.
         answer(&queue, &[2]).await;
         assert_eq!(version(&mut others[1]), 102);
         assert_eq!(next(&queue), ["4:e"]);

@@ -15,13 +15,13 @@ use serde_json::json;
 /// What a caller sees in place of contents that it may not [read](Caller::reads_in).
 pub const HIDDEN: &str = "hidden";
 
-/// The caller of a request to a scheduler. Handlers take it as an argument, or find it among the request's extensions.
+/// The caller of a request to a scheduler. Handlers take it as an extractor or read it from the request's extensions.
 ///
 /// For most schedulers the masters and the control port have checked the request against the framework's roles. A
 /// [shared](crate::Framework::shared) scheduler gets requests from callers of any role, and checks each workload itself.
 ///
-/// As an argument it is [`unrestricted`](Caller::unrestricted) for a caller without a credential in an open cluster. At an open
-/// path of a closed cluster it may list every role, and do nothing else.
+/// In an open cluster the extractor yields [`unrestricted`](Caller::unrestricted) for a caller without a credential. At
+/// an open path of a closed cluster the caller may list every role and do nothing else.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Caller {
     pub(crate) name: Option<String>,
@@ -53,7 +53,7 @@ pub struct RunAs {
 pub struct Forbidden(String);
 
 impl Caller {
-    /// A caller with a name and these permissions.
+    /// Creates a named caller with the given permissions.
     pub fn new(name: impl Into<String>, grants: Grants) -> Self {
         Self {
             name: Some(name.into()),
@@ -77,7 +77,7 @@ impl Caller {
         }
     }
 
-    /// A caller who may do everything, such as the administrator.
+    /// Creates a caller with every permission, like the administrator.
     pub fn unrestricted() -> Self {
         Self {
             name: None,
@@ -86,35 +86,33 @@ impl Caller {
         }
     }
 
-    /// The caller's name; none for the administrator, and without a credential.
+    /// Returns the caller's name, or `None` for the administrator and for unauthenticated callers.
     pub fn name(&self) -> Option<&str> {
         self.name.as_deref()
     }
 
-    /// Returns whether the caller may list the workloads of a role. Others are answered as if they did not exist.
+    /// Returns true if the caller may list a role's workloads. If not, respond as if they did not exist.
     pub fn lists_in(&self, role: &str) -> bool {
         self.grants.may_on_workload(Right::List, role)
     }
 
-    /// Returns whether the caller may see environments, output and other contents of a role's workloads.
+    /// Returns true if the caller may see the environment, output and other contents of a role's workloads.
     pub fn reads_in(&self, role: &str) -> bool {
         self.grants.may_on_workload(Right::Read, role)
     }
 
-    /// Returns whether the caller may create, change and remove workloads in a role.
+    /// Returns true if the caller may create, change and remove workloads in a role.
     pub fn runs_in(&self, role: &str) -> bool {
         self.grants.may(Right::Run, role)
     }
 
-    /// Returns whether the caller may see contents in every role that the request can concern.
+    /// Returns true if the caller may see contents in every role that the request can affect.
     pub fn reads(&self) -> bool {
         self.reads
     }
 
-    /// Checks a right over the workloads of a role. The role [`ALL`](proffer_proto::permissions::ALL) asks for every role.
-    ///
-    /// # Errors
-    /// The right is not granted.
+    /// Checks that the caller has a right over a role's workloads. Pass [`ALL`](proffer_proto::permissions::ALL) to
+    /// require it for every role.
     pub fn require(&self, right: Right, role: &str) -> Result<(), Forbidden> {
         match self.grants.may_on_workload(right, role) {
             true => Ok(()),
@@ -122,7 +120,7 @@ impl Caller {
         }
     }
 
-    /// The role of a new workload that names none: the caller's only role, else the scheduler's.
+    /// Returns the role for a new workload that specifies none: the caller's only role, or else the scheduler's.
     pub fn default_role<'a>(&'a self, of_scheduler: &'a str) -> &'a str {
         self.grants.only_role().unwrap_or(of_scheduler)
     }
@@ -131,9 +129,6 @@ impl Caller {
     ///
     /// `of_scheduler` is the framework's user, which a workload inherits if it names none. It is `None` for a workload with
     /// an image, whose users are not those of the host.
-    ///
-    /// # Errors
-    /// The role or the user is not granted.
     pub fn run_as(&self, role: &str, user: Option<&str>, of_scheduler: Option<&str>) -> Result<RunAs, Forbidden> {
         self.require(Right::Run, role)?;
         let default = match of_scheduler {

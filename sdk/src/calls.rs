@@ -17,25 +17,24 @@ use crate::batched_calls::{BatchError, CALL_BYTES_MAX, CallProtocol, CallStream,
 use crate::cluster_channel::MasterChannel;
 use crate::masters::leader_of;
 
-/// The metadata key of the id of a subscription.
+/// The gRPC metadata key that carries the subscription's stream id.
 pub const STREAM_ID_METADATA: &str = "mesos-stream-id";
 
-/// Why a call was not accepted.
+/// The failure of a call.
 #[derive(Debug, Clone, thiserror::Error)]
 pub enum CallError {
-    /// The master refuses the call: the text names the field and what would be accepted. Repeating it does not help.
+    /// The master rejected the call, and retrying will not help. The text names the field and the accepted values.
     #[error("call rejected: {0}")]
     Rejected(String),
-    /// The master does not know this subscription any more, or does not lead any more: subscribe again.
+    /// The master no longer knows this subscription, or is no longer the leader. Subscribe again.
     #[error("not subscribed: {0}")]
     NotSubscribed(String),
-    /// No answer: the call may or may not have arrived. Subscribe again and reconcile.
+    /// There was no response, so the call may or may not have arrived. Subscribe again and reconcile.
     #[error("disconnected from the master: {0}")]
     Disconnected(String),
 }
 
 impl CallError {
-    /// Sorts a gRPC status by what the caller can do about it.
     pub(crate) fn from_status(status: &tonic::Status) -> Self {
         use tonic::Code;
         let text = status.message().to_owned();
@@ -53,13 +52,13 @@ impl CallError {
         }
     }
 
-    /// Whether the same call can never succeed.
+    /// Returns true if retrying the call cannot succeed.
     pub fn is_rejection(&self) -> bool {
         matches!(self, CallError::Rejected(_))
     }
 }
 
-/// Returns whether the status refuses the caller's credential or permissions.
+/// Returns true if the status is an authentication or authorization failure.
 pub(crate) fn is_denial(status: &Status) -> bool {
     matches!(
         status.code(),
@@ -69,8 +68,8 @@ pub(crate) fn is_denial(status: &Status) -> bool {
 
 /// Makes calls within one subscription. Cheap to clone.
 ///
-/// An `Ok` means that the master took the call, not that it is carried out: that is told by events. Calls that are made at the same
-/// time share messages: many at a time cost the master little more than a few.
+/// `Ok` means that the master accepted the call. Events report the outcome. Concurrent calls are batched, so many of
+/// them cost the master little more than a few.
 #[derive(Debug, Clone)]
 pub struct Calls {
     subscription: Subscription,
@@ -78,15 +77,14 @@ pub struct Calls {
     framework_id: FrameworkId,
 }
 
-/// A call that the master may have already; its answer may be awaited later.
+/// A queued call whose response can be awaited later.
 #[derive(Debug)]
 pub(crate) struct PendingCall {
     answered: Result<ResponseFuture<()>, BatchError>,
-    /// The call again, where it may have to be made alone.
+    /// A copy, in case the call has to be sent as a separate request.
     unbatched_copy: Option<Box<Call>>,
 }
 
-/// What every call carries.
 #[derive(Debug, Clone)]
 struct Subscription {
     client: SchedulerClient<MasterChannel>,
@@ -101,7 +99,7 @@ impl Subscription {
         request
     }
 
-    /// Makes a call alone.
+    /// Sends a call as a separate request.
     async fn submit(&self, call: Box<Call>) -> Result<(), CallError> {
         let answer = self.client.clone().submit(self.sign(*call)).await;
         answer.map(drop).map_err(|status| CallError::from_status(&status))
@@ -109,7 +107,7 @@ impl Subscription {
 }
 
 impl CallProtocol for Subscription {
-    /// Boxed, because many may wait.
+    /// Boxed, because many calls may be queued.
     type Call = Box<Call>;
     type Answer = ();
     type Calls = wire::Calls;
@@ -154,23 +152,24 @@ impl Calls {
         }
     }
 
-    /// The id of the subscribed framework.
+    /// Returns the id of the subscribed framework.
     pub fn framework_id(&self) -> &FrameworkId {
         &self.framework_id
     }
 
-    /// Makes any call but SUBSCRIBE; its framework id is filled in.
+    /// Sends any call except SUBSCRIBE, and fills in the framework id.
     pub async fn submit(&self, call: Call) -> Result<(), CallError> {
         self.make(call).await
     }
 
-    /// Begins a call at once. Calls are large and many wait for their answers, so the future does not hold the call.
+    /// Queues the call immediately. The future does not hold the call, because calls are large and many may be pending.
     fn make(&self, call: Call) -> impl Future<Output = Result<(), CallError>> + Send {
         let begun = self.begin(call);
         self.finish(begun)
     }
 
-    /// Puts a call behind those that were begun before. Those that [`Calls::may_reorder`] are made at the end only.
+    /// Queues a call after the earlier ones. A call for which [`Calls::may_reorder`] is true may only be sent by
+    /// [`Calls::finish`].
     pub(crate) fn begin(&self, mut call: Call) -> PendingCall {
         call.framework_id = Some(self.framework_id.clone());
         let call = Box::new(call);
@@ -187,7 +186,6 @@ impl Calls {
         }
     }
 
-    /// Waits for the answer.
     pub(crate) async fn finish(&self, begun: PendingCall) -> Result<(), CallError> {
         let answered = match begun.answered {
             Ok(answered) => answered.await,
@@ -198,7 +196,7 @@ impl Calls {
             Err(lost) => lost,
         };
         match (lost, begun.unbatched_copy) {
-            // Apart, because it is rare and its future is large.
+            // Boxed, because this case is rare and its future is large.
             (BatchError::Unbatched, Some(call)) => Box::pin(self.subscription.submit(call)).await,
             (BatchError::Refused(status) | BatchError::Broken(status) | BatchError::Unsent(status), _) => {
                 Err(CallError::from_status(&status))
@@ -209,12 +207,13 @@ impl Calls {
         }
     }
 
-    /// Whether a call that is begun now may be carried out before others that were begun earlier, or after others that are begun later.
+    /// Returns true if a call queued now could be executed out of order.
     pub(crate) fn may_reorder(&self, call: &Call) -> bool {
         !self.stream.is_answered() || call.encoded_len() > CALL_BYTES_MAX
     }
 
-    /// Uses offers, all of one agent, for operations in order; what is left of them is declined with the filters.
+    /// Accepts offers from a single agent and applies the operations in order. Unused resources are declined with the
+    /// filters.
     pub async fn accept(
         &self,
         offer_ids: Vec<OfferId>,
@@ -224,8 +223,8 @@ impl Calls {
         self.make(build::accept(offer_ids, operations, filters)).await
     }
 
-    /// Launches a [`Gang`](crate::Gang) on offers of any agents to one role, or on none, and whatever else is free; what is not used of the
-    /// offers is declined with the filters.
+    /// Launches a [`Gang`](crate::Gang) on the given offers and on any free resources. The offers may come from any
+    /// agents but must belong to one role, and the list may be empty. Unused resources are declined with the filters.
     pub async fn launch_gang(
         &self,
         offer_ids: Vec<OfferId>,
@@ -235,22 +234,22 @@ impl Calls {
         self.make(build::launch_gang(offer_ids, gang.into(), filters)).await
     }
 
-    /// Gives offers back; the same resources are not offered again for as long as the filters say.
+    /// Declines offers. The filters set how long the same resources are withheld.
     pub async fn decline(&self, offer_ids: Vec<OfferId>, filters: Option<Filters>) -> Result<(), CallError> {
         self.make(build::decline(offer_ids, filters)).await
     }
 
-    /// Drops all filters and wants offers again, for these roles or for all.
+    /// Clears all filters and resumes offers for the given roles, or for all roles if the list is empty.
     pub async fn revive(&self, roles: Vec<String>) -> Result<(), CallError> {
         self.make(build::revive(roles)).await
     }
 
-    /// Wants no more offers, for these roles or for all.
+    /// Stops offers for the given roles, or for all roles if the list is empty.
     pub async fn suppress(&self, roles: Vec<String>) -> Result<(), CallError> {
         self.make(build::suppress(roles)).await
     }
 
-    /// Ends a task.
+    /// Kills a task.
     pub async fn kill(
         &self,
         task_id: TaskId,
@@ -260,17 +259,17 @@ impl Calls {
         self.make(build::kill(task_id, agent_id, policy)).await
     }
 
-    /// Acknowledges a status update; only updates with a uuid want it.
+    /// Acknowledges a status update. Only updates with a uuid need this.
     pub async fn acknowledge(&self, agent_id: AgentId, task_id: TaskId, uuid: Vec<u8>) -> Result<(), CallError> {
         self.make(build::acknowledge(agent_id, task_id, uuid)).await
     }
 
-    /// Asks for the latest state of tasks; of every task where the list is empty.
+    /// Requests the latest state of the given tasks, or of all tasks if the list is empty.
     pub async fn reconcile(&self, tasks: Vec<(TaskId, Option<AgentId>)>) -> Result<(), CallError> {
         self.make(build::reconcile(tasks)).await
     }
 
-    /// Acknowledges the outcome of an operation; only those with a uuid want it.
+    /// Acknowledges an operation status update. Only updates with a uuid need this.
     pub async fn acknowledge_operation(
         &self,
         agent_id: Option<AgentId>,
@@ -281,7 +280,7 @@ impl Calls {
             .await
     }
 
-    /// Asks how operations stand; of every one where the list is empty.
+    /// Requests the latest state of the given operations, or of all operations if the list is empty.
     pub async fn reconcile_operations(&self, operations: Vec<(OperationId, Option<AgentId>)>) -> Result<(), CallError> {
         self.make(build::reconcile_operations(operations)).await
     }
@@ -291,12 +290,12 @@ impl Calls {
         self.make(build::message(agent_id, executor_id, data)).await
     }
 
-    /// Ends the framework and all its tasks.
+    /// Removes the framework and kills all its tasks.
     pub async fn teardown(&self) -> Result<(), CallError> {
         self.make(build::call(call::Type::Teardown)).await
     }
 
-    /// Changes what the framework said of itself.
+    /// Updates the framework's `FrameworkInfo` and suppressed roles, and clears its offer constraints.
     pub async fn update_framework(
         &self,
         framework_info: FrameworkInfo,
@@ -306,7 +305,7 @@ impl Calls {
             .await
     }
 
-    /// As [`update_framework`](Self::update_framework), with offer constraints; without them the framework has none any more.
+    /// Like [`update_framework`](Self::update_framework), but replaces the offer constraints.
     pub async fn update_framework_with(
         &self,
         framework_info: FrameworkInfo,
@@ -321,15 +320,15 @@ impl Calls {
         .await
     }
 
-    /// Declares what the framework waits for, in place of what it declared before: only agents on which one of these fits are offered
-    /// from then on, and none when all of them were launched. An empty list takes the demand back. A new subscription
-    /// begins without demand.
+    /// Declares the framework's demand, replacing the previous one. From then on the master only offers agents that fit
+    /// one of the requests, and stops once all of them are launched. An empty list withdraws the demand. A new
+    /// subscription starts without demand.
     pub async fn request(&self, requests: Vec<Request>) -> Result<(), CallError> {
         self.make(build::request(requests)).await
     }
 }
 
-/// Builds the messages of the calls; the framework id is put in when a call is sent.
+/// Constructors for call messages. The framework id is added when a call is sent.
 pub(crate) mod build {
     use super::*;
 
@@ -418,7 +417,7 @@ pub(crate) mod build {
         }
     }
 
-    /// Cuts what is too long for the master.
+    /// Truncates the texts to the master's limits.
     pub(crate) fn report(kind: &str, subject: &str, message: &str) -> Call {
         let cut = |text: &str, max: usize| text[..text.floor_char_boundary(max)].to_owned();
         Call {
@@ -507,7 +506,7 @@ mod tests {
 
     use super::*;
 
-    /// Whoever launches much has thousands of these.
+    /// A busy framework has thousands of these futures.
     #[tokio::test]
     async fn who_waits_for_an_answer_does_not_hold_the_call() {
         let channel = Endpoint::from_static("http://127.0.0.1:1").connect_lazy();

@@ -1,6 +1,7 @@
-//! A connection to a master on which every call says which cluster the caller is of, once a leading master has told it.
+//! A channel to a master that attaches the cluster id and the caller's credential to every call.
 //!
-//! It also carries the caller's credential, if there is one. Masters refuse calls of another cluster's, so that one wrong address in a list misleads nobody.
+//! The id is learned from the first leader that responds. Masters reject calls meant for another cluster, so a wrong
+//! address in the master list does no harm.
 
 use std::sync::{Arc, OnceLock};
 use std::task::{Context, Poll};
@@ -19,10 +20,10 @@ use tower::Service;
 
 use crate::credential::Credential;
 
-/// Of an answer that has no messages, which is how masters refuse.
+/// Present among the headers only in a trailers-only response, which is how masters reject a call.
 const STATUS_HEADER: &str = "grpc-status";
 
-/// The cluster that the callers who share this are of: the first whose leading master answered one of them.
+/// The id of the first cluster whose leader responded, shared between channels.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct ClusterId(Arc<OnceLock<HeaderValue>>);
 
@@ -38,18 +39,17 @@ impl ClusterId {
             return;
         }
         if let Some(id) = headers.get(CLUSTER) {
-            // Another call may have learnt it meanwhile.
+            // A concurrent call may have set it.
             let _ = self.0.set(id.clone());
         }
     }
 }
 
-/// A connection to a master, for the clients of its services. Cheap to clone; the clones share the connection.
+/// A connection to a master, for use with gRPC clients. Clones are cheap and share the connection.
 #[derive(Debug, Clone)]
 pub struct MasterChannel {
     channel: Channel,
     cluster: ClusterId,
-    /// The caller's.
     credential: Option<Credential>,
     /// Runs [`watch_key_rotation`] until the last clone is dropped.
     _key_watcher: Option<Arc<JoinSet<()>>>,
@@ -65,7 +65,7 @@ impl MasterChannel {
         }
     }
 
-    /// Lets the credential hear of the cluster's next key, if it is of any use under that.
+    /// Starts watching for key rotation, if the credential survives one.
     pub(crate) fn with_key_watcher(self) -> Self {
         let credential = self.credential.clone().filter(Credential::outlives_key);
         let watcher =
@@ -80,7 +80,7 @@ impl MasterChannel {
 /// Long-polls the master for the next cluster key, and passes its pin to the credential.
 async fn watch_key_rotation(line: MasterChannel, credential: Credential) {
     let (mut client, mut known) = (KeysClient::new(line), None);
-    // Older masters lack this call. If the connection breaks, its user opens a new one with a new watcher.
+    // Older masters lack this call. If the connection breaks, its replacement gets a new watcher.
     while let Ok(next) = client.next(AwaitKey { known }).await {
         let next = next.into_inner().pin;
         let Ok(pin) = next.parse() else { return };

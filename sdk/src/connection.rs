@@ -1,7 +1,7 @@
-//! One subscription of a framework at the leading master: its events, and the calls made within it.
+//! A framework's subscription to the leading master: its event stream and its calls.
 //!
-//! This is the lower of the two levels: nothing is acknowledged, reconciled or subscribed again by itself. The upper one
-//! is [`crate::run`].
+//! This is the low-level API. It does not acknowledge, reconcile or resubscribe. See [`crate::run`] for the high-level
+//! API.
 
 use std::time::Duration;
 
@@ -19,36 +19,35 @@ use crate::calls::{CallError, Calls, STREAM_ID_METADATA};
 use crate::cluster_channel::MasterChannel;
 use crate::masters::{Masters, leader_of};
 
-/// The interval of heartbeats where the master does not say.
+/// The default, if the master specifies no interval.
 const HEARTBEAT: Duration = Duration::from_secs(15);
-/// So many heartbeats missing in a row end a subscription.
 const HEARTBEATS_MISSED_MAX: u32 = 5;
-/// The largest message; OFFERS of 10,000 agents is about 5 MiB.
+/// An OFFERS event for 10,000 agents is about 5 MiB.
 pub(crate) const MESSAGE_BYTES_MAX: usize = 64 * 1024 * 1024;
 
-/// What masters say to a framework that is no more: in these words, as those of Mesos do, and in no other way.
+/// The text that masters send to a removed framework. As in Mesos, there is no error code for this.
 pub(crate) const REMOVED: &str = "Framework has been removed";
 
-/// The master refuses the subscription: trying again does not help.
+/// The master rejected the subscription, and retrying will not help.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("subscription rejected: {0}")]
 pub struct SubscribeRejected(pub String);
 
 impl SubscribeRejected {
-    /// Whether the framework was removed, so that its id is never taken again.
+    /// Returns true if the framework was removed. Its id can never be used again.
     pub fn is_removed(&self) -> bool {
         self.0.contains(REMOVED)
     }
 }
 
-/// The subscription is over; the framework may subscribe again.
+/// The subscription ended. The framework may subscribe again.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("subscription ended: {0}")]
 pub struct Disconnected(pub String);
 
-/// Subscribes a framework at the leading master, waiting for one for as long as it takes.
+/// Subscribes a framework to the leading master. Waits indefinitely for a leader.
 ///
-/// To fail over to a new scheduler process, the info carries the framework's id.
+/// To fail over to a new scheduler process, set the framework's id in its info.
 ///
 /// ```no_run
 /// # async fn example() -> anyhow::Result<()> {
@@ -75,12 +74,12 @@ pub async fn connect(
     connect_with(masters, subscribe).await
 }
 
-/// As [`connect`], with suppressed roles and offer constraints.
+/// Like [`connect`], with suppressed roles and offer constraints.
 pub async fn connect_with(masters: &Masters, subscribe: call::Subscribe) -> Result<(Events, Calls), SubscribeRejected> {
     Connector::new(masters.clone()).connect(subscribe).await
 }
 
-/// Subscribes again and again, remembering the last leader.
+/// Remembers the last leader between subscriptions.
 #[derive(Debug)]
 pub(crate) struct Connector {
     masters: Masters,
@@ -95,8 +94,8 @@ impl Connector {
         }
     }
 
-    /// Safe to cancel: the next attempt goes on where this one stopped.
-    // Boxed, so that it is compiled here and not in each crate that awaits it.
+    /// Cancel safe: the next call resumes the search.
+    // Boxed, so that it is compiled once here instead of in every crate that awaits it.
     pub(crate) fn connect(
         &mut self,
         subscribe: call::Subscribe,
@@ -132,7 +131,7 @@ impl Connector {
             .line(address, self.search.connect_timeout())
             .await
             .map_err(|error| Failure::TryNext(MasterFailure::Unreachable, error.why))?;
-        // An answer takes one commit of the registry.
+        // The response waits for one registry commit.
         let subscribed = tokio::time::timeout(self.search.response_timeout(), subscribe(line, call)).await;
         subscribed.unwrap_or_else(|_| {
             let why = "SUBSCRIBE timed out".to_owned();
@@ -143,7 +142,6 @@ impl Connector {
 
 enum Failure {
     Rejected(String),
-    /// The next master is asked.
     TryNext(MasterFailure, String),
 }
 
@@ -180,9 +178,9 @@ async fn subscribe(line: MasterChannel, call: Call) -> Result<(Events, Calls), F
     Ok((Events::new(stream, *subscribed, first), calls))
 }
 
-/// The events of one subscription, beginning with SUBSCRIBED.
+/// The event stream of one subscription. The first event is SUBSCRIBED.
 ///
-/// Ends when the stream breaks, or when five heartbeats in a row did not come.
+/// The stream ends when the connection breaks or five consecutive heartbeats are missed.
 #[derive(Debug)]
 pub struct Events {
     stream: Streaming<Event>,
@@ -209,12 +207,12 @@ impl Events {
         }
     }
 
-    /// What the master answered to SUBSCRIBE.
+    /// Returns the master's response to SUBSCRIBE.
     pub fn subscribed(&self) -> &Subscribed {
         &self.subscribed
     }
 
-    /// The next event, heartbeats included. Safe to cancel.
+    /// Returns the next event, including heartbeats. Cancel safe.
     pub async fn next(&mut self) -> Result<Event, Disconnected> {
         if let Some(first) = self.first.take() {
             return Ok(first);
@@ -234,7 +232,7 @@ impl Events {
         Ok(event)
     }
 
-    /// The events as a stream, which ends after its first error.
+    /// Converts this into a stream that ends after its first error.
     pub fn into_stream(self) -> impl Stream<Item = Result<Event, Disconnected>> + Send {
         futures_util::stream::unfold(Some(self), |events| async move {
             let mut events = events?;
@@ -246,7 +244,6 @@ impl Events {
     }
 }
 
-/// Whether an event says only that the master is there.
 pub(crate) fn is_heartbeat(event: &Event) -> bool {
     event.r#type() == event::Type::Heartbeat
 }

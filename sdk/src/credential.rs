@@ -1,8 +1,9 @@
-//! What a program shows masters to prove who it is: a token of one line.
+//! The token with which a program authenticates to the masters.
 //!
-//! A program needs no code for it. [`Masters`](crate::Masters) take the token from the variable `PROFFER_CREDENTIAL`, which holds it, or `@`
-//! and the file that does. Where the variable is not set, root on a master's machine is its administrator. The token names its cluster, and
-//! is sent over TLS to masters of that cluster alone. Without a token masters are called without TLS, which an open cluster allows.
+//! Most programs need no code for this. [`Masters`](crate::Masters) reads the environment variable
+//! `PROFFER_CREDENTIAL`, which contains either a token or `@` followed by a file path. If the variable is unset, root
+//! on a master's host authenticates as the administrator.¶A token identifies its cluster and is only sent, over TLS, to
+//! that cluster's masters. Without a token the SDK connects in plaintext, which an open cluster allows.
 
 use std::env;
 use std::fs;
@@ -15,32 +16,30 @@ use http::{HeaderValue, Uri};
 use proffer_http::tls::{self, Connector};
 use proffer_identity::{Kind, Pin, Token, administrators, certificate_pem, client};
 
-/// A token in a file may be replaced while a program runs: that of an administrator is, every day.
+/// A token file can be replaced while the program runs. The administrator's token is replaced daily.
 const RELOAD_INTERVAL: Duration = Duration::from_secs(600);
 
-/// The variable that holds a credential, or `@` and the file that does.
+/// The environment variable that contains a token, or `@` followed by the path of a token file.
 pub const CREDENTIAL_VARIABLE: &str = "PROFFER_CREDENTIAL";
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// A credential of a person or a program. Its debug output has no secret in it.
+/// The credential of a user or a program. Its `Debug` output omits the secret.
 #[derive(Clone)]
 pub struct Credential(Arc<Shared>);
 
 struct Shared {
     active: Mutex<ActiveToken>,
-    /// The file that holds the token, if there is one.
     file: Option<PathBuf>,
 }
 
-/// What the masters are shown, and how they are known.
 struct ActiveToken {
     token: Token,
     header: HeaderValue,
-    /// When the token was read.
+    /// When the token was loaded.
     read: Instant,
     masters: Connector,
-    /// The pin of the key that the masters are about to take, as they have said.
+    /// The pin of the next cluster key, as announced by the masters.
     next: Option<Pin>,
 }
 
@@ -64,16 +63,16 @@ impl std::fmt::Debug for Credential {
     }
 }
 
-/// A text is no credential of a person or a program.
+/// The text is not a valid credential for a user or a program.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
 pub struct InvalidCredential(String);
 
 impl Credential {
-    /// Reads a token, or the file that is named after `@`. White space around a token does not matter.
+    /// Parses a token, or reads one from the file named after `@`. Surrounding whitespace is ignored.
     ///
     /// # Errors
-    /// It is no token, or one for machines; or the file cannot be read.
+    /// Fails if the token is malformed, if it is a join token, or if the file cannot be read.
     ///
     /// ```
     /// use proffer_sdk::Credential;
@@ -95,16 +94,16 @@ impl Credential {
         })))
     }
 
-    /// That of whoever administers one of these masters, where it is a master of this machine and this process may read its files.
+    /// Returns the administrator's credential, if one of these masters runs on this host and its files are readable.
     pub(crate) fn of_administrator(addresses: &[String]) -> Option<Self> {
         let file = administrators::find(addresses)?;
         Self::read(&format!("@{}", file.display())).ok()
     }
 
-    /// What the variable `PROFFER_CREDENTIAL` says, read once; nothing where it is not set.
+    /// Returns the credential in `PROFFER_CREDENTIAL`, or `None` if the variable is unset. The result is cached.
     ///
     /// # Errors
-    /// As those of [`Credential::read`].
+    /// See [`Credential::read`].
     pub fn of_environment() -> Result<Option<Self>, InvalidCredential> {
         static FOUND: OnceLock<Result<Option<Credential>, InvalidCredential>> = OnceLock::new();
         let found = FOUND.get_or_init(|| {
@@ -119,18 +118,18 @@ impl Credential {
         found.clone()
     }
 
-    /// The token itself, for programs on this host that are not called over TLS. It is a secret.
+    /// Returns the secret token, for use with local programs that are reached without TLS.
     pub fn token(&self) -> String {
         let header = self.authorization();
         let token = header.to_str().unwrap_or_default().strip_prefix("Bearer ");
         token.unwrap_or_default().to_owned()
     }
 
-    /// The value of the header `Authorization`, for programs that speak HTTP themselves.
+    /// Returns the `Authorization` header value, for programs with their own HTTP client.
     pub fn authorization(&self) -> HeaderValue {
         let mut active = self.active();
         if self.0.file.is_some() && active.read.elapsed() > RELOAD_INTERVAL {
-            // The token of another cluster would be sent to this one.
+            // Never send another cluster's token to this cluster.
             if let Some(token) = self.in_file().filter(|token| token.pin == active.token.pin) {
                 (active.header, active.token) = (header(&token), token);
             }
@@ -139,18 +138,19 @@ impl Credential {
         active.header.clone()
     }
 
-    /// Whether it outlives the key of its cluster. That of a task is derived from the key, and ends with it.
+    /// Returns true if the credential survives a key rotation. Task tokens are derived from the key and do not.
     pub(crate) fn outlives_key(&self) -> bool {
         self.active().token.kind != Kind::Task
     }
 
-    /// Masters that were known by the present pin say which one comes next.
+    /// Records the next pin, as announced by masters that were verified with the current one.
     pub(crate) fn expect(&self, next: Pin) {
         let mut active = self.active();
         active.next = Some(next).filter(|next| *next != active.token.pin);
     }
 
-    /// The token for the next key of the cluster, and what knows masters by it. That of an administrator is made anew by his master.
+    /// Returns the token and the connector for the next cluster key. An administrator's token has to be reissued by its
+    /// master.
     pub(crate) fn rotated_token(&self) -> Option<(Token, Connector)> {
         let active = self.active();
         let next = active.next?;
@@ -161,7 +161,8 @@ impl Credential {
         Some((token, connector(next)))
     }
 
-    /// A master has shown the next key: the earlier one is not trusted any more. The token's file is told so.
+    /// Switches to the next key after a master has presented it, stops trusting the old key, and updates the token
+    /// file.
     pub(crate) fn adopt_rotated_token(&self, token: Token) {
         let mut active = self.active();
         if active.token.pin == token.pin {
@@ -186,17 +187,17 @@ impl Credential {
         fs::read_to_string(self.0.file.as_ref()?).ok()?.parse().ok()
     }
 
-    /// Nothing panics while it holds this lock, so a poisoned one is as good as any.
+    /// Ignores poisoning, because nothing panics under this lock.
     fn active(&self) -> MutexGuard<'_, ActiveToken> {
         self.0.active.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Opens connections to masters of the credential's cluster. Any other server learns nothing.
+    /// Returns a connector that only trusts masters of this credential's cluster.
     pub(crate) fn to_masters(&self) -> Connector {
         self.active().masters.clone()
     }
 
-    /// The certificate of the cluster's authority, as the master at an address shows it.
+    /// Fetches the cluster's CA certificate from the master at an address.
     pub(crate) async fn authority_at(&self, address: &str) -> Result<String, String> {
         let who = format!("the master at {address}");
         let uri: Uri = address.parse().map_err(|error| format!("{address}: {error}"))?;
@@ -209,7 +210,7 @@ impl Credential {
             .ok_or_else(|| format!("{who} presented no certificate"))
     }
 
-    /// Opens connections to the agent of the credential's cluster that has this certificate.
+    /// Returns a connector that only trusts the agent with this certificate.
     pub(crate) fn to_agent(&self, certificate: &str) -> Connector {
         Connector::to_agent(self.active().token.pin, certificate)
     }
@@ -219,7 +220,7 @@ fn connector(pin: Pin) -> Connector {
     Connector::to_masters(client::settings(pin, None))
 }
 
-/// Writes into the file itself, which keeps its owner, its mode and its links. The token is as long as the one before.
+/// Writes in place, which preserves the file's owner, mode and links. The new token has the same length as the old one.
 fn rewrite(file: &Path, token: &Token) -> io::Result<()> {
     let text = format!("{token}\n");
     let mut file = fs::OpenOptions::new().write(true).open(file)?;

@@ -1,4 +1,4 @@
-//! One subscription with the agent.
+//! An executor's subscription to its agent.
 
 use std::path::Path;
 use std::time::Duration;
@@ -14,17 +14,15 @@ use tonic::{Code, Request, Status, Streaming};
 use super::options::Options;
 use crate::masters;
 
-/// How long a connection, or the answer to SUBSCRIBE, may take.
+/// The timeout for connecting and receiving SUBSCRIBED.
 const TIMEOUT: Duration = Duration::from_secs(5);
-/// Five heartbeats of an agent.
+/// Five heartbeat intervals.
 const HEARTBEAT_TIMEOUT: Duration = Duration::from_secs(150);
 
-/// Why there is no subscription, or none any more.
 #[derive(Debug)]
 pub(super) enum Failure {
-    /// Trying again does not help.
+    /// Retrying will not help.
     Refused(String),
-    /// The agent is away.
     Unavailable(String),
 }
 
@@ -40,18 +38,15 @@ impl From<Status> for Failure {
     }
 }
 
-/// Makes calls within one subscription.
 #[derive(Debug, Clone)]
 pub(super) struct Calls {
     client: ExecutorClient<Channel>,
     options: Options,
 }
 
-/// The events of one subscription.
 #[derive(Debug)]
 pub(super) struct Events(Streaming<Event>);
 
-/// Subscribes; what is answered first comes beside the events.
 pub(super) async fn subscribe(
     options: &Options,
     subscribe: call::Subscribe,
@@ -93,13 +88,13 @@ async fn unix_channel(path: &Path) -> Result<Channel, String> {
         let path = own.clone();
         async move { UnixStream::connect(path).await.map(TokioIo::new) }
     };
-    // The address is only a name.
+    // The URI is a placeholder.
     let endpoint = Endpoint::from_static("http://agent");
     proffer_http::channel::open_by(endpoint, dial).await.map_err(failed)
 }
 
 impl Calls {
-    /// A call of this executor without a payload.
+    /// Builds a call without a payload.
     pub(super) fn call(&self, kind: call::Type) -> Call {
         Call {
             executor_id: self.options.executor_id.clone(),
@@ -109,7 +104,7 @@ impl Calls {
         }
     }
 
-    /// Makes any call but SUBSCRIBE. An `Ok` means that the agent has written down what it says.
+    /// Sends any call except SUBSCRIBE. `Ok` means that the agent has persisted it.
     pub(super) async fn submit(&self, call: Call) -> Result<(), Failure> {
         self.client.clone().submit(self.request(call)?).await?;
         Ok(())
@@ -125,7 +120,7 @@ impl Calls {
 }
 
 impl Events {
-    /// The next event, heartbeats included. Safe to cancel.
+    /// Returns the next event, including heartbeats. Cancel safe.
     pub(super) async fn next(&mut self) -> Result<Event, Failure> {
         match tokio::time::timeout(HEARTBEAT_TIMEOUT, self.0.message()).await {
             Ok(Ok(Some(event))) => Ok(event),

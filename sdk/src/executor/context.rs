@@ -1,4 +1,4 @@
-//! What the handlers of an executor may do.
+//! The context passed to an executor's handlers.
 
 use proffer_proto::v1::executor::event::Subscribed;
 use proffer_proto::v1::{ExecutorId, FrameworkId, TaskId, TaskInfo, TaskState, TaskStatus, task_status};
@@ -8,7 +8,8 @@ use super::options::Options;
 use super::outbound::Outbound;
 use crate::scheduler::Sender;
 
-/// What a handler may do: it queues updates, which are sent when the handler has returned and kept until they are acknowledged.
+/// A handler's access to the executor's tasks and outgoing updates. Updates are sent after the handler returns, and
+/// kept until they are acknowledged.
 #[derive(Debug)]
 pub struct Context<M> {
     executor_id: ExecutorId,
@@ -33,42 +34,42 @@ impl<M> Context<M> {
         }
     }
 
-    /// The executor's id.
+    /// Returns the executor's id.
     pub fn executor_id(&self) -> &ExecutorId {
         &self.executor_id
     }
 
-    /// The framework's id.
+    /// Returns the framework's id.
     pub fn framework_id(&self) -> &FrameworkId {
         &self.framework_id
     }
 
-    /// What the agent said of executor, framework and itself, once it has.
+    /// Returns the executor, framework and agent info from SUBSCRIBED, or `None` before the first subscription.
     pub fn subscribed(&self) -> Option<&Subscribed> {
         self.subscribed.as_ref()
     }
 
-    /// Whether there is a subscription now.
+    /// Returns true if the executor is currently subscribed.
     pub fn is_connected(&self) -> bool {
         self.connected
     }
 
-    /// The tasks that have not ended.
+    /// Returns the non-terminal tasks.
     pub fn tasks(&self) -> impl Iterator<Item = &TaskInfo> {
         self.outbound.tasks()
     }
 
-    /// A task that has not ended.
+    /// Looks up a non-terminal task.
     pub fn task(&self, task_id: &TaskId) -> Option<&TaskInfo> {
         self.outbound.task(task_id)
     }
 
-    /// Reaches the executor's own [`Executor::message`](super::Executor::message) from elsewhere.
+    /// Returns a sender that delivers to [`Executor::message`](super::Executor::message) from other tasks.
     pub fn sender(&self) -> Sender<M> {
         self.sender.clone()
     }
 
-    /// A status of this executor, to be completed and given to [`Context::update`].
+    /// Creates a status to fill in and pass to [`Context::update`].
     pub fn status(&self, task_id: &TaskId, state: TaskState) -> TaskStatus {
         TaskStatus {
             task_id: task_id.clone(),
@@ -79,8 +80,8 @@ impl<M> Context<M> {
         }
     }
 
-    /// Says what becomes of a task; its identity and time are filled in. Of a task that has ended, or was never given to the
-    /// executor, there is nothing to say: that is passed over, with a warning.
+    /// Queues a status update, and fills in its uuid and timestamp. An update for an unknown or terminated task is
+    /// ignored with a warning.
     pub fn update(&mut self, mut status: TaskStatus) {
         status.uuid = Some(uuid::Uuid::new_v4().as_bytes().to_vec());
         status.timestamp.get_or_insert_with(|| unix_time::now().as_secs_f64());
@@ -95,17 +96,17 @@ impl<M> Context<M> {
         }
     }
 
-    /// The task runs.
+    /// Reports `TASK_RUNNING`.
     pub fn running(&mut self, task_id: &TaskId) {
         self.update(self.status(task_id, TaskState::TaskRunning));
     }
 
-    /// The task has ended well.
+    /// Reports `TASK_FINISHED`.
     pub fn finished(&mut self, task_id: &TaskId) {
         self.update(self.status(task_id, TaskState::TaskFinished));
     }
 
-    /// The task has ended badly.
+    /// Reports `TASK_FAILED`.
     pub fn failed(&mut self, task_id: &TaskId, message: impl Into<String>) {
         self.update(TaskStatus {
             message: Some(message.into()),
@@ -113,7 +114,7 @@ impl<M> Context<M> {
         });
     }
 
-    /// The task was ended as asked.
+    /// Reports `TASK_KILLED`.
     pub fn killed(&mut self, task_id: &TaskId) {
         self.update(self.status(task_id, TaskState::TaskKilled));
     }

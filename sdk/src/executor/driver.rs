@@ -1,7 +1,7 @@
-//! Runs an [`Executor`]: keeps it subscribed, and says again what was not acknowledged.
+//! The driver, which keeps an [`Executor`] subscribed and resends unacknowledged updates.
 //!
-//! One task owns the executor and calls its handlers one after the other. What is to be said is sent in order by a lane, which
-//! ends with its subscription; the next SUBSCRIBE holds what was not acknowledged.
+//! One task owns the executor and calls its handlers sequentially. Calls are sent in order from a queue that is dropped
+//! with its subscription. The next SUBSCRIBE carries everything that is still unacknowledged.
 
 use std::ops::ControlFlow;
 use std::time::Duration;
@@ -17,27 +17,26 @@ use super::options::Options;
 use crate::backoff::Backoff;
 use crate::scheduler::Sender;
 
-/// The first wait before another attempt to subscribe.
 const BACKOFF_MIN: Duration = Duration::from_millis(100);
 
-/// How long the messages that are still queued may take when a run ends.
+/// How long to wait for queued messages at shutdown.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Why a run ended without being asked to.
+/// The reason that a run ended unexpectedly.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum RunError {
-    /// The agent does not know the executor, or not any more.
+    /// The agent does not know this executor.
     #[error("the agent rejected the executor: {0}")]
     Refused(String),
-    /// There was no agent for longer than the recovery timeout.
+    /// The agent was unreachable for longer than the recovery timeout.
     #[error("the agent did not recover within the recovery timeout: {0}")]
     AgentLost(String),
-    /// The agent ended the subscription for good.
+    /// The agent ended the subscription permanently.
     #[error("the agent ended the executor's subscription: {0}")]
     Ended(String),
 }
 
-/// Runs an executor until it is shut down or stops itself, and gives it back.
+/// Runs an executor until it is shut down or stops, and returns it.
 ///
 /// ```no_run
 /// # async fn example(executor: impl proffer_sdk::executor::Executor) -> anyhow::Result<()> {
@@ -48,7 +47,7 @@ pub enum RunError {
 /// ```
 ///
 /// # Errors
-/// The agent refuses the executor, ended its subscription for good, or did not come back.
+/// Fails if the agent rejects the executor, ends its subscription permanently, or does not recover in time.
 pub async fn run<E: Executor>(executor: E, options: Options) -> Result<E, RunError> {
     let (sender, messages) = mpsc::unbounded_channel();
     let driver = Driver {
@@ -67,7 +66,7 @@ struct Driver<E: Executor> {
     context: Context<E::Message>,
     options: Options,
     messages: mpsc::UnboundedReceiver<E::Message>,
-    /// When the run ends whether or not everything was acknowledged.
+    /// The deadline for ending the run, even with unacknowledged updates.
     stop_by: Option<Instant>,
     is_shut_down: bool,
 }
@@ -89,7 +88,8 @@ impl<E: Executor> Driver<E> {
         }
     }
 
-    /// Subscribes, as often as it takes; the executor's own messages go on meanwhile. `None`: it wants to stop.
+    /// Retries until subscribed, and delivers the executor's own messages meanwhile. Returns `None` if the executor
+    /// stops.
     async fn subscribe(&mut self, was_registered: &mut bool) -> Result<Option<(Events, Calls)>, RunError> {
         let lost_at = Instant::now() + self.options.recovery_timeout;
         let mut backoff = Backoff::new(BACKOFF_MIN, self.options.subscription_backoff_max);
@@ -140,14 +140,14 @@ impl<E: Executor> Driver<E> {
         }
     }
 
-    /// The agent would end the executor now.
+    /// Shuts the executor down, since the agent would now kill it.
     async fn lost(&mut self, why: String) -> RunError {
         tracing::error!(why, "the agent did not recover within the recovery timeout");
         self.executor.shutdown(&mut self.context).await;
         RunError::AgentLost(why)
     }
 
-    /// Serves one subscription until it breaks, which is told, or the run is over.
+    /// Serves one subscription until the run ends. If the subscription breaks first, returns the reason.
     async fn serve(&mut self, events: &mut Events, calls: &Calls) -> Result<ControlFlow<(), String>, RunError> {
         let (lane, mut failures, mut sending) = lane(calls.clone());
         loop {
@@ -158,7 +158,7 @@ impl<E: Executor> Driver<E> {
                 let _ = tokio::time::timeout(FLUSH_TIMEOUT, sent).await;
                 return Ok(ControlFlow::Break(()));
             }
-            // Where there is no deadline it is as if there were one in an hour.
+            // Without a deadline, wake up hourly.
             let stop_by = self
                 .stop_by
                 .unwrap_or_else(|| Instant::now() + Duration::from_secs(3600));
@@ -191,7 +191,7 @@ impl<E: Executor> Driver<E> {
                 executor.launch_group(context, tasks).await;
             }
         } else if let Some(kill) = event.kill {
-            // One that has ended says so by its last update.
+            // A terminated task has already sent its final update.
             if context.task(&kill.task_id).is_some() {
                 executor.kill(context, kill.task_id, kill.kill_policy).await;
             }
@@ -214,7 +214,7 @@ impl<E: Executor> Driver<E> {
         self.note_stop();
     }
 
-    /// An update that the agent never takes is not sent again.
+    /// Drops a rejected update, so that it is not resent.
     fn refused(&mut self, call: &Call, reason: &str) {
         tracing::error!(kind = ?call.r#type(), reason, "the agent rejected a call");
         if let Some(update) = &call.update {
@@ -226,7 +226,7 @@ impl<E: Executor> Driver<E> {
     fn send_queued(&mut self, calls: &Calls, lane: &mpsc::UnboundedSender<Call>) {
         for status in self.context.outbound.unsent_updates() {
             let update = Some(call::Update { status });
-            // A lane that is gone has told why.
+            // If the sending task has exited, it has already reported why.
             let _ = lane.send(Call {
                 update,
                 ..calls.call(call::Type::Update)
@@ -258,7 +258,7 @@ impl<E: Executor> Driver<E> {
     }
 }
 
-/// Makes calls one after the other until one fails for want of an agent. Ends with the last part.
+/// Spawns a task that sends calls in order until the agent is unavailable. Dropping the `JoinSet` aborts it.
 fn lane(
     calls: Calls,
 ) -> (
