@@ -9,13 +9,13 @@ use anyhow::Context;
 use proffer_proto::v1::TaskState;
 use proffer_sdk::Task;
 use proffer_tests::bench::{self, Figure};
-use proffer_tests::{Cluster, host};
+use proffer_tests::{Cluster, capabilities};
 
 const BENCH: &str = "footprint";
 
 #[tokio::main(flavor = "multi_thread", worker_threads = 2)]
 async fn main() -> anyhow::Result<()> {
-    if !host::can_isolate() {
+    if !capabilities::can_isolate() {
         return Ok(());
     }
     bench::print_machine(BENCH);

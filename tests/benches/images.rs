@@ -21,7 +21,7 @@ use proffer_sdk::Task;
 use proffer_sdk::offers::Matcher;
 use proffer_tests::bench::{self, Stamp, monotonic_nanos};
 use proffer_tests::images::{ImageRegistry, has};
-use proffer_tests::{Cluster, TestFramework, host, place};
+use proffer_tests::{Cluster, TestFramework, capabilities, place};
 
 const BENCH: &str = "images";
 const IMAGE_BYTES: u64 = 111_000_000;
@@ -40,7 +40,7 @@ struct Bench {
 
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> anyhow::Result<()> {
-    if !host::can_isolate() || !has(&["podman", "runc"]) {
+    if !capabilities::can_isolate() || !has(&["podman", "runc"]) {
         return Ok(());
     }
     bench::print_machine(BENCH);

@@ -9,7 +9,7 @@ use proffer_proto::v1::{Offer, TaskInfo};
 use proffer_sdk::Task;
 use proffer_sdk::offers::Matcher;
 use proffer_tests::bench::{self, Figure, Stamp, monotonic_nanos};
-use proffer_tests::{Cluster, TestFramework, host, place};
+use proffer_tests::{Cluster, TestFramework, capabilities, place};
 
 const BENCH: &str = "launch";
 /// The maximum number of tasks per ACCEPT.
@@ -18,7 +18,7 @@ const AT_ONCE_MAX: usize = 100;
 /// Uses one thread, so that the framework's own thread wake-ups do not count as cluster latency.
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> anyhow::Result<()> {
-    if !host::can_isolate() {
+    if !capabilities::can_isolate() {
         return Ok(());
     }
     bench::print_machine(BENCH);

@@ -16,7 +16,7 @@ use proffer_proto::v1::{ContainerInfo, NetworkInfo, TaskInfo, TaskState, contain
 use proffer_sdk::Task;
 use proffer_tests::bench::{self, Figure, monotonic_nanos};
 use proffer_tests::hosts::{Hosts, can_have_hosts};
-use proffer_tests::{Cluster, host, place};
+use proffer_tests::{Cluster, capabilities, place};
 
 const BENCH: &str = "networks";
 const PLUGINS: &str = "/usr/lib/cni";
@@ -24,7 +24,7 @@ const PLUGINS: &str = "/usr/lib/cni";
 const SETTLED: Duration = Duration::from_millis(50);
 
 fn main() -> anyhow::Result<()> {
-    if !host::can_isolate() || !can_have_hosts() {
+    if !capabilities::can_isolate() || !can_have_hosts() {
         return Ok(());
     }
     bench::print_machine(BENCH);

@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 use proffer_examples::load::{Config, Limit, Load, Target};
 use proffer_tests::Cluster;
 use proffer_tests::bench;
-use proffer_tests::front::{Outcome, ProxiedCluster, Proxy, web};
+use proffer_tests::proxies::{Outcome, ProxiedCluster, Proxy, web};
 use tokio::sync::watch;
 
 const BENCH: &str = "services-update";

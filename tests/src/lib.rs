@@ -30,7 +30,7 @@ use std::time::Duration;
 
 pub use caller::Caller;
 pub use cluster::Cluster;
-pub use framework::{TestFramework, task_binaries};
+pub use framework::{TestFramework, place};
 pub use teams::Teams;
 
 /// The timeout for waiting on a condition. It is long because test machines are busy.

@@ -15,7 +15,7 @@ mod runc;
 use std::path::PathBuf;
 
 use proffer_tests::bench::{self, Stamp};
-use proffer_tests::host;
+use proffer_tests::capabilities;
 
 use agent::Agent;
 use runc::Runc;
@@ -27,7 +27,7 @@ fn main() -> anyhow::Result<()> {
     if let Some(args) = agent::own_arguments() {
         return agent::run(args);
     }
-    if !host::can_isolate() {
+    if !capabilities::can_isolate() {
         return Ok(());
     }
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;

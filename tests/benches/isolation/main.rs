@@ -11,7 +11,7 @@ use std::time::Instant;
 
 use proffer_agent::container::containerizer::{Containerizer, ISOLATORS, Usage};
 use proffer_tests::bench;
-use proffer_tests::host as machine;
+use proffer_tests::capabilities as machine;
 
 use self::host::Host;
 

@@ -8,7 +8,7 @@ use proffer_proto::v1::TaskState;
 use proffer_sdk::Task;
 use proffer_tests::load::{Fleet, FleetOptions};
 use proffer_tests::pages::{Browser, Readers};
-use proffer_tests::{Cluster, DEADLINE, bench, host};
+use proffer_tests::{Cluster, DEADLINE, bench, capabilities};
 
 use super::browsers::Metrics;
 
@@ -50,7 +50,7 @@ pub(super) async fn idle() -> anyhow::Result<()> {
 
 /// Measures the time from a task's launch until an open page shows it.
 pub(super) async fn change() -> anyhow::Result<()> {
-    if !host::can_isolate() {
+    if !capabilities::can_isolate() {
         return Ok(());
     }
     let mut cluster = Cluster::builder("bench-pages-change").start().await?;
@@ -78,7 +78,7 @@ pub(super) async fn change() -> anyhow::Result<()> {
 
 /// Measures a page that follows a flood of task output.
 pub(super) async fn log() -> anyhow::Result<()> {
-    if !host::can_isolate() {
+    if !capabilities::can_isolate() {
         return Ok(());
     }
     let mut cluster = Cluster::builder("bench-pages-log").start().await?;

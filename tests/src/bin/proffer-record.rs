@@ -20,5 +20,5 @@ struct Args {
 #[tokio::main]
 async fn main() -> anyhow::Result<()> {
     let args = Args::parse();
-    proffer_tests::fixture::record(&args.master, &args.into).await
+    proffer_tests::registry_fixture::record(&args.master, &args.into).await
 }

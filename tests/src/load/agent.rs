@@ -116,7 +116,7 @@ impl Agent {
                 continue;
             }
             self.ledger.freed.put(self.number, now);
-            out.push(message(agent_message::Body::ReleaseTimes(link::ReleaseTimes {
+            out.push(message(agent_message::Body::Freed(link::Freed {
                 framework_id: v1::FrameworkId { value: name.0.clone() },
                 task_id: v1::TaskId { value: name.1.clone() },
             })));

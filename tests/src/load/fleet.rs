@@ -14,7 +14,7 @@ use tokio::sync::Notify;
 use tokio::task::JoinSet;
 
 use super::agent::Agent;
-use super::link::{self, Lines};
+use super::link::{self, Connections};
 use super::release_times::{self, ReleaseTimes};
 
 /// Parameters of a fleet.
@@ -137,10 +137,10 @@ impl Fleet {
         });
         let masters = options.masters.addresses().to_vec();
         let mut running = JoinSet::new();
-        let mut lines = Arc::new(Lines::new(options));
+        let mut lines = Arc::new(Connections::new(options));
         for index in 0..options.agents {
             if index % options.agents_per_connection == 0 {
-                lines = Arc::new(Lines::new(options));
+                lines = Arc::new(Connections::new(options));
             }
             let info = AgentInfo {
                 hostname: release_times::hostname(index),

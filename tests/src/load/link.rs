@@ -21,7 +21,7 @@ use tokio::time::Instant;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::transport::{Endpoint, Uri};
 
-use super::agent::{Agent, News};
+use super::agent::{Agent, LinkChange};
 use super::fleet::{FleetOptions, Ledger};
 use crate::credential::{Authenticated, as_administrator, without_token};
 
@@ -153,13 +153,13 @@ async fn attach(
             Ok(Ok(Some(message))) => {
                 heard = now;
                 match agent.handle(now, message, &mut out) {
-                    News::None => {}
-                    News::Registered(interval) => {
+                    LinkChange::None => {}
+                    LinkChange::Registered(interval) => {
                         patience = (interval * 3).clamp(Duration::from_secs(1), Duration::from_secs(3600));
                         *round = ledger.attached(*round);
                         registration.counted = true;
                     }
-                    News::Rejected => break MasterFailure::Unreachable,
+                    LinkChange::Rejected => break MasterFailure::Unreachable,
                 }
             }
             Ok(Ok(None)) => break MasterFailure::Unreachable,

@@ -4,7 +4,7 @@ use anyhow::Context as _;
 use proffer::local::copy_for_all;
 use proffer_services::ServiceSpec;
 use proffer_tests::cluster::built;
-use proffer_tests::service_proxies::ProxiedCluster;
+use proffer_tests::proxies::ProxiedCluster;
 use proffer_tests::{Cluster, require_isolation};
 
 /// Where the examples expect the program.

@@ -7,7 +7,7 @@ use proffer_examples::load::{Config, Limit, Load, Target};
 use proffer_tests::cluster::free_port;
 use proffer_tests::credential::environment;
 use proffer_tests::http::request;
-use proffer_tests::service_proxies::{Outcome, ProxiedCluster, Proxy, web};
+use proffer_tests::proxies::{Outcome, ProxiedCluster, Proxy, web};
 use proffer_tests::{Cluster, require_isolation};
 use tokio::sync::watch;
 

@@ -15,7 +15,7 @@ use proffer_sdk::operator::{AccessClient, OperatorClient};
 use proffer_sdk::state::{State, StateError};
 use proffer_sdk::{Framework, Masters};
 use proffer_tests::cluster::{built, group_at};
-use proffer_tests::fixture::{
+use proffer_tests::registry_fixture::{
     AgentRejected, AgentState, Fixture, FrameworkState, NAMESPACE, SECRET, agent_info, attach, grants,
 };
 use proffer_tests::{Cluster, DEADLINE, TestFramework};

@@ -131,7 +131,7 @@ impl World {
         }
         let key = (id, status.task_id.clone());
         let runs = self.agents.iter().any(|agent| agent.runs(&key));
-        self.no_task_lost.applied(&key, status, runs)?;
+        self.no_task_lost.told(&key, status, runs)?;
         self.updates.saw(&key, status)
     }
 

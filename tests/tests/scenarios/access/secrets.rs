@@ -9,7 +9,7 @@ use proffer_identity::Authority;
 use proffer_proto::v1::TaskState;
 use proffer_sdk::Framework;
 use proffer_tests::cluster::built;
-use proffer_tests::front::ProxiedCluster;
+use proffer_tests::proxies::ProxiedCluster;
 use proffer_tests::{Cluster, DEADLINE, TestFramework, credential, require_isolation};
 use tokio::io::AsyncWriteExt as _;
 

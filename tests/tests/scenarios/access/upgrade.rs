@@ -10,8 +10,8 @@ use proffer_master_core::LEVEL;
 use proffer_proto::access::{Grant, Grants, Right};
 use proffer_sdk::operator::{AccessClient, OperatorClient};
 use proffer_tests::cluster::{AS_RELEASED, upgrade};
-use proffer_tests::front::{ProxiedCluster, web};
 use proffer_tests::http::request;
+use proffer_tests::proxies::{ProxiedCluster, web};
 use proffer_tests::{Cluster, DEADLINE, require_isolation};
 use tokio::task::JoinHandle;
 

@@ -4,8 +4,8 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, ensure};
 use proffer_proto::v1::TaskState;
-use proffer_tests::front::web;
 use proffer_tests::http::{ask, request};
+use proffer_tests::proxies::web;
 use proffer_tests::site::{SERVICES_PORT, Site};
 use proffer_tests::{DEADLINE, cluster};
 use serde_json::Value;

@@ -4,7 +4,7 @@ use anyhow::Context as _;
 use proffer_pages::links;
 use proffer_proto::v1::TaskState;
 use proffer_tests::cluster::free_port;
-use proffer_tests::front::Proxy;
+use proffer_tests::proxies::Proxy;
 use proffer_tests::{Cluster, require_isolation};
 
 use super::browser::{Browser, require_browser};
