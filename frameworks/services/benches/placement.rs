@@ -1,5 +1,5 @@
-//! How many instances a second find their agents: 10,000 of one service on simulated agents, with what a decision takes from
-//! the offers and what the plan does about it, as the scheduler does it. No figure is asserted.
+//! Placement throughput: places 10,000 instances of one service on simulated agents, including offer accounting and
+//! plan updates. Asserts nothing.
 //!
 //! `cargo bench -p proffer-services --bench placement [-- --quick]`
 
@@ -25,7 +25,7 @@ fn main() {
     eprintln!("load: {}", load.trim());
     for agents in [100, 1_000, 10_000] {
         for ruled in [false, true] {
-            // The least disturbed of the rounds.
+            // Take the fastest round.
             let best = (0..rounds).map(|_| round(agents, ruled)).reduce(|a, b| Times {
                 place: a.place.min(b.place),
                 start: a.start.min(b.start),
@@ -47,7 +47,7 @@ fn main() {
     }
 }
 
-/// Seconds.
+/// Durations in seconds.
 struct Times {
     place: f64,
     start: f64,
@@ -135,7 +135,7 @@ fn spec(agents: u32, ruled: bool) -> ServiceSpec {
     spec
 }
 
-/// An offer with room for somewhat more than its part.
+/// An offer with room for slightly more than its share of the instances.
 fn offer(number: u32, agents: u32) -> Offer {
     let part = f64::from(INSTANCES / agents + 1) * 1.5;
     let id = format!("a{number}");

@@ -1,4 +1,4 @@
-//! Applications of Marathon on the scheduler, against a scripted master.
+//! Runs Marathon applications against a scripted master.
 
 use proffer_sdk::proto::v1::TaskInfo;
 use proffer_sdk::testing::{self, FakeMaster};

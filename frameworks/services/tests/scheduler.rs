@@ -48,7 +48,7 @@ impl Bench {
         }
     }
 
-    /// Ends the scheduler like `kill -9` does and starts another; returns the framework id that it subscribes with.
+    /// Simulates `kill -9` of the scheduler and starts another. Returns the framework id that it subscribes with.
     async fn restart(&mut self) -> Option<String> {
         self.take_over().await;
         let subscribe = self.master.subscribe().await;
@@ -58,7 +58,7 @@ impl Bench {
     async fn take_over(&mut self) {
         let masters = self.master.masters();
         let config = Config::new(masters, self.directory.path());
-        // The lock of the state directory is free once the old scheduler is gone.
+        // Retry until the old scheduler releases the lock on the state directory.
         let services = loop {
             self.services.abort();
             match run(config.clone()).await {
@@ -72,7 +72,7 @@ impl Bench {
         self.services = services;
     }
 
-    /// Waits until offers are wanted, makes these, and returns what is launched on them.
+    /// Waits for a request for offers, sends these, and returns the launched tasks.
     async fn launch_on(&mut self, offers: Vec<Offer>) -> Vec<TaskInfo> {
         self.master.offers(offers);
         let accept = self.master.accept().await;
@@ -139,7 +139,7 @@ fn env(task: &TaskInfo, name: &str) -> String {
     found.and_then(|variable| variable.value.clone()).unwrap_or_default()
 }
 
-/// Asks the control port; answers status and body.
+/// Sends a request to the control port. Returns the status and the body.
 async fn ask(services: &Handle, head: &str, body: &str) -> (u16, serde_json::Value) {
     ask_at(services.control(), head, body).await
 }
@@ -444,7 +444,7 @@ async fn a_killed_scheduler_takes_its_instances_over_and_replaces_what_is_gone()
     launched.sort();
     assert_eq!(ids, launched);
     bench.master.calls_so_far(call::Type::Revive);
-    // Nothing is launched in the place of tasks of which nothing is known yet.
+    // Tasks are not replaced before they are reconciled.
     bench.master.offers(vec![big("o2", "a1")]);
     bench.master.decline().await;
     bench.says(&tasks[0], TaskState::TaskRunning);
@@ -536,7 +536,7 @@ async fn a_machine_that_is_maintained_tomorrow_is_of_use_today() {
         }),
         ..Default::default()
     });
-    // The master asks again ten minutes before.
+    // The master repeats the inverse offer ten minutes before the maintenance.
     let decline = bench.master.call(call::Type::DeclineInverseOffers).await;
     let filters = decline.decline_inverse_offers.unwrap().filters.unwrap();
     let seconds = filters.refuse_seconds.unwrap();
@@ -653,7 +653,7 @@ async fn a_scheduler_without_a_directory_finds_all_with_the_masters() {
     bench.services.remote().change("web", change, Some(1)).await.unwrap();
     let more = bench.launch_on(vec![big("o2", "a2")]).await.remove(0);
 
-    // Another one stands by, and takes over when the old one is gone.
+    // A standby takes over when the active scheduler stops.
     let seat = listen(config.clone()).await.unwrap();
     let (standby, active) = (seat.control(), bench.services.control());
     let waiting = tokio::spawn(seat.lead());
@@ -714,7 +714,7 @@ async fn a_scheduler_without_a_directory_finds_all_with_the_masters() {
         .numbers();
     assert_eq!(history, [1, 2, 3]);
 
-    // After a teardown nothing is left of it.
+    // A teardown deletes all state.
     bench.services.teardown().await.unwrap();
     bench.master.calls_so_far(call::Type::Subscribe);
     bench.services = run(config).await.unwrap();
@@ -747,7 +747,7 @@ async fn one_that_is_not_named_any_more_changes_and_launches_nothing() {
             "{ended:?}"
         );
         assert!(master.calls_so_far(call::Type::Accept).is_empty());
-        // A launch that was kept and not made is of no use, and found out to be so by whoever reads it.
+        // A launch that was stored but never sent is discarded at recovery.
         assert!(state.keys("task/").await.unwrap().len() <= tasks_kept);
         assert_eq!(state.keys("service/").await.unwrap().len(), services_kept.len());
         assert_eq!(state.get("leader").await.unwrap().unwrap().value, other.as_bytes());
@@ -836,7 +836,7 @@ async fn a_rolling_update_ends_no_instance_before_another_is_ready_and_reverts_w
     settled(&bench).await;
     spec.env.insert("NEW".to_owned(), "1".to_owned());
     bench.put(spec.clone()).await;
-    // One more than wanted; it is ready, and only then one of the others ends.
+    // An old instance is killed only after the extra instance is ready.
     let extra = bench.launch_on(vec![big("o2", "a1")]).await;
     assert_eq!(
         extra.iter().map(|task| env(task, "INSTANCE")).collect::<Vec<_>>(),
@@ -860,7 +860,7 @@ async fn a_rolling_update_ends_no_instance_before_another_is_ready_and_reverts_w
     bench.says(&extra[0], TaskState::TaskKilled);
     let before = settled(&bench).await.services["web"].instance_version;
 
-    // The next version is never ready: what was there comes back, and none of it was ended.
+    // The next version never becomes ready, so it is rolled back without killing an old instance.
     spec.env.insert("NEW".to_owned(), "2".to_owned());
     bench.put(spec).await;
     let bad = bench.launch_on(vec![big("o3", "a1")]).await.remove(0);

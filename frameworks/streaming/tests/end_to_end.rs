@@ -1,4 +1,4 @@
-//! The framework with real workers: the test plays the master and the agent, starts what is launched, and kills.
+//! End-to-end tests with real workers. The test acts as the master and the agent.
 
 use std::collections::{BTreeMap, HashMap};
 use std::os::unix::process::ExitStatusExt as _;
@@ -16,18 +16,18 @@ use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 
 const DEADLINE: Duration = Duration::from_secs(90);
-/// The numbers of the source are dealt to so many splits.
+/// The number of splits of the source.
 const SPLITS: u64 = 4;
 
-/// A cluster of one agent, whose host name is a loopback address of its own.
+/// A single agent, whose host name is a unique loopback address.
 struct Agent {
     master: FakeMaster,
     host: String,
     offers: u32,
     tasks: HashMap<String, Running>,
-    /// Members of gangs that wait for the ends of others.
+    /// Gang members that wait for other tasks to exit.
     waiting: Vec<TaskInfo>,
-    /// The next task is stopped as soon as it is there.
+    /// If set, the next task gets SIGSTOP right after its launch.
     stops_next: bool,
 }
 
@@ -51,7 +51,7 @@ impl Agent {
         }
     }
 
-    /// Offers the ports that nobody uses.
+    /// Offers the free ports.
     fn offer(&mut self) {
         self.offers += 1;
         let taken = self.tasks.values().map(|running| running.port).max();
@@ -61,7 +61,7 @@ impl Agent {
             .offers(vec![testing::offer(&id, &self.host, 8.0, 8192.0, first..=first + 9)]);
     }
 
-    /// Does what the framework has asked for since the last time, and tells what has become of its tasks.
+    /// Handles the framework's pending calls and reports task states.
     fn step(&mut self) {
         for kill in self.master.calls_so_far(call::Type::Kill) {
             if let Some(running) = self.tasks.get_mut(&kill.kill.unwrap().task_id.value) {
@@ -86,7 +86,7 @@ impl Agent {
         for accept in self.master.calls_so_far(call::Type::Accept) {
             self.waiting.extend(accept.accept.unwrap().gang.unwrap().members);
         }
-        // Whole or not at all.
+        // A gang starts completely or not at all.
         let is_free = |task: &TaskInfo| self.tasks.values().all(|running| running.port != port_of(task));
         if self.waiting.iter().all(is_free) {
             std::mem::take(&mut self.waiting)
@@ -148,7 +148,7 @@ impl Drop for Agent {
     }
 }
 
-/// A job that writes down numbers, with the agent to run it.
+/// A job that writes numbers to files, and its agent.
 struct Scene {
     directory: tempfile::TempDir,
     agent: Agent,
@@ -218,7 +218,7 @@ impl Scene {
         }
     }
 
-    /// Until a later attempt than that runs, and something of it counts.
+    /// Waits until a later attempt runs and has committed.
     async fn until_running_after(&mut self, attempt: u64) -> JobStatus {
         let is_later = |job: &JobStatus| job.attempt.as_ref().is_some_and(|one| one.number > attempt);
         let status = self
@@ -229,7 +229,7 @@ impl Scene {
         status
     }
 
-    /// Lets the job end, and looks at every number.
+    /// Drains the job and verifies every number.
     async fn drain(mut self) {
         self.change(Change::Drain).await;
         let status = self.until("the end", |job| job.outcome.is_some()).await;
@@ -247,7 +247,7 @@ impl Scene {
     }
 }
 
-/// The numbers in all files that can be seen, with repetitions.
+/// The numbers in all committed files, including duplicates.
 fn numbers(directory: &Path) -> Vec<u64> {
     let mut numbers = Vec::new();
     for entry in std::fs::read_dir(directory).unwrap() {
@@ -295,7 +295,7 @@ async fn a_job_goes_on_without_its_scheduler_and_with_another_script() {
     spec.sql = Some(scene.script("n, n * 2 AS twice"));
     scene.change(Change::Update(Box::new(spec))).await;
     scene.until_running_after(1).await;
-    // A worker that hangs is noticed.
+    // A hung worker is detected.
     scene.agent.signal_one(Signal::STOP);
     let status = scene.until_running_after(2).await;
     assert_eq!(status.restarts, 1);
@@ -307,7 +307,7 @@ async fn a_pause_of_the_scheduler_restarts_nothing_and_a_savepoint_still_goes_ba
     let mut scene = Scene::start("silence_ms: 1000").await;
     let before = scene.until_running_after(0).await;
     scene.until("a report", |job| job.report.is_some()).await;
-    // This blocks the runtime of the scheduler and the master, for longer than a silent worker is tolerated.
+    // Block the runtime of the scheduler and the master for longer than the worker timeout.
     std::thread::sleep(Duration::from_millis(3_300));
     let committed = scene.status().unwrap().committed;
     let after = scene.until("snapshots", |job| job.committed > committed + 8).await;

@@ -1,5 +1,5 @@
-//! The framework against a master that does what the test says. Of the workers there is only what they say: the test answers
-//! for worker 0, and writes what workers write.
+//! The scheduler against a scripted master, without real workers. The test responds for worker 0 and writes its commit
+//! entries.
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -24,10 +24,10 @@ use proffer_streaming::scheduler::{
 const HOST: &str = "127.0.0.1";
 const PATIENCE: Duration = Duration::from_secs(20);
 
-/// Worker 0 of whatever attempt there is.
+/// A fake worker 0 for all attempts.
 #[derive(Clone, Default)]
 struct Worker {
-    /// Of which attempt it tells that it runs.
+    /// The attempt that it reports as running.
     attempt: Arc<Mutex<u64>>,
     stops: Arc<Mutex<Vec<Stop>>>,
 }
@@ -58,7 +58,7 @@ impl Worker {
     }
 }
 
-/// A port of a host that is cut off: nobody answers, and nobody refuses.
+/// A port that drops connection attempts, like a partitioned host.
 struct SilentPort {
     port: u16,
     _listener: tokio::net::TcpListener,
@@ -66,7 +66,7 @@ struct SilentPort {
 }
 
 impl SilentPort {
-    /// Linux drops who wants to connect where too many wait to be accepted.
+    /// Linux drops connection attempts when the accept queue is full.
     async fn open() -> SilentPort {
         let socket = tokio::net::TcpSocket::new_v4().unwrap();
         socket.bind(([127, 0, 0, 1], 0).into()).unwrap();
@@ -131,7 +131,7 @@ impl Cluster {
 
     /// Kills the scheduler, and starts another one.
     async fn fail_over(&mut self) {
-        // Dropping it ends it as `kill -9` does; the next one notices that nobody answers at its control port.
+        // Dropping the handle acts like `kill -9`. The next scheduler finds the old control port closed.
         drop(self.handle.take());
         self.handle = Some(scheduler::run(Config::new(self.master.masters())).await.unwrap());
         self.master.subscribe().await;
@@ -145,7 +145,7 @@ impl Cluster {
         State::of(self.master.masters(), "streaming/streaming")
     }
 
-    /// Runs a job, and gives it an agent with room for so many workers.
+    /// Submits a job and offers an agent with capacity for `room` workers.
     async fn run(&mut self, spec: &str, room: u16) -> Vec<TaskInfo> {
         self.change(Change::Run(Box::new(JobSpec::from_yaml(spec).unwrap())))
             .await
@@ -158,13 +158,13 @@ impl Cluster {
         self.remote().change("clicks", change).await.unwrap()
     }
 
-    /// Offers an agent as soon as offers are wanted.
+    /// Waits for a request for offers, then offers an agent.
     async fn offer(&mut self, workers: u16) {
         self.master.call(call::Type::Revive).await;
         self.offer_now(workers, 0);
     }
 
-    /// The same for further workers, whose ports are none of the first ones.
+    /// Like [`Self::offer`], with different ports for additional workers.
     async fn offer_more(&mut self, workers: u16) {
         self.master.call(call::Type::Revive).await;
         self.offer_now(workers, 100);
@@ -185,7 +185,7 @@ impl Cluster {
         accept.gang.unwrap().members
     }
 
-    /// The same after an offer that is repeated whenever it is declined, as a master does.
+    /// Like [`Self::launched`], and repeats the offer whenever it is declined, as a master does.
     async fn launched_on(&mut self, offer: Offer) -> Vec<TaskInfo> {
         self.master.offers(vec![offer.clone()]);
         let launched = async {
@@ -221,7 +221,7 @@ impl Cluster {
         }
     }
 
-    /// Until the workers of an attempt run.
+    /// Waits until the workers of an attempt run.
     async fn until_running(&self, tasks: &[TaskInfo], attempt: u64) -> JobStatus {
         for task in tasks {
             self.update(task, TaskState::TaskRunning, "");
@@ -241,7 +241,7 @@ impl Cluster {
         stored["id"].as_str().unwrap_or("clicks").to_owned()
     }
 
-    /// Writes what worker 0 would.
+    /// Updates the commit entry as worker 0 would.
     async fn write(&self, change: impl FnOnce(&mut CommitEntry)) {
         let (state, key) = (self.state(), snapshot_key(&self.id().await));
         let entry = state.get(&key).await.unwrap().unwrap();
@@ -279,7 +279,7 @@ async fn a_job_is_launched_whole_and_its_workers_know_each_other() {
         .unwrap();
     cluster.offer(1).await;
     cluster.wait("it to wait", |job| job.waits_for.is_some()).await;
-    // With another one there is room.
+    // A second offer provides enough capacity.
     cluster.offer_now(2, 100);
     let accept = cluster.master.accept().await;
     let tasks = accept.gang.unwrap().members;
@@ -331,7 +331,7 @@ async fn when_a_worker_is_killed_the_next_attempt_takes_its_places_without_waiti
             .unwrap()
             .starts_with("worker 1: TASK_FAILED: ended by signal 9")
     );
-    // A task that was thought to be lost is killed when it turns up.
+    // A lost task is killed when it reappears.
     cluster.update(&first[0], TaskState::TaskRunning, "");
     assert_eq!(cluster.master.kill().await.task_id, first[0].task_id);
 }
@@ -350,7 +350,7 @@ async fn a_lost_agent_is_replaced_by_what_is_offered_with_fewer_workers_where_th
     assert_eq!((second.len(), assignment(&second[0]).attempt), (1, 2));
     let job = cluster.until_running(&second, 2).await;
     assert_eq!((job.workers(), job.workers_wanted), (1, 2));
-    // It grows as soon as there is room.
+    // It scales up as soon as there is capacity.
     cluster.offer_more(1).await;
     cluster.wait("it to stop", |job| job.phase == JobPhase::Stopping).await;
     cluster.write(|current| current.ended = Some(Ended::Savepoint)).await;
@@ -369,7 +369,7 @@ async fn a_launch_of_which_nothing_is_heard_goes_to_another_agent() {
     cluster.master.offers(vec![lost("o1")]);
     let first = cluster.launched().await;
     assert_eq!(cluster.master.kill().await.task_id, first[0].task_id);
-    // The masters offer both, and the lost one has more room.
+    // The masters offer both agents, and the lost one has more capacity.
     cluster.master.call(call::Type::Revive).await;
     let other = testing::offer("o3", "127.0.0.2", 1.0, 1_024.0, cluster.port..=cluster.port);
     cluster.master.offers(vec![lost("o2"), other]);
@@ -379,7 +379,7 @@ async fn a_launch_of_which_nothing_is_heard_goes_to_another_agent() {
     let why = job.last_failure.unwrap();
     assert!(why.contains("has not started after"), "{why}");
 
-    // Where there is no other one, it is used again.
+    // The agent is reused if there is no other.
     let unreachable = testing::status(&second[0].task_id, "127.0.0.2", TaskState::TaskUnreachable);
     cluster.master.update(unreachable);
     cluster.master.call(call::Type::Revive).await;
@@ -396,7 +396,7 @@ async fn a_job_that_waits_says_what_stands_in_the_way() {
     let job = cluster.wait("a reason", |job| job.shortfall.is_some()).await;
     let expected = "3 workers: 1 agent, 1 has less than 6 cpus free (largest 4)";
     assert_eq!(job.shortfall.as_deref(), Some(expected));
-    // It returns the offer, and wants it again soon.
+    // It declines the offer with a short filter.
     let filters = cluster.master.decline().await.filters.unwrap();
     assert_eq!(filters.refuse_seconds, Some(0.4));
 }
@@ -437,7 +437,7 @@ async fn a_job_does_not_notice_that_its_scheduler_is_killed() {
     assert_eq!((job.workers(), job.restarts), (2, 0));
     assert!(cluster.master.calls_so_far(call::Type::Accept).is_empty());
     assert!(cluster.master.calls_so_far(call::Type::Kill).is_empty());
-    // The next one does what there is to do.
+    // The next scheduler handles the failure.
     cluster.update(&first[0], TaskState::TaskFailed, "exited with code 75");
     assert_eq!(cluster.master.kill().await.task_id, first[1].task_id);
     assert_eq!(assignment(&cluster.launched().await[0]).attempt, 2);
@@ -449,7 +449,7 @@ async fn a_job_is_rescaled_behind_a_savepoint_when_there_is_room_for_more() {
     let first = cluster.run(CLICKS, 2).await;
     cluster.until_running(&first, 1).await;
     cluster.change(Change::Rescale(3)).await.unwrap();
-    // The place of a worker whose end was not heard of yet is none for another one.
+    // A worker's resources are not reused until its termination is reported.
     cluster.offer(1).await;
     cluster.offer_now(1, 100);
     let job = cluster.wait("it to stop", |job| job.phase == JobPhase::Stopping).await;
@@ -469,7 +469,7 @@ async fn a_job_is_rescaled_behind_a_savepoint_when_there_is_room_for_more() {
     let made = savepoint.clone();
     cluster.write(|current| current.savepoints.push(made)).await;
     cluster.wait("the savepoint", |job| !job.savepoints.is_empty()).await;
-    // The one behind which it stops is of no use when it goes on.
+    // The savepoint taken for the stop is not kept once the job resumes.
     let last = Savepoint {
         epoch: 11,
         ..savepoint.clone()
@@ -491,7 +491,7 @@ async fn a_job_is_rescaled_behind_a_savepoint_when_there_is_room_for_more() {
     let job = cluster.until_running(&second, 2).await;
     assert_eq!((job.workers(), job.restarts, job.savepoints), (3, 0, vec![savepoint]));
 
-    // Fewer need no offers.
+    // Scaling down needs no offers.
     cluster.change(Change::Rescale(1)).await.unwrap();
     cluster.wait("it to stop", |job| job.phase == JobPhase::Stopping).await;
     cluster.write(|current| current.ended = Some(Ended::Savepoint)).await;
@@ -499,7 +499,7 @@ async fn a_job_is_rescaled_behind_a_savepoint_when_there_is_room_for_more() {
     assert_eq!(third.len(), 1);
     cluster.until_running(&third, 3).await;
 
-    // From the savepoint, whatever was done since.
+    // A restart from a savepoint ignores later progress.
     let refused = cluster.change(Change::Restart(Some(8))).await.unwrap_err().to_string();
     assert_eq!(refused, "`savepoint` is 8; accepted: the epoch of a savepoint: 9");
     cluster.write(|current| current.epoch = 20).await;
@@ -533,7 +533,7 @@ async fn a_job_ends_when_its_input_does_when_it_is_stopped_and_when_it_cannot_be
         .await;
     let job = cluster.wait("the end", |job| job.outcome.is_some()).await;
     assert_eq!(job.outcome, Some(Outcome::Finished));
-    // However much had been read when worker 0 was last asked.
+    // The count is final, not the one from the last poll of worker 0.
     assert_eq!(job.report.unwrap().vertices[0].rows_in, 60_003);
     assert!(
         cluster.change(Change::Restart(None)).await.is_err(),
@@ -562,7 +562,7 @@ async fn a_job_ends_when_its_input_does_when_it_is_stopped_and_when_it_cannot_be
     cluster.offer(2).await;
     let third = cluster.launched().await;
     assert_eq!(assignment(&third[0]).begin.epoch, 5);
-    // The news of a lost peer comes first.
+    // The report of a lost peer arrives first.
     cluster.update(&third[0], TaskState::TaskFailed, "exited with code 75");
     let fourth = cluster.launched().await;
     let words = WorkerError {
@@ -702,7 +702,7 @@ async fn the_last_hundred_jobs_that_ended_are_kept_for_each_role() {
     for (index, name) in names.iter().enumerate() {
         let role = if index == 1 { "other" } else { "web" };
         let spec = JobSpec::from_yaml(&format!("{{name: {name}, role: {role}, program: [./job]}}")).unwrap();
-        // The oldest one goes on.
+        // The oldest job keeps running.
         let changes = [Some(Change::Run(Box::new(spec))), (index > 0).then_some(Change::Cancel)];
         for change in changes.into_iter().flatten() {
             cluster.remote().change(name, change).await.unwrap().unwrap();

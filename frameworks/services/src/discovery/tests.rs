@@ -1,4 +1,4 @@
-//! Discovery of a scheduler at work, before a scripted master.
+//! Discovery tests with a running scheduler and a scripted master.
 
 use std::future::IntoFuture as _;
 use std::sync::Arc;
@@ -24,7 +24,7 @@ async fn known(remote: &Remote, wanted: impl Fn(&Directory) -> bool) -> Arc<Dire
 async fn start(master: &mut FakeMaster, directory: &tempfile::TempDir) -> Handle {
     let services = loop {
         match run(Config::new(master.masters(), directory.path())).await {
-            // The lock of the state directory is free once an old scheduler is gone.
+            // The old scheduler still holds the lock on the state directory.
             Err(crate::Error::Store(crate::StoreError::Locked(_))) => tokio::task::yield_now().await,
             other => break other.unwrap(),
         }
@@ -42,7 +42,7 @@ fn ready(directory: &Directory) -> usize {
     directory.ready.services["web"].instances.len()
 }
 
-/// Runs so many instances of a service until all are found.
+/// Deploys a service and waits until all its instances are discoverable.
 async fn deploy(master: &mut FakeMaster, services: &Handle, spec: &ServiceSpec) -> Vec<TaskInfo> {
     services.remote().put(spec.clone()).await.unwrap();
     master.offers(vec![testing::offer("o1", "127.0.0.1", 8.0, 8192.0, 31000..=31099)]);
@@ -82,7 +82,7 @@ async fn an_instance_is_found_no_more_before_it_is_ended() {
         left.all.services["web"].instances[2].state,
         crate::catalogue::State::Ending
     );
-    // One of the two that drain ends by itself meanwhile: nobody asks it to.
+    // One of the two draining instances exits by itself, so it is not killed.
     master.update(testing::status(&tasks[1].task_id, "127.0.0.1", TaskState::TaskFinished));
     let kill = master.kill().await;
     assert_eq!(kill.task_id, tasks[2].task_id);

@@ -1,4 +1,4 @@
-//! Several teams at one scheduler, against a scripted master.
+//! Multi-tenancy tests against a scripted master.
 
 use std::time::Duration;
 
@@ -14,7 +14,7 @@ use tower::ServiceExt as _;
 use super::*;
 use crate::{Config, Handle};
 
-/// A scheduler with the role `base`, whose framework's user is root.
+/// A scheduler with the role `base` and the framework user root.
 struct Bench {
     master: FakeMaster,
     services: Handle,

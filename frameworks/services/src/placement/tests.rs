@@ -1,4 +1,4 @@
-//! The chooser against a brute-force twin, and what each rule means.
+//! Tests of each constraint, and of placement against a brute-force model.
 
 use proptest::prelude::*;
 
@@ -64,13 +64,13 @@ fn spec() -> impl Strategy<Value = ServiceSpec> {
     })
 }
 
-/// How many of these have the value that the machine has.
+/// Counts the placed instances that share the machine's attribute value.
 fn alike(attribute: &str, machine: &AgentMetadata, placed: &[&AgentMetadata]) -> usize {
     let same = |other: &&&AgentMetadata| other.value(attribute) == machine.value(attribute);
     placed.iter().filter(same).count()
 }
 
-/// What the words of the documentation say, by counting everything anew.
+/// Evaluates a constraint by brute force, as documented.
 fn allowed(constraint: &Constraint, machine: &AgentMetadata, placed: &[&AgentMetadata]) -> bool {
     let name = constraint.attribute.as_str();
     let matches = |pattern: &str| {
@@ -100,7 +100,7 @@ fn allowed(constraint: &Constraint, machine: &AgentMetadata, placed: &[&AgentMet
     }
 }
 
-/// What a machine costs beyond the rules: the documentation's sum.
+/// The documented cost of a machine.
 fn cost(spec: &ServiceSpec, machine: &AgentMetadata, placed: &[&AgentMetadata]) -> (usize, i64, usize) {
     let groups = spec
         .constraints
@@ -158,7 +158,7 @@ proptest! {
     }
 }
 
-/// The agents of six instances, one after the other, on five machines in racks 0, 0, 1, 2 and none.
+/// Places six instances in turn on five machines in racks 0, 0, 1, 2 and none. Returns their agents.
 fn six(constraints: &[(&str, Operator)]) -> Vec<String> {
     let racks = [Some(0), Some(0), Some(1), Some(2), None];
     let machines: Vec<_> = (0..5).map(|number| machine(number, racks[number], None)).collect();
@@ -195,7 +195,7 @@ fn each_operator_means_what_it_says() {
             "a3 a3 a3 a3 a3 a3",
         ),
         (vec![("rack", Operator::GroupBy(None))], "a0 a2 a3 a1 a2 a3"),
-        // With four values wanted and three there are, a second instance on one of them would be uneven for good.
+        // With only three of four expected values, a second instance on any of them would leave a permanent skew.
         (vec![("rack", Operator::GroupBy(Some(4)))], "a0 a2 a3"),
         (vec![("rack", like("rack[12]"))], "a2 a3 a2 a3 a2 a3"),
         (

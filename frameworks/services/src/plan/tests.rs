@@ -1,11 +1,11 @@
-//! Histories of services as text, and random histories in a small model of a cluster.
+//! Transcript tests and model-based tests of the plan.
 
 use super::*;
 use crate::spec::{Backoff, Partition, UpdatePolicy};
 
 mod model;
 
-/// A service whose restarts wait for one millisecond.
+/// A service with a restart backoff of one millisecond.
 fn spec(id: &str, instances: u32) -> ServiceSpec {
     let backoff = Backoff {
         initial_ms: 1,
@@ -107,7 +107,7 @@ fn show(effect: &Effect) -> String {
     }
 }
 
-/// Runs a script and compares the transcript: every input behind `>`, then its effects, and what is wanted after it.
+/// Runs a script and compares the transcript: each input after `>`, then its effects and the pending instances.
 #[track_caller]
 fn check(transcript: &str) {
     let trimmed: Vec<_> = transcript
@@ -128,7 +128,7 @@ fn check(transcript: &str) {
         if !wanted.is_empty() {
             got.push(format!("want {}", wanted.join(" ")));
         }
-        // The deadlines of updates are tested by themselves.
+        // Update deadlines have their own tests.
         let wake = plan.wake_at(now).filter(|time| *time < 600_000);
         got.extend(wake.map(|time| format!("wake {time}")));
     }

@@ -19,7 +19,8 @@ pub(super) struct ProxyLimits<'a> {
     pub(super) host_bytes_max: usize,
     /// The addresses of the shared listener.
     pub(super) shared: Vec<SocketAddr>,
-    /// Whether one service may listen at exactly a shared address. In nginx it then gets only requests for unknown hosts.
+    /// True if one service may share the shared listener's exact address. In nginx it then gets only requests for
+    /// unknown hosts.
     pub(super) has_catch_all: bool,
     /// The ports at which services may listen.
     pub(super) ports: RangeInclusive<u16>,

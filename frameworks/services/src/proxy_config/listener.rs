@@ -1,4 +1,4 @@
-//! Addresses at which a proxy listens: their syntax, their overlaps, and whether this host can bind them.
+//! Parsing, overlap checks and bind probes for a proxy's listen addresses.
 
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, TcpListener};

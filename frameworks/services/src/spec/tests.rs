@@ -1,4 +1,4 @@
-//! What is accepted, and what each rejection names.
+//! Tests of specification parsing and validation.
 
 use super::*;
 
@@ -478,7 +478,7 @@ fn a_change_of_the_number_needs_no_new_instances() {
     }));
 }
 
-/// The blocks of YAML on the pages about services, and the files that a shell writes there.
+/// The YAML blocks and shell here-documents in the documentation of services.
 fn examples_on_pages() -> Vec<String> {
     let docs = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs");
     let pages = std::fs::read_dir(docs).unwrap().map(|entry| entry.unwrap().path());
@@ -501,7 +501,7 @@ fn the_examples_are_valid() {
     let examples = examples_on_pages();
     assert!(examples.len() >= 8);
     for text in examples {
-        // Some show only the fields that their section is about.
+        // Some examples are fragments.
         let whole = match text.starts_with("id:") {
             true => text,
             false => format!("id: a\nargv: [sleep, '9']\n{text}"),

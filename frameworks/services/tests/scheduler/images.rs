@@ -10,7 +10,7 @@ use super::{Bench, big, web};
 
 const DIGEST: &str = "sha256:2c26b46b68ffc68ff99b453c1d30413413422d706483bfa0f98a5e886266e7ae";
 
-/// The image that a task asks for, and whether what the agent has will do.
+/// The task's image, and whether a cached copy is allowed.
 fn image(task: &TaskInfo) -> (&str, bool) {
     let image = task
         .container
@@ -59,7 +59,7 @@ async fn all_instances_of_a_version_run_from_the_same_image() {
     let second = bench.launch_on(vec![big("o2", "a2")]).await.remove(0);
     assert_eq!(image(&second), (format!("app:1@{DIGEST}").as_str(), true));
 
-    // A restart asks anew what the tag stands for.
+    // A restart resolves the tag again.
     bench.says(&second, TaskState::TaskRunning);
     bench.running("web", 1).await;
     bench.master.calls_so_far(call::Type::Revive);

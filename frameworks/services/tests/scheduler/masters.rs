@@ -1,4 +1,4 @@
-//! What the masters keep for the scheduler, and what becomes of it when they lose it.
+//! Tests of the scheduler's state in the masters, and of its repair after a restore.
 
 use proffer_services::versions::Versions;
 
@@ -152,7 +152,7 @@ async fn masters_that_lost_what_was_written_are_told_again() {
     for key in &before {
         state.delete(key).await.unwrap();
     }
-    // What was ended since the backup is there again.
+    // The restore brings back a service that was removed after the backup.
     let ended = include_str!("service-before-done.json").replace("\"id\": \"web\"", "\"id\": \"ended\"");
     state.put("service/ended", ended).await.unwrap();
     bench.master.break_stream();
@@ -212,7 +212,7 @@ async fn each_service_counts_its_own_versions() {
         [1, 2],
         "the older one is known"
     );
-    // What was made before all services had numbers of their own keeps them.
+    // Services created before per-service version numbers keep their numbers.
     let master = FakeMaster::start().await;
     let state = Kept::of(master.masters(), "services/old");
     let old = include_str!("service-before-done.json");
@@ -299,7 +299,7 @@ async fn a_new_scheduler_goes_on_with_the_number_of_restarts() {
                 continue;
             }
             bench.master.call(call::Type::Revive).await;
-            // Nothing of it runs, and it is known all the same.
+            // The count survives although no instance runs.
             let state = Kept::of(bench.master.masters(), "services/counted");
             while replicated
                 && state

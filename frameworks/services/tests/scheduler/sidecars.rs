@@ -1,4 +1,4 @@
-//! Instances with sidecars: launched together, found as one, ended together.
+//! Tests of instances with sidecars, which are launched, discovered and killed as a group.
 
 use proffer_sdk::proto::v1::offer::operation::LaunchGroup;
 use proffer_services::catalogue::Instance;
@@ -37,7 +37,7 @@ fn with_sidecars(instances: u32) -> ServiceSpec {
 }
 
 impl Bench {
-    /// The groups that are launched on these offers.
+    /// Sends the offers and returns the launched groups.
     async fn groups_on(&mut self, offers: Vec<Offer>) -> Vec<LaunchGroup> {
         self.master.offers(offers);
         let accept = self.master.accept().await;
@@ -49,7 +49,7 @@ impl Bench {
         groups.map(|group| *group).collect()
     }
 
-    /// The first instance, as soon as it is so.
+    /// Waits until the first instance satisfies the predicate.
     async fn first(&self, is_so: impl Fn(&Instance) -> bool) -> Instance {
         let first = |catalogue: &proffer_services::Catalogue| catalogue.services["web"].instances[0].clone();
         let remote = self.services.remote();
@@ -61,7 +61,7 @@ impl Bench {
         first(&found.unwrap())
     }
 
-    /// The tasks whose end is asked for next, as many as these, in any order.
+    /// Expects kills for these tasks, in any order.
     async fn kills(&mut self, mut expected: Vec<String>) {
         let mut asked = Vec::new();
         while asked.len() < expected.len() {
@@ -134,13 +134,13 @@ async fn it_runs_when_all_do_that_it_needs_and_is_over_when_none_is_left() {
     assert_eq!((first.state, first.ready), (State::Starting, false));
     bench.says(&tasks[1], TaskState::TaskRunning);
     bench.first(|one| one.ready && one.state == State::Running).await;
-    // What it can be without may end.
+    // An optional sidecar may exit.
     bench.says(&tasks[2], TaskState::TaskFailed);
     let first = bench.first(|one| one.sidecars[1].state == State::Missing).await;
     assert!(first.ready);
     bench.master.calls_so_far(call::Type::Kill);
     bench.master.calls_so_far(call::Type::Revive);
-    // The other one may not, not even well.
+    // A required one may not, even successfully.
     bench.says(&tasks[1], TaskState::TaskFinished);
     bench.kills(ids_of([&tasks[0]])).await;
     let first = bench.first(|one| !one.ready).await;
@@ -151,7 +151,10 @@ async fn it_runs_when_all_do_that_it_needs_and_is_over_when_none_is_left() {
     bench.says(&tasks[0], TaskState::TaskKilled);
     bench.master.call(call::Type::Revive).await;
     let first = bench.first(|one| one.task_id.is_none()).await;
-    assert_eq!(first.last_end.as_deref(), Some("sidecar tail terminated: TASK_FINISHED"));
+    assert_eq!(
+        first.last_end.as_deref(),
+        Some("sidecar tail terminated: TASK_FINISHED")
+    );
     assert_eq!(first.failures, 1);
     let again = bench.groups_on(vec![big("o2", "a1")]).await;
     assert_ne!(again[0].executor.executor_id.value, tasks[0].task_id.value);

@@ -1,4 +1,4 @@
-//! What the scheduler makes of what the masters say of agents.
+//! Tests of the scheduler's reaction to the masters' agent list.
 
 use proffer_sdk::proto::v1::master::response::{GetAgents, get_agents};
 use proffer_sdk::proto::v1::{AgentInfo, master};

@@ -1,5 +1,5 @@
-//! A job as its scheduler has it: attempts of real worker processes on loopback, a fake of the masters' state, and questions to
-//! worker 0.
+//! A test harness in place of the scheduler: it runs attempts of real worker processes on loopback, fakes the masters'
+//! state and queries worker 0.
 
 use std::fs::{self, File};
 use std::io::{Read as _, Write as _};
@@ -26,27 +26,27 @@ use tokio::runtime::Runtime;
 use crate::bids::{self, Bids};
 use crate::relay::Relay;
 
-/// How long to wait for what must happen.
+/// The timeout for expected events.
 const DEADLINE: Duration = Duration::from_secs(60);
 pub(crate) const BIDS_VARIABLE: &str = "PROFFER_TEST_BIDS";
 const TOKEN: &str = "3f5c1d";
 
-/// A job whose workers run in this file's own program. Those still running at the end are killed.
+/// A job whose workers run in this test binary. They are killed on drop.
 pub(crate) struct Job {
     pub(crate) bids: Bids,
-    /// What the product's own worker is to run, instead of the bids.
+    /// A SQL script for the standard worker, instead of the bids job.
     pub(crate) sql: Option<String>,
     pub(crate) epoch_ms: u64,
     pub(crate) tuning: Tuning,
-    /// Where snapshots are kept, unless in a directory of its own, and what workers must know for that.
+    /// The snapshot store and the environment for it. Defaults to a temporary directory.
     pub(crate) store: Option<(String, Vec<(String, String)>)>,
-    /// Whether each worker sees another directory there.
+    /// If set, each worker sees a different directory at the store's path.
     pub(crate) stores_apart: bool,
-    /// The secret of each worker, where they are told one.
+    /// The secret of each worker, if any.
     pub(crate) secrets: Vec<&'static str>,
-    /// The address of the workers, unless they have one that no other test uses.
+    /// The workers' address. Defaults to one that no other test uses.
     pub(crate) host: Option<&'static str>,
-    /// What stands between worker 0 and the others.
+    /// A relay between worker 0 and the others.
     pub(crate) relay: Option<Relay>,
     pub(crate) master: FakeMaster,
     pub(crate) attempt: u64,
@@ -87,7 +87,7 @@ impl Job {
         }
     }
 
-    /// Begins a new attempt from what counts, as a scheduler does.
+    /// Starts a new attempt from the last commit, as a scheduler does.
     pub(crate) fn begin(&mut self, workers: usize) {
         self.workers.clear();
         self.attempt += 1;
@@ -102,7 +102,7 @@ impl Job {
         }
     }
 
-    /// Writes the number of the attempt down: from now on no other one can commit.
+    /// Stores the attempt number, which fences all other attempts.
     pub(crate) fn take_over(&self) -> (CommitEntry, u64) {
         let key = snapshot_key("bids");
         self.runtime.block_on(async {
@@ -122,7 +122,7 @@ impl Job {
         })
     }
 
-    /// Returns the masters' entry to an earlier value, as the restore of a backup does.
+    /// Resets the masters' entry to an earlier value, like a restore from a backup.
     pub(crate) fn restore_backup(&mut self, backup: &CommitEntry) {
         let put = self
             .state
@@ -179,11 +179,11 @@ impl Job {
             .unwrap()
     }
 
-    /// Lets a worker see the job's store, where each sees another directory.
+    /// Links the job's store into a worker's separate directory.
     pub(crate) fn show_store(&self, worker: usize) {
         let [link, seen] = ["link", "store"].map(|name| self.dir.path().join(format!("{name}-{worker}")));
         std::os::unix::fs::symlink("store", &link).unwrap();
-        // A worker that finds no directory makes one.
+        // A worker creates a missing directory.
         fs::create_dir_all(&seen).unwrap();
         renameat_with(CWD, &link, CWD, &seen, RenameFlags::EXCHANGE).unwrap();
     }
@@ -192,7 +192,7 @@ impl Job {
         kill_process(Pid::from_child(&self.workers[worker]), signal).unwrap();
     }
 
-    /// Waits until a worker has ended. None if a signal ended it.
+    /// Waits for a worker to exit. Returns `None` if a signal killed it.
     pub(crate) fn exit(&mut self, worker: usize) -> Option<Exit> {
         let until = Instant::now() + DEADLINE;
         loop {
@@ -212,7 +212,6 @@ impl Job {
         (0..self.workers.len()).map(|worker| self.exit(worker)).collect()
     }
 
-    /// Whether a worker has ended.
     pub(crate) fn has_ended(&mut self, worker: usize) -> bool {
         self.workers[worker].try_wait().unwrap().is_some()
     }
@@ -225,7 +224,7 @@ impl Job {
         }
     }
 
-    /// Waits until a snapshot of this attempt counts that has something in it.
+    /// Waits until this attempt commits a non-empty snapshot.
     pub(crate) fn wait_for_output(&self) {
         let before = self.rows().len();
         self.wait("output", |job| job.rows().len() > before);
@@ -272,7 +271,7 @@ impl Job {
         Ok(stream)
     }
 
-    /// Asks a worker over HTTP. None if it is not there. The status code comes with the answer.
+    /// Sends an HTTP request to a worker. Returns the status and the body, or `None` if it is unreachable.
     pub(crate) fn ask(
         &self,
         worker: usize,
@@ -299,7 +298,7 @@ impl Job {
         Some(parse(&body))
     }
 
-    /// Tells worker 0 something, which must accept it.
+    /// Sends a command to worker 0 and expects success.
     pub(crate) fn tell(&self, path: &str, body: &str) -> Value {
         let (code, answer) = self.ask(0, "POST", path, TOKEN, body).unwrap();
         assert!(matches!(code, 200 | 202), "{code} {answer}\n{}", self.logs());
@@ -332,7 +331,7 @@ fn parse<T: DeserializeOwned>(text: &str) -> T {
     serde_json::from_str(text).unwrap_or_else(|error| panic!("{error}: {text}"))
 }
 
-/// Free ports of an address, or of one that no other test uses.
+/// Free ports on the given address, or on one that no other test uses.
 fn addresses(host: Option<&str>, count: usize) -> Vec<String> {
     static NEXT: AtomicU8 = AtomicU8::new(1);
     let pid = std::process::id();

@@ -1,5 +1,5 @@
-//! The job that the tests run, and the same computed over all rows at once: bids counted and summed by auction and 100 ms of
-//! event time, into files that are seen when their epoch counts.
+//! The test job and a batch reference for it. It counts and sums bids by auction and 100 ms window of event time, into
+//! files that become visible when their epoch commits.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -19,14 +19,14 @@ use serde::{Deserialize, Serialize};
 const SPLITS: u64 = 5;
 const KEYS: u64 = 37;
 
-/// What is wanted of the job.
+/// The job's parameters.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct Bids {
-    /// How many there are; without end if not said.
+    /// The number of bids; unbounded by default.
     pub(crate) rows: Option<u64>,
-    /// How many there are a second; as many as are taken if not said.
+    /// Bids per second; unlimited by default.
     pub(crate) rate: Option<u64>,
-    /// Where the output goes.
+    /// The output directory.
     pub(crate) out: PathBuf,
 }
 
@@ -121,12 +121,12 @@ fn schema(columns: &[(&str, DataType)]) -> SchemaRef {
     Arc::new(Schema::new(fields.collect::<Vec<_>>()))
 }
 
-/// What `rows` bids give, from their definition, sorted.
+/// The expected output for `rows` bids, sorted.
 pub(crate) fn expected(rows: u64) -> Vec<String> {
     expected_by(100, rows)
 }
 
-/// The same by another size of the windows, in milliseconds.
+/// Like [`expected`], with another window size in milliseconds.
 pub(crate) fn expected_by(size: u64, rows: u64) -> Vec<String> {
     let mut windows: BTreeMap<(u64, u64), (u64, u64)> = BTreeMap::new();
     for n in 0..rows {
@@ -143,7 +143,7 @@ pub(crate) fn expected_by(size: u64, rows: u64) -> Vec<String> {
     rows
 }
 
-/// The rows that can be seen, sorted.
+/// The committed rows, sorted.
 pub(crate) fn rows(out: &Path) -> Vec<String> {
     let Ok(files) = fs::read_dir(out.join("seen")) else {
         return Vec::new();
@@ -156,7 +156,7 @@ pub(crate) fn rows(out: &Path) -> Vec<String> {
     rows
 }
 
-/// The bids counted in SQL, by auction and second, into CSV.
+/// A SQL script that counts bids by auction and second into CSV files.
 pub(crate) fn sql(rows: u64, out: &Path) -> String {
     let out = out.display();
     format!(
@@ -168,7 +168,7 @@ pub(crate) fn sql(rows: u64, out: &Path) -> String {
     )
 }
 
-/// The rows of whole CSV files, sorted.
+/// The rows of complete CSV files, sorted.
 pub(crate) fn csv_rows(out: &Path) -> Vec<String> {
     let names = fs::read_dir(out).unwrap().map(|file| file.unwrap().path());
     let whole = names.filter(|path| path.extension().is_some_and(|kind| kind == "csv"));
@@ -178,7 +178,7 @@ pub(crate) fn csv_rows(out: &Path) -> Vec<String> {
     rows
 }
 
-/// How many bids the rows count.
+/// The total of the rows' bid counts.
 pub(crate) fn bids(rows: &[String]) -> u64 {
     let counts = rows.iter().map(|row| row.split(' ').nth(2).unwrap());
     counts.map(|count| count.parse::<u64>().unwrap()).sum()

@@ -1,4 +1,4 @@
-//! A bucket in this process, that speaks as much of the protocol of S3 as snapshots need.
+//! An in-process S3 server with the subset of the protocol that snapshots use.
 
 use std::collections::BTreeMap;
 use std::io::{BufRead as _, BufReader, Write as _};
@@ -31,7 +31,7 @@ impl Bucket {
         Bucket { objects, address }
     }
 
-    /// What workers must know of it.
+    /// The workers' environment for this bucket.
     pub(crate) fn environment(&self) -> Vec<(String, String)> {
         environment(&format!("http://{}", self.address))
     }
@@ -41,7 +41,7 @@ impl Bucket {
     }
 }
 
-/// What workers must know of a bucket in this machine.
+/// The workers' environment for a local endpoint.
 pub(crate) fn environment(endpoint: &str) -> Vec<(String, String)> {
     let variables = [
         ("AWS_ENDPOINT", endpoint),
@@ -54,7 +54,7 @@ pub(crate) fn environment(endpoint: &str) -> Vec<(String, String)> {
         .into()
 }
 
-/// The S3 of moto, where `PROFFER_PYTHON` names a Python that has it.
+/// Moto's S3 server, if `PROFFER_PYTHON` names a Python that has it.
 pub(crate) struct Moto {
     process: Child,
     answers: BufReader<ChildStdout>,

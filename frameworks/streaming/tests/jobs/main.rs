@@ -1,4 +1,4 @@
-//! Jobs of real worker processes, which are killed, stopped, fenced and asked, without a cluster.
+//! Fault injection tests with real worker processes and no cluster.
 
 mod attempt;
 mod bids;
@@ -29,7 +29,7 @@ fn worker_process() {
     std::process::exit(exit.code().into());
 }
 
-/// A random number that the seed decides.
+/// A seeded random number generator.
 struct Dice(u64);
 
 impl Dice {
@@ -39,11 +39,11 @@ impl Dice {
     }
 }
 
-/// Kills a random worker at a random moment, and begins anew with a random number of them, until the job has finished.
+/// Kills a random worker at a random time and restarts with a random number of workers, until the job finishes.
 fn torment(seed: u64, rows: u64, rate: u64) -> u32 {
     let mut dice = Dice(seed);
     let mut job = Job::new(Some(rows), Some(rate));
-    // Who was killed before it had connected is waited for.
+    // Peers wait this long for a worker that was killed before it connected.
     job.tuning.connect_ms = 3_000;
     let (mut kills, mut grace_ms) = (0, 0);
     let mut committed = 0;
@@ -64,7 +64,7 @@ fn torment(seed: u64, rows: u64, rate: u64) -> u32 {
             assert_eq!(job.rows(), expected(rows), "seed {seed} after {kills} kills");
             return kills;
         }
-        // A busy machine needs longer to get anywhere.
+        // A busy machine needs longer to make progress.
         let before = std::mem::replace(&mut committed, job.current().epoch);
         grace_ms = if committed > before {
             grace_ms / 2
@@ -114,7 +114,7 @@ fn snapshots_may_lie_in_a_bucket_of_moto() {
     );
 }
 
-/// Lets a job fail and go on whose snapshots are in a bucket, of which `objects` tells what is in it.
+/// Fails and resumes a job with snapshots in a bucket. `objects` lists the bucket.
 fn check_bucket(mut job: Job, environment: Vec<(String, String)>, mut objects: impl FnMut() -> Vec<String>) {
     job.store = Some((bucket::PLACE.to_owned(), environment));
     job.begin(2);
@@ -122,7 +122,7 @@ fn check_bucket(mut job: Job, environment: Vec<(String, String)>, mut objects: i
     job.signal(1, Signal::KILL);
     job.exits();
     let first = objects();
-    // Further than the job can have come: no window is open for longer than 140 ms, which are 14,000 bids.
+    // Beyond what the job can have read: windows close within 140 ms, or 14,000 bids.
     let end = bids(&job.rows()) + 40_000;
     (job.bids.rows, job.bids.rate) = (Some(end), None);
     job.begin(3);
@@ -132,7 +132,7 @@ fn check_bucket(mut job: Job, environment: Vec<(String, String)>, mut objects: i
         first.iter().all(|object| object.starts_with("streams/bids/attempt-1/")),
         "{first:?}"
     );
-    // What the second attempt no longer needs was removed.
+    // The second attempt deleted the obsolete objects.
     let left = objects();
     assert!(
         !left.is_empty() && first.iter().any(|object| !left.contains(object)),
@@ -187,7 +187,7 @@ fn a_job_goes_on_while_no_master_answers_and_commits_later() {
         troubles.iter().any(|trouble| trouble.place == "masters")
     });
     assert!(read(&job) > before);
-    // What was under way when the masters went may yet have come to count.
+    // A commit that was in flight when the masters stopped may have succeeded.
     assert!(job.status(0).unwrap().committed <= committed + 1);
     job.master.lead();
     job.wait_for_output();
@@ -202,7 +202,7 @@ fn a_savepoint_stays_and_a_job_that_was_stopped_with_one_goes_on_behind_it() {
     job.begin(2);
     job.wait_for_output();
     let first = job.savepoint();
-    // Whoever changes the entry meanwhile does not disturb the job, as long as the attempt stays the same.
+    // A concurrent write to the entry does not disturb the job if the attempt stays the same.
     job.take_over();
     job.wait_for_output();
     let second = job.savepoint();
@@ -214,7 +214,7 @@ fn a_savepoint_stays_and_a_job_that_was_stopped_with_one_goes_on_behind_it() {
     assert_eq!(current.savepoints[..2], [first.clone(), second]);
     assert_eq!(current.savepoints[2].manifest, current.manifest.unwrap());
     assert!(job.objects().contains(&first.manifest));
-    // Further than the job can have come: no window is open for longer than 140 ms, which are 14,000 bids.
+    // Beyond what the job can have read: windows close within 140 ms, or 14,000 bids.
     let end = bids(&job.rows()) + 40_000;
     (job.bids.rows, job.bids.rate) = (Some(end), None);
     job.begin(3);
@@ -234,8 +234,8 @@ fn a_drained_job_shows_what_it_has_read() {
         (job.current().ended, job.current().epoch),
         (Some(Ended::Finished), u64::MAX)
     );
-    // The generator's splits end at the same moment, but for a tick: windows that end 20 ms earlier have all of their bids, and
-    // a hundred bids make a millisecond.
+    // The generator's splits end within a tick of each other, so windows that end 20 ms earlier are complete. There are
+    // 100 bids per millisecond.
     let rows = job.rows();
     let read = bids(&rows);
     let is_whole = |row: &String| row.split(' ').nth(1).unwrap().parse::<u64>().unwrap() + 120 < read / 100;
@@ -308,7 +308,7 @@ fn everybody_may_look_and_who_knows_the_token_may_stop() {
     ];
     for (worker, method, path, token, body, expected) in refused {
         let answered = job.ask(worker, method, path, token, body);
-        // A body that is too long may cut the connection before the answer is read.
+        // An oversized body may reset the connection before the response is read.
         let code = answered.as_ref().map_or(expected, |(code, _)| *code);
         assert_eq!(code, expected, "{method} {path}: {answered:?}");
     }
@@ -383,7 +383,7 @@ fn snapshots_that_nobody_else_finds_end_the_job_before_anybody_relies_on_them() 
     assert!(words.contains("do not share the directory"), "{words}");
     assert_eq!((job.current().epoch, job.current().manifest), (0, None));
 
-    // With one worker nobody could notice; but what is in its sandbox ends with it.
+    // A single worker cannot detect an unshared store, but a store in its sandbox would be deleted with it.
     let sandbox = tempfile::tempdir().unwrap();
     let sandbox = sandbox.path().display().to_string();
     job.store = Some((format!("{sandbox}/x"), vec![("MESOS_SANDBOX".to_owned(), sandbox)]));

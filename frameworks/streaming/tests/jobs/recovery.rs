@@ -20,7 +20,7 @@ fn kill(job: &mut Job) {
     job.exits();
 }
 
-/// Makes the input end further than the job can have come, and returns its rows.
+/// Bounds the input beyond what the job can have read, and returns the number of rows.
 fn bound(job: &mut Job) -> u64 {
     let end = bids(&job.rows()) + 40_000;
     (job.bids.rows, job.bids.rate) = (Some(end), None);
@@ -32,7 +32,7 @@ fn restored_masters_continue_from_the_newest_commit_with_an_unused_attempt() {
     let mut job = Job::new(None, Some(20_000));
     job.begin(2);
     job.wait_for_output();
-    // The store keeps this snapshot, and to begin there would repeat output.
+    // The store retains this snapshot, and resuming from it would duplicate output.
     job.savepoint();
     let backup = job.current();
     for _ in 0..2 {
@@ -121,7 +121,7 @@ fn deliver(mut far: &TcpStream, mut near: &TcpStream, is_slow: &AtomicBool) -> s
         if rest.starts_with(b"HTTP/1.1 206") {
             let head = rest.windows(4).position(|end| end == b"\r\n\r\n").unwrap() + 4;
             let mut length = head;
-            // A byte at a time, and then the connection breaks.
+            // Send one byte at a time, then break the connection.
             while is_slow.load(Ordering::Relaxed) && length <= rest.len() {
                 near.write_all(&rest[..length])?;
                 (rest, length) = (&rest[length..], 1);

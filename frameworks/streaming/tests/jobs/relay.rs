@@ -1,13 +1,13 @@
-//! Somebody between two workers, who hands everything on and keeps a copy.
+//! A TCP relay between two workers that records the traffic.
 
 use std::io::{Read as _, Write as _};
 use std::net::{Shutdown, TcpListener, TcpStream};
 use std::sync::{Arc, Mutex};
 use std::thread;
 
-/// It lives as long as the test's process.
+/// Runs until the test process exits.
 pub(crate) struct Relay {
-    /// Where it listens.
+    /// The listen address.
     pub(crate) address: String,
     to: Arc<Mutex<String>>,
     heard: Arc<Mutex<Vec<u8>>>,
@@ -25,7 +25,7 @@ impl Relay {
         thread::spawn(move || {
             for near in listener.incoming() {
                 let near = near.unwrap();
-                // Who is not there yet is asked for again.
+                // The client retries if the target is not listening yet.
                 let Ok(far) = TcpStream::connect(&*to.lock().unwrap()) else {
                     continue;
                 };
@@ -39,12 +39,12 @@ impl Relay {
         relay
     }
 
-    /// What connects from now on gets there.
+    /// Sets the target for new connections.
     pub(crate) fn lead_to(&self, address: &str) {
         address.clone_into(&mut self.to.lock().unwrap());
     }
 
-    /// Whether a text came by.
+    /// Returns true if the traffic contained the text.
     pub(crate) fn heard(&self, text: &str) -> bool {
         let heard = self.heard.lock().unwrap();
         heard.windows(text.len()).any(|part| part == text.as_bytes())

@@ -1,4 +1,4 @@
-//! Workers talk to those of their own attempt only, and nobody between two hosts reads what they say.
+//! Workers accept only peers of their own attempt, and encrypt traffic between hosts.
 
 use std::fs;
 
@@ -8,7 +8,7 @@ use crate::attempt::Job;
 use crate::bids::csv_rows;
 use crate::relay::Relay;
 
-/// An address of this host that its processes do not have when they connect: it looks like another host.
+/// A local address that is never a connection's source, so it looks like another host.
 const ELSEWHERE: &str = "127.0.0.9";
 const HERE: &str = "127.0.0.1";
 
@@ -22,7 +22,10 @@ fn a_worker_with_the_secret_of_another_attempt_is_refused() {
         job.begin(2);
         assert_eq!(job.exits(), [Some(Exit::PeersMissing); 2], "{}", job.logs());
         let logs = job.logs();
-        assert!(logs.contains("rejected the connection: it has a different secret"), "{logs}");
+        assert!(
+            logs.contains("rejected the connection: it has a different secret"),
+            "{logs}"
+        );
         assert!(logs.contains("rejected a connection from a worker"), "{logs}");
         assert_eq!(job.rows(), Vec::<String>::new());
     }
@@ -55,7 +58,7 @@ fn nobody_between_two_hosts_sees_a_row_or_a_secret() {
         expected.sort();
         assert_eq!(csv_rows(&out), expected);
         let relay = job.relay.as_ref().unwrap();
-        // Within a host it can be read, which shows that this test would see it.
+        // Traffic within a host is plain text, which shows that the test can detect it.
         assert_eq!(relay.heard("customer-"), host == HERE);
         assert!(!relay.heard(SECRET));
     }

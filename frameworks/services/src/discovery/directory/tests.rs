@@ -3,7 +3,7 @@ use crate::catalogue::{SchedulerStats, Update, UpdateState};
 use crate::plan::PortAssignment;
 use crate::spec::{PortSpec, ServiceSpec};
 
-/// A catalogue with one service, of whose instances these are ready or not.
+/// A catalogue with one service, whose instances have the given readiness.
 pub(crate) fn web(ready: &[bool]) -> Catalogue {
     let instances = ready.iter().enumerate().map(|(index, ready)| Instance {
         index: u32::try_from(index).unwrap(),

@@ -8,7 +8,7 @@ use tower::ServiceExt as _;
 use super::*;
 use crate::discovery::directory::tests::{addresses, web};
 
-/// A directory that changes, with its routes.
+/// A mutable directory and its routes.
 struct Bench {
     sender: watch::Sender<LatestDirectory>,
     directory: Directory,
@@ -30,7 +30,7 @@ impl Bench {
         self.sender.send_replace(Some(Arc::new(self.directory.clone())));
     }
 
-    /// Asks, and answers the status with the index and the number of instances.
+    /// Sends a request. Returns the status, the index and the number of instances.
     fn ask(&self, query: &str) -> impl Future<Output = (u16, u64, usize)> + use<> {
         let request = Request::get(format!("/v1/discovery?{query}"))
             .body(Body::empty())
@@ -47,7 +47,7 @@ impl Bench {
     }
 }
 
-/// Whether a future waits; it is asked once.
+/// Polls a future once, and returns true if it is pending.
 fn pends(future: &mut (impl Future + Unpin)) -> bool {
     let mut context = std::task::Context::from_waker(std::task::Waker::noop());
     pin!(future).poll(&mut context).is_pending()

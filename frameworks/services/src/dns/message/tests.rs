@@ -12,7 +12,7 @@ fn zone() -> Zone {
     Zone::new("proffer", "*", 5, vec![IpAddr::from([127, 0, 0, 9])]).unwrap()
 }
 
-/// So many ready instances on hosts of their own.
+/// A view with ready instances, each on its own host.
 fn view(instances: usize) -> View {
     let mut catalogue = web(&vec![true; instances]);
     let mut addresses = Addresses::new();
@@ -67,7 +67,7 @@ fn ask(query: &[u8], transport: Transport, view: &View) -> Message<Vec<u8>> {
     Message::from_octets(response).unwrap()
 }
 
-/// The response in words: code, flags, and how many records each section has, OPT left out.
+/// Summarizes a response: code, flags and the number of records in each section, excluding OPT.
 fn brief(response: &Message<Vec<u8>>) -> String {
     let (header, counts) = (response.header(), response.header_counts());
     let opt = u16::from(response.opt().is_some());

@@ -1,6 +1,6 @@
-//! The server with real programs before it.
+//! Tests of the DNS server with real clients.
 
-// A test that is skipped says why.
+// Skipped tests print the reason.
 #![allow(clippy::print_stdout)]
 
 use std::io::{Read as _, Write as _};
@@ -11,7 +11,7 @@ use super::*;
 use crate::discovery::Directory;
 use crate::discovery::directory::tests::{addresses, web};
 
-/// A server that knows a service with so many ready instances.
+/// Starts a server for one service with the given number of ready instances.
 fn start(instances: usize) -> (Server, watch::Sender<LatestDirectory>) {
     let mut directory = Directory::new(0);
     let mut catalogue = web(&vec![true; instances]);
@@ -37,7 +37,7 @@ fn start(instances: usize) -> (Server, watch::Sender<LatestDirectory>) {
     (Server::start(&config, "*", receiver).unwrap(), sender)
 }
 
-/// What `dig` prints; nothing where there is no such program.
+/// Returns the output of `dig`, or `None` if it is not installed.
 fn dig(server: &Server, arguments: &str) -> Option<String> {
     let port = server.address().port().to_string();
     let output = Command::new("dig")
@@ -126,7 +126,7 @@ fn a_server_that_was_told_nonsense_still_answers() {
         socket.send(&bytes).unwrap();
     }
     let query = b"\x12\x34\x01\x00\0\x01\0\0\0\0\0\0\x03web\x07default\x07proffer\0\0\x01\0\x01";
-    // Of a connection that sends nonsense nothing is heard any more; others go on.
+    // A connection that sends garbage gets no response; others are unaffected.
     let mut broken = StdStream::connect(server.address()).unwrap();
     broken.write_all(b"\0\x04abcd").unwrap();
     assert_eq!(broken.read(&mut [0; 9]).unwrap(), 0);
@@ -142,7 +142,7 @@ fn a_server_that_was_told_nonsense_still_answers() {
         assert_eq!((&response[..2], response[7]), (&query[..2], 1));
     }
     drop(sender);
-    // What was answered to the nonsense fills the other socket, and datagrams may be lost.
+    // Responses to the garbage fill the other socket, which may drop datagrams.
     let socket = StdSocket::bind("127.0.0.1:0").unwrap();
     socket.connect(server.address()).unwrap();
     socket.set_read_timeout(Some(Duration::from_secs(1))).unwrap();

@@ -13,7 +13,7 @@ fn zone(role: &str) -> Zone {
     Zone::new("proffer.", role, 5, vec![IpAddr::from([127, 0, 0, 9])]).unwrap()
 }
 
-/// What is said of a name, as text.
+/// Formats the answer for a name.
 fn said(zone: &Zone, view: &View, name: &str, kind: QueryType) -> String {
     let labels: Vec<_> = name.split('.').collect();
     let record = |record: &Record<'_>| match record {

@@ -1,4 +1,4 @@
-//! What becomes of instances whose agents fall silent, one or most of them.
+//! Tests of instances on unresponsive agents.
 
 use super::*;
 use crate::plan::{
@@ -11,7 +11,7 @@ const READY: CheckResults = CheckResults {
     ready: None,
 };
 
-/// A service with an instance on each of some agents, which are called a0, a1 and so on.
+/// A service with one instance on each of the agents a0, a1 and so on.
 struct Bench {
     plan: Plan,
     now: Millis,
@@ -79,7 +79,7 @@ impl Bench {
         }));
     }
 
-    /// What the masters say of agents, and which of these do not answer either.
+    /// Reports the agents that the masters see as disconnected, and those that also fail probes.
     fn hear(&mut self, away: &[u32], silent: &[u32], any: bool) {
         let name = |agent: &u32| format!("a{agent}");
         self.step(Input::AgentLiveness(AgentLiveness {
@@ -95,7 +95,7 @@ impl Bench {
         self.step(Input::Tick);
     }
 
-    /// The instances that requests are to reach, and those that wait for a place.
+    /// Returns the routable instances and the pending ones.
     fn stands(&self) -> (Vec<u32>, Vec<u32>) {
         let web = &self.plan.services()["web"];
         let serving: Vec<u32> = web
@@ -130,7 +130,7 @@ fn when_the_masters_lose_sight_of_all_agents_everything_is_found_as_before() {
     }
     bench.pass(3_600_000);
     assert_eq!(bench.stands(), all());
-    // The first that comes back is not given what the others have.
+    // The first agent to reconnect does not get the instances of the others.
     bench.hear(&[0, 1, 3], &[0, 1, 3], true);
     bench.tell(2, "t", 2, ObservedState::Running, CheckResults::default());
     bench.pass(5_000);
@@ -140,7 +140,7 @@ fn when_the_masters_lose_sight_of_all_agents_everything_is_found_as_before() {
     }
     bench.hear(&[3], &[3], true);
     assert_eq!(bench.stands(), all());
-    // The last one does not come back: it is replaced, though not at once.
+    // The last agent does not reconnect, and its instance is replaced after a delay.
     bench.pass(SETTLE - 1);
     assert_eq!(bench.stands().1, [0; 0]);
     bench.pass(1);
@@ -170,7 +170,7 @@ fn one_silent_agent_is_left_out_while_others_are_heard_of_and_replaced_when_it_i
     assert!(bench.plan.is_suspect(bench.now, "a1") && !bench.plan.is_suspect(bench.now, "a0"));
     bench.tell(1, "t", 1, ObservedState::Unreachable, CheckResults::default());
     assert_eq!(bench.stands(), (vec![0, 2], vec![1]));
-    // Back before it was replaced, it is what it was, without a word of its checks.
+    // It reconnects before replacement, and regains its state without new check results.
     bench.tell(1, "t", 1, ObservedState::Running, CheckResults::default());
     bench.hear(&[], &[], true);
     assert_eq!(bench.stands(), (vec![0, 1, 2], vec![]));

@@ -1,4 +1,4 @@
-//! Updates: what the bounds mean, and random histories in which no bound is ever broken and every update ends.
+//! Update tests. In random histories no bound may be violated, and every update must finish.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -25,7 +25,6 @@ fn policy(minimum_healthy: Option<f64>, over_capacity: Option<f64>) -> UpdatePol
     }
 }
 
-/// The first so many are watched.
 fn canary(count: u32, watch_seconds: f64, max_failures: u32) -> UpdatePolicy {
     UpdatePolicy {
         canary: Some(CanaryPolicy {
@@ -37,7 +36,6 @@ fn canary(count: u32, watch_seconds: f64, max_failures: u32) -> UpdatePolicy {
     }
 }
 
-/// Versions run side by side.
 fn blue_green(retire_after_seconds: Option<f64>) -> UpdatePolicy {
     UpdatePolicy {
         strategy: Order::BlueGreen,
@@ -87,19 +85,19 @@ fn bounds_are_shares_rounded_up_and_always_let_something_change() {
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum Kind {
     Good,
-    /// They run and are never ready.
+    /// They run but never become ready.
     Deaf,
-    /// They end as soon as they run.
+    /// They exit right after starting.
     Crashing,
 }
 
-/// What happens.
+/// A simulated event.
 #[derive(Clone, Debug)]
 enum Event {
     Change(Kind),
     Scale(u32),
     Offers(usize),
-    /// So many messages arrive, in some order.
+    /// Delivers a number of messages in arbitrary order.
     Hear(usize, usize),
     Time(Millis),
     SchedulerDies,
@@ -122,11 +120,11 @@ enum Life {
     Starting,
     Running,
     Ready,
-    /// It runs, and never will be ready.
+    /// It runs but never becomes ready.
     Useless,
 }
 
-/// A cluster with one service, whose scheduler keeps versions as the shell does.
+/// A simulated cluster with one service, which stores versions as the scheduler does.
 struct World {
     now: Millis,
     plan: Plan,
@@ -139,7 +137,7 @@ struct World {
     next: u64,
     tasks: BTreeMap<String, (u64, Life)>,
     doomed: BTreeSet<String>,
-    /// Whether instances that were ready were ended on purpose since the last look.
+    /// True if a ready instance was killed since the last check.
     ended_ready: bool,
 }
 
@@ -182,7 +180,7 @@ impl World {
             match effect {
                 Effect::Kill { task_id, .. } => {
                     if let Some((_, life)) = self.tasks.get(&task_id) {
-                        // Those beyond all that may be are ended whatever they are: somebody wants fewer.
+                        // Instances above the maximum are killed in any state, because the service was scaled down.
                         let aside = self.spec.update.strategy == Order::BlueGreen;
                         let extra = if aside { 0 } else { UpdateBounds::of(&self.spec).extra };
                         let most = self.spec.instances + extra;
@@ -277,7 +275,7 @@ impl World {
         }
     }
 
-    /// A task goes one step on, and the scheduler hears of it.
+    /// Advances a task by one state and delivers the update.
     fn hear(&mut self, which: usize) {
         if self.tasks.is_empty() {
             return;
@@ -340,7 +338,7 @@ impl World {
         }
     }
 
-    /// Offers and messages come; now and then so much time passes.
+    /// Delivers offers and messages, periodically advancing the time by `passes`.
     fn heal(&mut self, passes: Millis) {
         for round in 0..400 {
             let time = Event::Time(if round % 50 == 49 { passes } else { 10 });
@@ -351,13 +349,13 @@ impl World {
         }
     }
 
-    /// Whether a task is of a version that served before.
+    /// Returns true if a task belongs to a version that used to serve.
     fn retires(&self, task_id: &str) -> bool {
         let index = InstanceId::from_task_id(task_id).unwrap().index;
         !Service::same_side(index, self.base) && self.tasks[task_id].0 != self.version
     }
 
-    /// The versions of what requests reach.
+    /// The versions of the routable instances.
     fn serving(&self) -> Vec<u64> {
         let service = &self.plan.services()["web"];
         let serving = service
@@ -369,7 +367,7 @@ impl World {
             .collect()
     }
 
-    /// Offers and messages come, and little time passes.
+    /// Delivers offers and messages in a short time.
     fn go_on(&mut self) {
         for round in 0..200 {
             for event in [Event::Offers(9), Event::Hear(6, round), Event::Time(1)] {
@@ -393,7 +391,7 @@ impl World {
         ready.count()
     }
 
-    /// Never more than allowed, and nothing ready was ended below what is to be left.
+    /// Checks the maximum, and that no kill took the ready instances below the minimum.
     fn check(&mut self, event: &Event) {
         let indices: Vec<_> = self
             .tasks
@@ -411,7 +409,7 @@ impl World {
         let live = self.tasks.keys().filter(|id| !self.doomed.contains(*id)).count();
         let aside = self.spec.update.strategy == Order::BlueGreen;
         let most = self.spec.instances + if aside { self.spec.instances } else { bounds.extra };
-        // What serves no more may be there for as long as it is said, and more of it than is wanted now.
+        // A retired version may stay for the configured time, with more instances than are now desired.
         if !self.tasks.keys().any(|id| self.retires(id)) {
             assert!(live <= most as usize, "{live} of {most}");
         }
@@ -539,7 +537,7 @@ fn instances_of_an_agent_that_goes_are_replaced_first() {
     for update in [policy(None, None), canary(1, 1_000.0, 0), blue_green(None)] {
         let mut world = World::new(spec(3, update));
         world.go_on();
-        // Which agent a task is on is told with its state.
+        // Status updates carry the agent of a task.
         let tasks: Vec<String> = world.tasks.keys().cloned().collect();
         for (number, task_id) in tasks.iter().enumerate() {
             world.step(Input::Task(TaskUpdate {
@@ -588,7 +586,7 @@ fn side_by_side_all_of_the_new_version_take_over_at_once() {
     }
     assert_eq!(world.base, SIDE);
 
-    // What is never ready never serves.
+    // A version that never becomes ready never serves.
     let good = world.version;
     world.apply(&Event::Change(Kind::Deaf));
     world.go_on();

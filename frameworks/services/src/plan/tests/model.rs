@@ -1,5 +1,5 @@
-//! A small model of a cluster: random histories of it must never have two live tasks of one instance, and must end with
-//! exactly what is wanted once nothing goes wrong any more.
+//! A small cluster model. In random histories an instance must never have two live tasks, and the cluster must converge
+//! to the desired state once failures stop.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -7,7 +7,7 @@ use proptest::prelude::*;
 
 use super::*;
 
-/// What happens in the cluster.
+/// A simulated event.
 #[derive(Clone, Debug)]
 enum Event {
     Scale(u32),
@@ -16,11 +16,11 @@ enum Event {
     Offers {
         room: usize,
     },
-    /// A task ends by itself; that it failed ends its group.
+    /// A task exits. A failure terminates its group.
     TaskEnds(usize, bool),
     AgentLeaves(usize),
     AgentReturns(usize),
-    /// The oldest update that is under way arrives, and this many more.
+    /// Delivers the oldest update in flight, and this many more.
     Hear(usize),
     KillsArrive,
     SchedulerDies,
@@ -47,16 +47,16 @@ fn event() -> impl Strategy<Value = Event> {
 struct Task {
     agent: usize,
     alive: bool,
-    /// Whether somebody asked for its end.
+    /// True if a kill was requested.
     doomed: bool,
-    /// Whether the scheduler was told that its agent is away, or of one beside it, and not yet that it is back.
+    /// True while the scheduler believes that this task, or another of its group, is unreachable.
     given_out: bool,
 }
 
 struct World {
     now: Millis,
     plan: Plan,
-    /// What a store would have kept.
+    /// The launches that a store would hold.
     kept: Vec<Launch>,
     wanted: Option<(u32, u64)>,
     version: u64,
@@ -65,7 +65,7 @@ struct World {
     updates: VecDeque<(String, ObservedState)>,
     kills: VecDeque<String>,
     unique: u64,
-    /// What runs beside each instance.
+    /// The sidecars of each instance.
     sidecars: Vec<LaunchedSidecar>,
 }
 
@@ -155,7 +155,7 @@ impl World {
         }
     }
 
-    /// That one task of an instance is unreachable is said of all of it.
+    /// One unreachable task makes its whole instance unreachable.
     fn give_out(&mut self, told: &str, state: ObservedState) {
         let beside = |task_id: &str| state == ObservedState::Unreachable && main_of(task_id) == main_of(told);
         for (task_id, task) in &mut self.tasks {
@@ -245,7 +245,7 @@ impl World {
         }
     }
 
-    /// A kill reaches its task, or stays under way while the agent is away.
+    /// Delivers kills, except to disconnected agents.
     fn carry_out_kills(&mut self) {
         for task_id in std::mem::take(&mut self.kills) {
             match self.tasks.get_mut(&task_id) {
@@ -260,13 +260,13 @@ impl World {
         }
     }
 
-    /// A new scheduler with what was kept; reconciliation tells it of every task, and nobody else asked for kills.
+    /// Restarts the scheduler from the stored state and reconciles all tasks. Pending kills are lost.
     fn restart(&mut self) {
         self.plan = Plan::new(self.now);
         self.kills.clear();
         let known: BTreeSet<String> = self.kept.iter().flat_map(Launch::task_ids).collect();
         for (task_id, task) in &mut self.tasks {
-            // The end of what is not kept any more was asked for.
+            // Tasks that are no longer stored are killed.
             task.doomed = !known.contains(task_id);
         }
         self.put();
@@ -288,7 +288,7 @@ impl World {
         }
     }
 
-    /// Nobody has two tasks of one instance, save for tasks whose end was asked for or whose agent was away.
+    /// Checks that no instance has two tasks, apart from killed or unreachable ones.
     fn check(&self) {
         let mut seen = BTreeMap::new();
         for (task_id, _) in self
@@ -303,7 +303,7 @@ impl World {
         }
     }
 
-    /// The tasks that live without which an instance cannot be, with the instances they are of.
+    /// The live required tasks, with their instances.
     fn live(&self) -> Vec<(InstanceId, String)> {
         let live = self.tasks.iter().filter(|(_, task)| task.alive);
         let needed = live.filter(|(task_id, _)| !self.is_optional(task_id));
@@ -314,14 +314,14 @@ impl World {
         named.collect()
     }
 
-    /// What has nothing left to be beside.
+    /// Sidecars whose main task is gone.
     fn orphans(&self) -> Vec<&String> {
         let is_alive = |task_id: &str| self.tasks.get(task_id).is_some_and(|task| task.alive);
         let live = self.tasks.keys().filter(|task_id| is_alive(task_id));
         live.filter(|task_id| !is_alive(main_of(task_id))).collect()
     }
 
-    /// All agents come back, all messages arrive, time passes.
+    /// Reconnects all agents, delivers all messages and advances the time.
     fn heal(&mut self) {
         for agent in 0..3 {
             self.apply(&Event::AgentReturns(agent));
@@ -340,12 +340,12 @@ impl World {
     }
 }
 
-/// The id of the instance's own task.
+/// The id of the instance's main task.
 fn main_of(task_id: &str) -> &str {
     InstanceId::from_group_task_id(task_id).unwrap().1
 }
 
-/// Carries a history out, and looks at what is there when all is well again.
+/// Runs a history, heals the cluster and checks the final state.
 fn ends_as_wanted(events: &[Event], sidecars: &[(&str, bool)]) -> Result<(), TestCaseError> {
     let beside = |(name, optional): &(&str, bool)| LaunchedSidecar {
         name: (*name).to_owned(),

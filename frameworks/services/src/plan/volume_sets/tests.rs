@@ -1,10 +1,10 @@
-//! What becomes of persistent volumes when instances and agents come and go.
+//! Tests of persistent volumes as instances and agents come and go.
 
 use super::*;
 use crate::plan::{CheckResults, DesiredService, Input, Launch, ObservedState, Plan, ReadinessGates, TaskUpdate};
 use crate::spec::{Partition, Persistence};
 
-/// A plan of one service, and the homes that its effects would have had kept.
+/// A plan with one service, and the volume sets that its effects would store.
 struct Bench {
     plan: Plan,
     kept: BTreeMap<String, VolumeSet>,
@@ -57,7 +57,7 @@ impl Bench {
         self.effects = effects;
     }
 
-    /// An instance is launched, for the first time or once more, and runs.
+    /// Launches or relaunches an instance and reports it running.
     fn run(&mut self, now: Millis, index: u32, task: &str, agent: &str, volume_set: Option<&str>) {
         let instance = instance(index);
         let machine = AgentMetadata {
@@ -108,7 +108,7 @@ impl Bench {
         Some(self.plan.volume_sets().of(&instance(index))?.id.as_str())
     }
 
-    /// The kept homes, with whether they are made and doomed.
+    /// The stored volume sets, with their `made` and `doomed` flags.
     fn kept(&self) -> Vec<(&str, bool, bool)> {
         let kept = self.kept.values();
         kept.map(|volume_set| (volume_set.id.as_str(), volume_set.made, volume_set.doomed))
@@ -194,7 +194,7 @@ fn after_the_time_that_is_said_volumes_are_doomed_and_the_instance_is_free() {
     bench.run(32_000, 0, "t2", "a2", Some("h2"));
     assert_eq!(bench.kept(), [("h1", true, true), ("h2", true, false)]);
 
-    // It asks for offers to destroy them, not for ever, and then they are gone.
+    // It requests offers for a limited time to destroy them.
     assert!(!bench.effects.contains(&Effect::Suppress));
     bench.step(92_000, Input::Tick);
     assert!(bench.effects.contains(&Effect::Suppress));

@@ -71,7 +71,7 @@ async fn a_command_that_fails_is_told_with_what_it_said_last() {
         error.contains("exited with code 3: ") && error.ends_with("the end") && error.len() < 10_000,
         "{error}"
     );
-    // What it leaves running is not waited for.
+    // Background processes of the command are not waited for.
     output.reload = Some("sleep 100000 & echo $! > $FILE".to_owned());
     output.reload().await.unwrap();
     let left = read(&output).trim().parse().unwrap();

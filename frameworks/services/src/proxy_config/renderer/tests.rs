@@ -1,4 +1,4 @@
-//! Labels of one service against the real nginx and HAProxy.
+//! Tests of bad labels against the real nginx and HAProxy.
 
 use std::io::{Read as _, Write as _};
 use std::net::{TcpListener, TcpStream};
@@ -12,7 +12,7 @@ use crate::proxy_config::BUILT_IN;
 struct Bench {
     renderer: Renderer,
     directory: TempDir,
-    /// The shell line that runs the proxy.
+    /// The shell command that runs the proxy.
     run: String,
 }
 
@@ -52,7 +52,7 @@ impl Bench {
         std::fs::read_to_string(self.directory.path().join("out")).unwrap()
     }
 
-    /// The services of which something is left out.
+    /// The services with warnings.
     fn left_out(&self) -> Vec<String> {
         let warnings = self.renderer.left_out();
         let mut ids: Vec<_> = warnings
@@ -170,7 +170,7 @@ fn a_specific_address_is_no_way_around_the_shared_listener() {
 
 #[tokio::test]
 async fn a_service_whose_labels_fail_the_check_keeps_its_old_ones_and_the_others_go_on() {
-    // The template takes names that are too long for this nginx.
+    // The template accepts names that are too long for this nginx.
     let shared = format!("127.0.0.1:{}", bound().1);
     let params = [("http", shared.as_str()), ("server_names_hash_bucket_size", "512")];
     let Some(mut bench) = Bench::new("nginx", &params, None) else {
@@ -204,7 +204,8 @@ async fn a_service_whose_labels_fail_the_check_keeps_its_old_ones_and_the_others
 
 #[tokio::test]
 async fn a_listener_that_fails_the_reload_is_left_out() {
-    // HAProxy binds only when it starts, and with `-D` the command ends once it has. This one is stopped again at once.
+    // HAProxy binds only at start-up, and with `-D` the command exits once it has bound. The daemon is killed
+    // immediately.
     let reload = "haproxy -D -p $FILE.pid -f $FILE && kill -9 $(cat $FILE.pid)";
     let Some(mut bench) = Bench::new("haproxy", &[("http", "off"), ("probe", "off")], Some(reload)) else {
         return;

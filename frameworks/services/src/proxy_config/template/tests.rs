@@ -44,7 +44,7 @@ fn render(name: &str, params: &[(&str, &str)]) -> String {
     template.render(&directory()).unwrap_or_else(|error| panic!("{error}"))
 }
 
-/// Lets the real program read what was made of a template.
+/// Validates a rendered template with the real proxy.
 #[allow(clippy::print_stdout)]
 fn read_by(program: &str, arguments: &[&str]) {
     match Command::new(program).args(arguments).output() {

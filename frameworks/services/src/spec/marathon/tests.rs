@@ -1,4 +1,4 @@
-//! What becomes of applications.
+//! Tests of the conversion of Marathon applications.
 
 use super::*;
 use crate::spec::{
@@ -6,7 +6,7 @@ use crate::spec::{
     volumes,
 };
 
-/// As Marathon's API gives it, with what it tells and all defaults.
+/// An application as exported by Marathon's API, with status fields and all defaults.
 const EXPORTED: &str = r#"{
   "id": "/prod/web", "cmd": "exec ./web --port $PORT0", "args": null, "user": null,
   "env": {"MODE": "fast", "LEVEL": 3}, "labels": {"team": "red"},
@@ -237,7 +237,7 @@ fn what_is_wrong_is_rejected_by_its_path() {
     }
 }
 
-/// All that is wrong or left out, as it is told of a text.
+/// Returns all errors and unsupported fields of a document.
 fn refusal(text: &str) -> String {
     ServiceSpec::from_yaml(text).expect_err(text).to_string()
 }

@@ -1,4 +1,4 @@
-//! The published schema says what the reader does: of thousands of changed specifications both think the same.
+//! Checks that the published schema and the parser agree on thousands of mutated specifications.
 
 use std::cell::RefCell;
 use std::collections::{BTreeSet, HashMap};
@@ -50,7 +50,7 @@ fn full() -> Value {
     })
 }
 
-/// One with what has to be compiled, which is slow to read thousands of times.
+/// A specification with fields that must be compiled, which is slow to parse thousands of times.
 fn compiled() -> Value {
     json!({
         "id": "web", "command": "x",
@@ -61,19 +61,19 @@ fn compiled() -> Value {
     })
 }
 
-/// One that runs the commands of images.
+/// A specification that uses the images' default commands.
 fn of_image() -> Value {
     json!({
         "id": "web", "role": "eng/web", "host_user": "daemon", "image": "nginx:1", "arguments": ["x"], "sidecars": [{"name": "b", "image": "app", "arguments": ["x"]}],
     })
 }
 
-/// One whose versions run side by side.
+/// A specification with blue-green updates.
 fn side_by_side() -> Value {
     json!({"id": "web", "command": "x", "update": {"strategy": "blue-green", "retire_after_seconds": 5}})
 }
 
-/// What is put in the place of every value.
+/// The values substituted for every field.
 fn strange() -> Vec<Value> {
     let long = "x".repeat(200_000);
     vec![
@@ -109,7 +109,7 @@ fn strange() -> Vec<Value> {
     ]
 }
 
-/// What no schema can say, and the reader rejects by these words.
+/// Parser errors for rules that a schema cannot express.
 const BEYOND: &[&str] = &[
     "the name of a port",
     "a regular expression",
@@ -170,7 +170,7 @@ fn defaults_in_the_schema_are_those_of_the_reader() {
     assert!(compared >= 25, "{compared}");
 }
 
-/// Compares every default that the schema names with what was read.
+/// Compares every default in the schema with the parsed value.
 fn defaults(root: &Value, schema: &Value, read: &Value, compared: &mut usize) {
     let schema = resolved(root, schema);
     if let (Some(default), false) = (schema.get("default"), read.is_null()) {
@@ -195,7 +195,7 @@ fn number_or_value(value: &Value) -> Value {
     }
 }
 
-/// Puts strange values everywhere, and takes every field away. Tells how many specifications that made.
+/// Mutates and removes every field in turn. Returns the number of specifications compared.
 fn compare(schema: &Value, base: &Value) -> usize {
     agree(schema, base, "");
     assert!(ServiceSpec::from_value(base.clone()).is_ok());
@@ -265,7 +265,7 @@ fn resolved<'a>(root: &'a Value, schema: &'a Value) -> &'a Value {
     }
 }
 
-/// Whether a text matches a pattern; each pattern is compiled once.
+/// Matches a text against a pattern. Compiled patterns are cached.
 fn matches(pattern: &str, text: &str) -> bool {
     thread_local! {
         static COMPILED: RefCell<HashMap<String, Regex>> = RefCell::default();
@@ -276,7 +276,7 @@ fn matches(pattern: &str, text: &str) -> bool {
     })
 }
 
-/// Whether a value satisfies a schema, by the keywords that ours uses; another keyword is an error of the test.
+/// Validates a value against a schema. Panics on a keyword that is not implemented here.
 fn valid(root: &Value, schema: &Value, value: &Value) -> bool {
     let schema = resolved(root, schema);
     if let Value::Bool(any) = schema {

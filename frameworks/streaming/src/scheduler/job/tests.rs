@@ -1,4 +1,4 @@
-//! A job is told what happens, and says what has to be done. Every line of a script is a time in milliseconds and an event.
+//! Transcript tests of the job state machine. Each script line is a time in milliseconds and an event.
 
 use std::fmt::Write as _;
 
@@ -9,10 +9,10 @@ use crate::scheduler::record::StartPoint;
 use crate::scheduler::record::Worker;
 use crate::scheduler::spec::JobSpec;
 
-/// After so long it is told that worker 0 does not answer.
+/// The delay before worker 0 is reported as unresponsive.
 const TIME_TO_TELL: Millis = 2_000;
 
-/// A job whose workers are each on an agent of their own, `a0`, `a1` and so on.
+/// A job with one worker on each of the agents `a0`, `a1` and so on.
 struct Script {
     job: Job,
     told: String,
@@ -60,7 +60,7 @@ impl Script {
         self.job.record().attempt.as_ref().map_or(0, |attempt| attempt.number)
     }
 
-    /// What happens; returns what it is to be told of it.
+    /// Applies an event.
     fn happens(&mut self, now: Millis, event: &str) {
         let mut effects = Vec::new();
         let words: Vec<&str> = event.split(' ').collect();
@@ -139,7 +139,7 @@ impl Script {
                 job.changed(now, record, &mut effects);
             }
             ["tick"] => job.tick(now, &mut effects),
-            // As many places as it needs, each on a new agent.
+            // One placement for each worker, each on a new agent.
             ["places", first] => {
                 let first: usize = first.parse().unwrap();
                 match job.need(now) {
@@ -193,7 +193,7 @@ impl Script {
     }
 }
 
-/// Runs a script, and compares what the job says to each line.
+/// Runs a script and compares the job's effects after each line.
 fn check(spec: &str, script: &str) {
     let mut played = Script::new(spec);
     for line in script.lines().map(str::trim).filter(|line| !line.is_empty()) {
@@ -395,7 +395,7 @@ fn a_launch_of_which_nothing_is_heard_is_given_up_sooner_where_the_host_is_silen
          21009 tick
          21010 tick          => silent(a2 a3) kill(t0.2 t1.2)",
     );
-    // Who still fetches something is alive.
+    // A task that is still fetching artifacts is alive.
     check(
         "workers: 1, artifacts: [{uri: 'http://host/program'}]",
         "0 places 0          => launch(a0)
@@ -421,7 +421,7 @@ fn a_job_that_the_scheduler_cannot_ask_runs_and_says_so() {
     );
     script.happens(100_000, "tick");
     assert_eq!((script.told.as_str(), script.job.phase()), ("", JobPhase::Starting));
-    // Its snapshots show that it computes.
+    // Its commits show that it makes progress.
     script.happens(100_001, "commits");
     script.happens(200_000, "tick");
     assert_eq!((script.told.as_str(), script.job.phase()), ("", JobPhase::Running));

@@ -1,4 +1,4 @@
-//! The observation of a new version, restarts after it, and timeouts during an outage of the scheduler.
+//! Tests of `min_ready_seconds`, later restarts, and timeouts during a scheduler outage.
 
 use super::*;
 use crate::plan::restart_backoff::RESTART_WINDOW;
@@ -33,7 +33,7 @@ impl World {
         self.go_on();
     }
 
-    /// The last ready instance of a version ends by itself.
+    /// Crashes the last ready instance of a version.
     fn crash(&mut self, version: u64) {
         let task = self.tasks.iter().rfind(|(_, task)| **task == (version, Life::Ready));
         let task_id = task.unwrap().0.clone();

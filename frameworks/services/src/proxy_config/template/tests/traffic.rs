@@ -59,7 +59,7 @@ impl Proxy {
         }
     }
 
-    /// Sends a request. Returns the head of the answer in lower case, and the connection.
+    /// Sends a request. Returns the response head in lower case, and the connection.
     fn request(&mut self, line: &str, headers: &str, body: &[u8]) -> (String, BufReader<UnixStream>) {
         let began = Instant::now();
         let mut stream = loop {
