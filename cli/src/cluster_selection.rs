@@ -15,7 +15,7 @@ use proffer_units::{format_timestamp, unix_time};
 use tokio::task::{JoinHandle, JoinSet};
 
 use crate::credentials::{self, Context, Contexts, DEFAULT_MASTER};
-use crate::exit::{Failure, FailureKind};
+use crate::exit::Failure;
 
 /// Users are warned this long before their token expires.
 const EXPIRY_WARNING: Duration = Duration::from_secs(14 * 24 * 60 * 60);
@@ -92,7 +92,7 @@ impl clap::FromArgMatches for ClusterSelection {
 impl ClusterSelection {
     /// Returns the masters with their credential, and the name of the context that supplied it.
     pub(crate) fn resolve(&self) -> Result<(Masters, Option<String>), Failure> {
-        let of_environment = Credential::of_environment().map_err(usage)?;
+        let of_environment = Credential::of_environment().map_err(Failure::usage)?;
         let contexts = match Contexts::load() {
             // A program with its own credential does not depend on the file.
             Err(_) if of_environment.is_some() && self.context.is_none() => Contexts::parse(""),
@@ -133,8 +133,8 @@ impl ClusterSelection {
     fn masters(&self, context: Option<&Context>) -> Result<Masters, Failure> {
         match (&self.master, context) {
             (Some(masters), _) => Ok(masters.clone()),
-            (None, Some(context)) => context.addresses.join(",").parse().map_err(usage),
-            (None, None) => DEFAULT_MASTER.parse().map_err(usage),
+            (None, Some(context)) => context.addresses.join(",").parse().map_err(Failure::usage),
+            (None, None) => DEFAULT_MASTER.parse().map_err(Failure::usage),
         }
     }
 
@@ -211,11 +211,7 @@ async fn has_key_of(masters: &Masters, credential: &Credential) -> bool {
 
 fn credential(context: &Context) -> Result<Option<Credential>, Failure> {
     let read = context.token.as_deref().map(Credential::read).transpose();
-    read.map_err(|error| usage(format!("invalid token in the context `{}`: {error}", context.name)))
-}
-
-fn usage(error: impl std::fmt::Display) -> Failure {
-    Failure::new(FailureKind::Usage, error)
+    read.map_err(|error| Failure::usage(format!("invalid token in the context `{}`: {error}", context.name)))
 }
 
 fn in_use() -> Option<(Context, Masters)> {

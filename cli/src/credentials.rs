@@ -20,7 +20,7 @@ use proffer_proto::masters::MastersList;
 use proffer_proto::permissions::shell_word;
 use proffer_sdk::Masters;
 
-use crate::exit::{Failure, FailureKind};
+use crate::exit::Failure;
 
 /// Default address of a master on this machine.
 pub(crate) const DEFAULT_MASTER: &str = "127.0.0.1:5050";
@@ -143,10 +143,9 @@ impl Contexts {
     pub(crate) fn update<T>(change: impl FnOnce(&mut Self) -> Result<T, Failure>) -> Result<T, Failure> {
         let path = file().ok_or_else(|| {
             let text = "there is no home directory for the credentials file; set PROFFER_MASTER and PROFFER_CREDENTIAL instead";
-            Failure::new(FailureKind::Unsupported, text)
+            Failure::unsupported(text)
         })?;
-        let failed =
-            |error: io::Error| Failure::new(FailureKind::Failed, format!("cannot write {}: {error}", path.display()));
+        let failed = |error: io::Error| Failure::failed(format!("cannot write {}: {error}", path.display()));
         let directory = path.parent().unwrap_or(&path);
         let created = DirBuilder::new().recursive(true).mode(0o700).create(directory);
         let lock = created.and_then(|()| File::open(directory)).map_err(failed)?;
@@ -197,10 +196,10 @@ impl Contexts {
     }
 
     pub(crate) fn get(&self, name: &str) -> Result<&Context, Failure> {
-        self.all.iter().find(|context| context.name == name).ok_or_else(|| {
-            let text = format!("no context is named `{name}`; `proffer context ls` lists them");
-            Failure::new(FailureKind::NotFound, text)
-        })
+        self.all
+            .iter()
+            .find(|context| context.name == name)
+            .ok_or_else(|| Failure::not_found(format!("no context is named `{name}`; `proffer context ls` lists them")))
     }
 
     /// Returns a context for modification. Fails for the built-in one.
@@ -210,7 +209,7 @@ impl Contexts {
             .all
             .iter_mut()
             .find(|context| context.name == name && name != LOCAL);
-        found.ok_or_else(|| Failure::new(FailureKind::Usage, format!("the context `{LOCAL}` is built in")))
+        found.ok_or_else(|| Failure::usage(format!("the context `{LOCAL}` is built in")))
     }
 
     pub(crate) fn select(&mut self, name: &str) -> Result<(), Failure> {
@@ -242,7 +241,7 @@ pub(crate) fn check_name(name: &str) -> Result<(), Failure> {
             "invalid context name {name:?}: use 1 to {NAME_BYTES_MAX} characters of `A-Z a-z 0-9 . _ @ -`, and no leading `-`"
         ),
     };
-    Err(Failure::new(FailureKind::Usage, text))
+    Err(Failure::usage(text))
 }
 
 /// Returns the fingerprint of the cluster key in a token.
@@ -296,8 +295,7 @@ fn is_name_char(c: char) -> bool {
 
 /// Reads the file; a missing one is empty. Rejects a file that other users can read.
 fn read(path: &Path) -> Result<String, Failure> {
-    let failed =
-        |error: io::Error| Failure::new(FailureKind::Usage, format!("cannot read {}: {error}", path.display()));
+    let failed = |error: io::Error| Failure::usage(format!("cannot read {}: {error}", path.display()));
     let metadata = match fs::metadata(path) {
         Err(error) if error.kind() == ErrorKind::NotFound => return Ok(String::new()),
         metadata => metadata.map_err(failed)?,
@@ -305,7 +303,7 @@ fn read(path: &Path) -> Result<String, Failure> {
     if metadata.mode() & 0o077 != 0 {
         let path = path.display().to_string();
         let text = format!("{path}: others can read it; run `chmod 600 {}`", shell_word(&path));
-        return Err(Failure::new(FailureKind::Usage, text));
+        return Err(Failure::usage(text));
     }
     fs::read_to_string(path).map_err(failed)
 }

@@ -13,7 +13,7 @@ use proffer_master::access::administrator;
 use proffer_proto::permissions::shell_word;
 
 use crate::credentials::{Contexts, DEFAULT_MASTER, LOCAL};
-use crate::exit::{Failure, FailureKind};
+use crate::exit::Failure;
 use crate::local::{AgentOptions, ClusterOptions, LocalCluster, program_for_all};
 use crate::preflight;
 use schedulers::Schedulers;
@@ -56,15 +56,11 @@ pub(crate) async fn run(args: &DevArgs) -> Result<(), Failure> {
     let missing = preflight::check();
     if !missing.is_empty() {
         let text = format!("this machine cannot isolate tasks:{}", preflight::describe(&missing));
-        return Err(Failure::new(FailureKind::Unsupported, text));
+        return Err(Failure::unsupported(text));
     }
     let started = Instant::now();
-    modes::create_directory(&args.dir, modes::PUBLIC_DIRECTORY).map_err(|error| {
-        Failure::new(
-            FailureKind::Failed,
-            format!("cannot create {}: {error}", args.dir.display()),
-        )
-    })?;
+    modes::create_directory(&args.dir, modes::PUBLIC_DIRECTORY)
+        .map_err(|error| Failure::failed(format!("cannot create {}: {error}", args.dir.display())))?;
     let _lock = lock_against_cleanup(&args.dir);
     #[cfg(feature = "streaming")]
     let _store_lock = lock_against_cleanup(create_snapshot_store()?);
@@ -135,7 +131,7 @@ fn create_snapshot_store() -> Result<&'static Path, Failure> {
     let created = modes::create_directory(store, SHARED_STORE_MODE).and_then(|()| modes::set(store, SHARED_STORE_MODE));
     created.map(|()| store).map_err(|error| {
         let text = format!("failed to make {} writable for all users: {error}", store.display());
-        Failure::new(FailureKind::Failed, text)
+        Failure::failed(text)
     })
 }
 
@@ -181,10 +177,7 @@ async fn watch(cluster: &mut LocalCluster, schedulers: &mut Option<Schedulers>) 
 }
 
 fn ended(what: &str, log: &str) -> Failure {
-    Failure::new(
-        FailureKind::Failed,
-        format!("{what} exited unexpectedly; the end of its log:\n{log}"),
-    )
+    Failure::failed(format!("{what} exited unexpectedly; the end of its log:\n{log}"))
 }
 
 fn agent(args: &DevArgs, index: u16) -> AgentOptions {

@@ -23,7 +23,6 @@ pub enum FailureKind {
 }
 
 impl FailureKind {
-    /// The exit code.
     pub fn code(self) -> u8 {
         match self {
             FailureKind::Failed => 1,
@@ -39,19 +38,41 @@ impl FailureKind {
 /// A failed command: a message and an exit code.
 #[derive(Debug)]
 pub struct Failure {
-    /// Determines the exit code.
     pub kind: FailureKind,
     /// What went wrong and, where it helps, what to do.
     pub message: String,
 }
 
 impl Failure {
-    /// Creates a failure.
     pub fn new(kind: FailureKind, message: impl fmt::Display) -> Self {
         Failure {
             kind,
             message: message.to_string(),
         }
+    }
+
+    pub(crate) fn failed(message: impl fmt::Display) -> Self {
+        Self::new(FailureKind::Failed, message)
+    }
+
+    pub(crate) fn usage(message: impl fmt::Display) -> Self {
+        Self::new(FailureKind::Usage, message)
+    }
+
+    pub(crate) fn unreachable(message: impl fmt::Display) -> Self {
+        Self::new(FailureKind::Unreachable, message)
+    }
+
+    pub(crate) fn not_found(message: impl fmt::Display) -> Self {
+        Self::new(FailureKind::NotFound, message)
+    }
+
+    pub(crate) fn rejected(message: impl fmt::Display) -> Self {
+        Self::new(FailureKind::Rejected, message)
+    }
+
+    pub(crate) fn unsupported(message: impl fmt::Display) -> Self {
+        Self::new(FailureKind::Unsupported, message)
     }
 
     /// Prints the message and returns the exit code.
@@ -71,18 +92,18 @@ impl std::error::Error for Failure {}
 
 impl From<crate::local::LocalError> for Failure {
     fn from(error: crate::local::LocalError) -> Self {
-        Failure::new(FailureKind::Failed, with_causes(&error))
+        Failure::failed(with_causes(&error))
     }
 }
 
 impl From<std::io::Error> for Failure {
     fn from(error: std::io::Error) -> Self {
-        Failure::new(FailureKind::Failed, error)
+        Failure::failed(error)
     }
 }
 
 impl From<anyhow::Error> for Failure {
     fn from(error: anyhow::Error) -> Self {
-        Failure::new(FailureKind::Failed, format!("{error:#}"))
+        Failure::failed(format!("{error:#}"))
     }
 }

@@ -28,9 +28,7 @@ pub(crate) enum Format {
     Yaml,
 }
 
-/// A row of a table.
 pub(crate) trait Row: Serialize {
-    /// The column titles.
     const TITLES: &'static [&'static str];
     /// The cells, as many as titles.
     fn cells(&self) -> Vec<String>;
@@ -66,7 +64,6 @@ impl<T> fmt::Display for Dual<T> {
     }
 }
 
-/// A string that may be absent.
 pub(crate) type OptionalText = Dual<Option<String>>;
 
 /// A string that is absent if it is empty.
@@ -74,7 +71,6 @@ pub(crate) fn optional(text: impl Into<String>) -> OptionalText {
     Some(text.into()).filter(|text| !text.is_empty()).into()
 }
 
-/// Prints rows.
 pub(crate) fn print<R: Row>(format: Format, rows: &[R]) -> io::Result<()> {
     match format {
         Format::Table => text(&RowPrinter::default().table(rows)),

@@ -5,9 +5,7 @@ use std::path::{Path, PathBuf};
 /// An unmet requirement.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Missing {
-    /// The requirement.
     pub what: String,
-    /// How to meet it.
     pub remedy: String,
 }
 

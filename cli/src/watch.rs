@@ -35,10 +35,7 @@ pub(crate) fn run(every: Duration, format: Format) -> Result<(), Failure> {
     loop {
         let shown = Command::new(&program).args(&arguments).output()?;
         if shown.status.code() == Some(FailureKind::Usage.code().into()) {
-            return Err(Failure::new(
-                FailureKind::Usage,
-                String::from_utf8_lossy(&shown.stderr).trim(),
-            ));
+            return Err(Failure::usage(String::from_utf8_lossy(&shown.stderr).trim()));
         }
         if !output::bytes(&[separator.as_bytes(), &shown.stdout].concat())? {
             return Ok(());

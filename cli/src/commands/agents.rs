@@ -167,12 +167,14 @@ async fn wait_until_drained(cluster: &ClusterArgs, operator: &mut OperatorClient
                 return Ok(());
             }
             Some(None) => {
-                let text = format!("agent {id} was reactivated before it was drained");
-                return Err(Failure::new(FailureKind::Rejected, text));
+                return Err(Failure::rejected(format!(
+                    "agent {id} was reactivated before it was drained"
+                )));
             }
             None if unreachable(&agents).any(|info| info.id.as_ref() == Some(id)) => {
-                let text = format!("agent {id} became unreachable before it was drained");
-                return Err(Failure::new(FailureKind::Failed, text));
+                return Err(Failure::failed(format!(
+                    "agent {id} became unreachable before it was drained"
+                )));
             }
             None if !away => {
                 eprintln!("agent {id} is gone");
@@ -224,10 +226,9 @@ fn choose<'a>(agents: impl Iterator<Item = &'a AgentInfo>, text: &str) -> Result
     };
     match &named[..] {
         [one] => Ok(id_of(one)),
-        [] => Err(Failure::new(
-            FailureKind::NotFound,
-            format!("no agent is named `{text}`; `proffer agents` lists them"),
-        )),
+        [] => Err(Failure::not_found(format!(
+            "no agent is named `{text}`; `proffer agents` lists them"
+        ))),
         several => {
             let ids: Vec<String> = several.iter().take(8).map(|info| id_of(info).value).collect();
             let text = format!(
@@ -235,7 +236,7 @@ fn choose<'a>(agents: impl Iterator<Item = &'a AgentInfo>, text: &str) -> Result
                 several.len(),
                 ids.join(", ")
             );
-            Err(Failure::new(FailureKind::Usage, text))
+            Err(Failure::usage(text))
         }
     }
 }

@@ -12,8 +12,8 @@ use super::exec::Signals;
 use super::session::stdio::{self, WriteError};
 use super::session::{self, TargetArgs, agent_failure};
 use super::terminal::{self, RawTerminal};
-use super::{ClusterArgs, all_tasks, is_active, logs, state_name};
-use crate::exit::{Failure, FailureKind};
+use super::{ClusterArgs, logs, state_name};
+use crate::exit::Failure;
 
 const CALLS_MAX: usize = 4;
 
@@ -83,13 +83,13 @@ pub(crate) async fn run(cluster: &ClusterArgs, args: &AttachArgs) -> Result<Exit
     let container = task.container.as_ref();
     let tty = container.is_some_and(|container| container.tty_info.is_some());
     let fed = !args.no_stdin && (tty || container.is_some_and(|container| container.stdin()));
-    let mut output = Call {
+    let output = Call {
+        r#type: Some(call::Type::AttachContainerOutput.into()),
         attach_container_output: Some(call::AttachContainerOutput {
             container_id: id.clone(),
         }),
         ..Default::default()
     };
-    output.set_type(call::Type::AttachContainerOutput);
     let mut messages = agent.output(output).await.map_err(|error| agent_failure(&error))?;
     let raw = if tty && fed { Some(RawTerminal::new()?) } else { None };
     if !fed && !args.no_stdin {
@@ -123,7 +123,7 @@ pub(crate) async fn run(cluster: &ClusterArgs, args: &AttachArgs) -> Result<Exit
                     Err(WriteError::Failed(failure)) => break Err(failure),
                 },
                 Ok(None) => break Ok(true),
-                Err(status) => break Err(Failure::new(FailureKind::Unreachable, format!("the agent's output stream failed: {}", status.message()))),
+                Err(status) => break Err(Failure::unreachable(format!("the agent's output stream failed: {}", status.message()))),
             },
             fed_so_far = &mut feeding, if fed && !refused => {
                 refused = true;
@@ -181,25 +181,12 @@ async fn forward_input(
 
 /// Waits for the task's terminal state at the master, and converts it to an exit code.
 async fn outcome(cluster: &ClusterArgs, task: &Task) -> Result<ExitCode, Failure> {
-    let mut operator = cluster.operator();
-    loop {
-        let tasks = operator.get_tasks().await.map_err(|error| cluster.failure(error))?;
-        let now = all_tasks(tasks)
-            .into_iter()
-            .find(|other| other.task_id == task.task_id && other.framework_id == task.framework_id);
-        match now {
-            // The output ends shortly before the terminal status arrives.
-            Some(now) if is_active(&now) => tokio::time::sleep(std::time::Duration::from_millis(50)).await,
-            Some(now) if state_name(now.state()) == "FINISHED" => {
-                return logs::check_loss(&now).map(|()| ExitCode::SUCCESS);
-            }
-            ended => {
-                let state = ended.map_or("ended", |task| state_name(task.state()));
-                return Err(Failure::new(
-                    FailureKind::Failed,
-                    format!("task {}: {state}", task.task_id),
-                ));
-            }
+    // The output ends shortly before the terminal status arrives.
+    match cluster.wait_for_end(task).await? {
+        Some(ended) if state_name(ended.state()) == "FINISHED" => logs::check_loss(&ended).map(|()| ExitCode::SUCCESS),
+        ended => {
+            let state = ended.map_or("ended", |task| state_name(task.state()));
+            Err(Failure::failed(format!("task {}: {state}", task.task_id)))
         }
     }
 }

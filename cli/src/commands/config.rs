@@ -87,7 +87,7 @@ fn detect_program(file: &Path) -> Result<&'static str, Failure> {
                 file.display(),
                 several.join(" or ")
             );
-            Err(Failure::new(FailureKind::Usage, text))
+            Err(Failure::usage(text))
         }
     }
 }

@@ -5,7 +5,7 @@ use serde::Serialize;
 
 use super::FormatArgs;
 use crate::credentials::{self, Context, Contexts, LOCAL};
-use crate::exit::{Failure, FailureKind};
+use crate::exit::Failure;
 use crate::output::{self, Row};
 
 #[derive(Debug, clap::Subcommand)]
@@ -89,7 +89,7 @@ pub(crate) fn run(command: ContextCommand) -> Result<(), Failure> {
             if contexts.get(&new_name).is_ok() {
                 let text =
                     format!("the context `{new_name}` already exists; `proffer context rm {new_name}` removes it");
-                return Err(Failure::new(FailureKind::Usage, text));
+                return Err(Failure::usage(text));
             }
             contexts.get_mut(&name)?.name = new_name;
             Ok(())

@@ -9,7 +9,7 @@ use proffer_units::unix_time;
 use serde::Serialize;
 
 use super::{ClusterArgs, OutputArgs};
-use crate::exit::{Failure, FailureKind};
+use crate::exit::Failure;
 use crate::output::{self, Row, RowPrinter};
 use crate::times::format_time;
 
@@ -66,10 +66,9 @@ pub(crate) async fn run(cluster: &ClusterArgs, output: &OutputArgs, args: &Event
         nanoseconds: i64::try_from(unix_time::now().saturating_sub(span).as_nanos()).unwrap_or(i64::MAX),
     });
     let failure = |error| match error {
-        CallError::Rejected(text) if text.contains(UNKNOWN_CALL_TEXT) => Failure::new(
-            FailureKind::Unsupported,
-            "the leading master's version does not support events; upgrade the masters",
-        ),
+        CallError::Rejected(text) if text.contains(UNKNOWN_CALL_TEXT) => {
+            Failure::unsupported("the leading master's version does not support events; upgrade the masters")
+        }
         error => cluster.failure(error),
     };
     let known = operator.get_events(0, since, Duration::ZERO).await.map_err(failure)?;

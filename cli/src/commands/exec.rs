@@ -14,7 +14,8 @@ use super::ClusterArgs;
 use super::session::stdio::{self, BROKEN_PIPE_CODE, WriteError};
 use super::session::{self, TargetArgs, agent_failure};
 use super::terminal::{self, RawTerminal};
-use crate::exit::{Failure, FailureKind};
+use crate::commands::name_and_value;
+use crate::exit::Failure;
 
 /// Capacity of the queue of input calls; a full queue applies backpressure.
 const CALLS_MAX: usize = 4;
@@ -37,18 +38,11 @@ pub(crate) struct ProgramArgs {
     #[arg(long, short)]
     tty: bool,
     /// Environment variable for the program, in addition to those of the task; can be repeated.
-    #[arg(long, short, value_name = "NAME=VALUE", value_parser = variable)]
+    #[arg(long, short, value_name = "NAME=VALUE", value_parser = name_and_value)]
     env: Vec<(String, String)>,
     /// Program and its arguments.
     #[arg(last = true, required = true, value_name = "COMMAND")]
     command: Vec<String>,
-}
-
-pub(super) fn variable(text: &str) -> Result<(String, String), String> {
-    match text.split_once('=') {
-        Some((name, value)) if !name.is_empty() => Ok((name.to_owned(), value.to_owned())),
-        _ => Err("expected NAME=VALUE".into()),
-    }
 }
 
 pub(crate) async fn run(cluster: &ClusterArgs, args: &ExecArgs) -> Result<ExitCode, Failure> {
@@ -89,7 +83,7 @@ pub(crate) async fn run_in(
                     Err(WriteError::Failed(failure)) => break Err(failure),
                 },
                 Ok(None) => break Ok(true),
-                Err(status) => break Err(Failure::new(FailureKind::Unreachable, format!("the agent's output stream failed: {}", status.message()))),
+                Err(status) => break Err(Failure::unreachable(format!("the agent's output stream failed: {}", status.message()))),
             },
             fed = &mut feeder, if is_feeding => {
                 is_feeding = false;
@@ -151,16 +145,15 @@ fn launch(args: &ProgramArgs, container_id: ContainerId) -> Call {
         tty_info: Some(terminal::size()),
         ..Default::default()
     });
-    let mut call = Call {
+    Call {
+        r#type: Some(call::Type::LaunchNestedContainerSession.into()),
         launch_nested_container_session: Some(call::LaunchNestedContainerSession {
             container_id,
             command: Some(command),
             container,
         }),
         ..Default::default()
-    };
-    call.set_type(call::Type::LaunchNestedContainerSession);
-    call
+    }
 }
 
 /// Forwards standard input and terminal size changes until the agent stops accepting them.
@@ -220,14 +213,14 @@ impl Signals {
 }
 
 async fn kill(agent: &mut AgentClient, id: &ContainerId, signal: i32) {
-    let mut call = Call {
+    let call = Call {
+        r#type: Some(call::Type::KillContainer.into()),
         kill_container: Some(call::KillContainer {
             container_id: id.clone(),
             signal: Some(signal),
         }),
         ..Default::default()
     };
-    call.set_type(call::Type::KillContainer);
     if let Err(error) = agent.submit(call).await {
         eprintln!("proffer: cannot forward the signal: {error}");
     }
@@ -235,26 +228,22 @@ async fn kill(agent: &mut AgentClient, id: &ContainerId, signal: i32) {
 
 /// Waits for the program and returns its exit code, or 128 plus the signal number, as shells do.
 async fn wait_for_exit(agent: &mut AgentClient, id: ContainerId) -> Result<ExitCode, Failure> {
-    let mut wait = Call {
+    let wait = Call {
+        r#type: Some(call::Type::WaitContainer.into()),
         wait_container: Some(call::WaitContainer {
             container_id: id.clone(),
         }),
         ..Default::default()
     };
-    wait.set_type(call::Type::WaitContainer);
     let answer = agent.submit(wait).await.map_err(|error| agent_failure(&error))?;
-    let mut remove = Call {
+    let remove = Call {
+        r#type: Some(call::Type::RemoveContainer.into()),
         remove_container: Some(call::RemoveContainer { container_id: id }),
         ..Default::default()
     };
-    remove.set_type(call::Type::RemoveContainer);
     let _ = agent.submit(remove).await;
     let status = answer.wait_container.and_then(|wait| wait.exit_status);
-    let status = status.ok_or_else(|| {
-        Failure::new(
-            FailureKind::Failed,
-            "the program was killed with its container; its exit code is not known",
-        )
-    })?;
+    let status = status
+        .ok_or_else(|| Failure::failed("the program was killed with its container; its exit code is not known"))?;
     Ok(ExitCode::from(session::exit_code(status)))
 }

@@ -9,7 +9,7 @@ use serde::Serialize;
 
 use super::resources::{self, ResourcesField};
 use super::{ClusterArgs, OutputArgs, all_tasks, is_active, warn_incomplete};
-use crate::exit::{Failure, FailureKind};
+use crate::exit::Failure;
 use crate::output::{self, Row};
 
 #[derive(Debug, clap::Subcommand)]
@@ -66,7 +66,7 @@ pub(crate) async fn run(command: FrameworksCommand) -> Result<(), Failure> {
     let known = known.map_err(|error| cluster.failure(error))?;
     let Some(id) = find(&known, &framework)? else {
         let text = format!("no framework is named `{framework}`; `proffer frameworks` lists them");
-        return Err(Failure::new(FailureKind::NotFound, text));
+        return Err(Failure::not_found(text));
     };
     if !yes {
         let tasks = operator.get_tasks().await.map_err(|error| cluster.failure(error))?;
@@ -84,8 +84,7 @@ pub(crate) async fn run(command: FrameworksCommand) -> Result<(), Failure> {
 /// Asks for confirmation. Without a terminal, `--yes` is required.
 fn confirm(question: &str) -> Result<(), Failure> {
     if !std::io::stdin().is_terminal() {
-        let text = "--yes is needed if standard input is not a terminal";
-        return Err(Failure::new(FailureKind::Usage, text));
+        return Err(Failure::usage("--yes is needed if standard input is not a terminal"));
     }
     eprint!("{} [y/N] ", output::printable(question));
     std::io::stderr().flush()?;
@@ -93,7 +92,7 @@ fn confirm(question: &str) -> Result<(), Failure> {
     std::io::stdin().read_line(&mut answer)?;
     match answer.trim() {
         "y" | "Y" | "yes" => Ok(()),
-        _ => Err(Failure::new(FailureKind::Failed, "cancelled; nothing was changed")),
+        _ => Err(Failure::failed("cancelled; nothing was changed")),
     }
 }
 
@@ -118,7 +117,7 @@ pub(crate) fn find(frameworks: &GetFrameworks, text: &str) -> Result<Option<Fram
                 several.len(),
                 ids.join(", ")
             );
-            Err(Failure::new(FailureKind::Usage, text))
+            Err(Failure::usage(text))
         }
     }
 }

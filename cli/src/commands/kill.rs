@@ -1,11 +1,9 @@
 //! `proffer kill`: kills a task and waits for it to terminate.
 
-use std::time::Duration;
-
 use proffer_proto::v1::{DurationInfo, KillPolicy, master};
 
 use super::{ClusterArgs, all_tasks, find_task, is_active, state_name};
-use crate::exit::{Failure, FailureKind};
+use crate::exit::Failure;
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct KillArgs {
@@ -28,7 +26,7 @@ pub(crate) async fn run(cluster: &ClusterArgs, args: &KillArgs) -> Result<(), Fa
     let task = find_task(&all_tasks(tasks), &args.task, args.framework.as_deref())?;
     if !is_active(&task) {
         let text = format!("task {} has already ended ({})", task.task_id, state_name(task.state()));
-        return Err(Failure::new(FailureKind::NotFound, text));
+        return Err(Failure::not_found(text));
     }
     let kill_policy = args.grace.map(|seconds| KillPolicy {
         grace_period: Some(DurationInfo {
@@ -49,18 +47,8 @@ pub(crate) async fn run(cluster: &ClusterArgs, args: &KillArgs) -> Result<(), Fa
     if args.no_wait {
         return Ok(());
     }
-    loop {
-        let tasks = all_tasks(operator.get_tasks().await.map_err(|error| cluster.failure(error))?);
-        let now = tasks
-            .iter()
-            .find(|other| other.task_id == task.task_id && other.framework_id == task.framework_id);
-        match now {
-            Some(now) if is_active(now) => tokio::time::sleep(Duration::from_millis(50)).await,
-            ended => {
-                let state = ended.map_or("ended", |task| state_name(task.state()));
-                eprintln!("task {} of framework {}: {state}", task.task_id, task.framework_id);
-                return Ok(());
-            }
-        }
-    }
+    let ended = cluster.wait_for_end(&task).await?;
+    let state = ended.map_or("ended", |task| state_name(task.state()));
+    eprintln!("task {} of framework {}: {state}", task.task_id, task.framework_id);
+    Ok(())
 }

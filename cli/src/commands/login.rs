@@ -13,7 +13,7 @@ use super::context::warn_about_overrides;
 use super::{ClusterArgs, FormatArgs, access};
 use crate::cluster_selection::{AddressRefresh, ClusterSelection};
 use crate::credentials::{self, Context, Contexts, DEFAULT_MASTER, LOCAL};
-use crate::exit::{Failure, FailureKind};
+use crate::exit::Failure;
 use crate::output::{self, Format, Row};
 
 /// Input limit, far above the size of any token.
@@ -25,7 +25,7 @@ pub(crate) async fn login(selection: &ClusterSelection) -> Result<(), Failure> {
     selection.context.as_deref().map(credentials::check_name).transpose()?;
     let masters = selection.addresses(&Contexts::load()?)?;
     let token = read()?;
-    let credential = Credential::read(&token).map_err(|error| Failure::new(FailureKind::Usage, error))?;
+    let credential = Credential::read(&token).map_err(Failure::usage)?;
     let cluster = ClusterArgs {
         master: masters.with_credential(Some(credential)),
         timeout: selection.timeout,
@@ -105,7 +105,7 @@ pub(crate) fn logout(selection: &ClusterSelection) -> Result<(), Failure> {
         .map(|context| context.name.clone())
     else {
         let text = "not logged in to that cluster; `proffer context ls` lists the contexts";
-        return Err(Failure::new(FailureKind::NotFound, text));
+        return Err(Failure::not_found(text));
     };
     Contexts::update(|contexts| {
         let context = contexts.get_mut(&name)?;

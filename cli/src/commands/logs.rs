@@ -130,7 +130,7 @@ pub(crate) async fn copy(
         let pass = passes.token(Right::Read).await;
         pass.map_err(|error| session::token_failure(&error))?;
     }
-    let executor = task.executor_id.as_ref().map_or(&task.task_id.value, |id| &id.value);
+    let executor = super::executor_id(task);
     let within = if is_in_pod(task) {
         format!("tasks/{}/", task.task_id)
     } else {
@@ -194,7 +194,7 @@ pub(crate) async fn copy(
         check_loss(&task)?;
     }
     match readers.iter().find(|reader| reader.has_gap) {
-        Some(reader) => Err(Failure::new(FailureKind::Failed, format!("{} is incomplete", reader.description)).into()),
+        Some(reader) => Err(Failure::failed(format!("{} is incomplete", reader.description)).into()),
         None => Ok(()),
     }
 }
@@ -205,7 +205,7 @@ pub(crate) fn check_loss(task: &Task) -> Result<(), Failure> {
     match statuses.find_map(|status| output_labels::count(status, output_labels::LOST_BYTES)) {
         Some(bytes) => {
             let text = format!("task {}: {}", task.task_id, output_labels::describe_loss(bytes));
-            Err(Failure::new(FailureKind::Failed, text))
+            Err(Failure::failed(text))
         }
         None => Ok(()),
     }
@@ -244,7 +244,7 @@ impl FileReader {
                 self.skip_to(kept_from);
             } else if part.data.is_empty() && self.offset < part.size {
                 let text = format!("the agent cannot read {} at offset {}", self.description, self.offset);
-                return Err(Failure::new(FailureKind::Failed, text).into());
+                return Err(Failure::failed(text).into());
             } else {
                 self.offset += part.data.len() as u64;
                 self.has_begun = true;
@@ -281,20 +281,15 @@ pub(crate) async fn connect_to_agent(
         .agents
         .iter()
         .find(|agent| agent.agent_info.id.as_ref() == Some(&task.agent_id))
-        .ok_or_else(|| {
-            Failure::new(
-                FailureKind::NotFound,
-                format!("the task's agent {} is not connected", task.agent_id),
-            )
-        })?;
+        .ok_or_else(|| Failure::not_found(format!("the task's agent {} is not connected", task.agent_id)))?;
     let address = agents::address(agent);
     let connected = AgentClient::connect_with(&address, passes.clone()).await;
     connected.map_err(|error| match error.is_rejection() {
         true => session::token_failure(&error),
-        false => Failure::new(
-            FailureKind::Unreachable,
-            format!("agent {} does not respond at {address}: {error}", task.agent_id),
-        ),
+        false => Failure::unreachable(format!(
+            "agent {} does not respond at {address}: {error}",
+            task.agent_id
+        )),
     })
 }
 

@@ -12,7 +12,7 @@ use proffer_units::{format_duration, unix_time};
 use serde::Serialize;
 
 use super::{ClusterArgs, OutputArgs, warn_incomplete};
-use crate::exit::{Failure, FailureKind};
+use crate::exit::Failure;
 use crate::output::{self, Row};
 
 #[derive(Debug, clap::Subcommand)]
@@ -214,7 +214,7 @@ async fn update_schedule(
             "{} is not in the schedule; `proffer maintenance ls` shows it",
             show(unknown)
         );
-        return Err(Failure::new(FailureKind::NotFound, text));
+        return Err(Failure::not_found(text));
     }
     for window in &mut windows {
         window.machine_ids.retain(|machine| !machine_ids.contains(machine));

@@ -189,7 +189,7 @@ pub(crate) async fn run(command: MastersCommand) -> Result<(), Failure> {
             (cluster, output, transferred)
         }
     };
-    let list = result.map_err(|error| failure(&cluster, error))?;
+    let list = result.map_err(|error| cluster.group_failure(error))?;
     AddressRefresh::now().await;
     if list.leader.is_none() {
         eprintln!("no master leads at the moment; this list is from a follower");
@@ -203,10 +203,6 @@ fn group(cluster: &ClusterArgs) -> GroupClient {
 
 fn client_with_wait(cluster: &ClusterArgs, wait: &WaitArgs) -> GroupClient {
     group(cluster).change_timeout(Duration::from_secs(wait.wait))
-}
-
-fn failure(cluster: &ClusterArgs, error: GroupError) -> Failure {
-    cluster.group_failure(error)
 }
 
 fn rows(list: MastersList) -> Vec<MasterRow> {

@@ -39,6 +39,8 @@ pub(crate) mod why;
 #[cfg(any(feature = "services", feature = "streaming"))]
 pub(crate) mod workload;
 
+use std::io;
+use std::path::Path;
 use std::time::Duration;
 
 use clap::error::ErrorKind;
@@ -168,10 +170,23 @@ impl ClusterArgs {
         find_task(&all_tasks(tasks), text, framework)
     }
 
+    /// Polls until the task has ended. Returns `None` if the master no longer lists it.
+    pub(crate) async fn wait_for_end(&self, task: &Task) -> Result<Option<Task>, Failure> {
+        let mut operator = self.operator();
+        loop {
+            let tasks = all_tasks(operator.get_tasks().await.map_err(|error| self.failure(error))?);
+            let is_same = |other: &Task| other.task_id == task.task_id && other.framework_id == task.framework_id;
+            match tasks.into_iter().find(is_same) {
+                Some(now) if is_active(&now) => tokio::time::sleep(Duration::from_millis(50)).await,
+                ended => return Ok(ended),
+            }
+        }
+    }
+
     /// Converts a call error to a failure with an exit code.
     pub(crate) fn failure(&self, error: CallError) -> Failure {
         match error {
-            CallError::Rejected(text) => Failure::new(FailureKind::Rejected, text),
+            CallError::Rejected(text) => Failure::rejected(text),
             other => self.unreachable(other),
         }
     }
@@ -179,11 +194,9 @@ impl ClusterArgs {
     /// Converts the error of a membership call to a failure.
     pub(crate) fn group_failure(&self, error: GroupError) -> Failure {
         match error {
-            GroupError::Rejected(text) | GroupError::Refused(text) => Failure::new(FailureKind::Rejected, text),
+            GroupError::Rejected(text) | GroupError::Refused(text) => Failure::rejected(text),
             GroupError::Unavailable(text) => self.unreachable(text),
-            uncertain @ GroupError::Uncertain(_) => {
-                Failure::new(FailureKind::Failed, format!("{uncertain}; see `proffer masters ls`"))
-            }
+            uncertain @ GroupError::Uncertain(_) => Failure::failed(format!("{uncertain}; see `proffer masters ls`")),
         }
     }
 
@@ -191,21 +204,18 @@ impl ClusterArgs {
     pub(crate) fn unreachable(&self, why: impl std::fmt::Display) -> Failure {
         if self.master.have_other_key() {
             let text = format!("{why}; check the address, or get a new token and run `proffer login`");
-            return Failure::new(FailureKind::Rejected, text);
+            return Failure::rejected(text);
         }
-        Failure::new(
-            FailureKind::Unreachable,
-            format!(
-                "no leading master answered at {} within {} s ({why}){}",
-                self.master,
-                self.timeout,
-                match self.master.to_string() == DEFAULT_MASTER {
-                    true =>
-                        "; is one running there? `proffer dev` starts one; for another cluster use --master, or `proffer login --master HOST`",
-                    false => "",
-                }
-            ),
-        )
+        Failure::unreachable(format!(
+            "no leading master answered at {} within {} s ({why}){}",
+            self.master,
+            self.timeout,
+            match self.master.to_string() == DEFAULT_MASTER {
+                true =>
+                    "; is one running there? `proffer dev` starts one; for another cluster use --master, or `proffer login --master HOST`",
+                false => "",
+            }
+        ))
     }
 }
 
@@ -218,6 +228,28 @@ pub(crate) fn warn_incomplete(operator: &OperatorClient) {
             incomplete.agents_missing, incomplete.agents
         );
     }
+}
+
+/// Parses a flag's `NAME=VALUE`.
+pub(crate) fn name_and_value(text: &str) -> Result<(String, String), &'static str> {
+    let (name, value) = text
+        .split_once('=')
+        .filter(|(name, _)| !name.is_empty())
+        .ok_or("expected NAME=VALUE")?;
+    Ok((name.to_owned(), value.to_owned()))
+}
+
+/// Reads a text file, or standard input for `-`.
+pub(crate) fn read_file_or_stdin(file: &Path) -> io::Result<String> {
+    match file == Path::new("-") {
+        true => io::read_to_string(io::stdin()),
+        false => std::fs::read_to_string(file),
+    }
+}
+
+/// Returns the id of a task's executor, which for a command task is the task's own id.
+pub(crate) fn executor_id(task: &Task) -> &str {
+    task.executor_id.as_ref().map_or(&task.task_id.value, |id| &id.value)
 }
 
 /// Formats resources for display.
@@ -256,10 +288,9 @@ pub(crate) fn find_task(tasks: &[Task], text: &str, framework: Option<&str>) -> 
     let found = if exact.is_empty() { begins } else { exact };
     let active: Vec<&Task> = found.iter().copied().filter(|task| is_active(task)).collect();
     match (&found[..], &active[..]) {
-        ([], _) => Err(Failure::new(
-            FailureKind::NotFound,
-            format!("no task is named `{text}`; `proffer tasks --all` lists them"),
-        )),
+        ([], _) => Err(Failure::not_found(format!(
+            "no task is named `{text}`; `proffer tasks --all` lists them"
+        ))),
         ([one], _) | (_, [one]) => Ok((*one).clone()),
         (several, _) => {
             let names: Vec<String> = several
@@ -272,7 +303,7 @@ pub(crate) fn find_task(tasks: &[Task], text: &str, framework: Option<&str>) -> 
                 several.len(),
                 names.join(", ")
             );
-            Err(Failure::new(FailureKind::NotFound, text))
+            Err(Failure::not_found(text))
         }
     }
 }

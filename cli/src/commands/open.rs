@@ -5,7 +5,7 @@ use std::process::{Command, Stdio};
 use proffer_sdk::CallError;
 
 use super::ClusterArgs;
-use crate::exit::{Failure, FailureKind};
+use crate::exit::Failure;
 use crate::{output, ui_url};
 
 /// The program that opens a URL on a desktop.
@@ -43,13 +43,12 @@ pub(crate) async fn run(cluster: &ClusterArgs, args: &OpenArgs) -> Result<(), Fa
         .status();
     match opener {
         Ok(status) if status.success() => Ok(()),
-        Ok(_) => Err(Failure::new(
-            FailureKind::Failed,
-            format!("{OPENER} found no browser; open the address above"),
-        )),
+        Ok(_) => Err(Failure::failed(format!(
+            "{OPENER} found no browser; open the address above"
+        ))),
         Err(_) => {
             let text = format!("{OPENER} is not installed; open the address above in a browser");
-            Err(Failure::new(FailureKind::Unsupported, text))
+            Err(Failure::unsupported(text))
         }
     }
 }

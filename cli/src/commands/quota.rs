@@ -9,7 +9,7 @@ use proffer_proto::v1::value;
 use serde::{Deserialize, Serialize};
 
 use super::{ClusterArgs, OutputArgs, warn_incomplete};
-use crate::exit::{Failure, FailureKind};
+use crate::exit::Failure;
 use crate::output::{self, Row};
 
 #[derive(Debug, clap::Subcommand)]
@@ -159,7 +159,7 @@ fn parse(text: &str, option: &str) -> Result<Amounts, Failure> {
     }
     let usage = |problem: String| {
         let accepted = "amounts such as `cpus:4;mem:1024;ports:10`, or `none`";
-        Failure::new(FailureKind::Usage, format!("{option}: {problem}; expected {accepted}"))
+        Failure::usage(format!("{option}: {problem}; expected {accepted}"))
     };
     let mut amounts = Amounts::new();
     for part in text.split(';').map(str::trim).filter(|part| !part.is_empty()) {
@@ -239,8 +239,7 @@ async fn merged_quota(
     let guarantee = guarantee.map(|text| parse(&text, "--guarantee")).transpose()?;
     let limit = limit.map(|text| parse(&text, "--limit")).transpose()?;
     if guarantee.is_none() && limit.is_none() {
-        let text = "one of --guarantee, --limit and --file is required";
-        return Err(Failure::new(FailureKind::Usage, text));
+        return Err(Failure::usage("one of --guarantee, --limit and --file is required"));
     }
     let status = cluster.operator().get_quota().await;
     let status = status.map_err(|error| cluster.failure(error))?;
@@ -254,20 +253,15 @@ async fn merged_quota(
 }
 
 fn read(file: &Path) -> Result<Vec<QuotaConfig>, Failure> {
-    let text = if file == Path::new("-") {
-        std::io::read_to_string(std::io::stdin())
-    } else {
-        std::fs::read_to_string(file)
-    };
     let bad = |error: &dyn std::fmt::Display| {
         let accepted = r#"[{"role":"ads","guarantees":{"cpus":4},"limits":{"cpus":6}}]"#;
         let text = format!(
             "cannot read quotas from {}: {error}; expected JSON such as {accepted}",
             file.display()
         );
-        Failure::new(FailureKind::Usage, text)
+        Failure::usage(text)
     };
-    let text = text.map_err(|error| bad(&error))?;
+    let text = super::read_file_or_stdin(file).map_err(|error| bad(&error))?;
     let entries: Vec<FileEntry> = serde_json::from_str(&text).map_err(|error| bad(&error))?;
     let config = |entry: FileEntry| QuotaConfig {
         role: entry.role,
@@ -297,20 +291,18 @@ async fn update(cluster: &ClusterArgs, change: &ChangeArgs, configs: Vec<QuotaCo
     output::print(change.output.output, &rows)?;
     match violations.iter().filter(|violation| !violation.forcible).count() {
         _ if violations.is_empty() => Ok(()),
-        0 => Err(Failure::new(
-            FailureKind::Rejected,
-            format!("{} problems; --force sets the quota anyway", violations.len()),
-        )),
-        _ => Err(Failure::new(
-            FailureKind::Rejected,
-            format!("{} violations", violations.len()),
-        )),
+        0 => Err(Failure::rejected(format!(
+            "{} problems; --force sets the quota anyway",
+            violations.len()
+        ))),
+        _ => Err(Failure::rejected(format!("{} violations", violations.len()))),
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::exit::FailureKind;
 
     #[test]
     fn amounts_are_read_as_they_are_shown() {

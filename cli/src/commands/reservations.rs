@@ -6,7 +6,7 @@ use proffer_proto::v1::master::{Call, response::get_agents::Agent};
 
 use super::ClusterArgs;
 use super::agents;
-use crate::exit::{Failure, FailureKind};
+use crate::exit::Failure;
 
 /// Arguments of `proffer reserve`.
 #[derive(Debug, Clone, clap::Args)]
@@ -89,7 +89,7 @@ pub(crate) async fn unreserve(cluster: &ClusterArgs, args: &UnreserveArgs) -> Re
     };
     if resources.is_empty() {
         let text = format!("the agent has no such reservation for the role `{}`", args.role);
-        return Err(Failure::new(FailureKind::NotFound, text));
+        return Err(Failure::not_found(text));
     }
     let call = Call {
         r#type: Some(Type::UnreserveResources.into()),
@@ -130,7 +130,7 @@ fn match_reservations(reserved: &Resources, wanted: &Resources) -> Result<Resour
                 "more than one reservation"
             };
             let text = format!("`{}` has {problem} for this role; select one with --id", entry.name());
-            return Err(Failure::new(FailureKind::NotFound, text));
+            return Err(Failure::not_found(text));
         };
         let plain = wanted.filter(|other| other.key() == entry.key());
         matched += key.reservations().iter().fold(plain, Resources::reserve);
@@ -139,7 +139,7 @@ fn match_reservations(reserved: &Resources, wanted: &Resources) -> Result<Resour
 }
 
 pub(super) fn parse(text: &str) -> Result<Resources, Failure> {
-    Resources::parse(text).map_err(|rejection| Failure::new(FailureKind::Usage, rejection.to_string()))
+    Resources::parse(text).map_err(|rejection| Failure::usage(rejection.to_string()))
 }
 
 #[cfg(test)]

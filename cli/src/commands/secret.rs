@@ -4,11 +4,12 @@ use std::io::{IsTerminal as _, Read as _};
 use std::time::Duration;
 
 use proffer_proto::secrets::{BYTES_MAX, NAMESPACE};
-use proffer_sdk::state::{Key, State, StateError};
+use proffer_sdk::state::{Key, State};
 use serde::Serialize;
 
+use super::state::failure;
 use super::{ClusterArgs, OutputArgs};
-use crate::exit::{Failure, FailureKind};
+use crate::exit::Failure;
 use crate::output::{self, Row};
 
 #[derive(Debug, clap::Subcommand)]
@@ -54,13 +55,13 @@ pub(crate) async fn run(command: SecretCommand) -> Result<(), Failure> {
     match command {
         SecretCommand::Put { cluster, name } => {
             let put = secrets(&cluster).put(name.as_str(), read()?).await;
-            let version = put.map_err(|error| failure(&cluster, error))?;
+            let version = put.map_err(failure(&cluster))?;
             eprintln!("{name} is stored as version {version}");
             Ok(())
         }
         SecretCommand::Ls { cluster, output } => {
             let keys = secrets(&cluster).keys("").await;
-            let keys = keys.map_err(|error| failure(&cluster, error))?;
+            let keys = keys.map_err(failure(&cluster))?;
             let row = |key: Key| SecretRow {
                 name: key.name,
                 version: key.version,
@@ -70,16 +71,12 @@ pub(crate) async fn run(command: SecretCommand) -> Result<(), Failure> {
         }
         SecretCommand::Rm { cluster, name } => {
             let secrets = secrets(&cluster);
-            let known = secrets
-                .get(name.as_str())
-                .await
-                .map_err(|error| failure(&cluster, error))?;
+            let known = secrets.get(name.as_str()).await.map_err(failure(&cluster))?;
             if known.is_none() {
-                let text = format!("there is no secret `{name}`");
-                return Err(Failure::new(FailureKind::NotFound, text));
+                return Err(Failure::not_found(format!("there is no secret `{name}`")));
             }
             let removed = secrets.delete(name).await;
-            removed.map_err(|error| failure(&cluster, error))
+            removed.map_err(failure(&cluster))
         }
     }
 }
@@ -102,8 +99,4 @@ fn read() -> Result<Vec<u8>, Failure> {
         std::io::stdin().take(BYTES_MAX as u64 + 1).read_to_end(&mut value)?;
     }
     Ok(value)
-}
-
-fn failure(cluster: &ClusterArgs, error: StateError) -> Failure {
-    super::state::failure(cluster)(error)
 }

@@ -14,7 +14,7 @@ use proffer_sdk::operator::{AgentClient, AgentTokens};
 
 use self::stdio::{Stream, WriteError};
 use super::{ClusterArgs, is_active, logs, state_name};
-use crate::exit::{Failure, FailureKind};
+use crate::exit::Failure;
 
 /// The target task, and the token for its agent.
 #[derive(Debug, clap::Args)]
@@ -38,7 +38,7 @@ impl TargetArgs {
         let task = cluster.task(&mut operator, &self.task, framework).await?;
         if !is_active(&task) {
             let text = format!("task {} has already ended ({})", task.task_id, state_name(task.state()));
-            return Err(Failure::new(FailureKind::NotFound, text));
+            return Err(Failure::not_found(text));
         }
         let passes = passes(cluster, &task);
         let mut agent = logs::connect_to_agent(cluster, &mut operator, &task, &passes).await?;
@@ -57,8 +57,7 @@ impl TargetArgs {
 
 /// Returns the source of scoped tokens for a task's executor.
 pub(crate) fn passes(cluster: &ClusterArgs, task: &Task) -> AgentTokens {
-    let executor = task.executor_id.clone();
-    let executor = executor.unwrap_or_else(|| task.task_id.value.as_str().into());
+    let executor = super::executor_id(task).into();
     AgentTokens::new(&cluster.master, task.agent_id.clone()).within(&task.framework_id, &executor)
 }
 
@@ -74,8 +73,8 @@ pub(crate) async fn has_scoped_token(passes: &AgentTokens) -> Result<bool, Failu
 /// Converts the error of a scoped token request.
 pub(crate) fn token_failure(error: &CallError) -> Failure {
     match error {
-        CallError::Rejected(text) => Failure::new(FailureKind::Rejected, text),
-        other => Failure::new(FailureKind::Unreachable, other),
+        CallError::Rejected(text) => Failure::rejected(text),
+        other => Failure::unreachable(other),
     }
 }
 
@@ -102,12 +101,7 @@ async fn read_agent_token_file(agent: &mut AgentClient) -> Result<String, Failur
 
 pub(crate) fn read_token(path: &Path) -> Result<String, Failure> {
     let read = std::fs::read_to_string(path);
-    read.map_err(|error| {
-        Failure::new(
-            FailureKind::Rejected,
-            format!("cannot read the token in {}: {error}", path.display()),
-        )
-    })
+    read.map_err(|error| Failure::rejected(format!("cannot read the token in {}: {error}", path.display())))
 }
 
 /// Returns the task's container id from its status updates, or else from its agent.
@@ -120,85 +114,80 @@ async fn container_of(agent: &mut AgentClient, task: &Task) -> Result<ContainerI
     if let Some(id) = status.and_then(|status| status.container_id.clone()) {
         return Ok(id);
     }
-    let executor = task.executor_id.as_ref().map_or(&task.task_id.value, |id| &id.value);
+    let executor = super::executor_id(task);
     let containers = agent.get_containers().await.map_err(|error| agent_failure(&error))?;
     let found = containers.containers.into_iter().find(|container| {
-        container.executor_id.as_ref().is_some_and(|id| id.value == *executor)
+        container.executor_id.as_ref().is_some_and(|id| id.value == executor)
             && container.framework_id.as_ref() == Some(&task.framework_id)
     });
     found.map(|container| container.container_id).ok_or_else(|| {
         let text = format!("task {} is not running ({})", task.task_id, state_name(task.state()));
-        Failure::new(FailureKind::NotFound, text)
+        Failure::not_found(text)
     })
 }
 
 /// Converts the error of an agent call.
 pub(crate) fn agent_failure(error: &CallError) -> Failure {
     match error {
-        CallError::Rejected(text) | CallError::NotSubscribed(text) => Failure::new(FailureKind::Rejected, text),
-        other => Failure::new(
-            FailureKind::Unreachable,
-            format!("the request to the agent failed: {other}"),
-        ),
+        CallError::Rejected(text) | CallError::NotSubscribed(text) => Failure::rejected(text),
+        other => Failure::unreachable(format!("the request to the agent failed: {other}")),
     }
 }
 
 /// Builds the first call of an input stream.
 pub(crate) fn attach(container: ContainerId) -> Call {
-    let mut attach = AttachContainerInput {
+    let attach = AttachContainerInput {
+        r#type: Some(attach_container_input::Type::ContainerId.into()),
         container_id: Some(container),
         ..Default::default()
     };
-    attach.set_type(attach_container_input::Type::ContainerId);
     input_call(attach)
 }
 
 /// Builds a call with input data; empty data means end of file.
 pub(crate) fn input_data(bytes: &[u8]) -> Call {
-    let mut data = Data {
+    let data = Data {
+        r#type: Some(data::Type::Stdin.into()),
         data: Some(bytes.to_vec()),
-        ..Default::default()
     };
-    data.set_type(data::Type::Stdin);
-    let mut message = ProcessIo {
+    let message = ProcessIo {
+        r#type: Some(process_io::Type::Data.into()),
         data: Some(data),
         ..Default::default()
     };
-    message.set_type(process_io::Type::Data);
     process_io_call(message)
 }
 
 /// Builds a call that reports the terminal's size.
 pub(crate) fn resized(size: TtyInfo) -> Call {
-    let mut control = Control {
+    let control = Control {
+        r#type: Some(control::Type::TtyInfo.into()),
         tty_info: Some(size),
         ..Default::default()
     };
-    control.set_type(control::Type::TtyInfo);
-    let mut message = ProcessIo {
+    let message = ProcessIo {
+        r#type: Some(process_io::Type::Control.into()),
         control: Some(control),
         ..Default::default()
     };
-    message.set_type(process_io::Type::Control);
     process_io_call(message)
 }
 
 fn process_io_call(message: ProcessIo) -> Call {
-    let mut attach = AttachContainerInput {
+    let attach = AttachContainerInput {
+        r#type: Some(attach_container_input::Type::ProcessIo.into()),
         process_io: Some(message),
         ..Default::default()
     };
-    attach.set_type(attach_container_input::Type::ProcessIo);
     input_call(attach)
 }
 
 fn input_call(attach: AttachContainerInput) -> Call {
-    let mut call = Call {
+    Call {
+        r#type: Some(call::Type::AttachContainerInput.into()),
         attach_container_input: Some(attach),
         ..Default::default()
-    };
-    call.set_type(call::Type::AttachContainerInput);
-    call
+    }
 }
 
 /// Writes the data of a message to its stream.

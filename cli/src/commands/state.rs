@@ -7,7 +7,7 @@ use proffer_sdk::state::{Change, Entry, Key, Outcome, State, StateError};
 use serde::Serialize;
 
 use super::{ClusterArgs, OutputArgs};
-use crate::exit::{Failure, FailureKind};
+use crate::exit::Failure;
 use crate::output::{self, Format, Row};
 
 #[derive(Debug, clap::Subcommand)]
@@ -158,7 +158,7 @@ pub(crate) async fn run(command: StateCommand) -> Result<(), Failure> {
         } => {
             let entry = state(&cluster, namespace).get(key.as_str()).await;
             let entry = entry.map_err(failure(&cluster))?;
-            let entry = entry.ok_or_else(|| Failure::new(FailureKind::NotFound, format!("there is no key `{key}`")))?;
+            let entry = entry.ok_or_else(|| Failure::not_found(format!("there is no key `{key}`")))?;
             match output.output {
                 Format::Table if io::stdout().is_terminal() => {
                     output::bytes(output::printable(&String::from_utf8_lossy(&entry.value)).as_bytes())?
@@ -257,13 +257,13 @@ fn written_version(outcome: Outcome) -> Result<u64, Failure> {
     };
     match outcome {
         Outcome::Done { version } => Ok(version),
-        Outcome::Conflict { present } => Err(Failure::new(FailureKind::Rejected, there(present))),
+        Outcome::Conflict { present } => Err(Failure::rejected(there(present))),
         Outcome::Unknown { present } => {
             let text = format!(
                 "the response was lost, so the change may have been applied; {} now",
                 there(present)
             );
-            Err(Failure::new(FailureKind::Failed, text))
+            Err(Failure::failed(text))
         }
     }
 }
@@ -271,8 +271,8 @@ fn written_version(outcome: Outcome) -> Result<u64, Failure> {
 pub(super) fn failure(cluster: &ClusterArgs) -> impl Fn(StateError) -> Failure {
     |error| match error {
         StateError::Unavailable(text) => cluster.unreachable(text),
-        unknown @ StateError::Unknown(_) => Failure::new(FailureKind::Failed, unknown),
-        refused => Failure::new(FailureKind::Rejected, refused),
+        unknown @ StateError::Unknown(_) => Failure::failed(unknown),
+        refused => Failure::rejected(refused),
     }
 }
 

@@ -13,7 +13,7 @@ use proffer_units::format_bytes;
 use serde::Serialize;
 
 use super::{ClusterArgs, OutputArgs, agents, all_tasks, find_task, is_active, session};
-use crate::exit::{Failure, FailureKind};
+use crate::exit::Failure;
 use crate::output::{self, Row};
 
 #[derive(Debug, clap::Args)]
@@ -96,12 +96,8 @@ impl Row for StatsRow {
 }
 
 pub(crate) async fn run(cluster: &ClusterArgs, output: &OutputArgs, args: &StatsArgs) -> Result<(), Failure> {
-    let interval = Duration::try_from_secs_f64(args.interval).map_err(|_| {
-        Failure::new(
-            FailureKind::Failed,
-            "--interval: expected a number of seconds, zero or more",
-        )
-    })?;
+    let interval = Duration::try_from_secs_f64(args.interval)
+        .map_err(|_| Failure::failed("--interval: expected a number of seconds, zero or more"))?;
     let mut operator = cluster.operator();
     // A scoped token for a whole agent needs `list` for every role.
     let has_credential = matches!(cluster.master.credential(), Ok(Some(_)));
@@ -135,7 +131,7 @@ pub(crate) async fn run(cluster: &ClusterArgs, output: &OutputArgs, args: &Stats
     }
     let (mut rows, mut problems, mut seen) = (Vec::new(), Vec::new(), BTreeSet::new());
     for (agent, answer) in asked {
-        match answer.await.map_err(|error| Failure::new(FailureKind::Failed, error))? {
+        match answer.await.map_err(Failure::failed)? {
             Ok((before, now)) => {
                 // The tasks of a pod share a scoped token.
                 let new = now.iter().filter(|now| seen.insert(now.container_id.value.clone()));
@@ -151,14 +147,13 @@ pub(crate) async fn run(cluster: &ClusterArgs, output: &OutputArgs, args: &Stats
     }
     problems.dedup();
     if let Some(task) = &wanted {
-        let executor = task.executor_id.as_ref().map_or(&task.task_id.value, |id| &id.value);
+        let executor = super::executor_id(task);
         rows.retain(|row| row.framework_id == task.framework_id.value);
         let is_listed = rows.iter().any(|row| row.task_id == task.task_id.value);
-        let container = if is_listed { &task.task_id.value } else { executor };
-        rows.retain(|row| row.task_id == *container);
+        let container = if is_listed { task.task_id.as_str() } else { executor };
+        rows.retain(|row| row.task_id == container);
         if rows.is_empty() && problems.is_empty() {
-            let text = format!("task {} is not running", task.task_id);
-            return Err(Failure::new(FailureKind::NotFound, text));
+            return Err(Failure::not_found(format!("task {} is not running", task.task_id)));
         }
     } else if let Some(framework) = &args.framework {
         rows.retain(|row| row.framework_id == *framework);
@@ -166,7 +161,7 @@ pub(crate) async fn run(cluster: &ClusterArgs, output: &OutputArgs, args: &Stats
     output::print(output.output, &rows)?;
     match problems.is_empty() {
         true => Ok(()),
-        false => Err(Failure::new(FailureKind::Unreachable, problems.join("\n"))),
+        false => Err(Failure::unreachable(problems.join("\n"))),
     }
 }
 

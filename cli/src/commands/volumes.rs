@@ -10,7 +10,7 @@ use serde::Serialize;
 
 use super::reservations::reserved;
 use super::{ClusterArgs, OutputArgs, agents, warn_incomplete};
-use crate::exit::{Failure, FailureKind};
+use crate::exit::Failure;
 use crate::output::{self, Row};
 
 #[derive(Debug, clap::Subcommand)]
@@ -188,7 +188,7 @@ fn reserved_disk(agent: Option<&Agent>, role: &str, mebibytes: f64) -> Result<Re
             id.map_or("AGENT", |id| &id.value),
             shell_word(role)
         );
-        Failure::new(FailureKind::NotFound, text)
+        Failure::not_found(text)
     })
 }
 
@@ -210,7 +210,7 @@ fn find(agent: Option<&Agent>, wanted: &VolumeArgs) -> Result<Resource, Failure>
             "the role `{}` has no volume `{}` on that agent; `proffer volumes ls` lists them",
             wanted.role, wanted.volume
         );
-        Failure::new(FailureKind::NotFound, text)
+        Failure::not_found(text)
     })
 }
 

@@ -98,7 +98,7 @@ async fn workload(cluster: &ClusterArgs, output: &OutputArgs, name: &str) -> Res
         "no framework, role, service or job is named `{name}`; see `proffer frameworks`, `proffer roles`, `proffer service ls` and \
          `proffer stream ls`"
     );
-    let unknown = Failure::new(FailureKind::NotFound, text);
+    let unknown = Failure::not_found(text);
     // The name becomes part of a path.
     if name.is_empty() || !name.chars().all(|c| c.is_ascii_alphanumeric() || "-_".contains(c)) {
         return Err(unknown);

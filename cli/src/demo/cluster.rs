@@ -14,7 +14,7 @@ use tokio::sync::watch;
 use super::image::{self, Image, ImageServiceReport};
 use super::job::{self, Job};
 use super::{SERVICE, announce, failed, with_deadline};
-use crate::exit::{Failure, FailureKind};
+use crate::exit::Failure;
 use crate::local::{AgentOptions, ClusterOptions, LocalCluster, cgroups_left, copy_for_all};
 
 pub(crate) const MASTERS: usize = 3;
@@ -240,12 +240,7 @@ fn free_ports(count: u16) -> Result<u16, Failure> {
     candidates
         .into_iter()
         .find(|&first| (first..first + count).all(|port| TcpListener::bind(("0.0.0.0", port)).is_ok()))
-        .ok_or_else(|| {
-            Failure::new(
-                FailureKind::Failed,
-                format!("no {count} consecutive free ports in 20000-30000"),
-            )
-        })
+        .ok_or_else(|| Failure::failed(format!("no {count} consecutive free ports in 20000-30000")))
 }
 
 /// Returns a channel with the service's current addresses.

@@ -25,7 +25,7 @@ use proffer_units::unix_time;
 use tokio::signal::unix::{SignalKind, signal};
 
 use crate::commands::FormatOrJsonArgs;
-use crate::exit::{Failure, FailureKind};
+use crate::exit::Failure;
 use crate::preflight;
 use cluster::DemoCluster;
 use job::Job;
@@ -61,7 +61,7 @@ pub(crate) async fn run(args: &DemoArgs) -> Result<(), Failure> {
     let missing = preflight::check();
     if !missing.is_empty() {
         let text = format!("the demo cannot run on this machine:{}", preflight::describe(&missing));
-        return Err(Failure::new(FailureKind::Unsupported, text));
+        return Err(Failure::unsupported(text));
     }
     // From here on, Ctrl-C causes an orderly shutdown.
     let mut interrupts = signal(SignalKind::interrupt())?;
@@ -70,7 +70,7 @@ pub(crate) async fn run(args: &DemoArgs) -> Result<(), Failure> {
     announce(format!("watch it in a browser: {pages}"));
     let result = tokio::select! {
         result = run_scenario(&mut demo, args) => result,
-        _ = interrupts.recv() => Err(Failure::new(FailureKind::Failed, "interrupted".to_owned())),
+        _ = interrupts.recv() => Err(Failure::failed("interrupted".to_owned())),
     };
     if args.keep && result.is_ok() {
         announce(format!(
@@ -85,10 +85,10 @@ pub(crate) async fn run(args: &DemoArgs) -> Result<(), Failure> {
     summary.print(args.format.get())?;
     match summary.failed_checks() {
         failed if failed.is_empty() => Ok(()),
-        failed => Err(Failure::new(
-            FailureKind::Failed,
-            format!("the demo's checks failed: {}", failed.join("; ")),
-        )),
+        failed => Err(Failure::failed(format!(
+            "the demo's checks failed: {}",
+            failed.join("; ")
+        ))),
     }
 }
 
@@ -181,10 +181,7 @@ async fn progress_until(load: &Load, job: &Job, answered: u64) -> Result<(), Fai
         if progress.answered != last {
             (last, last_change) = (progress.answered, Instant::now());
         } else if last_change.elapsed() > DEADLINE {
-            return Err(Failure::new(
-                FailureKind::Failed,
-                format!("no request was answered for {DEADLINE:?}"),
-            ));
+            return Err(Failure::failed(format!("no request was answered for {DEADLINE:?}")));
         }
         if shown.elapsed() >= PROGRESS_INTERVAL {
             let (read, given) = job.progress();
@@ -211,7 +208,7 @@ async fn kill_an_instance(demo: &mut DemoCluster) -> Result<Victim, Failure> {
         .web_endpoints()
         .into_iter()
         .next()
-        .ok_or_else(|| Failure::new(FailureKind::Failed, "no instance of the service is running"))?;
+        .ok_or_else(|| Failure::failed("no instance of the service is running"))?;
     let (task_id, index) = (endpoint.task_id, endpoint.index);
     kill_task(demo, &format!("instance {index}"), &task_id).await?;
     Ok(Victim {
@@ -256,10 +253,7 @@ async fn kill_task(demo: &mut DemoCluster, what: &str, task_id: &str) -> Result<
                 .map_err(|error| failed("kill the process", error));
         }
     }
-    Err(Failure::new(
-        FailureKind::Failed,
-        format!("no agent has a container of task {task_id}"),
-    ))
+    Err(Failure::failed(format!("no agent has a container of task {task_id}")))
 }
 
 /// Waits until the killed instance is replaced, and returns the milliseconds that it took, including backoff.
@@ -332,16 +326,13 @@ async fn try_forbidden_ports(demo: &DemoCluster) -> Result<Binds, Failure> {
 }
 
 async fn with_deadline<T>(what: &str, future: impl Future<Output = T>) -> Result<T, Failure> {
-    tokio::time::timeout(DEADLINE, future).await.map_err(|_| {
-        Failure::new(
-            FailureKind::Failed,
-            format!("timed out after {DEADLINE:?} waiting for {what}"),
-        )
-    })
+    tokio::time::timeout(DEADLINE, future)
+        .await
+        .map_err(|_| Failure::failed(format!("timed out after {DEADLINE:?} waiting for {what}")))
 }
 
 fn failed(what: &str, error: impl std::fmt::Display) -> Failure {
-    Failure::new(FailureKind::Failed, format!("cannot {what}: {error}"))
+    Failure::failed(format!("cannot {what}: {error}"))
 }
 
 /// Prints progress on standard error; only the summary goes to standard output.

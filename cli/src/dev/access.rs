@@ -4,7 +4,7 @@ use proffer_proto::access::{Grant, Grants, Right};
 use proffer_sdk::Masters;
 use proffer_sdk::operator::AccessClient;
 
-use crate::exit::{Failure, FailureKind};
+use crate::exit::Failure;
 
 /// The wildcard for every role, every user but root, and every namespace.
 const ALL: &str = "all";
@@ -14,12 +14,7 @@ const ROOT: &str = "root";
 /// also run as root. The tokens are empty if the cluster does not require authentication, such as one created by an
 /// older version.
 pub(super) async fn tokens(masters: &Masters, names: &[&str], user: Option<&str>) -> Result<Vec<String>, Failure> {
-    let failed = |error| {
-        Failure::new(
-            FailureKind::Failed,
-            format!("cannot issue tokens for the schedulers: {error}"),
-        )
-    };
+    let failed = |error| Failure::failed(format!("cannot issue tokens for the schedulers: {error}"));
     let mut access = AccessClient::new(masters.clone());
     if !access.whoami().await.map_err(failed)?.closed {
         return Ok(names.iter().map(|_| String::new()).collect());

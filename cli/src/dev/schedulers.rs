@@ -9,7 +9,7 @@ use rustix::process::Signal;
 use tokio::time::Instant;
 
 use super::access;
-use crate::exit::{Failure, FailureKind};
+use crate::exit::Failure;
 use crate::local::{LocalProcess, ProcessSpec};
 
 /// How long a scheduler may take to subscribe.
@@ -93,7 +93,7 @@ impl Schedulers {
                     missing.name,
                     missing.process.log_tail()
                 );
-                return Err(Failure::new(FailureKind::Failed, text));
+                return Err(Failure::failed(text));
             }
             tokio::time::sleep(INTERVAL).await;
         }

@@ -23,7 +23,6 @@ const STOP_DEADLINE: Duration = Duration::from_secs(20);
 /// The variable that passes the browser login code to the masters.
 const PAGE_CODE: &str = "PROFFER_MASTER_PAGE_CODE";
 
-/// The configuration of a local cluster.
 #[derive(Debug, Clone)]
 pub struct ClusterOptions {
     /// The multi-call `proffer` binary.
@@ -35,9 +34,7 @@ pub struct ClusterOptions {
     /// Listen address of the first master; the others use the following ports. With port 0 the kernel chooses all
     /// ports.
     pub master_listen: String,
-    /// More arguments for every master.
     pub master_args: Vec<String>,
-    /// The agents.
     pub agents: Vec<AgentOptions>,
     /// Environment variables of all processes.
     pub environment: Vec<(String, String)>,
@@ -57,14 +54,12 @@ impl ClusterOptions {
     }
 }
 
-/// One agent of a local cluster.
 #[derive(Debug, Clone, Default)]
 pub struct AgentOptions {
     /// The resources as the agent's `--resources` takes them; detected when unset.
     pub resources: Option<String>,
     /// The attributes as the agent's `--attributes` takes them.
     pub attributes: Option<String>,
-    /// More arguments for the agent.
     pub args: Vec<String>,
 }
 
@@ -154,15 +149,10 @@ impl LocalCluster {
         list.parse().expect("socket addresses are valid master addresses")
     }
 
-    /// The process of the first master.
     pub fn master(&mut self) -> &mut LocalProcess {
         self.master_at(0)
     }
 
-    /// A master's process.
-    ///
-    /// # Panics
-    /// If there is no master with that index.
     pub fn master_at(&mut self, index: usize) -> &mut LocalProcess {
         &mut self.masters[index]
     }
@@ -189,9 +179,6 @@ impl LocalCluster {
     }
 
     /// Restarts a stopped master at the same address, and waits until it serves, possibly as a follower.
-    ///
-    /// # Errors
-    /// As [`LocalCluster::start`].
     pub async fn restart_master(&mut self, index: usize) -> Result<(), LocalError> {
         self.masters[index].restart()?;
         self.masters[index].address(READY_DEADLINE).await.map(drop)
@@ -202,18 +189,10 @@ impl LocalCluster {
         &self.agent_addresses
     }
 
-    /// An agent's process.
-    ///
-    /// # Panics
-    /// If there is no agent with that index.
     pub fn agent(&mut self, index: usize) -> &mut LocalProcess {
         &mut self.agents[index]
     }
 
-    /// Starts one more agent.
-    ///
-    /// # Errors
-    /// As [`LocalCluster::start`].
     pub async fn add_agent(&mut self, agent: AgentOptions) -> Result<usize, LocalError> {
         self.options.agents.push(agent);
         let index = self.agents.len();
@@ -244,7 +223,6 @@ impl LocalCluster {
         })
     }
 
-    /// The directory of a master's state.
     pub fn master_work_directory(&self, index: usize) -> PathBuf {
         master_directory(&self.options.directory, index).join("work")
     }
@@ -259,7 +237,6 @@ impl LocalCluster {
         cgroup_prefix(&self.options.directory)
     }
 
-    /// The directory of the whole cluster.
     pub fn directory(&self) -> &Path {
         &self.options.directory
     }

@@ -8,9 +8,6 @@ use std::path::{Path, PathBuf};
 use proffer_files::modes;
 
 /// Returns the path of this executable if every user can run it, or else that of a copy below `directory`.
-///
-/// # Errors
-/// It cannot be copied.
 pub fn program_for_all(directory: &Path) -> io::Result<PathBuf> {
     let program = std::env::current_exe()?;
     if is_open_to_all(&program) {
@@ -28,9 +25,6 @@ pub fn is_open_to_all(program: &Path) -> bool {
 }
 
 /// Copies a program, and makes the copy and its two parent directories accessible to every user.
-///
-/// # Errors
-/// It cannot be copied.
 pub fn copy_for_all(program: &Path, copy: &Path) -> io::Result<()> {
     let directory = copy.parent().unwrap_or(Path::new("/"));
     modes::create_directory(directory, modes::PUBLIC_DIRECTORY)?;

@@ -16,9 +16,6 @@ use serde_json::{Value, json};
 /// its `--image-dir`.
 ///
 /// The program and its shared libraries have the same paths in the image as on this machine.
-///
-/// # Errors
-/// A file cannot be read or written.
 pub fn pack(program: &Path, layout: &Path) -> io::Result<u64> {
     let blobs = layout.join("blobs/sha256");
     modes::create_directory(&blobs, modes::PUBLIC_DIRECTORY)?;

@@ -13,80 +13,52 @@ use rustix::process::{Pid, Signal, kill_process};
 /// An error of a local cluster or one of its processes.
 #[derive(Debug, thiserror::Error)]
 pub enum LocalError {
-    /// The process could not be started.
     #[error("cannot start {name} ({program})")]
     Start {
-        /// The process's name in the cluster.
         name: String,
-        /// The path of its binary.
         program: String,
-        /// The cause.
         #[source]
         source: std::io::Error,
     },
-    /// The process exited before it was ready.
     #[error("{name} exited ({status}) before it was ready; the end of its log {log}:\n{tail}")]
     EndedEarly {
-        /// The process's name in the cluster.
         name: String,
-        /// Its exit status.
         status: ExitStatus,
-        /// The path of its log.
         log: String,
-        /// The last lines of its log.
         tail: String,
     },
-    /// The process was not ready in time.
     #[error("{name} is not ready after {waited:?}; the end of its log {log}:\n{tail}")]
     NotReady {
-        /// The process's name in the cluster.
         name: String,
-        /// The timeout.
         waited: Duration,
-        /// The path of its log.
         log: String,
-        /// The last lines of its log.
         tail: String,
     },
-    /// No master leads.
     #[error("no master leads after {waited:?}; the end of the first one's log {log}:\n{tail}")]
     NoLeader {
-        /// The timeout.
         waited: Duration,
-        /// The path of its log.
         log: String,
-        /// The last lines of its log.
         tail: String,
     },
-    /// The directory holds a cluster with another number of masters.
     #[error(
         "{directory} contains a cluster with {there} masters, not {wanted}; start {there}, or use another directory"
     )]
     OtherMasters {
-        /// The directory of the cluster.
         directory: String,
         /// The existing number of masters.
         there: usize,
-        /// The requested number of masters.
         wanted: usize,
     },
-    /// A port could not be reserved.
     #[error("cannot reserve the address {address} for a master")]
     Port {
-        /// The address.
         address: String,
-        /// The cause.
         #[source]
         source: std::io::Error,
     },
-    /// A file operation failed.
     #[error("cannot {action} {path}")]
     File {
-        /// The operation.
         action: &'static str,
-        /// The file or directory.
         path: String,
-        /// The cause.
         #[source]
         source: std::io::Error,
     },
@@ -104,11 +76,9 @@ impl LocalError {
 pub struct ProcessSpec {
     /// The process's name in the cluster, for example `agent-1`.
     pub name: String,
-    /// The binary.
     pub program: PathBuf,
     /// Its arguments, without the address file.
     pub args: Vec<String>,
-    /// Environment variables set for it.
     pub environment: Vec<(String, String)>,
     /// The directory for its state, log and address file.
     pub directory: PathBuf,
@@ -125,17 +95,11 @@ pub struct LocalProcess {
 
 impl LocalProcess {
     /// Starts the process; it appends to `log` in its directory.
-    ///
-    /// # Errors
-    /// The directory cannot be created or the binary cannot be started.
     pub fn start(spec: ProcessSpec) -> Result<Self, LocalError> {
         Self::start_in(spec, false)
     }
 
     /// Starts the process in its own process group, so that Ctrl-C in a terminal reaches only its parent.
-    ///
-    /// # Errors
-    /// As [`LocalProcess::start`].
     pub fn start_in_own_group(spec: ProcessSpec) -> Result<Self, LocalError> {
         Self::start_in(spec, true)
     }
@@ -154,9 +118,6 @@ impl LocalProcess {
     }
 
     /// Restarts the process after it has exited.
-    ///
-    /// # Errors
-    /// As [`LocalProcess::start`].
     ///
     /// # Panics
     /// If it is still running.
@@ -229,7 +190,6 @@ impl LocalProcess {
         self.child.as_ref().map(Child::id)
     }
 
-    /// The specification that it was started with.
     pub fn spec(&self) -> &ProcessSpec {
         &self.spec
     }
@@ -239,12 +199,10 @@ impl LocalProcess {
         &mut self.spec
     }
 
-    /// The path of its log.
     pub fn log_file(&self) -> PathBuf {
         self.spec.directory.join("log")
     }
 
-    /// Returns true if it has not exited.
     pub fn is_running(&mut self) -> bool {
         self.child.is_some() && self.try_wait().is_none()
     }
@@ -278,7 +236,6 @@ impl LocalProcess {
         self.child.take().and_then(|mut child| child.wait().ok())
     }
 
-    /// The last lines of its log.
     pub fn log_tail(&self) -> String {
         let text = std::fs::read(self.log_file()).unwrap_or_default();
         let text = String::from_utf8_lossy(&text).into_owned();

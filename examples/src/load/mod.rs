@@ -31,16 +31,13 @@ const RETRY: Duration = Duration::from_millis(10);
 pub enum Limit {
     /// After exactly this many answered requests. Ambiguous ones are replaced by new ones.
     Answered(u64),
-    /// After this long.
     Elapsed(Duration),
 }
 
-/// The configuration of a load.
 #[derive(Clone, Debug)]
 pub struct Config {
     /// Number of concurrent requests. Each driver has at most one connection to each endpoint.
     pub concurrency: usize,
-    /// When the load ends.
     pub limit: Limit,
     /// Total requests per second; `None` for no rate limit.
     pub rate: Option<f64>,
@@ -99,7 +96,6 @@ impl Load {
         Self { shared, drivers }
     }
 
-    /// The counts so far.
     pub fn progress(&self) -> Progress {
         Progress {
             sent: self.shared.sent.load(Relaxed),

@@ -7,16 +7,13 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use serde::{Deserialize, Serialize};
 
-/// One line of the access log.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Line {
     /// When the response was ready, in milliseconds since the epoch.
     pub ts_ms: u64,
     /// Pattern of the route, for example `/api/items/{n}`; `other` where none matched.
     pub route: String,
-    /// Method of the request.
     pub method: String,
-    /// Status of the response.
     pub status: u16,
     /// Time from the request's head to its response, in microseconds.
     pub latency_us: u64,
@@ -26,7 +23,6 @@ pub struct Line {
     pub id: String,
 }
 
-/// An open access log.
 #[derive(Debug)]
 pub struct AccessLog {
     file: File,
@@ -36,11 +32,8 @@ pub struct AccessLog {
 /// The data to log for one request.
 #[derive(Clone, Copy, Debug)]
 pub struct Entry<'a> {
-    /// Pattern of the route.
     pub route: &'a str,
-    /// Method of the request.
     pub method: &'a str,
-    /// Status of the response.
     pub status: u16,
     /// Time that it took, in microseconds.
     pub latency_us: u64,

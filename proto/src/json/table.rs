@@ -1,6 +1,5 @@
 //! Generated schema tables of the messages that have a JSON form.
 
-/// A message.
 pub(super) struct Message {
     /// The full name, including the package.
     pub(super) name: &'static str,
@@ -8,7 +7,6 @@ pub(super) struct Message {
     pub(super) fields: &'static [Field],
 }
 
-/// A field of a message.
 pub(super) struct Field {
     pub(super) number: u32,
     pub(super) name: &'static str,
@@ -16,7 +14,6 @@ pub(super) struct Field {
     pub(super) label: Label,
 }
 
-/// The type of a field.
 #[derive(Clone, Copy)]
 pub(super) enum Kind {
     Bool,
@@ -46,7 +43,6 @@ pub(super) enum Label {
     Repeated,
 }
 
-/// A default value.
 pub(super) enum Value {
     Bool(bool),
     Integer(i64),

@@ -9,9 +9,6 @@ use crate::modes::{PRIVATE_FILE, PUBLIC_FILE};
 
 /// Replaces a file atomically, without fsync. After a power loss it may be the old file, or empty; see
 /// [`write_durably`].
-///
-/// # Errors
-/// The directory is missing or not writable.
 pub fn write_atomically(path: &Path, content: impl AsRef<[u8]>) -> io::Result<()> {
     let unfinished = unfinished(path);
     create(&unfinished, PUBLIC_FILE)?.write_all(content.as_ref())?;
@@ -19,17 +16,11 @@ pub fn write_atomically(path: &Path, content: impl AsRef<[u8]>) -> io::Result<()
 }
 
 /// Replaces a file atomically. When this returns, the new content survives a power loss.
-///
-/// # Errors
-/// The directory is missing or not writable, or the disk fails.
 pub fn write_durably(path: &Path, content: impl AsRef<[u8]>) -> io::Result<()> {
     write_synced(path, content.as_ref(), PUBLIC_FILE)
 }
 
 /// Like [`write_durably`], for a file that only its owner may read.
-///
-/// # Errors
-/// See [`write_durably`].
 pub fn write_private(path: &Path, content: impl AsRef<[u8]>) -> io::Result<()> {
     write_synced(path, content.as_ref(), PRIVATE_FILE)
 }

@@ -20,9 +20,6 @@ const SETGID: u32 = 0o2000;
 
 /// Creates a directory with exactly this mode. Missing parents are public, because tasks may have to pass through them. An existing
 /// directory stays as it is.
-///
-/// # Errors
-/// It cannot be created.
 pub fn create_directory(path: &Path, mode: u32) -> io::Result<()> {
     if path.as_os_str().is_empty() || path.is_dir() {
         return Ok(());
@@ -62,9 +59,6 @@ pub fn set_own(path: &Path, mode: u32) -> io::Result<()> {
 }
 
 /// Removes the write permission of group and others, except from a shared directory such as `/tmp`.
-///
-/// # Errors
-/// See [`set`].
 pub fn deny_writing(path: &Path) -> io::Result<()> {
     match fs::metadata(path)?.mode() {
         mode if mode & STICKY != 0 => Ok(()),

@@ -11,26 +11,17 @@ pub const FOREVER: Duration = Duration::from_secs(100 * 365 * 86_400);
 const EXPECTED: &str = "expected a duration such as 500ms, 15s, 10min, 2h or 7d; a plain number means seconds";
 
 /// Parses a duration: `500ms`, `15s`, `1.5min`, `1h30min`, `7 days`. A plain number means seconds.
-///
-/// # Errors
-/// A description of the expected syntax.
 pub fn duration(text: &str) -> Result<Duration, String> {
     parse(text.trim()).ok_or_else(|| EXPECTED.to_owned())
 }
 
 /// Parses a positive duration.
-///
-/// # Errors
-/// A description of the expected syntax.
 pub fn longer_than_zero(text: &str) -> Result<Duration, String> {
     let positive = parse(text.trim()).filter(|duration| !duration.is_zero());
     positive.ok_or_else(|| EXPECTED.replacen("a duration", "a duration longer than 0,", 1))
 }
 
 /// Parses a positive duration, or `none` for never.
-///
-/// # Errors
-/// A description of the expected syntax.
 pub fn duration_or_none(text: &str) -> Result<OrNever, String> {
     if is_none(text) {
         return Ok(None);
@@ -39,9 +30,6 @@ pub fn duration_or_none(text: &str) -> Result<OrNever, String> {
 }
 
 /// Parses a duration; `none` is [`FOREVER`].
-///
-/// # Errors
-/// A description of the expected syntax.
 pub fn duration_or_forever(text: &str) -> Result<Duration, String> {
     if is_none(text) {
         return Ok(FOREVER);
@@ -50,17 +38,11 @@ pub fn duration_or_forever(text: &str) -> Result<Duration, String> {
 }
 
 /// Parses a duration and returns it in seconds; `none` is [`FOREVER`].
-///
-/// # Errors
-/// A description of the expected syntax.
 pub fn seconds_or_forever(text: &str) -> Result<f64, String> {
     duration_or_forever(text).map(|duration| duration.as_secs_f64())
 }
 
 /// Parses a duration of whole seconds.
-///
-/// # Errors
-/// A description of the expected syntax.
 pub fn whole_seconds(text: &str) -> Result<u32, String> {
     let duration = duration(text)?;
     let seconds = u32::try_from(duration.as_secs()).ok();

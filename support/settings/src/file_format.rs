@@ -7,23 +7,19 @@ use std::ops::Range;
 use toml::Spanned;
 use toml::de::{DeTable, DeValue};
 
-/// One setting of a file.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) struct Entry {
     /// The name as written.
     pub name: String,
     /// The line number of the name, from 1.
     pub line: usize,
-    /// The value.
     pub value: Value,
 }
 
-/// The value of a setting.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) enum Value {
     /// A string, number, date or boolean, as text.
     One(String),
-    /// An array.
     List(Vec<Value>),
     /// A table, either inline or a section such as `[resources]`.
     Table {

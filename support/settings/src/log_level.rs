@@ -3,9 +3,6 @@
 use tracing_subscriber::EnvFilter;
 
 /// Validates a level, or directives such as `info,raft=debug`.
-///
-/// # Errors
-/// A description of the expected syntax.
 pub fn log_level(text: &str) -> Result<String, String> {
     proffer_parsers::log_level(text, |text| EnvFilter::try_new(text).is_ok())
 }

@@ -16,14 +16,12 @@ use crate::flags::{self, CONFIG};
 pub struct Problem {
     /// The line number, from 1, if known.
     pub line: Option<usize>,
-    /// The error message.
     pub text: String,
 }
 
 /// A settings file is unreadable or invalid.
 #[derive(Debug)]
 pub struct Error {
-    /// The file.
     pub path: PathBuf,
     /// The I/O error, if the file cannot be read.
     pub unreadable: Option<std::io::Error>,
@@ -140,9 +138,6 @@ pub fn parse<P: Parser>() -> (P, Origins) {
 
 /// Loads the file that `--config` or its variable names, and makes its values the command's defaults. The first
 /// argument is the program's name.
-///
-/// # Errors
-/// The file is unreadable or invalid.
 pub fn with_file(command: Command, arguments: &[OsString]) -> Result<(Command, Origins), Error> {
     let lenient = command.clone().mut_args(|flag| flag.required(false));
     // Errors in the arguments are reported by the caller's final parse.
@@ -182,7 +177,6 @@ pub fn with_file(command: Command, arguments: &[OsString]) -> Result<(Command, O
 pub struct Setting {
     /// The flag's name, without leading dashes.
     pub name: String,
-    /// Its line in the file.
     pub line: usize,
     id: String,
     values: Vec<String>,

@@ -6,7 +6,8 @@ use proffer_proto::access::{Grant, Grants, Right};
 use proffer_proto::permissions::DEFAULT_USER;
 use proffer_settings::OrNever;
 
-use super::{ALL, AccessArgs, grants};
+use super::{ALL, grants};
+use crate::commands::ClusterArgs;
 use crate::exit::Failure;
 use crate::output;
 
@@ -76,14 +77,14 @@ impl AddArgs {
     }
 }
 
-pub(super) async fn run(access: &AccessArgs, args: &AddArgs) -> Result<(), Failure> {
+pub(super) async fn run(cluster: &ClusterArgs, args: &AddArgs) -> Result<(), Failure> {
     let scrapes = args.grants.iter().any(|grant| grant.right() == Right::Metrics);
     let valid = args
         .ttl
         .unwrap_or((!args.runs_workloads() && !scrapes).then_some(DEFAULT_TTL));
     let grants = args.grants();
-    let added = access.client().add(&args.name, grants.clone(), valid).await;
-    let token = added.map_err(|error| access.cluster.failure(error))?;
+    let added = cluster.access().add(&args.name, grants.clone(), valid).await;
+    let token = added.map_err(|error| cluster.failure(error))?;
     print_token(&args.name, &token)?;
     eprintln!("permissions of {}: {}", args.name, grants::show(&grants));
     Ok(())

@@ -2,8 +2,9 @@
 
 use proffer_proto::access::{Grant, Grants, Right};
 
-use super::{ALL, AccessArgs, grants};
-use crate::exit::{Failure, FailureKind};
+use super::{ALL, grants};
+use crate::commands::ClusterArgs;
+use crate::exit::Failure;
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct ChangeArgs {
@@ -28,7 +29,7 @@ impl ChangeArgs {
         let grant = |right: Right| {
             if self.roles.is_empty() && !right.is_cluster_wide() {
                 let text = format!("the permission `{}` needs at least one role, or `{ALL}`", right.name());
-                return Err(Failure::new(FailureKind::Usage, text));
+                return Err(Failure::usage(text));
             }
             Ok(Grant {
                 right: right.into(),
@@ -43,12 +44,12 @@ impl ChangeArgs {
     }
 }
 
-pub(super) async fn grant(access: &AccessArgs, args: &ChangeArgs) -> Result<(), Failure> {
-    let granted = access.client().grant(&args.name, args.grants()?).await;
-    granted.map_err(|error| access.cluster.failure(error))
+pub(super) async fn grant(cluster: &ClusterArgs, args: &ChangeArgs) -> Result<(), Failure> {
+    let granted = cluster.access().grant(&args.name, args.grants()?).await;
+    granted.map_err(|error| cluster.failure(error))
 }
 
-pub(super) async fn revoke(access: &AccessArgs, args: &ChangeArgs) -> Result<(), Failure> {
-    let revoked = access.client().revoke(&args.name, args.grants()?).await;
-    revoked.map_err(|error| access.cluster.failure(error))
+pub(super) async fn revoke(cluster: &ClusterArgs, args: &ChangeArgs) -> Result<(), Failure> {
+    let revoked = cluster.access().revoke(&args.name, args.grants()?).await;
+    revoked.map_err(|error| cluster.failure(error))
 }

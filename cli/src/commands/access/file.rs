@@ -1,16 +1,14 @@
 //! `proffer access export` and `proffer access apply`: principals and permissions as a file, for version control.
 
-use std::io::Read as _;
 use std::path::{Path, PathBuf};
 
 use proffer_proto::access::NamedGrants;
 use proffer_sdk::{CallError, yaml};
 use serde_json::json;
 
-use super::AccessArgs;
 use super::grants::{PrincipalEntry, PrincipalsFile};
-use crate::commands::FormatArgs;
-use crate::exit::{Failure, FailureKind};
+use crate::commands::{ClusterArgs, FormatArgs, read_file_or_stdin};
+use crate::exit::Failure;
 use crate::output::{self, Format};
 
 #[derive(Debug, clap::Args)]
@@ -24,9 +22,9 @@ pub(crate) struct ApplyArgs {
     format: FormatArgs,
 }
 
-pub(super) async fn export(access: &AccessArgs, format: Format) -> Result<(), Failure> {
-    let state = access.client().show().await;
-    let state = state.map_err(|error| access.cluster.failure(error))?;
+pub(super) async fn export(cluster: &ClusterArgs, format: Format) -> Result<(), Failure> {
+    let state = cluster.access().show().await;
+    let state = state.map_err(|error| cluster.failure(error))?;
     let entries = state.principals.iter();
     let entries: PrincipalsFile = entries
         .map(|principal| (principal.name.clone(), PrincipalEntry::from(&principal.grants)))
@@ -35,7 +33,7 @@ pub(super) async fn export(access: &AccessArgs, format: Format) -> Result<(), Fa
     Ok(output::document(format, &entries)?)
 }
 
-pub(super) async fn apply(access: &AccessArgs, args: &ApplyArgs) -> Result<(), Failure> {
+pub(super) async fn apply(cluster: &ClusterArgs, args: &ApplyArgs) -> Result<(), Failure> {
     let text = read(&args.file)?;
     let entries = parse(&args.file, &text)?;
     let names: Vec<String> = entries.keys().cloned().collect();
@@ -43,13 +41,13 @@ pub(super) async fn apply(access: &AccessArgs, args: &ApplyArgs) -> Result<(), F
         name,
         grants: entry.into(),
     });
-    let applied = access.client().apply(principals.collect(), args.dry_run).await;
+    let applied = cluster.access().apply(principals.collect(), args.dry_run).await;
     let changes = applied.map_err(|error| match &error {
         CallError::Rejected(why) => match line_of(why, &names, &text) {
-            Some(line) => Failure::new(FailureKind::Rejected, format!("{}:{line}: {why}", args.file.display())),
-            None => access.cluster.failure(error),
+            Some(line) => Failure::rejected(format!("{}:{line}: {why}", args.file.display())),
+            None => cluster.failure(error),
         },
-        _ => access.cluster.failure(error),
+        _ => cluster.failure(error),
     })?;
     let lists = [('+', &changes.added), ('-', &changes.removed), ('~', &changes.changed)];
     let lines = lists
@@ -69,14 +67,8 @@ pub(super) async fn apply(access: &AccessArgs, args: &ApplyArgs) -> Result<(), F
 }
 
 fn read(file: &Path) -> Result<String, Failure> {
-    let read = match file == Path::new("-") {
-        true => {
-            let mut text = String::new();
-            std::io::stdin().read_to_string(&mut text).map(|_| text)
-        }
-        false => std::fs::read_to_string(file),
-    };
-    read.map_err(|error| Failure::new(FailureKind::Usage, format!("cannot read {}: {error}", file.display())))
+    let read = read_file_or_stdin(file);
+    read.map_err(|error| Failure::usage(format!("cannot read {}: {error}", file.display())))
 }
 
 fn parse(file: &Path, text: &str) -> Result<PrincipalsFile, Failure> {
@@ -85,7 +77,7 @@ fn parse(file: &Path, text: &str) -> Result<PrincipalsFile, Failure> {
             yaml::YamlError::Invalid { line: Some(line), .. } => format!(":{line}"),
             _ => String::new(),
         };
-        Failure::new(FailureKind::Usage, format!("{}{line}: {error}", file.display()))
+        Failure::usage(format!("{}{line}: {error}", file.display()))
     });
     entries.map(Option::unwrap_or_default)
 }

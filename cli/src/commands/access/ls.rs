@@ -4,8 +4,8 @@ use proffer_proto::access::Principal;
 use proffer_units::format_timestamp;
 use serde::Serialize;
 
-use super::{AccessArgs, grants};
-use crate::commands::OutputArgs;
+use super::grants;
+use crate::commands::{ClusterArgs, OutputArgs};
 use crate::exit::Failure;
 use crate::output::{self, Row};
 
@@ -59,9 +59,9 @@ impl From<&Principal> for PrincipalRow {
     }
 }
 
-pub(super) async fn run(access: &AccessArgs, output: &OutputArgs) -> Result<(), Failure> {
-    let state = access.client().show().await;
-    let state = state.map_err(|error| access.cluster.failure(error))?;
+pub(super) async fn run(cluster: &ClusterArgs, output: &OutputArgs) -> Result<(), Failure> {
+    let state = cluster.access().show().await;
+    let state = state.map_err(|error| cluster.failure(error))?;
     let rows: Vec<PrincipalRow> = state.principals.iter().map(PrincipalRow::from).collect();
     Ok(output::print(output.output, &rows)?)
 }

@@ -5,7 +5,6 @@ mod change;
 mod file;
 pub(super) mod grants;
 mod join;
-mod key;
 mod ls;
 mod renew;
 mod rotate_key;
@@ -13,11 +12,11 @@ mod status;
 
 use std::path::PathBuf;
 
+use proffer_identity::Authority;
 use proffer_proto::permissions::ALL;
-use proffer_sdk::operator::AccessClient;
 
 use super::{ClusterArgs, FormatArgs, OutputArgs};
-use crate::exit::{Failure, FailureKind};
+use crate::exit::Failure;
 use crate::output;
 
 #[derive(Debug, clap::Subcommand)]
@@ -25,63 +24,63 @@ pub(crate) enum AccessCommand {
     /// Add a principal (a user or a program) and print its token.
     Add {
         #[command(flatten)]
-        access: AccessArgs,
+        cluster: ClusterArgs,
         #[command(flatten)]
         args: add::AddArgs,
     },
     /// Remove a principal, invalidate its tokens and close its connections.
     Rm {
         #[command(flatten)]
-        access: AccessArgs,
+        cluster: ClusterArgs,
         /// Name of the principal.
         name: String,
     },
     /// Grant a permission to a principal.
     Grant {
         #[command(flatten)]
-        access: AccessArgs,
+        cluster: ClusterArgs,
         #[command(flatten)]
         args: change::ChangeArgs,
     },
     /// Revoke a permission from a principal.
     Revoke {
         #[command(flatten)]
-        access: AccessArgs,
+        cluster: ClusterArgs,
         #[command(flatten)]
         args: change::ChangeArgs,
     },
     /// Issue a new token for a principal.
     Renew {
         #[command(flatten)]
-        access: AccessArgs,
+        cluster: ClusterArgs,
         #[command(flatten)]
         args: renew::RenewArgs,
     },
     /// List principals and their permissions.
     Ls {
         #[command(flatten)]
-        access: AccessArgs,
+        cluster: ClusterArgs,
         #[command(flatten)]
         output: OutputArgs,
     },
     /// Show whether authentication is required, and list unauthenticated callers.
     Status {
         #[command(flatten)]
-        access: AccessArgs,
+        cluster: ClusterArgs,
         #[command(flatten)]
         output: OutputArgs,
     },
     /// Print all principals and permissions, as YAML by default.
     Export {
         #[command(flatten)]
-        access: AccessArgs,
+        cluster: ClusterArgs,
         #[command(flatten)]
         format: FormatArgs,
     },
     /// Apply a file of principals and permissions. Principals that are not in the file are removed.
     Apply {
         #[command(flatten)]
-        access: AccessArgs,
+        cluster: ClusterArgs,
         #[command(flatten)]
         args: file::ApplyArgs,
     },
@@ -89,7 +88,7 @@ pub(crate) enum AccessCommand {
     #[command(alias = "close")]
     RequireAuth {
         #[command(flatten)]
-        access: AccessArgs,
+        cluster: ClusterArgs,
         /// Proceed even if there were unauthenticated callers in the last 24 hours; they will be rejected.
         #[arg(long)]
         force: bool,
@@ -98,7 +97,7 @@ pub(crate) enum AccessCommand {
     #[command(alias = "open")]
     AllowAnonymous {
         #[command(flatten)]
-        access: AccessArgs,
+        cluster: ClusterArgs,
     },
     /// Generate and print a cluster key, for masters that form a group with --peers.
     ///
@@ -110,7 +109,7 @@ pub(crate) enum AccessCommand {
     /// credentials automatically.
     RotateKey {
         #[command(flatten)]
-        access: AccessArgs,
+        cluster: ClusterArgs,
     },
     /// Print the cluster's CA certificate, for `curl --cacert` or `ca_file` in Prometheus.
     ///
@@ -118,7 +117,7 @@ pub(crate) enum AccessCommand {
     /// `agent.proffer.internal`.
     Ca {
         #[command(flatten)]
-        access: AccessArgs,
+        cluster: ClusterArgs,
         /// Print a certificate signing request instead, so that another CA can sign the cluster's CA for the masters'
         /// `--ca-cert`.
         #[arg(long)]
@@ -133,55 +132,42 @@ pub(crate) enum AccessCommand {
     Join(join::JoinArgs),
 }
 
-/// Selects the cluster.
-#[derive(Debug, Clone, clap::Args)]
-pub(crate) struct AccessArgs {
-    #[command(flatten)]
-    cluster: ClusterArgs,
-}
-
-impl AccessArgs {
-    fn client(&self) -> AccessClient {
-        self.cluster.access()
-    }
-}
-
 pub(crate) async fn run(command: AccessCommand) -> Result<(), Failure> {
     match command {
-        AccessCommand::Add { access, args } => add::run(&access, &args).await,
+        AccessCommand::Add { cluster, args } => add::run(&cluster, &args).await,
         AccessCommand::Ca { request: true, key, .. } => Ok(output::text(&join::authority(&key)?.request_pem())?),
-        AccessCommand::Ca { access, .. } => {
-            if matches!(access.cluster.master.credential(), Ok(None)) {
+        AccessCommand::Ca { cluster, .. } => {
+            if matches!(cluster.master.credential(), Ok(None)) {
                 let text = "a credential is needed to verify the masters; run `proffer login`";
-                return Err(Failure::new(FailureKind::Rejected, text));
+                return Err(Failure::rejected(text));
             }
-            let certificate = access.cluster.master.authority_certificate().await;
-            let certificate = certificate.map_err(|error| Failure::new(FailureKind::Unreachable, error))?;
+            let certificate = cluster.master.authority_certificate().await;
+            let certificate = certificate.map_err(Failure::unreachable)?;
             Ok(output::text(&certificate)?)
         }
-        AccessCommand::Rm { access, name } => {
-            let removed = access.client().remove(&name).await;
-            removed.map_err(|error| access.cluster.failure(error))
+        AccessCommand::Rm { cluster, name } => {
+            let removed = cluster.access().remove(&name).await;
+            removed.map_err(|error| cluster.failure(error))
         }
-        AccessCommand::Grant { access, args } => change::grant(&access, &args).await,
-        AccessCommand::Revoke { access, args } => change::revoke(&access, &args).await,
-        AccessCommand::Renew { access, args } => renew::run(&access, &args).await,
-        AccessCommand::Ls { access, output } => ls::run(&access, &output).await,
-        AccessCommand::Status { access, output } => status::run(&access, &output).await,
-        AccessCommand::Export { access, format } => file::export(&access, format.output).await,
-        AccessCommand::Apply { access, args } => file::apply(&access, &args).await,
-        AccessCommand::RequireAuth { access, force } => {
-            let closed = access.client().close(force).await;
-            closed.map_err(|error| access.cluster.failure(error))
+        AccessCommand::Grant { cluster, args } => change::grant(&cluster, &args).await,
+        AccessCommand::Revoke { cluster, args } => change::revoke(&cluster, &args).await,
+        AccessCommand::Renew { cluster, args } => renew::run(&cluster, &args).await,
+        AccessCommand::Ls { cluster, output } => ls::run(&cluster, &output).await,
+        AccessCommand::Status { cluster, output } => status::run(&cluster, &output).await,
+        AccessCommand::Export { cluster, format } => file::export(&cluster, format.output).await,
+        AccessCommand::Apply { cluster, args } => file::apply(&cluster, &args).await,
+        AccessCommand::RequireAuth { cluster, force } => {
+            let closed = cluster.access().close(force).await;
+            closed.map_err(|error| cluster.failure(error))
         }
-        AccessCommand::AllowAnonymous { access } => {
-            let opened = access.client().open().await;
-            opened.map_err(|error| access.cluster.failure(error))?;
+        AccessCommand::AllowAnonymous { cluster } => {
+            let opened = cluster.access().open().await;
+            opened.map_err(|error| cluster.failure(error))?;
             eprintln!("authentication is no longer required: unauthenticated callers have all permissions");
             Ok(())
         }
-        AccessCommand::Key => key::run(),
-        AccessCommand::RotateKey { access } => rotate_key::run(&access).await,
+        AccessCommand::Key => Ok(output::text(&Authority::generate().to_pem())?),
+        AccessCommand::RotateKey { cluster } => rotate_key::run(&cluster).await,
         AccessCommand::Join(args) => join::run(&args),
     }
 }

@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use proffer_settings::OrNever;
 
-use super::AccessArgs;
 use super::add::print_token;
+use crate::commands::ClusterArgs;
 use crate::exit::Failure;
 
 #[derive(Debug, clap::Args)]
@@ -20,12 +20,12 @@ pub(crate) struct RenewArgs {
     grace: Duration,
 }
 
-pub(super) async fn run(access: &AccessArgs, args: &RenewArgs) -> Result<(), Failure> {
-    let mut client = access.client();
+pub(super) async fn run(cluster: &ClusterArgs, args: &RenewArgs) -> Result<(), Failure> {
+    let mut client = cluster.access();
     let valid = match args.ttl {
         Some(ttl) => ttl,
         None => {
-            let state = client.show().await.map_err(|error| access.cluster.failure(error))?;
+            let state = client.show().await.map_err(|error| cluster.failure(error))?;
             let known = state.principals.iter().find(|principal| principal.name == args.name);
             let latest = known.and_then(|principal| principal.tokens.last());
             latest.and_then(|token| {
@@ -35,6 +35,6 @@ pub(super) async fn run(access: &AccessArgs, args: &RenewArgs) -> Result<(), Fai
         }
     };
     let renewed = client.renew(&args.name, valid, args.grace).await;
-    let token = renewed.map_err(|error| access.cluster.failure(error))?;
+    let token = renewed.map_err(|error| cluster.failure(error))?;
     print_token(&args.name, &token)
 }

@@ -2,20 +2,20 @@
 
 use proffer_sdk::CallError;
 
-use super::AccessArgs;
-use crate::exit::{Failure, FailureKind};
+use crate::commands::ClusterArgs;
+use crate::exit::Failure;
 use crate::{credentials, output, suggestion};
 
-pub(super) async fn run(access: &AccessArgs) -> Result<(), Failure> {
-    let masters = &access.cluster.master;
+pub(super) async fn run(cluster: &ClusterArgs) -> Result<(), Failure> {
+    let masters = &cluster.master;
     let token = || masters.credential().ok().flatten().map(|credential| credential.token());
     let before = token();
-    let me = access.client().whoami().await;
-    let pin = me.map_err(|error| access.cluster.failure(error))?.pin;
-    let rotated = match access.client().rotate_key().await {
+    let me = cluster.access().whoami().await;
+    let pin = me.map_err(|error| cluster.failure(error))?.pin;
+    let rotated = match cluster.access().rotate_key().await {
         Ok(rotated) => Ok(rotated),
-        Err(error @ CallError::Rejected(_)) => Err(access.cluster.failure(error)),
-        Err(error) => Err(interrupted(access, pin, &error).await),
+        Err(error @ CallError::Rejected(_)) => Err(cluster.failure(error)),
+        Err(error) => Err(interrupted(cluster, pin, &error).await),
     };
     if let (Some(before), Some(after)) = (before, token()) {
         credentials::replace(&before, &after)?;
@@ -37,8 +37,8 @@ pub(super) async fn run(access: &AccessArgs) -> Result<(), Failure> {
 }
 
 /// Builds the failure for a rotation that got no response, by checking which key the masters use now.
-async fn interrupted(access: &AccessArgs, before: Option<String>, error: &CallError) -> Failure {
-    let outcome = match access.client().whoami().await {
+async fn interrupted(cluster: &ClusterArgs, before: Option<String>, error: &CallError) -> Failure {
+    let outcome = match cluster.access().whoami().await {
         Ok(me) if me.pin == before => {
             "The key has not changed at the master that answers now. When all masters are back, run the command again"
         }
@@ -52,5 +52,5 @@ async fn interrupted(access: &AccessArgs, before: Option<String>, error: &CallEr
         }
     };
     let message = format!("the key rotation was interrupted ({error}). {outcome}");
-    Failure::new(FailureKind::Unreachable, message)
+    Failure::unreachable(message)
 }

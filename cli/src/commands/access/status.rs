@@ -4,8 +4,7 @@ use proffer_proto::access::{OutdatedAgent, UnknownCaller};
 use proffer_units::format_timestamp;
 use serde::Serialize;
 
-use super::AccessArgs;
-use crate::commands::OutputArgs;
+use crate::commands::{ClusterArgs, OutputArgs};
 use crate::exit::Failure;
 use crate::output::{self, Format, Row};
 use crate::suggestion;
@@ -64,9 +63,9 @@ impl From<UnknownCaller> for UnauthenticatedRow {
     }
 }
 
-pub(super) async fn run(access: &AccessArgs, output: &OutputArgs) -> Result<(), Failure> {
-    let state = access.client().show().await;
-    let state = state.map_err(|error| access.cluster.failure(error))?;
+pub(super) async fn run(cluster: &ClusterArgs, output: &OutputArgs) -> Result<(), Failure> {
+    let state = cluster.access().show().await;
+    let state = state.map_err(|error| cluster.failure(error))?;
     let outdated = state.outdated.into_iter();
     let status = StatusObject {
         closed: state.closed,

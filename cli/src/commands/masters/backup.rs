@@ -11,7 +11,7 @@ use proffer_master::access::keys;
 use proffer_master::backup::{self, Backup};
 use serde::Serialize;
 
-use super::{failure, group};
+use super::group;
 use crate::commands::{ClusterArgs, OutputArgs};
 use crate::exit::{Failure, FailureKind};
 use crate::output::{self, Row};
@@ -66,19 +66,20 @@ pub(super) async fn create(
     let bytes = match work_dir {
         Some(directory) if !directory.join("identity").exists() => {
             let text = format!("{} is not the work directory of a master", directory.display());
-            return Err(Failure::new(FailureKind::NotFound, text));
+            return Err(Failure::not_found(text));
         }
         Some(directory) => backup::from_work_directory(directory, VERSION).map_err(failed)?,
-        None => group(cluster).backup().await.map_err(|error| failure(cluster, error))?,
+        None => group(cluster)
+            .backup()
+            .await
+            .map_err(|error| cluster.group_failure(error))?,
     };
     // Validate now, so that a truncated backup is not first noticed during a restore.
     let backup = Backup::decode(bytes.clone().into())
-        .map_err(|problem| Failure::new(FailureKind::Failed, format!("the backup is incomplete: {problem}")))?;
+        .map_err(|problem| Failure::failed(format!("the backup is incomplete: {problem}")))?;
     // The backup holds the state of all frameworks, so only its owner may read it.
-    write_private(path, &bytes).map_err(|error| {
-        let text = format!("cannot write {}: {error}", path.display());
-        Failure::new(FailureKind::Failed, text)
-    })?;
+    write_private(path, &bytes)
+        .map_err(|error| Failure::failed(format!("cannot write {}: {error}", path.display())))?;
     Ok(output::print(output.output, &[row(path, &backup)])?)
 }
 
@@ -93,7 +94,7 @@ pub(super) fn restore(output: &OutputArgs, work_dir: &Path, path: &Path) -> Resu
     let owner = owner.filter(|_| rustix::process::geteuid().is_root());
     protect_work_directory(&directory, owner.as_ref()).map_err(|error| {
         let text = format!("cannot set the owner and mode of {}: {error}", directory.display());
-        Failure::new(FailureKind::Failed, text)
+        Failure::failed(text)
     })?;
     if is_new && owner.is_some_and(|owner| owner.uid() == 0) {
         eprintln!(

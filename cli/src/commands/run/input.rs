@@ -10,7 +10,7 @@ use tokio_stream::wrappers::ReceiverStream;
 
 use super::output::AgentEndpoint;
 use crate::commands::session::{self, agent_failure, stdio};
-use crate::exit::{Failure, FailureKind};
+use crate::exit::Failure;
 
 /// Capacity of the queue of input chunks; a full queue blocks the writer.
 const CHUNKS_MAX: usize = 4;
@@ -53,7 +53,7 @@ pub(super) async fn feed(access: AgentEndpoint, container: ContainerId) -> Resul
         };
         if has_sent || !matches!(error, CallError::Disconnected(_)) {
             let text = format!("cannot forward standard input: {}", agent_failure(&error));
-            return Err(Failure::new(FailureKind::Failed, text));
+            return Err(Failure::failed(text));
         }
         tokio::time::sleep(RETRY_INTERVAL).await;
     }

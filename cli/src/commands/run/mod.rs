@@ -26,10 +26,11 @@ use proffer_sdk::{Driver, Framework, Masters, Options, RunError, Sender, Task, o
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 
-use super::exec::{Signals, variable};
+use super::exec::Signals;
 use super::session::stdio::{Stream, WriteError, warn};
 use super::{ClusterArgs, session};
-use crate::exit::{Failure, FailureKind};
+use crate::commands::name_and_value;
+use crate::exit::Failure;
 use constraints::{Constraints, has_network};
 use network::{Network, PublishedPort};
 use outcome::Outcome;
@@ -72,16 +73,16 @@ pub(crate) struct RunArgs {
     #[arg(long, short)]
     user: Option<String>,
     /// Environment variable for the command; can be repeated.
-    #[arg(long, short, value_name = "NAME=VALUE", value_parser = variable)]
+    #[arg(long, short, value_name = "NAME=VALUE", value_parser = name_and_value)]
     env: Vec<(String, String)>,
     /// Environment variable set to a secret stored with `proffer secret put`; can be repeated.
-    #[arg(long, value_name = "NAME=ROLE/SECRET", value_parser = variable)]
+    #[arg(long, value_name = "NAME=ROLE/SECRET", value_parser = name_and_value)]
     secret: Vec<(String, String)>,
     /// File to fetch into the working directory first, as a URL or a path on the agent; can be repeated.
     #[arg(long, value_name = "URI")]
     fetch: Vec<String>,
     /// Run only on agents with this attribute; can be repeated.
-    #[arg(long, value_name = "NAME=VALUE", value_parser = variable)]
+    #[arg(long, value_name = "NAME=VALUE", value_parser = name_and_value)]
     attribute: Vec<(String, String)>,
     /// Network to join: `default` for a private address, the name of a CNI network, or `host`. The default is `host`,
     /// except that the entry point of an image that exposes a port gets `default`.
@@ -223,7 +224,7 @@ impl RunArgs {
                 me.name(),
                 granted.join(", ")
             );
-            return Err(Failure::new(FailureKind::Usage, text));
+            return Err(Failure::usage(text));
         }
         Ok(me.grants.only_role().unwrap_or(roles::ANY).to_owned())
     }
@@ -247,7 +248,7 @@ impl RunArgs {
         // Declare the minimum, so that the master can explain which offers are too small.
         let needed = format!("cpus:{};mem:{}", self.cpus, self.mem);
         let framework = framework.minimum(role, &[&needed]);
-        let framework = framework.map_err(|rejection| Failure::new(FailureKind::Usage, rejection))?;
+        let framework = framework.map_err(Failure::usage)?;
         let options = Options::new(cluster.master.clone(), framework);
         if self.attribute.is_empty() {
             return Ok(options);
@@ -334,7 +335,7 @@ pub(crate) async fn run(cluster: &ClusterArgs, args: &RunArgs) -> Result<ExitCod
 }
 
 fn joined(result: Result<Result<CopyResult, WriteError>, tokio::task::JoinError>) -> Result<CopyResult, WriteError> {
-    result.unwrap_or_else(|error| Err(WriteError::Failed(Failure::new(FailureKind::Failed, error))))
+    result.unwrap_or_else(|error| Err(WriteError::Failed(Failure::failed(error))))
 }
 
 /// State of one `proffer run`.
@@ -443,12 +444,11 @@ impl<'a> Run<'a> {
 /// Converts an unexpected exit of the scheduler to a failure.
 fn scheduler_failure(ended: Result<Result<RunScheduler, RunError>, tokio::task::JoinError>) -> Failure {
     match ended {
-        Ok(Err(error)) if error.is_removed() => Failure::new(
-            FailureKind::Failed,
-            "the masters removed this command's framework and killed its task",
-        ),
-        Ok(Err(error)) => Failure::new(FailureKind::Rejected, error),
-        _ => Failure::new(FailureKind::Failed, "this command's scheduler stopped unexpectedly"),
+        Ok(Err(error)) if error.is_removed() => {
+            Failure::failed("the masters removed this command's framework and killed its task")
+        }
+        Ok(Err(error)) => Failure::rejected(error),
+        _ => Failure::failed("this command's scheduler stopped unexpectedly"),
     }
 }
 

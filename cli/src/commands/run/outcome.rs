@@ -7,7 +7,7 @@ use proffer_proto::v1::{TaskState, TaskStatus};
 use super::output::CopyResult;
 use crate::commands::session::stdio::{BROKEN_PIPE_CODE, WriteError, warn};
 use crate::commands::{session, state_name};
-use crate::exit::{Failure, FailureKind};
+use crate::exit::Failure;
 
 /// The exit code that timeout(1) uses when the time limit is reached.
 const TIME_LIMIT_CODE: u8 = 124;
@@ -73,7 +73,7 @@ fn command_code(status: &TaskStatus, is_interrupted: bool) -> Result<u8, Failure
     }
     let Some(code) = status.exit_status.map(session::exit_code) else {
         let text = format!("the command did not complete ({}): {message}", state_name(state));
-        return Err(Failure::new(FailureKind::Failed, text));
+        return Err(Failure::failed(text));
     };
     if reason == Some(Reason::CommandExecutorFailed) || state == TaskState::TaskKilled && is_interrupted {
         return Ok(code);

@@ -8,7 +8,7 @@ use proffer_files::atomic::write_private;
 use proffer_services::ServiceSpec;
 use proffer_services::spec::{SCHEMA, marathon};
 
-use crate::exit::{Failure, FailureKind};
+use crate::exit::Failure;
 use crate::output::{self, Format};
 
 /// Reads a specification from a file.
@@ -34,7 +34,7 @@ pub(super) fn convert(file: &Path, into: Option<&Path>, format: Format) -> Resul
             for draft in drafts.iter().filter(|draft| !draft.id.is_empty()) {
                 let path = directory.join(&draft.id).with_extension("json");
                 write_private(&path, output::encode(Format::Json, draft)?)
-                    .map_err(|error| Failure::new(FailureKind::Failed, format!("{}: {error}", path.display())))?;
+                    .map_err(|error| Failure::failed(format!("{}: {error}", path.display())))?;
                 print(&format!("{}\n", path.display()))?;
             }
         }
@@ -70,7 +70,7 @@ fn read(file: &Path) -> Result<String, Failure> {
     } else {
         std::fs::read(file).map(|content| bytes = content)
     };
-    read.map_err(|error| Failure::new(FailureKind::NotFound, format!("{}: {error}", file.display())))?;
+    read.map_err(|error| Failure::not_found(format!("{}: {error}", file.display())))?;
     text(&bytes).ok_or_else(|| rejected(file, &"is not UTF-8 text; expected a service in YAML or JSON"))
 }
 
@@ -87,7 +87,7 @@ fn text(bytes: &[u8]) -> Option<String> {
 }
 
 fn rejected(file: &Path, why: &dyn Display) -> Failure {
-    Failure::new(FailureKind::Rejected, format!("{}: {why}", file.display()))
+    Failure::rejected(format!("{}: {why}", file.display()))
 }
 
 #[cfg(test)]

@@ -21,7 +21,7 @@ use crate::commands::workload::client::SchedulerClient;
 use crate::commands::workload::instances::{self, InstanceSelector, MemberArgs};
 use crate::commands::workload::{SchedulerArgs, logs, percent_encoded};
 use crate::commands::{ClusterArgs, FormatArgs, OutputArgs};
-use crate::exit::{Failure, FailureKind};
+use crate::exit::Failure;
 use crate::output;
 
 #[derive(Debug, clap::Subcommand)]
@@ -337,7 +337,7 @@ async fn exec_in(
                 .map(|(index, _)| format!("{}.{index}", named.service))
                 .collect();
             let text = format!("the service has several instances; name one of {}", named.join(", "));
-            return Err(Failure::new(FailureKind::NotFound, text));
+            return Err(Failure::not_found(text));
         }
     };
     let target = TargetArgs {

@@ -12,9 +12,10 @@ use serde_json::Value;
 use tokio::signal::unix::{SignalKind, signal};
 
 use super::local::print;
+use crate::commands::name_and_value;
 use crate::commands::workload::client::SchedulerClient;
 use crate::commands::workload::{SchedulerArgs, percent_encoded};
-use crate::exit::{Failure, FailureKind};
+use crate::exit::Failure;
 
 /// Timeout of one long poll for changes.
 const POLL_TIMEOUT: Duration = Duration::from_secs(50);
@@ -52,7 +53,7 @@ pub(crate) struct RenderArgs {
     #[arg(long = "service", value_name = "ID")]
     services: Vec<String>,
     /// Parameter for the template, available as `params.NAME`; can be repeated.
-    #[arg(long = "set", value_name = "NAME=VALUE", value_parser = parameter)]
+    #[arg(long = "set", value_name = "NAME=VALUE", value_parser = name_and_value)]
     params: Vec<(String, String)>,
 }
 
@@ -63,21 +64,15 @@ fn seconds(text: &str) -> Result<Duration, String> {
         .ok_or_else(|| "expected a number of seconds from 0 to 86400".to_owned())
 }
 
-fn parameter(text: &str) -> Result<(String, String), String> {
-    match text.split_once('=') {
-        Some((name, value)) if !name.is_empty() => Ok((name.to_owned(), value.to_owned())),
-        _ => Err("expected NAME=VALUE".to_owned()),
-    }
-}
-
 /// Prints a built-in template.
 pub(super) fn show(name: &str) -> Result<(), Failure> {
     match BUILT_IN.iter().find(|(known, _)| *known == name) {
         Some((_, source)) => print(source),
         None => {
             let known = BUILT_IN.map(|(known, _)| known).join(", ");
-            let text = format!("no template is named `{name}`; available: {known}");
-            Err(Failure::new(FailureKind::NotFound, text))
+            Err(Failure::not_found(format!(
+                "no template is named `{name}`; available: {known}"
+            )))
         }
     }
 }
@@ -89,7 +84,7 @@ pub(super) async fn run(services: &SchedulerArgs, args: &RenderArgs) -> Result<(
         return once(services, args, template).await;
     }
     if args.out == Path::new("-") {
-        return Err(Failure::new(FailureKind::Rejected, "--watch needs a file for --out"));
+        return Err(Failure::rejected("--watch needs a file for --out"));
     }
     let (mut terminate, mut interrupt) = (signal(SignalKind::terminate())?, signal(SignalKind::interrupt())?);
     tokio::select! {
@@ -247,12 +242,12 @@ fn renderer(args: &RenderArgs, template: Template) -> Renderer {
 }
 
 fn refused(error: &TemplateError) -> Failure {
-    Failure::new(FailureKind::Rejected, with_causes(error))
+    Failure::rejected(with_causes(error))
 }
 
 fn failed(error: RenderError) -> Failure {
     match error {
         RenderError::Template(error) => refused(&error),
-        error => Failure::new(FailureKind::Failed, with_causes(&error)),
+        error => Failure::failed(with_causes(&error)),
     }
 }

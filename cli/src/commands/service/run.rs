@@ -9,7 +9,7 @@ use super::listing::wait_reasons;
 use super::local::print;
 use super::{ChangeArgs, path};
 use crate::commands::workload::client::SchedulerClient;
-use crate::exit::{Failure, FailureKind};
+use crate::exit::Failure;
 
 /// Polling interval for the status of an update.
 const INTERVAL: Duration = Duration::from_millis(200);
@@ -41,7 +41,7 @@ pub(super) async fn change(
 async fn wait(client: &SchedulerClient, id: &str, version: u64, timeout: Duration) -> Result<(), Failure> {
     let began = Instant::now();
     let (mut min_ready, mut is_announced) = (Duration::ZERO, false);
-    let failed = |text: String| Err(Failure::new(FailureKind::Failed, format!("{id}: {text}")));
+    let failed = |text: String| Err(Failure::failed(format!("{id}: {text}")));
     loop {
         let service = client.ask("GET", &path(id), None).await?;
         let (now, update) = (service["version"].as_u64().unwrap_or_default(), &service["update"]);

@@ -7,7 +7,7 @@ use proffer_services::ServiceSpec;
 use super::run::change as make;
 use super::{ChangeArgs, RoleArgs, local, path};
 use crate::commands::workload::client::SchedulerClient;
-use crate::exit::{Failure, FailureKind};
+use crate::exit::Failure;
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct UpdateArgs {
@@ -42,12 +42,12 @@ pub(super) async fn run(client: &SchedulerClient, args: &UpdateArgs) -> Result<(
     let spec = spec.with(&args.set).map_err(|rejection| rejected(&rejection))?;
     if spec.id != *id {
         let text = format!("the specification has the id {:?}; expected {id:?}", spec.id);
-        return Err(Failure::new(FailureKind::Rejected, text));
+        return Err(Failure::rejected(text));
     }
     let body = serde_json::to_value(args.role.apply(spec)).map_err(anyhow::Error::from)?;
     make(client, id, "PUT", "", Some(body), &change).await
 }
 
 fn rejected(why: &dyn std::fmt::Display) -> Failure {
-    Failure::new(FailureKind::Rejected, why.to_string())
+    Failure::rejected(why.to_string())
 }

@@ -8,7 +8,7 @@ use rustix::event::{PollFd, PollFlags};
 use rustix::io::Errno;
 use tokio::sync::mpsc;
 
-use crate::exit::{Failure, FailureKind};
+use crate::exit::Failure;
 
 /// The exit code after the reader closed the pipe, as a shell reports SIGPIPE.
 pub(crate) const BROKEN_PIPE_CODE: u8 = 141;
@@ -40,10 +40,7 @@ impl Stream {
         });
         written.map_err(|errno| match errno {
             Errno::PIPE => WriteError::Closed,
-            errno => WriteError::Failed(Failure::new(
-                FailureKind::Failed,
-                format!("cannot write to {self}: {errno}"),
-            )),
+            errno => WriteError::Failed(Failure::failed(format!("cannot write to {self}: {errno}"))),
         })
     }
 }
@@ -74,10 +71,7 @@ pub(crate) fn read_input() -> mpsc::Receiver<Result<Vec<u8>, Failure>> {
                     wait(io::stdin().as_fd(), PollFlags::IN);
                     continue;
                 }
-                Err(error) => Err(Failure::new(
-                    FailureKind::Failed,
-                    format!("cannot read standard input: {error}"),
-                )),
+                Err(error) => Err(Failure::failed(format!("cannot read standard input: {error}"))),
             };
             let has_more = chunk.as_ref().is_ok_and(|chunk| !chunk.is_empty());
             if chunks.blocking_send(chunk).is_err() || !has_more {

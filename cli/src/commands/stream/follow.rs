@@ -90,7 +90,7 @@ pub(super) async fn until_done(
                 Ok(status) => format!("{name}: not done after {timeout} s: {}", line(&status)),
                 Err(failure) => failure.message,
             };
-            return Err(Failure::new(FailureKind::Failed, text));
+            return Err(Failure::failed(text));
         }
         tokio::time::sleep(INTERVAL).await;
     }
@@ -104,7 +104,7 @@ fn is_settled(status: &JobStatus) -> bool {
 }
 
 fn ended(name: &str, outcome: &Outcome) -> Result<(), Failure> {
-    let failed = |text: String| Err(Failure::new(FailureKind::Failed, text));
+    let failed = |text: String| Err(Failure::failed(text));
     match outcome {
         Outcome::Finished => print(&format!("{name}: finished\n")),
         Outcome::Stopped => print(&format!(

@@ -46,9 +46,9 @@ pub(crate) struct TryArgs {
 pub(super) fn plan(spec: &JobSpec) -> Result<(), Failure> {
     let Some(script) = &spec.sql else {
         let text = "the job is a program, not a script, so its plan cannot be shown";
-        return Err(Failure::new(FailureKind::Rejected, text));
+        return Err(Failure::rejected(text));
     };
-    let tree = sql::explain(script).map_err(|error| Failure::new(FailureKind::Rejected, error))?;
+    let tree = sql::explain(script).map_err(Failure::rejected)?;
     print(&format!("{}\n", tree.trim_end()))
 }
 
@@ -67,7 +67,7 @@ pub(super) fn peek(file: &Path) -> Result<(), Failure> {
 /// Runs a script until its input ends. On an interrupt it emits the results of the input read so far.
 pub(super) async fn run(args: &TryArgs) -> Result<(), Failure> {
     let script = text(&args.file)?;
-    let rejected = |error: &dyn std::error::Error| Failure::new(FailureKind::Rejected, with_causes(error));
+    let rejected = |error: &dyn std::error::Error| Failure::rejected(with_causes(error));
     let script = args.parameters.fill(&script).map_err(|error| rejected(&error))?;
     let plan = sql::plan_printed(&script).map_err(|error| rejected(&error))?;
     // Report invalid connector options before the run starts.
@@ -95,15 +95,12 @@ pub(super) async fn run(args: &TryArgs) -> Result<(), Failure> {
     eprint!("{}", printable(&summary(&ends, &handle.measures(), &handle.losses())));
     match ended? {
         Ok(Outcome::Finished) if monitor.interrupted.is_none() => match all_rejected(&ends, &handle.measures()) {
-            Some(source) => Err(Failure::new(
-                FailureKind::Failed,
-                format!("{source}: all records were rejected"),
-            )),
+            Some(source) => Err(Failure::failed(format!("{source}: all records were rejected"))),
             None => Ok(()),
         },
         Ok(_) if monitor.has_all_rows => Ok(()),
         Ok(_) => Err(monitor.failure()),
-        Err(error) => Err(Failure::new(FailureKind::Failed, with_causes(&error))),
+        Err(error) => Err(Failure::failed(with_causes(&error))),
     }
 }
 
@@ -233,6 +230,6 @@ impl<'a> RunMonitor<'a> {
     /// Returns the reason that the run stopped early.
     fn failure(&self) -> Failure {
         let why = self.fatal_problem.as_deref();
-        Failure::new(FailureKind::Failed, why.unwrap_or("stopped before the input had ended"))
+        Failure::failed(why.unwrap_or("stopped before the input had ended"))
     }
 }

@@ -1,12 +1,12 @@
 //! Builds a job specification from a file and from flags, which override the file.
 
-use std::io::Read as _;
 use std::path::{Path, PathBuf};
 
 use proffer_stream_engine::sql::{self, SqlError};
 use proffer_streaming::scheduler::JobSpec;
 
-use crate::exit::{Failure, FailureKind};
+use crate::commands::{name_and_value, read_file_or_stdin};
+use crate::exit::Failure;
 
 /// The file and flags that specify a job.
 #[derive(Debug, Clone, clap::Args)]
@@ -57,13 +57,8 @@ pub(crate) struct SpecArgs {
 #[derive(Debug, Clone, clap::Args)]
 pub(super) struct ParameterArgs {
     /// Value for `${NAME}` in the script; can be repeated.
-    #[arg(long, value_name = "NAME=VALUE", value_parser = parameter)]
+    #[arg(long, value_name = "NAME=VALUE", value_parser = name_and_value)]
     set: Vec<(String, String)>,
-}
-
-fn parameter(text: &str) -> Result<(String, String), &'static str> {
-    let (name, value) = text.split_once('=').ok_or("expected NAME=VALUE")?;
-    Ok((name.to_owned(), value.to_owned()))
 }
 
 impl ParameterArgs {
@@ -82,7 +77,7 @@ impl SpecArgs {
     }
 
     fn rejected(&self, why: &dyn std::fmt::Display) -> Failure {
-        Failure::new(FailureKind::Rejected, format!("{}: {why}", self.file.display()))
+        Failure::rejected(format!("{}: {why}", self.file.display()))
     }
 
     /// Reads the file and applies the flags, without the cluster's limits: the planner accepts longer scripts.
@@ -131,13 +126,8 @@ fn is_script(file: &Path) -> bool {
 
 /// Reads a file, or standard input for `-`.
 pub(super) fn text(file: &Path) -> Result<String, Failure> {
-    let mut text = String::new();
-    let read = match file == Path::new("-") {
-        true => std::io::stdin().read_to_string(&mut text).map(drop),
-        false => std::fs::read_to_string(file).map(|content| text = content),
-    };
-    read.map_err(|error| Failure::new(FailureKind::NotFound, format!("{}: {error}", file.display())))?;
-    Ok(text)
+    let read = read_file_or_stdin(file);
+    read.map_err(|error| Failure::not_found(format!("{}: {error}", file.display())))
 }
 
 /// Derives a valid job name from a script's file name.

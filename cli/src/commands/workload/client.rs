@@ -91,7 +91,7 @@ impl SchedulerClient {
         body: Option<Value>,
     ) -> Result<Value, Failure> {
         if let (Some(distrust_reason), Some(_)) = (&self.distrust_reason, &body) {
-            return Err(Failure::new(FailureKind::Rejected, distrust_reason));
+            return Err(Failure::rejected(distrust_reason));
         }
         let path = &with_author(method, path);
         let answered = match &self.route {
@@ -122,7 +122,7 @@ impl SchedulerClient {
     /// Locates the scheduler again and repeats a GET request.
     async fn relocate_and_get(&self, deadline: Duration, path: &str) -> Result<(u16, Value), Failure> {
         let away = |failure: Failure| match failure.kind {
-            FailureKind::NotFound => Failure::new(FailureKind::Unreachable, failure.message),
+            FailureKind::NotFound => Failure::unreachable(failure.message),
             _ => failure,
         };
         match locate(&self.args, FAILOVER_TIMEOUT).await.map_err(away)?.0 {
@@ -162,12 +162,9 @@ impl SchedulerClient {
         if withholds && matches!(answered, Ok((401, _))) {
             let text =
                 format!("the scheduler at {address} needs a token; name the context of its cluster with --context");
-            return Err(Failure::new(FailureKind::Rejected, text));
+            return Err(Failure::rejected(text));
         }
-        answered.map_err(|why| {
-            let text = format!("the scheduler at {address} does not respond ({why})");
-            Failure::new(FailureKind::Unreachable, text)
-        })
+        answered.map_err(|why| Failure::unreachable(format!("the scheduler at {address} does not respond ({why})")))
     }
 }
 
@@ -218,7 +215,7 @@ async fn locate(args: &SchedulerArgs, timeout: Duration) -> Result<(Route, Optio
             info.principal(),
             shell_word(address)
         );
-        return Err(Failure::new(FailureKind::Rejected, text));
+        return Err(Failure::rejected(text));
     }
     Ok((Route::Control(address.to_owned()), distrust_reason))
 }
@@ -244,7 +241,7 @@ async fn missing(args: &SchedulerArgs, is_registered: bool) -> Failure {
             )
         }
     };
-    Failure::new(FailureKind::NotFound, text)
+    Failure::not_found(text)
 }
 
 async fn through_masters(

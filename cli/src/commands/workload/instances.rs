@@ -7,7 +7,7 @@ use proffer_proto::v1::Task;
 
 use super::{SchedulerArgs, scheduler_choice};
 use crate::commands::{all_tasks, is_active};
-use crate::exit::{Failure, FailureKind};
+use crate::exit::Failure;
 
 /// Selects a service or job (`web`), or one of its instances (`web.2`).
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -77,7 +77,7 @@ pub(crate) async fn tasks(
             None => what,
         };
         let text = format!("no task found for {what} in the framework `{}`", services.framework);
-        return Err(Failure::new(FailureKind::NotFound, text));
+        return Err(Failure::not_found(text));
     }
     Ok(found)
 }

@@ -8,7 +8,7 @@ use proffer_proto::access::{Me, Right};
 use proffer_proto::permissions::{ALL, covers, shell_word};
 use proffer_proto::v1::master::response::get_frameworks::Framework;
 
-use crate::exit::{Failure, FailureKind};
+use crate::exit::Failure;
 
 /// The scheduler to which a command sends its requests.
 #[derive(Debug)]
@@ -55,7 +55,7 @@ pub(crate) fn choose<'a>(named: &'a [Framework], text: &str, me: Option<&Me>) ->
         [] => return Ok(None),
         [first, _, ..] if first.connected => {
             let text = format!("{} schedulers are named `{text}`; choose one:", candidates.len());
-            return Err(Failure::new(FailureKind::Rejected, text + &options(&candidates)));
+            return Err(Failure::rejected(text + &options(&candidates)));
         }
         [first, ..] => first,
     };
