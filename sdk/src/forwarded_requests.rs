@@ -1,4 +1,4 @@
-//! Requests that come through the masters, in the terms of HTTP.
+//! Serves requests forwarded by the masters, by passing them to the scheduler's HTTP router.
 
 use axum::Router;
 use axum::body::{Body, to_bytes};
@@ -15,14 +15,13 @@ use crate::calls::build;
 use crate::gzip::{GZIP, UNCOMPRESSED_BYTES_MAX, compress};
 use crate::scheduler::Outbox;
 
-/// The masters take no larger call.
+/// The masters' call size limit.
 const RESPONSE_BYTES_MAX: usize = 15 << 20;
-/// Shorter answers are not packed.
 const COMPRESSED_BYTES_MIN: usize = 64 << 10;
 
-/// Hides contents in JSON answers to callers who may only see how things are: all text in fields of these names, wherever they are. For
-/// [`from_fn`](axum::middleware::from_fn).
-#[deprecated = "ignores the role of a workload; check `Asker::reads_in` in the handler, and replace contents with `HIDDEN`"]
+/// Middleware for [`from_fn`](axum::middleware::from_fn) that redacts JSON responses for callers without the `read`
+/// right. It replaces all text inside fields with the given names, at any depth.
+#[deprecated = "ignores the role of a workload; check `Caller::reads_in` in the handler, and replace contents with `HIDDEN`"]
 pub async fn hide_contents(fields: &[&str], request: Request<Body>, next: Next) -> Response {
     let hides = request.extensions().get::<Caller>().is_some_and(|caller| !caller.reads);
     let answer = next.run(request).await;
@@ -65,7 +64,7 @@ fn blank(value: &mut Value) {
     }
 }
 
-/// Answers requests until the subscription ends with which they came.
+/// The requests in progress in the current subscription.
 #[derive(Debug, Default)]
 pub(crate) struct Requests {
     router: Option<Router>,
@@ -86,7 +85,7 @@ impl Requests {
         });
     }
 
-    /// The master of another subscription would take an answer for that to a request of its own.
+    /// Cancels all requests. After a resubscription the master could match a late response to an unrelated request.
     pub(crate) async fn forget(&mut self) {
         self.answering.shutdown().await;
     }

@@ -1,4 +1,4 @@
-//! What a framework says of itself when it subscribes.
+//! A builder for the `FrameworkInfo` that a framework subscribes with.
 
 use std::os::unix::fs::MetadataExt as _;
 use std::time::Duration;
@@ -16,9 +16,9 @@ use crate::credential::Credential;
 
 /// Builds a [`FrameworkInfo`].
 ///
-/// Unless told otherwise the framework runs its tasks as the user of this process, in the role `*`, checkpointed, with the
-/// capabilities `MULTI_ROLE`, `PARTITION_AWARE`, `TASK_KILLING_STATE` and `RESERVATION_REFINEMENT`, and its tasks survive its
-/// scheduler for a week.
+/// By default the framework runs tasks as this process's user, has the role `*`, enables checkpointing, and has a
+/// failover timeout of one week. Its capabilities are `MULTI_ROLE`, `PARTITION_AWARE`, `TASK_KILLING_STATE` and
+/// `RESERVATION_REFINEMENT`.
 ///
 /// ```
 /// use std::time::Duration;
@@ -33,11 +33,10 @@ pub struct Framework {
     info: FrameworkInfo,
 }
 
-/// How long the tasks of a framework outlive its scheduler unless it says otherwise.
 const FAILOVER_TIMEOUT: Duration = Duration::from_secs(7 * 24 * 3600);
 
 impl Framework {
-    /// A framework of this name.
+    /// Creates a framework with the given name and the defaults above.
     pub fn new(name: impl Into<String>) -> Self {
         use capability::Type;
         let capabilities = [
@@ -59,45 +58,46 @@ impl Framework {
         }
     }
 
-    /// The user as whom its tasks run.
+    /// Sets the Unix user that tasks run as.
     pub fn user(mut self, user: impl Into<String>) -> Self {
         self.info.user = user.into();
         self
     }
 
-    /// Its only role.
+    /// Sets a single role.
     pub fn role(self, role: impl Into<String>) -> Self {
         self.roles([role])
     }
 
-    /// Its roles.
+    /// Sets the roles.
     pub fn roles(mut self, roles: impl IntoIterator<Item = impl Into<String>>) -> Self {
         self.info.roles = roles.into_iter().map(Into::into).collect();
         self
     }
 
-    /// The principal as whom it reserves resources.
+    /// Sets the principal, which is recorded in the framework's reservations.
     pub fn principal(mut self, principal: impl Into<String>) -> Self {
         self.info.principal = Some(principal.into());
         self
     }
 
-    /// How long its tasks outlive its scheduler.
+    /// Sets how long tasks keep running while the scheduler is disconnected.
     pub fn failover_timeout(mut self, timeout: Duration) -> Self {
         self.info.failover_timeout = Some(timeout.as_secs_f64());
         self
     }
 
-    /// Where its own web page is.
+    /// Sets the URL of the framework's own web UI.
     pub fn web_page(mut self, url: impl Into<String>) -> Self {
         self.info.webui_url = Some(url.into());
         self
     }
 
-    /// Offers to that role hold at least one of these amounts, each as `cpus:1;mem:512`; without it the master's minimum counts.
+    /// Sets the minimum offer size for a role, overriding the master's. An offer must contain at least one of the given
+    /// amounts, each written like `cpus:1;mem:512`.
     ///
     /// # Errors
-    /// What cannot be read, by the name of the resource.
+    /// Fails if an amount cannot be parsed. The error names the resource.
     pub fn minimum(mut self, role: impl Into<String>, any_of: &[&str]) -> Result<Self, Rejection> {
         let quantities = |text: &&str| {
             let resources = Resources::parse(text)?;
@@ -117,15 +117,16 @@ impl Framework {
         Ok(self)
     }
 
-    /// Lets it be shown what others of this kind are shown, too: who accepts first has it. Who comes later hears `TASK_DROPPED`
-    /// with [`is_conflict`](crate::offers::is_conflict), and is offered what there is instead.
+    /// Enables optimistic offers. Frameworks with this capability are offered the same resources concurrently, and the
+    /// first to accept wins. The others get `TASK_DROPPED`, for which [`is_conflict`](crate::offers::is_conflict) is
+    /// true, and then a fresh offer.
     pub fn optimistic(self) -> Self {
         self.capability(capability::Type::OptimisticOffers)
     }
 
-    /// Is offered revocable resources, too: what others have no use for now. Tasks on them are killed when they are wanted back,
-    /// after [`inverse_offers`](crate::Scheduler::inverse_offers) asked for them. A [`Shape`](crate::offers::Shape) takes
-    /// them where it says so.
+    /// Opts in to revocable resources, which other roles are not using at the moment. When they are reclaimed, the
+    /// scheduler gets [`inverse_offers`](crate::Scheduler::inverse_offers), and then the tasks on them are killed. A
+    /// [`Shape`](crate::offers::Shape) only uses them if it opts in too.
     pub fn revocable(self) -> Self {
         self.capability(capability::Type::RevocableResources)
     }
@@ -138,7 +139,8 @@ impl Framework {
         self
     }
 
-    /// Is offered what gangs hold while they wait, for tasks that end in time: see [`is_lent`](crate::gang::is_lent).
+    /// Opts in to backfill offers: resources held for a waiting gang, usable by tasks that finish in time. See
+    /// [`is_lent`](crate::gang::is_lent).
     pub fn backfill(self) -> Self {
         self.capability(capability::Type::Backfill)
     }
@@ -154,13 +156,13 @@ impl Framework {
         self
     }
 
-    /// The id that a master gave it earlier.
+    /// Sets the id that a master assigned earlier, for failover.
     pub fn id(mut self, id: FrameworkId) -> Self {
         self.info.id = Some(id);
         self
     }
 
-    /// The message.
+    /// Returns the `FrameworkInfo`.
     pub fn build(self) -> FrameworkInfo {
         self.info
     }
@@ -178,7 +180,7 @@ fn capability(kind: capability::Type) -> Capability {
     }
 }
 
-/// With a credential the masters know as whom its tasks may run. Without one it is the user of this process.
+/// With a credential the masters choose the user. Without one it is this process's user.
 fn default_user() -> String {
     match Credential::of_environment() {
         Ok(Some(_)) => String::new(),
@@ -186,7 +188,7 @@ fn default_user() -> String {
     }
 }
 
-/// The name of the user of this process, or the number where it has no name.
+/// Returns this process's user name, or its uid if it has no name.
 fn process_user() -> String {
     let uid = std::fs::metadata("/proc/self").map_or(0, |process| process.uid());
     let users = std::fs::read_to_string("/etc/passwd").unwrap_or_default();

@@ -1,4 +1,4 @@
-//! Keeps the id of a framework in the masters' state, where a scheduler that is started elsewhere finds it.
+//! Stores the framework id in the framework state, so that a scheduler on any host can find it.
 
 use std::time::Duration;
 
@@ -8,7 +8,6 @@ use crate::backoff::Backoff;
 use crate::masters::Masters;
 use crate::state::{State, StateError};
 
-/// The key of the id.
 const KEY: &str = "framework-id";
 
 #[derive(Debug, Clone)]
@@ -22,23 +21,19 @@ impl FrameworkIdStore {
         Self { state }
     }
 
-    /// The id that was kept; waits for the masters for as long as it takes.
-    ///
-    /// # Errors
-    /// The masters do not keep it, which does not change by itself.
+    /// Reads the stored id. Waits indefinitely for the masters, so any error is permanent.
     pub(crate) async fn read(&self) -> Result<Option<FrameworkId>, StateError> {
         let entry = self.retry(|| self.state.get(KEY)).await?;
         let id = entry.map(|entry| String::from_utf8_lossy(&entry.value).into_owned());
         Ok(id.filter(|id| !id.is_empty()).map(|value| FrameworkId { value }))
     }
 
-    /// Keeps an id.
     pub(crate) async fn keep(&self, id: &FrameworkId) -> Result<(), StateError> {
         let kept = self.retry(|| self.state.put(KEY, id.value.clone())).await;
         kept.map(drop)
     }
 
-    /// Forgets the id of a framework that is no more. One that is not forgotten is refused at the next start, and forgotten then.
+    /// Deletes the id of a removed framework. If this fails, the id is rejected at the next start and deleted then.
     pub(crate) async fn forget(&self) {
         if let Err(error) = self.state.delete(KEY).await {
             tracing::warn!(
@@ -48,7 +43,7 @@ impl FrameworkIdStore {
         }
     }
 
-    /// Tries until a master answers.
+    /// Retries until a master responds.
     async fn retry<T, F: Future<Output = Result<T, StateError>>>(
         &self,
         attempt: impl Fn() -> F,

@@ -1,4 +1,4 @@
-//! Gangs: tasks that are launched whole or not at all.
+//! Gang scheduling: all-or-nothing launches of many tasks.
 
 use std::time::Duration;
 
@@ -7,11 +7,12 @@ use proffer_proto::v1::{DurationInfo, Offer, TaskInfo};
 
 use crate::task::Task;
 
-/// Tasks on one or many agents that are launched whole, in one step of the master, or not at all.
+/// A set of tasks, on one or more agents, that the master launches atomically.
 ///
-/// Given to [`Context::launch_gang`](crate::Context::launch_gang) or [`Calls::launch_gang`](crate::Calls::launch_gang). The master finds the
-/// places, on the offers and on whatever else is free for the role. What comes of it is told by the updates of the members: as of any
-/// task that is launched, or `TASK_DROPPED` with a reason such as `REASON_GANG_DEADLINE`.
+/// Pass it to [`Context::launch_gang`](crate::Context::launch_gang) or
+/// [`Calls::launch_gang`](crate::Calls::launch_gang). The master places the members on the given offers and on any
+/// other resources that are free for the role. The members' status updates report the outcome: either the usual
+/// updates, or `TASK_DROPPED` with a reason such as `REASON_GANG_DEADLINE`.
 ///
 /// ```
 /// use std::time::Duration;
@@ -31,7 +32,7 @@ pub struct Gang {
 }
 
 impl Gang {
-    /// A gang without members. The id is to be new among the framework's gangs that wait.
+    /// Creates an empty gang. The id must be unique among the framework's waiting gangs.
     pub fn new(id: impl Into<String>) -> Self {
         Gang {
             wire: accept::Gang {
@@ -41,50 +42,51 @@ impl Gang {
         }
     }
 
-    /// One more task. Its constraints and its strategy are not looked at: the master places it where there is room. It finds its ports, from
-    /// the lowest, in `PORT0`, `PORT1` and so on.
+    /// Adds a task. Its constraints and placement strategy are ignored, because the master places it wherever there is
+    /// room. Its ports are passed in `PORT0`, `PORT1` and so on, in ascending order.
     pub fn member(mut self, task: impl Into<Task>) -> Self {
         self.wire.members.push(task.into().unplaced());
         self
     }
 
-    /// More tasks.
+    /// Adds several tasks.
     pub fn members(self, tasks: impl IntoIterator<Item = impl Into<Task>>) -> Self {
         tasks.into_iter().fold(self, Gang::member)
     }
 
-    /// A member that is complete: on the agent that it names, or on any where its `agent_id` is empty.
+    /// Adds a complete `TaskInfo`. It runs on the agent that it names, or on any agent if `agent_id` is empty.
     pub fn info(mut self, info: TaskInfo) -> Self {
         self.wire.members.push(info);
         self
     }
 
-    /// At least so many are launched, instead of all.
+    /// Sets the minimum number of members to launch. The default is all of them.
     pub fn minimum(mut self, minimum: u32) -> Self {
         self.wire.minimum = Some(minimum);
         self
     }
 
-    /// Waits so long until there is room for enough members, instead of not at all.
+    /// Sets how long to wait for enough resources. By default the gang does not wait.
     pub fn max_wait(mut self, wait: Duration) -> Self {
         let nanoseconds = i64::try_from(wait.as_nanos()).unwrap_or(i64::MAX);
         self.wire.max_wait = Some(DurationInfo { nanoseconds });
         self
     }
 
-    /// The role whose share it is; only needed where the framework has several and no offer is given with it.
+    /// Sets the role to allocate to. This is only needed if the framework has several roles and the launch includes no
+    /// offer.
     pub fn role(mut self, role: impl Into<String>) -> Self {
         self.wire.role = Some(role.into());
         self
     }
 
-    /// Ends all members where one ends before all are running.
+    /// Kills all members if one terminates before all are running.
     pub fn together(mut self) -> Self {
         self.wire.together = Some(true);
         self
     }
 
-    /// The message.
+    /// Returns the wire message.
     pub fn build(self) -> accept::Gang {
         self.wire
     }
@@ -96,9 +98,9 @@ impl From<Gang> for accept::Gang {
     }
 }
 
-/// Whether an offer is of what a gang lends while it waits: only tasks with a [`max_completion_time`](Task::max_completion_time) that ends
-/// before `lent_until` are launched on it. Only frameworks that said [`backfill`](crate::Framework::backfill) get such offers, and accept
-/// them apart from others.
+/// Returns true if the offer contains resources lent by a waiting gang. Only tasks whose
+/// [`max_completion_time`](Task::max_completion_time) ends before `lent_until` can use them. Such offers go only to
+/// frameworks with [`backfill`](crate::Framework::backfill), and must be accepted separately from other offers.
 ///
 /// ```
 /// let offer = proffer_sdk::testing::offer("o1", "agent1", 1.0, 64.0, 31000..=31000);

@@ -1,4 +1,4 @@
-//! Long answers of schedulers are packed on their way through the masters, where the caller takes that.
+//! Compression of large scheduler responses that are forwarded through the masters.
 
 use std::io::{self, Read as _, Write as _};
 
@@ -6,9 +6,7 @@ use flate2::Compression;
 use flate2::read::GzDecoder;
 use flate2::write::GzEncoder;
 
-/// The name of the encoding, as in HTTP.
 pub(crate) const GZIP: &str = "gzip";
-/// No longer answer is written or read.
 pub(crate) const UNCOMPRESSED_BYTES_MAX: usize = 256 << 20;
 
 pub(crate) fn compress(bytes: &[u8]) -> io::Result<Vec<u8>> {

@@ -1,4 +1,4 @@
-//! A connection to the leading master, shared by calls at the same time, and opened anew where it turns out not to lead.
+//! A connection to the leading master, shared by concurrent calls and replaced when the leader changes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -16,10 +16,10 @@ use crate::cluster_channel::MasterChannel;
 use crate::masters::{Masters, leader_of};
 use crate::state_calls::StateCalls;
 
-/// How long a master that is known to lead may take to answer. One that stands still is noticed sooner, by the keep-alive.
+/// The response timeout for a confirmed leader. The keep-alive detects a frozen master sooner.
 const LEADER_RESPONSE_TIMEOUT: Duration = Duration::from_secs(15);
 
-/// Cheap to clone; the clones share the connection.
+/// Clones share the connection.
 #[derive(Debug, Clone)]
 pub(crate) struct Leader(Arc<Mutex<Inner>>);
 
@@ -28,29 +28,28 @@ struct Inner {
     masters: Masters,
     search: LeaderSearch,
     present: Option<Connection>,
-    /// Connections so far.
+    /// The number of connections opened so far.
     opened: u64,
-    /// Nobody is asked before.
+    /// The end of the current backoff.
     not_before: Instant,
-    /// Why the last attempts failed since a master led, by the addresses.
+    /// The last error for each address, since a leader last responded.
     why: BTreeMap<String, String>,
-    /// The masters that have refused the credential since one last accepted it.
+    /// The masters that rejected the credential since one last accepted it.
     denying: BTreeSet<String>,
-    /// The masters whose last attempt failed because they have another cluster key than the credential.
+    /// The masters whose last attempt failed because their cluster key does not match the credential.
     other_key: BTreeSet<String>,
 }
 
-/// A connection to a master that leads, for all that is known.
+/// A connection to the presumed leader.
 #[derive(Debug, Clone)]
 pub(crate) struct Connection {
     number: u64,
     pub(crate) address: String,
     pub(crate) line: MasterChannel,
-    /// For calls about the frameworks' state.
+    /// The stream for framework state calls.
     pub(crate) calls: Arc<CallStream<StateCalls>>,
-    /// It has answered as the leader.
+    /// True once the master has responded as the leader.
     pub(crate) confirmed: bool,
-    /// How long it may take to answer.
     pub(crate) response_timeout: Duration,
 }
 
@@ -77,7 +76,7 @@ impl Connection {
 }
 
 impl Leader {
-    /// Connects when it is needed.
+    /// Connects lazily.
     pub(crate) fn new(masters: Masters) -> Self {
         Leader(Arc::new(Mutex::new(Inner {
             other_key: BTreeSet::new(),
@@ -91,8 +90,8 @@ impl Leader {
         })))
     }
 
-    /// The present connection, or one to the next candidate, waiting for one for as long as it takes. Safe to cancel.
-    // Boxed, so that it is compiled here and not in each crate that awaits it.
+    /// Returns the current connection, or connects to the next candidate. Waits indefinitely. Cancel safe.
+    // Boxed, so that it is compiled once here instead of in every crate that awaits it.
     pub(crate) fn connection(&self) -> BoxFuture<'_, Connection> {
         Box::pin(async move {
             let mut inner = self.0.lock().await;
@@ -159,7 +158,7 @@ impl Leader {
         result
     }
 
-    /// The master has answered as the leader.
+    /// Records that the master responded as the leader.
     pub(crate) async fn confirm(&self, connection: &Connection) {
         if connection.confirmed {
             return;
@@ -177,7 +176,7 @@ impl Leader {
         }
     }
 
-    /// The connection is of no use any more. Of those who share it only the first to say so is heard.
+    /// Discards a failed connection. Only the first report for a connection counts.
     pub(crate) async fn failed(&self, connection: &Connection, failed: MasterFailure, why: String) {
         let mut inner = self.0.lock().await;
         if inner
@@ -190,7 +189,8 @@ impl Leader {
         }
     }
 
-    /// Leaves a master that refuses the credential. Returns whether half of the masters have: a single one may lag behind.
+    /// Discards a connection whose master rejected the credential. Returns true once half of the masters have, since a
+    /// single one may be lagging.
     pub(crate) async fn denied(&self, connection: &Connection, why: String) -> bool {
         self.failed(connection, MasterFailure::NotLeader(None), why).await;
         let mut inner = self.0.lock().await;
@@ -203,7 +203,7 @@ impl Leader {
         !self.0.lock().await.other_key.is_empty()
     }
 
-    /// What became of the last attempt at each master.
+    /// Describes the last failure at each master.
     pub(crate) async fn why(&self) -> String {
         let inner = self.0.lock().await;
         let all = inner.why.iter().map(|(address, why)| format!("{address}: {why}"));
@@ -218,7 +218,7 @@ impl Inner {
     fn failed(&mut self, address: &str, failed: MasterFailure, why: &str) {
         self.not_before = Instant::now() + self.search.failed(failed);
         self.other_key.remove(address);
-        // Some reasons begin with the address.
+        // Some errors already start with the address.
         let why = why
             .strip_prefix(address)
             .map_or(why, |rest| rest.trim_start_matches([':', ' ']));

@@ -1,15 +1,17 @@
-//! Which of several schedulers of one name is the active one.
+//! Leader election among several schedulers of one framework.
 //!
-//! The active one is named in the masters' state, under `leader`, and says there once a second that it lives. Another one
-//! stands by: it takes the name over when
+//! The active scheduler holds a lease under the key `leader` in the framework state, and renews it once a second. A
+//! standby takes over when:
 //!
-//! - it is free, as after an orderly end,
-//! - the control port of the active one refuses connections, or is now its own: then that process is certainly dead, or
-//! - the active one has said nothing for [`LEASE`], by the clock of the one that stands by. Clocks are never compared.
+//! - the key is free, as after a graceful shutdown,
+//! - the active scheduler's control port refuses connections or now belongs to the standby, which proves that the
+//!   process is dead, or
+//! - the lease has not been renewed for [`LEASE`], measured on the standby's clock. Clocks are never compared.
 //!
-//! An active one that was only slow does no harm, as every write is followed by a look at who is named, and only then acted
-//! on: whoever took the name before that look reads what was written, and whoever takes it later finds nobody who acts. What
-//! it sends to the masters afterwards is refused, since the subscription is its successor's. The life of a scheduler:
+//! A deposed scheduler that was merely slow does no harm, because it checks the lease after every write and before
+//! acting on it. A successor that took over before the check reads that write, and the deposed scheduler does not act.
+//! The masters also reject its later calls, because the subscription belongs to the successor. A scheduler's life
+//! cycle:
 //!
 //! ```text
 //!   stands by ---- takes the name ----> reads what is kept ----> subscribes, is active
@@ -17,9 +19,9 @@
 //!       +--------------------- finds another one named ----------------+
 //! ```
 //!
-//! A [`ControlListener`] is the control port of such a scheduler: while it stands by, whoever asks there is sent to the active one.
+//! [`ControlListener`] serves the control port. A standby redirects requests to the active scheduler.
 //!
-//! The module `program`, which is there with the feature of that name, puts all this together.
+//! The `program` module (feature `program`) combines these parts.
 
 mod control_listener;
 
@@ -35,56 +37,54 @@ pub use self::control_listener::ControlListener;
 use crate::masters::Masters;
 use crate::state::{Entry, Outcome, State, StateError};
 
-/// The key under which the active one is named.
+/// The state key of the lease.
 pub const LEADER: &str = "leader";
 
-/// How often the active one says that it lives.
 const RENEW_INTERVAL: Duration = Duration::from_secs(1);
 
-/// After so long without a word another one takes over.
+/// The lease duration: a standby takes over after this long without a renewal.
 const LEASE: Duration = Duration::from_secs(5);
 
-/// How often one that stands by looks.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
-/// What is not heard of the masters for so long says nothing about the active scheduler: the waiting begins anew.
+/// A longer gap between polls proves nothing about the active scheduler, so it restarts the lease timer.
 const POLL_GAP_MAX: Duration = Duration::from_secs(1);
 
-/// How long a control port may take to accept a connection.
+/// The timeout for probing a control port.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Why it is not known whether a scheduler is the active one, or why it is not.
+/// This scheduler is not the active one, or that could not be determined.
 #[derive(Debug, thiserror::Error)]
 pub enum LeadershipError {
-    /// Another one is.
+    /// Another scheduler is active.
     #[error("another scheduler has become the active one")]
     Overtaken,
-    /// The masters did not do it.
+    /// A call to the framework state failed.
     #[error("failed to {action} the key `{LEADER}` in the framework state")]
     State {
-        /// What was tried.
+        /// The operation that failed.
         action: &'static str,
-        /// Why it failed.
+        /// The cause.
         source: StateError,
     },
 }
 
-/// The active scheduler, as it is named.
+/// The lease record, which identifies the active scheduler.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Leader {
-    /// Tells this run of it from all others.
+    /// Unique to this run.
     id: String,
-    /// Where its control port is reached.
+    /// The address of its control port.
     control: String,
-    /// The network in which that address means something, where it is of one host alone.
+    /// For a loopback address, the network namespace in which it is valid.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     network: Option<String>,
-    /// How often it said that it lives.
+    /// The number of renewals.
     beat: u64,
 }
 
 impl Leader {
-    /// One whose control port listens there.
+    /// Creates the record for a scheduler with this control port.
     pub fn new(control: SocketAddr) -> Self {
         Self {
             id: uuid::Uuid::new_v4().simple().to_string(),
@@ -94,7 +94,7 @@ impl Leader {
         }
     }
 
-    /// Where its control port is reached.
+    /// Returns the address of the control port.
     pub fn control(&self) -> &str {
         &self.control
     }
@@ -107,20 +107,20 @@ impl Leader {
         serde_json::to_vec(self).expect("the leader record serializes to JSON")
     }
 
-    /// Whether its address means the same here as there.
+    /// Returns true if the address refers to the same socket from this process.
     fn is_same_network(&self) -> bool {
         self.network.as_ref().is_none_or(|network| *network == own_network())
     }
 }
 
-/// One that wants to be the active scheduler.
+/// A scheduler that runs for election.
 #[derive(Debug)]
 pub struct Candidate {
     state: State,
     me: Leader,
 }
 
-/// What one that stands by has seen of the active one.
+/// A standby's view of the current lease.
 struct LeaseObservation {
     version: u64,
     since: Instant,
@@ -128,7 +128,7 @@ struct LeaseObservation {
 }
 
 impl Candidate {
-    /// One that wants to lead whoever keeps its facts under this namespace.
+    /// Creates a candidate for the election in a state namespace.
     pub fn new(masters: Masters, namespace: &str, me: Leader) -> Self {
         Self {
             state: State::of(masters, namespace),
@@ -136,10 +136,10 @@ impl Candidate {
         }
     }
 
-    /// Waits until this one is the active scheduler. Who is so meanwhile is told to `seen`.
+    /// Waits until this scheduler is elected. Meanwhile `seen` is called with the current leader.
     ///
     /// # Errors
-    /// The masters keep no state, or refuse the namespace.
+    /// Fails if the masters do not support framework state or reject the namespace.
     pub async fn lead(self, mut seen: impl FnMut(Option<&Leader>)) -> Result<Lease, LeadershipError> {
         let mut watched: Option<LeaseObservation> = None;
         loop {
@@ -152,7 +152,7 @@ impl Candidate {
                 Err(source) => return Err(failed("get")(source)),
             };
             let version = entry.as_ref().map_or(0, |entry| entry.version);
-            // What cannot be read was written by nobody who lives by these rules.
+            // An unreadable record cannot belong to a participant in this election.
             let leader = entry.as_ref().and_then(|entry| Leader::read(&entry.value));
             let gone = match &leader {
                 None => true,
@@ -179,7 +179,7 @@ impl Candidate {
         }
     }
 
-    /// Whether a process that was named is certainly no more.
+    /// Returns true if the leader's process is certainly dead.
     async fn is_dead(&self, leader: &Leader) -> bool {
         if !leader.is_same_network() {
             return false;
@@ -192,7 +192,7 @@ impl Candidate {
     }
 }
 
-/// Whether the same was seen for the whole of a lease, without a gap in which nothing was seen at all.
+/// Returns true if the version has stayed the same for a whole lease, with no gap in polling.
 fn watch(watched: &mut Option<LeaseObservation>, version: u64) -> bool {
     let now = Instant::now();
     let known = watched.take().filter(|known| {
@@ -208,7 +208,7 @@ fn watch(watched: &mut Option<LeaseObservation>, version: u64) -> bool {
     now.duration_since(since) >= LEASE
 }
 
-/// That this is the active scheduler, until another one is named.
+/// The active scheduler's lease. It is valid until another scheduler takes over.
 #[derive(Debug)]
 pub struct Lease {
     state: State,
@@ -217,7 +217,7 @@ pub struct Lease {
 }
 
 impl Lease {
-    /// What looks whether it still holds.
+    /// Returns a fence that checks this lease.
     pub fn fence(&self) -> Fence {
         Fence {
             state: self.state.clone(),
@@ -225,7 +225,7 @@ impl Lease {
         }
     }
 
-    /// Says again and again that this one lives; returns when another one is named.
+    /// Renews the lease continuously. Returns when another scheduler has taken over.
     pub async fn keep(&mut self) {
         loop {
             tokio::time::sleep(RENEW_INTERVAL).await;
@@ -235,7 +235,7 @@ impl Lease {
             match outcome.map(|outcome| outcome.settle(&value)) {
                 Ok(Outcome::Done { version }) => self.version = version,
                 Ok(_) => match self.state.get(LEADER).await {
-                    // An answer was lost, and the next attempt found what this one wrote.
+                    // A response was lost, and the retry conflicted with this scheduler's own write.
                     Ok(Some(entry)) if Leader::read(&entry.value).is_some_and(|leader| leader.id == self.me.id) => {
                         self.version = entry.version;
                     }
@@ -247,10 +247,10 @@ impl Lease {
         }
     }
 
-    /// Gives the name back, so that another one need not wait.
+    /// Releases the lease, so that a standby can take over immediately.
     ///
     /// # Errors
-    /// The masters did not do it: others wait until they may take over.
+    /// Fails if the state cannot be updated. Standbys then wait for the lease to expire.
     pub async fn release(self) -> Result<(), LeadershipError> {
         let Some(entry) = self.state.get(LEADER).await.map_err(failed("get"))? else {
             return Ok(());
@@ -263,25 +263,25 @@ impl Lease {
     }
 }
 
-/// Looks whether a scheduler is still the active one.
+/// Checks that a scheduler is still the active one.
 #[derive(Clone, Debug)]
 pub struct Fence {
     state: State,
-    /// None where no other scheduler competes.
+    /// `None` if there is no election.
     id: Option<String>,
 }
 
 impl Fence {
-    /// That of a scheduler with which no other one competes: it always holds.
+    /// Creates a fence that always passes, for a scheduler without standbys.
     #[cfg(feature = "program")]
     pub(crate) fn alone(state: State) -> Self {
         Self { state, id: None }
     }
 
-    /// To be asked after a write, and before it is acted on.
+    /// Checks the lease. Call this after a write and before acting on it.
     ///
     /// # Errors
-    /// Another one is named, or the masters do not say who is.
+    /// Fails if another scheduler is active or the lease cannot be read.
     pub async fn check(&self) -> Result<(), LeadershipError> {
         let Some(id) = &self.id else { return Ok(()) };
         let entry = self.state.get(LEADER).await.map_err(failed("get"))?;
@@ -293,11 +293,12 @@ impl Fence {
     }
 }
 
-/// What is kept under a prefix, each entry written again as it is: then a predecessor that is only slow, and writes by
-/// [`State::compare_and_set`], cannot change or delete it. To be done by the active scheduler before it reads anything else.
+/// Rewrites every entry under a prefix with its current value, and returns the entries. This bumps their versions, so a
+/// slow predecessor that uses [`State::compare_and_set`] can no longer change or delete them. A newly elected scheduler
+/// should call this before reading anything else.
 ///
 /// # Errors
-/// The masters did not do it.
+/// Fails if a call to the framework state fails.
 pub async fn claim(state: &State, prefix: &str) -> Result<Vec<Entry>, StateError> {
     loop {
         let entries = state.list(prefix).await?;
@@ -318,7 +319,7 @@ pub async fn claim(state: &State, prefix: &str) -> Result<Vec<Entry>, StateError
     }
 }
 
-/// How others reach an address at which this host listens.
+/// Returns the address to advertise for a listening address. An unspecified IP is replaced with the host name.
 pub fn reachable(address: SocketAddr) -> String {
     if !address.ip().is_unspecified() {
         return address.to_string();
@@ -327,7 +328,7 @@ pub fn reachable(address: SocketAddr) -> String {
     format!("{}:{}", name.trim(), address.port())
 }
 
-/// Tells networks of one host from each other: what is at 127.0.0.1 in one is not so in another.
+/// Identifies this boot and network namespace, which determine what 127.0.0.1 refers to.
 fn own_network() -> String {
     let boot = std::fs::read_to_string("/proc/sys/kernel/random/boot_id").unwrap_or_default();
     let namespace = std::fs::read_link("/proc/self/ns/net").unwrap_or_default();

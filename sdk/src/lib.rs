@@ -1,36 +1,35 @@
-//! The SDK for frameworks on Proffer.
+//! The SDK for writing Proffer frameworks.
 //!
-//! The master offers the free resources of agents to the scheduler of a framework, which decides what to run on them.
-//! There are two levels:
+//! The master offers the agents' free resources to a framework's scheduler, which decides what to run on them. The SDK
+//! has two levels:
 //!
-//! * [`run`] runs a [`Scheduler`]. It finds the leading master among the configured [`Masters`], and subscribes again
-//!   with the same id after a break. It acknowledges updates after the scheduler has handled them, and reports none
-//!   twice. After each subscription it asks for the state of every known task until it is answered. It holds offers
-//!   back until a scheduler that took over knows its tasks, repeats kills until they are done, and declines offers that
-//!   the scheduler does not use.
-//! * [`connect`] gives the event stream of one subscription, [`Events`], and typed calls, [`Calls`].
+//! * [`run`] drives a [`Scheduler`]. It finds the leader among the configured [`Masters`], and resubscribes with the
+//!   same id after a disconnection. It deduplicates status updates, and acknowledges them after the scheduler has
+//!   handled them. It reconciles all known tasks after each subscription, and after a failover holds offers back until
+//!   the scheduler knows its tasks. It also retries kills and declines unused offers.
+//! * [`connect`] returns the raw [`Events`] and typed [`Calls`] of one subscription.
 //!
-//! | module | what it is for |
+//! | Module | Purpose |
 //! |---|---|
-//! | [`offers`] | places tasks on offers |
-//! | [`state`] | keeps a framework's facts at the masters |
-//! | [`restore`] | repairs that state after the masters were restored from a backup |
-//! | [`unschedulable`] | explains why a task cannot be placed |
-//! | [`restart_backoff`] | delays restarts of failed tasks |
-//! | [`testing`] | tests a framework without a cluster |
-//! | `program` (feature `program`) | the whole program around a scheduler: flags, logs, signals, processes that stand by |
-//! | [`leadership`] | lets several schedulers of a framework take over from each other |
-//! | [`executor`] | frameworks whose tasks are not just commands |
-//! | [`operator`] | clients of the operator APIs |
+//! | [`offers`] | placing tasks on offers |
+//! | [`state`] | storing a framework's state on the masters |
+//! | [`restore`] | repairing that state after the masters are restored from a backup |
+//! | [`unschedulable`] | explaining why a task cannot be placed |
+//! | [`restart_backoff`] | delaying restarts of failed tasks |
+//! | [`testing`] | testing a framework without a cluster |
+//! | `program` (feature `program`) | a complete scheduler binary: flags, logging, signals and standbys |
+//! | [`leadership`] | leader election among a framework's schedulers |
+//! | [`executor`] | custom executors, for tasks that are not plain commands |
+//! | [`operator`] | clients for the operator APIs |
 //!
-//! The SDK exports the crates whose types are part of this interface, such as [`tonic`] and [`axum`].
+//! The SDK re-exports the crates whose types appear in its interface, such as [`tonic`] and [`axum`].
 //! `docs/frameworks.md` explains the model.
 //!
 //! # A complete framework
 //!
-//! This framework keeps three web servers running, on three different agents and on whatever ports these have free. The
-//! masters keep its id under the name `web`. So you may kill it and start it again, also on another host. It hears of
-//! its tasks before it is offered anything, and nothing changes for them.
+//! This framework keeps three web servers running on three different agents, on any free ports. Its id is stored on the
+//! masters under the name `web`, so you can kill the scheduler and restart it on any host. It learns about its tasks
+//! before it receives offers, and the tasks keep running.
 //!
 //! ```no_run
 //! use std::collections::HashMap;
@@ -158,7 +157,8 @@ pub use state::State;
 pub use task::Task;
 pub use tasks::{KnownTask, TaskTable, is_over, is_terminal};
 
-// Their types are part of this interface: who uses them from here has the right versions, and needs no dependency of its own.
+// These crates' types appear in the SDK's interface. The re-exports give users matching versions without extra
+// dependencies.
 #[cfg(feature = "program")]
 pub use clap;
 pub use {axum, bytes, futures_util, prost, tokio, tonic};

@@ -1,4 +1,4 @@
-//! Asks about the group of masters, and changes it.
+//! A client that lists and changes the membership of the master group.
 
 use std::time::Duration;
 
@@ -17,10 +17,10 @@ use crate::cluster_channel::MasterChannel;
 use crate::leader_connection::{Connection, Leader};
 use crate::masters::{Masters, leader_of};
 
-/// How long one master may take to say what it knows of the group.
+/// The timeout for one master's member list.
 const LIST_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Lists, adds and removes masters, and moves the leadership.
+/// Lists, adds and removes masters, and transfers leadership.
 ///
 /// ```no_run
 /// # async fn example() -> anyhow::Result<()> {
@@ -40,24 +40,23 @@ pub struct GroupClient {
     change_timeout: Duration,
 }
 
-/// Why the group was not listed or changed.
+/// The failure of a [`GroupClient`] call.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum GroupError {
-    /// The call is wrong, or the caller may not make it: the text says what would be accepted.
+    /// The call is invalid or not permitted. The text says what is accepted.
     #[error("rejected: {0}")]
     Rejected(String),
-    /// The call is right, but the group does not grant it as things are.
+    /// The call is valid, but the group's current state does not allow it.
     #[error("refused: {0}")]
     Refused(String),
-    /// The change may have been made, or may yet be; [`GroupClient::list`] tells.
+    /// The change may have been applied, or may still be. Check with [`GroupClient::list`].
     #[error("the outcome of the membership change is unknown: {0}")]
     Uncertain(String),
-    /// No master, or no leading one, answered. Nothing was changed.
+    /// No master responded, or there is no leader. Nothing was changed.
     #[error("no master responded: {0}")]
     Unavailable(String),
 }
 
-/// A change that only the leader makes.
 #[derive(Debug, Clone)]
 enum Change {
     Add(AddMaster),
@@ -66,16 +65,16 @@ enum Change {
 }
 
 impl GroupClient {
-    /// Gives up looking for the leader after this time unless told otherwise.
+    /// The default timeout for finding the leader.
     pub const TIMEOUT: Duration = Duration::from_secs(10);
-    /// Gives up waiting for a change after this time unless told otherwise.
+    /// The default timeout for a membership change.
     pub const CHANGE_TIMEOUT: Duration = Duration::from_secs(120);
 
     /// The former name of [`CHANGE_TIMEOUT`](Self::CHANGE_TIMEOUT).
     #[deprecated(note = "renamed to `CHANGE_TIMEOUT`")]
     pub const PATIENCE: Duration = Self::CHANGE_TIMEOUT;
 
-    /// Connects when it is asked.
+    /// Creates a client that connects on first use.
     pub fn new(masters: Masters) -> Self {
         GroupClient {
             leader: Leader::new(masters.clone()),
@@ -85,13 +84,13 @@ impl GroupClient {
         }
     }
 
-    /// Gives up looking for a master that answers after this time.
+    /// Sets the timeout for finding a master.
     pub fn timeout(mut self, timeout: Duration) -> Self {
         self.timeout = timeout;
         self
     }
 
-    /// Gives up waiting for a change that a leader has begun after this time.
+    /// Sets how long to wait for a change that the leader has started.
     pub fn change_timeout(mut self, change_timeout: Duration) -> Self {
         self.change_timeout = change_timeout;
         self
@@ -103,7 +102,7 @@ impl GroupClient {
         self.change_timeout(timeout)
     }
 
-    /// The group as the leader knows it; as a follower does, where no leader answers.
+    /// Returns the leader's view of the group, or a follower's if no leader responds.
     pub async fn list(&mut self) -> Result<MastersList, GroupError> {
         let deadline = Instant::now() + self.timeout;
         loop {
@@ -118,7 +117,7 @@ impl GroupClient {
             let leader = best
                 .leader
                 .and_then(|id| best.masters.iter().find(|master| master.id == id));
-            // Only the leader knows how the others are; it may not be one of the masters that were named.
+            // Only the leader knows the members' health, and it may not be in the configured list.
             if let Some(leader) = leader
                 && best.masters.iter().all(|master| master.reachable.is_none())
             {
@@ -133,7 +132,8 @@ impl GroupClient {
         }
     }
 
-    /// Makes a learner a voter, perhaps in the place of another member; `host:port` or ids. Answered when that is committed.
+    /// Promotes a learner to voter, optionally replacing another member. Masters are given as `host:port` or by id.
+    /// Returns once the change is committed.
     ///
     /// ```no_run
     /// # async fn example(mut group: proffer_sdk::operator::GroupClient) -> anyhow::Result<()> {
@@ -148,7 +148,7 @@ impl GroupClient {
         self.change(Change::Add(add)).await
     }
 
-    /// Takes a member out of the group; `host:port` or id. Answered when that is committed.
+    /// Removes a member, given as `host:port` or by id. Returns once the change is committed.
     ///
     /// ```no_run
     /// # async fn example(mut group: proffer_sdk::operator::GroupClient) -> anyhow::Result<()> {
@@ -160,7 +160,7 @@ impl GroupClient {
         self.change(Change::Remove(RemoveMaster { master })).await
     }
 
-    /// Hands the leadership to this voter, or to one that the leader chooses. Answered when another one leads.
+    /// Transfers leadership to the given voter, or to one that the leader chooses. Returns once another master leads.
     ///
     /// ```no_run
     /// # async fn example(mut group: proffer_sdk::operator::GroupClient) -> anyhow::Result<()> {
@@ -172,7 +172,7 @@ impl GroupClient {
         self.change(Change::Transfer(TransferLeadership { to })).await
     }
 
-    /// Everything that the masters keep, as the leader has it now: the content of a file for `proffer masters restore`.
+    /// Takes a backup of the leader's current state, in the file format of `proffer masters restore`.
     ///
     /// ```no_run
     /// # async fn example(mut group: proffer_sdk::operator::GroupClient) -> anyhow::Result<()> {
@@ -209,15 +209,16 @@ impl GroupClient {
         }
     }
 
-    /// A refusal by a master that does not lead changes nothing, so the change is asked for again at the next one. Once a leader
-    /// has it, a lost answer leaves it uncertain.
+    /// A follower's rejection changes nothing, so the next master is tried. Once a leader has the request, a lost
+    /// response makes the outcome uncertain.
     async fn change(&mut self, change: Change) -> Result<MastersList, GroupError> {
         let deadline = Instant::now() + self.timeout;
         loop {
             let Ok(connection) = timeout_at(deadline, self.leader.connection()).await else {
                 return Err(GroupError::Unavailable(self.leader.why().await));
             };
-            // A master that ends takes connections and answers nothing: what it never had is not uncertain.
+            // A master that is shutting down accepts connections but does not respond. Probe it first, to avoid an
+            // uncertain outcome.
             if let Err(GroupError::Unavailable(why)) = list(&connection.address, connection.line.clone()).await {
                 self.leader
                     .failed(&connection, MasterFailure::NotLeader(None), why)
@@ -275,8 +276,8 @@ async fn submit(connection: &Connection, change: Change) -> Result<Response<Grou
     }
 }
 
-/// What the masters at these addresses know of their group, the newest of it; or why none of them said anything. A refusal counts more
-/// than silence.
+/// Queries all addresses. Returns the newest list, and the error to report if there is none. A rejection takes
+/// precedence over a timeout.
 async fn ask_all(masters: &Masters, addresses: &[String]) -> (Option<MastersList>, GroupError) {
     let mut asked: JoinSet<_> = addresses
         .iter()
@@ -308,7 +309,7 @@ async fn list(address: &str, line: MasterChannel) -> Result<MastersList, GroupEr
     }
 }
 
-/// The later term knows better, and in one term the leader does.
+/// Prefers the later term, and within a term the leader's view.
 fn newer(best: Option<MastersList>, other: MastersList) -> MastersList {
     let knows = |list: &MastersList| {
         let leads = list.masters.iter().any(|master| master.reachable.is_some());

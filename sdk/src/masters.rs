@@ -1,4 +1,4 @@
-//! Where the masters are, and how they are connected to.
+//! The list of masters, and connections to them.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -16,19 +16,17 @@ use tonic::transport::{Channel, Endpoint};
 use crate::cluster_channel::{ClusterId, MasterChannel};
 use crate::credential::{Credential, InvalidCredential};
 
-/// The metadata key under which a follower names the leader.
+/// The gRPC metadata key in which a follower returns the leader's address.
 pub const LEADER_METADATA: &str = metadata::LEADER;
-/// The port of a master where an address does not name one.
+/// The port used if an address has none.
 pub const DEFAULT_PORT: u16 = 5050;
 
-/// How long a connection may take where nobody says otherwise.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(4);
-/// A connection on which nothing came for so long is asked for a sign of life.
 const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(2);
-/// How long the sign may take: a peer that is gone, or stands still, is left after six seconds.
+/// With the interval, this detects a dead or frozen peer after six seconds.
 const KEEP_ALIVE_TIMEOUT: Duration = Duration::from_secs(4);
 
-/// The configured masters of one cluster, at least one, as `host:port`.
+/// A non-empty list of one cluster's master addresses, as `host:port`.
 ///
 /// ```
 /// use proffer_sdk::Masters;
@@ -40,20 +38,19 @@ const KEEP_ALIVE_TIMEOUT: Duration = Duration::from_secs(4);
 #[derive(Debug, Clone)]
 pub struct Masters {
     addresses: Vec<String>,
-    /// Shared by the clones, so that whoever learns it first learns it for all.
+    /// Shared between clones, so that it is learned once.
     cluster: ClusterId,
     source: CredentialSource,
-    /// Whether a master has been reached with a credential.
+    /// True once a master has been verified against the credential.
     was_trusted: Arc<AtomicBool>,
-    /// The addresses at which a master with another key than the credential's has answered.
+    /// The addresses whose master presented a key that does not match the credential.
     foreign: Arc<Mutex<BTreeSet<String>>>,
 }
 
-/// What masters are shown.
 #[derive(Debug, Clone)]
 enum CredentialSource {
-    /// What the variable `PROFFER_CREDENTIAL` says; where it says nothing, the credential of the administrator of this machine. What was
-    /// found last is kept for all clones: the file is gone for a moment when its master is restored.
+    /// `PROFFER_CREDENTIAL`, or else the local administrator's credential. The latter is cached for all clones, because
+    /// its file disappears briefly while the master is restored.
     Environment(Arc<Mutex<Option<Credential>>>),
     Explicit(Option<Credential>),
 }
@@ -64,7 +61,7 @@ impl Default for CredentialSource {
     }
 }
 
-/// Lists of the same addresses are equal, whatever is known of the masters there.
+/// Compares only the addresses.
 impl PartialEq for Masters {
     fn eq(&self, other: &Self) -> bool {
         self.addresses == other.addresses
@@ -74,22 +71,22 @@ impl PartialEq for Masters {
 impl Eq for Masters {}
 
 impl Masters {
-    /// The addresses, in the order in which they were given.
+    /// Returns the addresses in their original order.
     pub fn addresses(&self) -> &[String] {
         &self.addresses
     }
 
-    /// Shows the masters this credential, or none, whatever the variable `PROFFER_CREDENTIAL` says.
+    /// Sets the credential, overriding `PROFFER_CREDENTIAL`. With `None`, no credential is sent.
     #[must_use]
     pub fn with_credential(mut self, credential: Option<Credential>) -> Self {
         self.source = CredentialSource::Explicit(credential);
         self
     }
 
-    /// What the masters are shown. Where nothing else is said, root on a master's machine is its administrator.
+    /// Returns the credential in use. If none is configured, root on a master's host gets the administrator's.
     ///
     /// # Errors
-    /// The variable `PROFFER_CREDENTIAL` holds no credential.
+    /// Fails if `PROFFER_CREDENTIAL` is invalid.
     pub fn credential(&self) -> Result<Option<Credential>, InvalidCredential> {
         match &self.source {
             CredentialSource::Environment(last) => {
@@ -106,7 +103,7 @@ impl Masters {
         }
     }
 
-    /// Opens a connection to one of the masters, for calls of the API that this crate has no function for.
+    /// Connects to one master, for API calls that this crate does not wrap.
     ///
     /// ```no_run
     /// # async fn example() -> anyhow::Result<()> {
@@ -121,18 +118,18 @@ impl Masters {
     /// ```
     ///
     /// # Errors
-    /// It cannot be reached.
+    /// Fails if the master is unreachable.
     pub async fn connect(&self, address: &str) -> Result<MasterChannel, Unreachable> {
         self.line(address, CONNECT_TIMEOUT)
             .await
             .map_err(|error| Unreachable(error.why))
     }
 
-    /// The certificate of the cluster's authority as PEM, for programs such as `curl` that ask for a file of trusted authorities. A master of the
-    /// credential's cluster shows it; another one is not believed.
+    /// Fetches the cluster's CA certificate as PEM, for programs such as `curl` that need a CA file. The certificate is
+    /// verified against the credential.
     ///
     /// # Errors
-    /// There is no credential, or no master of its cluster answers.
+    /// Fails if there is no credential, or if no master of its cluster responds.
     pub async fn authority_certificate(&self) -> Result<String, String> {
         let credential = self.credential().map_err(|error| error.to_string())?;
         let credential = credential.ok_or("a credential is required to verify the cluster's CA certificate")?;
@@ -147,7 +144,7 @@ impl Masters {
         Err(problem)
     }
 
-    /// Opens a connection to one of the masters, or to one that another named; the error says which and why.
+    /// Connects to a configured master, or to a leader named by a redirect.
     pub(crate) async fn line(&self, address: &str, timeout: Duration) -> Result<MasterChannel, ConnectError> {
         let credential = self.credential().map_err(|error| ConnectError {
             is_foreign: false,
@@ -167,8 +164,8 @@ impl Masters {
             credential.adopt_rotated_token(token);
             return Ok(self.line_of(channel, Some(credential)));
         }
-        // A master that was there before left a token, and another server has its address. Once a token has led to a master, another
-        // key there is one that is being replaced.
+        // The token file may be left over from an earlier master at this address, so fall back to plaintext. If the
+        // token has worked before, a different key means that a rotation is in progress.
         let is_replaced = error.has_other_key && self.was_trusted.load(Ordering::Relaxed);
         if self.uses_discovered_credential() && !is_replaced {
             let channel = open(address, "master", timeout, None).await?;
@@ -181,8 +178,8 @@ impl Masters {
         Err(error)
     }
 
-    /// Returns whether the credential is of another cluster, or of an earlier key: no master has matched it, and at least half of them
-    /// have shown another key.
+    /// Returns true if the credential belongs to another cluster or to an earlier key: no master has matched it, and at
+    /// least half have presented a different key.
     pub fn have_other_key(&self) -> bool {
         let foreign = self.foreign.lock().unwrap_or_else(PoisonError::into_inner);
         !self.was_trusted.load(Ordering::Relaxed) && foreign.len() * 2 >= self.addresses.len()
@@ -191,7 +188,7 @@ impl Masters {
     fn line_of(&self, channel: Channel, credential: Option<Credential>) -> MasterChannel {
         self.was_trusted.fetch_or(credential.is_some(), Ordering::Relaxed);
         let line = MasterChannel::new(channel, self.cluster.clone(), credential);
-        // A token that was found is looked for again at each connection.
+        // A discovered token is reloaded for each connection, so it needs no watcher.
         if self.uses_discovered_credential() {
             line
         } else {
@@ -199,30 +196,28 @@ impl Masters {
         }
     }
 
-    /// Whether nobody has said what the masters are shown.
+    /// Returns true if no credential was configured.
     fn uses_discovered_credential(&self) -> bool {
         matches!(self.source, CredentialSource::Environment(_)) && matches!(Credential::of_environment(), Ok(None))
     }
 }
 
-/// A master cannot be reached.
+/// A master is unreachable.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
 pub struct Unreachable(String);
 
-/// Why there is no connection.
 #[derive(Debug, thiserror::Error)]
 #[error("{why}")]
 pub(crate) struct ConnectError {
-    /// Another server answers there than the credential is for.
+    /// The server is not the one that the credential identifies.
     pub(crate) is_foreign: bool,
-    /// It is foreign, and speaks TLS.
+    /// The server uses TLS with a different key.
     pub(crate) has_other_key: bool,
-    /// For people.
     pub(crate) why: String,
 }
 
-/// A list of masters that cannot be read.
+/// An invalid list of masters.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("master address `{address}` is not `host:port` with a port from 1 to 65535 ({reason})")]
 pub struct InvalidMasters {
@@ -270,7 +265,7 @@ fn parse_address(text: &str) -> Result<String, InvalidMasters> {
         reason,
     };
     let (host, port) = match address.rsplit_once(':') {
-        // The colons of a bare IPv6 address belong to the host.
+        // The colons in a bare IPv6 address are part of the host.
         Some((host, port)) if !host.contains(':') || host.ends_with(']') => {
             (host, port.parse().map_err(|_| invalid("the port is not a number"))?)
         }
@@ -289,13 +284,13 @@ fn parse_address(text: &str) -> Result<String, InvalidMasters> {
     Ok(format!("{host}:{port}"))
 }
 
-/// The leader that a follower named in its refusal.
+/// Returns the leader named in a follower's rejection.
 pub(crate) fn leader_of(status: &tonic::Status) -> Option<String> {
     let address = status.metadata().get(LEADER_METADATA)?.to_str().ok()?;
     parse_address(address).ok()
 }
 
-/// Opens a channel to a master or an agent, over TLS if there is a connector.
+/// Opens a channel to a master or an agent, over TLS if a connector is given.
 pub(crate) async fn open(
     address: &str,
     who: &str,
@@ -334,7 +329,7 @@ pub(crate) async fn open(
     connected.unwrap_or_else(|_| Err(late()))
 }
 
-/// The innermost cause: the outer ones say only that the transport failed.
+/// Returns the root cause. The outer errors only say "transport error".
 pub(crate) fn cause_of(error: &dyn std::error::Error) -> String {
     error.source().map_or_else(|| error.to_string(), cause_of)
 }

@@ -1,4 +1,4 @@
-//! What a framework wishes to be offered: constraints on agents, and declared demand.
+//! Offer constraints and declared demand, which limit the offers that a framework receives.
 
 use proffer_proto::Rejection;
 use proffer_proto::resources::Resources;
@@ -8,7 +8,7 @@ use proffer_proto::v1::scheduler::offer_constraints::{RoleConstraints, role_cons
 use proffer_proto::v1::scheduler::{AttributeConstraint, OfferConstraints};
 use proffer_proto::v1::{AgentId, Request};
 
-/// What a constraint looks at.
+/// The agent property that a constraint tests.
 ///
 /// ```
 /// use proffer_sdk::wishes::{Attribute, constraints};
@@ -21,55 +21,55 @@ use proffer_proto::v1::{AgentId, Request};
 pub struct Attribute(SelectorKind);
 
 impl Attribute {
-    /// An attribute of the agent.
+    /// Selects an agent attribute by name.
     pub fn named(name: impl Into<String>) -> Self {
         Attribute(SelectorKind::AttributeName(name.into()))
     }
 
-    /// The agent's host name.
+    /// Selects the agent's host name.
     pub fn hostname() -> Self {
         Attribute(SelectorKind::PseudoattributeType(PseudoattributeType::Hostname as i32))
     }
 
-    /// The region of its fault domain.
+    /// Selects the region of the agent's fault domain.
     pub fn region() -> Self {
         Attribute(SelectorKind::PseudoattributeType(PseudoattributeType::Region as i32))
     }
 
-    /// The zone of its fault domain.
+    /// Selects the zone of the agent's fault domain.
     pub fn zone() -> Self {
         Attribute(SelectorKind::PseudoattributeType(PseudoattributeType::Zone as i32))
     }
 
-    /// The agent has it.
+    /// Requires the attribute to exist.
     pub fn exists(self) -> AttributeConstraint {
         self.holds(predicate::Predicate::Exists(predicate::Exists {}))
     }
 
-    /// The agent does not have it.
+    /// Requires the attribute to be absent.
     pub fn is_missing(self) -> AttributeConstraint {
         self.holds(predicate::Predicate::NotExists(predicate::NotExists {}))
     }
 
-    /// It is this text.
+    /// Requires the attribute to equal the value.
     pub fn equals(self, value: impl Into<String>) -> AttributeConstraint {
         let value = value.into();
         self.holds(predicate::Predicate::TextEquals(predicate::TextEquals { value }))
     }
 
-    /// It is missing or another text.
+    /// Requires the attribute to be absent or to differ from the value.
     pub fn differs(self, value: impl Into<String>) -> AttributeConstraint {
         let value = value.into();
         self.holds(predicate::Predicate::TextNotEquals(predicate::TextNotEquals { value }))
     }
 
-    /// The whole of it matches the regular expression.
+    /// Requires the whole attribute to match the regular expression.
     pub fn matches(self, regex: impl Into<String>) -> AttributeConstraint {
         let regex = regex.into();
         self.holds(predicate::Predicate::TextMatches(predicate::TextMatches { regex }))
     }
 
-    /// It is missing or does not match the regular expression.
+    /// Requires the attribute to be absent or not to match the regular expression.
     pub fn differs_from(self, regex: impl Into<String>) -> AttributeConstraint {
         let regex = regex.into();
         self.holds(predicate::Predicate::TextNotMatches(predicate::TextNotMatches {
@@ -87,7 +87,8 @@ impl Attribute {
     }
 }
 
-/// Offer constraints by role: an agent is offered if all constraints of one of the lists hold.
+/// Builds offer constraints per role. An agent is offered if it satisfies every constraint in at least one of the
+/// lists.
 pub fn constraints<R, G>(roles: impl IntoIterator<Item = (R, G)>) -> OfferConstraints
 where
     R: Into<String>,
@@ -103,7 +104,7 @@ where
     }
 }
 
-/// One part of declared demand: so many times at least these resources, on any agent.
+/// Builds a demand for `count` instances of at least these resources, on any agent.
 ///
 /// ```
 /// use proffer_sdk::wishes::demand;
@@ -113,7 +114,7 @@ where
 /// ```
 ///
 /// # Errors
-/// What cannot be read, by the name of the resource.
+/// Fails if the resources cannot be parsed. The error names the resource.
 pub fn demand(resources: &str, count: u32) -> Result<Request, Rejection> {
     Ok(Request {
         agent_id: None,
@@ -122,7 +123,7 @@ pub fn demand(resources: &str, count: u32) -> Result<Request, Rejection> {
     })
 }
 
-/// The same on one agent only.
+/// Restricts a demand to one agent.
 pub fn demand_at(agent_id: AgentId, request: Request) -> Request {
     Request {
         agent_id: Some(agent_id),
@@ -130,7 +131,7 @@ pub fn demand_at(agent_id: AgentId, request: Request) -> Request {
     }
 }
 
-/// The same for one of the framework's roles only.
+/// Restricts a demand to one of the framework's roles.
 pub fn demand_for(role: &str, mut request: Request) -> Request {
     for resource in &mut request.resources {
         resource.allocation_info.get_or_insert_default().role = Some(role.to_owned());

@@ -1,8 +1,9 @@
-//! Holds offers back until a scheduler that took over from an earlier process knows all tasks of its framework.
+//! Holds offers back after a failover, until the scheduler knows all of its framework's tasks.
 //!
-//! Masters do not say when they have told of all tasks. So a question follows RECONCILE: how a task is that never was. It is
-//! answered when every agent is back, and after all that was asked by name before. Of many tasks masters tell in portions,
-//! and begin each with what was asked by name. So the question is asked again until nothing else was told between two answers.
+//! Masters do not signal the end of an implicit reconciliation. The gate therefore follows RECONCILE with a probe: an
+//! explicit reconciliation of a task that never existed. The master answers it once every agent has reregistered, and
+//! after all earlier explicit requests. Large task lists are sent in batches that each start with the explicit
+//! requests, so the probe is repeated until no task is reported between two answers.
 
 use std::time::Duration;
 
@@ -13,17 +14,16 @@ use tokio::time::Instant;
 use crate::backoff::Backoff;
 use crate::calls::build;
 
-/// What the id of the task that never was begins with.
+/// The prefix of the probe's task id.
 pub(crate) const PROBE_PREFIX: &str = "proffer-sdk-question-";
 
-/// What an update means.
 #[derive(Debug)]
 pub(crate) enum ProbeOutcome {
-    /// It is of a task.
+    /// The update is for a real task.
     Task,
-    /// It answers the question, which is to be asked again.
+    /// The probe was answered and must be repeated.
     Repeat,
-    /// It answers the question: the scheduler knows all tasks.
+    /// The probe was answered, and the scheduler knows all tasks.
     Complete,
 }
 
@@ -36,14 +36,13 @@ pub(crate) struct OfferGate {
     held: Vec<Offer>,
 }
 
-/// While it is not known whether there are other tasks.
 #[derive(Debug)]
 struct Probing {
-    /// When everything is asked for again.
+    /// When to repeat the reconciliation.
     next: Instant,
-    /// Until when offers are held back.
+    /// When to stop holding offers back.
     deadline: Instant,
-    /// Whether a task was told of since the last answer.
+    /// True if a task was reported since the last answer.
     saw_tasks: bool,
 }
 
@@ -61,7 +60,7 @@ impl OfferGate {
         }
     }
 
-    /// A subscription began, and all tasks were asked for. Gives the question that follows.
+    /// Closes the gate after an implicit reconciliation was requested. Returns the probe to send.
     pub(crate) fn close(&mut self, now: Instant) -> Call {
         self.backoff.reset();
         self.probing = Some(Probing {
@@ -72,7 +71,6 @@ impl OfferGate {
         self.probe()
     }
 
-    /// The subscription has ended, and its offers with it.
     pub(crate) fn disconnected(&mut self) {
         self.probing = None;
         self.held.clear();
@@ -81,7 +79,7 @@ impl OfferGate {
     pub(crate) fn observe(&mut self, status: &TaskStatus) -> ProbeOutcome {
         let is_answer = status.task_id == self.probe;
         let Some(probing) = &mut self.probing else {
-            // One that was asked for twice.
+            // A duplicate answer.
             return if is_answer {
                 ProbeOutcome::Complete
             } else {
@@ -99,7 +97,7 @@ impl OfferGate {
         ProbeOutcome::Complete
     }
 
-    /// The offers that may be handed over now; nothing where they are held back.
+    /// Returns the offers, or holds them if the gate is closed.
     pub(crate) fn pass(&mut self, now: Instant, offers: Vec<Offer>) -> Option<Vec<Offer>> {
         match &self.probing {
             Some(probing) if now < probing.deadline => {
@@ -110,14 +108,14 @@ impl OfferGate {
         }
     }
 
-    /// Takes back an offer; tells whether it was held back.
+    /// Returns true if the offer was being held.
     pub(crate) fn rescind(&mut self, offer_id: &OfferId) -> bool {
         let before = self.held.len();
         self.held.retain(|offer| offer.id != *offer_id);
         self.held.len() < before
     }
 
-    /// What was held back, where that is over.
+    /// Returns the held offers if the gate is open.
     pub(crate) fn release(&mut self, now: Instant) -> Vec<Offer> {
         let holds = self.probing.as_ref().is_some_and(|probing| now < probing.deadline);
         if holds {
@@ -127,14 +125,14 @@ impl OfferGate {
         }
     }
 
-    /// When there is something to ask, or to release.
+    /// Returns the time of the next probe or release.
     pub(crate) fn wake_at(&self) -> Option<Instant> {
         let probing = self.probing.as_ref()?;
         let deadline = (!self.held.is_empty()).then_some(probing.deadline);
         Some(deadline.map_or(probing.next, |deadline| deadline.min(probing.next)))
     }
 
-    /// The calls to make now: agents that came back meanwhile may have brought tasks.
+    /// Returns the calls that are due. Agents that have reregistered since may have brought tasks.
     pub(crate) fn due(&mut self, now: Instant) -> Vec<Call> {
         match &mut self.probing {
             Some(probing) if now >= probing.next => {
@@ -145,7 +143,6 @@ impl OfferGate {
         }
     }
 
-    /// Asks how the task is that never was.
     pub(crate) fn probe(&self) -> Call {
         build::reconcile(vec![(self.probe.clone(), None)])
     }

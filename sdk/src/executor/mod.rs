@@ -1,15 +1,15 @@
-//! Custom executors: programs that run the tasks of a framework in their own way, within one container.
+//! Custom executors, which run a framework's tasks in their own way inside one container.
 //!
-//! [`run`] runs an [`Executor`]. It finds the agent that started it in the environment, and subscribes there, again
-//! after a break or a restart of the agent. It keeps every update until it is acknowledged, and hands over no task
-//! twice. If the agent does not come back within the recovery timeout, the run ends, as the agent would end the
-//! executor.
+//! [`run`] drives an [`Executor`]. It finds the agent through environment variables, subscribes, and resubscribes after
+//! a disconnection or an agent restart. It resends updates until they are acknowledged, and never delivers a task
+//! twice. If the agent does not return within the recovery timeout, the run ends, because the agent would kill the
+//! executor anyway.
 //!
-//! Tasks name their executor by an `ExecutorInfo`. The agent starts it with the first of them.
+//! A task selects its executor with an `ExecutorInfo`. The agent starts the executor for the first such task.
 //!
 //! # A complete executor
 //!
-//! It counts the letters of its tasks' `data`, and reports them as the `data` of their last updates.
+//! This executor counts the characters in each task's `data`, and returns the count in the `data` of the final update.
 //!
 //! ```no_run
 //! use proffer_sdk::executor::{Context, Executor, Options, run};
@@ -61,10 +61,10 @@ pub use context::Context;
 pub use driver::{RunError, run};
 pub use options::{BadEnvironment, Options};
 
-/// What runs a framework's tasks. Its methods are called one after the other by [`run`].
+/// The handlers of a custom executor. [`run`] calls them sequentially.
 ///
-/// While a method runs no other is called, so the tasks themselves belong into threads, tasks of the runtime or processes: what
-/// becomes of them comes back through [`Context::sender`] to [`Executor::message`].
+/// A running handler blocks all others, so do the actual work in threads, async tasks or child processes. Send the
+/// results to [`Executor::message`] with [`Context::sender`].
 ///
 /// ```
 /// # tokio::runtime::Runtime::new().unwrap().block_on(async {
@@ -99,10 +99,10 @@ pub use options::{BadEnvironment, Options};
 /// ```
 #[allow(unused_variables)]
 pub trait Executor: Send {
-    /// What the executor sends to itself; `()` where it sends nothing.
+    /// The type of the messages that the executor sends to itself, or `()` if there are none.
     type Message: Send + 'static;
 
-    /// The first subscription of this process succeeded.
+    /// Called after this process's first subscription.
     fn registered(
         &mut self,
         context: &mut Context<Self::Message>,
@@ -111,15 +111,15 @@ pub trait Executor: Send {
         async {}
     }
 
-    /// A further one succeeded. What was not acknowledged has been told to the agent.
+    /// Called after each later subscription. Unacknowledged updates have already been resent.
     fn reregistered(&mut self, context: &mut Context<Self::Message>) -> impl Future<Output = ()> + Send {
         async {}
     }
 
-    /// A task is to be run. Whoever can say no more of it than that it ended says so by [`Context::update`].
+    /// Called to launch a task. Report its state with [`Context::update`], at least when it terminates.
     fn launch(&mut self, context: &mut Context<Self::Message>, task: TaskInfo) -> impl Future<Output = ()> + Send;
 
-    /// The tasks of a group are to be run; one after the other where the executor does not say otherwise.
+    /// Called to launch a task group. The default calls [`launch`](Self::launch) for each task in order.
     fn launch_group(
         &mut self,
         context: &mut Context<Self::Message>,
@@ -132,7 +132,7 @@ pub trait Executor: Send {
         }
     }
 
-    /// A task that has not ended is to end, within the grace period of the policy. May be asked again.
+    /// Called to kill a non-terminal task within the policy's grace period. May be called more than once for a task.
     fn kill(
         &mut self,
         context: &mut Context<Self::Message>,
@@ -140,7 +140,7 @@ pub trait Executor: Send {
         policy: Option<KillPolicy>,
     ) -> impl Future<Output = ()> + Send;
 
-    /// The framework sent data.
+    /// Called with data sent by the scheduler.
     fn framework_message(
         &mut self,
         context: &mut Context<Self::Message>,
@@ -149,7 +149,7 @@ pub trait Executor: Send {
         async {}
     }
 
-    /// The executor sent this to itself.
+    /// Called with a message sent through [`Context::sender`].
     fn message(
         &mut self,
         context: &mut Context<Self::Message>,
@@ -158,8 +158,9 @@ pub trait Executor: Send {
         async {}
     }
 
-    /// The executor is to end, within [`Options::shutdown_grace`]: it ends its tasks and calls [`Context::stop`]. By default they
-    /// are reported as killed at once, which suits tasks that end with the process.
+    /// Called when the executor must exit. Kill the tasks and call [`Context::stop`] within
+    /// [`Options::shutdown_grace`]. The default reports all tasks as killed immediately, which suits tasks that die
+    /// with the process.
     fn shutdown(&mut self, context: &mut Context<Self::Message>) -> impl Future<Output = ()> + Send {
         async move {
             let tasks: Vec<TaskId> = context.tasks().map(|task| task.task_id.clone()).collect();
@@ -170,7 +171,7 @@ pub trait Executor: Send {
         }
     }
 
-    /// The subscription broke; the driver subscribes again already.
+    /// Called when the subscription breaks. The driver resubscribes automatically.
     fn disconnected(&mut self, context: &mut Context<Self::Message>) -> impl Future<Output = ()> + Send {
         async {}
     }

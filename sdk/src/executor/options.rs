@@ -1,33 +1,33 @@
-//! How an executor reaches its agent, and how long it waits for it.
+//! An executor's connection settings and timeouts.
 
 use std::path::PathBuf;
 use std::time::Duration;
 
 use proffer_proto::v1::{ExecutorId, FrameworkId};
 
-/// How [`run`](super::run) runs an executor.
+/// Options for [`run`](super::run).
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Options {
     /// The executor's id.
     pub executor_id: ExecutorId,
-    /// That of its framework.
+    /// The framework's id.
     pub framework_id: FrameworkId,
-    /// Where the agent listens, `host:port`.
+    /// The agent's address, as `host:port`.
     pub agent: String,
-    /// Its unix socket, which is used where there is one.
+    /// The agent's Unix socket. If set, it is used instead of the address.
     pub socket: Option<PathBuf>,
-    /// By which the executor shows that it is the one.
+    /// The executor's authentication token.
     pub token: String,
-    /// How long to go on without an agent.
+    /// How long to keep running while the agent is unreachable.
     pub recovery_timeout: Duration,
-    /// The longest wait before another attempt to subscribe.
+    /// The maximum delay between subscription attempts.
     pub subscription_backoff_max: Duration,
-    /// How long the executor may take to end.
+    /// The grace period for shutting down.
     pub shutdown_grace: Duration,
 }
 
-/// A variable of the environment that is missing or makes no sense.
+/// A missing or invalid environment variable.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("the environment variable {name} {problem}; it is set by the agent that starts an executor")]
 pub struct BadEnvironment {
@@ -36,15 +36,15 @@ pub struct BadEnvironment {
 }
 
 impl Options {
-    /// What the agent told the executor that it started.
+    /// Reads the options from the environment variables that the agent set.
     ///
     /// # Errors
-    /// A variable that is missing or makes no sense.
+    /// Fails if a variable is missing or invalid.
     pub fn from_environment() -> Result<Self, BadEnvironment> {
         Self::from_variables(|name| std::env::var(name).ok())
     }
 
-    /// The same, of variables that come from elsewhere.
+    /// Like [`from_environment`](Self::from_environment), with a custom variable lookup.
     ///
     /// ```
     /// use proffer_sdk::executor::Options;
@@ -60,7 +60,7 @@ impl Options {
     /// ```
     ///
     /// # Errors
-    /// A variable that is missing or makes no sense.
+    /// Fails if a variable is missing or invalid.
     pub fn from_variables(get: impl Fn(&'static str) -> Option<String>) -> Result<Self, BadEnvironment> {
         let required = |name| {
             get(name).filter(|value| !value.is_empty()).ok_or(BadEnvironment {

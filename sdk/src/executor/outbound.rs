@@ -1,4 +1,4 @@
-//! What the agent has to hear: tasks and updates that it has not acknowledged.
+//! An executor's tasks, and the updates that the agent has not acknowledged yet.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -7,7 +7,6 @@ use proffer_proto::v1::{TaskId, TaskInfo, TaskStatus};
 
 use crate::tasks::is_terminal;
 
-/// The tasks of an executor and what is to be said of them.
 #[derive(Debug, Default)]
 pub(super) struct Outbound {
     tasks: BTreeMap<TaskId, TaskEntry>,
@@ -20,20 +19,19 @@ pub(super) struct Outbound {
 struct TaskEntry {
     info: TaskInfo,
     ended: bool,
-    /// Whether the agent acknowledged any of its updates.
+    /// True once the agent has acknowledged any of the task's updates.
     acknowledged: bool,
 }
 
-/// An update that is not acknowledged.
 #[derive(Debug)]
 struct PendingUpdate {
     status: TaskStatus,
-    /// Whether it was sent in the present subscription.
+    /// True if it was sent in the current subscription.
     sent: bool,
 }
 
 impl Outbound {
-    /// Adds a task; false where it is here.
+    /// Returns false if the task is already known.
     pub(super) fn add(&mut self, info: &TaskInfo) -> bool {
         let is_new = !self.tasks.contains_key(&info.task_id);
         if is_new {
@@ -47,7 +45,7 @@ impl Outbound {
         is_new
     }
 
-    /// The tasks that have not ended.
+    /// Returns the non-terminal tasks.
     pub(super) fn tasks(&self) -> impl Iterator<Item = &TaskInfo> {
         self.tasks
             .values()
@@ -55,13 +53,12 @@ impl Outbound {
             .map(|entry| &entry.info)
     }
 
-    /// One that has not ended.
     pub(super) fn task(&self, task_id: &TaskId) -> Option<&TaskInfo> {
         let entry = self.tasks.get(task_id).filter(|entry| !entry.ended)?;
         Some(&entry.info)
     }
 
-    /// Queues an update; false where the task is not here, or has ended.
+    /// Queues an update. Returns false if the task is unknown or terminal.
     pub(super) fn update(&mut self, status: TaskStatus) -> bool {
         let Some(entry) = self.tasks.get_mut(&status.task_id).filter(|entry| !entry.ended) else {
             return false;
@@ -71,12 +68,11 @@ impl Outbound {
         true
     }
 
-    /// Queues data for the framework.
     pub(super) fn message(&mut self, data: Vec<u8>) {
         self.messages.push(data);
     }
 
-    /// What a SUBSCRIBE says; it counts as sent.
+    /// Builds the SUBSCRIBE payload, and marks its updates as sent.
     pub(super) fn subscribe(&mut self) -> call::Subscribe {
         let tasks = self.tasks.values().filter(|entry| !entry.acknowledged);
         let updates = self.updates.iter_mut().map(|waiting| {
@@ -91,7 +87,7 @@ impl Outbound {
         }
     }
 
-    /// The updates that were not sent yet, in order.
+    /// Returns the unsent updates in order, and marks them as sent.
     pub(super) fn unsent_updates(&mut self) -> Vec<TaskStatus> {
         let unsent = self.updates.iter_mut().filter(|waiting| !waiting.sent);
         unsent
@@ -102,12 +98,11 @@ impl Outbound {
             .collect()
     }
 
-    /// The messages that were not sent yet, in order.
     pub(super) fn unsent_messages(&mut self) -> Vec<Vec<u8>> {
         std::mem::take(&mut self.messages)
     }
 
-    /// The agent has an update, or will never take it.
+    /// Drops an update that the agent has acknowledged or rejected.
     pub(super) fn acknowledged(&mut self, task_id: &TaskId, uuid: &[u8]) {
         self.updates
             .retain(|waiting| waiting.status.task_id != *task_id || waiting.status.uuid.as_deref() != Some(uuid));
@@ -120,7 +115,6 @@ impl Outbound {
         }
     }
 
-    /// Whether everything was acknowledged.
     pub(super) fn is_settled(&self) -> bool {
         self.updates.is_empty() && self.messages.is_empty()
     }

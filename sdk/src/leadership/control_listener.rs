@@ -1,4 +1,4 @@
-//! The control port of a scheduler, at which it stands by until it is the active one.
+//! A scheduler's control port, which redirects to the active scheduler while on standby.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -13,32 +13,31 @@ use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tower::ServiceExt as _;
 
-/// How long whoever asks waits until it is known which scheduler is active.
+/// How long a request waits for an election result.
 const ELECTION_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// Prometheus and compatible collectors send this header with each scrape.
 const SCRAPE_HEADER: &str = "x-prometheus-scrape-timeout-seconds";
 
-/// Answers at the control port of a scheduler. Dropping it ends that.
+/// The server on a scheduler's control port. Dropping it stops the server.
 #[derive(Debug)]
 pub struct ControlListener {
     backend: watch::Sender<Backend>,
     server: JoinHandle<()>,
 }
 
-/// Who answers.
 #[derive(Clone, Debug)]
 enum Backend {
-    /// It is not known yet: whoever asks waits.
+    /// The active scheduler is unknown, so requests wait.
     Closed,
-    /// Nobody here: another scheduler is active, at this address.
+    /// Another scheduler is active at this address.
     Other(String),
-    /// This scheduler.
+    /// This scheduler is active.
     This(Router),
 }
 
 impl ControlListener {
-    /// Begins to answer. Whoever asks waits until it is known which scheduler is active.
+    /// Starts the server. Requests wait until the active scheduler is known.
     pub fn open(listener: impl Listener<Addr = SocketAddr>) -> Self {
         let (backend, entered) = watch::channel(Backend::Closed);
         let router = Router::new().fallback(enter).with_state(entered);
@@ -46,12 +45,12 @@ impl ControlListener {
         Self { backend, server }
     }
 
-    /// This scheduler is the active one, and answers itself.
+    /// Serves requests with this router, because this scheduler is now active.
     pub fn enter(&self, router: Router) {
         self.backend.send_replace(Backend::This(router));
     }
 
-    /// Another scheduler is the active one, or it is not known which.
+    /// Redirects requests to the active scheduler. With `None`, requests wait until one is known.
     pub fn stand_by(&self, active: Option<&str>) {
         self.backend.send_if_modified(|backend| {
             let known = match backend {
@@ -67,12 +66,12 @@ impl ControlListener {
         });
     }
 
-    /// Whoever asks waits until it is known again which scheduler is active.
+    /// Makes requests wait until the active scheduler is known again.
     pub fn close(&self) {
         self.backend.send_replace(Backend::Closed);
     }
 
-    /// Ends the control port at once.
+    /// Stops the server immediately.
     pub fn abort(&self) {
         self.server.abort();
     }
@@ -84,7 +83,6 @@ impl Drop for ControlListener {
     }
 }
 
-/// Whoever asks one that stands by is sent to the active one.
 async fn enter(State(mut backend): State<watch::Receiver<Backend>>, request: Request) -> Response {
     let opened = tokio::time::timeout(
         ELECTION_TIMEOUT,
