@@ -108,7 +108,7 @@ mod tests {
     }
 
     #[test]
-    fn services_tell_how_many_instances_are_ready() {
+    fn metrics_count_ready_instances() {
         let mut catalogue = web(&[true, false]);
         let service = catalogue.services.get_mut("web").unwrap();
         (service.spec.instances, service.running, service.ready) = (3, 2, 1);
@@ -128,7 +128,7 @@ mod tests {
     }
 
     #[test]
-    fn thousands_of_services_share_a_few_values() {
+    fn label_cardinality_is_bounded() {
         let mut catalogue = web(&[true]);
         let (_, mut service) = catalogue.services.pop_first().unwrap();
         service.ready = 2;
@@ -148,7 +148,7 @@ mod tests {
     }
 
     #[test]
-    fn the_page_about_metrics_has_those_that_a_scheduler_serves() {
+    fn all_metrics_are_documented() {
         let page = page(&web(&[true]));
         let own: String = proffer_http::metrics::table(page.as_str())
             .split_inclusive('\n')

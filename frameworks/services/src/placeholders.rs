@@ -180,7 +180,7 @@ mod tests {
     }
 
     #[test]
-    fn a_template_is_filled_with_what_is_known_at_the_launch() {
+    fn placeholders_expand_to_launch_values() {
         let machine = AgentMetadata {
             agent_id: "a7".to_owned(),
             hostname: "h7".to_owned(),
@@ -222,7 +222,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_filled_is_rejected_by_its_field() {
+    fn invalid_placeholders_are_rejected_with_their_field() {
         for (template, problem) in [
             ("{{hots}}", "unknown placeholder"),
             ("{{}}", "unknown placeholder"),

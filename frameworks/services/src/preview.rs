@@ -298,7 +298,7 @@ mod tests {
     }
 
     #[test]
-    fn a_new_service_is_shown_whole_and_where_it_would_go() {
+    fn a_new_service_shows_all_fields_and_placements() {
         let agents = [agent("a1", 4.0, 3.0), agent("a2", 3.0, 1.0)];
         let cluster = Cluster {
             agents: agents.into(),
@@ -320,7 +320,7 @@ mod tests {
     }
 
     #[test]
-    fn a_change_shows_its_fields_what_it_replaces_and_what_it_ends() {
+    fn a_change_shows_its_fields_replacements_and_kills() {
         let cluster = Cluster {
             agents: vec![agent("a1", 8.0, 0.5)],
             ..Cluster::default()

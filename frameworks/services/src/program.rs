@@ -116,7 +116,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_scheduler_whose_framework_was_removed_begins_anew_and_starts_all_services() {
+    async fn a_scheduler_whose_framework_was_removed_registers_again_and_starts_all_services() {
         let mut master = FakeMaster::start().await;
         let directory = tempfile::tempdir().unwrap();
         let file = directory.path().join("web.yaml");

@@ -230,7 +230,7 @@ mod tests {
 
     /// The peer's kernel still acknowledges probes, which is not the best-known case of `TCP_USER_TIMEOUT`.
     #[tokio::test]
-    async fn a_reader_that_takes_nothing_is_left() {
+    async fn a_stalled_reader_is_disconnected() {
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
         let _reader = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
         let (mut stream, _) = listener.accept().await.unwrap();

@@ -246,7 +246,7 @@ mod tests {
     }
 
     #[test]
-    fn what_failed_goes_back_to_what_was_done_with_as_many_instances_as_now() {
+    fn a_failed_update_reverts_to_the_last_completed_version_at_the_current_scale() {
         let mut versions = Versions::first(*spec("a", 2), 1, 1, 0);
         assert_eq!(versions.after(Change::Revert("x".to_owned()), 2, 0), None);
         versions.stable = Some(1);
@@ -271,7 +271,7 @@ mod tests {
     }
 
     #[test]
-    fn back_is_to_what_was_done_and_not_to_what_failed() {
+    fn rollback_skips_failed_versions() {
         let done = Versions::first(*spec("a", 2), 1, 1, 0).settled();
         let done = done.after(Change::Spec(spec("b", 2)), 2, 0).unwrap().settled();
         let failed = done.after(Change::Spec(spec("c", 2)), 3, 0).unwrap();
@@ -292,7 +292,7 @@ mod tests {
     }
 
     #[test]
-    fn the_oldest_are_forgotten_but_not_the_one_that_was_done() {
+    fn pruning_keeps_the_last_completed_version() {
         let mut versions = Versions::first(*spec("a", 1), 1, 1, 0);
         versions.stable = Some(1);
         for version in 2..100 {

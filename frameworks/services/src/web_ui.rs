@@ -218,7 +218,7 @@ mod tests {
     }
 
     #[test]
-    fn a_service_says_what_it_lacks_before_all_else() {
+    fn a_service_shows_its_problems_first() {
         let works = told_of(&[true, true], 2, |_| {});
         assert_eq!(said(&works), ("healthy", "web has 2 of 2 instances.", None));
         assert_eq!((works.role(), works.path()), ("shop", "/v1/services/web"));

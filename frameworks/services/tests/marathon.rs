@@ -11,7 +11,7 @@ fn env<'a>(task: &'a TaskInfo, name: &str) -> Option<&'a str> {
 }
 
 #[tokio::test]
-async fn an_instance_finds_what_marathon_tells_and_another_application_does_not_take_its_place() {
+async fn instances_get_marathon_variables_and_id_collisions_are_rejected() {
     let mut master = FakeMaster::start().await;
     let directory = tempfile::tempdir().unwrap();
     let services = run(Config::new(master.masters(), directory.path())).await.unwrap();

@@ -158,7 +158,7 @@ async fn ask_at(control: SocketAddr, head: &str, body: &str) -> (u16, serde_json
 }
 
 #[tokio::test]
-async fn a_scheduler_without_a_master_tells_what_is_wanted() {
+async fn a_scheduler_without_a_master_reports_the_desired_state() {
     let mut bench = Bench::start().await;
     bench.put(web(2)).await;
     bench.running("web", 0).await;
@@ -230,7 +230,7 @@ async fn instances_are_spread_and_unique_ones_share_no_host() {
 }
 
 #[tokio::test]
-async fn what_a_specification_says_is_in_the_task() {
+async fn tasks_reflect_the_specification() {
     let mut bench = Bench::start().await;
     let checksum = format!("sha256:{}", "ab".repeat(32));
     let spec = format!(
@@ -346,7 +346,7 @@ async fn an_instance_is_an_endpoint_while_its_checks_say_that_it_is_ready() {
 }
 
 #[tokio::test]
-async fn a_master_is_told_what_for_offers_are_wanted() {
+async fn demand_is_sent_to_the_master() {
     let mut bench = Bench::start().await;
     let mut spec = web(2);
     spec.constraints = vec![Constraint::new("rack", Operator::Like("r[12]".to_owned()))];
@@ -400,7 +400,7 @@ async fn an_instance_that_ended_is_replaced() {
 }
 
 #[tokio::test]
-async fn a_refused_launch_is_made_again_under_another_id() {
+async fn a_refused_launch_is_retried_with_a_new_id() {
     let mut bench = Bench::start().await;
     bench.put(web(1)).await;
     bench.master.call(call::Type::Revive).await;
@@ -420,7 +420,7 @@ async fn a_refused_launch_is_made_again_under_another_id() {
 }
 
 #[tokio::test]
-async fn a_killed_scheduler_takes_its_instances_over_and_replaces_what_is_gone() {
+async fn a_restarted_scheduler_adopts_instances_and_replaces_lost_ones() {
     let mut bench = Bench::start().await;
     bench.put(web(2)).await;
     let tasks = bench.launch_on(vec![big("o1", "a1")]).await;
@@ -465,7 +465,7 @@ async fn a_killed_scheduler_takes_its_instances_over_and_replaces_what_is_gone()
 }
 
 #[tokio::test]
-async fn an_agent_that_is_asked_back_is_left_when_the_replacement_runs() {
+async fn an_inverse_offer_moves_the_instance_once_its_replacement_runs() {
     let mut bench = Bench::start().await;
     bench.put(web(1)).await;
     let old = bench.launch_on(vec![big("o1", "a1")]).await.remove(0);
@@ -509,7 +509,7 @@ async fn an_agent_that_is_asked_back_is_left_when_the_replacement_runs() {
 }
 
 #[tokio::test]
-async fn a_machine_that_is_maintained_tomorrow_is_of_use_today() {
+async fn an_agent_with_later_maintenance_is_still_used() {
     let mut bench = Bench::start().await;
     bench.put(web(1)).await;
     let task = bench.launch_on(vec![big("o1", "a1")]).await.remove(0);
@@ -587,7 +587,7 @@ async fn surplus_and_unknown_tasks_are_killed() {
 }
 
 #[tokio::test]
-async fn the_control_port_rejects_by_field_and_survives_what_it_is_sent() {
+async fn the_control_port_validates_fields_and_survives_garbage() {
     let bench = Bench::start().await;
     let cases = [
         (
@@ -634,7 +634,7 @@ async fn the_control_port_rejects_by_field_and_survives_what_it_is_sent() {
 }
 
 #[tokio::test]
-async fn a_scheduler_without_a_directory_finds_all_with_the_masters() {
+async fn a_scheduler_without_a_directory_recovers_from_the_masters() {
     let mut master = FakeMaster::start().await;
     let config = Config::replicated(master.masters(), "fake services");
     let services = run(config.clone()).await.unwrap();
@@ -723,7 +723,7 @@ async fn a_scheduler_without_a_directory_finds_all_with_the_masters() {
 }
 
 #[tokio::test]
-async fn one_that_is_not_named_any_more_changes_and_launches_nothing() {
+async fn a_fenced_scheduler_changes_and_launches_nothing() {
     for launches in [true, false] {
         let mut master = FakeMaster::start().await;
         let config = Config::replicated(master.masters(), "fake");

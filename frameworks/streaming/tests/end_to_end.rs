@@ -262,7 +262,7 @@ fn numbers(directory: &Path) -> Vec<u64> {
 }
 
 #[tokio::test]
-async fn every_row_is_there_once_however_often_workers_are_killed_and_their_number_changes() {
+async fn output_is_exactly_once_across_kills_and_rescaling() {
     // Restarts are counted, and a busy machine may take long to start workers of a debug build.
     let mut scene = Scene::start("workers: 2, silence_ms: 20000").await;
     scene.until_running_after(0).await;

@@ -22,7 +22,7 @@ use proffer_streaming::scheduler::{
 };
 
 const HOST: &str = "127.0.0.1";
-const PATIENCE: Duration = Duration::from_secs(20);
+const TIMEOUT: Duration = Duration::from_secs(20);
 
 /// A fake worker 0 for all attempts.
 #[derive(Clone, Default)]
@@ -200,7 +200,7 @@ impl Cluster {
                 }
             }
         };
-        tokio::time::timeout(PATIENCE, launched).await.expect("a launch")
+        tokio::time::timeout(TIMEOUT, launched).await.expect("a launch")
     }
 
     fn update(&self, task: &TaskInfo, state: TaskState, message: &str) {
@@ -212,7 +212,7 @@ impl Cluster {
     async fn wait(&self, what: &str, holds: impl Fn(&JobStatus) -> bool) -> JobStatus {
         let remote = self.remote();
         let waiting = remote.wait_for(|catalogue| catalogue.jobs.get("clicks").is_some_and(|job| holds(job)));
-        match tokio::time::timeout(PATIENCE, waiting).await {
+        match tokio::time::timeout(TIMEOUT, waiting).await {
             Ok(found) => JobStatus::clone(&found.unwrap().jobs["clicks"]),
             Err(_) => panic!(
                 "waited for {what} in vain: {:#?}",
@@ -301,7 +301,7 @@ async fn a_job_is_launched_whole_and_its_workers_know_each_other() {
 }
 
 #[tokio::test]
-async fn when_a_worker_is_killed_the_next_attempt_takes_its_places_without_waiting_for_offers() {
+async fn a_killed_worker_restarts_the_job_in_place_without_new_offers() {
     let mut cluster = Cluster::start().await;
     let first = cluster.run(CLICKS, 2).await;
     cluster.until_running(&first, 1).await;
@@ -337,7 +337,7 @@ async fn when_a_worker_is_killed_the_next_attempt_takes_its_places_without_waiti
 }
 
 #[tokio::test]
-async fn a_lost_agent_is_replaced_by_what_is_offered_with_fewer_workers_where_there_is_no_more() {
+async fn a_lost_agent_is_replaced_with_fewer_workers_if_capacity_is_short() {
     let mut cluster = Cluster::start().await;
     let first = cluster
         .run("{name: clicks, program: [./clicks], workers: 2, workers_min: 1}", 2)
@@ -358,7 +358,7 @@ async fn a_lost_agent_is_replaced_by_what_is_offered_with_fewer_workers_where_th
 }
 
 #[tokio::test]
-async fn a_launch_of_which_nothing_is_heard_goes_to_another_agent() {
+async fn an_unconfirmed_launch_moves_to_another_agent() {
     let mut cluster = Cluster::start().await;
     let silent = SilentPort::open().await;
     let spec = Box::new(JobSpec::from_yaml("{name: clicks, program: [./clicks]}").unwrap());
@@ -387,7 +387,7 @@ async fn a_launch_of_which_nothing_is_heard_goes_to_another_agent() {
 }
 
 #[tokio::test]
-async fn a_job_that_waits_says_what_stands_in_the_way() {
+async fn a_pending_job_reports_its_obstacles() {
     let mut cluster = Cluster::start().await;
     let spec = "{name: clicks, program: [./clicks], workers: 3, cpus: 6}";
     let spec = Box::new(JobSpec::from_yaml(spec).unwrap());
@@ -444,7 +444,7 @@ async fn a_job_does_not_notice_that_its_scheduler_is_killed() {
 }
 
 #[tokio::test]
-async fn a_job_is_rescaled_behind_a_savepoint_when_there_is_room_for_more() {
+async fn a_job_scales_up_after_a_savepoint_when_there_is_capacity() {
     let mut cluster = Cluster::start().await;
     let first = cluster.run(CLICKS, 2).await;
     cluster.until_running(&first, 1).await;
@@ -459,7 +459,7 @@ async fn a_job_is_rescaled_behind_a_savepoint_when_there_is_room_for_more() {
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
     };
-    tokio::time::timeout(PATIENCE, stopped).await.unwrap();
+    tokio::time::timeout(TIMEOUT, stopped).await.unwrap();
     assert_eq!(cluster.worker.stops.lock().unwrap()[0], Stop::Savepoint);
     let savepoint = Savepoint {
         epoch: 9,
@@ -510,7 +510,7 @@ async fn a_job_is_rescaled_behind_a_savepoint_when_there_is_room_for_more() {
 }
 
 #[tokio::test]
-async fn a_job_ends_when_its_input_does_when_it_is_stopped_and_when_it_cannot_be_carried_out() {
+async fn a_job_ends_on_end_of_input_stop_or_fatal_error() {
     let mut cluster = Cluster::start().await;
     let first = cluster.run(CLICKS, 2).await;
     cluster.until_running(&first, 1).await;
@@ -592,7 +592,7 @@ async fn a_job_ends_when_its_input_does_when_it_is_stopped_and_when_it_cannot_be
 }
 
 #[tokio::test]
-async fn a_job_that_fails_by_itself_again_and_again_is_given_up() {
+async fn a_job_that_keeps_failing_is_given_up() {
     let mut cluster = Cluster::start().await;
     let spec = "{name: clicks, program: [./clicks], restart: {failures_max: 3, backoff_ms: 1, backoff_max_ms: 1}}";
     let mut tasks = cluster.run(spec, 1).await;
@@ -631,7 +631,7 @@ const RELEASED_JOB: [(&str, &str); 2] = [
 ];
 
 #[tokio::test]
-async fn a_job_of_the_release_keeps_its_id_and_a_later_one_of_its_name_shares_nothing_with_it() {
+async fn a_released_job_keeps_its_id_and_shares_nothing_with_a_successor() {
     let mut cluster = Cluster::start().await;
     for (key, value) in RELEASED_JOB {
         cluster.state().put(key, value.to_owned()).await.unwrap();
@@ -710,5 +710,5 @@ async fn the_last_hundred_jobs_that_ended_are_kept_for_each_role() {
     }
     let kept = || names[..2].iter().chain(&names[3..]);
     let waiting = cluster.remote().wait_for(|catalogue| catalogue.jobs.keys().eq(kept()));
-    tokio::time::timeout(PATIENCE, waiting).await.unwrap().unwrap();
+    tokio::time::timeout(TIMEOUT, waiting).await.unwrap().unwrap();
 }

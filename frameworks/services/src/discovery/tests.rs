@@ -65,7 +65,7 @@ fn web(instances: u32) -> ServiceSpec {
 }
 
 #[tokio::test]
-async fn an_instance_is_found_no_more_before_it_is_ended() {
+async fn an_instance_leaves_discovery_before_it_is_killed() {
     let mut master = FakeMaster::start().await;
     let directory = tempfile::tempdir().unwrap();
     let services = start(&mut master, &directory).await;
@@ -90,7 +90,7 @@ async fn an_instance_is_found_no_more_before_it_is_ended() {
 }
 
 #[tokio::test]
-async fn a_scheduler_that_is_started_again_says_nothing_before_it_has_heard_of_its_instances() {
+async fn a_restarted_scheduler_publishes_only_after_reconciliation() {
     let mut master = FakeMaster::start().await;
     let directory = tempfile::tempdir().unwrap();
     let mut services = start(&mut master, &directory).await;
@@ -113,7 +113,7 @@ async fn a_scheduler_that_is_started_again_says_nothing_before_it_has_heard_of_i
 }
 
 #[tokio::test]
-async fn one_that_stands_by_repeats_what_the_active_one_tells() {
+async fn a_standby_mirrors_the_active_directory() {
     use crate::discovery::directory::tests::{addresses, web};
     let mut directory = Directory::new(5);
     directory.update(&web(&[true, false, true]), &addresses());

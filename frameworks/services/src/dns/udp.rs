@@ -106,7 +106,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn the_answer_is_from_the_address_that_was_asked() {
+    async fn the_response_comes_from_the_queried_address() {
         for (listens, local) in [
             ("0.0.0.0:0", "127.0.0.2"),
             ("127.0.0.1:0", "127.0.0.1"),

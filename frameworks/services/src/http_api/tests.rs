@@ -133,7 +133,7 @@ fn bert() -> Caller {
 }
 
 #[tokio::test]
-async fn another_teams_service_is_like_none_and_list_shows_no_contents() {
+async fn other_teams_services_are_hidden_and_list_is_redacted() {
     let mut bench = Bench::start().await;
     let fields = "command: MARKER, env: {A: MARKER}, ports: [{name: http}]";
     assert_eq!(bench.put(&anna(), "shop", fields).await.0, 201);

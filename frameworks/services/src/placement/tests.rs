@@ -181,7 +181,7 @@ fn six(constraints: &[(&str, Operator)]) -> Vec<String> {
 }
 
 #[test]
-fn each_operator_means_what_it_says() {
+fn each_operator_places_as_documented() {
     let like = |pattern: &str| Operator::Like(pattern.to_owned());
     for (constraints, expected) in [
         (vec![], "a0 a1 a2 a3 a4 a0"),
@@ -210,7 +210,7 @@ fn each_operator_means_what_it_says() {
 }
 
 #[test]
-fn a_master_is_told_of_rules_only_where_every_service_has_some() {
+fn offer_constraints_are_sent_only_if_every_service_has_some() {
     let ruled = |operator| ServiceSpec {
         constraints: vec![Constraint::new("rack", operator)],
         ..ServiceSpec::command("web", "true")

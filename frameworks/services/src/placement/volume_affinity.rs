@@ -240,7 +240,7 @@ mod tests {
     }
 
     #[test]
-    fn a_volume_that_is_to_be_larger_grows_where_there_is_room_and_none_shrinks() {
+    fn volumes_grow_if_there_is_capacity_and_never_shrink() {
         let first = placed(&spec(64.0), None, &[]).unwrap();
         let made = volumes(&first);
         assert_eq!((first.operations.len(), mebibytes(&made[0])), (2, 64.0));

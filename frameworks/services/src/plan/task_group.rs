@@ -156,7 +156,7 @@ mod tests {
     }
 
     #[test]
-    fn an_instance_runs_when_all_do_without_which_it_cannot_be() {
+    fn an_instance_runs_when_all_required_tasks_run() {
         use ObservedState::*;
         let quiet = |state| (state, String::new());
         let reported = [
@@ -181,7 +181,7 @@ mod tests {
     }
 
     #[test]
-    fn the_first_end_ends_the_others_and_the_last_one_ends_the_instance() {
+    fn the_first_exit_kills_the_group_and_the_last_ends_the_instance() {
         use ObservedState::*;
         let is = |state, text: &str| (state, text.to_owned());
         let reported = [
@@ -209,7 +209,7 @@ mod tests {
     }
 
     #[test]
-    fn what_comes_back_to_a_broken_instance_has_to_end_too() {
+    fn a_task_that_returns_to_a_failed_group_is_killed() {
         use ObservedState::*;
         let reported = [("tail", Vanished), ("", Ended), ("tail", Running)];
         let last = heard(&reported).pop().unwrap();

@@ -136,7 +136,7 @@ fn check(transcript: &str) {
 }
 
 #[test]
-fn what_was_found_by_others_drains_before_it_ends() {
+fn a_discoverable_instance_drains_before_it_is_killed() {
     let mut plan = Plan::new(7);
     let mut step = |input: Input| {
         let mut effects = Vec::new();
@@ -213,7 +213,7 @@ fn an_instance_that_was_stable_is_replaced_at_once_and_another_waits() {
 }
 
 #[test]
-fn scaling_down_ends_the_highest_and_up_waits_for_their_end() {
+fn scale_down_kills_the_highest_indexes_and_scale_up_waits_for_them() {
     check(
         "> 0 put web 2 1
          revive
@@ -265,7 +265,7 @@ fn a_change_takes_one_running_instance_at_a_time() {
 }
 
 #[test]
-fn what_an_earlier_process_launched_is_taken_over() {
+fn recovered_tasks_are_adopted() {
     check(
         "> 0 put web 2 1
          revive
@@ -329,7 +329,7 @@ fn a_task_that_returns_is_kept_only_where_it_was_not_replaced() {
 }
 
 #[test]
-fn tasks_of_other_names_are_ended() {
+fn tasks_with_unknown_ids_are_killed() {
     check(
         "> 0 task sleeper running
          kill sleeper
@@ -342,7 +342,7 @@ fn tasks_of_other_names_are_ended() {
 }
 
 #[test]
-fn an_unreachable_instance_is_waited_for_as_long_as_the_service_says() {
+fn an_unreachable_instance_is_replaced_after_the_configured_timeout() {
     let patient = ServiceSpec {
         partition: Partition::Replace {
             replace_after_seconds: 60.0,
@@ -363,7 +363,7 @@ fn an_unreachable_instance_is_waited_for_as_long_as_the_service_says() {
 }
 
 #[test]
-fn back_off_grows_to_its_maximum_and_begins_anew() {
+fn backoff_grows_to_its_maximum_and_resets() {
     let backoff = Backoff {
         initial_ms: 100,
         max_ms: 1_000,
@@ -412,7 +412,7 @@ fn back_off_grows_to_its_maximum_and_begins_anew() {
 }
 
 #[test]
-fn a_launch_that_never_ran_for_no_fault_of_its_own_does_not_grow_the_back_off() {
+fn a_lost_launch_does_not_increase_the_backoff() {
     let mut plan = Plan::new(3);
     plan.step(0, put(spec("web", 1), 1), &mut Vec::new());
     for now in 0..100 {
@@ -425,7 +425,7 @@ fn a_launch_that_never_ran_for_no_fault_of_its_own_does_not_grow_the_back_off() 
 }
 
 #[test]
-fn what_an_earlier_process_launched_is_not_ended_before_it_was_heard_of() {
+fn recovered_tasks_are_not_killed_before_reconciliation() {
     check(
         "> 0 put web 2 2
          revive

@@ -151,7 +151,7 @@ mod tests {
     }
 
     #[test]
-    fn quotas_of_the_role_and_those_above_it_are_told_with_what_is_beyond_them() {
+    fn exceeded_quotas_of_the_role_and_its_ancestors_are_reported() {
         let config = |role: &str, limits: &[(&str, f64)]| QuotaConfig {
             role: role.to_owned(),
             limits: map(limits),
@@ -193,7 +193,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_lent_is_taken_back_only_where_there_is_no_room_beside_it() {
+    fn lent_resources_are_reclaimed_only_without_free_capacity() {
         let agent = Agent {
             agent_info: AgentInfo {
                 id: Some("a1".into()),

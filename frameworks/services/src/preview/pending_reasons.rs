@@ -307,7 +307,7 @@ mod tests {
     }
 
     #[test]
-    fn each_agent_is_counted_by_what_keeps_an_instance_from_it() {
+    fn agents_are_counted_by_obstacle() {
         let rule = |attribute: &str, operator| vec![Constraint::new(attribute, operator)];
         let spec = || ServiceSpec::command("other", "x");
         for (spec, expected) in [
@@ -411,7 +411,7 @@ mod tests {
     }
 
     #[test]
-    fn an_update_of_what_holds_a_port_is_told_who_has_it() {
+    fn a_port_conflict_in_an_update_names_the_holder() {
         let mut catalogue = web(&[true, false]);
         let service = catalogue.services.get_mut("web").unwrap();
         service.spec.ports[0].port = 31_000;

@@ -228,7 +228,7 @@ mod tests {
     }
 
     #[test]
-    fn addresses_of_their_own_have_the_same_port_and_long_names_are_left_out() {
+    fn distinct_addresses_may_share_a_port_and_long_names_are_skipped() {
         let long = format!("{}.example.org", "x".repeat(35));
         let mut services = [
             service(

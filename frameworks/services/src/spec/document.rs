@@ -154,7 +154,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_neither_is_told_in_the_words_of_what_it_looks_like() {
+    fn syntax_errors_come_from_the_likely_format() {
         for (text, problem) in [
             (
                 "{\n  \"id\": \"x\"\n  \"command\": \"y\"\n}",
@@ -174,7 +174,7 @@ mod tests {
     }
 
     #[test]
-    fn texts_of_yaml_stay_as_they_are_written() {
+    fn yaml_strings_are_preserved() {
         let text = "apps:\n- mem: 1.50\n  env: {A: 1.10, B: 12e5, C: 0x1F, D: True, E: x, F: {secret: 1}, G: }";
         let value = Document::parse(text).unwrap().with_texts_as_written();
         let env =

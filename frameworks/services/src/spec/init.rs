@@ -113,7 +113,7 @@ mod tests {
     }
 
     #[test]
-    fn steps_run_in_order_with_their_words_as_they_are_and_then_the_command() {
+    fn init_steps_run_in_order_with_literal_arguments_before_the_command() {
         let mut spec = ServiceSpec::command("web", "echo \"main '$0' $HOME\"");
         let odd = "it's \"odd\" $HOME `ls` \\ \n*\n";
         spec.init = vec![
@@ -126,7 +126,7 @@ mod tests {
     }
 
     #[test]
-    fn what_fails_is_named_and_ends_it_all() {
+    fn a_failed_step_is_named_and_stops_the_task() {
         let mut spec = ServiceSpec::command("web", "echo main");
         spec.init = vec![
             step("good", &["true"]),

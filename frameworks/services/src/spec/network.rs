@@ -145,7 +145,7 @@ mod tests {
     }
 
     #[test]
-    fn ports_lead_where_they_are_mapped_or_to_their_own_numbers() {
+    fn ports_use_their_mapping_or_their_own_number() {
         let assigned = [("http", 31_000), ("admin", 31_001)].map(|(name, port)| PortAssignment {
             name: name.into(),
             port,
@@ -163,7 +163,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_mapped_is_named() {
+    fn invalid_mappings_are_named() {
         let ports = [PortSpec::any("http")];
         let fields = |network, mappings: &[PortMapping]| -> Vec<String> {
             let problems = validate(network, mappings, &ports).0;

@@ -20,7 +20,7 @@ constraints: [[hostname, UNIQUE]]
 ";
 
 #[test]
-fn yaml_and_json_read_the_same_and_come_back() {
+fn yaml_and_json_agree_and_round_trip() {
     let spec = ServiceSpec::from_yaml(WEB).unwrap();
     assert_eq!((spec.instances, spec.cpus, spec.ports.len()), (3, 0.5, 2));
     assert_eq!(
@@ -404,7 +404,7 @@ fn every_rejection_names_its_field() {
 }
 
 #[test]
-fn all_that_is_wrong_is_told_at_once() {
+fn all_errors_are_reported_at_once() {
     let text = "{id: A, instances: -1, cpus: 0, colour: red, env: {PORT: '1', HOST: x}, containers: [], update: {canary: {share: 2, x: 1}},
         ports: [{name: P}, {port: 70000}], health: {http: {port: nowhere}, failures: 0}, volumes: [{path: x}, {host: y, path: /}]}";
     let rejection = ServiceSpec::from_yaml(text).unwrap_err();
@@ -428,7 +428,7 @@ fn all_that_is_wrong_is_told_at_once() {
 }
 
 #[test]
-fn artifacts_that_no_agent_can_fetch_are_refused_and_those_that_are_stored_are_read() {
+fn unfetchable_artifacts_are_rejected_unless_already_stored() {
     for (artifacts, field) in [
         ("[{uri: 'http://h/a.tar.bz2'}]", "artifacts[0].uri"),
         ("[{uri: 'http://h/a.TBZ2?x'}]", "artifacts[0].uri"),
@@ -466,7 +466,7 @@ fn names_that_only_look_reserved_are_free() {
 }
 
 #[test]
-fn a_change_of_the_number_needs_no_new_instances() {
+fn scaling_does_not_replace_instances() {
     let spec = ServiceSpec::from_yaml(WEB).unwrap();
     assert!(spec.same_instance(&ServiceSpec {
         instances: 9,

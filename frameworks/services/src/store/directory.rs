@@ -378,7 +378,7 @@ mod tests {
     }
 
     #[test]
-    fn everything_comes_back() {
+    fn state_survives_reopening() {
         let directory = tempfile::tempdir().unwrap();
         let (mut store, empty) = Directory::open(directory.path()).unwrap();
         assert!(empty.framework_id.is_none() && empty.services.is_empty() && empty.launches.is_empty());

@@ -341,7 +341,7 @@ mod tests {
     use crate::versions::Change;
 
     #[test]
-    fn versions_beyond_a_mebibyte_lose_the_oldest_but_not_the_one_that_was_done() {
+    fn oversized_history_drops_the_oldest_but_keeps_the_last_completed() {
         let spec = |version: u64| ServiceSpec::command("web", format!("{version:02}").repeat(60_000));
         let mut versions = Versions::first(spec(1), 1, 1, 0).settled();
         for version in 2..=10 {

@@ -31,7 +31,7 @@ async fn settle(bench: &mut Bench, offer: &str) {
 }
 
 #[tokio::test]
-async fn a_service_of_more_than_half_a_mebibyte_can_be_changed_and_goes_back() {
+async fn a_service_over_half_a_mebibyte_can_be_updated_and_rolled_back() {
     let mut master = FakeMaster::start().await;
     let config = Config::replicated(master.masters(), "large");
     let services = run(config.clone()).await.unwrap();
@@ -96,7 +96,7 @@ async fn a_service_of_more_than_half_a_mebibyte_can_be_changed_and_goes_back() {
 }
 
 #[tokio::test]
-async fn instances_that_no_call_holds_together_are_launched_one_after_the_other() {
+async fn launches_too_large_for_one_call_are_split() {
     let mut bench = Bench::start().await;
     let mut spec = large('a');
     spec.instances = 20;
@@ -109,7 +109,7 @@ async fn instances_that_no_call_holds_together_are_launched_one_after_the_other(
 }
 
 #[tokio::test]
-async fn what_an_older_scheduler_kept_is_opened() {
+async fn state_of_an_older_scheduler_is_read() {
     let master = FakeMaster::start().await;
     let state = Kept::of(master.masters(), "services/old");
     state
@@ -128,7 +128,7 @@ async fn what_an_older_scheduler_kept_is_opened() {
 }
 
 #[tokio::test]
-async fn masters_that_lost_what_was_written_are_told_again() {
+async fn state_lost_by_the_masters_is_rewritten() {
     let mut master = FakeMaster::start().await;
     let services = run(Config::replicated(master.masters(), "restored")).await.unwrap();
     master.subscribe().await;
@@ -172,7 +172,7 @@ async fn masters_that_lost_what_was_written_are_told_again() {
 }
 
 #[tokio::test]
-async fn a_framework_that_was_removed_is_told_from_one_that_is_refused() {
+async fn a_removed_framework_is_distinguished_from_a_refused_one() {
     for removed in [true, false] {
         let mut bench = Bench::start().await;
         bench.put(web(1)).await;
@@ -228,7 +228,7 @@ async fn each_service_counts_its_own_versions() {
 }
 
 #[tokio::test]
-async fn a_service_that_is_made_again_is_not_taken_for_the_one_whose_task_is_still_there() {
+async fn a_recreated_service_does_not_adopt_old_tasks() {
     let mut bench = Bench::start().await;
     bench.put(web(1)).await;
     let task = bench.launch_on(vec![big("o1", "a1")]).await.remove(0);
@@ -241,7 +241,7 @@ async fn a_service_that_is_made_again_is_not_taken_for_the_one_whose_task_is_sti
 }
 
 #[tokio::test]
-async fn whoever_changes_a_service_is_named_by_its_versions() {
+async fn versions_record_their_author() {
     let bench = Bench::start().await;
     let body = "{id: web, command: x}";
     let (status, _) = ask(&bench.services, "PUT /v1/services/web?by=ada@m1", body).await;
@@ -271,7 +271,7 @@ async fn restarts_of(services: &Handle, expected: u64) {
 }
 
 #[tokio::test]
-async fn a_new_scheduler_goes_on_with_the_number_of_restarts() {
+async fn restart_counts_survive_a_failover() {
     for replicated in [true, false] {
         let mut master = FakeMaster::start().await;
         let directory = tempfile::tempdir().unwrap();

@@ -86,7 +86,7 @@ fn ids_of<'a>(tasks: impl IntoIterator<Item = &'a TaskInfo>) -> Vec<String> {
 }
 
 #[tokio::test]
-async fn an_instance_with_sidecars_is_one_pod_whose_parts_are_told_of_each_other() {
+async fn sidecars_launch_as_one_pod_and_know_each_other() {
     let mut bench = Bench::start().await;
     bench.put(with_sidecars(1)).await;
     let groups = bench.groups_on(vec![big("o1", "a1")]).await;
@@ -125,7 +125,7 @@ async fn an_instance_with_sidecars_is_one_pod_whose_parts_are_told_of_each_other
 }
 
 #[tokio::test]
-async fn it_runs_when_all_do_that_it_needs_and_is_over_when_none_is_left() {
+async fn a_pod_runs_with_all_required_tasks_and_ends_with_the_last() {
     let mut bench = Bench::start().await;
     bench.put(with_sidecars(1)).await;
     let tasks = tasks_of(&bench.groups_on(vec![big("o1", "a1")]).await);
@@ -162,7 +162,7 @@ async fn it_runs_when_all_do_that_it_needs_and_is_over_when_none_is_left() {
 }
 
 #[tokio::test]
-async fn a_killed_scheduler_asks_for_sidecars_too_and_ends_what_lost_one_meanwhile() {
+async fn a_restarted_scheduler_reconciles_sidecars_and_kills_incomplete_pods() {
     let mut bench = Bench::start().await;
     bench.put(with_sidecars(2)).await;
     let tasks = tasks_of(&bench.groups_on(vec![big("o1", "a1")]).await);
@@ -193,7 +193,7 @@ async fn a_killed_scheduler_asks_for_sidecars_too_and_ends_what_lost_one_meanwhi
 }
 
 #[tokio::test]
-async fn the_instance_is_asked_to_end_first_and_its_sidecars_when_it_has() {
+async fn the_main_task_is_killed_before_its_sidecars() {
     let mut bench = Bench::start().await;
     bench.put(with_sidecars(1)).await;
     let tasks = tasks_of(&bench.groups_on(vec![big("o1", "a1")]).await);

@@ -122,7 +122,7 @@ async fn endpoints_follow_an_agent_to_its_new_address_also_after_a_takeover() {
 }
 
 #[tokio::test]
-async fn an_instance_without_a_place_says_what_it_waits_for() {
+async fn a_pending_instance_reports_its_reason() {
     let bench = Bench::start().await;
     say(&bench.master, &[("a1", true), ("a2", true), ("a3", false)]);
     bench.master.answer_operator(

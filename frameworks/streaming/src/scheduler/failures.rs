@@ -144,7 +144,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_fails_by_itself_waits_longer_each_time_and_what_others_end_does_not() {
+    fn only_the_jobs_own_failures_increase_the_backoff() {
         let restart = RestartPolicy::default();
         let mut failures = Failures::default();
         let others = Failure::exited(75, "a peer ended");
@@ -174,7 +174,7 @@ mod tests {
     }
 
     #[test]
-    fn the_words_of_a_worker_count_more_than_the_code_that_it_ended_with() {
+    fn a_worker_error_takes_precedence_over_its_exit_code() {
         let mut failures = Failures::default();
         failures.count(3, &Failure::exited(74, "exited with code 74"), None);
         let said = Failure::exited(74, "cannot read the snapshot");

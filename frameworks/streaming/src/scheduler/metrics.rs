@@ -62,7 +62,7 @@ mod tests {
     }
 
     #[test]
-    fn the_page_about_metrics_has_those_that_a_scheduler_serves() {
+    fn all_metrics_are_documented() {
         let page = render_jobs(std::iter::empty());
         let rows = proffer_http::metrics::table(&page);
         let expected =

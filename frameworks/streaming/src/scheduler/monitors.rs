@@ -180,7 +180,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_host_that_refuses_answers_and_a_name_that_nobody_knows_says_nothing() {
+    async fn a_refused_probe_is_a_response_and_an_unresolved_name_is_inconclusive() {
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap().to_string();
         assert_eq!(probe(&address).await, ProbeResult::Answered);

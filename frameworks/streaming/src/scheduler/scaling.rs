@@ -109,7 +109,7 @@ mod tests {
     }
 
     #[test]
-    fn a_job_grows_soon_shrinks_late_and_stays_between() {
+    fn a_job_scales_up_quickly_and_down_slowly_within_its_bounds() {
         assert_eq!(decided(0.9, 0), Some((35_000, 6)));
         assert_eq!(decided(0.9, 60_000), Some((35_000, 8)), "it has to catch up");
         assert_eq!(decided(0.7, 0), None);
@@ -120,7 +120,7 @@ mod tests {
     }
 
     #[test]
-    fn a_moment_of_rest_begins_the_wait_anew() {
+    fn a_break_in_the_load_resets_the_delay() {
         let mut scaler = Scaler::default();
         for second in 0..120 {
             let busy = if second % 4 == 0 { 0.7 } else { 0.95 };

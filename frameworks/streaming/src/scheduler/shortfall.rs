@@ -179,7 +179,7 @@ mod tests {
     }
 
     #[test]
-    fn each_agent_is_counted_for_what_is_in_the_way_there() {
+    fn agents_are_counted_by_obstacle() {
         let offers = [
             offer("o1", "a1", 4.0, 4_096.0, 31_000..=31_009),
             offer("o2", "a2", 2.0, 4_096.0, 31_000..=31_009),
@@ -208,7 +208,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_found_is_told_until_no_offer_has_come_for_long() {
+    fn obstacles_expire_without_new_offers() {
         let spec = JobSpec::from_yaml("{name: x, program: [x], cpus: 6}").unwrap();
         let search = Search {
             spec: &spec,

@@ -60,7 +60,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_agent_is_left_out_for_longer_each_time_until_it_says_something() {
+    fn an_unresponsive_agent_is_excluded_with_backoff() {
         let mut silent = SilentAgents::default();
         let mut now = 0;
         for duration_ms in [30_000, 60_000, 120_000, 240_000, 480_000, 600_000, 600_000] {

@@ -356,7 +356,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_masters_lose_that_are_restored_from_a_backup_is_written_again() {
+    async fn state_lost_in_a_restore_is_rewritten() {
         let cache = WriteCache::default();
         let (master, backup) = (FakeMaster::start().await, FakeMaster::start().await);
         // The backup has one job, which was removed since.

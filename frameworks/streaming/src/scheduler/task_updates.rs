@@ -63,7 +63,7 @@ mod tests {
     }
 
     #[test]
-    fn what_ended_a_worker_tells_whose_fault_it_is() {
+    fn terminations_are_classified_by_cause() {
         use TaskState::*;
         let failed = |message| fault(TaskFailed, Some(Reason::CommandExecutorFailed), message);
         assert_eq!(failed("exited with code 65"), Some(Fault::Hopeless));

@@ -297,14 +297,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_program_that_is_only_a_worker_needs_no_name_of_a_command() {
+    fn the_standalone_worker_needs_no_subcommand() {
         let command = |program| command(Path::new(program));
         assert_eq!(command("/usr/bin/proffer"), ["/usr/bin/proffer", "stream-worker"]);
         assert_eq!(command("/opt/proffer-stream-worker"), ["/opt/proffer-stream-worker"]);
     }
 
     #[test]
-    fn workers_in_an_image_see_where_snapshots_are() {
+    fn workers_in_an_image_can_access_the_snapshot_store() {
         let paths = |text: &str, store: &str| {
             let spec = JobSpec::from_yaml(&format!("{{name: a, sql: x, {text}}}")).unwrap();
             let volumes = volumes(&spec, store);

@@ -194,7 +194,7 @@ mod tests {
     }
 
     #[test]
-    fn one_snapshot_is_committed_after_the_other_and_what_is_out_of_date_is_left_out() {
+    fn snapshots_commit_in_order_and_stale_ones_are_skipped() {
         let mut coordinator = coordinator(2, 5);
         assert_eq!(written(&mut coordinator, 0, 6), []);
         assert_eq!(commits(&written(&mut coordinator, 1, 6)), [(6, false)]);
@@ -208,7 +208,7 @@ mod tests {
     }
 
     #[test]
-    fn a_savepoint_has_an_epoch_that_nobody_is_past() {
+    fn a_savepoint_uses_an_epoch_that_no_worker_has_passed() {
         let mut coordinator = coordinator(1, 5);
         // Workers are in epoch 10 at most: 5 is committed, 4 may be in flight, and one has begun.
         let (first, effects) = coordinator.savepoint();
@@ -227,7 +227,7 @@ mod tests {
     }
 
     #[test]
-    fn all_go_home_when_the_last_has_shown_its_output() {
+    fn workers_exit_after_the_last_has_committed_its_output() {
         let mut coordinator = coordinator(2, 0);
         assert_eq!(
             coordinator.stop(Stop::Drain),

@@ -198,7 +198,7 @@ mod tests {
     }
 
     #[test]
-    fn both_ends_read_and_write_at_once_and_hear_the_end() {
+    fn the_stream_is_full_duplex_and_signals_end_of_file() {
         // More than the socket buffers hold, so this deadlocks unless both ends read while they write.
         let bytes: Vec<u8> = (0..4_000_003_u32).map(|number| number.to_le_bytes()[1]).collect();
         let ends = pair().map(|mut reader| {
@@ -221,7 +221,7 @@ mod tests {
     }
 
     #[test]
-    fn a_connection_that_was_cut_is_no_end() {
+    fn a_broken_connection_is_not_end_of_file() {
         let [near, mut far] = pair();
         let DataStream::Encrypted(near) = near else {
             unreachable!()

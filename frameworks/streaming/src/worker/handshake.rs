@@ -212,7 +212,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_said_survives_the_wire() {
+    fn handshake_messages_round_trip() {
         let bytes = hello(member()).encode();
         let (head, rest) = bytes.split_first_chunk().unwrap();
         assert_eq!(Hello::rest_bytes(head), Some(rest.len()));

@@ -112,7 +112,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn rates_are_those_since_the_last_look_and_sums_those_of_all_workers() {
+    fn rates_cover_the_last_interval_and_totals_cover_all_workers() {
         let begun = Instant::now();
         let measures = |rows_in, busy_us, watermark_ms| {
             let measures = Measures {

@@ -162,7 +162,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_store_in_the_sandbox_is_refused_also_where_it_is_to_be_made() {
+    fn a_store_in_the_sandbox_is_refused_even_before_it_exists() {
         let [sandbox, other] = [(); 2].map(|()| tempfile::tempdir().unwrap());
         std::fs::create_dir(sandbox.path().join(PRIVATE_TMP)).unwrap();
         let link = other.path().join("tmp");

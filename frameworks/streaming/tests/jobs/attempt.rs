@@ -235,7 +235,7 @@ impl Job {
         serde_json::from_slice(&entry.expect("the job's entry").value).unwrap()
     }
 
-    pub(crate) fn last_words(&self) -> Option<WorkerError> {
+    pub(crate) fn worker_error(&self) -> Option<WorkerError> {
         let entry = self.runtime.block_on(self.state.get(worker_error_key("bids"))).unwrap();
         entry.map(|entry| serde_json::from_slice(&entry.value).unwrap())
     }

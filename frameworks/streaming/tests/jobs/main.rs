@@ -40,7 +40,7 @@ impl Dice {
 }
 
 /// Kills a random worker at a random time and restarts with a random number of workers, until the job finishes.
-fn torment(seed: u64, rows: u64, rate: u64) -> u32 {
+fn run_with_random_kills(seed: u64, rows: u64, rate: u64) -> u32 {
     let mut dice = Dice(seed);
     let mut job = Job::new(Some(rows), Some(rate));
     // Peers wait this long for a worker that was killed before it connected.
@@ -82,8 +82,8 @@ fn torment(seed: u64, rows: u64, rate: u64) -> u32 {
 }
 
 #[test]
-fn killed_at_any_moment_and_rescaled_nothing_is_lost_or_doubled() {
-    let kills: u32 = (0..2).map(|seed| torment(seed, 60_000, 60_000)).sum();
+fn random_kills_and_rescaling_lose_and_duplicate_nothing() {
+    let kills: u32 = (0..2).map(|seed| run_with_random_kills(seed, 60_000, 60_000)).sum();
     assert!(kills >= 2, "{kills} kills");
 }
 
@@ -92,20 +92,20 @@ fn killed_at_any_moment_and_rescaled_nothing_is_lost_or_doubled() {
 fn a_hundred_kills_lose_and_double_nothing() {
     let (mut kills, mut seed) = (0, 100);
     while kills < 100 {
-        kills += torment(seed, 200_000, 60_000);
+        kills += run_with_random_kills(seed, 200_000, 60_000);
         seed += 1;
     }
 }
 
 #[test]
-fn snapshots_may_lie_in_a_bucket() {
+fn snapshots_can_be_stored_in_s3() {
     let job = Job::new(None, Some(20_000));
     let bucket = Bucket::start(&job.runtime);
     check_bucket(job, bucket.environment(), || bucket.objects());
 }
 
 #[test]
-fn snapshots_may_lie_in_a_bucket_of_moto() {
+fn snapshots_can_be_stored_in_moto() {
     let Some(mut moto) = Moto::start() else { return };
     check_bucket(
         Job::new(None, Some(20_000)),
@@ -197,7 +197,7 @@ fn a_job_goes_on_while_no_master_answers_and_commits_later() {
 }
 
 #[test]
-fn a_savepoint_stays_and_a_job_that_was_stopped_with_one_goes_on_behind_it() {
+fn a_savepoint_is_retained_and_a_stopped_job_resumes_from_it() {
     let mut job = Job::new(None, Some(20_000));
     job.begin(2);
     job.wait_for_output();
@@ -245,7 +245,7 @@ fn a_drained_job_shows_what_it_has_read() {
 }
 
 #[test]
-fn a_worker_that_still_restores_misses_no_order() {
+fn a_restoring_worker_misses_no_command() {
     for (mode, ended) in [("drain", Ended::Finished), ("savepoint", Ended::Savepoint)] {
         let mut job = Job::new(None, Some(20_000));
         job.begin(2);
@@ -267,7 +267,7 @@ fn a_worker_that_still_restores_misses_no_order() {
 }
 
 #[test]
-fn everybody_may_look_and_who_knows_the_token_may_stop() {
+fn reads_are_open_and_commands_need_the_token() {
     let mut job = Job::new(None, Some(10_000));
     job.begin(2);
     job.wait_for_output();
@@ -337,7 +337,7 @@ fn a_job_that_hangs_is_given_up() {
     std::fs::write(job.bids.out.join("hang"), "").unwrap();
     let exits = job.exits();
     assert!(exits.contains(&Some(Exit::Stalled)), "{exits:?}\n{}", job.logs());
-    let words = job.last_words().unwrap();
+    let words = job.worker_error().unwrap();
     assert!(words.text.contains("has been blocked"), "{}", words.text);
 }
 
@@ -356,30 +356,30 @@ fn a_script_is_a_job() {
     job.begin(2);
     assert_eq!(job.exits(), [Some(Exit::Program); 2], "{}", job.logs());
     assert!(
-        job.last_words().unwrap().text.contains("line 1"),
+        job.worker_error().unwrap().text.contains("line 1"),
         "{:?}",
-        job.last_words()
+        job.worker_error()
     );
 }
 
 #[test]
-fn what_a_job_died_of_is_known() {
+fn a_failed_job_reports_its_error() {
     let mut job = Job::new(None, Some(10_000));
     std::fs::write(&job.bids.out, "not a directory").unwrap();
     job.begin(1);
     assert_eq!(job.exits(), [Some(Exit::Fault)], "{}", job.logs());
-    let words = job.last_words().unwrap();
+    let words = job.worker_error().unwrap();
     assert_eq!((words.attempt, words.worker, words.code), (1, 0, Exit::Fault.code()));
     assert!(words.text.contains("files: cannot make a directory"), "{}", words.text);
 }
 
 #[test]
-fn snapshots_that_nobody_else_finds_end_the_job_before_anybody_relies_on_them() {
+fn an_unshared_store_fails_the_job_before_the_first_commit() {
     let mut job = Job::new(None, Some(10_000));
     job.stores_apart = true;
     job.begin(2);
     assert_eq!(job.exit(0), Some(Exit::Usage), "{}", job.logs());
-    let words = job.last_words().unwrap().text;
+    let words = job.worker_error().unwrap().text;
     assert!(words.contains("do not share the directory"), "{words}");
     assert_eq!((job.current().epoch, job.current().manifest), (0, None));
 
@@ -390,6 +390,6 @@ fn snapshots_that_nobody_else_finds_end_the_job_before_anybody_relies_on_them() 
     job.stores_apart = false;
     job.begin(1);
     assert_eq!(job.exit(0), Some(Exit::Usage), "{}", job.logs());
-    let words = job.last_words().unwrap().text;
+    let words = job.worker_error().unwrap().text;
     assert!(words.contains("would be deleted with the task"), "{words}");
 }

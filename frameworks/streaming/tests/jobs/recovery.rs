@@ -87,7 +87,7 @@ fn a_job_without_a_usable_snapshot_fails_for_good_and_names_the_remedies() {
     std::fs::remove_dir_all(job.store_directory()).unwrap();
     job.begin(1);
     assert!(job.exit(0).is_some_and(Exit::is_hopeless), "{}", job.logs());
-    let words = job.last_words().unwrap().text;
+    let words = job.worker_error().unwrap().text;
     assert!(
         words.contains("`proffer stream restart bids`") && words.contains("`proffer stream run`"),
         "{words}"
@@ -175,7 +175,7 @@ fn a_restore_that_makes_progress_outlasts_every_timeout() {
 }
 
 #[test]
-fn a_store_that_never_answers_is_a_trouble() {
+fn an_unresponsive_store_is_reported() {
     let mut job = Job::new(None, Some(20_000));
     let silent = TcpListener::bind("127.0.0.1:0").unwrap();
     let mut environment = bucket::environment(&format!("http://{}", silent.local_addr().unwrap()));

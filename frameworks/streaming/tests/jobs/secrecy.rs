@@ -32,7 +32,7 @@ fn a_worker_with_the_secret_of_another_attempt_is_refused() {
 }
 
 #[test]
-fn nobody_between_two_hosts_sees_a_row_or_a_secret() {
+fn traffic_between_hosts_is_encrypted() {
     const SECRET: &str = "swordfish-7351";
     for host in [HERE, ELSEWHERE] {
         let mut job = Job::new(None, None);

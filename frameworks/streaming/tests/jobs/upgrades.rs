@@ -24,6 +24,6 @@ fn state_is_opened_only_by_plans_of_its_version() {
     job.sql = Some(pin_version(&script, PlannerVersion::V1));
     job.begin(1);
     assert_eq!(job.exits(), [Some(Exit::Program)], "{}", job.logs());
-    let words = job.last_words().unwrap().text;
+    let words = job.worker_error().unwrap().text;
     assert!(words.contains("add `SET planner_version = 2;`"), "{words}");
 }

@@ -85,7 +85,7 @@ fn tasks(view: &View) -> Vec<&str> {
 }
 
 #[test]
-fn every_change_has_a_number_and_what_changes_nothing_has_none() {
+fn only_changes_advance_the_index() {
     let mut directory = Directory::new(100);
     assert!(directory.update(&web(&[true, false]), &addresses()));
     assert_eq!((directory.ready.index, directory.all.index), (101, 101));
@@ -121,7 +121,7 @@ fn every_change_has_a_number_and_what_changes_nothing_has_none() {
 }
 
 #[test]
-fn an_instance_is_found_once_its_host_was_looked_up_by_name_where_it_has_no_address() {
+fn an_instance_is_listed_once_its_host_lookup_finishes() {
     let mut directory = Directory::new(0);
     let mut known = Addresses::new();
     directory.update(&web(&[true]), &known);
@@ -136,7 +136,7 @@ fn an_instance_is_found_once_its_host_was_looked_up_by_name_where_it_has_no_addr
 }
 
 #[test]
-fn a_service_is_told_with_labels_and_ports() {
+fn a_service_lists_its_labels_and_ports() {
     let mut directory = Directory::new(0);
     directory.update(&web(&[true]), &addresses());
     let json: serde_json::Value = serde_json::from_str(&directory.ready.json(None)).unwrap();
@@ -151,7 +151,7 @@ fn a_service_is_told_with_labels_and_ports() {
 }
 
 #[test]
-fn a_service_that_is_to_end_is_there_as_long_as_it_has_instances() {
+fn a_stopping_service_is_listed_while_it_has_instances() {
     let mut directory = Directory::new(0);
     let mut ending = web(&[false]);
     ending.services.get_mut("web").unwrap().removed = true;
@@ -163,7 +163,7 @@ fn a_service_that_is_to_end_is_there_as_long_as_it_has_instances() {
 }
 
 #[test]
-fn an_instance_that_no_host_port_leads_to_is_found_at_its_own_address() {
+fn an_instance_without_host_ports_is_listed_at_its_own_address() {
     let mut catalogue = web(&[true, true]);
     let own = IpAddr::from([10, 88, 0, 5]);
     let instances = &mut catalogue.services.get_mut("web").unwrap().instances;

@@ -54,7 +54,7 @@ fn pends(future: &mut (impl Future + Unpin)) -> bool {
 }
 
 #[tokio::test]
-async fn who_knows_the_state_waits_for_the_next_one() {
+async fn a_long_poll_waits_for_the_next_index() {
     let mut bench = Bench::new();
     assert_eq!(bench.ask("").await.0, 503);
     let waiting = tokio::spawn(bench.ask("index=0"));
@@ -94,7 +94,7 @@ async fn a_parameter_that_is_not_accepted_is_named() {
 }
 
 #[tokio::test]
-async fn no_more_than_so_many_watch() {
+async fn the_number_of_watchers_is_limited() {
     let mut bench = Bench::new();
     bench.becomes(&[true]);
     let mut waiting: Vec<_> = (0..WATCHERS_MAX)
@@ -109,7 +109,7 @@ async fn no_more_than_so_many_watch() {
 }
 
 #[tokio::test]
-async fn a_slow_reader_of_the_stream_is_told_of_what_is_there_not_of_what_was() {
+async fn a_slow_stream_reader_skips_to_the_latest_state() {
     let mut bench = Bench::new();
     let permit = Arc::new(Semaphore::new(1)).try_acquire_owned().unwrap();
     let mut stream = pin!(events(bench.sender.subscribe(), DiscoveryRequest::default(), permit));

@@ -85,7 +85,7 @@ fn brief(response: &Message<Vec<u8>>) -> String {
 }
 
 #[test]
-fn a_response_says_what_there_is_and_whose_word_it_is() {
+fn responses_have_the_right_code_flags_and_records() {
     let view = view(2);
     for (name, rtype, expected) in [
         ("web.default.proffer", Rtype::A, "NOERROR aa 2 0 0"),
@@ -146,7 +146,7 @@ fn a_service_record_names_the_instance_and_comes_with_its_address() {
 }
 
 #[test]
-fn what_is_too_large_for_a_datagram_is_cut_and_whole_on_a_connection() {
+fn large_responses_are_truncated_over_udp_but_not_tcp() {
     let view = view(500);
     for (query, transport, length_max, expected) in [
         (query("web.default.proffer", Rtype::A), Transport::Udp, 512, " aa tc"),
@@ -220,7 +220,7 @@ fn answers_come_in_any_order() {
 }
 
 #[test]
-fn what_is_no_query_is_refused_or_dropped() {
+fn invalid_queries_are_refused_or_dropped() {
     let view = view(1);
     let good = query("web.default.proffer", Rtype::A);
     let changed = |place: usize, byte: u8| {
@@ -258,7 +258,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(500))]
 
     #[test]
-    fn no_bytes_do_harm(bytes in proptest::collection::vec(any::<u8>(), 0..600), flips in proptest::collection::vec((0..80usize, any::<u8>()), 0..6)) {
+    fn arbitrary_bytes_do_not_panic(bytes in proptest::collection::vec(any::<u8>(), 0..600), flips in proptest::collection::vec((0..80usize, any::<u8>()), 0..6)) {
         static VIEW: std::sync::LazyLock<View> = std::sync::LazyLock::new(|| view(3));
         let mut near = with_edns("_http._tcp.web.default.proffer", Rtype::SRV, 1_232, 0);
         for (place, byte) in flips {

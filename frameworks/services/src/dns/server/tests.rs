@@ -100,7 +100,7 @@ fn dig_finds_instances() {
 }
 
 #[test]
-fn dig_asks_again_on_a_connection_for_what_a_datagram_does_not_hold() {
+fn dig_retries_truncated_responses_over_tcp() {
     let (server, _sender) = start(300);
     let Some(said) = dig(&server, "web.default.proffer A") else {
         proffer_skip::skip!("no dig here");
@@ -115,7 +115,7 @@ fn dig_asks_again_on_a_connection_for_what_a_datagram_does_not_hold() {
 }
 
 #[test]
-fn a_server_that_was_told_nonsense_still_answers() {
+fn the_server_survives_garbage() {
     let (server, sender) = start(1);
     let socket = StdSocket::bind("127.0.0.1:0").unwrap();
     socket.connect(server.address()).unwrap();

@@ -30,7 +30,7 @@ fn said(zone: &Zone, view: &View, name: &str, kind: QueryType) -> String {
 }
 
 #[test]
-fn names_have_what_the_directory_says() {
+fn records_match_the_directory() {
     let (zone, view) = (zone("*"), view(&[true, false, true]));
     for (name, kind, answer) in [
         ("web.default.proffer", QueryType::A, "10.0.0.1 10.0.0.3"),
@@ -75,7 +75,7 @@ fn names_have_what_the_directory_says() {
 }
 
 #[test]
-fn the_group_is_the_role_from_the_inside_out() {
+fn the_group_is_the_reversed_role() {
     let mut catalogue = web(&[true]);
     catalogue.services.get_mut("web").unwrap().role = "eng/Web_front".to_owned();
     let mut directory = Directory::new(6);
@@ -92,7 +92,7 @@ fn the_group_is_the_role_from_the_inside_out() {
 }
 
 #[test]
-fn a_domain_that_is_none_is_rejected_by_its_flag() {
+fn an_invalid_domain_error_names_the_flag() {
     let long = format!("{}.{}", "a".repeat(63), "b".repeat(63));
     for domain in ["", ".", "a..b", "a b", "é", &"a".repeat(64), &long] {
         let rejection = Zone::new(domain, "*", 5, Vec::new()).unwrap_err();

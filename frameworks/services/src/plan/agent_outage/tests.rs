@@ -115,7 +115,7 @@ const AT_ONCE: Partition = Partition::Replace {
 };
 
 #[test]
-fn when_the_masters_lose_sight_of_all_agents_everything_is_found_as_before() {
+fn endpoints_are_kept_when_all_agents_disconnect() {
     let mut bench = Bench::new(4, AT_ONCE);
     let all = || (vec![0, 1, 2, 3], vec![]);
     bench.hear(&[0, 1, 2, 3], &[0, 1, 2, 3], false);
@@ -149,7 +149,7 @@ fn when_the_masters_lose_sight_of_all_agents_everything_is_found_as_before() {
 }
 
 #[test]
-fn most_agents_that_are_dead_are_replaced_by_the_others_after_a_while() {
+fn a_dead_majority_is_replaced_after_a_delay() {
     let mut bench = Bench::new(3, AT_ONCE);
     bench.hear(&[0, 1], &[0, 1], true);
     bench.tell(0, "t", 0, ObservedState::Unreachable, CheckResults::default());
@@ -161,7 +161,7 @@ fn most_agents_that_are_dead_are_replaced_by_the_others_after_a_while() {
 }
 
 #[test]
-fn one_silent_agent_is_left_out_while_others_are_heard_of_and_replaced_when_it_is_given_up() {
+fn a_single_unresponsive_agent_is_excluded_and_then_replaced() {
     let mut bench = Bench::new(3, AT_ONCE);
     bench.hear(&[1], &[], true);
     assert_eq!(bench.stands(), (vec![0, 1, 2], vec![]), "it answers");
@@ -189,7 +189,7 @@ fn the_only_agent_of_a_cluster_is_waited_for() {
 }
 
 #[test]
-fn a_launch_of_which_nobody_has_heard_is_given_up_as_soon_as_its_agent_is_silent() {
+fn an_unconfirmed_launch_on_an_unresponsive_agent_is_abandoned() {
     for (partition, missing) in [(AT_ONCE, vec![1]), (Partition::Keep, vec![])] {
         let mut bench = Bench::new(3, partition);
         bench.tell(1, "t", 1, ObservedState::Vanished, CheckResults::default());
@@ -201,7 +201,7 @@ fn a_launch_of_which_nobody_has_heard_is_given_up_as_soon_as_its_agent_is_silent
 }
 
 #[test]
-fn where_nobody_listens_to_agents_most_of_them_are_missed_all_the_same() {
+fn a_mass_outage_is_detected_without_agent_liveness() {
     let mut bench = Bench::new(4, AT_ONCE);
     for agent in 0..4 {
         bench.tell(agent, "t", agent, ObservedState::Unreachable, CheckResults::default());

@@ -451,7 +451,7 @@ proptest! {
 }
 
 #[test]
-fn a_canary_is_watched_and_the_others_follow_when_it_did_well() {
+fn a_successful_canary_continues_the_update() {
     let mut world = World::new(spec(4, canary(1, 30.0, 0)));
     world.go_on();
     assert_eq!(
@@ -474,7 +474,7 @@ fn a_canary_is_watched_and_the_others_follow_when_it_did_well() {
 }
 
 #[test]
-fn a_canary_that_fails_is_taken_back_and_no_other_instance_notices() {
+fn a_failed_canary_is_rolled_back_without_affecting_other_instances() {
     for (failures_max, reverted) in [(0, true), (1, false)] {
         let mut world = World::new(spec(4, canary(1, 30.0, failures_max)));
         world.go_on();
@@ -507,7 +507,7 @@ fn a_canary_that_fails_is_taken_back_and_no_other_instance_notices() {
 }
 
 #[test]
-fn what_the_old_version_does_as_often_is_not_held_against_a_canary() {
+fn a_canary_may_fail_as_often_as_the_old_version() {
     let mut world = World::new(spec(4, canary(1, 30.0, 0)));
     world.go_on();
     let old: Vec<String> = world.tasks.keys().cloned().collect();
@@ -533,7 +533,7 @@ fn what_the_old_version_does_as_often_is_not_held_against_a_canary() {
 }
 
 #[test]
-fn instances_of_an_agent_that_goes_are_replaced_first() {
+fn instances_on_a_draining_agent_are_replaced_first() {
     for update in [policy(None, None), canary(1, 1_000.0, 0), blue_green(None)] {
         let mut world = World::new(spec(3, update));
         world.go_on();
@@ -563,7 +563,7 @@ fn instances_of_an_agent_that_goes_are_replaced_first() {
 }
 
 #[test]
-fn side_by_side_all_of_the_new_version_take_over_at_once() {
+fn blue_green_switches_all_instances_at_once() {
     let mut world = World::new(spec(3, blue_green(Some(5.0))));
     world.go_on();
     for _ in 0..3 {

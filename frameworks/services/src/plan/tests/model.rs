@@ -389,12 +389,12 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 600, ..ProptestConfig::default() })]
 
     #[test]
-    fn instances_are_never_doubled_and_end_as_wanted(events in proptest::collection::vec(event(), 1..80)) {
+    fn instances_are_never_duplicated_and_converge(events in proptest::collection::vec(event(), 1..80)) {
         ends_as_wanted(&events, &[])?;
     }
 
     #[test]
-    fn those_with_sidecars_neither(events in proptest::collection::vec(event(), 1..80)) {
+    fn instances_with_sidecars_are_never_duplicated_and_converge(events in proptest::collection::vec(event(), 1..80)) {
         ends_as_wanted(&events, &[("tail", false), ("push", true)])?;
     }
 }

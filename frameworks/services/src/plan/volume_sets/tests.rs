@@ -131,7 +131,7 @@ fn policy(scale_down: ScaleDown, replace_after_seconds: Option<f64>) -> Persiste
 }
 
 #[test]
-fn an_instance_has_its_home_for_ever_unless_it_is_said_otherwise() {
+fn an_instance_keeps_its_volumes_by_default() {
     let mut bench = Bench::new(1, Persistence::default());
     bench.run(1, 0, "t1", "a1", Some("h1"));
     assert_eq!(bench.kept(), [("h1", true, false)]);
@@ -163,7 +163,7 @@ fn an_outage_of_the_scheduler_does_not_count_against_volumes() {
 }
 
 #[test]
-fn a_home_and_its_instance_follow_an_agent_that_is_renamed() {
+fn volumes_and_their_instance_follow_a_renamed_agent() {
     let mut bench = Bench::new(1, policy(ScaleDown::Keep, None));
     bench.run(1, 0, "t1", "a1", Some("h1"));
     let machine = AgentMetadata {
@@ -181,7 +181,7 @@ fn a_home_and_its_instance_follow_an_agent_that_is_renamed() {
 }
 
 #[test]
-fn after_the_time_that_is_said_volumes_are_doomed_and_the_instance_is_free() {
+fn volumes_are_abandoned_after_the_replace_timeout() {
     let mut bench = Bench::new(1, policy(ScaleDown::Keep, Some(30.0)));
     bench.run(1, 0, "t1", "a1", Some("h1"));
     bench.tell(1_000, 0, "t1", ObservedState::Unreachable);
@@ -203,7 +203,7 @@ fn after_the_time_that_is_said_volumes_are_doomed_and_the_instance_is_free() {
 }
 
 #[test]
-fn fewer_instances_keep_their_volumes_or_do_not() {
+fn scale_down_follows_the_volume_policy() {
     for (scale_down, doomed) in [(ScaleDown::Keep, false), (ScaleDown::Delete, true)] {
         let mut bench = Bench::new(2, policy(scale_down, None));
         bench.run(1, 0, "t0", "a1", Some("h0"));
@@ -221,7 +221,7 @@ fn fewer_instances_keep_their_volumes_or_do_not() {
 }
 
 #[test]
-fn what_cannot_be_destroyed_is_forgotten_after_a_month_over_restarts_too() {
+fn undestroyable_volumes_are_forgotten_after_a_month_across_restarts() {
     let mut bench = Bench::new(1, policy(ScaleDown::Delete, None));
     bench.run(1, 0, "t0", "a1", Some("h0"));
     bench.put(2, 0, policy(ScaleDown::Delete, None));
@@ -240,7 +240,7 @@ fn what_cannot_be_destroyed_is_forgotten_after_a_month_over_restarts_too() {
 }
 
 #[test]
-fn a_place_that_was_only_chosen_may_be_left_for_another() {
+fn an_instance_may_move_before_its_volumes_exist() {
     let mut bench = Bench::new(1, Persistence::default());
     let volume_set = |id: &str| VolumeSet {
         id: id.to_owned(),

@@ -22,7 +22,7 @@ fn names(directory: &tempfile::TempDir) -> Vec<String> {
 }
 
 #[tokio::test]
-async fn a_text_that_is_the_same_is_not_written() {
+async fn unchanged_content_is_not_written() {
     use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
     let directory = tempfile::tempdir().unwrap();
     let output = output(&directory, None);
@@ -41,7 +41,7 @@ async fn a_text_that_is_the_same_is_not_written() {
 }
 
 #[tokio::test]
-async fn what_the_check_refuses_does_not_stay() {
+async fn a_failed_check_keeps_the_old_file() {
     let directory = tempfile::tempdir().unwrap();
     let out = directory.path().join("out.cfg");
     let in_place = format!("echo checked; ! grep bad {}", out.display());
@@ -62,7 +62,7 @@ async fn what_the_check_refuses_does_not_stay() {
 }
 
 #[tokio::test]
-async fn a_command_that_fails_is_told_with_what_it_said_last() {
+async fn a_failed_command_reports_the_end_of_its_output() {
     let directory = tempfile::tempdir().unwrap();
     let mut output = output(&directory, None);
     output.reload = Some("yes | head -c 100000; echo the end >&2; exit 3".to_owned());

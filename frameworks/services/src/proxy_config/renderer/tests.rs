@@ -113,7 +113,7 @@ async fn get(port: u16, host: &str) -> String {
 }
 
 #[tokio::test]
-async fn labels_take_no_traffic_and_the_proxy_starts() {
+async fn labels_cannot_hijack_traffic_or_break_the_proxy() {
     let (shop, other) = (instance("shop"), instance("other"));
     for (name, _) in BUILT_IN {
         let ((_taken, taken), shared, own) = (bound(), bound().1, bound().1);

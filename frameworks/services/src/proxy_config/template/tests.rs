@@ -55,7 +55,7 @@ fn read_by(program: &str, arguments: &[&str]) {
 }
 
 #[test]
-fn haproxy_understands_what_its_template_makes() {
+fn haproxy_accepts_the_rendered_template() {
     let text = render(
         "haproxy",
         &[("http", "127.0.0.1:8080"), ("stats_socket", "/run/x.sock")],
@@ -92,7 +92,7 @@ fn haproxy_understands_what_its_template_makes() {
 }
 
 #[test]
-fn nginx_understands_what_its_template_makes() {
+fn nginx_accepts_the_rendered_template() {
     let text = render("nginx", &[("http", "127.0.0.1:8080")]);
     for part in [
         "upstream web_http {\n    server 10.0.0.1:31000;\n    server [fd00::1]:31001;\n",
@@ -130,7 +130,7 @@ fn nginx_understands_what_its_template_makes() {
 }
 
 #[test]
-fn what_is_left_out_is_told() {
+fn skipped_items_produce_warnings() {
     for (name, _) in BUILT_IN {
         let template = Template::open(name, BTreeMap::new()).unwrap();
         let left_out = template.make(&directory()).unwrap().left_out;
@@ -153,7 +153,7 @@ fn a_directory_without_services_is_understood_too() {
 }
 
 #[test]
-fn a_template_that_is_wrong_is_told_by_its_line() {
+fn a_template_error_names_its_line() {
     let directory_of = tempfile::tempdir().unwrap();
     let path = directory_of.path().join("mine");
     let name = path.to_str().unwrap();
@@ -182,7 +182,7 @@ fn a_template_that_is_wrong_is_told_by_its_line() {
 }
 
 #[test]
-fn only_ports_and_addresses_are_listened_at_and_only_hosts_are_names() {
+fn listeners_and_host_names_are_validated() {
     for text in ["80", "*:80", "127.0.0.1:80", "[::1]:80", "65535"] {
         assert!(is_listen(text), "{text}");
     }

@@ -111,7 +111,7 @@ fn an_application_becomes_a_specification() {
 }
 
 #[test]
-fn the_shortest_has_the_defaults_of_marathon() {
+fn a_minimal_application_gets_marathons_defaults() {
     let spec = application(r#"{"id": "a", "args": ["sleep", "9"], "ports": [0, 31005], "requirePorts": true}"#).spec;
     assert_eq!((spec.cpus, spec.mem, spec.instances, spec.disk), (1.0, 128.0, 1, None));
     assert_eq!(spec.run, Run::Argv(vec!["sleep".to_owned(), "9".to_owned()]));
@@ -135,7 +135,7 @@ fn an_image_has_a_command_of_its_own() {
 }
 
 #[test]
-fn what_cannot_be_honoured_is_named_by_its_path() {
+fn unsupported_fields_are_reported_by_path() {
     for (field, path) in [
         (
             r#""container": {"type": "DOCKER", "docker": {"image": "debian", "privileged": true}}"#,
@@ -202,7 +202,7 @@ fn what_cannot_be_honoured_is_named_by_its_path() {
 }
 
 #[test]
-fn what_is_wrong_is_rejected_by_its_path() {
+fn invalid_fields_are_rejected_by_path() {
     for (json, field) in [
         (r#"{"cmd": "x"}"#, "id"),
         (r#"{"id": "a", "fetch": []}"#, "cmd"),
@@ -279,7 +279,7 @@ fn ports_without_a_name_get_one_that_is_free() {
 }
 
 #[test]
-fn a_checked_port_that_is_no_port_of_the_application_becomes_one() {
+fn an_undeclared_health_check_port_is_added() {
     let spec = application(r#"{"id": "a", "cmd": "x", "healthChecks": [{"port": 8080}]}"#).spec;
     let fixed = PortSpec {
         port: 8080,
@@ -290,7 +290,7 @@ fn a_checked_port_that_is_no_port_of_the_application_becomes_one() {
 }
 
 #[test]
-fn instances_that_have_no_room_beside_them_are_replaced_one_after_the_other() {
+fn instances_without_surge_capacity_are_replaced_one_by_one() {
     let exported = r#""upgradeStrategy": {"minimumHealthCapacity": 1, "maximumOverCapacity": 1}"#;
     for (more, over) in [
         (r#""ports": [29020], "requirePorts": true"#, 0.0),
@@ -356,7 +356,7 @@ fn persistent_volumes_are_volumes_of_the_instance() {
 }
 
 #[test]
-fn two_braces_mean_themselves() {
+fn double_braces_are_escaped() {
     let text = r#"{"id": "a", "cmd": "docker inspect -f '{{.State}}' {{{x}}}", "env": {"F": "{{host}}"},
         "healthChecks": [{"protocol": "COMMAND", "command": {"value": "test {{service}}"}}]}"#;
     let spec = ServiceSpec::from_yaml(text).unwrap();
@@ -398,7 +398,7 @@ fn numbers_in_the_environment_stay_as_they_are_written_or_are_refused() {
 }
 
 #[test]
-fn what_uris_and_fetch_both_name_is_fetched_once() {
+fn duplicates_in_uris_and_fetch_are_fetched_once() {
     let text = r#"{"id": "a", "cmd": "x", "uris": ["/h/a", "/h/b.gz", "/h/c.tgz"], "fetch": [{"uri": "/h/a", "cache": true}]}"#;
     let artifacts = ServiceSpec::from_yaml(text).unwrap().artifacts;
     let fetched: Vec<_> = artifacts
@@ -416,7 +416,7 @@ fn what_uris_and_fetch_both_name_is_fetched_once() {
 }
 
 #[test]
-fn values_that_ask_for_nothing_are_taken() {
+fn no_op_values_are_accepted() {
     for value in [
         r#""acceptedResourceRoles": ["*", "slave_public"]"#,
         r#""residency": {}"#,
@@ -430,7 +430,7 @@ fn values_that_ask_for_nothing_are_taken() {
 }
 
 #[test]
-fn all_that_is_wrong_is_told_at_once_by_its_place_in_the_file() {
+fn all_errors_are_reported_with_their_location() {
     let text = refusal(
         r#"{"id": "/Image", "container": {"type": "RKT", "docker": {"privileged": true}}, "instances": 1.5, "mem": "lots",
             "acceptedResourceRoles": ["slave_public"], "uris": ["/ok", "http://h/a.tar.bz2"], "taskKillGracePeriodSeconds": -1,
@@ -464,7 +464,7 @@ fn all_that_is_wrong_is_told_at_once_by_its_place_in_the_file() {
 }
 
 #[test]
-fn documents_with_one_application_are_that_and_others_say_what_they_are() {
+fn single_application_documents_are_accepted_and_others_identified() {
     let web = r#"{"id": "/web", "cmd": "x", "mem": 64}"#;
     let spec = ServiceSpec::from_yaml(web).unwrap();
     for one in [
@@ -493,7 +493,7 @@ fn documents_with_one_application_are_that_and_others_say_what_they_are() {
 }
 
 #[test]
-fn two_applications_never_are_one_service() {
+fn two_applications_never_map_to_one_service() {
     let one = ServiceSpec::from_yaml(r#"{"id": "/a/b-c", "cmd": "x"}"#).unwrap();
     let two = ServiceSpec::from_yaml(r#"{"id": "/a-b/c", "cmd": "x"}"#).unwrap();
     assert_eq!(one.id, two.id);
@@ -510,7 +510,7 @@ fn two_applications_never_are_one_service() {
 }
 
 #[test]
-fn what_there_is_of_an_application_is_there_also_where_something_is_wrong() {
+fn an_invalid_application_is_converted_as_far_as_possible() {
     let all = read(
         r#"{"id": "image", "mem": 64, "container": {"docker": {"image": "nginx", "portMappings": [{}, {}], "parameters": [{}]}}}"#,
     );
@@ -527,7 +527,7 @@ fn what_there_is_of_an_application_is_there_also_where_something_is_wrong() {
 }
 
 #[test]
-fn ports_lead_into_a_network_of_the_applications_own() {
+fn ports_are_mapped_into_the_container_network() {
     let mapped = |networks: &str| {
         let mappings = r#"[{"containerPort": 80, "name": "http"}, {"containerPort": 53, "hostPort": 31053, "protocol": "udp,tcp"}, {}]"#;
         let container = format!(r#""container": {{"type": "MESOS", "portMappings": {mappings}}}"#);

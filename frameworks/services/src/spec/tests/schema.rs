@@ -133,7 +133,7 @@ fn schema() -> Value {
 }
 
 #[test]
-fn schema_and_reader_think_the_same_of_every_specification() {
+fn schema_and_parser_agree() {
     let schema = schema();
     let compared = [full(), compiled(), of_image(), side_by_side()]
         .iter()
@@ -143,7 +143,7 @@ fn schema_and_reader_think_the_same_of_every_specification() {
 }
 
 #[test]
-fn the_schema_names_every_field_and_says_something_of_it() {
+fn the_schema_describes_every_field() {
     let schema = schema();
     let named: BTreeSet<_> = schema["properties"].as_object().unwrap().keys().cloned().collect();
     let mut known: BTreeSet<_> = full().as_object().unwrap().keys().cloned().collect();

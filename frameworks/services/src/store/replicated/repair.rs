@@ -167,7 +167,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_scheduler_that_leads_again_writes_what_restored_masters_have_lost() {
+    async fn a_reactivated_scheduler_rewrites_lost_state() {
         // The backup predates the last scheduler.
         let (master, backup) = (FakeMaster::start().await, FakeMaster::start().await);
         let (mut before, _) = open(&backup, &"x".to_owned().into()).await;

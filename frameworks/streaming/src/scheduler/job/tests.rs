@@ -207,7 +207,7 @@ fn check(spec: &str, script: &str) {
 }
 
 #[test]
-fn a_failure_of_others_is_followed_at_once_by_an_attempt_at_the_same_places() {
+fn an_external_failure_restarts_at_once_on_the_same_agents() {
     check(
         "workers: 3",
         "0 places 0          => launch(a0 a1 a2)
@@ -224,7 +224,7 @@ fn a_failure_of_others_is_followed_at_once_by_an_attempt_at_the_same_places() {
 }
 
 #[test]
-fn workers_that_are_wanted_are_found_before_the_job_stops() {
+fn new_workers_are_placed_before_the_job_stops() {
     check(
         "workers: 2",
         "0 places 0          => launch(a0 a1)
@@ -242,7 +242,7 @@ fn workers_that_are_wanted_are_found_before_the_job_stops() {
 }
 
 #[test]
-fn an_agent_that_is_taken_away_is_left_behind_a_savepoint() {
+fn a_job_leaves_a_draining_agent_after_a_savepoint() {
     check(
         "workers: 2",
         "0 places 0          => launch(a0 a1)
@@ -278,7 +278,7 @@ fn a_job_that_does_not_stop_goes_on_from_its_last_snapshot() {
 }
 
 #[test]
-fn silence_ends_an_attempt_and_so_does_an_end_that_nobody_explains() {
+fn a_timeout_or_an_unexplained_exit_ends_an_attempt() {
     check(
         "workers: 1, silence_ms: 2000",
         "0 places 0          => launch(a0)
@@ -293,7 +293,7 @@ fn silence_ends_an_attempt_and_so_does_an_end_that_nobody_explains() {
 }
 
 #[test]
-fn workers_that_run_and_do_not_connect_are_replaced_and_have_longer_each_time() {
+fn workers_that_do_not_connect_are_replaced_with_a_growing_timeout() {
     check(
         "workers: 2, silence_ms: 2000",
         "0 places 0          => launch(a0 a1)
@@ -315,7 +315,7 @@ fn workers_that_run_and_do_not_connect_are_replaced_and_have_longer_each_time() 
 }
 
 #[test]
-fn workers_that_have_once_taken_long_to_connect_may_do_so_again() {
+fn a_slow_connect_extends_later_timeouts() {
     check(
         "workers: 2, silence_ms: 2000",
         "0 places 0          => launch(a0 a1)
@@ -380,7 +380,7 @@ fn a_job_that_waits_for_its_store_does_so_until_it_is_changed() {
 }
 
 #[test]
-fn a_launch_of_which_nothing_is_heard_is_given_up_sooner_where_the_host_is_silent() {
+fn an_unconfirmed_launch_times_out_sooner_on_an_unresponsive_host() {
     check(
         "workers: 2",
         "0 places 0          => launch(a0 a1)
@@ -407,7 +407,7 @@ fn a_launch_of_which_nothing_is_heard_is_given_up_sooner_where_the_host_is_silen
 }
 
 #[test]
-fn a_job_that_the_scheduler_cannot_ask_runs_and_says_so() {
+fn an_unreachable_job_keeps_running_and_reports_it() {
     let mut script = Script::new("workers: 1");
     for event in ["places 0", "task 0", "host 0 unknown-name"] {
         script.happens(0, event);
@@ -430,7 +430,7 @@ fn a_job_that_the_scheduler_cannot_ask_runs_and_says_so() {
 }
 
 #[test]
-fn an_attempt_begins_where_it_is_told() {
+fn an_attempt_starts_from_the_requested_point() {
     let mut script = Script::new("workers: 1");
     let savepoint = Savepoint {
         epoch: 4,
