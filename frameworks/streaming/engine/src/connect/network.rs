@@ -11,19 +11,16 @@ use tokio::runtime::{Builder, Runtime};
 
 use super::{ConnectError, OptionError};
 
-/// A TCP or Unix socket address.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Address {
     Tcp(String),
     Unix(PathBuf),
 }
 
-/// A TCP or Unix connection.
 pub(super) trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
 
 impl<T: AsyncRead + AsyncWrite + Send + Unpin> Stream for T {}
 
-/// A TCP or Unix listener.
 pub(super) enum Listener {
     Tcp(TcpListener),
     Unix(UnixListener, PathBuf),

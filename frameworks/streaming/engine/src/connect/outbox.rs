@@ -8,7 +8,6 @@ use tokio::sync::mpsc;
 
 use super::ConnectError;
 
-/// The capacity of the queue.
 const QUEUE_CAPACITY: usize = 16;
 
 #[derive(Debug, Default)]
@@ -32,7 +31,6 @@ pub(super) struct Outgoing<T> {
     state: Arc<Mutex<State>>,
 }
 
-/// Creates a queue.
 pub(super) fn outbox<T>() -> (Outbox<T>, Outgoing<T>) {
     let (sender, receiver) = mpsc::channel(QUEUE_CAPACITY);
     let state = Arc::<Mutex<State>>::default();
@@ -77,7 +75,6 @@ impl<T> Outgoing<T> {
         self.queue.recv().await
     }
 
-    /// Marks the current item as delivered.
     pub(super) fn delivered(&self) {
         let mut state = self.state.lock();
         state.delivered += 1;

@@ -7,7 +7,6 @@ use crate::batch::{RecordBatch, SchemaRef};
 use crate::changes;
 use crate::format::{Encoder, Encoding, Records};
 
-/// The options of a print sink.
 #[derive(Debug)]
 pub(super) struct PrintConfig(Encoding);
 
@@ -26,7 +25,6 @@ impl PrintConfig {
     }
 }
 
-/// Prints encoded rows.
 #[derive(Debug)]
 pub(super) struct Print {
     encoder: Box<dyn Encoder>,

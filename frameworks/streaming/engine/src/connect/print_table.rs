@@ -12,7 +12,6 @@ use crate::changes;
 /// Long values do not widen a column beyond this.
 const WIDTH_MAX: usize = 40;
 
-/// The options of a table sink.
 #[derive(Debug)]
 pub(super) struct TableConfig {
     schema: SchemaRef,
@@ -38,7 +37,6 @@ impl TableConfig {
     }
 }
 
-/// Prints rows as a table.
 #[derive(Debug)]
 pub(super) struct TablePrinter {
     schema: SchemaRef,

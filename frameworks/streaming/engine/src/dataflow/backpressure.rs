@@ -28,7 +28,6 @@ impl Credit {
         self.in_flight.set(self.in_flight.get().saturating_sub(bytes));
     }
 
-    /// Returns true if sources may read.
     pub(super) fn is_available(&self) -> bool {
         self.in_flight.get() < self.bytes_max
     }

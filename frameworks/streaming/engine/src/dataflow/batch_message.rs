@@ -28,7 +28,6 @@ use crate::key;
 /// The schemas of this process's batches, by fingerprint.
 static SCHEMAS: RwLock<Option<HashMap<u64, SchemaRef>>> = RwLock::new(None);
 
-/// Registers a schema for decoding.
 pub(super) fn register(schema: &SchemaRef) {
     let mut schemas = SCHEMAS.write();
     schemas

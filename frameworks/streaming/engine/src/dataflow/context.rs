@@ -52,7 +52,6 @@ impl WorkerContext {
         meter
     }
 
-    /// Returns true if sources may read.
     pub(super) fn may_read(&self) -> bool {
         self.credit.is_available() && self.blocked.get() == 0
     }

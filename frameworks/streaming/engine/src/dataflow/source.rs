@@ -94,7 +94,6 @@ pub(super) struct SourceVertex {
 /// Sends a batch to an output port.
 type Emit<'a> = dyn FnMut(&[Capability<Time>; 2], usize, RecordBatch) + 'a;
 
-/// The result of one time slice.
 pub(super) struct PollResult {
     /// The delay until the next time slice, or `None` if the source has ended.
     pub(super) next: Option<Duration>,

@@ -20,7 +20,6 @@ pub(super) struct SourceDependencies {
     pub(super) triggers: Vec<Trigger>,
 }
 
-/// Computes the dependencies of each source.
 pub(super) fn relations(graph: &Graph) -> Vec<SourceDependencies> {
     let numbers: Vec<usize> = (0..graph.vertices.len())
         .filter(|&vertex| matches!(graph.vertices[vertex].body, Body::Source { .. }))

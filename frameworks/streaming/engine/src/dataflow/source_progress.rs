@@ -108,7 +108,6 @@ pub(super) struct ProgressUpdate {
     standing: SourceProgress,
 }
 
-/// Sends a progress update.
 pub(super) type SendUpdate = Box<dyn Fn(ProgressUpdate)>;
 
 /// One worker's view of the progress of all sources on all workers.

@@ -74,7 +74,6 @@ impl Watermark {
         }
     }
 
-    /// The event-time column.
     pub(super) fn column(&self) -> usize {
         self.times.column
     }

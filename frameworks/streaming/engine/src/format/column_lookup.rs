@@ -21,7 +21,6 @@ struct ColumnName {
     wanted: Option<usize>,
 }
 
-/// The result of a lookup.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum NameMatch {
     /// An exact match with a used column.

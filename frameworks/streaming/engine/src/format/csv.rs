@@ -13,7 +13,6 @@ use crate::encoding::rows::Rows;
 use crate::encoding::text::{self, Timestamps};
 use crate::options::{OptionError, Options};
 
-/// The CSV dialect.
 #[derive(Debug, Clone, PartialEq)]
 pub(super) struct Dialect {
     delimiter: u8,
@@ -110,7 +109,6 @@ enum FieldRange {
 }
 
 impl Fields {
-    /// Splits a record into fields.
     fn split(&mut self, record: &[u8], settings: &Dialect) -> Result<(), DecodeError> {
         self.unquoted.clear();
         self.places.clear();
@@ -168,7 +166,6 @@ impl Fields {
     }
 }
 
-/// Decodes CSV records.
 #[derive(Debug)]
 pub(super) struct CsvDecoder {
     settings: Dialect,
@@ -303,7 +300,6 @@ fn normalize_decimal_comma<'a>(text: &[u8], number: &'a mut Vec<u8>) -> Option<&
     Some(number)
 }
 
-/// Encodes CSV records.
 #[derive(Debug)]
 pub(super) struct CsvEncoder {
     settings: Dialect,

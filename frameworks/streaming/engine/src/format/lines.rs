@@ -10,7 +10,6 @@ use std::io::{self, Read};
 
 use super::{Decoding, Format, csv};
 
-/// The size of one read.
 const CHUNK_BYTES: usize = 128 << 10;
 
 /// The next line of a stream.

@@ -13,7 +13,7 @@ use arrow_select::take::take_record_batch;
 
 use crate::batch::{ROWS_MAX, SchemaRef};
 use crate::changes::{self, DELETE, INSERT, UPDATE_AFTER, UPDATE_BEFORE};
-use crate::operators::groups::RowFormat;
+use crate::operators::groups::{RowFormat, in_schema_order};
 use crate::operators::{Operator, OperatorError, Output};
 
 /// The number of rows to emit before yielding to other operators.
@@ -27,7 +27,6 @@ struct KeyedRowFormat {
     /// `None` if the key is empty.
     key: Option<RowFormat>,
     all: RowFormat,
-    /// The number of key columns.
     count: usize,
 }
 
@@ -67,9 +66,7 @@ impl KeyedRowFormat {
 
     /// Decodes rows into columns, in schema order.
     fn columns<'a>(&self, rows: impl Iterator<Item = &'a [u8]>) -> Vec<ArrayRef> {
-        let mut columns: Vec<(usize, ArrayRef)> = self.columns.iter().copied().zip(self.all.columns(rows)).collect();
-        columns.sort_by_key(|(column, _)| *column);
-        columns.into_iter().map(|(_, values)| values).collect()
+        in_schema_order(&self.columns, self.all.columns(rows))
     }
 }
 

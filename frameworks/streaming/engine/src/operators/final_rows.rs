@@ -24,7 +24,6 @@ use crate::state::{Part, Writer};
 /// The version of the state format.
 const FORMAT: u8 = 1;
 
-/// The state of a distinct row.
 #[derive(Debug, Clone, Copy, Default)]
 struct RowState {
     group: KeyGroup,

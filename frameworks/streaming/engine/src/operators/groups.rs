@@ -11,6 +11,7 @@ use hashbrown::HashTable;
 
 use crate::batch::{DataType, EVENT_TIME};
 use crate::key;
+use crate::plan::Descending;
 use crate::state::codec::{Reader, put_bytes};
 
 /// The slot of a key that is not in the table.
@@ -98,7 +99,6 @@ impl Groups {
         }
     }
 
-    /// The hash of a group's key.
     pub(crate) fn hash(&self, slot: usize) -> u64 {
         match &self.0 {
             Table::One { .. } => 0,
@@ -451,7 +451,6 @@ impl RowFormat {
             .expect("the columns have the planned types")
     }
 
-    /// Decodes rows into columns.
     pub(crate) fn columns<'a>(&self, rows: impl Iterator<Item = &'a [u8]>) -> Vec<ArrayRef> {
         let parser = self.converter.parser();
         self.converter
@@ -468,6 +467,26 @@ impl RowFormat {
             .collect();
         self.rows(&columns).row(0).as_ref().into()
     }
+}
+
+/// The (column, descending) pairs for a [`RowFormat`] that sorts by `order`, and breaks ties by all other columns.
+pub(crate) fn sort_columns(order: &[(usize, Descending)], width: usize) -> Vec<(usize, bool)> {
+    let mut columns: Vec<(usize, bool)> = Vec::new();
+    let order = order.iter().map(|(column, descending)| (*column, descending.0));
+    for (column, descending) in order.chain((0..width).map(|column| (column, false))) {
+        // Only the first mention of a column affects the order.
+        if columns.iter().all(|(known, _)| *known != column) {
+            columns.push((column, descending));
+        }
+    }
+    columns
+}
+
+/// Restores the schema order of `values`, which were decoded in the order `columns`.
+pub(crate) fn in_schema_order(columns: &[usize], values: Vec<ArrayRef>) -> Vec<ArrayRef> {
+    let mut values: Vec<(&usize, ArrayRef)> = columns.iter().zip(values).collect();
+    values.sort_by_key(|(column, _)| *column);
+    values.into_iter().map(|(_, values)| values).collect()
 }
 
 #[cfg(test)]

@@ -5,7 +5,6 @@ use std::collections::HashSet;
 use super::{Declaration, InferredColumn, json};
 use crate::encoding::json_nested::{Kind, Node};
 
-/// One change record.
 struct Change<'a, 'b> {
     operation: &'b str,
     before: Option<&'b Node<'a>>,

@@ -36,7 +36,6 @@ pub enum PeekError {
     Unknown(String),
 }
 
-/// An inferred column.
 #[derive(Debug, Clone, Default, PartialEq)]
 struct InferredColumn {
     name: String,

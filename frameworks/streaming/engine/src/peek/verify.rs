@@ -20,7 +20,6 @@ const BYTES_MAX: u64 = 64 << 20;
 /// A rejected record reports only one wrong column, so each correction needs another run.
 const RUNS_MAX: usize = 12;
 
-/// The result of reading a file.
 #[derive(Default)]
 struct Trial {
     /// For each rejection reason, the number of records and the position of the first.

@@ -99,9 +99,6 @@ impl fmt::Debug for Store {
 
 impl Store {
     /// Opens the store at a [`StoreLocation`].
-    ///
-    /// # Errors
-    /// If the location is invalid or inaccessible.
     pub fn open(place: &str) -> Result<Store, StoreError> {
         let place: StoreLocation = place.parse()?;
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
@@ -157,17 +154,11 @@ impl Store {
     }
 
     /// Like [`Store::write_snapshot`], for planner version 1.
-    ///
-    /// # Errors
-    /// If the write fails.
     pub fn write_manifest(&self, manifest: &Manifest) -> Result<String, StoreError> {
         self.write_snapshot(manifest, PlannerVersion::V1)
     }
 
     /// Writes a manifest with the planner version of its state. Returns its path.
-    ///
-    /// # Errors
-    /// If the write fails.
     pub fn write_snapshot(&self, manifest: &Manifest, version: PlannerVersion) -> Result<String, StoreError> {
         let path = manifest.path();
         self.put(&path, manifest_file::encode(manifest, version).into())?;
@@ -175,17 +166,11 @@ impl Store {
     }
 
     /// Reads a manifest.
-    ///
-    /// # Errors
-    /// If the manifest is unreadable or invalid.
     pub fn read_manifest(&self, path: &str) -> Result<Manifest, StoreError> {
         self.read_snapshot(path).map(|(manifest, _)| manifest)
     }
 
     /// Reads a manifest with the planner version of its state.
-    ///
-    /// # Errors
-    /// If the manifest is unreadable or invalid.
     pub fn read_snapshot(&self, path: &str) -> Result<(Manifest, PlannerVersion), StoreError> {
         manifest_file::decode(&self.get(&Path::from(path))?).map_err(|why| StoreError::Broken {
             path: path.to_owned(),
@@ -194,9 +179,6 @@ impl Store {
     }
 
     /// Downloads a worker's share of a snapshot.
-    ///
-    /// # Errors
-    /// If an object cannot be read.
     pub fn restore(&self, manifest: &Manifest, index: usize, peers: usize) -> Result<Restore, StoreError> {
         self.download(&mut Download::new(manifest, index, peers), |_| {})
     }
@@ -238,9 +220,6 @@ impl Store {
     }
 
     /// Replaces the commit record of an attempt.
-    ///
-    /// # Errors
-    /// If the write fails.
     pub fn write_commit_record(&self, job: &str, attempt: u64, record: Vec<u8>) -> Result<(), StoreError> {
         self.put(&format!("{job}/attempt-{attempt}/{COMMIT_RECORD}"), record.into())
     }
@@ -266,9 +245,6 @@ impl Store {
 
     /// Garbage-collects a job's objects that are older than `manifest`, unless it or one of `kept` refers to them.
     /// Returns the number of removed objects.
-    ///
-    /// # Errors
-    /// If listing or removal fails.
     pub fn sweep(&self, manifest: &Manifest, kept: &[Manifest]) -> Result<usize, StoreError> {
         let paths: Vec<String> = kept.iter().map(Manifest::path).collect();
         let mut needed = manifest.objects();
@@ -290,9 +266,6 @@ impl Store {
     }
 
     /// Removes all objects of a job, including savepoints. Returns their number.
-    ///
-    /// # Errors
-    /// If listing or removal fails.
     pub fn clear(&self, job: &str) -> Result<usize, StoreError> {
         self.remove(job, |_| true)
     }

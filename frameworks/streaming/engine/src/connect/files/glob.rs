@@ -20,7 +20,6 @@ pub(super) struct GlobMatches {
 /// The maximum depth of `**`.
 const DEPTH_MAX: usize = 16;
 
-/// A parsed glob pattern.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Pattern {
     root: PathBuf,
@@ -89,7 +88,6 @@ impl Pattern {
         directory
     }
 
-    /// Expands the pattern.
     pub(super) fn find(&self) -> GlobMatches {
         let mut found = GlobMatches::default();
         walk(&self.root, &self.parts, &mut found);

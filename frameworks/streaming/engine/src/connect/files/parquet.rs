@@ -88,7 +88,6 @@ pub(super) struct ParquetRows {
     reader: Option<ParquetRecordBatchReader>,
     /// For each column, its index in the reader's batches and its field in the file.
     sources: Vec<Option<(usize, FieldRef)>>,
-    /// The number of rows read.
     rows: u64,
     ended: bool,
 }

@@ -18,7 +18,6 @@ const MAGIC: &[u8] = b"PAR1";
 /// The length of the footer and the magic number.
 const TAIL_BYTES: u64 = 8;
 
-/// A decoded footer.
 pub(super) struct Footer {
     pub(super) metadata: Arc<ParquetMetaData>,
     /// The schema to decode pages with.

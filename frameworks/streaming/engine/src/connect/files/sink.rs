@@ -30,7 +30,6 @@ const PARQUET_BYTES_MAX: u64 = 32 << 20;
 /// The default of the option `mode`. Other programs read the files, often as other users.
 const DEFAULT_MODE: Mode = Mode::AtMost(0o644);
 
-/// The options of a file sink.
 #[derive(Debug)]
 pub(in crate::connect) struct SinkConfig {
     directory: PathBuf,
@@ -42,7 +41,6 @@ pub(in crate::connect) struct SinkConfig {
     mode: Mode,
 }
 
-/// The file format.
 #[derive(Debug)]
 enum Content {
     Lines(Encoding),

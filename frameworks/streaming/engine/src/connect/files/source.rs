@@ -26,7 +26,6 @@ use crate::format::{Columns, Decoding};
 /// The pause after a listing, as a multiple of its duration. Listing thus takes at most 2 % of the time.
 const LISTING_PAUSE_FACTOR: u32 = 50;
 
-/// The options of a file source.
 #[derive(Debug)]
 pub(in crate::connect) struct SourceConfig {
     pattern: Pattern,
@@ -36,7 +35,6 @@ pub(in crate::connect) struct SourceConfig {
     bounded: bool,
 }
 
-/// The file format.
 #[derive(Debug)]
 enum Content {
     Lines(Decoding),
@@ -127,7 +125,6 @@ pub(in crate::connect) struct FileSource {
     missing: Option<String>,
     compressed: CompressedLogs,
     copies: CopyTracker,
-    /// The last logged error.
     warned: String,
 }
 

@@ -47,7 +47,6 @@ impl StagedFile {
         self.bytes + self.parquet.as_ref().map_or(0, ParquetBuffer::bytes)
     }
 
-    /// The creation time.
     pub(super) fn since(&self) -> Instant {
         self.since
     }
@@ -130,7 +129,6 @@ impl HandleEntry {
         self.bytes = self.bytes.max(other.bytes);
     }
 
-    /// The directory that contains the file.
     pub(super) fn directory(&self) -> Option<&Path> {
         self.final_path.parent()
     }

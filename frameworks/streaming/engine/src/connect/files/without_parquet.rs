@@ -12,7 +12,6 @@ pub(super) fn columns(_: &Columns) -> Result<Columns, OptionError> {
     ))
 }
 
-/// Uninhabited.
 #[derive(Debug)]
 pub(super) enum ParquetRows {}
 
@@ -37,7 +36,6 @@ impl Split for ParquetRows {
     }
 }
 
-/// Uninhabited.
 #[derive(Debug)]
 pub(super) enum ParquetBuffer {}
 

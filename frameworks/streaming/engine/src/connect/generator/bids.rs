@@ -24,7 +24,6 @@ enum Column {
     Emitted,
 }
 
-/// Generates bids.
 #[derive(Debug)]
 pub(super) struct Bids {
     columns: Vec<Column>,

@@ -22,7 +22,6 @@ trait RowGenerator: std::fmt::Debug + Send + Sync {
     fn columns(&self, numbers: &RowNumbers) -> Vec<arrow_array::ArrayRef>;
 }
 
-/// The options of a generator.
 #[derive(Debug)]
 pub(super) struct Config {
     schema: SchemaRef,
@@ -69,7 +68,6 @@ impl Config {
     }
 }
 
-/// A source of generated rows.
 #[derive(Debug)]
 pub(super) struct Generator {
     config: Config,

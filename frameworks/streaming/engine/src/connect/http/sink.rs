@@ -24,7 +24,6 @@ const RETRY_BACKOFF: Duration = Duration::from_millis(100);
 const RETRY_BACKOFF_MAX: Duration = Duration::from_secs(10);
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// The options of an HTTP sink.
 #[derive(Debug)]
 pub(in crate::connect) struct SinkConfig {
     uri: Uri,
@@ -105,7 +104,6 @@ pub(in crate::connect) struct HttpSink {
     _background: Background,
 }
 
-/// A queued request.
 #[derive(Debug)]
 struct QueuedRequest {
     epoch: u64,

@@ -36,7 +36,6 @@ const RETRY_BACKOFF: Duration = Duration::from_secs(1);
 const RECEIVE_TIMEOUT: Duration = Duration::from_secs(60);
 const KIB: usize = 1_024;
 
-/// The options of an HTTP source.
 #[derive(Debug, Clone)]
 pub(in crate::connect) struct SourceConfig {
     address: Address,

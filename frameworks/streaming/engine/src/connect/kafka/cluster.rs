@@ -20,7 +20,6 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 /// The initial request timeout. A reader on a slow link raises it.
 pub(super) const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The SASL mechanism.
 #[derive(Clone)]
 enum SaslMechanism {
     Plain,

@@ -23,7 +23,6 @@ const TRANSACTION_TIMEOUT: Duration = Duration::from_secs(15 * 60);
 const COMMIT_POLL_TIMEOUT: Duration = Duration::from_millis(20);
 const RESTORE_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// The options of a Kafka sink.
 #[derive(Debug, Clone)]
 pub(in crate::connect) struct SinkConfig {
     cluster: Cluster,

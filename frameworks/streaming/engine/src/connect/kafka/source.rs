@@ -19,7 +19,6 @@ use crate::format::{Batcher, Columns, DecodeError, Decoding};
 const BUFFER_BYTES: usize = 32 << 20;
 const DISCOVERY_INTERVAL: Duration = Duration::from_secs(10);
 
-/// The options of a Kafka source.
 #[derive(Debug, Clone)]
 pub(in crate::connect) struct SourceConfig {
     settings: Settings,

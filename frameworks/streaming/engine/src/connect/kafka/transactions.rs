@@ -83,7 +83,6 @@ pub(super) struct TransactionalId {
 }
 
 impl TransactionalId {
-    /// The transactional id.
     pub(super) fn id(&self) -> String {
         format!("{}.{}.{}.{}", self.prefix, self.attempt, self.worker, self.slot)
     }

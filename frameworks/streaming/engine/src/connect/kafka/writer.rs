@@ -49,7 +49,6 @@ const POLL_TIMEOUT: Duration = Duration::from_millis(5);
 const BUSY_MAX: Duration = Duration::from_secs(5);
 const ENDED: &str = "the Kafka producer thread has exited";
 
-/// The settings of the producer.
 #[derive(Debug, Clone)]
 pub(super) struct Settings {
     pub(super) cluster: Cluster,
@@ -83,7 +82,6 @@ enum Command {
     Sweep(Vec<PreparedTransaction>, Reply<()>),
 }
 
-/// A pending response.
 type Response<T> = mpsc::Receiver<Result<T, ConnectError>>;
 
 /// The worker's handle to the producer thread. Dropping it cancels all work in flight and joins the thread. An open

@@ -17,7 +17,6 @@ use crate::format::{Encoder, Encoding, Records};
 const RETRY_BACKOFF: Duration = Duration::from_millis(50);
 const RETRY_BACKOFF_MAX: Duration = Duration::from_secs(2);
 
-/// The options of a socket sink.
 #[derive(Debug)]
 pub(in crate::connect) struct SinkConfig {
     address: Address,

@@ -28,7 +28,6 @@ const RETRY_BACKOFF: Duration = Duration::from_millis(100);
 const RETRY_BACKOFF_MAX: Duration = Duration::from_secs(2);
 const SPLIT: &str = "socket";
 
-/// The options of a socket source.
 #[derive(Debug, Clone)]
 pub(in crate::connect) struct SourceConfig {
     address: Address,
@@ -203,7 +202,6 @@ impl Receiver {
     }
 }
 
-/// An open connection.
 #[derive(Debug)]
 struct Connection {
     peer: String,

@@ -10,7 +10,6 @@ use crate::format::column_lookup::{ColumnLookup, NameMatch};
 use crate::format::{Columns, DecodeError, Decoder};
 use crate::options::OptionError;
 
-/// Decodes JSON objects.
 #[derive(Debug)]
 pub(in crate::format) struct JsonDecoder {
     rows: Rows,
@@ -23,7 +22,6 @@ pub(in crate::format) struct JsonDecoder {
     unescaped: Vec<u8>,
 }
 
-/// A member of an object.
 #[derive(Debug)]
 struct Member {
     /// The exact bytes between the previous value and this one: `,"name":`.
@@ -37,7 +35,6 @@ const MISMATCHES_MAX: u32 = 64;
 /// The maximum number of members in a shape.
 const MEMBERS_MAX: usize = 1_024;
 
-/// The reason why a record is rejected.
 enum RecordError {
     Malformed,
     NotText,

@@ -10,7 +10,6 @@ use crate::encoding::text::Timestamps;
 use crate::format::{Encoder, Records};
 use crate::options::OptionError;
 
-/// Encodes JSON objects.
 #[derive(Debug)]
 pub(in crate::format) struct JsonEncoder {
     /// The bytes that precede each value: `{"name":` or `,"name":`.

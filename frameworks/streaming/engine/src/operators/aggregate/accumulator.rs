@@ -1,5 +1,6 @@
-//! The [`Accumulator`] trait, and COUNT, SUM, MIN and MAX over append-only input.
+//! The [`Accumulator`] trait, with COUNT and the append-only SUM, MIN and MAX.
 
+use std::any::Any;
 use std::fmt;
 use std::sync::Arc;
 
@@ -22,7 +23,7 @@ use crate::plan::{Aggregate, Function, Statistic};
 use crate::state::codec::{Reader, put_bytes};
 
 /// The state of one aggregate function for many groups. A slot is the index of a group.
-pub(crate) trait Accumulator: fmt::Debug {
+pub(crate) trait Accumulator: Any + fmt::Debug {
     /// Sets the number of groups. New groups are empty.
     fn resize(&mut self, groups: usize);
     /// Adds each row to the group in its slot. Skips rows that are filtered out or have a NULL argument.
@@ -41,8 +42,6 @@ pub(crate) trait Accumulator: fmt::Debug {
     fn stored_values(&self) -> u64 {
         0
     }
-    /// Allows the downcast in [`Accumulator::merge`].
-    fn as_any(&self) -> &dyn std::any::Any;
 }
 
 /// The input of an accumulator.
@@ -151,8 +150,7 @@ pub(crate) fn new(aggregate: &Aggregate, argument: Option<&DataType>) -> Box<dyn
 }
 
 pub(super) fn other<T: 'static>(other: &dyn Accumulator) -> &T {
-    other
-        .as_any()
+    (other as &dyn Any)
         .downcast_ref()
         .expect("accumulators of one aggregate have the same type")
 }
@@ -235,32 +233,20 @@ fn column(data_type: &DataType, values: impl Iterator<Item = Option<i64>>) -> Ar
     }
 }
 
-macro_rules! any {
-    () => {
-        fn as_any(&self) -> &dyn std::any::Any {
-            self
-        }
-    };
-}
-pub(super) use any;
-
-/// COUNT.
 #[derive(Debug, Default)]
-struct Count {
+pub(super) struct Count {
     counts: Vec<i64>,
 }
 
 impl Accumulator for Count {
-    any!();
-
     fn resize(&mut self, groups: usize) {
         self.counts.resize(groups, 0);
     }
 
     fn update(&mut self, slots: &[u32], rows: &Rows<'_>) {
         match &mut self.counts[..] {
-            [only] if rows.includes_all() => *only += slots.len() as i64,
-            counts => rows.each(slots, |_, slot| counts[slot] += 1),
+            [only] if rows.includes_all() && rows.operations.is_empty() => *only += slots.len() as i64,
+            counts => rows.each(slots, |row, slot| counts[slot] += rows.sign(row)),
         }
     }
 
@@ -295,8 +281,6 @@ struct SumInteger {
 }
 
 impl Accumulator for SumInteger {
-    any!();
-
     fn resize(&mut self, groups: usize) {
         self.sums.resize(groups, None);
     }
@@ -337,15 +321,12 @@ impl Accumulator for SumInteger {
     }
 }
 
-/// SUM of DOUBLEs.
 #[derive(Debug, Default)]
 struct SumFloat {
     sums: Vec<Option<f64>>,
 }
 
 impl Accumulator for SumFloat {
-    any!();
-
     fn resize(&mut self, groups: usize) {
         self.sums.resize(groups, None);
     }
@@ -427,8 +408,6 @@ impl Extreme {
 }
 
 impl Accumulator for Extreme {
-    any!();
-
     fn resize(&mut self, groups: usize) {
         self.values.resize(groups, None);
     }
@@ -527,8 +506,6 @@ impl TextExtreme {
 }
 
 impl Accumulator for TextExtreme {
-    any!();
-
     fn resize(&mut self, groups: usize) {
         self.values.resize(groups, None);
     }

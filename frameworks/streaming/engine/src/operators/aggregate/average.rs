@@ -39,10 +39,6 @@ impl Group {
 }
 
 impl Accumulator for Average {
-    fn as_any(&self) -> &dyn std::any::Any {
-        self
-    }
-
     fn resize(&mut self, groups: usize) {
         self.groups.resize(groups, Group::default());
     }

@@ -55,10 +55,6 @@ impl Collect {
 }
 
 impl Accumulator for Collect {
-    fn as_any(&self) -> &dyn std::any::Any {
-        self
-    }
-
     fn resize(&mut self, groups: usize) {
         self.values.resize_with(groups, Vec::new);
     }
@@ -138,10 +134,6 @@ impl RowExtreme {
 }
 
 impl Accumulator for RowExtreme {
-    fn as_any(&self) -> &dyn std::any::Any {
-        self
-    }
-
     fn resize(&mut self, groups: usize) {
         self.values.resize(groups, None);
     }

@@ -6,7 +6,7 @@ use arrow_array::cast::AsArray;
 use arrow_array::types::Decimal128Type;
 use arrow_array::{ArrayRef, Decimal128Array, new_null_array};
 
-use super::accumulator::{Accumulator, Rows};
+use super::accumulator::{Accumulator, Rows, other};
 use crate::batch::DataType;
 use crate::plan::Function;
 use crate::state::codec::Reader;
@@ -45,10 +45,6 @@ impl Decimals {
 }
 
 impl Accumulator for Decimals {
-    fn as_any(&self) -> &dyn std::any::Any {
-        self
-    }
-
     fn resize(&mut self, groups: usize) {
         self.values.resize(groups, None);
     }
@@ -60,8 +56,7 @@ impl Accumulator for Decimals {
     }
 
     fn merge(&mut self, slot: usize, accumulator: &dyn Accumulator, from: usize) {
-        let other = accumulator.as_any().downcast_ref::<Decimals>();
-        if let Some(value) = other.and_then(|other| other.values[from]) {
+        if let Some(value) = other::<Decimals>(accumulator).values[from] {
             self.take(slot, value);
         }
     }

@@ -2,7 +2,6 @@
 //!
 //! Values are compared and stored in Arrow's row format. A snapshot has the number of values of each group, and then the values.
 
-use std::any::Any;
 use std::fmt;
 use std::sync::Arc;
 
@@ -222,10 +221,6 @@ const PREFETCHED_ROWS: usize = 128;
 const PLANNED: &str = "the values have the planned type";
 
 impl<S: Set> Accumulator for CountDistinct<S> {
-    fn as_any(&self) -> &dyn Any {
-        self
-    }
-
     fn resize(&mut self, groups: usize) {
         self.sets.resize_with(groups, S::default);
     }

@@ -4,7 +4,7 @@ use arrow_array::cast::AsArray;
 use arrow_array::types::TimestampMillisecondType;
 use arrow_array::{Array, ArrayRef, Int64Array};
 
-use super::accumulator::{Accumulator, Rows, any, get_option, other, put_option};
+use super::accumulator::{Accumulator, Rows, get_option, other, put_option};
 use crate::batch::DataType;
 use crate::operators::groups::RowFormat;
 use crate::plan::Function;
@@ -50,8 +50,6 @@ impl FirstOrLast {
 }
 
 impl Accumulator for FirstOrLast {
-    any!();
-
     fn resize(&mut self, groups: usize) {
         self.values.resize(groups, None);
     }
@@ -135,8 +133,6 @@ impl NthValue {
 }
 
 impl Accumulator for NthValue {
-    any!();
-
     fn resize(&mut self, groups: usize) {
         self.values.resize_with(groups, Vec::new);
     }

@@ -9,7 +9,7 @@ use arrow_array::types::Float64Type;
 use arrow_array::{Array, ArrayRef, Float64Array, Int64Array};
 use arrow_buffer::i256;
 
-use super::accumulator::{self, Accumulator, Rows, any, digits, other};
+use super::accumulator::{self, Accumulator, Rows, digits, other};
 use super::first_last::times_and_values;
 use super::statistic::{ratio, unit_of};
 use crate::batch::DataType;
@@ -158,8 +158,6 @@ impl Multiset {
 }
 
 impl Accumulator for Multiset {
-    any!();
-
     fn resize(&mut self, groups: usize) {
         self.values.resize_with(groups, BTreeMap::new);
     }

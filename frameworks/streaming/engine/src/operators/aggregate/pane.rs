@@ -190,7 +190,6 @@ impl Pane {
         }
     }
 
-    /// Marks `slots` as changed.
     pub(super) fn mark_all(&mut self, slots: &[u32]) {
         for &slot in slots {
             let changed = std::mem::replace(&mut self.changed[slot as usize], true);

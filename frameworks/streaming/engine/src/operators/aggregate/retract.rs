@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use arrow_array::{ArrayRef, Decimal128Array, Float64Array, Int64Array, new_null_array};
 
-use super::accumulator::{Accumulator, Rows, any, digits, floats, other};
+use super::accumulator::{Accumulator, Count, Rows, digits, floats, other};
 use super::multiset::{Multiset, MultisetFunction};
 use super::sketch::Percentile;
 use super::statistic::ExactMoments;
@@ -54,46 +54,6 @@ pub(super) fn new(aggregate: &Aggregate, argument: Option<&DataType>) -> Box<dyn
     }
 }
 
-/// COUNT.
-#[derive(Debug, Default)]
-struct Count {
-    counts: Vec<i64>,
-}
-
-impl Accumulator for Count {
-    any!();
-
-    fn resize(&mut self, groups: usize) {
-        self.counts.resize(groups, 0);
-    }
-
-    fn update(&mut self, slots: &[u32], rows: &Rows<'_>) {
-        rows.each(slots, |row, slot| self.counts[slot] += rows.sign(row));
-    }
-
-    fn merge(&mut self, slot: usize, accumulator: &dyn Accumulator, from: usize) {
-        self.counts[slot] += other::<Count>(accumulator).counts[from];
-    }
-
-    fn finish(&self, slots: &[u32]) -> ArrayRef {
-        let counts = slots.iter().map(|&slot| self.counts[slot as usize]);
-        Arc::new(Int64Array::from_iter_values(counts))
-    }
-
-    fn put(&self, slot: usize, bytes: &mut Vec<u8>) {
-        bytes.extend_from_slice(&self.counts[slot].to_le_bytes());
-    }
-
-    fn get(&mut self, slot: usize, reader: &mut Reader<'_>) -> Option<()> {
-        self.counts[slot] = reader.i64()?;
-        Some(())
-    }
-
-    fn bytes(&self) -> usize {
-        self.counts.capacity() * 8
-    }
-}
-
 /// Exact SUM of integers or DECIMALs. The result is NULL for an empty group and on overflow.
 #[derive(Debug)]
 struct ExactSum {
@@ -111,8 +71,6 @@ impl ExactSum {
 }
 
 impl Accumulator for ExactSum {
-    any!();
-
     fn resize(&mut self, groups: usize) {
         self.sums.resize(groups, (0, 0));
     }
@@ -243,8 +201,6 @@ struct Moments {
 }
 
 impl Accumulator for Moments {
-    any!();
-
     fn resize(&mut self, groups: usize) {
         self.values.resize(groups, FloatStats::default());
     }

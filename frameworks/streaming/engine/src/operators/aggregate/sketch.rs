@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use arrow_array::{ArrayRef, Float64Array};
 
-use super::accumulator::{Accumulator, Rows, any, floats, other};
+use super::accumulator::{Accumulator, Rows, floats, other};
 use crate::state::codec::Reader;
 
 /// The ratio of the bounds of a bucket: (1 + a) / (1 - a) with a = 1 %.
@@ -117,8 +117,6 @@ impl Percentile {
 }
 
 impl Accumulator for Percentile {
-    any!();
-
     fn resize(&mut self, groups: usize) {
         self.sketches.resize_with(groups, Sketch::default);
     }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use arrow_array::{ArrayRef, Float64Array};
 use arrow_buffer::i256;
 
-use super::accumulator::{Accumulator, Rows, any, digits, floats, other};
+use super::accumulator::{Accumulator, Rows, digits, floats, other};
 use crate::batch::DataType;
 use crate::plan::Statistic;
 use crate::state::codec::Reader;
@@ -87,8 +87,6 @@ impl ExactMoments {
 }
 
 impl Accumulator for ExactMoments {
-    any!();
-
     fn resize(&mut self, groups: usize) {
         self.sums.resize(groups, (0, i256::ZERO));
         if self.statistic != Statistic::Mean {
@@ -164,8 +162,6 @@ impl Moments {
 }
 
 impl Accumulator for Moments {
-    any!();
-
     fn resize(&mut self, groups: usize) {
         self.values.resize(groups, (0, 0.0, 0.0));
     }

@@ -215,7 +215,6 @@ impl JoinBuffer {
         self.rows.columns(&places)
     }
 
-    /// The numbers of all rows.
     pub(super) fn rows(&self) -> impl Iterator<Item = u32> + use<> {
         self.begin..self.rows.end()
     }
@@ -224,7 +223,6 @@ impl JoinBuffer {
         self.matched[self.at(row)]
     }
 
-    /// Marks a row as matched.
     pub(super) fn set_matched(&mut self, row: u32) {
         let at = self.at(row);
         if self.outer && !std::mem::replace(&mut self.matched[at], true) && row < self.unwritten {

@@ -48,7 +48,6 @@ impl Rows {
         self.index.is_some()
     }
 
-    /// The number of entries.
     pub(super) fn len(&self) -> usize {
         self.rows.len() - self.free.len()
     }
@@ -72,7 +71,6 @@ impl Rows {
         std::iter::successors(there(first), move |number| there(self.row(*number).next))
     }
 
-    /// The numbers of all rows.
     pub(super) fn all(&self) -> impl Iterator<Item = u32> {
         (0..)
             .zip(&self.rows)

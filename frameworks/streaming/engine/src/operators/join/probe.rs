@@ -17,7 +17,6 @@ use crate::expr::Expr;
 use crate::key;
 use crate::operators::{OperatorError, Output};
 
-/// The index of the left side.
 pub(super) const LEFT: usize = 0;
 
 /// A batch that probes the other side. Its keys contain no NULL.
@@ -36,7 +35,6 @@ pub(super) struct ProbeBatch<'a> {
 #[derive(Debug)]
 pub(super) struct Matcher {
     schema: SchemaRef,
-    /// The number of left columns.
     left: usize,
     /// Pairs of key columns that must be compared, because equal hashes do not imply equal values.
     keys_to_compare: Vec<(usize, usize)>,

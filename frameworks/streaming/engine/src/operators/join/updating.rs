@@ -37,7 +37,6 @@ const FORMAT: u8 = 1;
 /// A flag in the tag of a block: counts are absolute, not increments.
 const ABSOLUTE_COUNT: u8 = 2;
 
-/// The state of one input.
 #[derive(Debug)]
 struct Side {
     schema: SchemaRef,

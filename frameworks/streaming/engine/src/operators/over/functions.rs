@@ -20,7 +20,6 @@ const FRAMES_ROWS_MAX: usize = 1 << 20;
 /// ROW_NUMBER, RANK and DENSE_RANK of a row.
 pub(super) type Ranks = [i64; 3];
 
-/// A window function call.
 #[derive(Debug)]
 pub(super) struct WindowFunction {
     planned: OverCall,
@@ -76,7 +75,6 @@ impl WindowFunction {
         start == Bound::Unbounded && end != Bound::Unbounded
     }
 
-    /// Creates the running accumulator, if the call has one.
     pub(super) fn running(&self) -> Option<Box<dyn Accumulator>> {
         self.is_running().then(|| self.accumulator(0))
     }
@@ -117,7 +115,6 @@ impl WindowFunction {
         }
     }
 
-    /// The result for each emitted row.
     pub(super) fn results(
         &self,
         sorted: &SortedRows,

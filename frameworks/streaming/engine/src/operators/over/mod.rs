@@ -28,7 +28,7 @@ use crate::key;
 use crate::operators::aggregate::LATE;
 use crate::operators::aggregate::pane::sort_by_group;
 use crate::operators::aggregate::restored_watermarks::RestoredWatermarks;
-use crate::operators::groups::{RowFormat, canonical_doubles};
+use crate::operators::groups::{RowFormat, canonical_doubles, in_schema_order, sort_columns};
 use crate::operators::restore;
 use crate::operators::{Operator, OperatorError, Output};
 use crate::plan::{Descending, Due, OverCall};
@@ -66,13 +66,7 @@ impl Over {
         calls: &[OverCall],
     ) -> Over {
         let data_type = |column: usize| input.field(column).data_type().clone();
-        let mut columns: Vec<(usize, bool)> = Vec::new();
-        let rest = (0..input.fields().len()).map(|column| (column, false));
-        for (column, descending) in order.iter().map(|(column, by)| (*column, by.0)).chain(rest) {
-            if columns.iter().all(|(known, _)| *known != column) {
-                columns.push((column, descending));
-            }
-        }
+        let columns = sort_columns(order, input.fields().len());
         Over {
             schema,
             partition: partition.to_vec(),
@@ -192,9 +186,7 @@ impl Over {
     fn sorted(&self, pane: &Pane, runs: &[PartitionRows]) -> SortedRows {
         let rows = runs.iter().flat_map(|run| pane.parts[run.slot as usize].rows.iter());
         let found = self.format.columns(rows.map(AsRef::as_ref));
-        let mut all: Vec<(usize, ArrayRef)> = self.columns.iter().copied().zip(found).collect();
-        all.sort_by_key(|(column, _)| *column);
-        let all: Vec<ArrayRef> = all.into_iter().map(|(_, values)| values).collect();
+        let all = in_schema_order(&self.columns, found);
         let order = self.order.iter().map(|(column, _)| canonical_doubles(&all[*column]));
         let order = (!self.order.is_empty()).then(|| self.order_format.rows(&order.collect::<Vec<_>>()));
         SortedRows::new(all, order, runs, self.due != Due::Arrival)

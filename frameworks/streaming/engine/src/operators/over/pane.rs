@@ -19,7 +19,6 @@ pub(super) struct Pane {
     next: BinaryHeap<Reverse<(EventTime, u32)>>,
 }
 
-/// The state of one partition.
 #[derive(Debug, Default)]
 pub(super) struct Partition {
     /// Unsorted rows, each with the watermark that releases it.

@@ -52,7 +52,6 @@ impl OpenSessions {
         }
     }
 
-    /// The number of slots.
     pub(super) fn slots(&self) -> usize {
         self.sessions.len()
     }
@@ -65,7 +64,6 @@ impl OpenSessions {
         self.sessions[slot as usize].key
     }
 
-    /// Start and end of a session.
     pub(super) fn bounds(&self, slot: u32) -> (i64, i64) {
         let session = self.sessions[slot as usize];
         (session.first, session.last.saturating_add(self.gap))
@@ -76,7 +74,6 @@ impl OpenSessions {
         self.bounds(slot).1 - 1
     }
 
-    /// The sessions of a key.
     pub(super) fn sessions(&self, key: u32) -> impl Iterator<Item = u32> + '_ {
         let some = |slot: u32| (slot != NONE).then_some(slot);
         let head = self.heads.get(key as usize).copied().and_then(some);

@@ -21,7 +21,7 @@ use crate::key;
 use crate::operators::aggregate::LATE;
 use crate::operators::aggregate::pane::sort_by_group;
 use crate::operators::aggregate::restored_watermarks::RestoredWatermarks;
-use crate::operators::groups::{Groups, RowFormat};
+use crate::operators::groups::{Groups, RowFormat, in_schema_order, sort_columns};
 use crate::operators::restore;
 use crate::operators::upsert::UpsertMaterializer;
 use crate::operators::{Operator, OperatorError, Output};
@@ -122,18 +122,7 @@ impl TopN {
         number: bool,
     ) -> TopN {
         let data_type = |column: usize| input.field(column).data_type().clone();
-        let mut columns: Vec<(usize, bool)> = Vec::new();
-        let rest = (0..input.fields().len()).map(|column| (column, false));
-        for (column, descending) in order
-            .iter()
-            .map(|(column, descending)| (*column, descending.0))
-            .chain(rest)
-        {
-            // Only the first mention of a column affects the order.
-            if columns.iter().all(|(known, _)| *known != column) {
-                columns.push((column, descending));
-            }
-        }
+        let columns = sort_columns(order, input.fields().len());
         TopN {
             schema,
             partition: partition.to_vec(),
@@ -220,14 +209,7 @@ impl TopN {
             .flat_map(|slot| (1..).zip(pane.rows[slot].iter().map(Vec::as_slice)))
             .collect();
         for rows in rows.chunks(ROWS_MAX) {
-            let mut columns: Vec<(usize, ArrayRef)> = self
-                .columns
-                .iter()
-                .copied()
-                .zip(self.format.columns(rows.iter().map(|(_, row)| *row)))
-                .collect();
-            columns.sort_by_key(|(column, _)| *column);
-            let mut columns: Vec<ArrayRef> = columns.into_iter().map(|(_, values)| values).collect();
+            let mut columns = in_schema_order(&self.columns, self.format.columns(rows.iter().map(|(_, row)| *row)));
             if self.number {
                 let numbers = rows.iter().map(|(number, _)| *number);
                 columns.push(Arc::new(Int64Array::from_iter_values(numbers)));

@@ -97,7 +97,6 @@ impl SortedPartitions {
         }
     }
 
-    /// The multiplicity of a row.
     pub(super) fn times(&self, slot: usize, row: &[u8]) -> i32 {
         match self {
             SortedPartitions::First { rows, .. } => rows[slot].iter().filter(|known| ***known == *row).count() as i32,

@@ -21,7 +21,7 @@ use crate::batch::{DataType, ROWS_MAX, SchemaRef};
 use crate::changes::{self, DELETE, INSERT};
 use crate::key;
 use crate::operators::aggregate::pane::sort_by_group;
-use crate::operators::groups::{Groups, RowFormat};
+use crate::operators::groups::{Groups, RowFormat, in_schema_order, sort_columns};
 use crate::operators::restore::corrupt_state;
 use crate::operators::ttl::{DELETED, Expiry, UNKNOWN};
 use crate::operators::upsert::UpsertMaterializer;
@@ -89,13 +89,7 @@ impl UpdatingTop {
         let operation = changes::are_in(input).then(|| input.fields().len() - 1);
         let width = operation.unwrap_or(input.fields().len());
         let data_type = |column: usize| input.field(column).data_type().clone();
-        let mut columns: Vec<(usize, bool)> = Vec::new();
-        let order = order.iter().map(|(column, descending)| (*column, descending.0));
-        for (column, descending) in order.chain((0..width).map(|column| (column, false))) {
-            if columns.iter().all(|(known, _)| *known != column) {
-                columns.push((column, descending));
-            }
-        }
+        let columns = sort_columns(order, width);
         let types = columns
             .iter()
             .map(|&(column, descending)| (data_type(column), descending));
@@ -188,9 +182,7 @@ impl UpdatingTop {
     /// Emits (row, row number, operation) triples.
     fn emit(&self, rows: &[(&[u8], i64, i8)], output: &mut Output) -> Result<(), OperatorError> {
         let values = self.format.columns(rows.iter().map(|(row, ..)| *row));
-        let mut columns: Vec<(usize, ArrayRef)> = self.columns.iter().copied().zip(values).collect();
-        columns.sort_by_key(|(column, _)| *column);
-        let mut columns: Vec<ArrayRef> = columns.into_iter().map(|(_, values)| values).collect();
+        let mut columns = in_schema_order(&self.columns, values);
         if self.number {
             let numbers = rows.iter().map(|(_, number, _)| *number);
             columns.push(Arc::new(Int64Array::from_iter_values(numbers)));

@@ -23,7 +23,6 @@ pub(crate) struct LastRows {
     entries: Vec<Entry>,
     /// All records, including replaced ones.
     records: RowBuffer,
-    /// The number of deleted keys.
     deleted: usize,
     /// The number of deleted keys whose deletion is in a snapshot.
     forgettable: usize,

@@ -44,7 +44,6 @@ const START_TIMEOUT: Duration = Duration::from_secs(45);
 const FETCH_BYTES_MAX: usize = 16 << 20;
 const PARTITION_BYTES_MAX: usize = 1 << 20;
 
-/// The topic subscription.
 #[derive(Debug, Clone)]
 pub(super) enum Topics {
     Named(Vec<String>),
@@ -71,7 +70,6 @@ pub(super) enum Start {
     At(i64),
 }
 
-/// The settings of the consumer.
 #[derive(Debug, Clone)]
 pub(super) struct Settings {
     pub(super) cluster: Cluster,
@@ -172,7 +170,6 @@ impl ReaderHandle {
     }
 }
 
-/// The topic and the partition of a split.
 pub(super) fn parse_split(split: &str) -> Option<(&str, i32)> {
     let (topic, partition) = split.rsplit_once('/')?;
     Some((topic, partition.parse().ok()?))

@@ -65,7 +65,6 @@ pub(super) struct Queue {
     pub(super) paused: bool,
     /// When a fetch or a probe last succeeded, or fetching began.
     pub(super) responded_at: Option<Instant>,
-    /// The error of the last probe.
     pub(super) error: Option<String>,
 }
 

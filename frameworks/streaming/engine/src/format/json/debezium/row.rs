@@ -43,7 +43,6 @@ pub(super) struct RowWriter {
     unescaped: Vec<u8>,
 }
 
-/// A declared column.
 #[derive(Debug)]
 struct Column {
     field: FieldRef,

@@ -27,7 +27,6 @@ const SCALE_MAX: u32 = 2_400;
 /// A bit string is padded with zeros up to this length.
 const BITS_PADDED_MAX: usize = 4_096;
 
-/// The reason why a value is rejected.
 #[derive(Debug, Clone, Copy)]
 enum ValueError {
     Mistyped,
