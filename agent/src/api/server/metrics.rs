@@ -116,8 +116,8 @@ impl Api {
         let work_dir = self.launcher.layout.work_dir().to_owned();
         let room = blocking(move || gc::room(&work_dir)).await?;
         let mut metrics = of_core(&stats);
-        metrics.extend(of_fetcher(self.launcher.fetcher.stats()));
-        metrics.extend(of_images(self.launcher.images.stats()));
+        metrics.extend(of_fetcher(self.launcher.fetcher.figures()));
+        metrics.extend(of_images(self.launcher.images.figures()));
         metrics.extend(
             room.ok()
                 .map(|room| metric("agent/disk_free_bytes", room.free_bytes as f64)),
