@@ -14,9 +14,9 @@
 //! cycle:
 //!
 //! ```text
-//!   stands by ---- takes the name ----> reads what is kept ----> subscribes, is active
-//!       ^                                                              |
-//!       +--------------------- finds another one named ----------------+
+//!   standby ---- acquires the lease ----> loads its state ----> subscribes, is active
+//!      ^                                                              |
+//!      +---------------------- loses the lease -----------------------+
 //! ```
 //!
 //! [`ControlListener`] serves the control port. A standby redirects requests to the active scheduler.

@@ -11,7 +11,7 @@ use proffer_proto::v1::{AgentId, Request};
 /// The agent property that a constraint tests.
 ///
 /// ```
-/// use proffer_sdk::wishes::{Attribute, constraints};
+/// use proffer_sdk::offer_constraints::{Attribute, constraints};
 ///
 /// let near = [Attribute::named("rack").matches("r[12]"), Attribute::zone().equals("a")];
 /// let any_of = [near.to_vec(), vec![Attribute::named("spare").exists()]];
@@ -107,7 +107,7 @@ where
 /// Builds a demand for `count` instances of at least these resources, on any agent.
 ///
 /// ```
-/// use proffer_sdk::wishes::demand;
+/// use proffer_sdk::offer_constraints::demand;
 ///
 /// assert_eq!(demand("cpus:4;mem:1024", 3).unwrap().count(), 3);
 /// assert!(demand("cpus", 1).is_err());

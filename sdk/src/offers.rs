@@ -1,8 +1,8 @@
-//! Places task shapes on offers.
+//! Placement of tasks on offers.
 //!
-//! A matcher holds what is left of some offers while it places one task after the other. Offers of one agent for the same
-//! role are used together. Reserved resources are used before unreserved ones; persistent volumes and shared resources are
-//! left alone.
+//! A [`Matcher`] tracks the remaining resources of a set of offers while it places tasks one by one. It combines offers
+//! from the same agent and role, uses reserved resources before unreserved ones, and ignores persistent volumes and
+//! shared resources.
 
 use std::collections::{BTreeMap, HashMap};
 use std::time::{Duration, SystemTime};
@@ -15,18 +15,19 @@ use proffer_proto::v1::{
 
 use crate::calls::build;
 
-/// Until when an offer may be answered, by the master's clock; unset where it is held without end.
+/// Returns the time at which an offer expires, on the master's clock, or `None` if it does not expire.
 pub fn deadline(offer: &Offer) -> Option<SystemTime> {
     offer.deadline.map(time)
 }
 
-/// From when on an offer is rescinded as soon as another framework waits for it, by the master's clock.
+/// Returns the time, on the master's clock, after which the offer is rescinded as soon as another framework is waiting
+/// for its resources.
 pub fn patient_until(offer: &Offer) -> Option<SystemTime> {
     offer.patient_until.map(time)
 }
 
-/// Whether a task was not launched because another framework had accepted first what it was to run on; launched on another offer
-/// it may do well.
+/// Returns true if a launch failed because another framework accepted the same resources first. Retry it on another
+/// offer.
 pub fn is_conflict(status: &TaskStatus) -> bool {
     status.reason() == task_status::Reason::OfferConflict
 }
@@ -35,31 +36,31 @@ fn time(time: TimeInfo) -> SystemTime {
     SystemTime::UNIX_EPOCH + Duration::from_nanos(time.nanoseconds.try_into().unwrap_or_default())
 }
 
-/// A port that a task needs.
+/// A port requirement.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum WantedPort {
-    /// Any free one.
+    /// Any free port.
     Any,
-    /// This very one.
+    /// A specific port.
     Fixed(u16),
 }
 
-/// What an agent must be like.
+/// A condition on an agent.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Constraint {
-    /// An attribute, or the host name where the attribute is called `hostname`, has this value.
+    /// The attribute has this value. The attribute `hostname` refers to the host name.
     Equals(String, String),
-    /// It is absent, or has another value.
+    /// The attribute is absent or has a different value.
     NotEquals(String, String),
 }
 
 impl Constraint {
-    /// The attribute has this value; the attribute `hostname` is the host name.
+    /// Requires an attribute to have this value. The attribute `hostname` refers to the host name.
     pub fn equals(attribute: impl Into<String>, value: impl Into<String>) -> Self {
         Constraint::Equals(attribute.into(), value.into())
     }
 
-    /// The attribute is absent or has another value.
+    /// Requires an attribute to be absent or to have a different value.
     pub fn not_equals(attribute: impl Into<String>, value: impl Into<String>) -> Self {
         Constraint::NotEquals(attribute.into(), value.into())
     }
@@ -79,7 +80,7 @@ impl Constraint {
     }
 }
 
-/// An attribute that is a text or a number, as text.
+/// Returns a text or scalar attribute as a string.
 fn text_of(attribute: &Attribute) -> Option<String> {
     let number = || attribute.scalar.as_ref().map(|scalar| scalar.value.to_string());
     attribute.text.as_ref().map(|text| text.value.clone()).or_else(number)
@@ -88,16 +89,16 @@ fn text_of(attribute: &Attribute) -> Option<String> {
 /// How the tasks of a group are placed relative to each other.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum Strategy {
-    /// On as few agents as possible.
+    /// Use as few agents as possible.
     #[default]
     Pack,
-    /// Evenly over the agents.
+    /// Spread tasks evenly across agents.
     Spread,
-    /// At most one on each agent.
+    /// Place at most one task on each agent.
     Unique,
 }
 
-/// What a task needs.
+/// A task's resource and placement requirements.
 ///
 /// ```
 /// use proffer_sdk::offers::{Constraint, Strategy, TaskShape};
@@ -113,67 +114,67 @@ pub enum Strategy {
 pub struct TaskShape {
     /// Scalar resources by name: `cpus`, `mem` and `disk` (MiB), `gpus`, or any other.
     pub scalars: BTreeMap<String, f64>,
-    /// Ports, in the order in which the task knows them.
+    /// The required ports, in the order in which the task receives them.
     pub ports: Vec<WantedPort>,
-    /// What the agent must be like; all must hold.
+    /// Conditions that the agent must all satisfy.
     pub constraints: Vec<Constraint>,
-    /// Takes only resources offered to this role.
+    /// If set, only resources offered to this role are used.
     pub role: Option<String>,
-    /// Prefers resources that may be taken back; of each name it takes one or the other.
+    /// Prefers revocable resources. Revocable and regular resources of the same name are never mixed.
     pub revocable: bool,
-    /// The tasks among which the strategy decides.
+    /// The group of tasks that the strategy applies to.
     pub group: String,
     /// How to choose among the agents that fit.
     pub strategy: Strategy,
 }
 
 impl TaskShape {
-    /// Processors.
+    /// Sets the number of CPUs.
     pub fn cpus(self, cpus: f64) -> Self {
         self.scalar("cpus", cpus)
     }
 
-    /// Memory in MiB.
+    /// Sets the memory, in MiB.
     pub fn mem(self, mem_mib: f64) -> Self {
         self.scalar("mem", mem_mib)
     }
 
-    /// Disk in MiB.
+    /// Sets the disk space, in MiB.
     pub fn disk(self, disk_mib: f64) -> Self {
         self.scalar("disk", disk_mib)
     }
 
-    /// Any scalar resource.
+    /// Sets the amount of a scalar resource.
     pub fn scalar(mut self, name: impl Into<String>, amount: f64) -> Self {
         self.scalars.insert(name.into(), amount);
         self
     }
 
-    /// More ports, whichever are free.
+    /// Adds `count` dynamically assigned ports.
     pub fn any_ports(mut self, count: usize) -> Self {
         self.ports.extend(std::iter::repeat_n(WantedPort::Any, count));
         self
     }
 
-    /// One more port, this very one.
+    /// Adds a specific port.
     pub fn fixed_port(mut self, port: u16) -> Self {
         self.ports.push(WantedPort::Fixed(port));
         self
     }
 
-    /// One more constraint.
+    /// Adds a constraint.
     pub fn constraint(mut self, constraint: Constraint) -> Self {
         self.constraints.push(constraint);
         self
     }
 
-    /// Takes only resources offered to this role.
+    /// Uses only resources offered to this role.
     pub fn role(mut self, role: impl Into<String>) -> Self {
         self.role = Some(role.into());
         self
     }
 
-    /// How to place it relative to the other tasks of a group.
+    /// Sets the task's group, and how tasks in that group are placed.
     pub fn strategy(mut self, group: impl Into<String>, strategy: Strategy) -> Self {
         self.group = group.into();
         self.strategy = strategy;
@@ -181,22 +182,22 @@ impl TaskShape {
     }
 }
 
-/// Where a task goes, and with what.
+/// The agent and the resources chosen for a task.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Placement {
-    /// The offers that are used, all of one agent and role.
+    /// The offers used, all from one agent and role.
     pub offer_ids: Vec<OfferId>,
     /// The agent.
     pub agent_id: AgentId,
-    /// Its host name.
+    /// The agent's host name.
     pub hostname: String,
-    /// The resources, as the task's message names them.
+    /// The resources for the `TaskInfo`.
     pub resources: Vec<Resource>,
-    /// The ports, in the order of the shape.
+    /// The assigned ports, in the shape's order.
     pub ports: Vec<u16>,
 }
 
-/// Places one task after the other on what is left of some offers.
+/// Places tasks one by one on the remaining resources of a set of offers.
 ///
 /// ```
 /// use proffer_sdk::offers::{Matcher, TaskShape};
@@ -212,7 +213,7 @@ pub struct Placement {
 #[derive(Debug, Clone)]
 pub struct Matcher {
     agents: Vec<Agent>,
-    /// How many tasks of a group are on an agent.
+    /// The number of tasks by group and agent.
     counts: HashMap<(String, String), usize>,
 }
 
@@ -228,7 +229,6 @@ struct Agent {
     placed: usize,
 }
 
-/// One offered resource and what is left of it.
 #[derive(Debug, Clone)]
 struct OfferedResource {
     offer: usize,
@@ -242,7 +242,7 @@ enum Remaining {
     Ports(Ranges),
 }
 
-/// A part of a piece that a task takes.
+/// The part of an offered resource that a task takes.
 #[derive(Debug)]
 enum Portion {
     Scalar(Scalar),
@@ -250,7 +250,7 @@ enum Portion {
 }
 
 impl Matcher {
-    /// Begins with these offers.
+    /// Creates a matcher for these offers.
     pub fn new<'a>(offers: impl IntoIterator<Item = &'a Offer>) -> Self {
         let mut agents: Vec<Agent> = Vec::new();
         for offer in offers {
@@ -278,12 +278,12 @@ impl Matcher {
         }
     }
 
-    /// Tells of a task of a group that runs on an agent already.
+    /// Records a task of a group that already runs on an agent.
     pub fn running(&mut self, group: impl Into<String>, agent_id: &AgentId) {
         *self.counts.entry((group.into(), agent_id.value.clone())).or_default() += 1;
     }
 
-    /// Places a task, where it fits anywhere, and takes what it needs from the offers.
+    /// Places a task and deducts its resources. Returns `None` if it fits nowhere.
     pub fn place(&mut self, shape: &TaskShape) -> Option<Placement> {
         let chosen = self
             .agents
@@ -324,7 +324,7 @@ impl Agent {
             }
             let left = match (resource.name.as_str(), &resource.scalar, &resource.ranges) {
                 ("ports", _, Some(ranges)) => Remaining::Ports(ports_of(ranges)),
-                // What is no amount is nothing.
+                // An invalid amount counts as zero.
                 (_, Some(scalar), _) => Remaining::Scalar(Scalar::from_f64(scalar.value).unwrap_or_default()),
                 _ => continue,
             };
@@ -347,7 +347,7 @@ impl Agent {
         left.sum::<Scalar>().thousandths()
     }
 
-    /// What the task would take of which piece, where it fits.
+    /// Returns what the task would take from each resource, or `None` if it does not fit.
     fn parts(&self, shape: &TaskShape) -> Option<Vec<(usize, Portion)>> {
         if shape.role.is_some() && shape.role != self.role {
             return None;
@@ -397,7 +397,7 @@ impl Agent {
             if piece.resource.revocable.is_some() != revocable {
                 continue;
             }
-            // A port that the task names is not one of those that it leaves open.
+            // Do not assign one of the fixed ports as a dynamic port.
             let candidates = free.values().filter(|port| !fixed.contains(port));
             let mut taken: Vec<u64> = candidates.take(any_missing).collect();
             any_missing -= taken.len();
@@ -440,7 +440,7 @@ impl Agent {
 }
 
 impl OfferedResource {
-    /// The part as a resource of the same kind: reservation, role and all.
+    /// Returns the portion as a resource with the same reservations and role.
     fn resource_of(&self, part: &Portion) -> Resource {
         let mut resource = self.resource.clone();
         match part {
@@ -459,16 +459,13 @@ impl OfferedResource {
     }
 }
 
-/// What is launched at a placement.
 #[derive(Debug)]
 pub(crate) enum Launch {
-    /// A task by itself.
     Task(Box<TaskInfo>),
-    /// What launches several together.
     Pod(Vec<offer::Operation>),
 }
 
-/// What is launched on the same offers.
+/// Launches that share offers.
 #[derive(Debug, Default)]
 struct Batch {
     offer_ids: Vec<OfferId>,
@@ -496,7 +493,7 @@ impl Batch {
     }
 }
 
-/// Groups launches into one ACCEPT for each agent and role.
+/// Groups launches into one ACCEPT per agent and role.
 pub(crate) fn accepts(launches: Vec<(Placement, Launch)>, filters: Option<Filters>) -> Vec<Call> {
     let mut grouped: Vec<Batch> = Vec::new();
     for (placement, launch) in launches {
@@ -516,7 +513,7 @@ pub(crate) fn accepts(launches: Vec<(Placement, Launch)>, filters: Option<Filter
     grouped.into_iter().map(|batch| batch.accept(filters)).collect()
 }
 
-/// The operation that launches tasks.
+/// Builds a LAUNCH operation.
 ///
 /// ```
 /// let operation = proffer_sdk::offers::launch(vec![]);
@@ -530,22 +527,22 @@ fn is_reserved(resource: &Resource) -> bool {
     !resource.reservations.is_empty() || resource.reservation.is_some()
 }
 
-/// A wanted amount, where it is one; a part of a thousandth counts as a whole one.
+/// Rounds up to thousandths. Returns `None` for an invalid amount.
 pub(crate) fn rounded_up(amount: f64) -> Option<Scalar> {
     let nearest = Scalar::from_f64(amount).ok()?;
-    // What a float adds by itself is far below this.
+    // Well above the floating-point error.
     let is_more = amount * 1000.0 - nearest.thousandths() as f64 > 1e-6;
     Some(nearest + Scalar::from_thousandths(u64::from(is_more)))
 }
 
-/// The offered ports, as far as there are such ports.
+/// Returns the offered ports, clamped to valid port numbers.
 fn ports_of(offered: &value::Ranges) -> Ranges {
     let last = u64::from(u16::MAX);
     let ports = offered.range.iter().map(|range| (range.begin, range.end.min(last)));
     Ranges::from_intervals(ports.filter(|(begin, end)| begin <= end)).unwrap_or_default()
 }
 
-/// The ports that a task names; `None` where it names one twice.
+/// Returns the fixed ports, or `None` if one is listed twice.
 fn fixed_ports(wanted: &[WantedPort]) -> Option<Vec<u64>> {
     let mut fixed = Vec::new();
     for port in wanted {
@@ -560,7 +557,7 @@ fn fixed_ports(wanted: &[WantedPort]) -> Option<Vec<u64>> {
     Some(fixed)
 }
 
-/// Puts the fixed ports where they were asked for, and the others in between.
+/// Orders the assigned ports like the requested ones.
 fn in_order_of(wanted: &[WantedPort], taken: &Ranges) -> Vec<u16> {
     let taken = taken.values().filter_map(|port| u16::try_from(port).ok());
     let mut any = taken.filter(|port| !wanted.contains(&WantedPort::Fixed(*port)));

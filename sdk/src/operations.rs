@@ -1,7 +1,8 @@
-//! Offer operations: what makes reserved resources and persistent volumes of offered ones.
+//! Offer operations, which create and remove reservations and persistent volumes.
 //!
-//! Operations of one ACCEPT are carried out in their order, and each finds what the one before has made; so a volume can be
-//! made and used in one go. An operation with an id is answered by [`Scheduler::operation`](crate::Scheduler::operation).
+//! The operations in one ACCEPT are applied in order, each to the result of the previous one. A single call can
+//! therefore create a volume and use it. The outcome of an operation with an id is delivered to
+//! [`Scheduler::operation`](crate::Scheduler::operation).
 //!
 //! ```
 //! use proffer_sdk::operations;
@@ -28,10 +29,10 @@ use proffer_proto::v1::{
     AgentId, OperationId, OperationState, OperationStatus, Resource, TaskInfo, Volume, value, volume,
 };
 
-/// How many final statuses are remembered, so that none is told twice.
+/// The number of delivered updates remembered for deduplication.
 const DELIVERED_MAX: usize = 1024;
 
-/// An amount of a resource that is not reserved; `disk` and `mem` in megabytes (2^20 bytes).
+/// Builds an unreserved scalar resource. `disk` and `mem` are in MiB.
 pub fn scalar(name: &str, amount: f64) -> Resource {
     Resource {
         name: name.to_owned(),
@@ -41,7 +42,8 @@ pub fn scalar(name: &str, amount: f64) -> Resource {
     }
 }
 
-/// The resource as it is when it is reserved for this role as well. Within a reservation the role refines it: it is one below.
+/// Adds a dynamic reservation for a role. If the resource is already reserved, this refines the reservation to a
+/// descendant role.
 pub fn reserved(mut resource: Resource, role: &str) -> Resource {
     resource.reservations.push(ReservationInfo {
         role: Some(role.to_owned()),
@@ -51,8 +53,8 @@ pub fn reserved(mut resource: Resource, role: &str) -> Resource {
     resource
 }
 
-/// Reserved disk space as it is when it is a persistent volume, mounted there in containers: below the sandbox where the
-/// path is relative.
+/// Turns reserved disk space into a persistent volume mounted at `container_path`. A relative path is resolved against
+/// the sandbox.
 pub fn volume(mut disk: Resource, id: &str, container_path: &str) -> Resource {
     let source = disk.disk.take().and_then(|disk| disk.source);
     disk.disk = Some(Box::new(DiskInfo {
@@ -70,7 +72,7 @@ pub fn volume(mut disk: Resource, id: &str, container_path: &str) -> Resource {
     disk
 }
 
-/// The volume as a task has it that may only read it.
+/// Makes a volume's mount read-only.
 pub fn read_only(mut volume: Resource) -> Resource {
     if let Some(mount) = volume.disk.as_mut().and_then(|disk| disk.volume.as_mut()) {
         mount.mode = volume::Mode::Ro.into();
@@ -78,12 +80,13 @@ pub fn read_only(mut volume: Resource) -> Resource {
     volume
 }
 
-/// The id of a persistent volume.
+/// Returns the id of a persistent volume.
 pub fn volume_id(resource: &Resource) -> Option<&str> {
     Some(&resource.disk.as_ref()?.persistence.as_ref()?.id)
 }
 
-/// Takes so much of a resource out of some resources, in pieces as they are; nothing of persistent volumes. `None` where there is less.
+/// Removes an amount of a resource from a list, and returns it in pieces that keep their reservations. Persistent
+/// volumes are skipped. Returns `None` if there is not enough.
 ///
 /// ```
 /// use proffer_sdk::operations::{carve, scalar};
@@ -117,7 +120,8 @@ pub fn carve(resources: &mut Vec<Resource>, name: &str, amount: f64) -> Option<V
     (wanted == 0).then_some(pieces)
 }
 
-/// Gives an operation an id, which is new within the framework: then its outcome is told until it is acknowledged. Not for launches.
+/// Sets an operation's id, which must be unique within the framework. The outcome is then reported until it is
+/// acknowledged. Launches cannot have an id.
 pub fn named(operation: Operation, id: &str) -> Operation {
     Operation {
         id: Some(OperationId { value: id.to_owned() }),
@@ -125,7 +129,7 @@ pub fn named(operation: Operation, id: &str) -> Operation {
     }
 }
 
-/// Reserves resources, given as they are to become.
+/// Builds a RESERVE operation. Pass the resources with their new reservation.
 pub fn reserve(resources: Vec<Resource>) -> Operation {
     let source = Vec::new();
     Operation {
@@ -134,7 +138,7 @@ pub fn reserve(resources: Vec<Resource>) -> Operation {
     }
 }
 
-/// Takes the innermost reservation of resources away.
+/// Builds an UNRESERVE operation, which removes the innermost reservation.
 pub fn unreserve(resources: Vec<Resource>) -> Operation {
     Operation {
         unreserve: Some(operation::Unreserve { resources }),
@@ -142,7 +146,7 @@ pub fn unreserve(resources: Vec<Resource>) -> Operation {
     }
 }
 
-/// Makes volumes of reserved disk space, given as they are to become.
+/// Builds a CREATE operation. Pass the volumes as they should be created.
 pub fn create(volumes: Vec<Resource>) -> Operation {
     Operation {
         create: Some(operation::Create { volumes }),
@@ -150,7 +154,7 @@ pub fn create(volumes: Vec<Resource>) -> Operation {
     }
 }
 
-/// Makes reserved disk space of volumes again. Their data is removed.
+/// Builds a DESTROY operation, which deletes the volumes' data and leaves reserved disk space.
 pub fn destroy(volumes: Vec<Resource>) -> Operation {
     Operation {
         destroy: Some(operation::Destroy { volumes }),
@@ -158,7 +162,7 @@ pub fn destroy(volumes: Vec<Resource>) -> Operation {
     }
 }
 
-/// Adds disk space that is reserved like the volume to it.
+/// Builds a GROW_VOLUME operation. The added disk space must have the same reservation as the volume.
 pub fn grow(volume: Resource, addition: Resource) -> Operation {
     Operation {
         grow_volume: Some(Box::new(operation::GrowVolume { volume, addition })),
@@ -166,7 +170,7 @@ pub fn grow(volume: Resource, addition: Resource) -> Operation {
     }
 }
 
-/// Takes so many megabytes from a volume.
+/// Builds a SHRINK_VOLUME operation.
 pub fn shrink(volume: Resource, megabytes: f64) -> Operation {
     let subtract = value::Scalar { value: megabytes };
     Operation {
@@ -175,7 +179,7 @@ pub fn shrink(volume: Resource, megabytes: f64) -> Operation {
     }
 }
 
-/// Launches tasks, beside operations that make what they use.
+/// Builds a LAUNCH operation.
 pub fn launch(task_infos: Vec<TaskInfo>) -> Operation {
     Operation {
         launch: Some(operation::Launch { task_infos }),
@@ -190,7 +194,7 @@ fn of(kind: operation::Type) -> Operation {
     }
 }
 
-/// Whether nothing follows a state.
+/// Returns true if the state is terminal.
 pub fn is_final(state: OperationState) -> bool {
     use OperationState as State;
     !matches!(
@@ -202,7 +206,7 @@ pub fn is_final(state: OperationState) -> bool {
     )
 }
 
-/// The operations whose outcome is not known, and the outcomes that were told.
+/// Pending operations, and recently delivered updates.
 #[derive(Debug, Default)]
 pub(crate) struct OperationTable {
     open: BTreeMap<String, Option<AgentId>>,
@@ -210,7 +214,7 @@ pub(crate) struct OperationTable {
 }
 
 impl OperationTable {
-    /// Learns the operations of an ACCEPT that is being made.
+    /// Records the operations in an outgoing ACCEPT.
     pub(crate) fn observe_call(&mut self, call: &Call) {
         for operation in call.accept.iter().flat_map(|accept| &accept.operations) {
             if let Some(id) = &operation.id {
@@ -219,7 +223,7 @@ impl OperationTable {
         }
     }
 
-    /// Whether a status is to be told; one with a uuid is told once.
+    /// Records a status. Returns false if one with the same uuid was already delivered.
     pub(crate) fn is_new(&mut self, status: &OperationStatus) -> bool {
         if let Some(id) = &status.operation_id {
             match is_final(status.state()) {
@@ -240,7 +244,7 @@ impl OperationTable {
         true
     }
 
-    /// What is to be asked for after a new subscription.
+    /// Returns the operations to reconcile after a resubscription.
     pub(crate) fn open(&self) -> Vec<(OperationId, Option<AgentId>)> {
         let open = self.open.iter();
         open.map(|(id, agent)| (OperationId { value: id.clone() }, agent.clone()))

@@ -1,4 +1,4 @@
-//! Clients of the operator APIs of masters and agents.
+//! Clients for the operator APIs of masters and agents.
 
 use std::time::Duration;
 
@@ -31,12 +31,11 @@ pub use agent_tokens::AgentTokens;
 
 pub use crate::master_group::{GroupClient, GroupError};
 
-/// Lists grow with the cluster, so an answer may be as long as gRPC allows.
+/// Lists grow with the cluster, so allow the gRPC maximum.
 const RESPONSE_BYTES_MAX: usize = u32::MAX as usize;
-/// How long a connection to an agent may take.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Asks the leading master, following it where it changes.
+/// A client for the master's operator API. It follows leader changes.
 ///
 /// ```no_run
 /// # async fn example() -> anyhow::Result<()> {
@@ -53,16 +52,16 @@ pub struct OperatorClient {
     masters: Masters,
     leader: Leader,
     timeout: Duration,
-    /// Who answered last.
+    /// The master that responded last.
     address: Option<String>,
     incomplete: Option<master::response::Incomplete>,
 }
 
 impl OperatorClient {
-    /// Gives up on a call after this time unless told otherwise.
+    /// The default timeout for a call.
     pub const TIMEOUT: Duration = Duration::from_secs(10);
 
-    /// Connects at the first call.
+    /// Creates a client that connects on first use.
     pub fn new(masters: Masters) -> Self {
         OperatorClient {
             leader: Leader::new(masters.clone()),
@@ -73,18 +72,18 @@ impl OperatorClient {
         }
     }
 
-    /// Gives up on a call after this time, in which it looks for the leader.
+    /// Sets the timeout for a call, including the search for the leader.
     pub fn timeout(mut self, timeout: Duration) -> Self {
         self.timeout = timeout;
         self
     }
 
-    /// The address of the master that answered last.
+    /// Returns the address of the master that responded last.
     pub fn leader(&self) -> Option<&str> {
         self.address.as_deref()
     }
 
-    /// Connects to the agent that serves at `host:port`, and shows it passes if this client has a credential.
+    /// Connects to the agent at `host:port`. If this client has a credential, the agent's client uses scoped tokens.
     pub async fn agent(&mut self, address: &str) -> Result<AgentClient, CallError> {
         let credential = self.masters.credential();
         if credential
@@ -95,19 +94,19 @@ impl OperatorClient {
         }
         let known = self.get_agents().await?;
         let attached = known.agents.into_iter().map(|agent| (agent.pid, agent.agent_info));
-        // A new leader waits for them to come back.
+        // Agents that have not reregistered with a new leader yet.
         let recovered = known.recovered_agents.into_iter().map(|info| (None, info));
         let mut all = attached.chain(recovered);
         let found = all.find(|(pid, info)| serves_at(info, pid.as_deref(), address));
         match found.and_then(|(_, info)| info.id) {
             Some(id) => AgentClient::connect_with(address, AgentTokens::new(&self.masters, id)).await,
-            // The masters know it by another address, or not at all. In an open cluster it answers nevertheless.
+            // The masters do not know an agent at this address. In an open cluster it still responds.
             None => AgentClient::connect(address).await,
         }
     }
 
-    /// Makes any call. It is repeated at the next master where one does not lead or does not answer, so a call that
-    /// changes something may be carried out although the answer is an error.
+    /// Sends any call. It is retried at the next master if one is not the leader or does not respond, so a change may
+    /// have been applied even if this returns an error.
     pub async fn submit(&mut self, call: master::Call) -> Result<master::Response, CallError> {
         let attempt = |connection: Connection| {
             let call = call.clone();
@@ -127,37 +126,37 @@ impl OperatorClient {
         .await
     }
 
-    /// The agents, with their resources.
+    /// Returns the agents and their resources.
     pub async fn get_agents(&mut self) -> Result<master::response::GetAgents, CallError> {
         let response = self.get(master::call::Type::GetAgents).await?;
         response.get_agents.ok_or_else(|| missing("get_agents"))
     }
 
-    /// The frameworks, with their offers.
+    /// Returns the frameworks and their offers.
     pub async fn get_frameworks(&mut self) -> Result<master::response::GetFrameworks, CallError> {
         let response = self.get(master::call::Type::GetFrameworks).await?;
         response.get_frameworks.ok_or_else(|| missing("get_frameworks"))
     }
 
-    /// The tasks, completed ones too.
+    /// Returns the tasks, including completed ones.
     pub async fn get_tasks(&mut self) -> Result<master::response::GetTasks, CallError> {
         let response = self.get(master::call::Type::GetTasks).await?;
         response.get_tasks.ok_or_else(|| missing("get_tasks"))
     }
 
-    /// Agents, frameworks and tasks at one moment.
+    /// Returns a consistent snapshot of agents, frameworks and tasks.
     pub async fn get_state(&mut self) -> Result<master::response::GetState, CallError> {
         let response = self.get(master::call::Type::GetState).await?;
         response.get_state.ok_or_else(|| missing("get_state"))
     }
 
-    /// The leading master.
+    /// Returns the leading master's info.
     pub async fn get_master(&mut self) -> Result<master::response::GetMaster, CallError> {
         let response = self.get(master::call::Type::GetMaster).await?;
         response.get_master.ok_or_else(|| missing("get_master"))
     }
 
-    /// Ends a framework with all its tasks.
+    /// Removes a framework and kills all its tasks.
     pub async fn teardown(&mut self, framework_id: FrameworkId) -> Result<(), CallError> {
         let call = master::Call {
             r#type: Some(master::call::Type::Teardown.into()),
@@ -167,7 +166,7 @@ impl OperatorClient {
         self.submit(call).await.map(drop)
     }
 
-    /// Ends one task of a framework.
+    /// Kills one task of a framework.
     pub async fn kill_task(&mut self, framework_id: FrameworkId, task_id: TaskId) -> Result<(), CallError> {
         let call = master::Call {
             r#type: Some(master::call::Type::KillTask.into()),
@@ -182,7 +181,7 @@ impl OperatorClient {
     }
 }
 
-// Boxed, so that it is compiled here and not in each crate that awaits it.
+// Boxed, so that it is compiled once here instead of in every crate that awaits it.
 fn attempt_within(
     connection: &Connection,
     call: master::Call,
@@ -194,7 +193,7 @@ fn attempt_within(
     })
 }
 
-/// Asks one agent.
+/// A client for one agent's operator API.
 ///
 /// ```no_run
 /// # async fn example() -> anyhow::Result<()> {
@@ -207,14 +206,14 @@ fn attempt_within(
 #[derive(Debug, Clone)]
 pub struct AgentClient {
     client: AgentOperatorClient<Channel>,
-    /// `Bearer` and the agent's token.
+    /// `Bearer` followed by the agent's own token.
     authorization: Option<MetadataValue<Ascii>>,
-    /// Where there is no such token.
+    /// Used if `authorization` is unset.
     passes: Option<AgentTokens>,
 }
 
 impl AgentClient {
-    /// Connects to the agent at `host:port`, of a cluster that lets everybody in. Of a closed one, it tells whether it is well.
+    /// Connects to the agent at `host:port` without a credential. In a closed cluster only the health check is allowed.
     pub async fn connect(address: &str) -> Result<Self, CallError> {
         let channel = open(address, "agent", CONNECT_TIMEOUT, None).await;
         channel
@@ -222,7 +221,7 @@ impl AgentClient {
             .map_err(|error| CallError::Disconnected(error.why))
     }
 
-    /// Connects to the agent at `host:port`, and shows it passes of its masters where it wants them.
+    /// Connects to the agent at `host:port`, and authenticates with scoped tokens from the masters if required.
     pub async fn connect_with(address: &str, passes: AgentTokens) -> Result<Self, CallError> {
         let connector = passes.connector().await?;
         let channel = open(address, "agent", CONNECT_TIMEOUT, connector).await;
@@ -239,16 +238,16 @@ impl AgentClient {
         }
     }
 
-    /// Shows the agent its own token instead of passes. Root on its machine can read it.
+    /// Authenticates with the agent's own token instead of scoped tokens. Root on the agent's host can read it.
     ///
     /// # Errors
-    /// The token is not visible ASCII.
+    /// Fails if the token is not visible ASCII.
     pub fn token(mut self, token: &str) -> Result<Self, CallError> {
         self.authorization = Some(bearer(token)?);
         Ok(self)
     }
 
-    /// Makes any call.
+    /// Sends any call.
     pub async fn submit(&mut self, call: agent::Call) -> Result<agent::Response, CallError> {
         let request = self.request(call.r#type(), call).await?;
         let answer = self.client.submit(request).await;
@@ -257,8 +256,8 @@ impl AgentClient {
             .map_err(|status| CallError::from_status(&status))
     }
 
-    /// Makes a call that is answered by a stream: `LAUNCH_NESTED_CONTAINER_SESSION` or `ATTACH_CONTAINER_OUTPUT`. What is not
-    /// taken from the stream is not sent; a session ends with its stream.
+    /// Sends `LAUNCH_NESTED_CONTAINER_SESSION` or `ATTACH_CONTAINER_OUTPUT`, and returns the output stream. The stream
+    /// applies backpressure, and dropping it ends a session.
     pub async fn output(&mut self, call: agent::Call) -> Result<Streaming<agent::ProcessIo>, CallError> {
         let request = self.request(call.r#type(), call).await?;
         let answer = self.client.output(request).await;
@@ -267,8 +266,8 @@ impl AgentClient {
             .map_err(|status| CallError::from_status(&status))
     }
 
-    /// `ATTACH_CONTAINER_INPUT`: the first call names the container, the others are its input. Returns when the stream has ended,
-    /// here or there.
+    /// Sends `ATTACH_CONTAINER_INPUT`. The first call names the container, and the rest carry its input. Returns when
+    /// either side ends the stream.
     pub async fn input(
         &mut self,
         calls: impl tokio_stream::Stream<Item = agent::Call> + Send + 'static,
@@ -283,7 +282,7 @@ impl AgentClient {
         let shown = match (&self.authorization, &self.passes) {
             (Some(own), _) => Some(own.clone()),
             (None, Some(passes)) if kind != agent::call::Type::GetHealth => {
-                // What needs no right needs a pass all the same.
+                // A call that requires no right still needs a token.
                 let token = passes.token(right_for(kind).unwrap_or(Right::List)).await?;
                 token.as_deref().map(bearer).transpose()?
             }
@@ -295,7 +294,7 @@ impl AgentClient {
         Ok(request)
     }
 
-    /// The agent's flags, by name.
+    /// Returns the agent's flags.
     pub async fn get_flags(&mut self) -> Result<agent::response::GetFlags, CallError> {
         let response = self.get(agent::call::Type::GetFlags).await?;
         response.get_flags.ok_or_else(|| missing("get_flags"))
@@ -309,7 +308,7 @@ impl AgentClient {
         .await
     }
 
-    /// Reads a part of a file; the answer tells the size of the whole file.
+    /// Reads part of a file. The response includes the file's total size.
     pub async fn read_file(
         &mut self,
         path: &str,
@@ -340,19 +339,19 @@ impl AgentClient {
             .ok_or_else(|| missing("list_files"))
     }
 
-    /// The containers, with their use of resources.
+    /// Returns the containers and their resource usage.
     pub async fn get_containers(&mut self) -> Result<agent::response::GetContainers, CallError> {
         let response = self.get(agent::call::Type::GetContainers).await?;
         response.get_containers.ok_or_else(|| missing("get_containers"))
     }
 
-    /// The tasks.
+    /// Returns the tasks.
     pub async fn get_tasks(&mut self) -> Result<agent::response::GetTasks, CallError> {
         let response = self.get(agent::call::Type::GetTasks).await?;
         response.get_tasks.ok_or_else(|| missing("get_tasks"))
     }
 
-    /// The agent itself.
+    /// Returns the agent's info.
     pub async fn get_agent(&mut self) -> Result<agent::response::GetAgent, CallError> {
         let response = self.get(agent::call::Type::GetAgent).await?;
         response.get_agent.ok_or_else(|| missing("get_agent"))
@@ -364,7 +363,7 @@ fn bearer(token: &str) -> Result<MetadataValue<Ascii>, CallError> {
     value.map_err(|_| CallError::Rejected("the token is not visible ASCII text".into()))
 }
 
-/// Whether an agent is called at this address, by its name or by the address from which it registered.
+/// Returns true if the address matches the agent's port, and its host name or the IP that it registered from.
 fn serves_at(info: &AgentInfo, pid: Option<&str>, address: &str) -> bool {
     let Some((host, port)) = address.rsplit_once(':') else {
         return false;

@@ -1,7 +1,7 @@
-//! The calls of a running scheduler, on their way to the master: in order, acknowledgements beside the others.
+//! The queues that send a running scheduler's calls in order. Acknowledgements have their own queue.
 //!
-//! A call does not wait for the answer to the one before, where the master takes streams of calls: they arrive in their order all the
-//! same. Those that are made alone wait until all before them are answered, and those after wait for them.
+//! If the master supports call streams, calls are pipelined and still arrive in order. A call that needs a separate
+//! request acts as a barrier.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -12,13 +12,12 @@ use tokio::task::JoinSet;
 
 use crate::calls::{CallError, Calls, PendingCall};
 
-/// So many calls of a lane wait for their answers at a time.
+/// The pipeline depth of each queue.
 const UNANSWERED_MAX: usize = 4096;
 
-/// A call that failed.
 pub(crate) type Outcome = (Call, CallError);
 
-/// Ends with its subscription.
+/// Dropped with its subscription.
 pub(crate) struct CallQueues {
     ordered: mpsc::UnboundedSender<Call>,
     acknowledgements: mpsc::UnboundedSender<Call>,
@@ -37,7 +36,7 @@ impl CallQueues {
                 unanswered: VecDeque::new(),
             };
             senders.spawn(async move {
-                // Nothing can follow an end; it was told.
+                // The error was already reported.
                 let _ = lane.run(queue).await;
             });
             sender
@@ -56,11 +55,11 @@ impl CallQueues {
             call::Type::Acknowledge | call::Type::AcknowledgeOperationStatus => &self.acknowledgements,
             _ => &self.ordered,
         };
-        // A lane that is gone has reported why, and the subscription is about to end.
+        // If the sender has exited, it has reported why and the subscription is about to end.
         let _ = lane.send(call);
     }
 
-    /// Sends what is queued, for no longer than this.
+    /// Flushes the queues, up to the timeout.
     pub(crate) async fn finish(self, timeout: Duration) {
         let CallQueues {
             ordered,
@@ -78,11 +77,10 @@ impl CallQueues {
 struct CallSender {
     calls: Calls,
     outcomes: mpsc::UnboundedSender<Outcome>,
-    /// In the order in which they were begun.
+    /// Oldest first.
     unanswered: VecDeque<(Call, PendingCall)>,
 }
 
-/// The subscription is over.
 struct SubscriptionEnded;
 
 impl CallSender {
@@ -90,7 +88,8 @@ impl CallSender {
         while let Some(first) = queue.recv().await {
             let mut next = Some(first);
             while let Some(call) = next {
-                // An update takes effect when it is committed. Later calls may name its roles, or undo its suppression.
+                // An update only takes effect once it is committed, and later calls may depend on its roles or
+                // suppression.
                 if self.calls.may_reorder(&call) || call.update_framework.is_some() {
                     self.settle(0).await?;
                     self.begin(call);
@@ -111,7 +110,7 @@ impl CallSender {
         self.unanswered.push_back((call, begun));
     }
 
-    /// Waits until no more than so many calls have no answer.
+    /// Waits until at most `left` calls are unanswered.
     async fn settle(&mut self, left: usize) -> Result<(), SubscriptionEnded> {
         while self.unanswered.len() > left
             && let Some((call, begun)) = self.unanswered.pop_front()

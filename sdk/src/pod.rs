@@ -1,4 +1,4 @@
-//! Pods: tasks that run together on one agent, beside a main one.
+//! Pods: a main task and its sidecars on one agent.
 
 use proffer_proto::v1::offer::{Operation, operation};
 use proffer_proto::v1::volume::{self, source};
@@ -11,11 +11,12 @@ use crate::offers::{Placement, TaskShape, rounded_up};
 use crate::operations;
 use crate::task::Task;
 
-/// Tasks that run together on one agent: what LAUNCH_GROUP launches on the agent's own executor.
+/// Tasks that run together on one agent, launched with LAUNCH_GROUP on the default executor.
 ///
-/// The main task has the ports, and whatever else its placement has beyond what the others need. A task that is *beside* it is in its group: when
-/// one of them fails or is killed, the agent ends the others. One that is *apart* shares the pod, and its end ends nobody. A task that ends well
-/// ends no other: who wants that kills them.
+/// The main task gets the ports, and any resources of the placement that the sidecars do not need. A sidecar added with
+/// [`beside`](Self::beside) joins the main task's group: if one of them fails or is killed, the agent kills the others.
+/// A sidecar added with [`apart`](Self::apart) shares the pod but terminates independently. A task that finishes
+/// successfully never kills the others, so the scheduler has to do that if it wants them stopped.
 ///
 /// ```
 /// use proffer_sdk::offers::Matcher;
@@ -39,16 +40,15 @@ pub struct Pod {
     others: Vec<Sidecar>,
 }
 
-/// A task that is not the main one.
 #[derive(Debug, Clone, PartialEq)]
 struct Sidecar {
     task: Task,
-    /// Whether its end ends nobody.
+    /// True if it terminates independently.
     apart: bool,
 }
 
 impl Pod {
-    /// A pod with this task alone. No executor on the agent may have the id.
+    /// Creates a pod with only its main task. The id must differ from every executor id on the agent.
     pub fn new(id: impl Into<String>, main: impl Into<Task>) -> Self {
         Pod {
             id: id.into(),
@@ -59,35 +59,37 @@ impl Pod {
         }
     }
 
-    /// One more task, which ends with the others. It asks for no ports of its own, and is told of those of the main task.
+    /// Adds a sidecar that fails together with the main task. It has no ports of its own, and receives those of the
+    /// main task.
     pub fn beside(self, task: impl Into<Task>) -> Self {
         self.with(task.into(), false)
     }
 
-    /// One more task, whose end ends no other, and which is not ended by the failure of others.
+    /// Adds a sidecar whose failure does not affect the other tasks, and which survives theirs.
     pub fn apart(self, task: impl Into<Task>) -> Self {
         self.with(task.into(), true)
     }
 
-    /// How much the tasks may write into what they share, in MiB; without this there is no limit.
+    /// Limits the size of the shared directories, in MiB. The default is no limit.
     pub fn shared_disk(mut self, disk_mib: f64) -> Self {
         self.shared_disk_mib = Some(disk_mib);
         self
     }
 
-    /// The networks that its tasks share; without any it is the host's. Host ports of the main task can lead to them.
+    /// Sets the networks that the tasks share. The default is the host's network. The main task's host ports can be
+    /// mapped into them.
     pub fn networks(mut self, networks: Vec<NetworkInfo>) -> Self {
         self.networks = networks;
         self
     }
 
-    /// The ids of its tasks, the main one first.
+    /// Returns the task ids, starting with the main task's.
     pub fn task_ids(&self) -> impl Iterator<Item = &TaskId> {
         let others = self.others.iter().map(|other| other.task.id());
         std::iter::once(self.main.id()).chain(others)
     }
 
-    /// What all of it needs. Constraints, role and strategy are those of the main task.
+    /// Returns the requirements of the whole pod. Constraints, role and strategy come from the main task.
     pub fn shape(&self) -> TaskShape {
         let mut shape = self.main.shape().clone();
         let others = self.others.iter().flat_map(|other| &other.task.shape().scalars);
@@ -100,7 +102,7 @@ impl Pod {
         shape
     }
 
-    /// The operations that launch it at a placement of its [`shape`](Self::shape).
+    /// Returns the operations that launch the pod on a placement of its [`shape`](Self::shape).
     pub fn at(self, placement: &Placement) -> Vec<Operation> {
         let mut left = placement.resources.clone();
         let mut take = |name: &str, amount: f64| operations::carve(&mut left, name, amount).unwrap_or_default();
@@ -139,8 +141,7 @@ impl Pod {
     }
 }
 
-/// A directory that the tasks of a pod share, mounted at a path of a task: what one writes there every other finds that has a volume of the same
-/// name.
+/// Builds a volume that mounts a directory shared within the pod. Tasks that use the same `name` see the same files.
 ///
 /// ```
 /// let volume = proffer_sdk::pod::shared("logs", "shared/logs");
@@ -173,7 +174,7 @@ fn launch_group(executor: &ExecutorInfo, tasks: Vec<TaskInfo>) -> Operation {
     }
 }
 
-/// The amount as it is taken; what is none is left as it is, and found out by whoever places it.
+/// Rounds like the matcher. An invalid amount is left for the matcher to reject.
 fn exact(amount: f64) -> f64 {
     rounded_up(amount).map_or(amount, |amount| amount.thousandths() as f64 / 1_000.0)
 }

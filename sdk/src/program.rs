@@ -1,12 +1,14 @@
-//! The program around a scheduler: arguments, logs, signals, and other processes that stand by. Needs the feature `program`.
+//! A complete scheduler binary: flags, logging, signals and standbys. Requires the feature `program`.
 //!
-//! Of all processes with one `--name` one is active, and the others stand by. A [`Program`] says what happens when it is its turn: it
-//! reads what earlier processes kept, and makes a scheduler. All else is done here:
+//! Of all processes with the same `--name`, one is active and the others are standbys. A [`Program`] defines what a
+//! process does when it is elected: it loads the stored state and creates a scheduler. This module does the rest:
 //!
-//! - [`Args`] are the flags that all scheduler programs have. A program adds its own.
-//! - A process stands by until it is the active one: see [`leadership`](crate::leadership). Its control port sends whoever asks to the active process.
-//! - The id of the framework is kept, so that the next process takes over the tasks. Where the framework was removed, a new one begins.
-//! - SIGTERM and SIGINT end the program, and its tasks go on.
+//! - [`Args`] defines the flags common to all schedulers. A program can add its own.
+//! - A process waits on standby until it is elected, and its control port redirects to the active process. See
+//!   [`leadership`](crate::leadership).
+//! - The framework id is stored, so that the next process takes over the tasks. If the framework was removed, a new one
+//!   is registered.
+//! - SIGTERM and SIGINT stop the program and leave its tasks running.
 //!
 //! ```no_run
 //! use clap::Parser;
@@ -48,9 +50,10 @@
 //! }
 //! ```
 //!
-//! `docs/first-framework.md` explains a whole program, which keeps facts of its own.
+//! `docs/first-framework.md` walks through a complete program with its own state.
 //!
-//! A program that runs within another one, as in tests, does without arguments: [`listen`] gives a [`Standby`], and [`Standby::lead`] a [`Handle`].
+//! To embed a program in another one, such as a test, skip the flags: [`listen`] returns a [`Standby`], and
+//! [`Standby::lead`] returns a [`Handle`].
 
 mod args;
 mod authorization;
@@ -76,71 +79,72 @@ use crate::driver::{Driver, RunError};
 use crate::leadership::LeadershipError;
 use crate::scheduler::Scheduler;
 
-/// A scheduler that is ready to run, and what requests are made of it with.
+/// A scheduler that is ready to run, and the handle for sending requests to it.
 pub type Start<P> = (Driver<<P as Program>::Scheduler>, <P as Program>::Remote);
 
-/// What a process does when it is the active one of its name.
+/// The hooks that a scheduler program implements.
 pub trait Program: Sized + Send + 'static {
-    /// What decides.
+    /// The scheduler.
     type Scheduler: Scheduler + 'static;
-    /// What others in the process make requests of the scheduler with; `()` where nobody does.
+    /// A handle through which the rest of the process talks to the scheduler, or `()` if none is needed.
     type Remote: Send + Sync + 'static;
-    /// Why it cannot begin, or has ended.
+    /// The program's error type.
     type Error: From<Error> + Send + 'static;
 
-    /// It is this process's turn: reads what earlier ones kept, and makes the scheduler. An error ends the program.
+    /// Called when this process is elected. Loads the stored state and creates the scheduler. An error ends the
+    /// program.
     fn begin(&mut self, term: &mut LeadershipTerm) -> impl Future<Output = Result<Start<Self>, Self::Error>> + Send;
 
-    /// The scheduler runs, and takes requests.
+    /// Called once the scheduler is running and accepts requests.
     fn begun(&mut self, _remote: &Self::Remote) -> impl Future<Output = Result<(), Self::Error>> + Send {
         async { Ok(()) }
     }
 
-    /// Another process is the active one, and its control port is there; `None` while that is not known. Called again and again.
+    /// Called repeatedly while on standby, with the active process's control address if it is known.
     fn stand_by(&mut self, _active: Option<&str>) {}
 
-    /// The framework was torn down with all its tasks, at the wish of the scheduler or of [`Handle::teardown`].
+    /// Called after the framework and its tasks were torn down, by the scheduler or by [`Handle::teardown`].
     fn torn_down(_scheduler: Self::Scheduler) -> impl Future<Output = Result<(), Self::Error>> + Send {
         async { Ok(()) }
     }
 }
 
-/// Why a program did not start, or ended without being asked to.
+/// The reason that a program failed to start or ended unexpectedly.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum Error {
-    /// The process lacks what every program needs.
+    /// The runtime could not be set up.
     #[error("failed to set up the runtime")]
     Start(#[source] std::io::Error),
-    /// The control port cannot be had.
+    /// The control port could not be bound.
     #[error("failed to listen on {address}")]
     Listen {
-        /// Where.
+        /// The address of the control port.
         address: SocketAddr,
-        /// Why not.
+        /// The cause.
         source: std::io::Error,
     },
-    /// The address of the control port cannot be told.
+    /// The address file could not be written.
     #[error("failed to write {}", .path.display())]
     AddressFile {
-        /// The file that was to have it.
+        /// The path of the file.
         path: PathBuf,
-        /// Why not.
+        /// The cause.
         source: std::io::Error,
     },
-    /// The masters do not say which process is the active one.
+    /// The leader election failed.
     #[error("failed to elect the active scheduler")]
     Leadership(#[from] LeadershipError),
-    /// The master does not want the framework.
+    /// The master rejected or ended the subscription.
     #[error("the scheduler cannot run")]
     Run(#[source] RunError),
-    /// The framework was removed while no scheduler of it was connected, and its tasks have ended.
+    /// The framework and its tasks were removed while no scheduler was connected.
     #[error("the framework was removed, because no scheduler was connected for longer than the failover timeout")]
     Removed,
-    /// Another process of the same name is the active one now.
+    /// Another process with the same name has taken over.
     #[error("another scheduler of this name has taken over")]
     Replaced,
-    /// A part of the scheduler panicked.
+    /// The scheduler panicked.
     #[error("the scheduler panicked")]
     Failed(#[source] tokio::task::JoinError),
 }

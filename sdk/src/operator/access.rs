@@ -1,4 +1,4 @@
-//! Principals, their permissions and tokens.
+//! A client that manages principals, permissions and tokens.
 
 use std::time::{Duration, Instant};
 
@@ -19,13 +19,14 @@ use crate::calls::CallError;
 use crate::leader_connection::{Connection, Leader};
 use crate::masters::Masters;
 
-/// Of the public part of a token.
+/// The length of a token's public id.
 const ID_BYTES: usize = 10;
-/// How long masters may take to start again with a new key, and how often they are asked meanwhile.
+/// How long the masters may take to restart with a new key.
 const RESTART_TIMEOUT: Duration = Duration::from_secs(120);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-/// Says who may call a cluster. All but [`whoami`](Self::whoami) is for principals with the right `admin`.
+/// Manages access to a cluster. Changing or listing principals requires the right `admin`. Anyone may call
+/// [`whoami`](Self::whoami).
 ///
 /// ```no_run
 /// # async fn example() -> anyhow::Result<()> {
@@ -41,15 +42,15 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 pub struct AccessClient {
     leader: Leader,
     timeout: Duration,
-    /// Of the master that answered last.
+    /// The master that responded last.
     address: Option<String>,
 }
 
 impl AccessClient {
-    /// Gives up on a call after this time unless told otherwise.
+    /// The default timeout for a call.
     pub const TIMEOUT: Duration = Duration::from_secs(10);
 
-    /// Connects at the first call.
+    /// Creates a client that connects on first use.
     pub fn new(masters: Masters) -> Self {
         Self {
             leader: Leader::new(masters),
@@ -58,18 +59,18 @@ impl AccessClient {
         }
     }
 
-    /// Gives up on a call after this time, in which it looks for the leader.
+    /// Sets the timeout for a call, including the search for the leader.
     pub fn timeout(mut self, timeout: Duration) -> Self {
         self.timeout = timeout;
         self
     }
 
-    /// The address of the master that answered last.
+    /// Returns the address of the master that responded last.
     pub fn leader(&self) -> Option<&str> {
         self.address.as_deref()
     }
 
-    /// Who the caller is to the masters.
+    /// Returns the caller's identity and permissions.
     pub async fn whoami(&mut self) -> Result<Me, CallError> {
         match self.submit(Body::Whoami(Whoami {})).await? {
             Answered::Me(me) => Ok(me),
@@ -77,7 +78,7 @@ impl AccessClient {
         }
     }
 
-    /// The principals, and the callers without a credential.
+    /// Returns the principals and the recent unauthenticated callers.
     pub async fn show(&mut self) -> Result<State, CallError> {
         match self.submit(Body::Show(ShowAccess::default())).await? {
             Answered::State(state) => Ok(state),
@@ -85,7 +86,8 @@ impl AccessClient {
         }
     }
 
-    /// Adds a principal, and gives its token. The masters never hear the secret in it, so it cannot be had again.
+    /// Adds a principal and returns its token. The masters only receive a hash of the secret, so the token cannot be
+    /// recovered later.
     pub async fn add(&mut self, name: &str, grants: Grants, valid: Option<Duration>) -> Result<String, CallError> {
         let (text, token) = self.new_token(valid).await?;
         let add = AddPrincipal {
@@ -96,7 +98,7 @@ impl AccessClient {
         self.submit(Body::Add(add)).await.map(|_| text)
     }
 
-    /// Gives a principal another token. Its earlier ones end after the grace.
+    /// Issues a new token for a principal. Its old tokens expire after the grace period.
     pub async fn renew(&mut self, name: &str, valid: Option<Duration>, grace: Duration) -> Result<String, CallError> {
         let (text, token) = self.new_token(valid).await?;
         let renew = RenewToken {
@@ -107,18 +109,18 @@ impl AccessClient {
         self.submit(Body::Renew(renew)).await.map(|_| text)
     }
 
-    /// Removes a principal: its credentials are refused from then on.
+    /// Removes a principal, which revokes its credentials.
     pub async fn remove(&mut self, name: &str) -> Result<(), CallError> {
         let name = name.to_owned();
         self.submit(Body::Remove(RemovePrincipal { name })).await.map(drop)
     }
 
-    /// Grants more to a principal.
+    /// Adds permissions to a principal.
     pub async fn grant(&mut self, name: &str, more: Grants) -> Result<(), CallError> {
         self.change(name, Some(more), None).await
     }
 
-    /// Takes grants away from a principal.
+    /// Removes permissions from a principal.
     pub async fn revoke(&mut self, name: &str, less: Grants) -> Result<(), CallError> {
         self.change(name, None, Some(less)).await
     }
@@ -130,7 +132,7 @@ impl AccessClient {
             .map(drop)
     }
 
-    /// Makes principals and permissions as they are here; a dry run only tells what would change.
+    /// Makes the principals and their permissions match the given list. A dry run only reports the changes.
     pub async fn apply(&mut self, principals: Vec<NamedGrants>, dry_run: bool) -> Result<Changes, CallError> {
         let apply = ApplyGrants {
             principals,
@@ -142,7 +144,8 @@ impl AccessClient {
         }
     }
 
-    /// From now on every caller needs a credential. Refused while others come, unless it is forced.
+    /// Requires a credential from every caller. Unless forced, this fails while unauthenticated callers are still
+    /// active.
     pub async fn close(&mut self, force: bool) -> Result<(), CallError> {
         let force = Some(force);
         self.submit(Body::Switch(SwitchMode {
@@ -154,7 +157,7 @@ impl AccessClient {
         .map(drop)
     }
 
-    /// From now on callers without a credential may do everything.
+    /// Lets callers without a credential do everything.
     pub async fn open(&mut self) -> Result<(), CallError> {
         let switch = SwitchMode {
             closed: false,
@@ -164,7 +167,8 @@ impl AccessClient {
         self.submit(Body::Switch(switch)).await.map(drop)
     }
 
-    /// A token with which a task of a framework uses these keys of its state, as long as the framework exists. Its scheduler asks for it.
+    /// Issues a token that lets a framework's tasks use the given keys of its state. It is valid for as long as the
+    /// framework exists. The framework's scheduler calls this.
     pub async fn task_token(
         &mut self,
         framework_id: &FrameworkId,
@@ -183,7 +187,8 @@ impl AccessClient {
         }
     }
 
-    /// A pass, with which an agent lets the caller do something for a minute. [`AgentTokens`](super::AgentTokens) ask for them as they are needed.
+    /// Requests a scoped token, which an agent accepts for one minute. [`AgentTokens`](super::AgentTokens) requests
+    /// them on demand.
     pub async fn pass(&mut self, request: PassRequest) -> Result<PassAnswer, CallError> {
         match self.submit(Body::Pass(request)).await? {
             Answered::Pass(pass) => Ok(pass),
@@ -191,8 +196,8 @@ impl AccessClient {
         }
     }
 
-    /// A code with which a browser logs in as the caller, at [`leader_connection`](Self::leader_connection): once, within a minute. None where the caller shows no
-    /// credential.
+    /// Returns a single-use code that logs a browser in as the caller at the [`leader`](Self::leader). It is valid for
+    /// one minute. Returns `None` if the caller has no credential.
     pub async fn page_code(&mut self) -> Result<Option<String>, CallError> {
         match self.submit(Body::Page(PageCode::default())).await? {
             Answered::Page(page) => Ok(page.code),
@@ -200,13 +205,13 @@ impl AccessClient {
         }
     }
 
-    /// Gives the cluster another key, and waits until a master leads that has it. The credential of this client follows, as do those of
-    /// all programs that are connected.
+    /// Rotates the cluster key, and waits for a leader with the new key. The credentials of this client and of all
+    /// connected programs switch to it automatically.
     pub async fn rotate_key(&mut self) -> Result<KeyRotated, CallError> {
         self.whoami().await?;
         let connection = tokio::time::timeout(self.timeout, self.leader.connection()).await;
         let connection = connection.map_err(|_| CallError::Disconnected("there is no leading master".to_owned()))?;
-        // Not asked again by itself: the first call may have been carried out.
+        // Not retried, because the first attempt may have succeeded.
         let mut client = KeysClient::new(connection.line);
         let rotated = client
             .rotate(RotateKey {})
@@ -232,7 +237,7 @@ impl AccessClient {
         }
     }
 
-    /// A new token, and what the masters have to know of it.
+    /// Generates a token, and the hash for the masters to store.
     async fn new_token(&mut self, valid: Option<Duration>) -> Result<(String, NewToken), CallError> {
         let pin = self.whoami().await?.pin.and_then(|pin| pin.parse::<Pin>().ok());
         let pin = pin.ok_or_else(|| {
@@ -249,7 +254,7 @@ impl AccessClient {
         Ok((Token::new(Kind::Principal, pin, id, secret).to_string(), token))
     }
 
-    // Boxed, so that it is compiled here and not in each crate that awaits it.
+    // Boxed, so that it is compiled once here instead of in every crate that awaits it.
     fn submit(&mut self, body: Body) -> BoxFuture<'_, Result<Answered, CallError>> {
         Box::pin(async move {
             let call = Call { body: Some(body) };

@@ -1,4 +1,5 @@
-//! Passes: with them agents of a closed cluster let a caller in. The masters issue each for one caller, agent and right, and a minute.
+//! Scoped tokens for calling agents in a closed cluster. The masters issue each for one caller, agent and right, valid
+//! for one minute.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -12,17 +13,16 @@ use super::AccessClient;
 use crate::calls::CallError;
 use crate::masters::Masters;
 
-/// So long a pass is shown again. It is valid for a minute.
 const REFRESH_AFTER: Duration = Duration::from_secs(30);
-/// So long it is shown where no master issues another one...
+/// How long a cached token is used while the masters are unreachable.
 const USABLE_FOR: Duration = Duration::from_secs(55);
-/// ...which is found out in this time.
+/// The timeout for a refresh while the cached token is still usable.
 const REFRESH_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// For each right a pass, if one is needed, and when it was got.
+/// The token for each right, or `None` if the agent needs none.
 type TokenCache = BTreeMap<Right, (Issued, Option<String>)>;
 
-/// When a pass was asked for, by both clocks: the monotonic one stops while the machine sleeps, and the time of day may be set back.
+/// The request time on both clocks. The monotonic clock stops during suspend, and the wall clock can be set back.
 #[derive(Debug, Clone, Copy)]
 struct Issued(Instant, SystemTime);
 
@@ -32,8 +32,8 @@ impl Issued {
     }
 }
 
-/// What a caller needs at one agent. The masters are asked for it only if he has a credential: without one, agents are called as in an open
-/// cluster. Cheap to clone; the clones share their passes.
+/// Fetches and caches a caller's tokens for one agent. Without a credential it does not contact the masters, and the
+/// agent is called as in an open cluster. Clones are cheap and share the cache.
 ///
 /// ```no_run
 /// # async fn example() -> anyhow::Result<()> {
@@ -56,7 +56,7 @@ pub struct AgentTokens {
 }
 
 impl AgentTokens {
-    /// For all that the caller may do at an agent. That takes rights for every role.
+    /// Creates tokens for the whole agent. This requires rights for every role.
     pub fn new(masters: &Masters, agent: AgentId) -> Self {
         Self {
             masters: masters.clone(),
@@ -69,7 +69,7 @@ impl AgentTokens {
         }
     }
 
-    /// Only for one executor of a framework there. A command has its task's id as that of its executor.
+    /// Restricts the tokens to one executor of a framework. A command task's executor id is its task id.
     #[must_use]
     pub fn within(mut self, framework: &FrameworkId, executor: &ExecutorId) -> Self {
         self.request.framework_id = Some(framework.value.clone());
@@ -78,10 +78,10 @@ impl AgentTokens {
         self
     }
 
-    /// How the agent is connected to: over TLS where the caller has a credential and the agent a certificate.
+    /// Returns a TLS connector if the caller has a credential and the agent has a certificate.
     ///
     /// # Errors
-    /// The masters do not answer, or do not know the agent.
+    /// Fails if the masters do not respond or do not know the agent.
     pub async fn connector(&self) -> Result<Option<Connector>, CallError> {
         let credential = self.masters.credential();
         let Some(credential) = credential.map_err(|error| CallError::Rejected(error.to_string()))? else {
@@ -91,10 +91,10 @@ impl AgentTokens {
         Ok(certificate.map(|certificate| credential.to_agent(&certificate)))
     }
 
-    /// What the agent is shown for a call that needs this right; nothing where it lets everybody in.
+    /// Returns a token for a call that requires this right, or `None` if the agent needs none.
     ///
     /// # Errors
-    /// The caller does not have the right, or the masters do not answer.
+    /// Fails if the caller lacks the right or the masters do not respond.
     pub async fn token(&self, right: Right) -> Result<Option<String>, CallError> {
         let credential = self.masters.credential();
         if credential
@@ -116,7 +116,7 @@ impl AgentTokens {
                 self.cached().insert(right, (asked, answer.token.clone()));
                 Ok(answer.token)
             }
-            // Agents check passes by themselves.
+            // Agents verify tokens without the masters.
             (Err(CallError::Disconnected(_)), Some((_, token))) => Ok(token),
             (Err(CallError::Disconnected(why)), None) => {
                 let text = format!("failed to get a token for the agent from the masters ({why})");

@@ -1,4 +1,4 @@
-//! What happened in the cluster.
+//! The cluster's event log.
 
 use std::time::Duration;
 
@@ -9,8 +9,8 @@ use super::{OperatorClient, missing};
 use crate::calls::CallError;
 
 impl OperatorClient {
-    /// The events after the one of this number, as far as the master keeps them, and of this time or later. If there is none, the
-    /// master waits up to `wait` for the next one. The answer has the number for the next call.
+    /// Returns the retained events with a sequence number above `after` and a time no earlier than `since`. If there
+    /// are none, the master waits up to `wait` for one. The response contains the number for the next call.
     pub async fn get_events(
         &mut self,
         after: u64,
@@ -30,7 +30,7 @@ impl OperatorClient {
         self.submit(call).await?.get_events.ok_or_else(|| missing("get_events"))
     }
 
-    /// What the last answer lacks, where agents have not come back since an election.
+    /// Describes what the last response was missing because agents had not reregistered since an election.
     pub fn incomplete(&self) -> Option<&Incomplete> {
         self.incomplete.as_ref()
     }

@@ -1,4 +1,4 @@
-//! Why frameworks and roles are not offered more.
+//! Diagnostics for frameworks and roles that get too few offers.
 
 use proffer_proto::v1::{FrameworkId, master};
 
@@ -6,8 +6,8 @@ use super::{OperatorClient, missing};
 use crate::calls::CallError;
 
 impl OperatorClient {
-    /// Why a framework, a role, or a role of a framework is not offered more: for each of its claims the reasons, with how many agents each
-    /// is about. One of the two has to be named.
+    /// Explains why a framework, a role, or a framework in one role is not offered more. For each claim it returns the
+    /// reasons and the number of agents affected. At least one argument must be set.
     pub async fn explain(
         &mut self,
         framework_id: Option<FrameworkId>,

@@ -1,4 +1,4 @@
-//! What operators do with agents and their machines: drain them, plan their maintenance, give them up.
+//! Draining, deactivating and removing agents, and scheduling maintenance.
 
 use std::time::Duration;
 
@@ -8,9 +8,9 @@ use super::{OperatorClient, missing};
 use crate::calls::CallError;
 
 impl OperatorClient {
-    /// Ends the tasks of an agent and offers nothing of it any more. It is answered when the order is kept; GET_AGENTS tells
-    /// when nothing is left on the agent. Tasks get the shorter one of their own grace period and `grace`. With `mark_gone` the
-    /// agent can never come back after that.
+    /// Kills an agent's tasks and stops offering its resources. Returns once the request is committed, and GET_AGENTS
+    /// shows when the agent is drained. `grace` caps each task's own grace period. With `mark_gone` the drained agent
+    /// can never reregister.
     pub async fn drain_agent(
         &mut self,
         agent_id: AgentId,
@@ -35,7 +35,7 @@ impl OperatorClient {
         self.submit(call).await.map(drop)
     }
 
-    /// Offers nothing of an agent any more; its tasks run on.
+    /// Stops offering an agent's resources. Its tasks keep running.
     pub async fn deactivate_agent(&mut self, agent_id: AgentId) -> Result<(), CallError> {
         let call = master::Call {
             r#type: Some(master::call::Type::DeactivateAgent.into()),
@@ -45,7 +45,7 @@ impl OperatorClient {
         self.submit(call).await.map(drop)
     }
 
-    /// Offers an agent again that was drained or deactivated, or is being drained.
+    /// Resumes offers for an agent that is deactivated, draining or drained.
     pub async fn reactivate_agent(&mut self, agent_id: AgentId) -> Result<(), CallError> {
         let call = master::Call {
             r#type: Some(master::call::Type::ReactivateAgent.into()),
@@ -55,7 +55,7 @@ impl OperatorClient {
         self.submit(call).await.map(drop)
     }
 
-    /// Says that an agent never comes back: its tasks are gone, and its id is refused from then on.
+    /// Marks an agent as permanently gone, along with its tasks. Its id is rejected from then on.
     pub async fn mark_agent_gone(&mut self, agent_id: AgentId) -> Result<(), CallError> {
         let call = master::Call {
             r#type: Some(master::call::Type::MarkAgentGone.into()),
@@ -65,21 +65,21 @@ impl OperatorClient {
         self.submit(call).await.map(drop)
     }
 
-    /// When machines are planned to be away.
+    /// Returns the maintenance schedule.
     pub async fn get_maintenance_schedule(&mut self) -> Result<maintenance::Schedule, CallError> {
         let response = self.get(master::call::Type::GetMaintenanceSchedule).await?;
         let schedule = response.get_maintenance_schedule;
         Ok(schedule.ok_or_else(|| missing("get_maintenance_schedule"))?.schedule)
     }
 
-    /// Which machines are planned to be away or down, and what frameworks said to that.
+    /// Returns the machines that are scheduled for maintenance or down, and the frameworks' responses.
     pub async fn get_maintenance_status(&mut self) -> Result<maintenance::ClusterStatus, CallError> {
         let response = self.get(master::call::Type::GetMaintenanceStatus).await?;
         let status = response.get_maintenance_status;
         Ok(status.ok_or_else(|| missing("get_maintenance_status"))?.status)
     }
 
-    /// Replaces the whole schedule of maintenance.
+    /// Replaces the whole maintenance schedule.
     pub async fn update_maintenance_schedule(&mut self, schedule: maintenance::Schedule) -> Result<(), CallError> {
         let call = master::Call {
             r#type: Some(master::call::Type::UpdateMaintenanceSchedule.into()),
@@ -89,7 +89,7 @@ impl OperatorClient {
         self.submit(call).await.map(drop)
     }
 
-    /// Takes machines of the schedule down: their agents are gone, and none may register from there.
+    /// Takes scheduled machines down. Their agents are removed, and no agent may register from them.
     pub async fn start_maintenance(&mut self, machines: Vec<MachineId>) -> Result<(), CallError> {
         let call = master::Call {
             r#type: Some(master::call::Type::StartMaintenance.into()),

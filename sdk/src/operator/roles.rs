@@ -1,4 +1,4 @@
-//! What operators set of roles: quota and weights.
+//! Quotas and weights of roles.
 
 use proffer_proto::v1::master::response::update_quota::Violation;
 use proffer_proto::v1::quota::{QuotaConfig, QuotaStatus};
@@ -8,20 +8,20 @@ use super::{OperatorClient, missing};
 use crate::calls::CallError;
 
 impl OperatorClient {
-    /// The roles that frameworks have or operators set something of.
+    /// Returns the roles that are used by a framework or configured by an operator.
     pub async fn get_roles(&mut self) -> Result<Vec<Role>, CallError> {
         let response = self.get(master::call::Type::GetRoles).await?;
         Ok(response.get_roles.ok_or_else(|| missing("get_roles"))?.roles)
     }
 
-    /// The quota of every role that has one, and what it uses of it.
+    /// Returns every role's quota and usage.
     pub async fn get_quota(&mut self) -> Result<QuotaStatus, CallError> {
         let response = self.get(master::call::Type::GetQuota).await?;
         Ok(response.get_quota.ok_or_else(|| missing("get_quota"))?.status)
     }
 
-    /// Replaces the quotas of these roles, all of them or none; one with neither guarantees nor limits is none. With `force` guarantees
-    /// may be more than the cluster has, and limits less than what is in use.
+    /// Atomically replaces the quotas of these roles. A config without guarantees and limits removes the quota. With
+    /// `force`, guarantees may exceed the cluster's capacity, and limits may be below current usage.
     pub async fn update_quota(&mut self, quota_configs: Vec<QuotaConfig>, force: bool) -> Result<(), CallError> {
         let update = master::call::UpdateQuota {
             force: Some(force),
@@ -31,7 +31,7 @@ impl OperatorClient {
         self.submit(update_quota(update)).await.map(drop)
     }
 
-    /// What [`update_quota`](Self::update_quota) would violate; nothing is changed.
+    /// Returns what [`update_quota`](Self::update_quota) would violate, without changing anything.
     pub async fn check_quota(&mut self, quota_configs: Vec<QuotaConfig>) -> Result<Vec<Violation>, CallError> {
         let update = master::call::UpdateQuota {
             force: None,
@@ -42,13 +42,13 @@ impl OperatorClient {
         Ok(response.update_quota.ok_or_else(|| missing("update_quota"))?.violations)
     }
 
-    /// The weights that operators gave; other roles have 1.
+    /// Returns the configured weights. Other roles have weight 1.
     pub async fn get_weights(&mut self) -> Result<Vec<WeightInfo>, CallError> {
         let response = self.get(master::call::Type::GetWeights).await?;
         Ok(response.get_weights.ok_or_else(|| missing("get_weights"))?.weight_infos)
     }
 
-    /// Gives roles weights, all of them or none: a role with weight 2 gets twice the share of one with weight 1.
+    /// Atomically sets the weights of roles. A role with weight 2 gets twice the share of a role with weight 1.
     pub async fn update_weights(&mut self, weight_infos: Vec<WeightInfo>) -> Result<(), CallError> {
         let call = master::Call {
             r#type: Some(master::call::Type::UpdateWeights.into()),

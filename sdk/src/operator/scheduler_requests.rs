@@ -1,4 +1,4 @@
-//! Requests that masters hand on to schedulers, and what schedulers publish of what they run.
+//! Requests forwarded to schedulers, and the workloads that schedulers publish.
 
 use std::time::Duration;
 
@@ -10,13 +10,15 @@ use super::{OperatorClient, attempt_within, missing};
 use crate::calls::CallError;
 use crate::gzip::{GZIP, decompress};
 
-/// The scheduler may take almost as long as the master waits for it.
+/// Added to the scheduler's timeout, so that the master times out first.
 const FORWARDING_ALLOWANCE: Duration = Duration::from_secs(5);
 
 impl OperatorClient {
-    /// Has a framework's scheduler answer a request in the terms of HTTP. The answer may be a refusal of the scheduler: its status tells.
+    /// Sends an HTTP request to a framework's scheduler through the master. Check the response's status, because the
+    /// scheduler may have rejected the request.
     ///
-    /// A request that looks (GET) is repeated where its answer is lost. Any other is made once, so after an error it may be carried out.
+    /// A GET is retried if its response is lost. Other methods are sent once, and may have taken effect even if this
+    /// returns an error.
     pub async fn ask(
         &mut self,
         request: master::call::Ask,
@@ -35,7 +37,7 @@ impl OperatorClient {
         };
         let begun = Instant::now();
         loop {
-            // Finds out who leads, without doing anything.
+            // Find the leader with a read-only call first.
             let present = tokio::time::timeout(self.timeout, self.leader.connection()).await;
             if !present.is_ok_and(|connection| connection.confirmed) {
                 self.get_master().await?;
@@ -55,7 +57,7 @@ impl OperatorClient {
         }
     }
 
-    /// What schedulers publish of what they run, such as services and streaming jobs.
+    /// Returns the workloads that schedulers publish, such as services and streaming jobs.
     pub async fn get_subjects(&mut self) -> Result<Vec<Published>, CallError> {
         let response = self.get(master::call::Type::GetSubjects).await?;
         let subjects = response.get_subjects.ok_or_else(|| missing("get_subjects"))?;
@@ -63,7 +65,7 @@ impl OperatorClient {
     }
 }
 
-/// The answer with its body as the scheduler wrote it.
+/// Decompresses the body.
 fn plain(answer: master::response::Ask) -> Result<master::response::Ask, CallError> {
     if answer.content_encoding() != GZIP {
         return Ok(answer);

@@ -1,4 +1,4 @@
-//! The flags that all scheduler programs have.
+//! The flags common to all scheduler programs.
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -10,10 +10,11 @@ use tracing_subscriber::EnvFilter;
 use super::Config;
 use crate::masters::Masters;
 
-/// The flags of a scheduler program, to be flattened into its own.
+/// The common flags. Flatten them into a program's own arguments.
 ///
-/// Each flag has a variable, too: that of `--role` is `PROFFER_BATCH_ROLE` for a program whose command is called `batch` or `proffer-batch`.
-/// That of `--master` is `PROFFER_MASTER` for all programs. The name of the framework is that of the program unless told otherwise.
+/// Each flag also has an environment variable. For a command named `batch` or `proffer-batch`, `--role` is
+/// `PROFFER_BATCH_ROLE`. `--master` is `PROFFER_MASTER` in every program. The framework's name defaults to the
+/// program's name.
 ///
 /// ```
 /// use clap::Parser;
@@ -36,22 +37,22 @@ pub struct Args {
     pub master: Masters,
     /// The name of the framework.
     pub name: String,
-    /// Its role.
+    /// The framework's role.
     pub role: String,
-    /// The user as whom its tasks run; the user of this process where absent.
+    /// The Unix user that tasks run as. The default is this process's user.
     pub user: Option<String>,
-    /// How long its tasks outlive their scheduler.
+    /// How long tasks keep running without a scheduler.
     pub failover_timeout: Duration,
-    /// Where the control port listens.
+    /// The address of the control port.
     pub control: SocketAddr,
-    /// The file that is to have the address of the control port.
+    /// A file to write the control port's address to.
     pub address_file: Option<PathBuf>,
-    /// What is logged.
+    /// The log filter.
     pub log_level: String,
 }
 
 impl Args {
-    /// What the program needs to know of this.
+    /// Converts the flags into a [`Config`].
     pub fn config(&self) -> Config {
         Config {
             role: self.role.clone(),
@@ -94,7 +95,7 @@ impl clap::FromArgMatches for Args {
     }
 }
 
-/// The value of a flag that has a default.
+/// Returns the value of a flag that has a default.
 fn value<T: Clone + Send + Sync + 'static>(matches: &ArgMatches, id: &str) -> Result<T, clap::Error> {
     let missing = || {
         clap::Error::raw(
@@ -105,7 +106,7 @@ fn value<T: Clone + Send + Sync + 'static>(matches: &ArgMatches, id: &str) -> Re
     matches.get_one(id).cloned().ok_or_else(missing)
 }
 
-/// The flags of a program. Clap keeps texts for as long as the process lives.
+/// Leaks the generated names, because clap needs `'static` strings.
 fn flags(program: &str) -> [Arg; 8] {
     let flag = |id: &'static str, value_name: &'static str, help: &'static str| {
         let variable = format!("PROFFER_{program}_{id}").replace('-', "_").to_uppercase();

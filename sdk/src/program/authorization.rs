@@ -1,4 +1,5 @@
-//! Authentication and authorization at the control port, by the rule that the masters apply to the requests that they forward.
+//! Authentication and authorization at the control port, with the same rules that the masters apply to forwarded
+//! requests.
 
 use std::collections::HashMap;
 use std::net::SocketAddr;
@@ -25,25 +26,22 @@ use crate::credential::Credential;
 use crate::operator::AccessClient;
 use crate::publisher::Publisher;
 
-/// How often the masters are asked whether the cluster is closed.
+/// How often to check whether the cluster is closed.
 const INTERVAL: Duration = Duration::from_secs(5);
-/// How long they may take.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
-/// For so long a credential is not checked again.
 const CREDENTIAL_CACHE_TTL: Duration = Duration::from_secs(1);
 const CREDENTIAL_CACHE_ENTRIES_MAX: usize = 1000;
 
 const WITHOUT_CREDENTIAL: &str = "this call needs a credential. Send it through the masters, for example with `proffer service` or `proffer \
  stream`, or on the scheduler's machine pass a token in `Authorization: Bearer`";
 
-/// Lets requests through that may be made.
 #[derive(Clone, Debug)]
 pub(super) struct Guard(Arc<Shared>);
 
 #[derive(Debug)]
 struct Shared {
     config: Config,
-    /// Paths that need no credential on this host, with those below them.
+    /// Path prefixes that need no credential from this host.
     open: Vec<&'static str>,
     framework: watch::Receiver<FrameworkInfo>,
     publisher: Publisher,
@@ -55,14 +53,14 @@ struct Shared {
 #[derive(Debug)]
 struct Cluster {
     is_closed: bool,
-    /// Whether the masters are of a release with credentials.
+    /// True if the masters' release supports credentials.
     knows_credentials: bool,
     /// The roles for which this process has `run`.
     served: Vec<String>,
 }
 
 impl Guard {
-    /// Until the masters answer, a credential of this process means that the cluster is closed.
+    /// Until the masters respond, the cluster counts as closed if this process has a credential.
     pub(super) fn new(
         config: Config,
         open: Vec<&'static str>,
@@ -107,7 +105,6 @@ impl Guard {
         });
     }
 
-    /// Refreshes periodically.
     pub(super) async fn follow(self) {
         loop {
             sleep(INTERVAL).await;
@@ -119,7 +116,7 @@ impl Guard {
         router.layer(from_fn_with_state(self.clone(), check))
     }
 
-    /// Whether a request needs no credential.
+    /// Returns true if a request needs no credential.
     fn is_open(&self, request: &Request) -> bool {
         let path = request.uri().path();
         let is_at = |open: &&'static str| {
@@ -132,7 +129,7 @@ impl Guard {
         path == "/health" || (is_near || self.0.config.opens_to_hosts) && self.0.open.iter().any(is_at)
     }
 
-    /// Asks the masters whose token it is.
+    /// Resolves a token to its principal, through the masters.
     async fn identify(&self, token: &str) -> Result<Me, (StatusCode, String)> {
         let refused = |why: String| (StatusCode::UNAUTHORIZED, why);
         let checked = || self.0.checked.lock().unwrap_or_else(PoisonError::into_inner);
@@ -172,7 +169,7 @@ impl Guard {
         let why = match me.grants.forward(name, method.as_str(), recipient) {
             Ok(ask) => return Ok(Caller::of(&ask)),
             Err(NotForwarded::Forbidden(why)) => why,
-            // The masters deny that the scheduler exists, which its own port cannot do.
+            // The masters would pretend that the scheduler does not exist, but its own port cannot.
             Err(NotForwarded::Hidden) => {
                 let right = if method.is_safe() { Right::List } else { Right::Run };
                 let role = served.first().copied().filter(|_| is_shared(&framework));
@@ -183,14 +180,14 @@ impl Guard {
     }
 }
 
-/// The Proffer token of a request. Other texts are left alone: `@` would name a file of this host.
+/// Returns the request's Proffer token. Any other value is ignored, because `@` would read a local file.
 fn token(request: &Request) -> Option<String> {
     let shown = request.headers().get(header::AUTHORIZATION)?.to_str().ok()?;
     let token = shown.strip_prefix("Bearer ")?.trim();
     token.starts_with("pfr_").then(|| token.to_owned())
 }
 
-/// The caller of metrics and of open paths, who may list every role and do nothing else.
+/// Returns the caller for metrics and open paths, who may list every role and do nothing else.
 fn lister(name: Option<String>) -> Caller {
     let list_all = Grant {
         right: Right::List.into(),
@@ -210,7 +207,7 @@ fn lister(name: Option<String>) -> Caller {
 async fn check(State(guard): State<Guard>, mut request: Request, next: Next) -> Response {
     let is_closed = guard.0.cluster.borrow().is_closed;
     if guard.is_open(&request) {
-        // Handlers of schedulers that are not shared expect no extension `Caller` at an open path.
+        // Handlers of unshared schedulers expect no `Caller` extension at an open path.
         if is_closed && is_shared(&guard.0.framework.borrow()) {
             request.extensions_mut().insert(lister(None));
         } else if is_closed {
@@ -220,7 +217,7 @@ async fn check(State(guard): State<Guard>, mut request: Request, next: Next) -> 
     }
     let unauthenticated = |why: &str| Err((StatusCode::UNAUTHORIZED, why.to_owned()));
     let me = match token(&request) {
-        // As at the masters, a token limits its caller also in an open cluster.
+        // As at the masters, a token restricts its caller even in an open cluster.
         Some(token) => guard.identify(&token).await,
         None if !is_closed => return next.run(request).await,
         None if request.headers().contains_key(header::AUTHORIZATION) => {
