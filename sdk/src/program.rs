@@ -12,10 +12,10 @@
 //!
 //! ```no_run
 //! use clap::Parser;
-//! use proffer_sdk::program::{self, Program, Turn};
+//! use proffer_sdk::program::{self, Program, LeadershipTerm};
 //! use proffer_sdk::{Context, Driver, Offers, Scheduler};
 //!
-//! /// Runs a framework that only says what it is offered
+//! /// Runs a framework that logs its offers
 //! #[derive(Parser)]
 //! #[command(name = "looker", version)]
 //! struct Args {
@@ -40,8 +40,8 @@
 //!     type Remote = ();
 //!     type Error = program::Error;
 //!
-//!     async fn begin(&mut self, turn: &mut Turn) -> Result<(Driver<Looker>, ()), program::Error> {
-//!         Ok((Driver::new(Looker, turn.options()), ()))
+//!     async fn begin(&mut self, term: &mut LeadershipTerm) -> Result<(Driver<Looker>, ()), program::Error> {
+//!         Ok((Driver::new(Looker, term.options()), ()))
 //!     }
 //! }
 //!

@@ -1,4 +1,4 @@
-//! What a scheduler tells the masters of what it runs, for the web pages and `proffer status`.
+//! Publishes the status of a scheduler's workloads to the masters, for the web UI and `proffer status`.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -14,19 +14,20 @@ use tokio::time::{Instant, sleep_until};
 
 use crate::calls::build;
 
-/// A subject is sent at most so often.
+/// The minimum interval between updates of one subject.
 const PUBLISH_INTERVAL: Duration = Duration::from_secs(1);
-/// Masters forget what they have not heard for an hour.
+/// Masters expire a subject after an hour.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(20 * 60);
-/// The masters take no larger subject.
+/// The masters' size limit.
 const SUBJECT_BYTES_MAX: usize = 64 << 10;
-/// So much is sent at once, about.
+/// The approximate size of one call.
 const CALL_BYTES: usize = 1 << 20;
 
-/// Tells the masters what a scheduler runs. Cheap to clone; [`Driver::publisher`](crate::Driver::publisher) and
-/// [`Context::publisher`](crate::Context::publisher) give it.
+/// Publishes a scheduler's workloads, called subjects, to the masters. Get one from
+/// [`Driver::publisher`](crate::Driver::publisher) or [`Context::publisher`](crate::Context::publisher). Cheap to
+/// clone.
 ///
-/// What is published is sent when it has changed, at most once a second, and again after each new subscription. Nothing waits for it.
+/// A subject is sent in the background when it changes, at most once a second, and again after each resubscription.
 ///
 /// ```
 /// use proffer_sdk::proto::v1::scheduler::{Subject, subject::Condition};
@@ -54,11 +55,10 @@ struct Shared {
 struct State {
     subjects: BTreeMap<(String, String), Entry>,
     removed: Vec<Name>,
-    /// The scheduler answers requests.
     takes_requests: bool,
-    /// The master has been told of that, and of the first subjects.
+    /// True once the initial call, which announces `takes_requests`, was sent.
     has_begun: bool,
-    /// The master does not know of publishing.
+    /// True if the master does not support publishing.
     is_refused: bool,
 }
 
@@ -69,29 +69,29 @@ struct Entry {
     sent: Option<Instant>,
 }
 
-/// What is to be sent.
 enum Due {
     Now(Box<Call>),
     At(Option<Instant>),
 }
 
 impl Publisher {
-    /// Tells of a subject, in place of what was told before under its kind and name. Parts that have no room are left out, from the last on.
-    /// Where `since` is unset, it is when the subject was first published with its finding, or else with its condition.
+    /// Publishes a subject, replacing the one with the same kind and name. If it is too large, its last parts are
+    /// dropped. An unset `since` defaults to the time at which its current finding, or else its current condition, was
+    /// first published.
     pub fn publish(&self, subject: Subject) {
         if self.lock().put(truncate_to_limit(subject)) {
             self.0.news.notify_one();
         }
     }
 
-    /// A subject is no more.
+    /// Removes a subject.
     pub fn withdraw(&self, kind: &str, name: &str) {
         if self.lock().remove(kind, name) {
             self.0.news.notify_one();
         }
     }
 
-    /// Tells of all subjects of a kind: others are no more.
+    /// Replaces all subjects of a kind.
     pub fn publish_all(&self, kind: &str, subjects: impl IntoIterator<Item = Subject>) {
         let mut state = self.lock();
         let known = state.subjects.keys().filter(|(known, _)| known == kind);
@@ -110,7 +110,7 @@ impl Publisher {
         }
     }
 
-    /// The role of the subject that a request's path is about.
+    /// Returns the role of the subject that a request path refers to.
     #[cfg(feature = "program")]
     pub(crate) fn role_at(&self, path: &str) -> Option<String> {
         let state = self.lock();
@@ -118,12 +118,12 @@ impl Publisher {
         proffer_proto::permissions::subject_role(subjects, path).map(str::to_owned)
     }
 
-    /// Tells that the scheduler answers requests.
+    /// Announces that the scheduler serves requests.
     pub(crate) fn take_requests(&self) {
         self.lock().takes_requests = true;
     }
 
-    /// A master has subscribed the framework, and knows nothing yet.
+    /// Marks everything as unsent, for a new subscription.
     pub(crate) fn subscribed(&self) {
         let mut state = self.lock();
         state.removed.clear();
@@ -135,7 +135,7 @@ impl Publisher {
         self.0.news.notify_one();
     }
 
-    /// The master refuses a call. An older one refuses the first, which has no subjects.
+    /// Handles a rejected call. An older master rejects the initial call, which has no subjects.
     pub(crate) fn refused(&self, call: &call::Publish, reason: &str) {
         if call.subjects.is_empty() {
             tracing::debug!(reason, "the master does not support published workloads");
@@ -146,7 +146,7 @@ impl Publisher {
         tracing::warn!(?names, reason, "the master rejected the published workloads");
     }
 
-    /// The next call, when it is time for it. Nothing is lost where the future is dropped.
+    /// Waits until the next call is due. Cancel safe.
     pub(crate) async fn next(&self) -> Call {
         loop {
             let news = self.0.news.notified();
@@ -245,7 +245,7 @@ impl State {
     }
 }
 
-/// Whether a subject is as it was. What is worth a look is so in every condition.
+/// Returns true if `since` should be kept. A finding keeps its time when the condition changes.
 fn is_same(before: &Subject, subject: &Subject) -> bool {
     before.finding == subject.finding && (subject.finding.is_some() || before.condition == subject.condition)
 }
@@ -257,10 +257,9 @@ fn now() -> TimeInfo {
     }
 }
 
-/// The subject as masters take it.
 fn truncate_to_limit(mut subject: Subject) -> Subject {
     let mut surplus = subject.encoded_len().saturating_sub(SUBJECT_BYTES_MAX);
-    // Each part also has a tag, and a length of up to three bytes.
+    // Each part also has a tag and a length of up to three bytes.
     while surplus > 0
         && let Some(part) = subject.parts.pop()
     {

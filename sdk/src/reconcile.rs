@@ -1,8 +1,8 @@
-//! When to ask the master for the state of which tasks.
+//! Scheduling of task reconciliation.
 //!
-//! After every subscription each known task is asked for, again and again with back-off, until the master answered for it:
-//! a new leader is silent about tasks of agents that did not come back yet. Beside that everything is asked for now and
-//! then, which finds what fell through every crack.
+//! After each subscription, every known task is reconciled explicitly, with backoff, until the master responds for it.
+//! A new leader stays silent about tasks on agents that have not reregistered yet. A periodic implicit reconciliation
+//! catches anything else.
 
 use std::collections::HashSet;
 use std::time::Duration;
@@ -15,7 +15,6 @@ use crate::backoff::Backoff;
 use crate::calls::build;
 use crate::tasks::TaskTable;
 
-/// So many tasks are asked for in one call.
 const TASKS_PER_CALL_MAX: usize = 1000;
 
 #[derive(Debug)]
@@ -38,7 +37,7 @@ impl Reconciler {
         }
     }
 
-    /// A subscription began: everything known is to be asked for, at once; `all` asks also for what is not known.
+    /// Schedules an immediate reconciliation of all known tasks. With `all`, also schedules an implicit one.
     pub(crate) fn subscribed(&mut self, now: Instant, tasks: &TaskTable, all: bool) {
         self.unanswered = tasks.iter().map(|known| known.task_id.value.clone()).collect();
         self.backoff.reset();
@@ -48,12 +47,11 @@ impl Reconciler {
         }
     }
 
-    /// Anything said about a task answers for it.
+    /// Any update for a task counts as a response.
     pub(crate) fn answered(&mut self, status: &TaskStatus) {
         self.unanswered.remove(&status.task_id.value);
     }
 
-    /// When `due` has something to say next.
     pub(crate) fn wake_at(&self) -> Instant {
         if self.unanswered.is_empty() {
             self.implicit_next
@@ -62,7 +60,6 @@ impl Reconciler {
         }
     }
 
-    /// The calls to make now.
     pub(crate) fn due(&mut self, now: Instant, tasks: &TaskTable) -> Vec<Call> {
         let mut calls = Vec::new();
         if now >= self.implicit_next {
@@ -77,7 +74,7 @@ impl Reconciler {
             let asked: Vec<_> = known
                 .map(|known| (known.task_id.clone(), known.agent_id.clone()))
                 .collect();
-            // What ended meanwhile, or was forgotten, is answered.
+            // Drop tasks that have terminated or were forgotten.
             self.unanswered = asked.iter().map(|(task_id, _)| task_id.value.clone()).collect();
             calls.extend(
                 asked

@@ -1,7 +1,9 @@
-//! The roles of a scheduler that serves several: its own and those in use, as far as its credential grants them.
+//! Role management for a scheduler that serves several roles: its default role, plus the roles in use that its
+//! credential grants.
 //!
-//! The masters close the subscription when one of its roles is revoked, and a refused SUBSCRIBE stops the scheduler. So while other
-//! roles than its own are in use, it subscribes without any role, and adds the granted ones by UPDATE_FRAMEWORK, which may fail safely.
+//! The masters close a subscription when one of its roles is revoked, and a rejected SUBSCRIBE stops the scheduler.
+//! While other roles are in use, the scheduler therefore subscribes with no role, and adds the granted ones with
+//! UPDATE_FRAMEWORK, which can fail safely.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -11,10 +13,10 @@ use tokio::time::Instant;
 use crate::operator::{AccessClient, OperatorClient};
 use crate::{CallError, Caller, Context, Forbidden, Framework, Masters};
 
-/// The timeout of a question to the masters. The event loop waits for the answer.
+/// Short, because the event loop blocks on these requests.
 const TIMEOUT: Duration = Duration::from_secs(2);
 
-/// The time between two checks for a role that is not granted, and between retries of a refused update.
+/// The interval between checks for a missing grant, and between retries of a rejected update.
 const RETRY: Duration = Duration::from_secs(2);
 
 /// The roles and the Unix user of a [shared](Framework::shared) framework, and the permissions of its scheduler's credential.
@@ -35,16 +37,16 @@ pub struct Roles {
     subscribed: BTreeSet<String>,
     framework: Framework,
     masters: Masters,
-    /// Unrestricted until the masters have answered otherwise.
+    /// Unrestricted until the masters respond.
     permissions: Caller,
-    /// The framework's Unix user according to the masters, who fill it in and never change it.
+    /// The framework's Unix user. The masters fill it in and never change it.
     user: Option<String>,
     refreshed_at: Option<Instant>,
     is_update_refused: bool,
 }
 
 impl Roles {
-    /// The roles of a framework that has not subscribed. `own` is the role of workloads that name none.
+    /// Creates the roles of an unsubscribed framework. `own` is the default role for workloads.
     pub fn new(own: impl Into<String>, framework: Framework, masters: Masters) -> Self {
         Self {
             own: own.into(),
@@ -58,12 +60,12 @@ impl Roles {
         }
     }
 
-    /// The role of workloads that name none. It is always in use.
+    /// Returns the default role for workloads. It always counts as in use.
     pub fn own(&self) -> &str {
         &self.own
     }
 
-    /// The roles of the latest description.
+    /// Returns the roles in the most recently returned [`Framework`].
     pub fn subscribed(&self) -> &BTreeSet<String> {
         &self.subscribed
     }
@@ -71,16 +73,16 @@ impl Roles {
     /// Checks a role against the last known permissions of the credential.
     ///
     /// # Errors
-    /// The role is not granted.
+    /// Fails if the role is not granted.
     pub fn check(&self, role: &str) -> Result<(), Forbidden> {
         self.permissions.run_as(role, None, None).map(drop)
     }
 
-    /// Checks that the scheduler can launch tasks in a role, and as a Unix user of the host if there is one. Asks the masters,
-    /// unless the subscription already shows it.
+    /// Checks that the scheduler may launch tasks in a role, and as the given host user, if any. Queries the masters
+    /// unless the subscription already proves it.
     ///
     /// # Errors
-    /// The role or the user is not granted.
+    /// Fails if the role or the user is not granted.
     pub async fn authorize(&mut self, role: &str, user: Option<&str>) -> Result<(), Forbidden> {
         if user.is_none() && self.subscribed.contains(role) {
             return Ok(());
@@ -89,10 +91,10 @@ impl Roles {
         self.permissions.run_as(role, user, user).map(drop)
     }
 
-    /// Returns the framework's Unix user. The masters are asked once.
+    /// Returns the framework's Unix user, which is fetched from the masters once.
     ///
     /// # Errors
-    /// It is not known yet, and the framework is not subscribed or no master answers.
+    /// Fails if the user is not cached, and the framework is not subscribed or no master responds.
     pub async fn user<M>(&mut self, context: &mut Context<M>) -> Result<String, CallError> {
         if self.user.is_none() && context.is_connected() {
             let mut operator = OperatorClient::new(self.masters.clone()).timeout(TIMEOUT);
@@ -105,15 +107,16 @@ impl Roles {
         self.user.clone().ok_or_else(unknown)
     }
 
-    /// Returns the description for the next SUBSCRIBE. Call it at the start, and after a disconnection.
+    /// Returns the framework for the next SUBSCRIBE. Call this at start-up and after a disconnection.
     pub fn reset<'a>(&mut self, in_use: impl IntoIterator<Item = &'a str>) -> Framework {
         let is_alone = in_use.into_iter().all(|role| role == self.own);
         self.refreshed_at = None;
         self.describe(is_alone.then(|| self.own.clone()).into_iter().collect())
     }
 
-    /// Returns the description for an UPDATE_FRAMEWORK, if the granted roles in use differ from the subscribed ones or the last update
-    /// was refused. Call it after a subscription, when the roles in use change, and periodically: it follows new grants.
+    /// Returns the framework for an UPDATE_FRAMEWORK, if the granted roles in use differ from the subscribed ones or
+    /// the last update was rejected. Call this after subscribing, when the roles in use change, and periodically to
+    /// pick up new grants.
     pub async fn update<M>(&mut self, context: &mut Context<M>, mut in_use: BTreeSet<String>) -> Option<Framework> {
         if !context.is_connected() {
             return None;
@@ -131,19 +134,19 @@ impl Roles {
         for reason in in_use.iter().filter_map(|role| self.check(role).err()) {
             tracing::warn!(%reason, "the scheduler's credential lacks a role, so its tasks cannot start");
         }
-        // Older masters refuse an update that does not repeat the user.
+        // Older masters reject an update that omits the user.
         if let Err(error) = self.user(context).await {
             tracing::debug!(%error, "failed to read the framework's user");
         }
         Some(self.describe(granted))
     }
 
-    /// Records that the masters refused an UPDATE_FRAMEWORK, so that they still have the roles from before.
+    /// Records that the masters rejected an UPDATE_FRAMEWORK and still have the previous roles.
     pub fn update_refused(&mut self) {
         self.is_update_refused = true;
     }
 
-    /// Asks the masters for the credential's permissions. Without an answer the last ones stay.
+    /// Fetches the credential's permissions, and keeps the old ones on failure.
     async fn refresh(&mut self) {
         self.refreshed_at = Some(Instant::now());
         if !matches!(self.masters.credential(), Ok(Some(_))) {

@@ -1,4 +1,4 @@
-//! The trait of a framework's deciding half, and what its handlers are handed.
+//! The [`Scheduler`] trait and the types passed to its handlers.
 
 use std::collections::{BTreeSet, HashSet};
 use std::ops::Deref;
@@ -22,11 +22,11 @@ use crate::publisher::Publisher;
 use crate::task::Task;
 use crate::tasks::{KnownTask, TaskTable};
 
-/// A framework's deciding half. Its methods are called one after the other by [`crate::run`].
+/// The handlers of a framework's scheduler. [`crate::run`] calls them sequentially.
 ///
-/// Calls made on the [`Context`] are sent, in order, when the method has returned; a status update is acknowledged then
-/// too. While a method runs no other is called, so long work belongs elsewhere: its result comes back through
-/// [`Context::sender`] to [`Scheduler::message`].
+/// Calls made on the [`Context`] are sent in order after the handler returns. A status update is acknowledged at the
+/// same point. A running handler blocks all others, so do slow work elsewhere, and send the result to
+/// [`Scheduler::message`] with [`Context::sender`].
 ///
 /// ```
 /// use proffer_proto::v1::{FrameworkId, TaskStatus};
@@ -54,10 +54,10 @@ use crate::tasks::{KnownTask, TaskTable};
 /// ```
 #[allow(unused_variables)]
 pub trait Scheduler: Send {
-    /// What the framework sends to itself; `()` where it sends nothing.
+    /// The type of the messages that the scheduler sends to itself, or `()` if there are none.
     type Message: Send + 'static;
 
-    /// The first subscription of this process succeeded. The id is to be kept where it survives the process.
+    /// Called after this process's first subscription. Store the id durably, or use [`Options::keep_id`].
     fn registered(
         &mut self,
         context: &mut Context<Self::Message>,
@@ -66,24 +66,24 @@ pub trait Scheduler: Send {
         async {}
     }
 
-    /// A further subscription of this process succeeded, perhaps at another master. No offer from before is valid.
+    /// Called after each later subscription, possibly to a different master. All earlier offers are invalid.
     fn reregistered(&mut self, context: &mut Context<Self::Message>) -> impl Future<Output = ()> + Send {
         async {}
     }
 
-    /// A scheduler that took over from an earlier process has been told of all tasks that its framework has: see
-    /// [`Context::is_reconciled`]. A new framework has none, and is not told so.
+    /// Called after a failover, once the scheduler has received the state of all its framework's tasks. It is not
+    /// called for a new framework. See [`Context::is_reconciled`].
     fn reconciled(&mut self, context: &mut Context<Self::Message>) -> impl Future<Output = ()> + Send {
         async {}
     }
 
-    /// Resources are offered, to a scheduler that took over from an earlier process only when it has been told of all tasks: see
-    /// [`Options::reconcile_patience`]. Those offers that are neither used nor kept are declined when `offers` is dropped.
+    /// Called with resource offers. Offers that are neither used nor taken are declined when `offers` is dropped. After
+    /// a failover, offers are held back until reconciliation completes. See [`Options::reconcile_patience`].
     fn offers(&mut self, context: &mut Context<Self::Message>, offers: Offers) -> impl Future<Output = ()> + Send {
         async {}
     }
 
-    /// An offer is taken back before it was used.
+    /// Called when an unused offer is rescinded.
     fn rescinded(
         &mut self,
         context: &mut Context<Self::Message>,
@@ -92,7 +92,7 @@ pub trait Scheduler: Send {
         async {}
     }
 
-    /// Resources in use are asked back, by a time at which they become unavailable.
+    /// Called when the master asks for resources back, because they will become unavailable.
     fn inverse_offers(
         &mut self,
         context: &mut Context<Self::Message>,
@@ -101,13 +101,14 @@ pub trait Scheduler: Send {
         async {}
     }
 
-    /// The state of a task changed. Never told twice; acknowledged after the method has returned.
+    /// Called when a task's state changes. Duplicates are filtered out, and the update is acknowledged after the
+    /// handler returns.
     fn update(&mut self, context: &mut Context<Self::Message>, status: TaskStatus) -> impl Future<Output = ()> + Send {
         async {}
     }
 
-    /// The outcome of an operation with an id, or how it stands, where that was asked for. No outcome is told twice; acknowledged
-    /// after the method has returned.
+    /// Called with the outcome of an operation that has an id, or with its reconciled state. Duplicates are filtered
+    /// out, and the update is acknowledged after the handler returns.
     fn operation(
         &mut self,
         context: &mut Context<Self::Message>,
@@ -116,7 +117,7 @@ pub trait Scheduler: Send {
         async {}
     }
 
-    /// An executor sent data.
+    /// Called with data sent by an executor.
     fn executor_message(
         &mut self,
         context: &mut Context<Self::Message>,
@@ -125,7 +126,7 @@ pub trait Scheduler: Send {
         async {}
     }
 
-    /// An agent was lost, or an executor ended.
+    /// Called when an agent is lost or an executor terminates.
     fn failure(
         &mut self,
         context: &mut Context<Self::Message>,
@@ -134,7 +135,7 @@ pub trait Scheduler: Send {
         async {}
     }
 
-    /// The framework sent this to itself.
+    /// Called with a message sent through a [`Sender`].
     fn message(
         &mut self,
         context: &mut Context<Self::Message>,
@@ -143,12 +144,13 @@ pub trait Scheduler: Send {
         async {}
     }
 
-    /// [`Options::tick`] has passed since the last time.
+    /// Called at the interval set by [`Options::tick`].
     fn tick(&mut self, context: &mut Context<Self::Message>) -> impl Future<Output = ()> + Send {
         async {}
     }
 
-    /// The master refused a call. Of each task of a refused ACCEPT an update tells as well: it is `TASK_DROPPED`.
+    /// Called when the master rejects a call. For a rejected ACCEPT, each of its tasks also gets a `TASK_DROPPED`
+    /// update.
     fn rejected(
         &mut self,
         context: &mut Context<Self::Message>,
@@ -158,50 +160,49 @@ pub trait Scheduler: Send {
         async {}
     }
 
-    /// The master ended the framework's subscription for good; [`crate::run`] returns after this.
+    /// Called when the master ends the subscription permanently. [`crate::run`] then returns.
     fn error(&mut self, context: &mut Context<Self::Message>, message: &str) -> impl Future<Output = ()> + Send {
         async {}
     }
 
-    /// The subscription broke; the driver is looking for the leader already.
+    /// Called when the subscription breaks. The driver finds the leader and resubscribes automatically.
     fn disconnected(&mut self, context: &mut Context<Self::Message>) -> impl Future<Output = ()> + Send {
         async {}
     }
 }
 
-/// How [`crate::run`] runs a scheduler.
+/// Options for [`crate::run`].
 #[derive(Debug, Clone)]
 #[non_exhaustive]
 pub struct Options {
     /// The masters of the cluster.
     pub masters: Masters,
-    /// What the framework says of itself; with an id it takes over from an earlier process.
+    /// The framework's info. If it has an id, this process takes over from an earlier one.
     pub framework: FrameworkInfo,
-    /// The tasks of an earlier process that had not ended.
+    /// The non-terminal tasks launched by an earlier process.
     pub known_tasks: Vec<KnownTask>,
-    /// Roles for which no offers are wanted at first.
+    /// The roles that start with offers suppressed.
     pub suppressed_roles: Vec<String>,
-    /// Which agents are offered, by role.
+    /// Restricts which agents are offered, per role.
     pub offer_constraints: Option<OfferConstraints>,
-    /// How long resources of unused offers are not offered again.
+    /// How long the resources of unused offers are withheld.
     pub decline_filter: Duration,
     /// How often [`Scheduler::tick`] is called.
     pub tick: Option<Duration>,
-    /// The shortest and the longest wait before unanswered tasks are asked for again.
+    /// The minimum and maximum delay between retries of an explicit reconciliation.
     pub reconcile_backoff: (Duration, Duration),
-    /// How often every task is asked for.
+    /// The interval between implicit reconciliations.
     pub reconcile_interval: Duration,
-    /// How long offers are held back from a scheduler that took over from an earlier process, until it has been told of all
-    /// tasks; zero hands them over at once.
+    /// How long to hold offers back after a failover, while waiting for reconciliation. Zero disables this.
     pub reconcile_patience: Duration,
-    /// Under which name the framework's id is kept.
+    /// The state namespace in which the framework id is stored.
     pub id_kept_as: Option<String>,
-    /// How often a KILL is sent again while its task has not ended.
+    /// The interval at which a KILL is resent until the task terminates.
     pub kill_interval: Duration,
 }
 
 impl Options {
-    /// The defaults.
+    /// Creates the default options.
     ///
     /// ```
     /// use proffer_sdk::{Framework, Masters, Options};
@@ -227,55 +228,55 @@ impl Options {
         }
     }
 
-    /// Takes over from an earlier process of the framework, where its id is known.
+    /// Sets the framework id, to take over from an earlier process.
     pub fn framework_id(mut self, id: Option<FrameworkId>) -> Self {
         self.framework.id = id;
         self
     }
 
-    /// Keeps the framework's id in the masters' [`State`](crate::State), in the namespace of this name: the next process with the same
-    /// options takes over from this one, wherever it is started. Where the framework was removed meanwhile, the next process begins
-    /// as a new one.
+    /// Stores the framework id in this namespace of the framework [`State`](crate::State). The next process with the
+    /// same options then takes over, on any host. If the framework was removed in the meantime, it registers a new one.
     ///
-    /// Every framework has a name of its own, and one process at a time; [`leadership`](crate::leadership) is for several.
+    /// Use a different name for each framework, and run one process at a time. For several processes, see
+    /// [`leadership`](crate::leadership).
     pub fn keep_id(mut self, name: impl Into<String>) -> Self {
         self.id_kept_as = Some(name.into());
         self
     }
 
-    /// Holds offers back for at most so long until all tasks are known. A scheduler that knows its tasks from elsewhere has
-    /// no need of that, and sets it to zero.
+    /// Sets how long to hold offers back while waiting for reconciliation. A scheduler that stores its tasks itself can
+    /// set this to zero.
     pub fn reconcile_patience(mut self, patience: Duration) -> Self {
         self.reconcile_patience = patience;
         self
     }
 
-    /// Tells of tasks that an earlier process launched.
+    /// Adds tasks that an earlier process launched.
     pub fn known_tasks(mut self, tasks: impl IntoIterator<Item = KnownTask>) -> Self {
         self.known_tasks.extend(tasks);
         self
     }
 
-    /// Only wants offers of agents that the constraints accept; [`crate::offer_constraints`] makes them.
+    /// Restricts offers to agents that satisfy the constraints. See [`crate::offer_constraints`].
     pub fn offer_constraints(mut self, constraints: OfferConstraints) -> Self {
         self.offer_constraints = Some(constraints);
         self
     }
 
-    /// Calls [`Scheduler::tick`] this often.
+    /// Sets the interval for [`Scheduler::tick`].
     pub fn tick(mut self, interval: Duration) -> Self {
         self.tick = Some(interval);
         self
     }
 
-    /// Keeps resources of unused offers away for this long.
+    /// Sets how long the resources of unused offers are withheld.
     pub fn decline_filter(mut self, duration: Duration) -> Self {
         self.decline_filter = duration;
         self
     }
 }
 
-/// Sends the framework its own messages, from any task or thread. Cheap to clone.
+/// Sends messages to a scheduler or an executor from any task or thread. Cheap to clone.
 #[derive(Debug)]
 pub struct Sender<M> {
     messages: mpsc::UnboundedSender<M>,
@@ -294,13 +295,12 @@ impl<M> Sender<M> {
         Sender { messages }
     }
 
-    /// Wakes the scheduler with a message; gives the message back where the scheduler has ended.
+    /// Sends a message. Returns it as the error if the receiver has stopped.
     pub fn send(&self, message: M) -> Result<(), M> {
         self.messages.send(message).map_err(|refused| refused.0)
     }
 }
 
-/// How a run is to end.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum ExitMode {
     Stop,
@@ -309,7 +309,7 @@ pub(crate) enum ExitMode {
     StepDown,
 }
 
-/// Ends a run from elsewhere, as [`Context::stop`] and [`Context::teardown`] do from within. Cheap to clone.
+/// Stops a run from another task, like [`Context::stop`] and [`Context::teardown`]. Cheap to clone.
 #[derive(Debug, Clone)]
 pub struct Stopper {
     endings: mpsc::UnboundedSender<ExitMode>,
@@ -320,23 +320,24 @@ impl Stopper {
         Stopper { endings }
     }
 
-    /// Ends the run once the queued calls are sent. The tasks go on until the failover timeout; another process may take over.
+    /// Stops the run after the queued calls are sent. Tasks keep running until the failover timeout, and another
+    /// process can take over.
     pub fn stop(&self) {
         self.end(ExitMode::Stop);
     }
 
-    /// Ends the framework with all its tasks, then the run.
+    /// Removes the framework, kills all its tasks, and stops the run.
     pub fn teardown(&self) {
         self.end(ExitMode::Teardown);
     }
 
     fn end(&self, ending: ExitMode) {
-        // Nobody listens only where the run has ended.
+        // Fails only if the run has already ended.
         let _ = self.endings.send(ending);
     }
 }
 
-/// What a handler may do: it queues calls, which are sent when the handler has returned.
+/// A handler's access to the driver. Calls are queued, and sent after the handler returns.
 #[derive(Debug)]
 pub struct Context<M> {
     pub(crate) framework_id: Option<FrameworkId>,
@@ -377,37 +378,38 @@ impl<M> Context<M> {
         }
     }
 
-    /// The id of the framework, once it has one.
+    /// Returns the framework id, once it is known.
     pub fn framework_id(&self) -> Option<&FrameworkId> {
         self.framework_id.as_ref()
     }
 
-    /// Whether there is a subscription now.
+    /// Returns true if the framework is currently subscribed.
     pub fn is_connected(&self) -> bool {
         self.connected
     }
 
-    /// Whether the scheduler has been told of all tasks that its framework has.
+    /// Returns true once the scheduler has received the state of all its framework's tasks.
     ///
-    /// That is so at once for a new framework. One that took over from an earlier process is told of them by updates first; the
-    /// masters have told of all when every agent is back. Offers wait for that, for [`Options::reconcile_patience`].
+    /// For a new framework this is true from the first subscription. After a failover the tasks arrive as status
+    /// updates, which are complete once every agent has reregistered. Offers are held back until then, for at most
+    /// [`Options::reconcile_patience`].
     pub fn is_reconciled(&self) -> bool {
         self.reconciled
     }
 
-    /// The tasks that have not ended.
+    /// Returns the non-terminal tasks.
     pub fn tasks(&self) -> &TaskTable {
         &self.tasks
     }
 
-    /// Reaches the scheduler's own [`Scheduler::message`] from elsewhere.
+    /// Returns a sender that delivers to [`Scheduler::message`] from other tasks.
     pub fn sender(&self) -> Sender<M> {
         self.sender.clone()
     }
 
-    /// Launches a task where a [`Matcher`](crate::offers::Matcher) placed it, and returns its id.
+    /// Launches a task on a placement from a [`Matcher`](crate::offers::Matcher), and returns its id.
     ///
-    /// All launches of one handler on the same agent become one ACCEPT, as an offer can be used once only.
+    /// A handler's launches on the same agent are combined into one ACCEPT, because an offer can only be used once.
     pub fn launch(&mut self, placement: Placement, task: impl Into<Task>) -> TaskId {
         let info = task.into().at(&placement);
         let task_id = info.task_id.clone();
@@ -416,48 +418,50 @@ impl<M> Context<M> {
         task_id
     }
 
-    /// Launches a [`Pod`] where a [`Matcher`](crate::offers::Matcher) placed its shape, together with what else is launched on the same agent.
+    /// Launches a [`Pod`] on a placement of its shape. It is combined with the handler's other launches on that agent.
     pub fn launch_pod(&mut self, placement: Placement, pod: Pod) {
         let operations = pod.at(&placement);
         self.outbox.use_up(&placement.offer_ids);
         self.launches.push((placement, Launch::Pod(operations)));
     }
 
-    /// Uses offers, all of one agent, for operations in order; what is left of them is declined with the filters.
+    /// Accepts offers from a single agent and applies the operations in order. Unused resources are declined with the
+    /// filters.
     pub fn accept(&mut self, offer_ids: Vec<OfferId>, operations: Vec<offer::Operation>, filters: Option<Filters>) {
         self.queue(build::accept(offer_ids, operations, filters));
     }
 
-    /// Launches a [`Gang`](crate::Gang) on offers of any agents to one role, or on none, and whatever else is free; what is not used of the
-    /// offers is declined. A gang that waits ends with the subscription: each member is then told to be dropped, and the scheduler may
-    /// launch the gang again.
+    /// Launches a [`Gang`](crate::Gang) on the given offers and on any free resources. The offers may come from any
+    /// agents but must belong to one role, and the list may be empty. Unused resources are declined.¶A waiting gang is
+    /// cancelled when the subscription ends. Each member then gets `TASK_DROPPED`, and the scheduler can launch the
+    /// gang again.
     pub fn launch_gang(&mut self, offer_ids: Vec<OfferId>, gang: Gang) {
         self.queue(build::launch_gang(offer_ids, gang.build(), None));
     }
 
-    /// Makes any other call, after those that were queued before. The framework id is filled in.
+    /// Queues any other call, and fills in the framework id.
     pub fn submit(&mut self, call: Call) {
         self.queue(call);
     }
 
-    /// Gives offers back that were kept.
+    /// Declines offers that were taken from [`Offers`].
     pub fn decline(&mut self, offer_ids: Vec<OfferId>, filters: Option<Filters>) {
         self.queue(build::decline(offer_ids, filters));
     }
 
-    /// Drops all filters and wants offers again for all roles. Remembered over subscriptions.
+    /// Clears all filters and resumes offers for all roles. This persists across resubscriptions.
     pub fn revive(&mut self) {
         self.suppressed.clear();
         self.queue(build::revive(Vec::new()));
     }
 
-    /// Wants no more offers for any role. Remembered over subscriptions.
+    /// Stops offers for all roles. This persists across resubscriptions.
     pub fn suppress(&mut self) {
         self.suppressed = self.framework.roles.iter().cloned().collect();
         self.queue(build::suppress(Vec::new()));
     }
 
-    /// Drops the filters of some roles and wants offers for them again.
+    /// Clears the filters and resumes offers for the given roles.
     pub fn revive_roles(&mut self, roles: Vec<String>) {
         for role in &roles {
             self.suppressed.remove(role);
@@ -465,24 +469,24 @@ impl<M> Context<M> {
         self.queue(build::revive(roles));
     }
 
-    /// Wants no more offers for some roles.
+    /// Stops offers for the given roles.
     pub fn suppress_roles(&mut self, roles: Vec<String>) {
         self.suppressed.extend(roles.iter().cloned());
         self.queue(build::suppress(roles));
     }
 
-    /// Ends a task. Sent again over subscriptions and lost messages until the task has ended.
+    /// Kills a task. The call is retried, also across resubscriptions, until the task terminates.
     pub fn kill(&mut self, task_id: &TaskId) {
         self.kill_with(task_id, None);
     }
 
-    /// Ends a task with a grace period of this call.
+    /// Like [`kill`](Self::kill), with a policy that overrides the task's grace period.
     pub fn kill_with(&mut self, task_id: &TaskId, policy: Option<KillPolicy>) {
         let agent_id = self.tasks.get(task_id).and_then(|known| known.agent_id.clone());
         self.queue(build::kill(task_id.clone(), agent_id, policy));
     }
 
-    /// Asks for the latest state of tasks; of all where the list is empty.
+    /// Requests the latest state of the given tasks, or of all tasks if the list is empty.
     pub fn reconcile(&mut self, task_ids: &[TaskId]) {
         let tasks = task_ids
             .iter()
@@ -494,13 +498,13 @@ impl<M> Context<M> {
         self.queue(build::reconcile(tasks));
     }
 
-    /// Asks how operations stand that an earlier process began; of all where the list is empty. Those of this process are asked
-    /// for after every new subscription anyway.
+    /// Requests the state of operations started by an earlier process, or of all operations if the list is empty. This
+    /// process's own operations are reconciled automatically after each subscription.
     pub fn reconcile_operations(&mut self, operations: Vec<(OperationId, Option<AgentId>)>) {
         self.queue(build::reconcile_operations(operations));
     }
 
-    /// Forgets a task that will not be heard of again.
+    /// Stops tracking a task that will get no more updates.
     pub fn forget(&mut self, task_id: &TaskId) {
         self.tasks.remove(task_id);
     }
@@ -510,11 +514,11 @@ impl<M> Context<M> {
         self.queue(build::message(agent_id, executor_id, data));
     }
 
-    /// Changes what the framework says of itself.
+    /// Updates the framework's info.
     pub fn update_framework(&mut self, framework: impl Into<FrameworkInfo>) {
         self.framework = framework.into();
         self.framework.id = self.framework_id.clone();
-        // The masters refuse a suppressed or constrained role that the framework does not have.
+        // The masters reject suppression or constraints for a role that the framework does not have.
         let roles = &self.framework.roles;
         self.suppressed.retain(|role| roles.contains(role));
         if let Some(constraints) = &mut self.constraints {
@@ -523,7 +527,7 @@ impl<M> Context<M> {
         self.send_framework_update();
     }
 
-    /// Changes which agents are offered, by role; [`crate::offer_constraints`] makes constraints.
+    /// Replaces the offer constraints. See [`crate::offer_constraints`].
     pub fn constrain(&mut self, constraints: Option<OfferConstraints>) {
         self.constraints = constraints;
         self.send_framework_update();
@@ -535,41 +539,43 @@ impl<M> Context<M> {
         self.queue(update);
     }
 
-    /// Declares what the framework waits for: see [`Calls::request`](crate::Calls::request). To be declared again when the framework has
-    /// subscribed again.
+    /// Declares the framework's demand. Repeat this after each resubscription. See
+    /// [`Calls::request`](crate::Calls::request).
     pub fn request(&mut self, requests: Vec<Request>) {
         self.queue(build::request(requests));
     }
 
-    /// Tells operators of something that happened, for `proffer events`: `kind` is a word such as `deployed`, `subject` the name of what it
-    /// happened to, `message` says why. Meant for rare events: the master keeps one a second, and up to 100 at once.
+    /// Records an event for `proffer events`. `kind` is a word such as `deployed`, `subject` names the affected
+    /// workload, and `message` gives the reason. This is meant for rare events: the master accepts one per second, with
+    /// bursts of up to 100.
     pub fn report(&mut self, kind: &str, subject: &str, message: &str) {
         self.queue(build::report(kind, subject, message));
     }
 
-    /// Tells the masters what the scheduler runs, for the web pages and `proffer status`.
+    /// Returns the handle that publishes the scheduler's workloads, for the web UI and `proffer status`.
     pub fn publisher(&self) -> &Publisher {
         &self.publisher
     }
 
-    /// Makes any other call.
+    /// Queues any other call.
     #[deprecated(note = "`submit` does the same")]
     pub fn call(&mut self, call: Call) {
         self.submit(call);
     }
 
-    /// Ends the run once the queued calls are sent. The tasks go on until the failover timeout; another process may take over.
+    /// Stops the run after the queued calls are sent. Tasks keep running until the failover timeout, and another
+    /// process can take over.
     pub fn stop(&mut self) {
         self.end(ExitMode::Stop);
     }
 
-    /// Ends the framework with all its tasks, then the run.
+    /// Removes the framework, kills all its tasks, and stops the run.
     pub fn teardown(&mut self) {
         self.end(ExitMode::Teardown);
     }
 
-    /// Ends the run because another process has taken over, as a [`Fence`](crate::leadership::Fence) tells: [`crate::run`] returns an error
-    /// for which [`RunError::is_replaced`](crate::RunError::is_replaced) holds.
+    /// Stops the run because a [`Fence`](crate::leadership::Fence) shows that another process has taken over.
+    /// [`crate::run`] returns an error for which [`RunError::is_replaced`](crate::RunError::is_replaced) is true.
     pub fn step_down(&mut self) {
         self.end(ExitMode::StepDown);
     }
@@ -599,7 +605,7 @@ impl<M> Context<M> {
     }
 }
 
-/// Queues calls for the driver, and knows which offers are still unused. Shared with every [`Offers`].
+/// Queues calls for the driver and tracks the unused offers. Shared with every [`Offers`].
 #[derive(Debug, Clone)]
 pub(crate) struct Outbox {
     calls: mpsc::UnboundedSender<Call>,
@@ -614,7 +620,7 @@ impl Outbox {
     }
 
     pub(crate) fn push(&self, call: Call) {
-        // Nobody listens only where the run has ended.
+        // Fails only if the run has already ended.
         let _ = self.calls.send(call);
     }
 
@@ -629,15 +635,14 @@ impl Outbox {
         }
     }
 
-    /// No offer from before is valid.
     pub(crate) fn forget_offers(&self) {
         self.unused().clear();
     }
 }
 
-/// Offers handed to a scheduler, read as a slice. Dropping it declines those that were neither used nor taken.
+/// A batch of offers, which dereferences to a slice. Dropping it declines the offers that were neither used nor taken.
 ///
-/// A scheduler that wants to wait keeps the whole value, or takes single offers out of it.
+/// To hold offers for later, keep the whole value or [`take`](Self::take) single offers.
 #[derive(Debug)]
 pub struct Offers {
     offers: Vec<Offer>,
@@ -653,14 +658,14 @@ impl Offers {
         Offers { offers, filter, outbox }
     }
 
-    /// Takes an offer out; it is then the scheduler's to use or to decline.
+    /// Removes an offer from the batch. The scheduler must then use or decline it.
     pub fn take(&mut self, offer_id: &OfferId) -> Option<Offer> {
         let position = self.offers.iter().position(|offer| offer.id == *offer_id)?;
         self.outbox.use_up(std::slice::from_ref(offer_id));
         Some(self.offers.remove(position))
     }
 
-    /// Takes all offers out; they are then the scheduler's to use or to decline.
+    /// Removes all offers from the batch. The scheduler must then use or decline them.
     pub fn take_all(mut self) -> Vec<Offer> {
         let offers = std::mem::take(&mut self.offers);
         let ids: Vec<_> = offers.iter().map(|offer| offer.id.clone()).collect();
@@ -668,7 +673,7 @@ impl Offers {
         offers
     }
 
-    /// Keeps the resources of what is not used away for this long, instead of [`Options::decline_filter`].
+    /// Sets how long unused resources are withheld, overriding [`Options::decline_filter`].
     pub fn refuse_for(&mut self, duration: Duration) {
         self.filter = duration;
     }
@@ -707,14 +712,14 @@ impl Drop for Offers {
     }
 }
 
-/// Filters that refuse for this long.
 pub(crate) fn filters(duration: Duration) -> Filters {
     Filters {
         refuse_seconds: Some(duration.as_secs_f64()),
     }
 }
 
-/// Whether a call can wait for the next subscription: what the driver repeats by itself, or what is void, cannot.
+/// Returns true if a call should be kept for the next subscription. The others are either resent by the driver or no
+/// longer valid.
 pub(crate) fn outlives_subscription(call: &Call) -> bool {
     matches!(
         call.r#type(),

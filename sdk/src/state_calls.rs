@@ -1,4 +1,4 @@
-//! The stream of calls about the frameworks' state. A list would hold other answers up, and is made alone.
+//! The call stream for framework state. Lists use separate requests, because they would delay other responses.
 
 use proffer_proto::api::state_client::StateClient;
 use proffer_proto::state::{Answers, Call, Calls, NumberedCall, Refusal, answer, call, numbered_answer};
@@ -8,13 +8,12 @@ use crate::batched_calls::{CallProtocol, Outgoing};
 use crate::cluster_channel::MasterChannel;
 use crate::connection::MESSAGE_BYTES_MAX;
 
-/// At the master of a connection.
 #[derive(Debug)]
 pub(crate) struct StateCalls(pub(crate) MasterChannel);
 
 impl CallProtocol for StateCalls {
     type Call = Call;
-    /// None: the answer is of a kind that this version does not know.
+    /// `None` for a response type that this version does not know.
     type Answer = Option<answer::Body>;
     type Calls = Calls;
     type Answers = Answers;

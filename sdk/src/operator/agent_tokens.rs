@@ -37,13 +37,13 @@ impl Issued {
 ///
 /// ```no_run
 /// # async fn example() -> anyhow::Result<()> {
-/// use proffer_sdk::operator::{AgentClient, OperatorClient, Passes};
+/// use proffer_sdk::operator::{AgentClient, OperatorClient, AgentTokens};
 /// use proffer_sdk::Masters;
 ///
 /// let masters: Masters = "10.0.0.1:5050".parse()?;
 /// let agents = OperatorClient::new(masters.clone()).get_agents().await?.agents;
 /// let id = agents[0].agent_info.id.clone().unwrap_or_default();
-/// let mut agent = AgentClient::connect_with("10.0.0.2:5051", Passes::new(&masters, id)).await?;
+/// let mut agent = AgentClient::connect_with("10.0.0.2:5051", AgentTokens::new(&masters, id)).await?;
 /// println!("{} containers", agent.get_containers().await?.containers.len());
 /// # Ok(()) }
 /// ```

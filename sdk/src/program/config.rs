@@ -1,4 +1,4 @@
-//! What a program needs to know before it is its turn.
+//! The configuration of a scheduler program.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -7,7 +7,7 @@ use crate::framework::Framework;
 use crate::leadership::reachable;
 use crate::masters::Masters;
 
-/// How a program takes part in its cluster. [`Args::config`](super::Args::config) makes it of the command line.
+/// A program's configuration. [`Args::config`](super::Args::config) builds it from the command line.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct Config {
@@ -15,26 +15,27 @@ pub struct Config {
     pub masters: Masters,
     /// The name of the framework.
     pub name: String,
-    /// Its role.
+    /// The framework's role.
     pub role: String,
-    /// The user as whom its tasks run; the user of this process where absent.
+    /// The Unix user that tasks run as. The default is this process's user.
     pub user: Option<String>,
-    /// How long its tasks outlive their scheduler.
+    /// How long tasks keep running without a scheduler.
     pub failover_timeout: Duration,
-    /// Where the control port listens.
+    /// The address of the control port.
     pub control: SocketAddr,
-    /// The namespace of the masters' state in which its facts are.
+    /// The program's namespace in the framework state.
     pub namespace: String,
-    /// Whether other processes of the name may be there, so that this one stands by until it is the active one.
+    /// Enables leader election: the process waits on standby until it is elected.
     pub takes_turns: bool,
-    /// Whether requests that need no credential on this host need none from other hosts, either: see [`LeadershipTerm::open`](super::LeadershipTerm::open).
+    /// Extends the paths opened with [`LeadershipTerm::open`](super::LeadershipTerm::open) to callers on other hosts.
     pub opens_to_hosts: bool,
-    /// Whether the scheduler authorizes each request itself: see [`Framework::shared`].
+    /// True if the scheduler authorizes each request itself. See [`Framework::shared`].
     pub is_shared: bool,
 }
 
 impl Config {
-    /// The defaults: the role `*`, a week without a scheduler, and a control port that the kernel chooses, on this host alone.
+    /// Creates the default configuration: the role `*`, a failover timeout of one week, and an ephemeral control port
+    /// on the loopback interface.
     ///
     /// ```
     /// use proffer_sdk::program::Config;
@@ -58,7 +59,6 @@ impl Config {
         }
     }
 
-    /// What the framework says of itself.
     pub(super) fn framework(&self, control: SocketAddr) -> Framework {
         let framework = Framework::new(&self.name)
             .role(&self.role)
@@ -72,7 +72,7 @@ impl Config {
     }
 }
 
-/// The namespace of the masters' state for a name that may hold characters which namespaces do not.
+/// Builds a state namespace from a name, replacing invalid characters with `-`.
 ///
 /// ```
 /// use proffer_sdk::program::namespace;

@@ -1,4 +1,4 @@
-//! A running scheduler, and how it ends.
+//! A handle to a running scheduler.
 
 use std::net::SocketAddr;
 
@@ -9,37 +9,35 @@ use crate::driver::{Driver, RunError};
 use crate::leadership::Lease;
 use crate::scheduler::{ExitMode, Stopper};
 
-/// A running scheduler. Dropping it ends the scheduler as `kill -9` does: its tasks go on.
+/// A running scheduler. Dropping the handle aborts it like `kill -9`, and its tasks keep running.
 #[derive(Debug)]
 pub struct Handle<P: Program> {
     remote: P::Remote,
-    /// Present until the scheduler has ended.
+    /// `None` after the scheduler has ended.
     standby: Option<Standby<P>>,
     stopper: Stopper,
     scheduler: JoinHandle<SchedulerResult<P::Error>>,
-    /// How it ended, until that was told.
+    /// The result, until it is reported.
     end: Option<Result<SchedulerResult<P::Error>, JoinError>>,
     beside: JoinSet<()>,
 }
 
-/// How a turn ended.
+/// How a leadership term ended.
 #[derive(Debug)]
 #[non_exhaustive]
 pub enum Ended<P: Program> {
-    /// At the wish of the scheduler, or of the [`Handle`].
+    /// The scheduler stopped itself, or was stopped through the [`Handle`].
     Stopped,
-    /// Another process is the active one now. This one may stand by.
+    /// Another process took over. This one can return to standby.
     Replaced(Standby<P>),
-    /// The framework was removed while no scheduler of it was connected. The next turn begins a new one.
+    /// The framework was removed while no scheduler was connected. The next term registers a new one.
     Removed(Standby<P>),
-    /// It cannot go on.
+    /// A fatal error occurred.
     Failed(P::Error),
 }
 
-/// What a scheduler leaves when it has ended.
 pub(super) type SchedulerResult<E> = Result<(), SchedulerExit<E>>;
 
-/// Why a scheduler ended without being asked to.
 #[derive(Debug)]
 pub(super) enum SchedulerExit<E> {
     Runtime(Error),
@@ -71,50 +69,50 @@ impl<P: Program> Handle<P> {
         }
     }
 
-    /// What requests are made with.
+    /// Returns the handle for sending requests to the scheduler.
     pub fn remote(&self) -> &P::Remote {
         &self.remote
     }
 
-    /// Where the control port listens.
+    /// Returns the address of the control port.
     pub fn control(&self) -> SocketAddr {
         self.standby.as_ref().map_or(([0; 4], 0).into(), Standby::control)
     }
 
-    /// The program that runs.
+    /// Returns the running program.
     pub fn program(&self) -> Option<&P> {
         self.standby.as_ref().map(Standby::program)
     }
 
-    /// Ends the scheduler; its tasks go on, and another process may take over.
+    /// Stops the scheduler. Its tasks keep running, and another process can take over.
     ///
     /// # Errors
-    /// It did not end as it should.
+    /// Fails if the scheduler does not stop cleanly.
     pub async fn stop(self) -> Result<(), P::Error> {
         self.stopper.stop();
         self.wait().await
     }
 
-    /// Ends the framework with all its tasks.
+    /// Removes the framework and kills all its tasks.
     ///
     /// # Errors
-    /// It did not end as it should.
+    /// Fails if the scheduler does not stop cleanly.
     pub async fn teardown(self) -> Result<(), P::Error> {
         self.stopper.teardown();
         self.wait().await
     }
 
-    /// Ends the scheduler at once and without a word, as `kill -9` does; its tasks go on.
+    /// Aborts the scheduler immediately, like `kill -9`. Its tasks keep running.
     pub fn abort(&mut self) {
         self.scheduler.abort();
         self.beside.abort_all();
         self.standby.iter().for_each(|standby| standby.listener.abort());
     }
 
-    /// Waits for the end of the scheduler.
+    /// Waits for the scheduler to end.
     ///
     /// # Errors
-    /// It ended without being asked to.
+    /// Fails if it ended unexpectedly.
     pub async fn wait(mut self) -> Result<(), P::Error> {
         match self.ended().await {
             Ended::Stopped => Ok(()),
@@ -124,8 +122,7 @@ impl<P: Program> Handle<P> {
         }
     }
 
-    /// The same; also gives back the seat of a program that may have another turn. The future may be dropped and made again, until it has
-    /// told how the scheduler ended.
+    /// Like [`wait`](Self::wait), but returns the [`Standby`] if the program can run for another term. Cancel safe.
     pub async fn ended(&mut self) -> Ended<P> {
         if self.end.is_none() {
             self.end = Some((&mut self.scheduler).await);
@@ -136,7 +133,7 @@ impl<P: Program> Handle<P> {
             Some(Ok(Err(end))) => end,
             Some(Err(error)) => return Ended::Failed(Error::Failed(error).into()),
         };
-        // Whoever asks waits until it is known again which process is the active one.
+        // Hold requests until the active process is known again.
         self.standby.iter().for_each(|standby| standby.listener.close());
         match (end, self.standby.take()) {
             (SchedulerExit::Runtime(Error::Replaced), Some(standby)) => Ended::Replaced(standby),
@@ -156,7 +153,7 @@ impl<P: Program> Drop for Handle<P> {
     }
 }
 
-/// Runs a scheduler for as long as its process is the active one.
+/// Runs a scheduler until it stops or loses its lease.
 pub(super) async fn drive<P: Program>(
     driver: Driver<P::Scheduler>,
     mut lease: Option<Lease>,
@@ -188,16 +185,16 @@ pub(super) async fn drive<P: Program>(
     Ok(())
 }
 
-/// What the refusal of a master means.
 fn classify(error: RunError, takes_turns: bool) -> Error {
     match (&error, error.is_removed()) {
         (RunError::Rejected(_), true) => Error::Removed,
-        // The master tells the older of two schedulers that it was replaced. Where it was not, it is named still, and begins again.
+        // The master tells the older of two subscribers that it was replaced. If this process still holds the lease, it
+        // starts a new term.
         (RunError::Ended(why), false) if takes_turns => {
             tracing::warn!(why, "another scheduler has taken over the subscription");
             Error::Replaced
         }
-        // Somebody has torn down the framework of a scheduler at work, and does not want it back at once.
+        // The framework was torn down deliberately, so do not register a new one.
         _ => Error::Run(error),
     }
 }

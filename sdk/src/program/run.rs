@@ -1,4 +1,4 @@
-//! The life of a program, from its start to SIGTERM.
+//! A program's main loop, from start-up to SIGTERM.
 
 use std::io::IsTerminal as _;
 use std::path::Path;
@@ -10,23 +10,23 @@ use tracing_subscriber::EnvFilter;
 use super::{Args, Ended, Error, Program, Standby, listen};
 
 impl Args {
-    /// Runs a program until SIGTERM or SIGINT, or until its scheduler stops itself. Its tasks go on unless the scheduler tears the
-    /// framework down.
+    /// Runs a program until SIGTERM or SIGINT, or until its scheduler stops. Its tasks keep running unless the
+    /// scheduler tears the framework down.
     ///
-    /// Starts a runtime, and logs to stderr, unless the process has set up logging before.
+    /// Starts a Tokio runtime, and logs to stderr unless logging is already set up.
     ///
     /// # Errors
-    /// The program cannot start, or cannot go on.
+    /// Fails if the program cannot start or hits a fatal error.
     pub fn run<P: Program>(&self, program: P) -> Result<(), P::Error> {
         let config = self.config();
         main(self, async { Ok(listen(config, program).await?) })
     }
 }
 
-/// [`Args::run`] for a program that makes its seat itself. The future is awaited within the runtime.
+/// Like [`Args::run`], for a program that creates its own [`Standby`]. The future runs inside the runtime.
 ///
 /// # Errors
-/// The program cannot start, or cannot go on.
+/// Fails if the program cannot start or hits a fatal error.
 pub fn main<P: Program>(
     args: &Args,
     standby: impl Future<Output = Result<Standby<P>, P::Error>>,
@@ -38,7 +38,7 @@ pub fn main<P: Program>(
         .block_on(run(args.address_file.as_deref(), standby))
 }
 
-/// Logs to stderr what the level or the directives say, unless the process has set up logging before.
+/// Logs to stderr with the given level or filter directives, unless logging is already set up.
 pub fn start_logging(log_level: &str) {
     let _ = tracing_subscriber::fmt()
         .with_env_filter(EnvFilter::new(log_level))
@@ -47,11 +47,11 @@ pub fn start_logging(log_level: &str) {
         .try_init();
 }
 
-/// Takes turns with other processes until SIGTERM or SIGINT, or until the scheduler stops itself. The address of the control port is
-/// written to a file, where one is named, once the port listens.
+/// Alternates between standby and active until SIGTERM or SIGINT, or until the scheduler stops. If `address_file` is
+/// given, writes the control port's address to it once the port is listening.
 ///
 /// # Errors
-/// The program cannot start, or cannot go on.
+/// Fails if the program cannot start or hits a fatal error.
 pub async fn run<P: Program>(
     address_file: Option<&Path>,
     standby: impl Future<Output = Result<Standby<P>, P::Error>>,
@@ -86,7 +86,6 @@ pub async fn run<P: Program>(
     }
 }
 
-/// The signals that end a program.
 struct Signals {
     terminate: Signal,
     interrupt: Signal,

@@ -1,4 +1,4 @@
-//! The place of a program: its control port, at which it stands by until it is the active one.
+//! A program that has bound its control port and is waiting to be elected.
 
 use std::net::SocketAddr;
 
@@ -14,21 +14,21 @@ use super::{Config, Error, Handle, LeadershipTerm, Program};
 use crate::leadership::{Candidate, ControlListener, Fence, Leader};
 use crate::state::State;
 
-/// A program that may become the active one of its name. Its control port tells who is so meanwhile.
+/// A program on standby. Its control port redirects to the active process.
 #[derive(Debug)]
 pub struct Standby<P> {
     config: Config,
     control: SocketAddr,
     pub(super) listener: ControlListener,
     program: P,
-    /// Whether the framework is to be a new one, as the old one was removed with its tasks.
+    /// True if the previous framework was removed with its tasks.
     pub(super) is_new_framework: bool,
 }
 
-/// Begins to listen; [`Standby::lead`] makes a running scheduler of it.
+/// Binds the control port. Call [`Standby::lead`] to start the scheduler.
 ///
 /// # Errors
-/// The control port cannot be had.
+/// Fails if the port cannot be bound.
 pub async fn listen<P: Program>(config: Config, program: P) -> Result<Standby<P>, Error> {
     let address = config.control;
     let listener = proffer_http::listen(address);
@@ -40,10 +40,10 @@ pub async fn listen<P: Program>(config: Config, program: P) -> Result<Standby<P>
 }
 
 impl<P: Program> Standby<P> {
-    /// The same with a control port that listens already.
+    /// Like [`listen`], with an existing listener.
     ///
     /// # Errors
-    /// The port has no address.
+    /// Fails if the listener's address cannot be read.
     pub fn at(listener: impl Listener<Addr = SocketAddr>, config: Config, program: P) -> Result<Self, Error> {
         let control = listener.local_addr().map_err(|source| Error::Listen {
             address: config.control,
@@ -58,20 +58,20 @@ impl<P: Program> Standby<P> {
         })
     }
 
-    /// Where the control port listens.
+    /// Returns the address of the control port.
     pub fn control(&self) -> SocketAddr {
         self.control
     }
 
-    /// What happens at its turn.
+    /// Returns the program.
     pub fn program(&self) -> &P {
         &self.program
     }
 
-    /// Waits until this process is the active one, and starts its scheduler.
+    /// Waits until this process is elected, and starts its scheduler.
     ///
     /// # Errors
-    /// The masters keep no state, or the program cannot begin.
+    /// Fails if the masters do not support framework state, or if [`Program::begin`] fails.
     pub async fn lead(mut self) -> Result<Handle<P>, P::Error> {
         let state = State::of(self.config.masters.clone(), &self.config.namespace);
         let (listener, program) = (&self.listener, &mut self.program);

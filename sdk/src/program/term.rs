@@ -1,4 +1,4 @@
-//! What a program is handed when it is its turn.
+//! The context that a program receives when it is elected.
 
 use std::error::Error;
 use std::net::SocketAddr;
@@ -13,7 +13,7 @@ use crate::masters::Masters;
 use crate::scheduler::Options;
 use crate::state::{State, StateError};
 
-/// The turn of a process that is the active one now. It ends with its scheduler.
+/// One term as the active process. It ends with the scheduler.
 #[derive(Debug)]
 pub struct LeadershipTerm {
     pub(super) config: Config,
@@ -27,25 +27,25 @@ pub struct LeadershipTerm {
 }
 
 impl LeadershipTerm {
-    /// The masters of the cluster.
+    /// Returns the masters of the cluster.
     pub fn masters(&self) -> &Masters {
         &self.config.masters
     }
 
-    /// Where the facts are that earlier processes kept, and where this one keeps its own.
+    /// Returns the program's namespace in the framework state, which it shares with its predecessors.
     ///
-    /// The keys `leader` and `framework-id` are in use.
+    /// The keys `leader` and `framework-id` are reserved.
     pub fn state(&self) -> &State {
         &self.state
     }
 
-    /// What tells whether this process is still the active one. To be asked after a write and before it is acted on, where two
-    /// processes must not do the same.
+    /// Returns a fence that checks whether this process is still active. If an action must not happen twice, check it
+    /// after the write and before the action.
     pub fn fence(&self) -> &Fence {
         &self.fence
     }
 
-    /// Whether the framework of the process before was removed: its tasks have ended, and a new framework begins.
+    /// Returns true if the previous framework was removed with its tasks, so that this term registers a new one.
     pub fn is_new_framework(&self) -> bool {
         self.is_new_framework
     }
@@ -56,40 +56,41 @@ impl LeadershipTerm {
         self.is_new_framework
     }
 
-    /// What the framework says of itself.
+    /// Returns the framework described by the configuration.
     pub fn framework(&self) -> Framework {
         self.config.framework(self.control)
     }
 
-    /// How to run the scheduler. The id of the framework is kept with its facts.
+    /// Returns the driver options. They store the framework id in the program's namespace.
     pub fn options(&self) -> Options {
         Options::new(self.config.masters.clone(), self.framework()).keep_id(&self.config.namespace)
     }
 
-    /// Answers at the control port during this turn, and requests that come through the masters. Without it, `GET /health` is answered with 200.
+    /// Sets the router for the control port and for requests forwarded by the masters, for this term. The default
+    /// router answers `GET /health` with 200.
     ///
-    /// In a closed cluster callers of the control port need a credential. The port and the masters authorize a request by the same
-    /// rule, and handlers get the same [`Caller`](crate::Caller).
+    /// In a closed cluster the control port requires a credential. It authorizes requests like the masters do, and
+    /// handlers get the same [`Caller`](crate::Caller).
     pub fn answer(&mut self, router: Router) {
         self.router = router;
     }
 
-    /// Lets callers on this host ask at this path, and below it, without a credential, also in a closed cluster. `/health` and `/metrics` are
-    /// open without that.
+    /// Opens a path and everything below it to unauthenticated callers on this host, even in a closed cluster.
+    /// `/health` and `/metrics` are always open.
     pub fn open(&mut self, path: &'static str) {
         self.open.push(path);
     }
 
-    /// Runs something beside the scheduler, and ends it with the scheduler.
+    /// Spawns a background task that is aborted when the term ends.
     pub fn spawn(&mut self, beside: impl Future<Output = ()> + Send + 'static) {
         self.beside.spawn(beside);
     }
 }
 
-/// Calls the masters' state again for as long as no master answers. Only for what may be done twice.
+/// Retries a framework state operation for as long as no master responds. The operation must be idempotent.
 ///
 /// # Errors
-/// All others.
+/// Returns the first error that has another cause.
 pub async fn retry_while_unavailable<T, E, F>(attempt: impl Fn() -> F) -> Result<T, E>
 where
     E: Error + 'static,
@@ -105,7 +106,7 @@ where
     }
 }
 
-/// Whether an error comes of masters that did not answer in time.
+/// Returns true if the error was caused by a master timeout.
 fn is_unavailable(error: &(dyn Error + 'static)) -> bool {
     match error.downcast_ref() {
         Some(StateError::Unavailable(_) | StateError::Unknown(_)) => true,

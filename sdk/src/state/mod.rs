@@ -1,7 +1,7 @@
-//! Replicated state: a small key-value store that the masters keep, so that a framework needs no database of its own.
+//! A small replicated key-value store on the masters, so that a framework needs no database of its own.
 //!
-//! Every operation is linearizable: it takes effect at one moment between its call and its answer, for everybody. An
-//! acknowledged write survives the loss of any minority of the masters, and of every scheduler.
+//! Every operation is linearizable. An acknowledged write survives the loss of any minority of the masters, and of all
+//! schedulers.
 //!
 //! ```no_run
 //! # async fn example(framework_id: proffer_sdk::proto::v1::FrameworkId) -> anyhow::Result<()> {
@@ -19,36 +19,35 @@
 //! ```
 //!
 //! # Names and limits
-//! | what | limit |
+//! | Item | Limit |
 //! |---|---|
 //! | namespace | 1 to 256 bytes of `A-Z a-z 0-9 . _ - /` |
 //! | key | 1 to 1024 bytes of UTF-8 without control characters |
 //! | value | 1 MiB |
-//! | all namespaces together | a setting of the masters. Beyond it writes fail with [`StateError::Full`] |
+//! | all namespaces together | set on the masters. Writes beyond it fail with [`StateError::Full`] |
 //!
-//! The namespace of a framework, [`State::for_framework`], exists while the framework is registered, and is deleted
-//! with it. Any other exists until its keys are deleted. Keep facts there, not data: every master holds all state in
-//! memory, and every write waits for the disks of most masters.
+//! A framework's own namespace, [`State::for_framework`], is deleted when the framework is removed. Any other namespace
+//! exists until its keys are deleted. Store metadata here, not bulk data: every master holds all state in memory, and
+//! every write waits for a majority of the masters' disks.
 //!
 //! # Versions
-//! Each write gives its key a higher *version*, also after a deletion. No version is given twice in a cluster. Version
+//! Each write gives its key a higher *version*, even after a deletion. Versions are unique across the cluster. Version
 //! 0 means that the key does not exist.
 //!
-//! # When the leader is lost
-//! A call looks for the new leader and is repeated there until [`State::timeout`]. For writes whose answer was lost
-//! this means:
+//! # Leader changes
+//! A call is retried at the new leader until [`State::timeout`] expires. If the response to a write is lost:
 //!
-//! | call | result |
+//! | Call | Result |
 //! |---|---|
-//! | [`put`](State::put), [`delete`](State::delete) | The write may be done twice. A write of somebody else in between is overwritten. |
-//! | [`compare_and_set`](State::compare_and_set), [`create`](State::create), [`compare_and_delete`](State::compare_and_delete) | The write is done at most once. [`Outcome::Conflict`] is only returned if no attempt can have done anything. [`Outcome::Unknown`] has the present value: an earlier attempt may have written it, or somebody else. |
+//! | [`put`](State::put), [`delete`](State::delete) | The write may be applied twice, overwriting another client's write in between. |
+//! | [`compare_and_set`](State::compare_and_set), [`create`](State::create), [`compare_and_delete`](State::compare_and_delete) | The write is applied at most once. [`Outcome::Conflict`] means that no attempt had any effect. [`Outcome::Unknown`] carries the current value, which an earlier attempt or another client may have written. |
 //!
-//! When the time is up, [`StateError::Unavailable`] says that nothing was written, and [`StateError::Unknown`] that it
-//! may have been, or may yet be.
+//! After a timeout, [`StateError::Unavailable`] means that nothing was written. [`StateError::Unknown`] means that the
+//! write may have been applied, or may still be.
 //!
-//! An unanswered attempt may even take effect *after* its repetition, if its request was held up on the way to a master
-//! that lost and regained the leadership. An expected version of 1 or more excludes that, because that version never
-//! comes back. `put`, `delete` and `create` (which expects no key) do not.
+//! An unanswered attempt can even take effect *after* its retry, if it was delayed on its way to a master that lost and
+//! regained leadership. An expected version of 1 or more prevents this, because versions are never reused. `put`,
+//! `delete` and `create` have no such protection.
 
 mod submit;
 mod watch;
@@ -66,8 +65,8 @@ use crate::masters::Masters;
 use submit::WriteResponse;
 pub use watch::{Change, Watch};
 
-/// A namespace of the replicated state. Cheap to clone; the clones share a connection, and calls that are made at the same time
-/// share messages on it: many writes at a time cost the masters little more than a few.
+/// A client for one namespace of the replicated state. Clones are cheap and share a connection. Concurrent calls are
+/// batched, so many writes cost the masters little more than a few.
 #[derive(Debug, Clone)]
 pub struct State {
     leader: Leader,
@@ -80,9 +79,9 @@ pub struct State {
 pub struct Entry {
     /// The key.
     pub key: String,
-    /// Its value.
+    /// The value.
     pub value: Bytes,
-    /// The version that its last write gave it.
+    /// The version of the last write.
     pub version: u64,
 }
 
@@ -91,34 +90,34 @@ pub struct Entry {
 pub struct Key {
     /// The key.
     pub name: String,
-    /// The version that its last write gave it.
+    /// The version of the last write.
     pub version: u64,
 }
 
-/// What became of a write with a condition.
+/// The result of a conditional write.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[must_use = "the write may not have been done"]
 pub enum Outcome {
-    /// It was done, once.
+    /// The write was applied exactly once.
     Done {
-        /// The version that it gave the key, or that the deletion had.
+        /// The version of the write or the deletion.
         version: u64,
     },
-    /// The key did not have the expected version; nothing was written.
+    /// The key did not have the expected version, and nothing was written.
     Conflict {
-        /// What is there instead.
+        /// The current entry.
         present: Option<Entry>,
     },
-    /// The answer to an attempt was lost, and the key does not have the expected version any more: this write did that, or
-    /// another one.
+    /// A response was lost, and the key no longer has the expected version. Either this write or another one changed
+    /// it.
     Unknown {
-        /// What is there now.
+        /// The current entry.
         present: Option<Entry>,
     },
 }
 
 impl Outcome {
-    /// Whether it is certain that the write was done.
+    /// Returns true if the write was definitely applied.
     ///
     /// ```
     /// use proffer_sdk::state::Outcome;
@@ -130,11 +129,10 @@ impl Outcome {
         matches!(self, Outcome::Done { .. })
     }
 
-    /// Settles an [`Outcome::Unknown`] by what is there now: done if that is the value that was to be written, a conflict
-    /// otherwise.
+    /// Resolves [`Outcome::Unknown`] to `Done` if the key now holds `value`, and to `Conflict` otherwise.
     ///
-    /// Right where a value names its writer, for example by a random id in it, so that no two writes write the same. The
-    /// conflict then says that the write is not what is there: it was not done, or somebody has overwritten it.
+    /// This is only correct if every write has a unique value, for example one that contains a random id. A conflict
+    /// then means that the write was either not applied or already overwritten.
     ///
     /// ```
     /// use proffer_sdk::state::{Entry, Outcome};
@@ -155,31 +153,32 @@ impl Outcome {
     }
 }
 
-/// Why there is no answer.
+/// The failure of a framework state call.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum StateError {
-    /// The call is not acceptable: the text names the field and what would be accepted. Repeating it does not help.
+    /// The call is invalid, and retrying will not help. The text names the field and the accepted values.
     #[error("rejected: {0}")]
     Rejected(String),
-    /// The call is right, but not as things are, for example while a group of masters is half upgraded.
+    /// The call is valid but not possible now, for example during a rolling upgrade of the masters.
     #[error("refused: {0}")]
     Refused(String),
-    /// The state of all frameworks together is as large as it may be. Nothing was written.
+    /// The total size limit for all frameworks is reached. Nothing was written.
     #[error("the state is full: {0}")]
     Full(String),
-    /// The masters are too old to keep state for frameworks.
+    /// The masters are too old to support framework state.
     #[error("these masters do not support framework state: {0}")]
     Unsupported(String),
-    /// No leading master answered in time. Nothing was written.
+    /// No leader responded in time. Nothing was written.
     #[error("no leading master responded: {0}")]
     Unavailable(String),
-    /// No answer came in time; the write may have been done, or may yet be.
+    /// The call timed out. The write may have been applied, or may still be.
     #[error("the outcome of the write is unknown: {0}")]
     Unknown(String),
 }
 
 impl StateError {
-    /// Whether no master led, and one of them had another key than the credential's. A task's token is of no use after that.
+    /// Returns true if no leader responded and a master presented a different cluster key, which invalidates task
+    /// tokens.
     #[deprecated(note = "inspects the error text; use `State::saw_other_key`")]
     pub fn is_other_key(&self) -> bool {
         matches!(self, Self::Unavailable(why) if why.contains(&OtherCluster.to_string()))
@@ -187,10 +186,10 @@ impl StateError {
 }
 
 impl State {
-    /// Gives up on a call after this time unless told otherwise.
+    /// The default timeout for a call.
     pub const TIMEOUT: Duration = Duration::from_secs(10);
 
-    /// The state of a namespace. Connects at the first call.
+    /// Creates a client for a namespace. It connects on first use.
     ///
     /// ```
     /// # tokio::runtime::Runtime::new().unwrap().block_on(async {
@@ -212,7 +211,7 @@ impl State {
         }
     }
 
-    /// The state of a registered framework, which is deleted when the framework is removed.
+    /// Creates a client for a registered framework's own namespace, which is deleted with the framework.
     ///
     /// ```
     /// use proffer_sdk::state::State;
@@ -225,7 +224,7 @@ impl State {
         Self::of(masters, format!("framework/{}", framework_id.value))
     }
 
-    /// Gives up on a call after this time, in which it looks for the leader.
+    /// Sets the timeout for a call, including the search for the leader.
     ///
     /// ```
     /// use std::time::Duration;
@@ -238,7 +237,8 @@ impl State {
         self
     }
 
-    /// Returns true if a master presented another cluster key than the credential's, and no leader has responded since.
+    /// Returns true if a master presented a cluster key that does not match the credential, and no leader has responded
+    /// since.
     ///
     /// Check it after [`StateError::Unavailable`]: a task's token does not survive a key rotation, so retrying is futile.
     ///
@@ -253,7 +253,7 @@ impl State {
         self.leader.saw_other_key().await
     }
 
-    /// Its name.
+    /// Returns the namespace.
     ///
     /// ```
     /// # let masters: proffer_sdk::Masters = "127.0.0.1:5050".parse().unwrap();
@@ -263,7 +263,7 @@ impl State {
         &self.namespace
     }
 
-    /// What a key holds; `None` where it is not there.
+    /// Reads a key. Returns `None` if it does not exist.
     ///
     /// ```no_run
     /// # async fn example(state: proffer_sdk::state::State) -> anyhow::Result<()> {
@@ -278,7 +278,7 @@ impl State {
         }
     }
 
-    /// Writes a key, whatever it holds; returns its new version.
+    /// Writes a key unconditionally, and returns its new version.
     ///
     /// ```no_run
     /// # async fn example(state: proffer_sdk::state::State) -> anyhow::Result<()> {
@@ -293,7 +293,7 @@ impl State {
         }
     }
 
-    /// Writes a key if it has this version; if it is not there, where that is 0.
+    /// Writes a key if it has the given version. Version 0 requires that the key does not exist.
     ///
     /// ```
     /// # tokio::runtime::Runtime::new().unwrap().block_on(async {
@@ -317,7 +317,7 @@ impl State {
         answered.outcome()
     }
 
-    /// Writes a key if it is not there.
+    /// Writes a key if it does not exist.
     ///
     /// ```
     /// # tokio::runtime::Runtime::new().unwrap().block_on(async {
@@ -331,7 +331,7 @@ impl State {
         self.compare_and_set(key, 0, value).await
     }
 
-    /// Deletes a key, whatever it holds; no error where it is not there.
+    /// Deletes a key unconditionally. A missing key is not an error.
     ///
     /// ```no_run
     /// # async fn example(state: proffer_sdk::state::State) -> anyhow::Result<()> {
@@ -342,7 +342,7 @@ impl State {
         self.write(delete(key.into(), None)).await.map(drop)
     }
 
-    /// Deletes a key if it has this version.
+    /// Deletes a key if it has the given version.
     ///
     /// ```no_run
     /// # async fn example(state: proffer_sdk::state::State) -> anyhow::Result<()> {
@@ -356,10 +356,10 @@ impl State {
         answered.outcome()
     }
 
-    /// The entries whose keys begin with this, sorted by key; all of them where it is empty.
+    /// Returns the entries whose keys start with the prefix, sorted by key. An empty prefix matches all keys.
     ///
-    /// They are read in pages of at most 4 MiB. Each page is as things are at one moment, and pages of a long list are of
-    /// different moments.
+    /// Entries are read in pages of at most 4 MiB. Each page is a consistent snapshot, but a list of several pages is
+    /// not.
     ///
     /// ```
     /// # tokio::runtime::Runtime::new().unwrap().block_on(async {
@@ -377,7 +377,7 @@ impl State {
         Ok(entries.into_iter().map(Entry::from_wire).collect())
     }
 
-    /// As [`State::list`], without the values.
+    /// Like [`State::list`], without the values.
     ///
     /// ```no_run
     /// # async fn example(state: proffer_sdk::state::State) -> anyhow::Result<()> {
@@ -395,7 +395,7 @@ impl State {
         Ok(entries.into_iter().map(key).collect())
     }
 
-    /// Tells of every key that begins with this, as it is and as it changes.
+    /// Watches the keys that start with the prefix. The watch reports their current values, then every change.
     ///
     /// ```
     /// # tokio::runtime::Runtime::new().unwrap().block_on(async {

@@ -1,4 +1,4 @@
-//! Makes a call until it is answered, and keeps account of what earlier attempts may have done.
+//! The retry loop for state calls, which tracks whether an earlier attempt may have taken effect.
 
 use futures_util::future::BoxFuture;
 use proffer_http::leader_search::MasterFailure;
@@ -13,37 +13,33 @@ use crate::connection::MESSAGE_BYTES_MAX;
 use crate::leader_connection::Connection;
 use crate::masters::leader_of;
 
-/// The answer to a write.
 #[derive(Debug)]
 pub(super) struct WriteResponse {
     pub(super) body: answer::Body,
-    /// An earlier attempt got no answer, and may have been carried out.
+    /// True if an earlier attempt got no response and may have been applied.
     pub(super) in_doubt: bool,
 }
 
-/// Why an attempt has no answer.
 pub(super) enum Failure {
-    /// There will be no other one.
     Final(StateError),
-    /// The next master may have one.
+    /// Try the next master.
     Retry(MasterFailure, String),
-    /// As well; this one has not heard of the call.
+    /// Try the next master. This one never received the call.
     Unsent(MasterFailure, String),
-    /// The master refuses the whole stream of calls to this caller.
+    /// The master rejected the caller's whole call stream.
     Denied(String),
 }
 
-/// What came of an attempt that is not final.
 enum Attempt {
     Answered(answer::Body),
-    /// The master may have carried it out.
+    /// The master may have applied the call.
     Unanswered,
-    /// The master has not heard of it.
+    /// The master never received the call.
     Unsent,
 }
 
 impl State {
-    // Boxed, so that it is compiled here and not in each crate that awaits it.
+    // Boxed, so that it is compiled once here instead of in every crate that awaits it.
     pub(super) fn read(&self, body: call::Body) -> BoxFuture<'_, Result<answer::Body, StateError>> {
         Box::pin(async move {
             let call = self.call(body);
@@ -62,8 +58,9 @@ impl State {
         })
     }
 
-    /// A write is sent only to a master that has answered a read as the leader. A master that never led refuses with the same
-    /// words as one that lost the leadership with the write in hand; so the refusals that say nothing are taken by the read.
+    /// Sends a write only to a master that has answered a read as the leader. A follower's rejection looks the same as
+    /// that of a leader deposed in mid-write, so probing with a read keeps the harmless rejections from making the
+    /// outcome unknown.
     pub(super) fn write(&self, body: call::Body) -> BoxFuture<'_, Result<WriteResponse, StateError>> {
         Box::pin(async move {
             let call = self.call(body);
@@ -76,7 +73,7 @@ impl State {
                         self.attempt(&connection, &probe).await?;
                         continue;
                     }
-                    // Where this is dropped before the answer comes, the attempt counts.
+                    // If the future is dropped before the response, the attempt is in doubt.
                     let doubt_before = std::mem::replace(&mut in_doubt, true);
                     let attempt = self.attempt(&connection, &call).await;
                     in_doubt = doubt_before || matches!(attempt, Ok(Attempt::Unanswered));
@@ -88,7 +85,7 @@ impl State {
             let written = proffer_http::timeout(self.timeout, writing).await;
             match written {
                 Ok(Ok((body, in_doubt))) => Ok(WriteResponse { body, in_doubt }),
-                // What is rejected now was rejected before.
+                // Earlier attempts were rejected for the same reason.
                 Ok(Err(error @ StateError::Rejected(_))) => Err(error),
                 Ok(Err(error)) if in_doubt => Err(StateError::Unknown(error.to_string())),
                 Ok(Err(error)) => Err(error),
@@ -98,7 +95,6 @@ impl State {
         })
     }
 
-    /// One attempt at one master. Where it is not answered, another one may have an answer.
     async fn attempt(&self, connection: &Connection, call: &Call) -> Result<Attempt, StateError> {
         match submit(connection, call).await {
             Ok(body) => {
@@ -171,7 +167,7 @@ async fn answer(connection: &Connection, call: &Call) -> Result<Option<answer::B
     Ok(answer.into_inner().body)
 }
 
-/// A read that a leader answers where it accepts the call.
+/// Builds a read that the leader accepts if it would accept the write.
 fn probe(call: &Call) -> call::Body {
     let key = match &call.body {
         Some(call::Body::Put(put)) => put.key.clone(),

@@ -1,4 +1,4 @@
-//! Watches a part of the state over changes of the leader.
+//! A watch on the framework state that survives leader changes.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -15,30 +15,30 @@ use crate::connection::MESSAGE_BYTES_MAX;
 use crate::leader_connection::{Connection, Leader};
 use crate::masters::leader_of;
 
-/// One change of the state.
+/// An event from a [`Watch`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Change {
-    /// The key holds this now.
+    /// The key has this value now.
     Put(Entry),
-    /// The key is not there any more.
+    /// The key was deleted.
     Deleted {
-        /// Which one.
+        /// The key.
         key: String,
-        /// The version that the deletion had; `None` where it happened while no master could tell.
+        /// The version of the deletion, or `None` if it happened while the watch was disconnected.
         version: Option<u64>,
     },
-    /// All that was there when the watch began, or began again after a break, has been told.
+    /// The watch has caught up, after starting or after reconnecting.
     Current,
 }
 
-/// Tells of the keys under a prefix: of each that is there, then [`Change::Current`], then of every change.
+/// Reports the existing keys under a prefix, then [`Change::Current`], then every change.
 ///
-/// When the stream breaks, for example as its master lost the leadership, it is opened again at the new leader. What
-/// happened meanwhile is found by comparing: a key that changed several times is told once, as it is in the end, and a key
-/// that came and went is not told at all. For every key the versions grow from change to change; none is told twice.
+/// If the stream breaks, for example after a leader change, the watch reconnects and reports the difference. A key that
+/// changed several times in between is reported once, with its final value. A key that was created and deleted again is
+/// not reported. The reported versions of each key strictly increase.
 ///
-/// It keeps the name and version of every key that is there. A watch that is read so slowly that a master disconnects it
-/// goes on in the same way.
+/// The watch keeps every key's name and version in memory. If a master disconnects it for reading too slowly, it
+/// recovers in the same way.
 ///
 /// ```no_run
 /// # async fn example(state: proffer_sdk::state::State) -> anyhow::Result<()> {
@@ -76,11 +76,11 @@ impl Watch {
         }
     }
 
-    /// The next change, waiting for as long as it takes; safe to cancel.
+    /// Waits for the next change. Cancel safe.
     ///
     /// # Errors
-    /// The masters do not accept the watch, for example as its framework was removed. Never
-    /// [`StateError::Unavailable`]: it goes on looking for a leader.
+    /// Fails if the masters reject the watch, for example because its framework was removed. It never fails with
+    /// [`StateError::Unavailable`], because it searches for a leader indefinitely.
     ///
     /// ```no_run
     /// # async fn example(mut watch: proffer_sdk::state::Watch) -> anyhow::Result<()> {
@@ -115,7 +115,7 @@ impl Watch {
         }
     }
 
-    /// The changes as a stream, which ends after its first error.
+    /// Converts this into a stream that ends after its first error.
     ///
     /// ```no_run
     /// # async fn example(state: proffer_sdk::state::State) {
@@ -165,18 +165,16 @@ impl Watch {
     }
 }
 
-/// What was told, and what is to be told.
 #[derive(Debug, Default)]
 struct View {
-    /// The version that was told of each key that is there.
+    /// The last reported version of each existing key.
     known: BTreeMap<String, u64>,
-    /// The keys that the stream listed so far; `None` once it has listed all.
+    /// The keys in the stream's initial listing so far, or `None` once it is complete.
     listed: Option<BTreeSet<String>>,
     changes: VecDeque<Change>,
 }
 
 impl View {
-    /// A stream begins.
     fn begin(&mut self) {
         self.listed = Some(BTreeSet::new());
     }
@@ -210,7 +208,7 @@ impl View {
         }
     }
 
-    /// What is known and was not listed went while nobody told.
+    /// Known keys that were not listed were deleted while the watch was disconnected.
     fn current(&mut self) {
         let listed = self.listed.take().unwrap_or_default();
         let changes = &mut self.changes;
@@ -243,7 +241,7 @@ mod tests {
         event::Body::Deleted(wire::Deleted { key, version })
     }
 
-    /// What is told of the events of one stream.
+    /// Returns the changes reported for one stream's events.
     fn told(view: &mut View, events: Vec<event::Body>) -> Vec<String> {
         view.begin();
         for body in events {
