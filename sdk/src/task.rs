@@ -1,4 +1,4 @@
-//! Builds tasks.
+//! A builder for tasks.
 
 use std::time::Duration;
 
@@ -12,11 +12,10 @@ use proffer_proto::v1::{
 use crate::offers::{Constraint, Placement, Strategy, TaskShape, WantedPort};
 use crate::operations::scalar;
 
-/// A task to be launched: what it runs, and what it needs.
+/// A task to launch: its command and its resource requirements.
 ///
-/// Where it is placed, its ports are told to it in the environment: `PORT0`, `PORT1`, ... in the order in which they were
-/// asked for, `PORT_<NAME>` for a named one, `PORT` for the first and `PORTS` for all, separated by commas; `HOST` is the
-/// host name of its agent.
+/// The task receives its ports in environment variables: `PORT0`, `PORT1` and so on in request order, `PORT_<NAME>` for
+/// each named port, `PORT` for the first, and `PORTS` as a comma-separated list. `HOST` is the agent's host name.
 ///
 /// ```
 /// use std::time::Duration;
@@ -36,12 +35,12 @@ use crate::operations::scalar;
 pub struct Task {
     info: TaskInfo,
     shape: TaskShape,
-    /// The names of the ports of the shape, empty for a port without a name.
+    /// The name of each port in the shape, or an empty string if it has none.
     port_names: Vec<String>,
 }
 
 impl Task {
-    /// A task that gives a line to `/bin/sh`.
+    /// Creates a task that runs a command line with `/bin/sh`.
     pub fn command(name: impl Into<String>, line: impl Into<String>) -> Self {
         Task::new(
             name.into(),
@@ -53,7 +52,7 @@ impl Task {
         )
     }
 
-    /// A task that runs a program without a shell.
+    /// Creates a task that runs a program without a shell.
     ///
     /// ```
     /// let task = proffer_sdk::Task::program("sleep", "/bin/sleep", ["2"]);
@@ -77,7 +76,8 @@ impl Task {
         )
     }
 
-    /// A task that a custom executor runs: the [`Executor`](crate::executor::Executor) gets the data, and tells what becomes of it.
+    /// Creates a task for a custom [`Executor`](crate::executor::Executor), which receives the data and reports the
+    /// task's state.
     ///
     /// ```
     /// use proffer_sdk::Task;
@@ -112,85 +112,85 @@ impl Task {
         Task::from(info)
     }
 
-    /// Its id: the name and something unique, unless it was given one.
+    /// Returns the task id. By default it is the name plus a unique suffix.
     pub fn id(&self) -> &TaskId {
         &self.info.task_id
     }
 
-    /// Gives it an id, which no task of the framework may have had before.
+    /// Sets the id. It must never have been used in this framework.
     pub fn with_id(mut self, id: impl Into<String>) -> Self {
         self.info.task_id = TaskId { value: id.into() };
         self
     }
 
-    /// Gives it another unique id, so that a copy can be launched.
+    /// Generates a new unique id, so that a clone can be launched.
     pub fn with_fresh_id(mut self) -> Self {
         self.info.task_id = fresh_id(&self.info.name);
         self
     }
 
-    /// What it needs.
+    /// Returns the task's requirements.
     pub fn shape(&self) -> &TaskShape {
         &self.shape
     }
 
-    /// Prefers resources that may be taken back: see [`Framework::revocable`](crate::Framework::revocable).
+    /// Prefers revocable resources. See [`Framework::revocable`](crate::Framework::revocable).
     pub fn revocable(mut self) -> Self {
         self.shape.revocable = true;
         self
     }
 
-    /// Processors.
+    /// Sets the number of CPUs.
     pub fn cpus(mut self, cpus: f64) -> Self {
         self.shape = self.shape.cpus(cpus);
         self
     }
 
-    /// Memory in MiB.
+    /// Sets the memory, in MiB.
     pub fn mem(mut self, mem_mib: f64) -> Self {
         self.shape = self.shape.mem(mem_mib);
         self
     }
 
-    /// Disk in MiB.
+    /// Sets the disk space, in MiB.
     pub fn disk(mut self, disk_mib: f64) -> Self {
         self.shape = self.shape.disk(disk_mib);
         self
     }
 
-    /// Any free port, under this name.
+    /// Adds a named, dynamically assigned port.
     pub fn port(mut self, name: impl Into<String>) -> Self {
         self.shape = self.shape.any_ports(1);
         self.port_names.push(name.into());
         self
     }
 
-    /// This very port, under this name.
+    /// Adds a named port with a specific number.
     pub fn fixed_port(mut self, name: impl Into<String>, port: u16) -> Self {
         self.shape = self.shape.fixed_port(port);
         self.port_names.push(name.into());
         self
     }
 
-    /// Runs only where this holds.
+    /// Adds a placement constraint.
     pub fn constraint(mut self, constraint: Constraint) -> Self {
         self.shape = self.shape.constraint(constraint);
         self
     }
 
-    /// How it is placed relative to the other tasks of a group.
+    /// Sets the task's group, and how tasks in that group are placed.
     pub fn strategy(mut self, group: impl Into<String>, strategy: Strategy) -> Self {
         self.shape = self.shape.strategy(group, strategy);
         self
     }
 
-    /// A variable of its environment.
+    /// Sets an environment variable.
     pub fn env(mut self, name: impl Into<String>, value: impl Into<String>) -> Self {
         self.set_env(name.into(), value.into());
         self
     }
 
-    /// A variable of its environment that holds a secret of the masters, `ROLE/NAME`. `proffer secret put` keeps one there.
+    /// Sets an environment variable to the secret `ROLE/NAME`, as stored with `proffer secret put`.
     pub fn secret(mut self, name: impl Into<String>, secret: &str) -> Self {
         let environment = self.command_mut().environment.get_or_insert_default();
         environment.variables.push(environment::Variable {
@@ -202,13 +202,13 @@ impl Task {
         self
     }
 
-    /// The user as whom it runs, instead of the framework's.
+    /// Sets the Unix user, overriding the framework's.
     pub fn user(mut self, user: impl Into<String>) -> Self {
         self.command_mut().user = Some(user.into());
         self
     }
 
-    /// An artifact that is fetched into its sandbox before it starts.
+    /// Adds an artifact to fetch into the sandbox before the task starts.
     pub fn artifact(mut self, uri: impl Into<String>) -> Self {
         let value = uri.into();
         self.command_mut().uris.push(command_info::Uri {
@@ -218,7 +218,7 @@ impl Task {
         self
     }
 
-    /// How long it may take to end after a polite request, before it is killed.
+    /// Sets the grace period between SIGTERM and SIGKILL.
     pub fn kill_grace(mut self, grace: Duration) -> Self {
         self.info.kill_policy = Some(KillPolicy {
             grace_period: Some(duration(grace)),
@@ -226,19 +226,19 @@ impl Task {
         self
     }
 
-    /// Fails it where it runs longer than this.
+    /// Sets a time limit, after which the task fails.
     pub fn max_completion_time(mut self, time: Duration) -> Self {
         self.info.max_completion_time = Some(duration(time));
         self
     }
 
-    /// Lets it use more than it was given of `cpus` or `mem`, up to a limit; `f64::INFINITY` is none.
+    /// Lets the task burst above its `cpus` or `mem` request, up to a limit. `f64::INFINITY` means no limit.
     pub fn limit(mut self, resource: impl Into<String>, limit: f64) -> Self {
         self.info.limits.insert(resource.into(), value::Scalar { value: limit });
         self
     }
 
-    /// A task that runs the command of an image, with these arguments in place of the image's own where there are any.
+    /// Creates a task that runs an image's entrypoint. Any arguments replace the image's default arguments.
     ///
     /// ```
     /// let task = proffer_sdk::Task::of_image("web", "nginx:1.27", [""; 0]);
@@ -256,7 +256,7 @@ impl Task {
         Task::new(name.into(), command).image(image)
     }
 
-    /// Runs from an image of a registry in place of the agent's files.
+    /// Runs the task in a container image instead of the agent's file system.
     pub fn image(mut self, name: impl Into<String>) -> Self {
         let docker = image::Docker {
             name: name.into(),
@@ -277,7 +277,7 @@ impl Task {
         self
     }
 
-    /// Asks the registry whether its image has changed, where there is one that can be used already.
+    /// Checks the registry for a newer image even if one is cached.
     pub fn newest_image(mut self) -> Self {
         let mesos = self
             .info
@@ -290,13 +290,13 @@ impl Task {
         self
     }
 
-    /// Has its health checked.
+    /// Sets a health check.
     pub fn health_check(mut self, check: HealthCheck) -> Self {
         self.info.health_check = Some(Box::new(check));
         self
     }
 
-    /// A label.
+    /// Adds a label.
     pub fn label(mut self, key: impl Into<String>, value: impl Into<String>) -> Self {
         let labels = self.info.labels.get_or_insert_with(Labels::default);
         labels.labels.push(Label {
@@ -306,7 +306,7 @@ impl Task {
         self
     }
 
-    /// The message that launches it at a placement.
+    /// Returns the `TaskInfo` that launches the task on a placement.
     ///
     /// ```
     /// use proffer_sdk::{Task, offers::Matcher, testing};
@@ -332,13 +332,13 @@ impl Task {
         self.info
     }
 
-    /// With these resources instead of those of a placement.
+    /// Overrides the placement's resources.
     pub(crate) fn with_resources(mut self, resources: Vec<Resource>) -> Self {
         self.info.resources = resources;
         self
     }
 
-    /// As a task of a pod with these resources, which is told of the ports of the main one.
+    /// Returns the `TaskInfo` for a sidecar, which receives the main task's ports.
     pub(crate) fn beside(mut self, main: &Task, placement: &Placement, resources: Vec<Resource>) -> TaskInfo {
         self.info.agent_id = placement.agent_id.clone();
         self.info.resources = resources;
@@ -347,7 +347,7 @@ impl Task {
         self.info
     }
 
-    /// As a member of a gang, for which the master finds the place and the ports.
+    /// Returns the `TaskInfo` for a gang member. The master chooses the agent and the ports.
     pub(crate) fn unplaced(mut self) -> TaskInfo {
         if self.info.resources.is_empty() {
             let any = self.shape.ports.iter().filter(|port| **port == WantedPort::Any).count();
@@ -399,7 +399,7 @@ impl Task {
         discovery.ports.get_or_insert(Ports { ports: discovered });
     }
 
-    /// Tells of ports, some of which have names, in the environment.
+    /// Sets the `PORT*` environment variables.
     fn export_ports(&mut self, ports: &[u16], names: &[String]) {
         let all: Vec<_> = ports.iter().map(u16::to_string).collect();
         let Some(first) = all.first() else { return };
@@ -428,7 +428,7 @@ impl Task {
     }
 }
 
-/// A task from a message that was built otherwise. Where it names resources they are kept as they are.
+/// Wraps an existing `TaskInfo`. Any resources in it are kept unchanged.
 impl From<TaskInfo> for Task {
     fn from(info: TaskInfo) -> Self {
         Task {
@@ -445,10 +445,10 @@ fn duration(duration: Duration) -> DurationInfo {
     }
 }
 
-/// The longest id that masters take.
+/// The masters' limit.
 const ID_BYTES_MAX: usize = 255;
 
-/// An id with the characters that an id may have, and no longer than one may be.
+/// Generates a unique id that is within the length limit and has only valid characters.
 fn fresh_id(name: &str) -> TaskId {
     let unique = uuid::Uuid::new_v4().simple().to_string();
     let unique = &unique[..12];

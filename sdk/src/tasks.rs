@@ -1,4 +1,4 @@
-//! The tasks that a driver keeps an eye on: those that it launched, was told of, or heard of, until they end.
+//! The driver's table of non-terminal tasks.
 
 use std::collections::{HashMap, HashSet, VecDeque};
 
@@ -7,13 +7,13 @@ use proffer_proto::v1::{AgentId, TaskId, TaskState, TaskStatus, task_status};
 
 use crate::calls::build;
 
-/// So many uuids of updates, and ids of ended tasks, are remembered against repetitions.
+/// The number of update uuids and terminated task ids remembered for deduplication.
 const REMEMBERED_MAX: usize = 16_384;
 
-/// Whether a task in this state will never run again, as far as the master that says so knows of it.
+/// Returns true if the state is terminal.
 ///
-/// `TASK_LOST` counts as an end, although a partition that heals may bring such a task back. `TASK_UNKNOWN` does not: whoever
-/// waits for a task asks [`is_over`].
+/// `TASK_LOST` is terminal, although the task may reappear when a partition heals. `TASK_UNKNOWN` is not, so use
+/// [`is_over`] when waiting for a task.
 ///
 /// ```
 /// use proffer_proto::v1::TaskState;
@@ -25,10 +25,10 @@ pub fn is_terminal(state: TaskState) -> bool {
     state.is_terminal()
 }
 
-/// Whether a task in this state need not be waited for any more: it has [ended](is_terminal), or no agent has it.
+/// Returns true if there is no point in waiting for the task: its state is [terminal](is_terminal) or `TASK_UNKNOWN`.
 ///
-/// The masters answer `TASK_UNKNOWN` for a task that never reached an agent, and for one whose agent was removed from the cluster. Should
-/// that agent come back with the task, an update tells of it.
+/// The masters report `TASK_UNKNOWN` for a task that never reached an agent, or whose agent was removed from the
+/// cluster. If that agent returns with the task, the scheduler gets another update.
 ///
 /// ```
 /// use proffer_proto::v1::TaskState;
@@ -41,19 +41,19 @@ pub fn is_over(state: TaskState) -> bool {
     is_terminal(state) || state == TaskState::TaskUnknown
 }
 
-/// What is known of a task that has not ended.
+/// A non-terminal task.
 #[derive(Debug, Clone, PartialEq)]
 pub struct KnownTask {
-    /// Its id.
+    /// The task id.
     pub task_id: TaskId,
-    /// Where it is; reconciliation is quicker where this is known.
+    /// The task's agent. Reconciliation is faster if this is known.
     pub agent_id: Option<AgentId>,
-    /// The last state that the scheduler was told.
+    /// The last state delivered to the scheduler.
     pub state: TaskState,
 }
 
 impl KnownTask {
-    /// A task that an earlier process of the framework launched.
+    /// Describes a task launched by an earlier process of the framework.
     pub fn new(task_id: TaskId, agent_id: Option<AgentId>) -> Self {
         KnownTask {
             task_id,
@@ -63,42 +63,42 @@ impl KnownTask {
     }
 }
 
-/// The tasks of a framework that have not ended.
+/// A framework's non-terminal tasks.
 #[derive(Debug, Default)]
 pub struct TaskTable {
     tasks: HashMap<String, Entry>,
     uuids: BoundedSet<Vec<u8>>,
     ended: BoundedSet<String>,
-    /// The tasks that were launched as members of gangs.
+    /// Tasks launched as gang members.
     members: BoundedSet<String>,
 }
 
 #[derive(Debug)]
 struct Entry {
     known: KnownTask,
-    /// The last state and health that the scheduler was told by this process.
+    /// The last state and health delivered by this process.
     delivered: Option<(TaskState, Option<bool>)>,
-    /// A KILL that was asked for, sent again until the task ends.
+    /// A pending KILL, resent until the task terminates.
     kill: Option<call::Kill>,
 }
 
 impl TaskTable {
-    /// What is known of a task.
+    /// Looks up a task.
     pub fn get(&self, task_id: &TaskId) -> Option<&KnownTask> {
         self.tasks.get(&task_id.value).map(|entry| &entry.known)
     }
 
-    /// All tasks that have not ended, in no particular order.
+    /// Iterates over the tasks in arbitrary order.
     pub fn iter(&self) -> impl Iterator<Item = &KnownTask> {
         self.tasks.values().map(|entry| &entry.known)
     }
 
-    /// How many tasks have not ended.
+    /// Returns the number of tasks.
     pub fn len(&self) -> usize {
         self.tasks.len()
     }
 
-    /// Whether every task has ended.
+    /// Returns true if there are no non-terminal tasks.
     pub fn is_empty(&self) -> bool {
         self.tasks.is_empty()
     }
@@ -116,14 +116,14 @@ impl TaskTable {
         self.tasks.remove(&task_id.value);
     }
 
-    /// Remembers the tasks that an ACCEPT launches, and the task that a KILL ends.
+    /// Records the tasks in an outgoing ACCEPT or KILL.
     pub(crate) fn observe_call(&mut self, call: &Call) {
         let gang = call.accept.iter().flat_map(|accept| &accept.gang);
         for member in gang.flat_map(|gang| &gang.members) {
             self.members.insert(member.task_id.value.clone());
         }
         for (task_id, agent_id) in launched(call) {
-            // A member of a gang may name no agent.
+            // A gang member may have no agent yet.
             let agent_id = Some(agent_id.clone()).filter(|id| !id.value.is_empty());
             self.insert(KnownTask::new(task_id.clone(), agent_id));
         }
@@ -134,16 +134,16 @@ impl TaskTable {
         }
     }
 
-    /// The calls that kill what was asked to be killed and has not ended.
+    /// Returns the pending KILL calls.
     pub(crate) fn kills(&self) -> impl Iterator<Item = Call> {
         let kills = self.tasks.values().filter_map(|entry| entry.kill.clone());
         kills.map(|kill| build::kill(kill.task_id, kill.agent_id, kill.kill_policy))
     }
 
-    /// Whether the scheduler is to be told of an update.
+    /// Returns true if the update should be delivered to the scheduler.
     ///
-    /// It is not where it was told the same before: an update that is repeated because its acknowledgement was lost, an
-    /// answer to reconciliation that brings nothing new, or anything after the true end of a task.
+    /// These are dropped: a retransmission after a lost acknowledgement, a reconciliation response that changes
+    /// nothing, and anything after a final terminal state.
     pub(crate) fn is_new(&self, status: &TaskStatus) -> bool {
         if status.uuid.as_ref().is_some_and(|uuid| self.uuids.contains(uuid)) {
             return false;
@@ -156,8 +156,8 @@ impl TaskTable {
         !(reconciled && delivered == Some((status.state(), status.healthy)))
     }
 
-    /// Whether an update says that a task is nowhere of which no agent was ever heard: it waited in a gang that has ended with a
-    /// subscription.
+    /// Returns true if the update is `TASK_UNKNOWN` for a gang member that was never placed. Its gang was cancelled
+    /// with an earlier subscription.
     pub(crate) fn is_lost_member(&self, status: &TaskStatus) -> bool {
         let reconciled = status.reason() == task_status::Reason::Reconciliation;
         let known = self.get(&status.task_id);
@@ -167,7 +167,7 @@ impl TaskTable {
             && self.members.contains(&status.task_id.value)
     }
 
-    /// Takes note of a task before the scheduler is told of its update, so that what it does about the task is remembered.
+    /// Adds a task before its update is delivered, so that calls made by the handler, such as a kill, are tracked.
     pub(crate) fn track(&mut self, status: &TaskStatus) {
         if is_over(status.state()) || self.ended.contains(&status.task_id.value) {
             return;
@@ -180,7 +180,7 @@ impl TaskTable {
         }
     }
 
-    /// Takes note of an update that the scheduler was told, or needed not be told.
+    /// Records an update that was delivered or dropped as a duplicate.
     pub(crate) fn delivered(&mut self, status: &TaskStatus) {
         let state = status.state();
         if let Some(uuid) = &status.uuid {
@@ -188,7 +188,7 @@ impl TaskTable {
         }
         if is_over(state) {
             self.tasks.remove(&status.task_id.value);
-            // A lost task may come back when a partition heals, and an unknown one with its agent.
+            // A lost task can reappear when a partition heals, and an unknown one when its agent returns.
             if !matches!(state, TaskState::TaskLost | TaskState::TaskUnknown) {
                 self.ended.insert(status.task_id.value.clone());
             }
@@ -205,7 +205,7 @@ impl TaskTable {
     }
 }
 
-/// The tasks that a call launches.
+/// Returns the tasks that a call launches.
 pub(crate) fn launched(call: &Call) -> impl Iterator<Item = (&TaskId, &AgentId)> {
     let gangs = call.accept.iter().flat_map(|accept| &accept.gang);
     let members = gangs.flat_map(|gang| &gang.members);
@@ -218,7 +218,7 @@ pub(crate) fn launched(call: &Call) -> impl Iterator<Item = (&TaskId, &AgentId)>
     tasks.chain(members).map(|task| (&task.task_id, &task.agent_id))
 }
 
-/// A set that forgets its oldest members.
+/// A set that evicts its oldest members.
 #[derive(Debug)]
 struct BoundedSet<T> {
     members: HashSet<T>,

@@ -1,7 +1,7 @@
-//! A reader of YAML with limits on what a text expands to. Needs the feature `yaml`.
+//! A YAML reader that limits how far a document can expand. Requires the feature `yaml`.
 //!
-//! `serde_yaml_ng` expands aliases without a bound, and takes quadratic time for nested brackets. [`check_limits`] reads the text
-//! first, as a stream of events. It uses the same parser, libyaml, so both see the same structure.
+//! `serde_yaml_ng` expands aliases without limit, and takes quadratic time on nested brackets. [`check_limits`]
+//! therefore scans the text first, as an event stream. Both use libyaml, so they see the same structure.
 
 use std::collections::HashMap;
 
@@ -9,16 +9,16 @@ use libyaml::{Encoding, Event, ParserBuilder};
 use proffer_proto::Rejection;
 use serde::de::DeserializeOwned;
 
-/// The most keys, values, lists and maps, with aliases expanded.
+/// The maximum number of keys, values, lists and maps, after expanding aliases.
 pub const NODES_MAX: usize = 100_000;
-/// The most bytes of keys and values, with aliases expanded.
+/// The maximum total size of keys and values, after expanding aliases.
 pub const BYTES_MAX: usize = 8 << 20;
-/// The most levels of lists and maps.
+/// The maximum nesting depth.
 pub const DEPTH_MAX: usize = 128;
 /// libyaml compares each `%TAG` directive with all earlier ones.
 const TAG_DIRECTIVES_MAX: usize = 100;
 
-/// Escapes of NUL, and escapes of the same length to put in their place: the binding cuts a value at its first NUL.
+/// NUL escapes and replacements of the same length. The binding truncates a value at its first NUL.
 const NUL_ESCAPES: [(&str, &str); 5] = [
     (r"\0", r"\a"),
     (r"\x00", r"\x01"),
@@ -33,23 +33,23 @@ struct Size {
     bytes: usize,
 }
 
-/// Why a text was not read.
+/// The failure to read a YAML document.
 #[derive(Debug, thiserror::Error)]
 pub enum YamlError {
-    /// It exceeds a limit.
+    /// The document exceeds a limit.
     #[error(transparent)]
     Limit(#[from] Rejection),
-    /// It is not YAML, or not of the wanted type.
+    /// The text is not valid YAML or does not match the target type.
     #[error("{message}")]
     Invalid {
-        /// What is wrong, and where.
+        /// The problem and its location.
         message: String,
-        /// The line, from 1, where it is known.
+        /// The 1-based line number, if known.
         line: Option<usize>,
     },
 }
 
-/// Deserializes a text that passes [`check_limits`].
+/// Runs [`check_limits`] and then deserializes the text.
 ///
 /// ```
 /// use proffer_sdk::yaml::{YamlError, from_str};
@@ -59,7 +59,7 @@ pub enum YamlError {
 /// ```
 ///
 /// # Errors
-/// It exceeds a limit, or is invalid.
+/// Fails if the document exceeds a limit or is invalid.
 pub fn from_str<T: DeserializeOwned>(text: &str) -> Result<T, YamlError> {
     check_limits(text)?;
     serde_yaml_ng::from_str(text).map_err(|error| YamlError::Invalid {
@@ -68,7 +68,8 @@ pub fn from_str<T: DeserializeOwned>(text: &str) -> Result<T, YamlError> {
     })
 }
 
-/// Checks a text before it is deserialized. A syntax error ends the check, and is left for the deserializer to report.
+/// Checks a text before deserialization. The check stops at a syntax error, and leaves it for the deserializer to
+/// report.
 ///
 /// ```
 /// use proffer_sdk::yaml::check_limits;
@@ -78,7 +79,8 @@ pub fn from_str<T: DeserializeOwned>(text: &str) -> Result<T, YamlError> {
 /// ```
 ///
 /// # Errors
-/// The text exceeds [`NODES_MAX`], [`BYTES_MAX`] or [`DEPTH_MAX`], or its aliases would be read wrongly.
+/// Fails if the text exceeds [`NODES_MAX`], [`BYTES_MAX`] or [`DEPTH_MAX`], or if its aliases would be resolved
+/// incorrectly.
 pub fn check_limits(text: &str) -> Result<(), Rejection> {
     let over =
         |what: &str, limit: usize| Rejection::new("", format!("has too many {what}"), format!("at most {limit}"));
@@ -92,7 +94,7 @@ pub fn check_limits(text: &str) -> Result<(), Rejection> {
         return Err(Rejection::new("", "cannot be read: out of memory", "a smaller file"));
     };
     let mut total = Size::default();
-    // The size of each anchored value; none while that value is still open.
+    // The size of each anchored value, or `None` while it is still being parsed.
     let mut sizes: Vec<Option<Size>> = Vec::new();
     let mut anchors: HashMap<String, usize> = HashMap::new();
     // After an anchor is redefined, `serde_yaml_ng` confuses it with the next one that is defined.

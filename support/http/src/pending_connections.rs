@@ -1,7 +1,7 @@
-//! Connections that have not sent a request yet.
+//! A limit on connections that have not sent a request yet.
 //!
-//! They are bounded, so that nobody keeps others out by opening connections. Where there are too many, the address that has most of them
-//! loses its oldest.
+//! The limit keeps a client from locking others out with idle connections. When it is reached, the address with the
+//! most pending connections loses its oldest.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -10,10 +10,9 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use tokio::sync::oneshot;
 
-/// How many there may be at a time.
 const COUNT_MAX: usize = 4096;
 
-/// All of them.
+/// The set of pending connections.
 #[derive(Debug, Clone, Default)]
 pub struct PendingConnections(Arc<Mutex<Registry>>);
 
@@ -21,15 +20,15 @@ pub struct PendingConnections(Arc<Mutex<Registry>>);
 struct Registry {
     next: u64,
     count: usize,
-    /// Those of each address, in the order in which they came.
+    /// Each address's connections, oldest first.
     waiting: BTreeMap<IpAddr, Queue>,
-    /// The last is the address that has most of them; of equal ones, that which has the oldest.
+    /// Eviction order. The last entry has the most connections, and the oldest one breaks ties.
     ranks: BTreeSet<(usize, Reverse<u64>, IpAddr)>,
 }
 
 type Queue = BTreeMap<u64, oneshot::Sender<()>>;
 
-/// A place among them, until this is dropped.
+/// A connection's slot in the set. Dropping it frees the slot.
 #[derive(Debug)]
 pub struct PendingSlot {
     all: PendingConnections,
@@ -39,7 +38,7 @@ pub struct PendingSlot {
 }
 
 impl PendingConnections {
-    /// Takes one in, and perhaps another out.
+    /// Adds a connection, and evicts another one if the set is full.
     pub fn enter(&self, address: IpAddr) -> PendingSlot {
         let (keep, lost) = oneshot::channel();
         let mut registry = self.lock();
@@ -58,7 +57,7 @@ impl PendingConnections {
         }
     }
 
-    /// Nothing panics while it holds this lock, so a poisoned one is as good as any.
+    /// Ignores poisoning, because nothing panics under this lock.
     fn lock(&self) -> MutexGuard<'_, Registry> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -88,9 +87,9 @@ impl Registry {
 }
 
 impl PendingSlot {
-    /// Waits until the place is another's.
+    /// Waits until this connection is evicted.
     pub async fn lost(&mut self) {
-        // The sender is dropped with the place.
+        // Eviction drops the sender.
         let _ = (&mut self.lost).await;
     }
 }

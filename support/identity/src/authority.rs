@@ -1,4 +1,4 @@
-//! The certificate authority of a cluster, which is its file `cluster.key`.
+//! The cluster's certificate authority (CA), whose key is the file `cluster.key`.
 
 use std::time::{Duration, SystemTime};
 
@@ -12,15 +12,16 @@ use rustls::pki_types::{CertificateDer, PrivatePkcs8KeyDer};
 use crate::certificate::{Credential, Machine, MachineKey, pin_of};
 use crate::{AGENT_NAME, Key, MASTER_NAME, Pin, Purpose, pem, random};
 
-/// All that a P-256 key in PKCS#8 has before its secret number: the same bytes from every program that writes one with its public key.
+/// The bytes that precede the private scalar in a PKCS#8 P-256 key. They are the same for every encoder that includes
+/// the public key.
 const PKCS8_PREFIX: [u8; 36] = [
     0x30, 0x81, 0x87, 0x02, 0x01, 0x00, 0x30, 0x13, 0x06, 0x07, 0x2a, 0x86, 0x48, 0xce, 0x3d, 0x02, 0x01, 0x06, 0x08,
     0x2a, 0x86, 0x48, 0xce, 0x3d, 0x03, 0x01, 0x07, 0x04, 0x6d, 0x30, 0x6b, 0x02, 0x01, 0x01, 0x04, 0x20,
 ];
-/// Apple's programs refuse certificates of host names that are valid for more than 825 days, public ones even from 398.
+/// Apple clients reject host certificates that are valid for more than 825 days, or 398 days for public CAs.
 const HOST_DAYS: u64 = 397;
 
-/// Signs the certificates of a cluster.
+/// The cluster's certificate authority.
 pub struct Authority {
     issuer: Issuer<'static, KeyPair>,
     certificate: CertificateDer<'static>,
@@ -34,22 +35,22 @@ impl std::fmt::Debug for Authority {
     }
 }
 
-/// A file is no key of a cluster.
+/// The text is not a valid cluster key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("invalid cluster key: expected a PEM-encoded P-256 key in PKCS#8; create one with `proffer access key`")]
 pub struct KeyError;
 
 impl Authority {
-    /// A new one.
+    /// Generates a new key.
     pub fn generate() -> Self {
         let key = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256).expect("P-256 key generation does not fail");
         Self::of(key).expect("a generated key has the standard PKCS#8 layout")
     }
 
-    /// The authority whose key is in this text.
+    /// Loads the CA from its PEM-encoded key.
     ///
     /// # Errors
-    /// It is another kind of key, or none.
+    /// Fails if the text is not a P-256 key in PKCS#8.
     pub fn from_pem(text: &str) -> Result<Self, KeyError> {
         let der = PrivatePkcs8KeyDer::from_pem_slice(text.as_bytes()).map_err(|_| KeyError)?;
         let key = KeyPair::from_pkcs8_der_and_sign_algo(&der, &PKCS_ECDSA_P256_SHA256);
@@ -61,7 +62,7 @@ impl Authority {
         let pin = Pin::of(&key.subject_public_key_info());
         let mut params = subject(pin);
         (params.not_before, params.not_after) = (date_time_ymd(1970, 1, 1), date_time_ymd(9999, 12, 31));
-        // Each master makes one of its own, whose signature differs: then the number has to differ, too.
+        // Each master signs its own copy, with a different signature, so the serial numbers must differ too.
         params.serial_number = Some(serial());
         let certificate = params.self_signed(&key).ok()?.into();
         Some(Self {
@@ -72,27 +73,28 @@ impl Authority {
         })
     }
 
-    /// The key as text, which is the content of `cluster.key`.
+    /// Returns the private key as PEM, which is the content of `cluster.key`.
     pub fn to_pem(&self) -> String {
         pem::encode("PRIVATE KEY", self.issuer.key().serialized_der())
     }
 
-    /// What clients know the cluster by.
+    /// Returns the pin that identifies the cluster.
     pub fn pin(&self) -> Pin {
         self.pin
     }
 
-    /// The certificate that all others of the cluster lead to.
+    /// Returns the root certificate.
     pub fn certificate(&self) -> &CertificateDer<'static> {
         &self.certificate
     }
 
-    /// The certificate as text, for programs that ask for a file of trusted authorities.
+    /// Returns the root certificate as PEM, for programs that need a CA file.
     pub fn certificate_pem(&self) -> String {
         certificate_pem(&self.certificate)
     }
 
-    /// Asks another authority, such as a company's, to certify this one. The answer is for [`Authority::certified`].
+    /// Creates a signing request for an external CA, such as a company's. Pass the resulting chain to
+    /// [`Authority::certified`].
     pub fn request_pem(&self) -> String {
         let request = subject(self.pin).serialize_request(self.issuer.key());
         pem::encode(
@@ -101,11 +103,11 @@ impl Authority {
         )
     }
 
-    /// Reads the certificates that lead from this authority to another one, this one's first. Browsers that trust the other then trust the
-    /// cluster.
+    /// Parses a chain from this CA to an external one, starting with this CA's certificate. Browsers that trust the
+    /// external CA then trust the cluster.
     ///
     /// # Errors
-    /// The first certificate is not this authority's, or has another subject than was asked for.
+    /// Fails if the first certificate has a different key or subject than the request.
     pub fn certified(&self, chain: &str) -> Result<Vec<CertificateDer<'static>>, NotCertified> {
         let chain = CertificateDer::pem_slice_iter(chain.as_bytes()).collect::<Result<Vec<_>, _>>();
         let chain = chain.map_err(|_| NotCertified)?;
@@ -121,12 +123,12 @@ impl Authority {
         }
     }
 
-    /// A key for one purpose.
+    /// Derives a key for one purpose.
     pub fn derive(&self, purpose: Purpose) -> Key {
         Key::derive(&self.root, purpose)
     }
 
-    /// Signs a message that is no certificate.
+    /// Signs an arbitrary message.
     pub(crate) fn sign(&self, message: &[u8]) -> Vec<u8> {
         self.issuer
             .key()
@@ -134,11 +136,11 @@ impl Authority {
             .expect("signing with a P-256 key does not fail")
     }
 
-    /// Certifies that whoever has the private key of this public one is this machine. It does not expire, so that neither long pauses
-    /// nor a clock that starts at 1970 break anything.
+    /// Issues a machine certificate for a public key. It never expires, so neither long downtime nor a clock reset to
+    /// 1970 invalidates it.
     ///
     /// # Errors
-    /// The public key is not one of [`MachineKey::public`].
+    /// Fails if the key is not in the format of [`MachineKey::public`].
     pub fn certify(&self, machine: &Machine, public_key: &[u8]) -> Result<CertificateDer<'static>, NotAPublicKey> {
         let name = match machine {
             Machine::Master { .. } => MASTER_NAME,
@@ -155,7 +157,7 @@ impl Authority {
         signed.map(Into::into).map_err(|_| NotAPublicKey)
     }
 
-    /// A machine's credential with a new key.
+    /// Generates a key and a certificate for a machine.
     pub fn issue_credential(&self, machine: &Machine) -> Credential {
         let key = MachineKey::generate();
         let certificate = self
@@ -164,12 +166,12 @@ impl Authority {
         Credential::new(key, vec![certificate, self.certificate.clone()])
     }
 
-    /// A server's credential for browsers and foreign programs, which ask for a host by its name or address and accept nothing that is
-    /// valid for long.
+    /// Generates a key and a server certificate for browsers and third-party clients, which verify host names and
+    /// require a limited validity.
     pub fn issue_host_credential(&self, names: &[String], now: SystemTime) -> Credential {
         let key = MachineKey::generate();
         let mut params = leaf(names.first().map_or(MASTER_NAME, String::as_str));
-        // A clock that is a little behind is common.
+        // Allow for clock skew.
         let now = now.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
         params.not_before = date_time_ymd(1970, 1, 1) + now.saturating_sub(Duration::from_secs(3600));
         params.not_after = params.not_before + Duration::from_secs(HOST_DAYS * 24 * 3600);
@@ -195,11 +197,11 @@ impl Authority {
     }
 }
 
-/// What a certificate says of an authority with this pin.
+/// Returns the parameters of the CA certificate.
 fn subject(pin: Pin) -> CertificateParams {
     let mut params = CertificateParams::default();
     params.distinguished_name = rcgen::DistinguishedName::new();
-    // Of two clusters not the same, or programs that know both take one for the other.
+    // The name must be unique per cluster, or clients that trust two clusters confuse them.
     let name = format!("Proffer cluster {}", &pin.to_string()[..8]);
     params.distinguished_name.push(DnType::CommonName, name);
     params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
@@ -207,7 +209,7 @@ fn subject(pin: Pin) -> CertificateParams {
     params
 }
 
-/// A file does not certify the authority of the cluster.
+/// The chain does not certify the cluster's CA.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error(
     "not a certificate for the cluster's CA: expected the certificate issued for `proffer access ca \
@@ -215,7 +217,7 @@ fn subject(pin: Pin) -> CertificateParams {
 )]
 pub struct NotCertified;
 
-/// A certificate as text.
+/// Encodes a certificate as PEM.
 pub fn certificate_pem(certificate: &CertificateDer<'_>) -> String {
     pem::encode("CERTIFICATE", certificate)
 }
@@ -241,23 +243,22 @@ fn leaf(name: &str) -> CertificateParams {
 
 fn serial() -> rcgen::SerialNumber {
     let mut bytes = random::<16>();
-    // Positive, and as long as all others.
+    // Positive and of fixed length.
     bytes[0] = bytes[0] & 0x7f | 0x40;
     bytes.to_vec().into()
 }
 
-/// Bytes are no public key.
+/// The bytes are not a valid public key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("invalid public key: expected an uncompressed P-256 point of 65 bytes")]
 pub struct NotAPublicKey;
 
-/// The public key of another machine.
 struct PublicKey<'a>(&'a [u8]);
 
 impl<'a> PublicKey<'a> {
     fn new(bytes: &'a [u8]) -> Result<Self, NotAPublicKey> {
         match bytes {
-            // Not compressed. Whether it lies on the curve shows when it is used.
+            // An uncompressed point. Whether it is on the curve is checked on use.
             [4, ..] if bytes.len() == 65 => Ok(Self(bytes)),
             _ => Err(NotAPublicKey),
         }
@@ -297,7 +298,7 @@ mod tests {
     #[test]
     fn keys_of_other_programs_are_taken_and_other_files_are_not() {
         let authority = Authority::from_pem(OF_OPENSSL).unwrap();
-        // What was derived from a key must be derived from it for ever.
+        // Derivations must never change.
         assert_eq!(authority.pin().to_string(), "ez7l6etqwcqzkqbdgx42j7vu2y");
         assert_eq!(authority.derive(Purpose::JoinTokens).mac(b"")[..4], [146, 197, 238, 36]);
         assert_eq!(authority.to_pem(), OF_OPENSSL);

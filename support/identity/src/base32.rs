@@ -1,8 +1,7 @@
-//! Base32 (RFC 4648) in lower-case letters, without padding: a double click selects it, and it can be read out.
+//! Lower-case base32 (RFC 4648) without padding. It can be selected with a double click and read aloud.
 
 const DIGITS: &[u8; 32] = b"abcdefghijklmnopqrstuvwxyz234567";
 
-/// Writes bytes as text.
 pub(crate) fn encode(bytes: &[u8]) -> String {
     let mut text = String::with_capacity(length(bytes.len()));
     let (mut bits, mut count) = (0u32, 0);
@@ -20,7 +19,7 @@ pub(crate) fn encode(bytes: &[u8]) -> String {
     text
 }
 
-/// Reads what [`encode`] wrote. Any other text, also one that stands for the same bytes, is none.
+/// Accepts only the canonical encoding.
 pub(crate) fn decode(text: &str) -> Option<Vec<u8>> {
     let mut bytes = Vec::with_capacity(text.len() * 5 / 8);
     let (mut bits, mut count) = (0u32, 0);
@@ -41,7 +40,7 @@ pub(crate) fn decode(text: &str) -> Option<Vec<u8>> {
     (rest == 0 && length(bytes.len()) == text.len()).then_some(bytes)
 }
 
-/// How many characters so many bytes take.
+/// Returns the encoded length of this many bytes.
 pub(crate) const fn length(bytes: usize) -> usize {
     (bytes * 8).div_ceil(5)
 }

@@ -1,4 +1,4 @@
-//! Certificates of machines: which machine one names, and the files that agents keep theirs in.
+//! Machine identities, their certificates, and the agent's credential file.
 
 use std::fmt;
 
@@ -9,29 +9,29 @@ use webpki::EndEntityCert;
 
 use crate::{Pin, base32, pem, random};
 
-/// A machine of the cluster. It is the URI name of its certificate.
+/// A machine's identity, stored as the URI name in its certificate.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub enum Machine {
     /// A master.
     Master {
-        /// Its id in the group.
+        /// The member id in the master group.
         member: u64,
     },
     /// An agent.
     Agent {
-        /// The random id of its credential. The registry says which agent has it.
+        /// The credential's random id. The registry maps it to an agent.
         credential: String,
     },
 }
 
 const MASTER_URI_PREFIX: &str = "proffer:master/";
 const AGENT_URI_PREFIX: &str = "proffer:agent/";
-/// Of the random part of a credential's id.
+/// The length of the random part of a credential id.
 const ID_BYTES: usize = 16;
 
 impl Machine {
-    /// An agent whose credential no other has. The first eight characters of its id are those of the cluster's pin, so that certificates of
-    /// an earlier key are told from those of the present one.
+    /// Creates an agent identity with a unique id. The id starts with the first eight characters of the pin, which
+    /// shows the cluster key that it was issued under.
     pub fn new_agent(pin: Pin) -> Self {
         let id = [pin.first_bytes(), &random::<ID_BYTES>()].concat();
         Machine::Agent {
@@ -39,7 +39,7 @@ impl Machine {
         }
     }
 
-    /// Whether the id of an agent's credential was made under the key with this pin.
+    /// Returns true if an agent's credential id was issued under the key with this pin.
     pub fn is_of_key(credential: &str, pin: Pin) -> bool {
         credential.starts_with(&base32::encode(pin.first_bytes()))
     }
@@ -60,25 +60,25 @@ impl Machine {
         Some(Machine::Agent { credential })
     }
 
-    /// The machine that a certificate names. Whether the certificate is to be believed is for TLS to check.
+    /// Returns the machine named in a certificate, without verifying the certificate.
     pub fn of(certificate: &CertificateDer<'_>) -> Option<Self> {
         let certificate = EndEntityCert::try_from(certificate).ok()?;
         let mut machines = certificate.valid_uri_names().filter_map(Self::of_uri);
-        // One that names two is none of ours.
+        // The cluster never issues a certificate with two machine names.
         machines.next().filter(|_| machines.next().is_none())
     }
 }
 
-/// The private key of a machine, which never leaves it.
+/// A machine's private key, which never leaves the machine.
 pub struct MachineKey(KeyPair);
 
 impl MachineKey {
-    /// A new one.
+    /// Generates a new key.
     pub fn generate() -> Self {
         Self(KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256).expect("P-256 key generation does not fail"))
     }
 
-    /// What is certified of it.
+    /// Returns the public key.
     pub fn public(&self) -> &[u8] {
         self.0.der_bytes()
     }
@@ -90,28 +90,28 @@ impl fmt::Debug for MachineKey {
     }
 }
 
-/// A private key, its certificate, and that of the authority.
+/// A private key with its certificate and the CA certificate.
 pub struct Credential {
     pub(crate) key: PrivateKeyDer<'static>,
     pub(crate) chain: Vec<CertificateDer<'static>>,
 }
 
-/// A file is no credential of a machine.
+/// The text is not a valid machine credential.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("invalid machine credential: expected a private key, its certificate and the cluster's CA certificate, as PEM")]
 pub struct NotACredential;
 
 impl Credential {
-    /// Puts a key together with what was certified of it: its own certificate first, then that of the authority.
+    /// Combines a key with its chain: the machine's certificate, then the CA's.
     pub fn new(key: MachineKey, chain: Vec<CertificateDer<'static>>) -> Self {
         let key = PrivatePkcs8KeyDer::from(key.0.serialize_der());
         Self { key: key.into(), chain }
     }
 
-    /// Reads what [`Credential::to_pem`] wrote.
+    /// Parses the output of [`Credential::to_pem`].
     ///
     /// # Errors
-    /// A part is missing, or something else is there.
+    /// Fails if a part is missing or invalid.
     pub fn from_pem(text: &str) -> Result<Self, NotACredential> {
         let key = PrivateKeyDer::from_pem_slice(text.as_bytes()).map_err(|_| NotACredential)?;
         let chain = CertificateDer::pem_slice_iter(text.as_bytes()).collect::<Result<Vec<_>, _>>();
@@ -125,7 +125,7 @@ impl Credential {
         }
     }
 
-    /// All of it as text, the private key too.
+    /// Encodes the credential as PEM, including the private key.
     pub fn to_pem(&self) -> String {
         let mut text = pem::encode("PRIVATE KEY", self.key.secret_der());
         for certificate in &self.chain {
@@ -134,12 +134,12 @@ impl Credential {
         text
     }
 
-    /// The machine that it is of.
+    /// Returns the machine named in the certificate.
     pub fn machine(&self) -> Option<Machine> {
         self.chain.first().and_then(Machine::of)
     }
 
-    /// The cluster that it is of.
+    /// Returns the pin of the issuing cluster.
     pub fn pin(&self) -> Option<Pin> {
         self.chain.get(1).and_then(pin_of)
     }
@@ -151,7 +151,7 @@ impl fmt::Debug for Credential {
     }
 }
 
-/// The pin of the key in a certificate.
+/// Returns the pin of a certificate's public key.
 pub(crate) fn pin_of(certificate: &CertificateDer<'_>) -> Option<Pin> {
     let certificate = EndEntityCert::try_from(certificate).ok()?;
     Some(Pin::of(&certificate.subject_public_key_info()))

@@ -1,6 +1,6 @@
-//! The settings of TLS for whoever calls masters or agents.
+//! TLS client configurations for connecting to masters and agents.
 //!
-//! The caller knows the cluster by its pin. A server that does not belong to it learns the name that it was asked for, and nothing else.
+//! The client verifies the cluster by its pin. A server outside the cluster learns only the requested server name.
 
 use std::error::Error;
 use std::io;
@@ -16,12 +16,12 @@ use webpki::{EndEntityCert, KeyUsage, anchor_from_trusted_cert};
 use crate::certificate::pin_of;
 use crate::{AGENT_NAME, Credential, LEADER_ONLY, MASTER_NAME, Machine, Pin, provider};
 
-/// The settings with which masters of a cluster are called, with the certificate of a machine if the caller has one.
+/// Returns the configuration for connecting to a cluster's masters, with an optional client certificate.
 pub fn settings(pin: Pin, credential: Option<&Credential>) -> Arc<ClientConfig> {
     pinned_config(pin, None, credential)
 }
 
-/// The settings with which one agent of a cluster is called, by the id of its certificate.
+/// Returns the configuration for connecting to one agent, identified by its credential id.
 pub fn settings_for_agent(pin: Pin, agent: &str) -> Arc<ClientConfig> {
     let credential = agent.to_owned();
     pinned_config(pin, Some(Machine::Agent { credential }), None)
@@ -48,30 +48,30 @@ fn pinned_config(pin: Pin, machine: Option<Machine>, credential: Option<&Credent
     Arc::new(settings)
 }
 
-/// The same settings for a caller that has no use for a master that does not lead. Such a master closes the connection before the
-/// costly part of the handshake.
+/// Adds an ALPN marker that asks for the leader only. A follower then closes the connection before the expensive part
+/// of the handshake.
 pub fn for_leader(settings: &ClientConfig) -> Arc<ClientConfig> {
     let mut settings = settings.clone();
     settings.alpn_protocols = vec![LEADER_ONLY.to_vec(), b"h2".to_vec()];
     Arc::new(settings)
 }
 
-/// The name to ask masters for.
+/// Returns the server name of all masters.
 pub fn master_name() -> ServerName<'static> {
     ServerName::try_from(MASTER_NAME).expect("MASTER_NAME is a valid host name")
 }
 
-/// The name to ask agents for.
+/// Returns the server name of all agents.
 pub fn agent_name() -> ServerName<'static> {
     ServerName::try_from(AGENT_NAME).expect("AGENT_NAME is a valid host name")
 }
 
-/// The server is not of the cluster that the caller's credential is for.
+/// The server does not belong to the credential's cluster.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("not of this credential's cluster, or another server answers there. Nothing was sent")]
 pub struct OtherCluster;
 
-/// Whether a connection failed because the server is of another cluster.
+/// Returns true if a connection failed because the server belongs to another cluster.
 pub fn is_other_cluster(error: &(dyn Error + 'static)) -> bool {
     matches!(
         find_tls_error(error),
@@ -79,7 +79,7 @@ pub fn is_other_cluster(error: &(dyn Error + 'static)) -> bool {
     )
 }
 
-/// Whether a connection failed because the server answered with something else than TLS.
+/// Returns true if a connection failed because the server does not speak TLS.
 pub fn speaks_no_tls(error: &(dyn Error + 'static)) -> bool {
     matches!(
         find_tls_error(error),
@@ -87,7 +87,7 @@ pub fn speaks_no_tls(error: &(dyn Error + 'static)) -> bool {
     )
 }
 
-/// What TLS says in an error or its causes.
+/// Finds a rustls error in the source chain.
 fn find_tls_error<'a>(error: &'a (dyn Error + 'static)) -> Option<&'a rustls::Error> {
     let mut next = Some(error);
     while let Some(error) = next {
@@ -101,11 +101,10 @@ fn find_tls_error<'a>(error: &'a (dyn Error + 'static)) -> Option<&'a rustls::Er
     None
 }
 
-/// Trusts the servers of one cluster.
 #[derive(Debug)]
 struct PinnedClusterVerifier {
     pin: Pin,
-    /// The only one that is meant, if not any.
+    /// If set, only this machine is accepted.
     machine: Option<Machine>,
     algorithms: WebPkiSupportedAlgorithms,
 }

@@ -1,47 +1,46 @@
-//! Tokens with which machines join. What they allow is in their id, and their secret is an HMAC of it: every master can check them,
-//! and whoever has `cluster.key` can make them, also before there is a master.
+//! Join tokens for agents and masters. The id encodes the token's limits, and the secret is an HMAC of the id. Any
+//! master can therefore verify a token, and anyone with `cluster.key` can issue one, even before a master exists.
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use crate::{Authority, Kind, Purpose, Token, random};
 
-/// Of the random part.
 const SERIAL_BYTES: usize = 8;
 
-/// What a token to join with allows.
+/// The contents of a join token.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct JoinToken {
     /// [`Kind::Agent`] or [`Kind::Master`].
     pub kind: Kind,
-    /// Tells it from all others.
+    /// A unique serial number.
     pub serial: [u8; SERIAL_BYTES],
-    /// When it ends. Never, if unset.
+    /// The expiry time, if any.
     pub ends: Option<SystemTime>,
-    /// How many machines may join with it. Any number, if unset.
+    /// The maximum number of machines that may join, if limited.
     pub uses: Option<u16>,
 }
 
-/// Why nobody can join with a token.
+/// The reason that a join token was rejected.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum JoinRefusal {
-    /// It is for something else.
+    /// The token is of the wrong kind.
     #[error("this token is for {}, not for {}", .is.holders(), .wanted.holders())]
     Kind {
-        /// What it is for.
+        /// The token's kind.
         is: Kind,
-        /// What was needed.
+        /// The required kind.
         wanted: Kind,
     },
-    /// Another cluster issued it, or nobody did.
+    /// This cluster did not issue the token.
     #[error("this credential is not accepted")]
     Unknown,
-    /// It was valid once.
+    /// The token expired at this time.
     #[error("this join token has expired")]
     Ended(SystemTime),
 }
 
 impl JoinToken {
-    /// One that nobody has used. An end is kept in whole seconds.
+    /// Creates a token with a random serial number. The expiry time is truncated to whole seconds.
     pub fn new(kind: Kind, ends: Option<SystemTime>, uses: Option<u16>) -> Self {
         debug_assert!(
             matches!(kind, Kind::Agent | Kind::Master),
@@ -56,17 +55,17 @@ impl JoinToken {
         }
     }
 
-    /// The token as it is handed out.
+    /// Signs the token.
     pub fn sign(&self, authority: &Authority) -> Token {
         let id = self.id();
         let secret = authority.derive(Purpose::JoinTokens).secret(&message(self.kind, &id));
         Token::new(self.kind, authority.pin(), id, secret)
     }
 
-    /// What a token allows that a machine of this kind came with.
+    /// Verifies a token presented by a machine of the `wanted` kind, and returns its contents.
     ///
     /// # Errors
-    /// It is no token of this cluster, or it has ended.
+    /// Fails if the token is from another cluster, is of the wrong kind, or has expired.
     pub fn check(token: &Token, authority: &Authority, wanted: Kind, now: SystemTime) -> Result<Self, JoinRefusal> {
         let secret = authority
             .derive(Purpose::JoinTokens)
@@ -85,7 +84,8 @@ impl JoinToken {
         }
     }
 
-    /// The serial number, the end in seconds since 1970 in five bytes, and the uses in two. Zero is none.
+    /// Layout: the serial number, the expiry in Unix seconds (5 bytes), and the use limit (2 bytes). Zero means no
+    /// limit.
     fn id(&self) -> Vec<u8> {
         let mut id = self.serial.to_vec();
         id.extend_from_slice(&self.ends.map_or(0, seconds).to_be_bytes()[3..]);
@@ -112,7 +112,7 @@ fn message(kind: Kind, id: &[u8]) -> Vec<u8> {
     [kind.name().as_bytes(), b" ", id].concat()
 }
 
-/// As many as five bytes hold: that is until the year 36812.
+/// Clamps to five bytes, which last until the year 36812.
 fn seconds(time: SystemTime) -> u64 {
     let since = time.duration_since(UNIX_EPOCH).unwrap_or_default();
     since.as_secs().clamp(1, (1 << 40) - 1)

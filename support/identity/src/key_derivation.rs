@@ -1,26 +1,26 @@
-//! Keys that are derived from the key of the cluster.
+//! Keys derived from the cluster key.
 
 use crate::provider;
 use crate::token::Secret;
 
-/// What a derived key is for. No two purposes have the same key.
+/// The purpose of a derived key. Each purpose has its own key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Purpose {
     /// The secrets of join tokens.
     JoinTokens,
-    /// The secrets of administrators' tokens.
+    /// The secrets of administrator tokens.
     Administrators,
-    /// The secrets of tasks' tokens.
+    /// The secrets of task tokens.
     Tasks,
-    /// The cookies of people who have logged in.
+    /// Session cookies for the web UI.
     Sessions,
-    /// What tasks are given as secrets.
+    /// The encryption of secrets for tasks.
     Secrets,
 }
 
 impl Purpose {
-    /// Never changes: what was signed or encrypted would be lost.
+    /// These labels must never change, or existing signatures and ciphertexts become invalid.
     fn label(self) -> &'static [u8] {
         match self {
             Purpose::JoinTokens => b"join tokens",
@@ -41,32 +41,31 @@ impl Key {
         Self(provider::derive(root, purpose.label()))
     }
 
-    /// A key that is derived from any secret.
     pub(crate) fn of_secret(secret: &[u8], label: &[u8]) -> Self {
         Self(provider::derive(secret, label))
     }
 
-    /// An HMAC: who has the key can make it again.
+    /// Computes an HMAC.
     pub fn mac(&self, message: &[u8]) -> [u8; 32] {
         provider::mac(&self.0, message)
     }
 
-    /// The secret of a token that says this.
+    /// Derives a token's secret from its contents.
     pub fn secret(&self, message: &[u8]) -> Secret {
         Secret::of_mac(self.mac(message))
     }
 
-    /// Encrypts something under a name, which is needed to read it again.
+    /// Encrypts a value. The name is authenticated, and is required to decrypt it.
     pub fn seal(&self, name: &str, text: &[u8]) -> Vec<u8> {
         provider::seal(&self.0, name.as_bytes(), text)
     }
 
-    /// What was encrypted under the name; none if another key or name was used, or a byte differs.
+    /// Decrypts a value. Returns `None` if the key or the name is wrong, or if the data was modified.
     pub fn open(&self, name: &str, sealed: &[u8]) -> Option<Vec<u8>> {
         provider::open(&self.0, name.as_bytes(), sealed)
     }
 
-    /// Whether whoever made this HMAC had the key.
+    /// Verifies an HMAC in constant time.
     pub fn made(&self, message: &[u8], mac: &[u8]) -> bool {
         provider::constant_time_eq(&self.mac(message), mac)
     }

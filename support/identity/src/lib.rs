@@ -1,11 +1,11 @@
-//! Identity in a cluster: its key, certificates and tokens.
+//! Cluster identity: the cluster key, certificates and tokens.
 //!
-//! The masters share one secret, the key of the cluster's own certificate authority ([`Authority`]). With it each
-//! master signs the certificates of machines, and checks tokens that no registry knows. All other keys are derived from
-//! it. A [`Token`] names the cluster by the [`Pin`] of the authority's public key. So a client knows the cluster before
-//! it sends a secret.
+//! The masters share one secret, the key of the cluster's own certificate authority ([`Authority`]). Each master uses
+//! it to sign machine certificates and to verify tokens that are not stored in the registry. All other keys are derived
+//! from it. A [`Token`] contains the [`Pin`] of the CA's public key, so a client can verify the cluster before it sends
+//! a secret.
 //!
-//! Nothing here opens a socket. Only `provider` names the library that does the arithmetic.
+//! This crate opens no sockets. Only the module `provider` depends on the cryptography library.
 
 #![warn(missing_docs)]
 
@@ -38,12 +38,12 @@ pub use scoped_token::{ScopedToken, ScopedTokenError, ScopedTokenVerifier, is_sc
 pub use shared_key::SharedKey;
 pub use token::{CredentialError, ID_MAX, Kind, Secret, Token, TokenError};
 
-/// The name that all masters have for programs of Proffer, wherever they are.
+/// The TLS server name that Proffer's own programs use for every master.
 pub const MASTER_NAME: &str = "master.proffer.internal";
-/// Among the protocols that a client offers (ALPN), it says that only the leader is wanted. No server chooses it.
+/// An ALPN marker with which a client asks for the leader only. Servers never select it.
 pub const LEADER_ONLY: &[u8] = b"proffer-leader";
 
-/// The name that all agents have.
+/// The TLS server name of every agent.
 pub const AGENT_NAME: &str = "agent.proffer.internal";
 
 /// The former name of [`ScopedToken`].

@@ -1,4 +1,4 @@
-//! Writes keys and certificates as text (RFC 7468). `rustls` reads them.
+//! PEM encoding (RFC 7468). Decoding is left to `rustls`.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;

@@ -1,23 +1,23 @@
-//! What clients know a cluster by.
+//! The fingerprint that identifies a cluster.
 
 use std::fmt;
 use std::str::FromStr;
 
 use crate::{base32, sha256};
 
-/// 128 bits of the hash of the public key of a cluster's authority.
+/// The first 128 bits of the SHA-256 hash of the CA's public key.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct Pin([u8; 16]);
 
 impl Pin {
-    /// The pin of a public key, given as `SubjectPublicKeyInfo` in DER.
+    /// Takes a DER-encoded `SubjectPublicKeyInfo`.
     pub(crate) fn of(public_key: &[u8]) -> Self {
         let mut pin = [0; 16];
         pin.copy_from_slice(&sha256(public_key)[..16]);
         Self(pin)
     }
 
-    /// Those that make the first eight characters.
+    /// Returns the bytes of the first eight characters.
     pub(crate) fn first_bytes(&self) -> &[u8] {
         &self.0[..5]
     }
@@ -35,7 +35,7 @@ impl fmt::Debug for Pin {
     }
 }
 
-/// A text is no pin.
+/// The text is not a valid pin.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("invalid pin: expected 26 characters of a-z and 2-7")]
 pub struct NotAPin;

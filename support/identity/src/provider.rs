@@ -1,4 +1,4 @@
-//! The arithmetic, all of it from `ring`.
+//! Cryptographic primitives, all from `ring`.
 
 use std::sync::{Arc, OnceLock};
 
@@ -11,13 +11,13 @@ use rustls::pki_types::{CertificateDer, PrivatePkcs8KeyDer};
 use rustls::sign::SigningKey;
 use webpki::EndEntityCert;
 
-/// What TLS encrypts with.
+/// Returns the rustls crypto provider.
 pub fn provider() -> Arc<CryptoProvider> {
     static PROVIDER: OnceLock<Arc<CryptoProvider>> = OnceLock::new();
     let fastest_first = || {
         let mut provider = rustls::crypto::ring::default_provider();
-        // Processors have instructions for its hash, and its cipher has ten rounds instead of fourteen. The keys of certificates are
-        // no stronger than it.
+        // Prefer AES-128 with SHA-256: the hash has hardware support, and the cipher has 10 rounds instead of 14. The
+        // certificate keys are no stronger anyway.
         let suites = &mut provider.cipher_suites;
         suites.retain(|suite| *suite != TLS13_AES_128_GCM_SHA256);
         suites.insert(0, TLS13_AES_128_GCM_SHA256);
@@ -26,7 +26,7 @@ pub fn provider() -> Arc<CryptoProvider> {
     Arc::clone(PROVIDER.get_or_init(fastest_first))
 }
 
-/// Bytes that nobody can guess.
+/// Returns cryptographically secure random bytes.
 pub fn random<const LENGTH: usize>() -> [u8; LENGTH] {
     let mut bytes = [0; LENGTH];
     SystemRandom::new()
@@ -35,7 +35,7 @@ pub fn random<const LENGTH: usize>() -> [u8; LENGTH] {
     bytes
 }
 
-/// The SHA-256 of some bytes.
+/// Computes a SHA-256 hash.
 pub fn sha256(bytes: &[u8]) -> [u8; 32] {
     let mut hash = [0; 32];
     hash.copy_from_slice(digest::digest(&digest::SHA256, bytes).as_ref());
@@ -53,9 +53,9 @@ pub(crate) fn derive(secret: &[u8], purpose: &[u8]) -> [u8; 32] {
     key
 }
 
-/// The key of Ed25519 that a seed stands for.
+/// Returns the Ed25519 key for a seed.
 pub(crate) fn signer(seed: &[u8; 32]) -> Arc<dyn SigningKey> {
-    // RFC 8410, section 7: what comes before the seed is the same for all keys.
+    // The fixed PKCS#8 prefix from RFC 8410, section 7.
     let head = b"\x30\x2e\x02\x01\x00\x30\x05\x06\x03\x2b\x65\x70\x04\x22\x04\x20";
     let key = PrivatePkcs8KeyDer::from([&head[..], seed].concat());
     any_eddsa_type(&key).expect("any 32 bytes are a valid Ed25519 seed")
@@ -69,7 +69,7 @@ pub(crate) fn mac(key: &[u8; 32], message: &[u8]) -> [u8; 32] {
     tag
 }
 
-/// AES-256-GCM: a random nonce, and what is encrypted.
+/// AES-256-GCM. The output is a random nonce followed by the ciphertext.
 pub(crate) fn seal(key: &[u8; 32], name: &[u8], text: &[u8]) -> Vec<u8> {
     let nonce = random::<{ aead::NONCE_LEN }>();
     let mut sealed = text.to_vec();
@@ -83,7 +83,6 @@ pub(crate) fn seal(key: &[u8; 32], name: &[u8], text: &[u8]) -> Vec<u8> {
     [&nonce, &sealed[..]].concat()
 }
 
-/// What [`seal`] has encrypted.
 pub(crate) fn open(key: &[u8; 32], name: &[u8], sealed: &[u8]) -> Option<Vec<u8>> {
     let (nonce, sealed) = sealed.split_first_chunk::<{ aead::NONCE_LEN }>()?;
     let mut text = sealed.to_vec();
@@ -99,7 +98,6 @@ fn cipher(key: &[u8; 32]) -> aead::LessSafeKey {
     aead::LessSafeKey::new(key)
 }
 
-/// Whether whoever has the key of a certificate signed a message.
 pub(crate) fn verify_signature(certificate: &CertificateDer<'_>, message: &[u8], signature: &[u8]) -> bool {
     let certificate = EndEntityCert::try_from(certificate);
     certificate.is_ok_and(|certificate| {
@@ -108,7 +106,6 @@ pub(crate) fn verify_signature(certificate: &CertificateDer<'_>, message: &[u8],
     })
 }
 
-/// Whether two secrets are the same, in a time that says nothing about where they differ.
 pub(crate) fn constant_time_eq(one: &[u8], other: &[u8]) -> bool {
     let key = hmac::Key::new(hmac::HMAC_SHA256, &random::<32>());
     hmac::verify(&key, one, hmac::sign(&key, other).as_ref()).is_ok()

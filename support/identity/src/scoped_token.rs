@@ -1,7 +1,8 @@
-//! Passes: with one, an agent lets a caller do one thing for a short time, without asking the masters.
+//! Scoped tokens, which grant a caller one right on one agent for a short time.
 //!
-//! A pass is signed with the key of the cluster. Every agent can check it with the authority's certificate, and none can make one. It names
-//! the agent that it is for, so an agent that was taken over can use it nowhere else.
+//! A token is signed with the cluster key. An agent verifies it with the CA certificate, without contacting the
+//! masters, and cannot issue tokens itself. The token names its agent, so a compromised agent cannot replay it
+//! elsewhere.
 
 use rustls::pki_types::CertificateDer;
 
@@ -9,53 +10,52 @@ use crate::certificate::Machine;
 use crate::{Authority, Credential, base32, provider};
 
 const PREFIX: &str = "pfr_pass_";
-/// No certificate begins so: what is signed here can be taken for nothing else.
+/// Domain separation: no certificate starts with these bytes.
 const CONTEXT: &[u8] = b"proffer pass 1\0";
-/// What a pass says has no more bytes than this.
 const CONTENT_BYTES_MAX: usize = 2048;
-/// Nobody is made to decode more than this.
+/// Bounds the work spent on untrusted input.
 const LENGTH_MAX: usize = 4096;
-/// Of the names in a pass.
+/// The number of string fields.
 const TEXTS: usize = 4;
 
-/// What a pass says.
+/// The contents of a scoped token.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ScopedToken {
-    /// Who shows it, for logs.
+    /// The caller's name, for logs.
     pub caller: String,
-    /// The agent that it is for, by the id of its certificate.
+    /// The credential id of the target agent.
     pub agent: String,
-    /// What it allows: the number of a right.
+    /// The number of the granted right.
     pub right: u8,
-    /// The framework whose tasks it is for. All that is on the agent, if empty.
+    /// The framework that the token is limited to. Empty for the whole agent.
     pub framework: String,
-    /// The executor that it is for. All of the framework, if empty.
+    /// The executor that the token is limited to. Empty for the whole framework.
     pub executor: String,
-    /// When it ends, in milliseconds since 1970, by the clocks of the masters.
+    /// The expiry time in Unix milliseconds, on the masters' clock.
     pub ends_ms: i64,
 }
 
-/// Why a pass is of no use.
+/// The reason that a scoped token was rejected.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum ScopedTokenError {
-    /// No master of this cluster signed it.
+    /// This cluster did not sign the token.
     #[error("this credential is not accepted")]
     Unknown,
-    /// Another agent may accept it.
+    /// The token is for another agent.
     #[error("this scoped token is for another agent")]
     OtherAgent,
-    /// It was valid once.
+    /// The token has expired.
     #[error("this scoped token has expired; request a new one from the masters")]
     Ended,
 }
 
-/// Whether a text looks like a pass, and not like another kind of credential.
+/// Returns true if the text has the prefix of a scoped token.
 pub fn is_scoped_token(text: &str) -> bool {
     text.starts_with(PREFIX)
 }
 
 impl ScopedToken {
-    /// The pass as it is handed out; none where the names in it are too long.
+    /// Signs and encodes the token. Returns `None` if its fields are too long.
     pub fn sign(&self, authority: &Authority) -> Option<String> {
         let content = self.encode()?;
         let signature = authority.sign(&[CONTEXT, &content].concat());
@@ -67,7 +67,7 @@ impl ScopedToken {
         [&self.caller, &self.agent, &self.framework, &self.executor]
     }
 
-    /// The end, the right, and the names with their lengths.
+    /// Layout: the expiry, the right, and the length-prefixed strings.
     fn encode(&self) -> Option<Vec<u8>> {
         let mut content = self.ends_ms.to_be_bytes().to_vec();
         content.push(self.right);
@@ -101,7 +101,7 @@ impl ScopedToken {
     }
 }
 
-/// Checks the passes that an agent is shown.
+/// Verifies scoped tokens on an agent.
 #[derive(Debug, Clone)]
 pub struct ScopedTokenVerifier {
     authority: CertificateDer<'static>,
@@ -109,7 +109,7 @@ pub struct ScopedTokenVerifier {
 }
 
 impl ScopedTokenVerifier {
-    /// For the agent that has this certificate; none for another machine.
+    /// Creates a verifier from the agent's credential. Returns `None` if it is not an agent's.
     pub fn new(credential: &Credential) -> Option<Self> {
         let Some(Machine::Agent { credential: agent }) = credential.machine() else {
             return None;
@@ -118,10 +118,10 @@ impl ScopedTokenVerifier {
         Some(Self { authority, agent })
     }
 
-    /// What a pass allows at this time.
+    /// Verifies a token at the given time, and returns its contents.
     ///
     /// # Errors
-    /// Why it allows nothing.
+    /// Fails if the token is invalid, is for another agent, or has expired.
     pub fn check(&self, text: &str, now_ms: i64) -> Result<ScopedToken, ScopedTokenError> {
         let parts = text.strip_prefix(PREFIX).filter(|_| text.len() <= LENGTH_MAX);
         let parts = parts.and_then(|parts| parts.split_once('_'));

@@ -1,7 +1,7 @@
-//! The settings of TLS for masters and agents.
+//! TLS server configurations for masters and agents.
 //!
-//! Programs of Proffer ask for [`MASTER_NAME`] and may show the certificate of a machine. Everybody else asks for a host name and is not
-//! asked for a certificate, or browsers would ask their users for one.
+//! Proffer's own programs request [`MASTER_NAME`] and may present a machine certificate. Other clients request a host
+//! name and are never asked for a certificate, because browsers would prompt their users.
 
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -14,25 +14,25 @@ use rustls::{RootCertStore, ServerConfig};
 
 use crate::{Authority, Credential, MASTER_NAME, Machine, provider};
 
-/// After this time, hosts get a new certificate: long before the old one ends.
+/// Host certificates are renewed at this age, well before they expire.
 const HOST_CERTIFICATE_AGE_MAX: Duration = Duration::from_secs(30 * 24 * 3600);
 
-/// The certificates with which a master answers.
+/// A master's TLS certificates.
 #[derive(Debug)]
 pub struct Server {
     authority: Arc<Authority>,
-    /// The names under which browsers and foreign programs reach the master.
+    /// The names that browsers and third-party clients use for this master.
     hosts: Vec<String>,
     for_machines: Arc<ServerConfig>,
     for_others: Mutex<Option<(SystemTime, Arc<ServerConfig>)>>,
-    /// What others get instead.
+    /// An operator-supplied certificate for those clients.
     own: Option<Arc<HostCertificate>>,
-    /// What leads from the cluster's authority to another one, if another has certified it.
+    /// The chain to an external CA, if one has certified the cluster's CA.
     chain: Vec<CertificateDer<'static>>,
 }
 
 impl Server {
-    /// A master that is this member of its group. `hosts` are its names and addresses.
+    /// Creates the certificates for a member of the master group. `hosts` lists its names and addresses.
     pub fn new(authority: Arc<Authority>, member: u64, hosts: Vec<String>) -> Self {
         let credential = authority.issue_credential(&Machine::Master { member });
         let mut roots = RootCertStore::empty();
@@ -40,7 +40,7 @@ impl Server {
             .add(authority.certificate().clone())
             .expect("the CA certificate is valid");
         let machines = WebPkiClientVerifier::builder_with_provider(Arc::new(roots), provider())
-            // Whoever joins has none yet, and people have tokens.
+            // Joining machines have no certificate yet, and users have tokens.
             .allow_unauthenticated()
             .build()
             .expect("the root store is not empty");
@@ -58,21 +58,21 @@ impl Server {
         }
     }
 
-    /// Shows browsers and foreign programs what [`Authority::certified`] has read.
+    /// Serves a chain from [`Authority::certified`] to browsers and third-party clients.
     #[must_use]
     pub fn with_chain(mut self, chain: Vec<CertificateDer<'static>>) -> Self {
         self.chain = chain;
         self
     }
 
-    /// Gives browsers and foreign programs this certificate, and none of the cluster's authority.
+    /// Serves this certificate to browsers and third-party clients, instead of one from the cluster's CA.
     #[must_use]
     pub fn with_host_certificate(mut self, own: Arc<HostCertificate>) -> Self {
         self.own = Some(own);
         self
     }
 
-    /// The settings for a client that asks for this name.
+    /// Returns the configuration for a client's requested server name.
     pub fn settings(&self, name: Option<&str>) -> Arc<ServerConfig> {
         if name == Some(MASTER_NAME) {
             return Arc::clone(&self.for_machines);
@@ -82,7 +82,7 @@ impl Server {
         }
         let now = SystemTime::now();
         let mut made = self.for_others.lock().unwrap_or_else(PoisonError::into_inner);
-        // A clock that was set back says nothing of the age.
+        // If the clock was set back, the age is unknown, so renew.
         let is_fresh = |at: SystemTime| now.duration_since(at).is_ok_and(|age| age < HOST_CERTIFICATE_AGE_MAX);
         if let Some((_, settings)) = made.as_ref().filter(|(at, _)| is_fresh(*at)) {
             return Arc::clone(settings);
@@ -100,38 +100,39 @@ impl Server {
     }
 }
 
-/// A certificate for browsers and foreign programs that another authority has signed, in two files. When they change, they are read again.
+/// An externally issued certificate and key for browsers and third-party clients. The files are reloaded when they
+/// change.
 #[derive(Debug)]
 pub struct HostCertificate {
     certificate: PathBuf,
     key: PathBuf,
-    /// When the files were written, and what was in them.
+    /// The files' modification times, and the configuration loaded from them.
     read: Mutex<(ModificationTimes, Arc<ServerConfig>)>,
 }
 
 type ModificationTimes = [Option<SystemTime>; 2];
 
-/// Files hold no certificate with its key.
+/// The failure to load a host certificate.
 #[derive(Debug, thiserror::Error)]
 pub enum HostCertificateError {
-    /// A file cannot be read.
+    /// A file could not be read.
     #[error("{}", path.display())]
     File {
-        /// Which.
+        /// The path of the file.
         path: PathBuf,
-        /// Why not.
+        /// The cause.
         source: pem::Error,
     },
-    /// The key is that of another certificate, or of a kind that TLS does not know.
+    /// The key does not match the certificate, or its type is unsupported.
     #[error("the private key does not match the certificate")]
     Key(#[from] rustls::Error),
 }
 
 impl HostCertificate {
-    /// Reads the certificate with its chain, and its private key, both as PEM.
+    /// Loads a certificate chain and its private key, both as PEM.
     ///
     /// # Errors
-    /// A file cannot be read, or holds something else.
+    /// Fails if a file is unreadable or invalid.
     pub fn open(certificate: PathBuf, key: PathBuf) -> Result<Self, HostCertificateError> {
         let read = (modification_times(&certificate, &key), read(&certificate, &key)?);
         Ok(Self {
@@ -141,7 +142,7 @@ impl HostCertificate {
         })
     }
 
-    /// Of the files as they are now. While they are written, what was in them before holds.
+    /// Reloads the files if they changed. If they are invalid, as during a rewrite, keeps the old configuration.
     fn settings(&self) -> Arc<ServerConfig> {
         let now = modification_times(&self.certificate, &self.key);
         let mut known = self.read.lock().unwrap_or_else(PoisonError::into_inner);
@@ -170,7 +171,7 @@ fn read(certificate: &Path, key: &Path) -> Result<Arc<ServerConfig>, HostCertifi
     Ok(ready(builder.with_no_client_auth().with_single_cert(chain, key)?))
 }
 
-/// The settings of an agent. Callers show passes, and need no certificates.
+/// Returns an agent's configuration. Callers authenticate with scoped tokens, not certificates.
 pub fn of_agent(credential: &Credential) -> Arc<ServerConfig> {
     let builder = ServerConfig::builder_with_provider(provider()).with_safe_default_protocol_versions();
     let builder = builder.expect("the provider supports the default TLS versions");
@@ -188,13 +189,13 @@ fn finish(
 
 fn ready(mut settings: ServerConfig) -> Arc<ServerConfig> {
     settings.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
-    // A revoked certificate must not live on in a session.
+    // Session resumption would let a revoked certificate stay in use.
     settings.session_storage = Arc::new(NoServerSessionStorage {});
     settings.send_tls13_tickets = 0;
     Arc::new(settings)
 }
 
-/// The machine at the other end of a connection, from the certificates that it showed and TLS has checked.
+/// Returns the machine named in a connection's verified peer certificates.
 pub fn peer(certificates: Option<&[CertificateDer<'_>]>) -> Option<Machine> {
     certificates?.first().and_then(Machine::of)
 }

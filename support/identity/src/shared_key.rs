@@ -1,7 +1,7 @@
-//! Programs that share a secret know each other by it, and encrypt what they say.
+//! Mutually authenticated TLS between programs that share a secret.
 //!
-//! TLS has no shared keys that `rustls` knows. So each side derives the same pair of keys from the secret, shows the public one (RFC 7250),
-//! and accepts no other. Sessions have keys of their own: who learns the secret later cannot read them.
+//! `rustls` does not support pre-shared keys. Instead both sides derive the same key pair from the secret, present it
+//! as a raw public key (RFC 7250), and accept no other key. Sessions have forward secrecy.
 
 use std::sync::Arc;
 
@@ -19,7 +19,7 @@ use rustls::{
 
 use crate::{Key, provider};
 
-/// What programs derive from a secret that they share.
+/// The TLS configurations and the MAC key derived from a shared secret.
 #[derive(Debug, Clone)]
 pub struct SharedKey {
     client: Arc<ClientConfig>,
@@ -28,7 +28,7 @@ pub struct SharedKey {
 }
 
 impl SharedKey {
-    /// Derives it from a secret that nobody can guess.
+    /// Derives the keys from a high-entropy secret.
     pub fn of(secret: &[u8]) -> Self {
         let key = provider::signer(&provider::derive(secret, b"shared key of TLS"));
         let public = key.public_key().expect("an Ed25519 key has a public key");
@@ -61,28 +61,28 @@ impl SharedKey {
         }
     }
 
-    /// The settings of the side that connects. The name that it asks for does not matter.
+    /// Returns the client configuration. The server name is ignored.
     pub fn client(&self) -> Arc<ClientConfig> {
         Arc::clone(&self.client)
     }
 
-    /// The settings of the side that accepts.
+    /// Returns the server configuration.
     pub fn server(&self) -> Arc<ServerConfig> {
         Arc::clone(&self.server)
     }
 
-    /// Proves that whoever says this has the secret, and tells nothing of it.
+    /// Computes a MAC that proves knowledge of the secret without revealing it.
     pub fn proof(&self, message: &[u8]) -> [u8; 32] {
         self.proofs.mac(message)
     }
 
-    /// Whether whoever made a proof has the secret.
+    /// Verifies a [`proof`](Self::proof).
     pub fn proves(&self, message: &[u8], proof: &[u8]) -> bool {
         self.proofs.made(message, proof)
     }
 }
 
-/// Accepts one public key.
+/// Accepts exactly one public key.
 #[derive(Debug)]
 struct SharedKeyVerifier {
     public: CertificateDer<'static>,
@@ -169,7 +169,7 @@ mod tests {
 
     use super::*;
 
-    /// Lets two sides talk until both are done, or one refuses.
+    /// Runs a handshake until it completes or one side rejects it.
     fn shake_hands(client: &SharedKey, server: &SharedKey) -> Result<(), rustls::Error> {
         let name = ServerName::try_from("any").unwrap();
         let mut client = ClientConnection::new(client.client(), name)?;

@@ -1,7 +1,7 @@
-//! Credentials of one line: `pfr_<kind>_<pin>_<id>_<secret>`.
+//! Single-line tokens: `pfr_<kind>_<pin>_<id>_<secret>`.
 //!
-//! Each part is base32 but the kind. The last seven characters are a CRC-32 of all before them, so that a token that was cut off or
-//! mistyped is found where it is pasted. Scanners for leaked secrets know the beginning.
+//! Every part except the kind is base32. The last seven characters are a CRC-32 of the rest, so a truncated or mistyped
+//! token is detected locally. Secret scanners can match the prefix.
 
 use std::path::PathBuf;
 use std::str::FromStr;
@@ -12,27 +12,26 @@ use crate::{Pin, base32, provider, random, sha256};
 const PREFIX: &str = "pfr";
 const SECRET_BYTES: usize = 16;
 const SECRET_LENGTH: usize = base32::length(SECRET_BYTES);
-/// Of the CRC: 32 bits.
 const CHECKSUM_LENGTH: usize = base32::length(4);
-/// More than any token has: nobody is made to read more than this.
+/// Longer than any valid token. Bounds the work spent on untrusted input.
 const LENGTH_MAX: usize = 512;
-/// So long may an id be for its token to be read again.
+/// The maximum length of a token id, in bytes.
 pub const ID_MAX: usize = 255;
 
-/// Who a token is for.
+/// The kind of holder that a token is for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Kind {
-    /// Agents that join.
+    /// Joining agents.
     Agent,
-    /// Masters that join.
+    /// Joining masters.
     Master,
-    /// A person or a program with a name in the registry.
+    /// A user or a program with a name in the registry.
     Principal,
-    /// Whoever may read a master's work directory.
+    /// Anyone who can read a master's work directory.
     Administrator,
-    /// A task that calls masters.
+    /// A task that calls the masters.
     Task,
-    /// Programs that read figures.
+    /// Metrics scrapers.
     Scraper,
 }
 
@@ -46,7 +45,7 @@ impl Kind {
         Kind::Scraper,
     ];
 
-    /// The kind as a part of the token.
+    /// Returns the name used in the token's text.
     pub fn name(self) -> &'static str {
         match self {
             Kind::Agent => "agent",
@@ -58,7 +57,7 @@ impl Kind {
         }
     }
 
-    /// Who has such tokens, in a sentence: "this token is for agents".
+    /// Returns the holders in the plural, for messages such as "this token is for agents".
     pub fn holders(self) -> &'static str {
         match self {
             Kind::Agent => "agents",
@@ -71,63 +70,63 @@ impl Kind {
     }
 }
 
-/// A credential of one line. Its text has the secret in it, its debug output has not.
+/// A single-line credential. `Display` includes the secret, and `Debug` omits it.
 #[derive(Clone)]
 pub struct Token {
-    /// Who it is for.
+    /// The kind of holder.
     pub kind: Kind,
-    /// The cluster that it is for.
+    /// The pin of the issuing cluster.
     pub pin: Pin,
-    /// What its cluster knows it by. No secret.
+    /// The public id.
     pub id: Vec<u8>,
     secret: Secret,
 }
 
-/// The part of a token that nobody else may know.
+/// The secret part of a token.
 #[derive(Clone)]
 pub struct Secret([u8; SECRET_BYTES]);
 
-/// A text is no token.
+/// The text is not a valid token.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum TokenError {
-    /// There is nothing.
+    /// The text is empty.
     #[error("the token is empty")]
     Empty,
-    /// It is something else.
+    /// The text lacks the token prefix.
     #[error("invalid token: it must begin with `pfr_`")]
     Other,
-    /// Its end is missing.
+    /// The end of the token is missing.
     #[error("the token is truncated: copy all of it, from `pfr_` to the last character")]
     Truncated,
-    /// It has the length of a token, but some characters are others.
+    /// The token is complete, but some characters are wrong.
     #[error("the token is damaged: its checksum does not match")]
     Damaged,
-    /// A newer version issued it.
+    /// A newer version issued the token.
     #[error("this version does not support tokens of the kind `{0}`")]
     Kind(String),
 }
 
-/// What a person or a program gave as its credential is none.
+/// The failure to load a configured credential.
 #[derive(Debug, thiserror::Error)]
 pub enum CredentialError {
-    /// The file cannot be read.
+    /// The token file could not be read.
     #[error("failed to read {}", path.display())]
     File {
-        /// Which.
+        /// The path of the file.
         path: PathBuf,
-        /// Why not.
+        /// The cause.
         source: io::Error,
     },
-    /// It is no token.
+    /// The text is not a valid token.
     #[error(transparent)]
     Token(#[from] TokenError),
 }
 
 impl Token {
-    /// Reads the value of `PROFFER_CREDENTIAL`, or of a flag: a token, or `@` and the file that holds one.
+    /// Parses the value of `PROFFER_CREDENTIAL` or of a flag: a token, or `@` followed by the path of a token file.
     ///
     /// # Errors
-    /// The file cannot be read, or there is no token.
+    /// Fails if the file cannot be read or the token is invalid.
     pub fn of_setting(value: &str) -> Result<Self, CredentialError> {
         let Some(path) = value.trim().strip_prefix('@') else {
             return Ok(value.parse()?);
@@ -139,43 +138,43 @@ impl Token {
         Ok(text.parse()?)
     }
 
-    /// A token with this secret.
+    /// Assembles a token from its parts.
     pub fn new(kind: Kind, pin: Pin, id: impl Into<Vec<u8>>, secret: Secret) -> Self {
         let id = id.into();
         debug_assert!(!id.is_empty() && id.len() <= ID_MAX, "an id has 1 to 255 bytes");
         Self { kind, pin, id, secret }
     }
 
-    /// The secret.
+    /// Returns the secret.
     pub fn secret(&self) -> &Secret {
         &self.secret
     }
 }
 
 impl Secret {
-    /// One that nobody can guess.
+    /// Generates a random secret.
     pub fn random() -> Self {
         Self(random())
     }
 
-    /// The first half of a MAC: whoever has the key can check it, and nothing needs to be stored.
+    /// Uses the first half of a MAC as the secret. A holder of the key can verify it without storing anything.
     pub fn of_mac(mac: [u8; 32]) -> Self {
         let mut secret = [0; SECRET_BYTES];
         secret.copy_from_slice(&mac[..SECRET_BYTES]);
         Self(secret)
     }
 
-    /// What may be stored of it.
+    /// Returns the SHA-256 hash, which is safe to store.
     pub fn hash(&self) -> [u8; 32] {
         sha256(&self.0)
     }
 
-    /// Whether the two are the same, in a time that says nothing about where they differ.
+    /// Compares two secrets in constant time.
     pub fn is(&self, other: &Secret) -> bool {
         provider::constant_time_eq(&self.0, &other.0)
     }
 
-    /// Whether this is the hash of the secret, likewise.
+    /// Compares the secret's hash in constant time.
     pub fn has_hash(&self, hash: &[u8]) -> bool {
         provider::constant_time_eq(&self.hash(), hash)
     }
@@ -210,7 +209,7 @@ fn checksum(text: &str) -> String {
 impl FromStr for Token {
     type Err = TokenError;
 
-    /// Reads a token. White space does not matter, wherever a terminal or an editor put it.
+    /// Parses a token. Ignores whitespace anywhere, since terminals and editors may insert it.
     fn from_str(text: &str) -> Result<Self, TokenError> {
         let text: String = text
             .chars()
