@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use proffer_proto::masters::{Master, MastersList, master::Role};
-use proffer_sdk::operator::{GroupClient, GroupError};
+use proffer_sdk::operator::GroupClient;
 use serde::Serialize;
 
 use super::{ClusterArgs, OutputArgs};
