@@ -1,5 +1,4 @@
-//! Tests frameworks and executors without a cluster: a master and an agent that do what a test tells them, and offers out of
-//! nothing.
+//! Test doubles for frameworks and executors: a scripted master, a scripted agent, and builders for offers and updates.
 
 mod fake_agent;
 mod fake_master;
@@ -15,7 +14,7 @@ use proffer_proto::v1::{
     TaskStatus, Uuid, resource, value,
 };
 
-/// An offer of an agent whose host name is its id, to the role `*`, with 1024 MiB of disk.
+/// Builds an offer to the role `*` with 1024 MiB of disk. The agent's host name is its id.
 ///
 /// ```
 /// let offer = proffer_sdk::testing::offer("o1", "agent1", 4.0, 1024.0, 31000..=31009);
@@ -57,7 +56,7 @@ pub fn offer(id: &str, agent: &str, cpus: f64, mem_mib: f64, ports: RangeInclusi
     }
 }
 
-/// A status update as an agent sends it, with a fresh uuid.
+/// Builds a status update from an agent, with a fresh uuid.
 ///
 /// ```
 /// use proffer_proto::v1::{TaskId, TaskState};
@@ -76,7 +75,7 @@ pub fn status(task_id: &TaskId, agent: &str, state: TaskState) -> TaskStatus {
     }
 }
 
-/// The status of an operation as a master tells it; with a fresh uuid where it is an outcome that is to be acknowledged.
+/// Builds an operation status. An outcome that needs an acknowledgement gets a fresh uuid.
 ///
 /// ```
 /// use proffer_proto::v1::OperationState;

@@ -1,4 +1,4 @@
-//! An agent in this process that says to an executor what a test wants, and hears what it answers.
+//! An in-process agent that sends scripted events to an executor and records its calls.
 
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -20,9 +20,9 @@ use crate::executor::Options;
 
 const TOKEN: &str = "the executor's token";
 
-/// A scripted agent on a port that the kernel chose, for one executor. It ends when dropped.
+/// A scripted agent for one executor, on an ephemeral port. Dropping it stops it.
 ///
-/// The methods that expect something panic after 20 seconds, saying what came instead.
+/// Methods that wait for a call panic after 20 seconds, and list the calls that arrived instead.
 ///
 /// ```
 /// # tokio::runtime::Runtime::new().unwrap().block_on(async {
@@ -46,13 +46,13 @@ struct Shared(Arc<Mutex<State>>);
 #[derive(Debug)]
 struct State {
     stream: Option<mpsc::UnboundedSender<Result<Event, Status>>>,
-    /// What is answered to SUBSCRIBE.
+    /// If set, SUBSCRIBE fails with this status.
     away: Option<Status>,
     received: mpsc::UnboundedSender<Call>,
 }
 
 impl FakeAgent {
-    /// Starts one on the loopback interface.
+    /// Starts an agent on the loopback interface.
     pub async fn start() -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
         let address = listener.local_addr().expect("a bound listener has an address");
@@ -74,7 +74,7 @@ impl FakeAgent {
         }
     }
 
-    /// What an executor needs to be this agent's.
+    /// Returns the options that connect an executor to this agent.
     pub fn options(&self) -> Options {
         let variable = |name| match name {
             "MESOS_FRAMEWORK_ID" => Some("framework-1".into()),
@@ -86,27 +86,27 @@ impl FakeAgent {
         Options::from_variables(variable).expect("all that is required is there")
     }
 
-    /// Breaks the stream, and refuses SUBSCRIBE with this status until [`FakeAgent::come_back`].
+    /// Breaks the stream, and rejects SUBSCRIBE with this status until [`FakeAgent::come_back`].
     pub fn go_away(&self, status: Status) {
         let mut state = self.state.lock();
         state.away = Some(status);
         state.stream = None;
     }
 
-    /// Takes subscriptions again.
+    /// Accepts subscriptions again.
     pub fn come_back(&self) {
         self.state.lock().away = None;
     }
 
-    /// Sends any event to the subscribed executor. Nothing where there is none.
+    /// Sends any event. Does nothing if no executor is subscribed.
     pub fn send(&self, event: Event) {
         if let Some(stream) = &self.state.lock().stream {
-            // The executor may be gone already, which is not the agent's concern.
+            // The executor may have disconnected.
             let _ = stream.send(Ok(event));
         }
     }
 
-    /// Gives it a task.
+    /// Sends LAUNCH.
     pub fn launch(&self, task: TaskInfo) {
         self.send(Event {
             launch: Some(event::Launch { task }),
@@ -114,7 +114,7 @@ impl FakeAgent {
         });
     }
 
-    /// Gives it a group of tasks.
+    /// Sends LAUNCH_GROUP.
     pub fn launch_group(&self, tasks: Vec<TaskInfo>) {
         let task_group = TaskGroupInfo { tasks };
         self.send(Event {
@@ -123,7 +123,7 @@ impl FakeAgent {
         });
     }
 
-    /// Asks it to end a task.
+    /// Sends KILL.
     pub fn kill(&self, task_id: &str, kill_policy: Option<KillPolicy>) {
         let task_id = TaskId { value: task_id.into() };
         self.send(Event {
@@ -132,7 +132,7 @@ impl FakeAgent {
         });
     }
 
-    /// Passes on data of the framework.
+    /// Sends a framework message.
     pub fn message(&self, data: impl Into<Vec<u8>>) {
         let data = data.into();
         self.send(Event {
@@ -150,28 +150,28 @@ impl FakeAgent {
         });
     }
 
-    /// Asks it to end.
+    /// Sends SHUTDOWN.
     pub fn shut_down(&self) {
         self.send(of(event::Type::Shutdown));
     }
 
-    /// Waits for a call of this kind, passing over others, which may be waited for later.
+    /// Waits for a call of this type. Other calls are kept for later.
     pub async fn call(&mut self, kind: call::Type) -> Call {
         self.calls.next(kind.as_str_name(), |call| call.r#type() == kind).await
     }
 
-    /// Waits for a subscription, which it has answered.
+    /// Waits for a SUBSCRIBE, which is answered automatically.
     pub async fn subscribed(&mut self) -> call::Subscribe {
         self.call(call::Type::Subscribe).await.subscribe.unwrap_or_default()
     }
 
-    /// Waits for an update outside of SUBSCRIBE.
+    /// Waits for an UPDATE call.
     pub async fn update(&mut self) -> TaskStatus {
         let call = self.call(call::Type::Update).await;
         call.update.expect("an UPDATE has its field").status
     }
 
-    /// Waits for data for the framework.
+    /// Waits for a message to the framework.
     pub async fn data(&mut self) -> Vec<u8> {
         let call = self.call(call::Type::Message).await;
         call.message.expect("a MESSAGE has its field").data

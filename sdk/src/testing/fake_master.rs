@@ -1,4 +1,4 @@
-//! A master in this process that answers SUBSCRIBE by itself and for the rest does what a test tells it.
+//! An in-process master that answers SUBSCRIBE automatically and is otherwise scripted by the test.
 
 use std::collections::HashMap;
 use std::net::SocketAddr;
@@ -30,9 +30,9 @@ use crate::offer_gate::PROBE_PREFIX;
 
 type EventSender = mpsc::UnboundedSender<Result<Event, Status>>;
 
-/// A scripted master on a port that the kernel chose. It leads, and ends when dropped.
+/// A scripted master on an ephemeral port. It starts as the leader. Dropping it stops it.
 ///
-/// The methods that expect something panic after 20 seconds, saying what came instead.
+/// Methods that wait for a call panic after 20 seconds, and list the calls that arrived instead.
 ///
 /// ```
 /// # tokio::runtime::Runtime::new().unwrap().block_on(async {
@@ -78,28 +78,28 @@ struct Shared(Arc<Mutex<State>>);
 
 #[derive(Debug)]
 struct State {
-    /// Where this master does not lead: whom it names as the leader.
+    /// Set while this master is a follower, with the leader that it redirects to.
     follows: Option<Option<String>>,
     heartbeat_interval: Duration,
     stream: Option<(String, EventSender)>,
     frameworks: usize,
     received: mpsc::UnboundedSender<Call>,
-    /// What is answered to the next calls of a kind instead of OK.
+    /// Errors to return for the next calls of each type.
     refusals: Vec<(call::Type, Status)>,
     operator_answers: HashMap<i32, master::Response>,
     kept: FakeState,
     takes_no_streams: bool,
-    /// Whether some agent is not back, so that the master does not say that a task is unknown.
+    /// True while agents are still reregistering, so that no task is reported as unknown.
     recovers: bool,
 }
 
 impl FakeMaster {
-    /// Starts one on the loopback interface.
+    /// Starts a master on the loopback interface.
     pub async fn start() -> Self {
         Self::start_with(FakeState::default()).await
     }
 
-    /// Starts another master of the same cluster: what is written to the [`State`](crate::State) of one is in that of the other.
+    /// Starts another master of the same cluster. Both share one [`State`](crate::State).
     pub async fn start_beside(&self) -> Self {
         let kept = self.state.lock().kept.clone();
         Self::start_with(kept).await
@@ -135,17 +135,17 @@ impl FakeMaster {
         }
     }
 
-    /// Where it listens.
+    /// Returns the listening address.
     pub fn address(&self) -> SocketAddr {
         self.address
     }
 
-    /// A list of this master alone.
+    /// Returns a master list with only this master.
     pub fn masters(&self) -> Masters {
         self.address.into()
     }
 
-    /// Stops leading: breaks the streams and from now on answers every call with the leader, where it knows one.
+    /// Becomes a follower: breaks all streams and rejects every call, with a redirect to `leader` if given.
     pub fn follow(&self, leader: Option<SocketAddr>) {
         let mut state = self.state.lock();
         state.follows = Some(leader.map(|leader| leader.to_string()));
@@ -153,62 +153,62 @@ impl FakeMaster {
         state.kept.break_watches();
     }
 
-    /// Leads again.
+    /// Becomes the leader again.
     pub fn lead(&self) {
         self.state.lock().follows = None;
     }
 
-    /// The interval of heartbeats that it promises from the next subscription on; it sends none by itself.
+    /// Sets the heartbeat interval announced to later subscriptions. No heartbeats are sent automatically.
     pub fn promise_heartbeats(&self, interval: Duration) {
         self.state.lock().heartbeat_interval = interval;
     }
 
-    /// Refuses the next call of a kind. Further refusals of the kind queue up.
+    /// Rejects the next call of this type. Repeated uses queue up.
     pub fn refuse(&self, kind: call::Type, status: Status) {
         self.state.lock().refusals.push((kind, status));
     }
 
-    /// Refuses the next call to the [`State`](crate::State). Further mishaps queue up.
+    /// Rejects the next [`State`](crate::State) call. Repeated uses queue up.
     pub fn refuse_state(&self, status: Status) {
         self.state.lock().kept.plan(Mishap::Refused(status));
     }
 
-    /// Carries out the next write to the [`State`](crate::State), and answers it as if the master had gone meanwhile.
+    /// Applies the next [`State`](crate::State) write, but responds as if the master had failed.
     pub fn lose_state_answer(&self) {
         self.state.lock().kept.plan(Mishap::AnswerLost);
     }
 
-    /// From now on does not know streams of calls, neither of schedulers nor to the [`State`](crate::State), as masters before they were there.
+    /// Disables call streams for schedulers and for the [`State`](crate::State), like an older master.
     pub fn take_no_streams(&self) {
         self.state.lock().takes_no_streams = true;
     }
 
-    /// From now on, or no more, is like a new leader to which not all agents have come back: a framework that took over is not told
-    /// that it knows [all of its tasks](crate::Context::is_reconciled). Without this it is so told as soon as it asks; tell it of
-    /// its tasks before.
+    /// Simulates a new leader whose agents have not all reregistered. While this is on, a scheduler that failed over
+    /// does not become [reconciled](crate::Context::is_reconciled). While it is off, that happens as soon as the
+    /// scheduler asks, so send its tasks' updates first.
     pub fn recover(&self, recovers: bool) {
         self.state.lock().recovers = recovers;
     }
 
-    /// Ends every watch of the [`State`](crate::State).
+    /// Ends every [`State`](crate::State) watch.
     pub fn break_watches(&self) {
         self.state.lock().kept.break_watches();
     }
 
-    /// Answers operator calls of this kind with this.
+    /// Sets the response for operator calls of this type.
     pub fn answer_operator(&self, kind: master::call::Type, answer: master::Response) {
         self.state.lock().operator_answers.insert(kind.into(), answer);
     }
 
-    /// Sends any event to the subscribed framework. Nothing where there is none.
+    /// Sends any event. Does nothing if no framework is subscribed.
     pub fn send(&self, event: Event) {
         if let Some((_, stream)) = &self.state.lock().stream {
-            // The framework may be gone already, which is not the master's concern.
+            // The framework may have disconnected.
             let _ = stream.send(Ok(event));
         }
     }
 
-    /// Makes offers.
+    /// Sends offers.
     pub fn offers(&self, offers: Vec<Offer>) {
         self.send(Event {
             offers: Some(event::Offers { offers }),
@@ -216,7 +216,7 @@ impl FakeMaster {
         });
     }
 
-    /// Takes an offer back.
+    /// Rescinds an offer.
     pub fn rescind(&self, offer_id: &str) {
         let offer_id = OfferId { value: offer_id.into() };
         self.send(Event {
@@ -230,7 +230,7 @@ impl FakeMaster {
         self.send(update_event(status));
     }
 
-    /// Says how an operation stands.
+    /// Sends an operation status update.
     pub fn operation(&self, status: OperationStatus) {
         self.send(Event {
             update_operation_status: Some(event::UpdateOperationStatus { status }),
@@ -247,22 +247,22 @@ impl FakeMaster {
         });
     }
 
-    /// Breaks the stream; calls with its id are refused from now on.
+    /// Breaks the stream. Calls with its stream id are rejected from then on.
     pub fn break_stream(&self) {
         self.state.lock().stream = None;
     }
 
-    /// Waits for a call of this kind, passing over calls of other kinds, which may be waited for later.
+    /// Waits for a call of this type. Other calls are kept for later.
     pub async fn call(&mut self, kind: call::Type) -> Call {
         self.calls.next(kind.as_str_name(), |call| call.r#type() == kind).await
     }
 
-    /// All calls of this kind that have come and were not waited for.
+    /// Takes all received calls of this type, without waiting.
     pub fn calls_so_far(&mut self, kind: call::Type) -> Vec<Call> {
         self.calls.so_far(|call| call.r#type() == kind)
     }
 
-    /// Waits for a subscription, which it has answered.
+    /// Waits for a SUBSCRIBE, which is answered automatically.
     pub async fn subscribe(&mut self) -> call::Subscribe {
         let call = self.call(call::Type::Subscribe).await;
         *call.subscribe.expect("checked on receipt")
@@ -337,7 +337,7 @@ fn update_event(status: TaskStatus) -> Event {
     }
 }
 
-/// The task that never was, where a call asks for it alone.
+/// Returns the probe's task id, if the call is the driver's reconciliation probe.
 fn question(call: &Call) -> Option<&TaskId> {
     let [task] = call.reconcile.as_ref()?.tasks.as_slice() else {
         return None;
@@ -369,7 +369,7 @@ impl State {
         }
     }
 
-    /// Takes any call but SUBSCRIBE.
+    /// Handles any call except SUBSCRIBE.
     fn take(&mut self, stream_id: Option<&str>, call: Call) -> Result<(), Status> {
         self.check_leads()?;
         let open = self.stream.as_ref().filter(|(_, events)| !events.is_closed());
@@ -388,7 +388,7 @@ impl State {
         refused
     }
 
-    /// Answers what the driver asks to find out whether it was told of all tasks.
+    /// Answers the driver's reconciliation probe.
     fn answer(&self, question: &TaskId) {
         if let Some((_, events)) = self.stream.as_ref().filter(|_| !self.recovers) {
             let status = TaskStatus {
@@ -397,7 +397,7 @@ impl State {
                 reason: Some(task_status::Reason::Reconciliation.into()),
                 ..Default::default()
             };
-            // The framework may be gone already.
+            // The framework may have disconnected.
             let _ = events.send(Ok(update_event(status)));
         }
     }
@@ -539,7 +539,7 @@ impl state_server::State for Shared {
     }
 }
 
-/// An answer as it stands among others.
+/// Wraps a response for a call stream.
 fn answered_in_many(number: u64, answered: Result<wire::Answer, Status>) -> wire::NumberedAnswer {
     let body = match answered {
         Ok(answer) => wire::numbered_answer::Body::Answer(answer),

@@ -1,4 +1,4 @@
-//! The replicated state as masters keep it, without masters.
+//! An in-memory implementation of the framework state.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -28,7 +28,7 @@ struct Inside {
     entries: BTreeMap<(String, String), (Bytes, u64)>,
     version: u64,
     watchers: Vec<Watcher>,
-    /// What happens to the next calls.
+    /// Faults to inject into the next calls.
     mishaps: VecDeque<Mishap>,
 }
 
@@ -38,12 +38,12 @@ struct Watcher {
     events: EventSender,
 }
 
-/// What goes wrong with a call.
+/// An injected fault.
 #[derive(Debug)]
 pub(super) enum Mishap {
-    /// It is not carried out.
+    /// The call is rejected.
     Refused(Status),
-    /// A write is carried out, and its answer is lost.
+    /// A write is applied, but its response is lost.
     AnswerLost,
 }
 
@@ -56,7 +56,6 @@ impl FakeState {
         self.lock().mishaps.push_back(mishap);
     }
 
-    /// Ends every watch.
     pub(super) fn break_watches(&self) {
         self.lock().watchers.clear();
     }
@@ -192,7 +191,7 @@ impl Inside {
 
 impl Watcher {
     fn tell(&self, body: event::Body) {
-        // Whoever watched may be gone, which is not the master's concern.
+        // The watcher may have disconnected.
         let _ = self.events.send(Ok(Event { body: Some(body) }));
     }
 }

@@ -1,4 +1,4 @@
-//! The calls that a fake has received, of which a test waits for one kind at a time.
+//! The calls that a fake has received, for tests that wait for one type at a time.
 
 use std::fmt::Debug;
 use std::time::Duration;
@@ -11,7 +11,7 @@ const PATIENCE: Duration = Duration::from_secs(20);
 #[derive(Debug)]
 pub(super) struct Mailbox<C> {
     calls: mpsc::UnboundedReceiver<C>,
-    /// Calls that came while others were waited for.
+    /// Calls that arrived while the test was waiting for others.
     passed_over: Vec<C>,
 }
 
@@ -23,7 +23,7 @@ impl<C: Debug> Mailbox<C> {
         }
     }
 
-    /// Waits for a call that is wanted, passing over others, which may be waited for later. `kind` is for people.
+    /// Waits for a matching call, and keeps the others. `kind` is used in the panic message.
     pub(super) async fn next(&mut self, kind: &str, wanted: impl Fn(&C) -> bool) -> C {
         if let Some(index) = self.passed_over.iter().position(&wanted) {
             return self.passed_over.remove(index);
@@ -43,7 +43,7 @@ impl<C: Debug> Mailbox<C> {
         }
     }
 
-    /// The calls that are wanted, have come, and were not waited for.
+    /// Takes the matching calls that have already arrived.
     pub(super) fn so_far(&mut self, wanted: impl Fn(&C) -> bool) -> Vec<C> {
         while let Ok(call) = self.calls.try_recv() {
             self.passed_over.push(call);

@@ -1,4 +1,4 @@
-//! The calls of one subscription, many at a time and one after the other.
+//! Concurrent and sequential calls within one subscription.
 
 use proffer_proto::v1::scheduler::call;
 use proffer_proto::v1::{AgentId, TaskId};
@@ -7,7 +7,7 @@ use proffer_sdk::{CallError, Framework, connect};
 use tokio::task::JoinSet;
 use tonic::Status;
 
-/// More than one message holds.
+/// More than fit in one batch.
 const MANY: usize = 3000;
 
 #[tokio::test]

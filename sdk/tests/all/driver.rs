@@ -15,15 +15,15 @@ use proffer_sdk::{
 use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 
-/// What the recorder heard, as short lines.
+/// The recorder's events, as short lines.
 type Heard = mpsc::UnboundedReceiver<String>;
 
-/// Does what it is told by messages, and writes down what it hears.
+/// A scheduler that is controlled by messages and records its events.
 struct Recorder {
     heard: mpsc::UnboundedSender<String>,
     kept: Vec<Offers>,
     keep_offers: bool,
-    /// Kills this task as soon as it hears of it.
+    /// A task to kill on its first update.
     unwanted: Option<&'static str>,
 }
 
@@ -32,17 +32,17 @@ enum Do {
     DropOffers,
     /// Launches tasks with these ids on the kept offers.
     Launch(Vec<&'static str>),
-    /// Accepts these offers by id, kept or not, to launch a task.
+    /// Launches a task on an offer id, whether or not that offer was kept.
     AcceptBlindly(&'static str, &'static str),
     /// Launches a gang of tasks with these ids.
     Gang(Vec<&'static str>),
     Kill(&'static str),
-    /// Kills this task as soon as it is heard of.
+    /// Kills this task on its first update.
     KillUnknown(&'static str),
-    /// Reserves resources of the kept offers, under these ids.
+    /// Reserves resources from the kept offers, with these operation ids.
     Reserve(Vec<&'static str>),
     Suppress,
-    /// Accepts this offer by a message of its own, to launch a task.
+    /// Launches a task on this offer with a hand-built call.
     Submit(&'static str, &'static str),
     Stop,
     Teardown,
@@ -215,7 +215,7 @@ fn start(masters: Masters, change: impl FnOnce(Options) -> Options) -> Running {
     }
 }
 
-/// A master with a registered recorder.
+/// Starts a master with a registered recorder.
 async fn registered() -> (FakeMaster, Running) {
     let mut master = FakeMaster::start().await;
     let mut running = start(master.masters(), |options| options);
@@ -269,7 +269,7 @@ async fn the_outcome_of_an_operation_is_told_once_acknowledged_and_asked_for_unt
     let named = named.filter_map(|operation| Some(operation.id.as_ref()?.value.as_str()));
     assert_eq!(named.collect::<Vec<_>>(), ["first", "second", "third"]);
 
-    // How it stands, and what was refused, is told without a uuid.
+    // Reconciled states and rejections have no uuid.
     let tell = |id, state| master.operation(testing::operation_status(id, "a1", state));
     tell("first", OperationState::OperationPending);
     running.hears("first OPERATION_PENDING").await;
@@ -285,7 +285,7 @@ async fn the_outcome_of_an_operation_is_told_once_acknowledged_and_asked_for_unt
     }
     running.hears("first OPERATION_FINISHED").await;
 
-    // After a new subscription only that is asked for of which no outcome is known.
+    // After a resubscription only pending operations are reconciled.
     master.break_stream();
     running.hears("disconnected").await;
     master.subscribe().await;
@@ -341,7 +341,7 @@ async fn the_leader_is_found_and_followed() {
     let mut first = FakeMaster::start().await;
     let mut second = FakeMaster::start().await;
     first.follow(Some(second.address()));
-    // Only the first is configured: the second is known by the redirect alone.
+    // Only the first master is configured. The second is found through the redirect.
     let mut running = start(first.masters(), |options| options);
     second.subscribe().await;
     running.hears("registered framework-1").await;
@@ -434,7 +434,7 @@ async fn tasks_are_reconciled_after_a_new_subscription_until_each_is_answered() 
     master.subscribe().await;
     running.hears("reregistered").await;
     let mut asked = master.reconcile().await;
-    // The framework has an id, so tasks that it does not know are asked for too.
+    // The framework has an id, so there is an implicit reconciliation too.
     if asked.tasks.is_empty() {
         asked = master.reconcile().await;
     }
@@ -443,7 +443,7 @@ async fn tasks_are_reconciled_after_a_new_subscription_until_each_is_answered() 
     master.update(reconciled("t1", TaskState::TaskRunning));
     while ids(&master.reconcile().await) != ["t2"] {}
     master.update(reconciled("t2", TaskState::TaskGone));
-    // Nothing new of t1 is told.
+    // The unchanged state of t1 is not delivered again.
     running.hears("t2 TASK_GONE").await;
 }
 
@@ -472,7 +472,7 @@ async fn tasks_of_an_earlier_process_are_reconciled() {
     assert_eq!(master.kill().await.agent_id.unwrap().value, "a1");
 }
 
-/// A master of which not all agents are back, with a recorder that takes over from an earlier process.
+/// Starts a master that is waiting for agents, and a recorder that fails over from an earlier process.
 async fn taking_over(change: impl FnOnce(Options) -> Options) -> (FakeMaster, Running) {
     let mut master = FakeMaster::start().await;
     master.recover(true);
@@ -498,7 +498,7 @@ async fn offers_wait_until_all_tasks_of_an_earlier_process_are_known() {
     master.rescind("o1");
     master.update(reconciled("old", TaskState::TaskRunning));
     running.hears("old TASK_RUNNING").await;
-    // Everything is asked for again, as agents may have come back with tasks.
+    // The implicit reconciliation is repeated, because agents may have returned with tasks.
     for _ in 0..3 {
         assert!(master.reconcile().await.tasks.is_empty());
     }
@@ -602,7 +602,7 @@ async fn a_kill_on_the_first_news_of_a_task_is_repeated() {
     master.subscribe().await;
     running.hears("registered framework-1").await;
     running.tell(Do::KillUnknown("stray"));
-    // Told after the message has been handled.
+    // This is recorded after the message has been handled.
     running.tell(Do::Suppress);
     master.call(call::Type::Suppress).await;
     master.update(testing::status(&task_id("stray"), "a1", TaskState::TaskRunning));
@@ -700,7 +700,7 @@ async fn a_gang_that_ended_with_its_subscription_is_dropped() {
     master.subscribe().await;
     running.hears("reregistered").await;
     while ids(&master.reconcile().await) != ["t1", "t2"] {}
-    // Nobody was ever heard to have it.
+    // No agent was ever reported for it.
     master.update(TaskStatus {
         agent_id: None,
         ..reconciled("t2", TaskState::TaskUnknown)
@@ -776,7 +776,7 @@ async fn a_teardown_that_was_carried_out_without_an_answer_ends_the_run() {
 async fn the_stream_outlives_the_teardown() {
     let (mut master, running) = registered().await;
     running.tell(Do::Teardown);
-    // A master that had seen the end of the stream would refuse it.
+    // A master would reject this if the stream had already ended.
     master.call(call::Type::Teardown).await;
     let Running { mut heard, task, .. } = running;
     task.await.unwrap().unwrap();

@@ -1,4 +1,4 @@
-//! Executors with a scripted agent.
+//! Executors against a scripted agent.
 
 use std::time::Duration;
 
@@ -11,7 +11,7 @@ use proffer_sdk::testing::FakeAgent;
 use tokio::sync::mpsc;
 use tonic::Status;
 
-/// Tells what it is told; tasks run until they are killed.
+/// An executor that records its events. Its tasks run until they are killed.
 struct Teller {
     told: mpsc::UnboundedSender<String>,
 }
@@ -106,7 +106,7 @@ async fn tasks_run_end_and_are_killed() {
     agent.message("hello");
     assert_eq!(agent.data().await, b"hello");
 
-    // What still runs is killed when the executor is shut down, and it waits until that is acknowledged.
+    // Shutdown kills the remaining tasks and waits for the acknowledgements.
     agent.launch(task("c", ""));
     let status = agent.update().await;
     agent.acknowledge(&status);
@@ -132,7 +132,7 @@ async fn what_was_not_acknowledged_is_said_to_the_next_agent() {
         said.push(agent.update().await);
     }
     agent.acknowledge(&said[0]);
-    // The order of events is kept: this one is answered after the acknowledgement was heard.
+    // Events are ordered, so this response proves that the acknowledgement was handled.
     agent.message("heard?");
     agent.data().await;
     agent.go_away(Status::unavailable("restarting"));

@@ -1,4 +1,4 @@
-//! The client of the group of masters against scripted masters.
+//! `GroupClient` against scripted masters.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -12,7 +12,7 @@ use tokio::net::TcpListener;
 use tonic::transport::server::TcpIncoming;
 use tonic::{Request, Response, Status};
 
-/// A master that knows of a group of two and refuses every change in its own way.
+/// A master in a group of two that rejects every change with a configured error.
 struct Knows {
     list: MastersList,
     refusal: Status,
@@ -38,7 +38,7 @@ impl masters_server::Masters for Knows {
     }
 }
 
-/// What a master says of the group of these addresses, of which the first leads.
+/// Builds a member list in which the first address is the leader.
 fn list(addresses: [SocketAddr; 2], term: u64, by_the_leader: bool) -> MastersList {
     let master = |id: u64| Master {
         id,
@@ -61,7 +61,7 @@ fn list(addresses: [SocketAddr; 2], term: u64, by_the_leader: bool) -> MastersLi
     }
 }
 
-/// A leader and a follower that names it; the servers end with the runtime of the test.
+/// Starts a leader and a follower. The servers stop with the test's runtime.
 async fn group(refusal: Status) -> [SocketAddr; 2] {
     let listeners = [
         TcpListener::bind("127.0.0.1:0").await.unwrap(),

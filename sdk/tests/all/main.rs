@@ -1,4 +1,4 @@
-//! The SDK against scripted masters and made-up offers; one binary, as linking takes longer than the tests.
+//! SDK tests against scripted masters. They share one binary, because linking takes longer than the tests.
 
 mod calls;
 mod driver;

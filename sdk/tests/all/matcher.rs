@@ -1,4 +1,4 @@
-//! The matcher: what it chooses, and that it never gives more than there is.
+//! The matcher's choices, and that it never assigns more than was offered.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -153,7 +153,7 @@ fn shapes() -> impl Generator<Value = Vec<TaskShape>> {
     })
 }
 
-/// Thousandths of a scalar among resources.
+/// Sums a scalar resource, in thousandths.
 fn scalar(resources: &[Resource], name: &str) -> i64 {
     let named = resources.iter().filter(|resource| resource.name == name);
     named

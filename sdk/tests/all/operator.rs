@@ -1,4 +1,4 @@
-//! The operator's client against scripted masters.
+//! `OperatorClient` against scripted masters.
 
 use proffer_proto::v1::master::{Response, call, response};
 use proffer_sdk::operator::OperatorClient;
@@ -43,7 +43,7 @@ async fn a_rejection_is_final_and_a_cluster_without_leader_is_given_up() {
 
 #[tokio::test]
 async fn a_master_that_stands_still_is_left() {
-    // The kernel takes the connections that nobody accepts.
+    // The kernel completes connections even though nothing accepts them.
     let still = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let leader = FakeMaster::start().await;
     leader.answer_operator(call::Type::GetAgents, no_agents());

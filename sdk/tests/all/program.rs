@@ -1,4 +1,4 @@
-//! Programs of one name take turns.
+//! Failover between programs with the same name.
 
 use std::time::Duration;
 
@@ -11,7 +11,7 @@ use tokio::time::timeout;
 
 const PATIENCE: Duration = Duration::from_secs(20);
 
-/// Gives way when it is told to.
+/// Steps down when it receives a message.
 struct Idle(State);
 
 impl Scheduler for Idle {
@@ -22,7 +22,7 @@ impl Scheduler for Idle {
     }
 }
 
-/// Tells who is active while it is not.
+/// Reports the active process while on standby.
 struct IdleProgram(mpsc::UnboundedSender<String>);
 
 impl Program for IdleProgram {
@@ -37,7 +37,7 @@ impl Program for IdleProgram {
     }
 
     fn stand_by(&mut self, active: Option<&str>) {
-        // The test may have heard enough.
+        // The test may have finished.
         let _ = active.map(|active| self.0.send(active.to_owned()));
     }
 

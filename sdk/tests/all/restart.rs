@@ -1,4 +1,4 @@
-//! A scheduler that keeps nothing itself, killed and started again.
+//! A stateless scheduler that is killed and restarted.
 
 use std::collections::HashSet;
 use std::time::Duration;
@@ -54,7 +54,7 @@ async fn a_scheduler_that_is_started_again_keeps_its_tasks() {
     master.recover(true);
     let _second = start(&master);
     assert!(master.subscribe().await.framework_info.id.is_some());
-    // As a master does: what is free is offered before RECONCILE has come.
+    // Like a real master, offer resources before RECONCILE arrives.
     master.offers(vec![offer("o2")]);
     master.reconcile().await;
     master.update(TaskStatus {

@@ -6,7 +6,7 @@ use proffer_sdk::state::{Change, Outcome, State, StateError, Watch};
 use proffer_sdk::testing::FakeMaster;
 use tonic::Status;
 
-/// Two masters of one cluster, of which the first leads.
+/// Starts two masters of one cluster. The first is the leader.
 async fn two_masters() -> [FakeMaster; 2] {
     let first = FakeMaster::start().await;
     let second = first.start_beside().await;
@@ -19,7 +19,7 @@ fn state_of(masters: &[FakeMaster]) -> State {
     State::of(list.join(",").parse().unwrap(), "test")
 }
 
-/// The second master leads from now on.
+/// Makes the second master the leader.
 fn fail_over([first, second]: &[FakeMaster; 2]) {
     first.follow(Some(second.address()));
     second.lead();
@@ -214,7 +214,7 @@ async fn many_calls_at_a_time_are_each_answered_over_a_change_of_the_leader() {
     let first = futures_util::future::join_all((0..300).map(put)).await;
     assert!(first.into_iter().all(|outcome| outcome.unwrap().is_done()));
     fail_over(&masters);
-    // Most of them are refused by the former leader.
+    // The former leader rejects most of them.
     let second = futures_util::future::join_all((250..600).map(put)).await;
     for (number, outcome) in (250..).zip(second) {
         let is_new = number >= 300;

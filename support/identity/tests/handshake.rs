@@ -1,4 +1,4 @@
-//! Masters and their callers shake hands, in memory.
+//! In-memory TLS handshakes between masters and their clients.
 
 use std::sync::Arc;
 
@@ -6,10 +6,10 @@ use proffer_identity::{Authority, Credential, MASTER_NAME, Machine, Pin, client,
 use rustls::pki_types::ServerName;
 use rustls::{ClientConfig, ClientConnection, ServerConnection};
 
-/// What went wrong at the client, and at the server.
+/// The client's and the server's error.
 type Errors = (Option<rustls::Error>, Option<rustls::Error>);
 
-/// Exchanges bytes until both are ready or one has failed. Returns the server's side.
+/// Runs the handshake until it completes or fails. Returns the server's connection.
 fn shake(server: &server::Server, settings: Arc<ClientConfig>, name: &str) -> Result<ServerConnection, Box<Errors>> {
     let name = ServerName::try_from(name.to_owned()).unwrap();
     let asked = match &name {
@@ -74,7 +74,7 @@ fn a_server_of_another_cluster_is_refused_and_so_is_an_agent_that_plays_master()
     let error = std::io::Error::new(std::io::ErrorKind::InvalidData, error.unwrap());
     assert!(client::is_other_cluster(&error), "{error}");
 
-    // Under the name of an agent, which is what an agent's certificate holds.
+    // Signed for an agent's name, as an agent's certificate is.
     let (error, _) = *shake(&master(&authority), caller(&authority, None), "blue.example.org").unwrap_err();
     assert!(!client::is_other_cluster(&error.unwrap()));
 }

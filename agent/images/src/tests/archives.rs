@@ -1,4 +1,4 @@
-//! Images in files of the host.
+//! Images loaded from local archives.
 
 use std::path::Path;
 

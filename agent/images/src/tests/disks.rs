@@ -1,4 +1,4 @@
-//! Disks that are full, or lose their power.
+//! Full disks and power failures.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -10,13 +10,13 @@ use crate::Reclaim;
 
 const DISK_BYTES: u64 = 16 << 20;
 
-/// A small ext4 in a file.
+/// A small ext4 file system in a file.
 struct Disk {
     directory: tempfile::TempDir,
 }
 
 impl Disk {
-    /// None if this machine cannot have one.
+    /// Returns `None` if this machine cannot mount one.
     fn new() -> Option<Self> {
         let can = is_root() && Path::new("/dev/loop-control").exists();
         if !can
@@ -55,7 +55,7 @@ impl Disk {
         TestStore::with(|settings| (settings.directory, settings.boot_id) = (self.root().join("store"), boot.into()))
     }
 
-    /// What is left when the power fails: the journal has all names, and what files hold may be lost.
+    /// Simulates a power failure: the journal preserves all names, but file contents may be lost.
     fn after_power_cut(&self) -> Self {
         run(Command::new("xfs_io")
             .args(["-x", "-c", "shutdown -f"])
@@ -75,7 +75,7 @@ fn run(command: &mut Command) {
     assert!(output.status.success(), "{command:?}: {output:?}");
 }
 
-/// An image of two layers whose file `data` has so many bytes, and which is small while it is packed.
+/// Adds a two-layer image whose file `data` has the given size and compresses well.
 fn image(content: &mut Content, tag: &str, bytes: u64) {
     let data = Entry {
         content: vec![b'x'; bytes as usize],
@@ -93,13 +93,13 @@ fn a_pull_that_fills_the_disk_fails_and_leaves_the_room_to_others() {
     let (server, test) = (Server::of(content), disk.store("boot"));
     let error = test.get(&format!("{}/test:large", server.address)).unwrap_err();
     assert!(error.contains("No space left"), "{error}");
-    // The file system gives blocks out again when their removal is in its journal.
+    // Freed blocks are only reused after their removal is committed to the journal.
     rustix::fs::syncfs(std::fs::File::open(disk.root()).unwrap()).unwrap();
     let half = test.get(&format!("{}/test:half", server.address)).unwrap();
     assert_eq!(Mounted::new(&half.image).read("data").len() as u64, DISK_BYTES / 2);
 }
 
-/// A file that yields to images.
+/// A file that can be reclaimed to make room for images.
 #[derive(Debug)]
 struct Ballast(PathBuf);
 

@@ -1,4 +1,4 @@
-//! Registries and images at fault.
+//! Faulty registries and images.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
@@ -6,7 +6,7 @@ use std::time::Duration;
 use super::fixture::*;
 use crate::checksum;
 
-/// An image whose one layer is the larger part of it, and the path of that layer.
+/// Returns an image with one large layer, and that layer's path.
 fn large() -> (Content, String) {
     let bytes: Vec<u8> = (0..400_000_u32)
         .flat_map(|n| n.wrapping_mul(2_654_435_761).to_le_bytes())
@@ -81,7 +81,7 @@ fn a_layer_that_is_not_what_it_should_be_is_tried_twice_and_named() {
         assert!(error.contains("layer 1 of 1") && error.contains(says), "{error}");
         assert_eq!(test.layers(), [""; 0]);
     }
-    // Of the archive within, the configuration says what it is.
+    // The image config has the digest of the uncompressed archive.
     let mut content = Content::default();
     content.image_of("1", &[(gzip(&tar(&[file("a", "a")])), tar(&[]))], "{}");
     let (server, test) = (Server::of(content), TestStore::new());

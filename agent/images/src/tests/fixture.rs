@@ -1,4 +1,4 @@
-//! Archives, images and a registry, made by the tests themselves.
+//! Test fixtures: archives, images and a registry.
 
 use std::collections::HashMap;
 use std::io::{Read, Write};
@@ -20,7 +20,7 @@ pub(super) const IDS: Ids = Ids {
     count: 65_536,
 };
 
-/// Whether files can be given away and special ones made.
+/// Returns true if the test can change file owners and create special files.
 pub(super) fn is_root() -> bool {
     let is_root = rustix::process::geteuid().is_root();
     if !is_root {
@@ -29,7 +29,7 @@ pub(super) fn is_root() -> bool {
     is_root
 }
 
-/// An entry of an archive.
+/// A tar entry.
 #[derive(Clone)]
 pub(super) struct Entry {
     pub(super) name: Vec<u8>,
@@ -39,7 +39,7 @@ pub(super) struct Entry {
     pub(super) link: String,
     pub(super) content: Vec<u8>,
     pub(super) device: (u32, u32),
-    /// Records of a POSIX header.
+    /// PAX header records.
     pub(super) extensions: Vec<(String, Vec<u8>)>,
 }
 
@@ -137,12 +137,12 @@ pub(super) fn gzip(bytes: &[u8]) -> Vec<u8> {
     encoder.finish().unwrap()
 }
 
-/// What a registry has: paths below `/v2/test/`, such as `manifests/1`.
+/// A registry's content, by path below `/v2/test/`, such as `manifests/1`.
 #[derive(Clone, Default)]
 pub(super) struct Content(pub(super) HashMap<String, Vec<u8>>);
 
 impl Content {
-    /// Adds an image of these archives, compressed or not, under a tag; returns the digest of its manifest.
+    /// Adds a tagged image with these layer archives, compressed or not. Returns the manifest's digest.
     pub(super) fn image(&mut self, tag: &str, archives: &[Vec<u8>], config: &str) -> String {
         let compressed: Vec<_> = archives
             .iter()
@@ -151,7 +151,7 @@ impl Content {
         self.image_of(tag, &compressed, config)
     }
 
-    /// The same of blobs, each with its archive.
+    /// Like [`Self::image`], with pairs of a blob and its archive.
     pub(super) fn image_of(&mut self, tag: &str, blobs: &[(Vec<u8>, Vec<u8>)], config: &str) -> String {
         let archives: Vec<_> = blobs
             .iter()
@@ -189,21 +189,21 @@ impl Content {
     }
 }
 
-/// The image `test:1`, whose file `a` has this text.
+/// Returns the image `test:1`, whose file `a` contains this text.
 pub(super) fn small(text: &str) -> Content {
     let mut content = Content::default();
     content.image("1", &[tar(&[file("a", text)])], r#"{"Cmd": ["/a"], "User": "33"}"#);
     content
 }
 
-/// What a server does with one request.
+/// The scripted response to one request.
 #[derive(Clone, Default)]
 pub(super) struct Reply {
     pub(super) head: String,
     pub(super) body: Vec<u8>,
-    /// Breaks the connection after so many bytes of the body.
+    /// Closes the connection after this many body bytes.
     pub(super) cut: Option<usize>,
-    /// Keeps silent after them instead.
+    /// Stalls at that point instead of closing.
     pub(super) hold: bool,
 }
 
@@ -215,14 +215,14 @@ pub(super) fn reply(head: &str, body: &[u8]) -> Reply {
     }
 }
 
-/// Refers the sender of a request to `/token` of the same server.
+/// Returns a challenge that points to `/token` on the same server.
 pub(super) fn challenge(head: &str) -> Reply {
     let address = head.lines().find_map(|line| line.strip_prefix("host: ")).unwrap();
     let challenge = format!("WWW-Authenticate: Bearer realm=\"http://{address}/token\",service=\"s\"");
     reply(&format!("401 Unauthorized\r\n{challenge}"), b"")
 }
 
-/// A registry on a port of its own.
+/// A mock registry on an ephemeral port.
 pub(super) struct Server {
     pub(super) address: String,
     heads: Arc<Mutex<Vec<String>>>,
@@ -230,12 +230,12 @@ pub(super) struct Server {
 }
 
 impl Server {
-    /// Answers from the content.
+    /// Serves the content unchanged.
     pub(super) fn of(content: Content) -> Self {
         Server::start(content, |_, _, reply| reply)
     }
 
-    /// `change` has the request's path, its whole head and body in lower case, and the usual answer.
+    /// `change` receives the path, the lower-cased head and body, and the default response.
     pub(super) fn start(content: Content, change: impl Fn(&str, &str, Reply) -> Reply + Send + Sync + 'static) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let address = listener.local_addr().unwrap().to_string();
@@ -250,7 +250,7 @@ impl Server {
                 let (heard, serve) = (Arc::clone(&heard), Arc::clone(&serve));
                 std::thread::spawn(move || {
                     let mut stream = stream.unwrap();
-                    // A client that tries TLS first gets what a plain server says.
+                    // A client that tries TLS first gets a plain HTTP error.
                     let Some(head) = read_head(&mut stream) else {
                         let _ = stream.write_all(b"HTTP/1.1 400 Bad Request\r\n\r\n");
                         return;
@@ -276,7 +276,7 @@ impl Server {
         self.heads.lock().unwrap().clone()
     }
 
-    /// How many requests had this in their first line.
+    /// Counts the requests whose first line contains this text.
     pub(super) fn count(&self, text: &str) -> usize {
         let heads = self.heads();
         heads
@@ -325,7 +325,7 @@ fn read_head(stream: &mut TcpStream) -> Option<String> {
     Some(request.to_lowercase())
 }
 
-/// A store in a directory of its own.
+/// An image store in a temporary directory.
 pub(super) struct TestStore {
     _directory: tempfile::TempDir,
     pub(super) settings: Settings,
@@ -372,14 +372,14 @@ impl TestStore {
         self.store.get(&order(name), &|| true, &mut |_| {})
     }
 
-    /// Also returns what goes to `fetch.log`.
+    /// Also returns the text written to `fetch.log`.
     pub(super) fn get_with_log(&self, order: &ImageRequest) -> (Result<Pulled, String>, String) {
         let mut log = String::new();
         let pulled = self.store.get(order, &|| true, &mut |line| log.extend([line, "\n"]));
         (pulled, log)
     }
 
-    /// The directories of layers, without those that say that they are written.
+    /// Lists the layer directories, without their sync markers.
     pub(super) fn layers(&self) -> Vec<String> {
         let entries = std::fs::read_dir(self.settings.directory.join("layers")).unwrap();
         let names = entries.map(|entry| entry.unwrap().file_name().into_string().unwrap());
@@ -395,7 +395,7 @@ pub(super) fn order(name: &str) -> ImageRequest {
     }
 }
 
-/// An image as a container sees it.
+/// A mounted image.
 pub(super) struct Mounted(PathBuf, tempfile::TempDir);
 
 impl Mounted {
@@ -428,7 +428,7 @@ impl Mounted {
         std::fs::read_to_string(self.path(name)).unwrap_or_else(|error| format!("{error}"))
     }
 
-    /// All names below a directory, sorted.
+    /// Lists all paths below a directory, sorted.
     pub(super) fn names(&self, name: &str) -> Vec<String> {
         let entries = std::fs::read_dir(self.path(name)).unwrap();
         let names = entries.map(|entry| entry.unwrap().file_name().to_string_lossy().into_owned());

@@ -1,4 +1,4 @@
-//! Files of layers, seen through a mounted image.
+//! Layer unpacking, checked through a mounted image.
 
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::{FileTypeExt, MetadataExt};
@@ -8,7 +8,7 @@ use ruzstd::encoding::{CompressionLevel, compress_to_vec};
 
 use super::fixture::*;
 
-/// Pulls an image of these archives.
+/// Pulls an image with these layer archives.
 fn pulled(archives: &[Vec<u8>]) -> (TestStore, crate::Pulled) {
     let mut content = Content::default();
     content.image("1", archives, "{}");
@@ -57,7 +57,7 @@ fn upper_layers_delete_and_replace() {
     assert_eq!(image.names("opaque"), ["new"]);
     assert_eq!(image.names("again"), ["new"]);
     assert_eq!(image.names("becomes-directory"), ["x"]);
-    // The same is seen without a mount.
+    // Lookups without a mount agree.
     let has = |path: &str| pulled.image.has(path.as_ref()).unwrap();
     assert!(has("/etc/passwd") && has("opaque/new") && has("again/new") && has("d"));
     assert!(!has("etc/motd") && !has("opaque/old") && !has("again/old") && !has("d/old"));
@@ -195,7 +195,7 @@ fn archives_that_go_reads_are_read() {
     if !is_root() {
         return;
     }
-    // The size of a directory is no content.
+    // A directory entry has no content, whatever its size field says.
     let mut sized = tar(&[Entry {
         content: vec![0; 4096],
         ..directory("d", 0o755)
@@ -257,7 +257,7 @@ fn holes_stay_holes() {
     assert_eq!(image.read("after"), "x");
 }
 
-/// The media type says gzip for all of them.
+/// The media type claims gzip for all of them.
 #[test]
 fn layers_are_decompressed_by_what_they_are() {
     if !is_root() {

@@ -1,11 +1,11 @@
-//! Who may have an image.
+//! Registry authentication and access to cached images.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use super::fixture::*;
 use crate::ImageRequest;
 
-/// A registry that gives its images to ada only, by a token of its own that is good for so many requests.
+/// A registry that only serves the user ada, with tokens that expire after `uses` requests.
 fn guarded(uses: usize) -> Server {
     let mut content = Content::default();
     let layers: Vec<_> = (0..3).map(|n| tar(&[file(&format!("f{n}"), "secret")])).collect();
@@ -14,7 +14,7 @@ fn guarded(uses: usize) -> Server {
     Server::start(content, move |path, head, usual| {
         if path.starts_with("/token") {
             assert!(path.contains("service=s&scope=repository:test:pull"), "{path}");
-            // ada:secret, in small letters as all of the head.
+            // ada:secret, lower-cased like the rest of the head.
             return match head.contains("authorization: basic ywrhonnly3jlda==") {
                 true => {
                     used.store(0, Ordering::Relaxed);

@@ -1,4 +1,4 @@
-//! Images as people build them, bad ones, and registries at fault.
+//! Tests with realistic images, malformed images and faulty registries.
 
 mod archives;
 mod disks;

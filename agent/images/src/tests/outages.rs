@@ -1,4 +1,4 @@
-//! Outages of a registry, its token server and a credential helper: at the first pull, and with the image on disk.
+//! Outages of a registry, its token server and a credential helper, with and without a cached image.
 
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::sync::{Arc, Mutex};
@@ -6,10 +6,10 @@ use std::sync::{Arc, Mutex};
 use super::fixture::*;
 use crate::ImageRequest;
 
-/// A registry with tokens, whose next answers a test can replace.
+/// A token-based registry with injectable failures.
 struct Flaky {
     server: Server,
-    /// A part of the path, how many more requests fail, and how.
+    /// The path fragment to match, the number of failures left, and the response.
     fault: Arc<Mutex<(&'static str, usize, Reply)>>,
 }
 

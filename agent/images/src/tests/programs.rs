@@ -1,4 +1,4 @@
-//! Pulls with the programs of other authors: distribution's registry, tinyproxy, openssl, umoci and skopeo.
+//! Interoperability with third-party programs: the distribution registry, tinyproxy, openssl, umoci and skopeo.
 
 use std::net::{TcpListener, TcpStream};
 use std::path::Path;
@@ -10,14 +10,14 @@ use super::fixture::*;
 /// `ada:secret` for the registry's `htpasswd`.
 const PASSWORDS: &str = "ada:$2b$04$abcdefghijklmnopqrstuu2r9OfJnfCsdneAXAGHnS4UpFFP8WIrW";
 
-/// A server on a port of its own.
+/// A server on an ephemeral port.
 struct Daemon {
     child: Child,
     address: String,
 }
 
 impl Daemon {
-    /// Runs the command with a file of settings, in which `PORT` stands for the port.
+    /// Runs the command with a config file, in which `PORT` is replaced with the port.
     fn start(directory: &Path, command: &[&str], settings: &str) -> Self {
         let port = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().port();
         let file = directory.join(port.to_string());

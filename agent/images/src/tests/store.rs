@@ -1,4 +1,4 @@
-//! What is kept, for whom, and for how long.
+//! Caching, sharing and eviction of images.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -17,7 +17,7 @@ fn those_who_want_an_image_at_once_share_one_pull() {
         for nth in 0..20 {
             let (test, name) = (&test, &name);
             scope.spawn(move || {
-                // Half of them lose interest.
+                // Half of the callers cancel.
                 let got = test.store.get(&order(name), &|| nth % 2 == 0, &mut |_| {});
                 assert!(got.is_ok() || nth % 2 == 1);
             });
@@ -86,7 +86,7 @@ fn a_tag_that_moved_is_noticed_when_asked_for() {
     );
     drop(pinned.image);
     drop(old);
-    // Nobody answers: what is here will do.
+    // The registry is down, so the cached image is used.
     let mut said = String::new();
     let kept = test
         .store
@@ -169,7 +169,7 @@ fn a_restart_keeps_what_is_whole() {
     for left in ["7.making", "8.going"] {
         std::fs::create_dir(layers.join(left)).unwrap();
     }
-    // After a boot only what is known to be on the disk counts.
+    // After a reboot only synced layers are kept.
     test.settings.boot_id = "another".into();
     test.restart();
     assert_eq!(test.layers().len(), 1);

@@ -1,4 +1,4 @@
-//! The default network: who reaches whom.
+//! Connectivity on the default network.
 
 use std::net::UdpSocket;
 
@@ -34,7 +34,7 @@ fn a_host_port_leads_to_the_container_from_everywhere() {
                 assert_eq!(answers, ("web".into(), "web".into()), "from {container:?}, at {to}");
             }
         }
-        // The host looks after its containers' health.
+        // The host reaches its containers, for health checks.
         assert_eq!(ask(&format!("{}:80", address(&web))), "web");
     });
 }
@@ -61,7 +61,7 @@ fn nothing_else_reaches_a_container() {
             assert!(other, "a host with a route");
         }
         assert!(host.on_other(|| is_silent(&format!("{HOST}:81"))));
-        // What the host has for itself alone.
+        // A service bound to the host's loopback interface.
         let own = std::net::TcpListener::bind("127.0.0.1:7000").unwrap();
         std::thread::spawn(move || own.accept().map(drop));
         assert!(inside(&web.namespace, || is_silent("127.0.0.1:7000")));
@@ -130,7 +130,7 @@ fn a_port_changes_hands_at_once() {
     on_host(|host| {
         let networks = host.networks();
         let ports = [port(Protocol::Tcp, 31000, 80), port(Protocol::Udp, 31000, 80)];
-        // It keeps its port, and goes on asking while nobody has the other one.
+        // The client keeps its source port, and keeps sending while the host port is unassigned.
         let client = host.on_other(|| UdpSocket::bind("0.0.0.0:4000").unwrap());
         let to = format!("{HOST}:31000");
         let mut former: Option<String> = None;
@@ -141,7 +141,7 @@ fn a_port_changes_hands_at_once() {
                 let _ = client.send_to(b"who", &to);
                 networks.connect(&name, &wanted(&ports)).unwrap()
             } else {
-                // The agent takes its time to let go of the former one.
+                // The agent has not released the previous container yet.
                 networks.connect(&name, &wanted(&ports)).unwrap()
             };
             let _server5 = serve(&container.namespace, 80, &name);
@@ -161,7 +161,7 @@ fn containers_that_end_together_leave_no_connections_and_their_addresses_to_othe
         let mut settings = host.settings();
         settings.subnet = "10.77.0.0/29".parse().unwrap();
         let networks = proffer_network::Networks::new(settings);
-        // It keeps its port, so a connection that is still tracked would lead it to whoever has the address next.
+        // The client keeps its source port, so a stale conntrack entry would route it to the address's next owner.
         let client = host.on_other(|| UdpSocket::bind("0.0.0.0:4000").unwrap());
         let mut names = Vec::new();
         for number in 31000.. {
@@ -195,7 +195,7 @@ fn containers_that_end_together_leave_no_connections_and_their_addresses_to_othe
             tracked()
         );
 
-        // Where no address is left, those of ended containers are not waited for.
+        // When addresses run out, those of terminated containers are reclaimed immediately.
         networks.disconnect_soon(stays);
         networks.reconcile();
         networks.reconcile();

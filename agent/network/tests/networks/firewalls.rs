@@ -1,4 +1,4 @@
-//! Firewalls of the host. The agent's verdict is compared with what the kernel does, and its remedy is run.
+//! Host firewalls. The tests compare the agent's verdict with the kernel's behaviour, and run the suggested fix.
 
 use std::net::UdpSocket;
 use std::path::Path;
@@ -43,7 +43,7 @@ impl<'a> Scene<'a> {
         }
     }
 
-    /// Whether `holds` is true for the target of each connection that containers depend on, from where it begins.
+    /// Returns true if `holds` is true for every connection that containers need, each tried from its source.
     fn all_connections(&self, holds: fn(&str) -> bool) -> bool {
         let from = |namespace: &Path, to: String| inside(namespace, || holds(&to));
         let published = format!("{HOST}:31000");
@@ -61,7 +61,7 @@ impl<'a> Scene<'a> {
         assert_eq!(ask_udp(&socket, &format!("{HOST_ADDRESS}:53")), "names", "{case}");
     }
 
-    /// Asserts that the firewall is reported and that the remedy works. Returns the report.
+    /// Asserts that the firewall is reported and that the suggested fix works. Returns the report.
     fn repair(&self, case: &str) -> String {
         let obstacle = self.networks.availability().obstacle;
         let obstacle = obstacle.unwrap_or_else(|| panic!("not noticed: {case}"));
@@ -180,7 +180,7 @@ fn rules_of_nftables_are_judged_as_the_kernel_does() {
 
 #[test]
 fn rules_of_both_kinds_of_iptables_are_judged_as_the_kernel_does() {
-    /// The arguments of several calls, and a part of the report.
+    /// The arguments of several calls, and a substring of the expected report.
     const CASES: [(&str, Option<&str>); 7] = [
         (
             "-P FORWARD DROP; -P INPUT DROP",

@@ -1,4 +1,4 @@
-//! A host, the containers on it, and another host beside it.
+//! The test topology: a host, its containers and a neighbouring host.
 
 use std::fs::File;
 use std::io::{Read, Write};
@@ -14,23 +14,23 @@ use proffer_network::{Network, NetworkRequest, Networks, PortMapping, Protocol, 
 use rustix::mount::{MountPropagationFlags, mount_change};
 use rustix::thread::{LinkNameSpaceType, UnshareFlags, move_into_link_name_space};
 
-/// For answers that come.
+/// The timeout for an expected response.
 const TIMEOUT: Duration = Duration::from_secs(20);
-/// For answers that must not come.
+/// How long to wait to confirm that there is no response.
 const SILENCE: Duration = Duration::from_millis(300);
 
-/// The other host's address, and that of the host.
+/// The addresses of the neighbour and of the host.
 pub(crate) const OTHER: &str = "192.0.2.2";
 pub(crate) const HOST: &str = "192.0.2.1";
 
-/// A test's host. The thread of the test is on it.
+/// The simulated host. The test's thread runs in its namespaces.
 pub(crate) struct Host {
     pub(crate) directory: tempfile::TempDir,
     other: PathBuf,
     _other: File,
 }
 
-/// Runs a test on a new host, with mounts of its own: whatever it leaves ends with it.
+/// Runs a test in new network and mount namespaces, which clean up after it.
 pub(crate) fn on_host(test: impl FnOnce(&Host) + Send + 'static) {
     if !rustix::process::geteuid().is_root() {
         proffer_skip::skip!("network namespaces need root");
@@ -45,7 +45,7 @@ pub(crate) fn on_host(test: impl FnOnce(&Host) + Send + 'static) {
         let other = File::open("/proc/thread-self/ns/net").unwrap();
         leave_network(UnshareFlags::NEWNET | UnshareFlags::NEWNS);
         mount_change("/", MountPropagationFlags::PRIVATE | MountPropagationFlags::REC).unwrap();
-        // What plugins keep of the addresses that they gave is this host's.
+        // Give the plugins a private directory for their address allocations.
         let directory = tempfile::tempdir().unwrap();
         let path = PathBuf::from(format!(
             "/proc/{}/fd/{}",
@@ -97,7 +97,7 @@ pub(crate) fn sh(script: &str) -> String {
     run("sh", &["-ec", script])
 }
 
-/// Returns what it says.
+/// Returns the program's output.
 pub(crate) fn run(program: &str, arguments: &[&str]) -> String {
     let output = Command::new(program).args(arguments).output().unwrap();
     let errors = String::from_utf8_lossy(&output.stderr);
@@ -123,12 +123,12 @@ impl Host {
         Networks::new(self.settings())
     }
 
-    /// Does something on the other host.
+    /// Runs a closure on the neighbouring host.
     pub(crate) fn on_other<T: Send>(&self, act: impl FnOnce() -> T + Send) -> T {
         inside(&self.other, act)
     }
 
-    /// A third host, 198.51.100.2, whose way to the other one leads through this one. Returns its namespace.
+    /// Adds a third host, 198.51.100.2, that routes to the neighbour through this one. Returns its namespace.
     pub(crate) fn guest(&self, networks: &Networks) -> PathBuf {
         let request = Request {
             networks: Vec::new(),
@@ -150,12 +150,12 @@ impl Host {
         guest
     }
 
-    /// Answers on the other host.
+    /// Starts a server on the neighbouring host.
     pub(crate) fn serve_on_other(&self, port: u16) -> Server {
         serve(&self.other, port, "other")
     }
 
-    /// How many links, routes, rules, elements, mounts and files there are.
+    /// Counts the links, routes, rules, set elements, mounts and files.
     pub(crate) fn traces(&self) -> String {
         let mounts = std::fs::read_to_string("/proc/thread-self/mountinfo").unwrap();
         let mounts = mounts.lines().filter(|line| line.contains("runtime/")).count();
@@ -173,7 +173,7 @@ impl Host {
         )
     }
 
-    /// What there is when no container has a link any more.
+    /// Returns the counts once no container has a link.
     pub(crate) fn traces_at_rest(&self) -> String {
         wait_until(|| match run("ip", &["-o", "link"]).contains("proffer") {
             true => Err("a link is left".into()),
@@ -182,7 +182,7 @@ impl Host {
         self.traces()
     }
 
-    /// Waits until the kernel has cleaned up, which it does in its own time.
+    /// Waits for the kernel's asynchronous cleanup.
     pub(crate) fn wait_for_traces(&self, wanted: &str) {
         wait_until(|| match self.traces() {
             now if now == wanted => Ok(()),
@@ -191,7 +191,7 @@ impl Host {
     }
 }
 
-/// Waits for a condition, with a deadline for machines that are very slow.
+/// Waits for a condition, with a timeout generous enough for slow machines.
 pub(crate) fn wait_until(mut holds: impl FnMut() -> Result<(), String>) {
     let until = std::time::Instant::now() + 3 * TIMEOUT;
     while let Err(problem) = holds() {
@@ -225,7 +225,7 @@ pub(crate) fn address(network: &Network) -> IpAddr {
     network.joined[0].addresses[0]
 }
 
-/// Does something in a network, by the path of its namespace.
+/// Runs a closure in the network namespace at this path.
 pub(crate) fn inside<T: Send>(namespace: &Path, act: impl FnOnce() -> T + Send) -> T {
     let file = File::open(namespace).unwrap();
     thread::scope(|scope| {
@@ -239,10 +239,10 @@ pub(crate) fn inside<T: Send>(namespace: &Path, act: impl FnOnce() -> T + Send) 
     })
 }
 
-/// A server in a network, which lives as long as it does.
+/// A server in a network namespace. It keeps the namespace alive.
 pub(crate) struct Server(UdpSocket, SocketAddr);
 
-/// Answers by TCP and UDP in a network with its name.
+/// Starts a TCP and UDP server that responds with its name.
 pub(crate) fn serve(namespace: &Path, port: u16, name: &str) -> Server {
     let (tcp, udp, stop) = inside(namespace, || {
         let tcp = TcpListener::bind(("0.0.0.0", port)).unwrap();
@@ -268,7 +268,7 @@ pub(crate) fn serve(namespace: &Path, port: u16, name: &str) -> Server {
             }
             let _ = udp.send_to(&[&question[..length], &of_udp].concat(), from);
         }
-        // Whoever waits in `accept` is woken by that.
+        // This wakes the thread blocked in `accept`.
         let _ = rustix::net::shutdown(&tcp, rustix::net::Shutdown::Both);
     });
     Server(stop, SocketAddr::from(([127, 0, 0, 1], port)))
@@ -280,7 +280,7 @@ impl Drop for Server {
     }
 }
 
-/// Who answers there by TCP.
+/// Returns the name of the TCP server at an address.
 pub(crate) fn ask(address: &str) -> String {
     try_ask(address, TIMEOUT).unwrap_or_else(|error| panic!("{address}: {error}"))
 }
@@ -298,8 +298,8 @@ pub(crate) fn is_silent(address: &str) -> bool {
     try_ask(address, SILENCE).is_err()
 }
 
-/// Who answers there by UDP; asks again, as questions may be lost. An answer begins with its question, so that a late one to a former
-/// question is known.
+/// Returns the name of the UDP server at an address, and retries on loss. Responses echo their request, so late ones
+/// can be skipped.
 pub(crate) fn ask_udp(socket: &UdpSocket, address: &str) -> String {
     static ASKED: AtomicU64 = AtomicU64::new(0);
     let question = format!("{}:", ASKED.fetch_add(1, Ordering::Relaxed));

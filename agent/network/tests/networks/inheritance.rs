@@ -1,4 +1,4 @@
-//! What containers take from the host's network: the MTU and the name servers.
+//! Settings that containers inherit from the host: the MTU and the name servers.
 
 use std::io::{Read, Write};
 use std::net::{TcpListener, TcpStream, UdpSocket};
@@ -42,7 +42,7 @@ fn a_download_works_after_the_hosts_mtu_was_lowered() {
     on_host(|host| {
         let networks = host.networks();
         let client = networks.connect("client", &wanted(&[])).unwrap();
-        // Larger packets are lost, and the sender is not told.
+        // Larger packets are dropped silently.
         ip("link set wide mtu 1400");
         let listener = host.on_other(|| {
             ip("link set wide gso_max_segs 1");
@@ -83,7 +83,7 @@ fn resolvers_that_serve_only_the_host_answer_its_containers() {
         let dnsmasq = start("dnsmasq -d -C /dev/null --no-resolv --local-service --address=/web.example.org/192.0.2.7");
         assert_resolves(&first);
 
-        // The host changes to its own public address: old and new containers follow.
+        // The host switches to its own public address, and both old and new containers follow.
         sh(&format!("echo nameserver {HOST} >/etc/resolv.conf"));
         let second = networks.connect("second", &wanted(&[])).unwrap();
         assert_eq!(servers(&second), [HOST]);

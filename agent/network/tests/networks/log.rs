@@ -1,4 +1,4 @@
-//! The log of a test's thread.
+//! Captures the log of a test's thread.
 
 use std::cell::RefCell;
 use std::fmt::Debug;
@@ -11,12 +11,12 @@ thread_local! {
     static LOG: RefCell<String> = const { RefCell::new(String::new()) };
 }
 
-/// Keeps what is logged from now on.
+/// Starts capturing.
 pub(crate) fn capture() {
     let _ = tracing::subscriber::set_global_default(Capture);
 }
 
-/// How often this thread has logged the text.
+/// Counts how often this thread has logged the text.
 pub(crate) fn count(text: &str) -> usize {
     LOG.with_borrow(|log| log.matches(text).count())
 }

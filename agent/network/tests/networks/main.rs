@@ -1,5 +1,4 @@
-//! Networks on hosts of their own: each test has a network namespace that stands for its host, and nothing of this machine's network is
-//! touched.
+//! Network tests. Each runs in a network namespace that simulates a host, so this machine's network is never touched.
 
 mod default_network;
 mod firewalls;

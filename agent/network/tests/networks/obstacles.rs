@@ -1,4 +1,4 @@
-//! Hosts on which there is no default network, and what they say about it.
+//! Hosts where the default network cannot be set up, and the errors that they report.
 
 use crate::host::{ip, on_host, wanted};
 use crate::log;

@@ -1,4 +1,5 @@
-//! Debian's firewalls and resolvers on a test's host. Their files and sockets exist in its mount namespace only.
+//! Runs Debian's firewalls and resolvers on a simulated host. Their files and sockets exist only in its mount
+//! namespace.
 
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
@@ -23,7 +24,7 @@ pub(crate) fn isolate_files(host: &Host) {
     ));
 }
 
-/// Installs the packages on the host; false if the test must be skipped.
+/// Installs the packages on the host. Returns false if the test must be skipped.
 pub(crate) fn install(host: &Host) -> bool {
     if !Path::new(UNPACKED).exists() || !Path::new("/usr/sbin/dnsmasq").exists() {
         proffer_skip::skip!(
@@ -39,7 +40,7 @@ pub(crate) fn install(host: &Host) -> bool {
     true
 }
 
-/// A process that is killed with the test.
+/// A process that is killed when the test ends.
 pub(crate) struct Daemon(Child);
 
 impl Daemon {

@@ -1,4 +1,4 @@
-//! Networks of CNI plugins: Debian's, and some that are at fault.
+//! CNI networks, with Debian's plugins and with faulty ones.
 
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
@@ -18,7 +18,7 @@ const PTP: &str = r#"{"cniVersion": "0.3.1", "name": "second", "type": "ptp", "i
 const MACVLAN: &str = r#"{"cniVersion": "1.0.0", "name": "flat", "type": "macvlan", "master": "wide", "ipam": {"type": "host-local",
     "dataDir": "DATA", "subnet": "198.51.100.0/24", "rangeStart": "198.51.100.100"}}"#;
 
-/// A plugin of our own, in shell. It writes each call down.
+/// A shell plugin that logs each call.
 const OWN: &str = r#"#!/bin/sh
 input=$(cat)
 case $CNI_COMMAND in
@@ -49,7 +49,7 @@ fn configure(host: &Host, name: &str, text: &str) {
     std::fs::write(directory.join(format!("{name}.conflist")), text.replace("DATA", &data)).unwrap();
 }
 
-/// Adds a plugin that does this after it has written its call down.
+/// Adds a plugin that logs its call and then runs `act`.
 fn plugin(host: &Host, name: &str, act: &str) {
     let directory = host.directory.path();
     std::fs::create_dir_all(directory.join("bin")).unwrap();
@@ -153,7 +153,7 @@ fn plugins_are_told_what_they_ask_for_and_undone_by_the_old_text() {
         );
         let resolver = std::fs::read_to_string(joined.files.join("resolv.conf")).unwrap();
         assert!(resolver.starts_with("nameserver 10.1.0.1\n"), "{resolver}");
-        // The file goes while the container runs, and the agent is restarted.
+        // Delete the configuration while the container runs, and restart the agent.
         std::fs::remove_dir_all(host.settings().cni_configurations).unwrap();
         drop(networks);
         let next = host.networks();

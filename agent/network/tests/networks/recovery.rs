@@ -1,4 +1,4 @@
-//! What outlives the agent's process, the host's rules and the host.
+//! Recovery after an agent restart, a rule flush and a reboot.
 
 use std::collections::HashSet;
 use std::net::UdpSocket;
@@ -24,7 +24,7 @@ fn the_next_process_takes_containers_over() {
             .connect("gone", &wanted(&[port(Protocol::Tcp, 31001, 80)]))
             .unwrap();
         let server = serve(&web.namespace, 80, "web");
-        // A connection that lives on.
+        // This connection must survive the restart.
         let mut open = host.on_other(|| std::net::TcpStream::connect((HOST, 31000)).unwrap());
         drop(networks);
         let next = host.networks();
@@ -45,7 +45,7 @@ fn the_next_process_takes_containers_over() {
         let other = next.connect("other", &wanted(&[])).unwrap();
         assert_ne!(address(&other), address(&web));
         ["web", "other"].iter().for_each(|container| next.disconnect(container));
-        // Sockets keep their network.
+        // Open sockets keep their namespace alive.
         drop((open, server));
         host.wait_for_traces(&before);
     });
@@ -75,7 +75,7 @@ fn what_somebody_flushed_comes_back() {
         std::fs::write("/proc/sys/net/ipv4/ip_forward", "0").unwrap();
         networks.reconcile();
         assert_eq!(host.on_other(|| ask(&format!("{HOST}:31699"))), "web");
-        // A removed link is reported once, and does not keep the container's end from being cleaned up.
+        // A removed link is reported once, and does not block the container's cleanup.
         log::capture();
         let links = run("ip", &["-o", "link"]);
         let link = links
@@ -100,7 +100,7 @@ fn after_a_boot_nothing_is_left_of_former_containers() {
             .connect("web", &wanted(&[port(Protocol::Tcp, 31000, 80)]))
             .unwrap();
         drop(networks);
-        // All that does not outlive the machine.
+        // Simulate a reboot.
         nft("flush ruleset");
         let runtime = host.settings().runtime;
         let _ = rustix::mount::unmount(runtime.join("web/net"), rustix::mount::UnmountFlags::DETACH);
@@ -127,7 +127,7 @@ fn a_container_that_has_just_exited_is_no_lost_link() {
             ..wanted(&[])
         };
         networks.connect("short", &request).unwrap();
-        // No process is in its network, so the link goes.
+        // No process is in the namespace, so the link disappears.
         networks.started("short");
         host.traces_at_rest();
         networks.reconcile();

@@ -1,4 +1,4 @@
-//! The control port's answers, for callers whose tokens are in its cache.
+//! Authorization at the control port, for callers whose tokens are cached.
 
 use axum::body::{Body, to_bytes};
 use proffer_proto::v1::scheduler::Subject;
@@ -48,7 +48,7 @@ impl Port {
         Self { guard, framework }
     }
 
-    /// The status, and what the handler knows of the caller or why the request was refused.
+    /// Returns the status, and either the handler's view of the caller or the rejection reason.
     async fn ask(&self, caller: Option<&Me>, method: &str, path: &str) -> (u16, String) {
         let mut request = Request::builder().method(method).uri(path);
         if let Some(me) = caller {
