@@ -12,7 +12,7 @@ use proffer_proto::permissions::refusal;
 use proffer_proto::v1::scheduler::event::Ask;
 use serde_json::json;
 
-/// What a caller sees in place of contents that it may not [read](Caller::reads_in).
+/// The placeholder for contents that a caller may not [read](Caller::reads_in).
 pub const HIDDEN: &str = "hidden";
 
 /// The caller of a request to a scheduler. Handlers take it as an extractor or read it from the request's extensions.

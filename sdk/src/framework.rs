@@ -126,7 +126,7 @@ impl Framework {
 
     /// Opts in to revocable resources, which other roles are not using at the moment. When they are reclaimed, the
     /// scheduler gets [`inverse_offers`](crate::Scheduler::inverse_offers), and then the tasks on them are killed. A
-    /// [`Shape`](crate::offers::Shape) only uses them if it opts in too.
+    /// [`TaskShape`](crate::offers::TaskShape) only uses them if it opts in too.
     pub fn revocable(self) -> Self {
         self.capability(capability::Type::RevocableResources)
     }

@@ -40,7 +40,7 @@ fn mount_points(working_directory: &Path) -> impl Iterator<Item = (PathBuf, Moun
     usual.chain([(working_directory.to_owned(), MountPoint::Directory(0o755))])
 }
 
-/// Whether [`WritableLayer::create_mount_points`] would have nothing to make on these layers, and nothing to refuse.
+/// Returns true if these layers already have everything that [`WritableLayer::create_mount_points`] would create.
 pub(crate) fn has_places(layers: &LayerStack, working_directory: &Path) -> bool {
     mount_points(working_directory).all(|(path, mount_point)| {
         let seen = layers.find(&path, true).ok().flatten();
@@ -107,10 +107,8 @@ impl WritableLayer {
         Ok(self.stack.find(path, true)?.map(|seen| seen.metadata))
     }
 
-    /// Creates a mount point if the image lacks it. Links are followed within the image.
-    ///
-    /// # Errors
-    /// The path or one of its parents exists with the wrong file type.
+    /// Creates a mount point if the image lacks it. Links are followed within the image. Fails if the path or
+    /// one of its parents exists with the wrong file type.
     pub fn create_mount_point(&self, path: &Path, mount_point: MountPoint) -> io::Result<()> {
         let way = self.stack.walk(path, true)?;
         if let Some(seen) = way.seen {

@@ -54,7 +54,7 @@ impl Trust {
         Ok(trust)
     }
 
-    /// Begins the settings of a client that trusts these certificates.
+    /// Starts a client configuration that trusts these certificates.
     pub fn client(self) -> ConfigBuilder<ClientConfig, WantsClientCert> {
         ClientConfig::builder_with_provider(provider())
             .with_safe_default_protocol_versions()
@@ -74,7 +74,7 @@ impl Trust {
         }
     }
 
-    /// Whether the common name may stand in for `subjectAltName`. Name constraints are not checked against a common name, so
+    /// Returns true if the common name may stand in for `subjectAltName`. Name constraints are not checked against a common name, so
     /// the certificate must be trusted itself, or be issued directly by a trusted CA that has no constraints.
     fn allows_common_name(&self, own: &CertificateDer<'_>, parsed: &ParsedCertificate<'_>, now: UnixTime) -> bool {
         let unconstrained = self.roots.roots.iter().filter(|root| root.name_constraints.is_none());
@@ -160,7 +160,7 @@ pub fn refusal(error: &io::Error, host: &str, setting: &str) -> Option<String> {
     Some(format!("the certificate of {host} is not trusted: {reason}"))
 }
 
-/// Whether the error only says that no trusted CA has issued this as a server's certificate.
+/// Returns true if the only problem is that no trusted CA issued this as a server certificate.
 fn is_unknown(error: &CertificateError) -> bool {
     matches!(error, CertificateError::UnknownIssuer) || matches!(cause(error), Some(webpki::Error::CaUsedAsEndEntity))
 }

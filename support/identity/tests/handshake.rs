@@ -74,7 +74,7 @@ fn a_server_of_another_cluster_is_refused_and_so_is_an_agent_that_plays_master()
     let error = std::io::Error::new(std::io::ErrorKind::InvalidData, error.unwrap());
     assert!(client::is_other_cluster(&error), "{error}");
 
-    // Signed for an agent's name, as an agent's certificate is.
+    // A name mismatch within the cluster is a different error.
     let (error, _) = *shake(&master(&authority), caller(&authority, None), "blue.example.org").unwrap_err();
     assert!(!client::is_other_cluster(&error.unwrap()));
 }
