@@ -138,6 +138,7 @@ impl ClusterArgs {
     }
 
     /// Returns true if the current context, rather than a flag, selected masters on other machines.
+    #[cfg_attr(not(any(feature = "services", feature = "streaming")), allow(dead_code))]
     pub(crate) fn is_implicitly_remote(&self) -> bool {
         let is_local = self.master.addresses().iter().any(|address| address == DEFAULT_MASTER);
         self.context.is_some() && !self.is_explicit && !is_local

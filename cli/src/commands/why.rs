@@ -10,7 +10,9 @@ use serde::Serialize;
 
 use super::resources::{self, ResourcesField};
 use super::{ClusterArgs, OutputArgs, frameworks, warn_incomplete};
-use crate::exit::{Failure, FailureKind};
+use crate::exit::Failure;
+#[cfg(any(feature = "services", feature = "streaming"))]
+use crate::exit::FailureKind;
 use crate::output::{self, Row};
 
 /// Arguments of `proffer why`.
