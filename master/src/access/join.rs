@@ -121,7 +121,7 @@ mod tests {
         assert_eq!(wrong_kind, "this token is for agents, not for masters");
         let ended = SystemTime::UNIX_EPOCH + Duration::from_secs(86_400 + 60);
         let ended = refused(&request(Kind::Agent, Some(ended), Some(key.public())));
-        assert!(ended.contains("ended at 1970-01-02T00:01:00Z"), "{ended}");
+        assert!(ended.contains("expired at 1970-01-02T00:01:00Z"), "{ended}");
         assert!(refused(&request(Kind::Agent, None, Some(b"key"))).starts_with("public_key: "));
         assert!(refused(&JoinRequest::default()).contains("empty"));
     }

@@ -66,6 +66,6 @@ mod tests {
             "{refusal}"
         );
         let refusal = decode(4, &Bytes::from_static(&[9])).unwrap_err().to_string();
-        assert!(refusal.contains("entry 4") && refusal.contains("kind 9"), "{refusal}");
+        assert!(refusal.contains("entry 4") && refusal.contains("type 9"), "{refusal}");
     }
 }

@@ -79,7 +79,7 @@ fn masters_with_different_keys_form_no_group() {
         mine,
         vec![others_key(None), others_key(Some("other")), others_key(Some("one"))],
         &[
-            "tell the master at b:1 has no `cluster.key`, and this one has: copy the same file to the work directory of each",
+            "tell the master at b:1 has no `cluster.key`, and this one has one: copy the same file to the work directory of each",
             "tell the master at b:1 has a different `cluster.key` from this one: copy the same file to the work directory of each",
             "write made-by-1 [1, 2]",
         ],
@@ -268,7 +268,8 @@ fn a_new_master_among_those_who_have_a_cluster_founds_nothing_and_says_so_again_
     };
     let mut formed = exchange(3, "c:1", ABC).introduction();
     formed.cluster_id = Some("x".to_owned());
-    let told_b = "tell the master at b:1 answers: this master belongs to cluster x, and you are not; use --join";
+    let told_b =
+        "tell the master at b:1 rejected this one: this master belongs to cluster x, and you are not; use --join";
     let told_c = "tell the master at c:1 belongs to cluster x, and has not yet confirmed that this one is a member";
     check(
         exchange(1, "a:1", ABC),

@@ -314,7 +314,7 @@ async fn what_is_not_of_the_group_is_refused_and_the_refusal_says_why() {
         ),
         (
             refusal(&two, |envelope| envelope.from_address = "nowhere".to_owned()).await,
-            "from_address: a host and a port",
+            "from_address: expected a host and a port",
         ),
         (
             refusal(&two, |envelope| envelope.messages = vec![vec![0xff; 9]]).await,

@@ -31,7 +31,7 @@ fn a_master_keeps_its_id_unless_it_is_to_find_its_cluster_another_way() {
     let mut joined = open(directory.path());
     joined.join("the-cluster", "blue").unwrap();
     let refused = joined.member(BootstrapMethod::Join).unwrap_err().to_string();
-    assert!(refused.contains("of cluster the-cluster already"), "{refused}");
+    assert!(refused.contains("already belongs to cluster the-cluster"), "{refused}");
     assert!(joined.join("another", "blue").is_err());
     let home = joined.into_storage().unwrap();
     assert_eq!(
