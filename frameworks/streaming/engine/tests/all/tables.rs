@@ -101,7 +101,7 @@ fn an_empty_table_is_no_reason_to_wait_and_a_missing_one_is_told() {
         let running = start(&(declared(dir.path(), BOUNDED, tables) + NAMES), 2, None);
         running.wait("what is waited for", |handle| {
             let told = |(step, trouble): &(String, Option<String>)| {
-                step == "orders" && trouble.as_ref().is_some_and(|text| text.contains("the table users"))
+                step == "orders" && trouble.as_ref().is_some_and(|text| text.contains("lookup table users"))
             };
             handle.troubles().iter().any(told)
         });
