@@ -148,7 +148,7 @@ struct Poster {
 }
 
 impl Poster {
-    async fn run(self, mut outgoing: Outgoing<QueuedRequest>) {
+    async fn run(mut self, mut outgoing: Outgoing<QueuedRequest>) {
         while let Some(queued) = outgoing.next().await {
             let mut backoff = RETRY_BACKOFF;
             loop {
@@ -159,6 +159,8 @@ impl Poster {
                     Ok(Err(error)) => (error, None),
                     Err(_) => ("the request timed out".into(), None),
                 };
+                // Retry on a new connection, which may reach another server behind the same address.
+                self.client = Client::new(Proxies::default(), None);
                 outgoing.record_error(format!("failed to post to {}", self.config.uri), &why);
                 tokio::time::sleep(later.unwrap_or(backoff)).await;
                 backoff = (backoff * 2).min(RETRY_BACKOFF_MAX);

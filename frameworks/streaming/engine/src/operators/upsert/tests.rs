@@ -116,7 +116,7 @@ fn an_unknown_value_is_a_warning_or_fails_a_not_null_column() {
     apply(plain(true)).unwrap();
     let fault = apply(plain(false)).unwrap_err().0;
     assert!(
-        fault.starts_with("text of {\"id\":2} is NOT NULL") && fault.contains("REPLICA IDENTITY FULL"),
+        fault.starts_with("column text of {\"id\":2} is NOT NULL") && fault.contains("REPLICA IDENTITY FULL"),
         "{fault}"
     );
     let warnings: Vec<_> = output

@@ -108,7 +108,7 @@ fn changes_insert_replace_and_delete() {
         ("\0\0\0\0\x07\x02avro", "not JSON after the schema registry prefix"),
         (r#"{"id": 1}"#, "not a Debezium record: `op` is missing"),
         (r#"{"op": "create"}"#, "unknown `op`"),
-        (r#"{"op": "d", "before": null}"#, "no row in `before` or `after`"),
+        (r#"{"op": "d", "before": null}"#, "the change record has no row"),
         (r#"{"op": "c", "after": "{}"}"#, "the row is not a JSON object"),
         (
             r#"{"op": "d", "before": {"id": null, "v": 1}}"#,
