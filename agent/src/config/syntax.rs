@@ -249,6 +249,6 @@ mod tests {
         assert!(resources("cpus:1;cpus:2").unwrap_err().to_string().contains("twice"));
         let dynamic = r#"[{"name":"disk","type":"SCALAR","scalar":{"value":4},
             "reservations":[{"type":"DYNAMIC","role":"db"}]}]"#;
-        assert!(resources(dynamic).unwrap_err().to_string().contains("operations"));
+        assert!(resources(dynamic).unwrap_err().to_string().contains("by an operation"));
     }
 }

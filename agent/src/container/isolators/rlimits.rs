@@ -159,7 +159,7 @@ mod tests {
         );
         if own < u64::MAX {
             let refused = isolator.check(&limit(5, own + 1)).unwrap_err();
-            assert!(refused.contains(&format!("up to {own}")), "{refused}");
+            assert!(refused.contains(&format!("at most {own}")), "{refused}");
         }
         let raising = RlimitsIsolator {
             may_raise: true,
