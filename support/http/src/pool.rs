@@ -154,7 +154,8 @@ impl Client {
 
     /// Sends a request with an absolute URL, and waits for the response headers. The timeout starts once there is a connection.
     ///
-    /// The request is sent again if a reused connection fails, because the server may have closed it while it was idle.
+    /// An idempotent request is resent if a reused connection closes before the response, because the server may have closed it
+    /// while it was idle. A POST that was sent is never resent, and neither is a request that timed out.
     ///
     /// # Errors
     /// The connection fails, or the timeout expires.
@@ -180,8 +181,10 @@ impl Client {
                     tokio::time::sleep(timeout).await;
                 };
                 let result = tokio::select! {
-                    result = self.pool.request(attempt) => result.map_err(|error| request_error(&error)),
-                    () = expiry => Err(RequestError::Transient(format!("no response within {} s", timeout.as_secs_f64()))),
+                    result = self.pool.request(attempt) => result,
+                    () = expiry => {
+                        return Err(RequestError::Transient(format!("no response within {} s", timeout.as_secs_f64())));
+                    }
                 };
                 let was_reused = connection.connection_metadata().as_ref().is_some_and(Used::replace);
                 match result {
@@ -189,8 +192,8 @@ impl Client {
                         proxy.map_or(Ok(()), |proxy| check_login(proxy, response.status()))?;
                         return Ok(response);
                     }
-                    Err(_) if was_reused => {}
-                    Err(error) => return Err(error),
+                    Err(error) if was_reused && request.method().is_idempotent() && !is_bad_response(&error) => {}
+                    Err(error) => return Err(request_error(&error)),
                 }
             }
         })
@@ -205,6 +208,11 @@ fn check_login(proxy: &Proxy, status: StatusCode) -> Result<(), RequestError> {
         _ => return Ok(()),
     };
     Err(RequestError::Permanent(format!("the proxy {proxy} {problem} (407)")))
+}
+
+fn is_bad_response(error: &legacy::Error) -> bool {
+    let cause = std::error::Error::source(error).and_then(|cause| cause.downcast_ref::<hyper::Error>());
+    cause.is_some_and(hyper::Error::is_parse)
 }
 
 fn request_error(error: &legacy::Error) -> RequestError {
@@ -378,5 +386,51 @@ mod tests {
         server.await.unwrap();
         let error = get().await.unwrap_err().to_string();
         assert!(error.starts_with("failed to connect: Connection refused"), "{error}");
+    }
+
+    /// Returns the error of the second request on a connection. The server reads that request, and then closes or stalls.
+    ///
+    /// The server accepts no other connection, so a resent request would fail with "failed to connect".
+    async fn error_on_reused_connection(method: http::Method, stalls: bool) -> String {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let url = format!("http://{}/", listener.local_addr().unwrap());
+        let server = tokio::spawn(async move {
+            let (mut stream, _) = listener.accept().await.unwrap();
+            drop(listener);
+            read_request(&mut stream).await;
+            stream.write_all(b"HTTP/1.1 204 No Content\r\n\r\n").await.unwrap();
+            read_request(&mut stream).await;
+            if stalls {
+                std::future::pending::<()>().await;
+            }
+        });
+        let client = Client::new(Proxies::default(), None);
+        let send = |timeout| {
+            let request = Request::builder().method(method.clone()).uri(&url);
+            client.send(request.body(Full::default()).unwrap(), timeout)
+        };
+        assert_eq!(send(Duration::from_secs(30)).await.unwrap().status(), 204);
+        // The connection returns to the pool in a background task.
+        tokio::time::sleep(Duration::from_millis(50)).await;
+        let timeout = Duration::from_millis(if stalls { 100 } else { 30_000 });
+        let error = send(timeout).await.unwrap_err().to_string();
+        server.abort();
+        error
+    }
+
+    #[tokio::test]
+    async fn a_request_that_timed_out_is_not_resent() {
+        for method in [http::Method::GET, http::Method::POST] {
+            assert_eq!(
+                error_on_reused_connection(method, true).await,
+                "no response within 0.1 s"
+            );
+        }
+    }
+
+    #[tokio::test]
+    async fn a_post_is_not_resent_when_its_connection_closes() {
+        let error = error_on_reused_connection(http::Method::POST, false).await;
+        assert!(error.starts_with("request failed: "), "{error}");
     }
 }
