@@ -379,10 +379,7 @@ mod tests {
             with("workers: 2, workers_min: 3"),
             "`workers_min` is 3; accepted: 1 to 2, the value of `workers`"
         );
-        assert_eq!(
-            with("cpus: .nan"),
-            "`cpus` is NaN; accepted: 0.01 to 1000000 processors"
-        );
+        assert_eq!(with("cpus: .nan"), "`cpus` is NaN; accepted: 0.01 to 1000000");
         assert_eq!(
             with("epoch_ms: 1"),
             "`epoch_ms` is 1; accepted: 50 to 3600000 milliseconds"
