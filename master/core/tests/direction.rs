@@ -47,13 +47,13 @@ fn imports_are_found_wherever_they_stand() {
     let found = imports("allocation/offers/wire.rs", text);
     let found: Vec<String> = found.iter().map(|path| path.join("::")).collect();
     let expected = [
-        "calls::kill",
-        "cluster::agents",
-        "state::time",
         "allocation",
         "allocation::gangs",
         "allocation::lend",
         "allocation::offers",
+        "calls::kill",
+        "cluster::agents",
+        "state::time",
     ];
     assert_eq!(found, expected);
 }
