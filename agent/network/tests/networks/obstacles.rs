@@ -14,7 +14,7 @@ fn a_route_within_the_subnet_is_in_the_way() {
         ip("route add 10.77.0.64/26 dev wide");
         let obstacle = networks.availability().obstacle.unwrap();
         assert!(
-            obstacle.contains("10.77.0.64/26 of wide; start the agent with another"),
+            obstacle.contains("10.77.0.64/26 on wide; start the agent with another"),
             "{obstacle}"
         );
         assert!(networks.availability().names.is_empty());

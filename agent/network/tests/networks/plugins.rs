@@ -264,7 +264,7 @@ fn networks_that_cannot_be_joined_say_why() {
         let directories = format!("{}:/usr/lib/cni", host.directory.path().join("bin").display());
         assert_eq!(
             said("missing").to_string(),
-            format!(r#"network missing: plugin "calico" is not in {directories}"#)
+            format!(r#"network missing: plugin "calico" not found in {directories}"#)
         );
         configure(host, "old", r#"{"cniVersion": "1.0.0", "name": "old", "type": "old"}"#);
         let problem = "network old: old: supports CNI 0.1.0, 0.2.0, but the configuration requires 1.0.0";
